@@ -268,33 +268,34 @@ impl Config {
         version: ClusterVersion,
     ) -> Result<(), ConfigError> {
         let key = &self.key;
-        if version < ClusterVersion::OLDEST
-            || !key.is_cipher()
-            || self.attributes.data_key.is_some()
-        {
+        let lacks_data_key = key.is_cipher() && self.attributes.data_key.is_none();
+        let needs_check = lacks_data_key && version >= ClusterVersion::OLDEST;
+        if !needs_check {
             return Ok(());
         }
 
         let mut is_encrypted = false;
-        for stored in stored {
-            let stored: &Self = stored.borrow();
-            if stored.attributes.data_key.is_none() {
+        for config in stored {
+            let config: &Self = config.borrow();
+            if config.attributes.data_key.is_none() {
                 continue;
             }
-            if stored.md5 == self.md5 && stored.audience.gray_name() == self.audience.gray_name() {
+            let is_unchanged =
+                config.md5 == self.md5 && config.audience.gray_name() == self.audience.gray_name();
+            if is_unchanged {
                 return Ok(());
             }
             is_encrypted = true;
         }
-        if !is_encrypted {
-            return Ok(());
-        }
 
-        Err(ConfigError::Invalid(format!(
-            "{key} is encrypted by a plug-in of its clients, and the new content has no \
-             encryptedDataKey. Publish it with a client that has the plug-in. To store it in the \
-             clear, remove the config first"
-        )))
+        if is_encrypted {
+            return Err(ConfigError::Invalid(format!(
+                "{key} is encrypted by a plug-in of its clients, and the new content has no \
+                 encryptedDataKey. Publish it with a client that has the plug-in. To store it in \
+                 the clear, remove the config first"
+            )));
+        }
+        Ok(())
     }
 }
 

@@ -150,7 +150,8 @@ pub(super) fn decode(request: RequestType, body: &[u8]) -> Result<ConfigRequest,
                 .config_listen_contexts
                 .into_iter()
                 .flatten()
-                .filter_map(|context| context.0?.into_listening())
+                .filter_map(|nullable| nullable.0)
+                .filter_map(|context| context.into_listening())
                 .collect();
             if form.listen.unwrap_or(true) {
                 ConfigRequest::Listen(contexts)

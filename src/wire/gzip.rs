@@ -98,7 +98,9 @@ impl CompressedList {
             let mut compressor = Compress::new(flate2::Compression::fast(), false);
             let segment_count = changed.len().div_ceil(SEGMENT_BYTES);
             segments.reserve(segment_count);
-            for part in changed.chunks(changed.len().div_ceil(segment_count)) {
+            // Spread the bytes evenly over the segments.
+            let segment_bytes = changed.len().div_ceil(segment_count);
+            for part in changed.chunks(segment_bytes) {
                 segments.push(deflate(&mut compressor, part, &mut blocks));
             }
         }

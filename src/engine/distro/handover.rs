@@ -151,6 +151,8 @@ impl Distro {
             return;
         }
 
+        // The successor is the newest later publisher of the same instances. Equal attributes
+        // suggest that it is the same program.
         let others = registry.overlapping(service, &ended.client.id, ended.instances());
         let newest_of_program = others
             .iter()
@@ -231,7 +233,7 @@ impl Distro {
             return Vec::new();
         }
 
-        let connected = members.clock.at(own.client.since) + limits::STEADY_SKEW_MILLIS;
+        let own_connected_at = members.clock.at(own.client.since) + limits::STEADY_SKEW_MILLIS;
         // The candidate of each former owner. None if it had several: a client has one connection
         // at a time, so some of them belong to another process, and it is unknown which.
         let mut by_owner: BTreeMap<Incarnation, Option<RecordNo>> = BTreeMap::new();
@@ -249,15 +251,16 @@ impl Distro {
                 && members
                     .contact(owner)
                     .is_some_and(|contact| contact != Contact::Current);
-            if !is_orphan && !is_unreachable {
+            let has_lost_owner = is_orphan || is_unreachable;
+            if !has_lost_owner {
                 continue;
             }
 
             // Two connections that were open at the same time belong to different processes.
-            let served = owner
+            let other_served_at = owner
                 .detached_since()
                 .or_else(|| self.served.get(&owner).copied());
-            let were_both_connected = served.is_some_and(|served| served > connected);
+            let were_both_connected = other_served_at.is_some_and(|at| at > own_connected_at);
             let is_same_client =
                 other.client.attributes() == own.client.attributes() && !were_both_connected;
             if is_same_client && other.order() < own.order() {

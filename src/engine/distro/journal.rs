@@ -118,6 +118,7 @@ impl Distro {
                 break;
             };
             if !self.is_persisted(number, now, at, members.cluster()) {
+                // An entry without a state removes the record from the journal.
                 entries.push((number.0, None));
                 continue;
             }

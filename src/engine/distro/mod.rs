@@ -350,6 +350,7 @@ impl Distro {
         members: &mut Members,
     ) {
         self.counts.taken += 1;
+        // A state without a location in the registry is a removal.
         let Some(location) = location else {
             let tombstone = Tombstone {
                 cause: state.ended.clone(),
@@ -430,10 +431,12 @@ impl Distro {
         self.orphans.remove(number);
         self.takeovers.remove(number);
         if members.is_alone() {
+            // There is no member to tell of the removal.
             self.forget(number, members);
             return;
         }
 
+        // Remove the timer first, because `add` would keep its earlier due time.
         self.tombstones.remove(number);
         self.tombstones
             .add(number, tombstone, now + limits::TOMBSTONE_MILLIS);
@@ -441,6 +444,7 @@ impl Distro {
             members.schedule_sync(now, number);
         }
 
+        // Beyond the limit the oldest tombstone goes, even if it is not due yet.
         if self.tombstones.len() > limits::TOMBSTONES
             && let Some((oldest, _)) = self.tombstones.pop_due(Tick(u64::MAX))
         {

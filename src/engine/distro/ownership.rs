@@ -139,6 +139,7 @@ impl Distro {
 
         self.reconcile_from = next;
         if next.is_none() {
+            // The scan is complete. Forget the incarnations that own no records any more.
             let records = &self.records;
             self.ended
                 .retain(|incarnation, _| records.totals(*incarnation).is_some());
@@ -383,7 +384,8 @@ impl Distro {
         }
 
         for _ in 0..limits::EXPIRED_PER_POLL {
-            if self.next_tombstone_expiry().is_none_or(|due| due > now) {
+            let has_expired = self.next_tombstone_expiry().is_some_and(|due| due <= now);
+            if !has_expired {
                 break;
             }
             // The oldest tombstone may expire before its timer is due.

@@ -234,6 +234,7 @@ impl RecordTable {
         owner: Incarnation,
         hash: Option<u64>,
     ) -> RecordNo {
+        // All records of an owner share one allocation of its incarnation.
         let owner = match self.owners.get_key_value(&owner) {
             Some((shared, _)) => shared.clone(),
             None => Arc::new(owner),
@@ -256,6 +257,7 @@ impl RecordTable {
 
     /// Gives a record another location or owner. Its hash leaves the digest of the previous owner.
     fn reassign(&mut self, number: RecordNo, location: Option<Location>, owner: Arc<Incarnation>) {
+        // Take the record out of its owner's digest and totals, and count it for the new owner.
         let record = &mut self.all[number.0 as usize];
         set_hash(&mut self.owners, record, None);
         subtract(&mut self.owners, record);
@@ -332,13 +334,13 @@ impl RecordTable {
                 "{} is found by id",
                 record.id
             );
-            assert!(
-                record
-                    .location
-                    .is_none_or(|location| self.at(location) == Some(number)),
-                "{} is found by location",
-                record.id
-            );
+            if let Some(location) = record.location {
+                assert!(
+                    self.at(location) == Some(number),
+                    "{} is found by location",
+                    record.id
+                );
+            }
 
             // Compute the totals and the digests anew.
             add(&mut owners, record);

@@ -30,6 +30,8 @@ impl Distro {
         mut time: impl FnMut() -> HybridTime,
         out: &mut Vec<(NodeId, Message)>,
     ) {
+        // The scan without an owner is the initial sync. It leaves out the records that reachable
+        // owners send themselves.
         let has_initial_sync = members
             .all
             .iter()
@@ -84,7 +86,8 @@ impl Distro {
                 // The initial sync.
                 None if record.location.is_some() => !reachable.contains(&record.owner()),
                 // A recent tombstone is needed, because the member's journal may still hold the
-                // publication.
+                // publication. Its timer is due `TOMBSTONE_MILLIS` after the removal, so this asks
+                // whether the removal lies within the journal's horizon.
                 None => self.tombstones.due(number).is_some_and(|due| {
                     due + self.journal_horizon() > now + limits::TOMBSTONE_MILLIS
                 }),
@@ -142,8 +145,11 @@ impl Distro {
         }
 
         self.counts.sent += states.len() as u64;
-        let number = progress.send(now, records, instances);
-        Some(Message::Sync { number, states })
+        let message_number = progress.send(now, records, instances);
+        Some(Message::Sync {
+            number: message_number,
+            states,
+        })
     }
 
     /// The digest of this node's publications, if one is due and all states before it have been
@@ -155,7 +161,9 @@ impl Distro {
         progress: &mut Progress,
         may_send_digest: bool,
     ) -> Option<Message> {
-        if !progress.is_open(now) || progress.next_digest > now || !progress.is_caught_up() {
+        let is_due =
+            progress.is_open(now) && progress.next_digest <= now && progress.is_caught_up();
+        if !is_due {
             return None;
         }
         progress.next_digest = now + limits::VERIFY_MILLIS;
@@ -243,6 +251,7 @@ impl Distro {
                     publisher.map(|publisher| publisher.publication.clone()),
                 )
             }
+            // A tombstone has neither attributes nor a publication.
             None => Default::default(),
         };
 

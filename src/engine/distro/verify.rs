@@ -90,6 +90,7 @@ impl Distro {
                 };
                 let record = self.records.get(number);
                 if record.version() > *version {
+                    // The member is behind, so send it the local state.
                     member.progress.schedule_sync(now, number);
                 } else if record.version() < *version
                     || record.hash() != Some(*hash)
@@ -99,6 +100,7 @@ impl Distro {
                 }
             }
 
+            // The replicas that the owner did not list, unless they are newer than its list.
             let mut received = BTreeSet::new();
             for (id, ..) in states {
                 received.insert(id);

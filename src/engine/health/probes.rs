@@ -97,13 +97,13 @@ struct ProbedInstance {
 #[derive(Clone, Debug, Default)]
 struct OwnProbes {
     /// Since when this node is responsible for it. None while another node is.
-    ours: Option<Tick>,
+    responsible_since: Option<Tick>,
     /// Whether the last probe passed.
     last_passed: bool,
     /// How many results in a row were the same.
     streak: u32,
     /// The time of the first probe after a takeover. Later probes follow the slots.
-    first: Option<Tick>,
+    first_due: Option<Tick>,
     /// When this node last began to probe it.
     begun: Option<Tick>,
     /// The probe that has no result yet, and when its result is lost.
@@ -124,7 +124,7 @@ impl ProbedInstance {
     /// When to check the instance again: at its next probe, or earlier, because an operator may
     /// shorten the interval.
     fn next_check(&self, now: Tick, time: Millis, pace: &ProbePace) -> Tick {
-        let wait = match self.own.as_ref().and_then(|own| own.first) {
+        let wait = match self.own.as_ref().and_then(|own| own.first_due) {
             Some(first) => first.since(now),
             // Both clocks count whole milliseconds, so the moment may come a millisecond later.
             None => last_slot(time, self.hash, pace.interval()) + pace.interval() - time + 1,
@@ -303,13 +303,13 @@ impl ProbeScheduler {
 
             // The first probe after a takeover has its own time, and all others follow the slots. A
             // shorter interval may have been set meanwhile.
-            own.first = own.first.map(|first| first.min(now + pace.interval()));
-            let (is_due, late) = match own.first {
+            own.first_due = own.first_due.map(|first| first.min(now + pace.interval()));
+            let (is_due, late) = match own.first_due {
                 Some(first) => (first <= now, 0),
                 None => (slot > probed.handled_until, time - slot),
             };
             if is_due {
-                own.first = None;
+                own.first_due = None;
                 let due = DueProbe {
                     instance: key,
                     probe: probe.filter(|probe| may_probe && is_responsible(cluster, probe)),
@@ -320,12 +320,13 @@ impl ProbeScheduler {
             }
 
             // Instances that this node has never probed need no memory for its probes.
-            if own.ours.is_some() || probed.own.is_some() {
-                **probed.own.get_or_insert_default() = own;
+            if own.responsible_since.is_some() || probed.own.is_some() {
+                let stored = probed.own.get_or_insert_default();
+                **stored = own;
             }
             probed.handled_until = probed.handled_until.max(time);
-            let due = probed.next_check(now, time, &pace);
-            self.instances.add(key, probed, due);
+            let next_check = probed.next_check(now, time, &pace);
+            self.instances.add(key, probed, next_check);
         }
         probes
     }
@@ -349,20 +350,24 @@ impl ProbeScheduler {
             self.counts.lost += 1;
         }
         let Some(probe) = probe else {
-            own.ours = None;
+            // This node must not probe the instance.
+            own.responsible_since = None;
             return None;
         };
 
         // After a pause or a partition, the instance counts as newly taken over.
-        if own.ours.is_none_or(|since| since < self.resumed) {
-            own.ours = Some(now);
+        let was_responsible = own
+            .responsible_since
+            .is_some_and(|since| since >= self.resumed);
+        if !was_responsible {
+            own.responsible_since = Some(now);
         }
 
         // Another node may have probed the instance just before this node became responsible.
-        let is_takeover = own.ours == Some(now) && !cluster.peers.is_empty();
-        let pause = interval.saturating_sub(self.silence);
-        if is_takeover && now.since(self.last_reassignment) < pause {
-            own.first = Some(now + pause);
+        let is_takeover = own.responsible_since == Some(now) && !cluster.peers.is_empty();
+        let takeover_delay = interval.saturating_sub(self.silence);
+        if is_takeover && now.since(self.last_reassignment) < takeover_delay {
+            own.first_due = Some(now + takeover_delay);
             return None;
         }
 
@@ -379,10 +384,8 @@ impl ProbeScheduler {
 
         self.last_number += 1;
         own.begun = Some(now);
-        own.running = Some((
-            self.last_number,
-            now + probe.timeout + limits::MIN_PAUSE_MILLIS,
-        ));
+        let deadline = now + probe.timeout + limits::MIN_PAUSE_MILLIS;
+        own.running = Some((self.last_number, deadline));
         Some(ScheduledProbe {
             id: ProbeId {
                 instance,
@@ -404,9 +407,10 @@ impl ProbeScheduler {
         registry: &Registry,
         node: &str,
     ) -> Option<HealthChange> {
-        let probed = self.instances.get_mut(id.instance)?.own.as_mut()?;
-        let (_, until) = probed.running.take_if(|(number, _)| *number == id.number)?;
-        if now > until {
+        // Only the result of the running probe counts, and only until its deadline.
+        let own = self.instances.get_mut(id.instance)?.own.as_mut()?;
+        let (_, deadline) = own.running.take_if(|(number, _)| *number == id.number)?;
+        if now > deadline {
             self.counts.lost += 1;
             return None;
         }
@@ -426,22 +430,24 @@ impl ProbeScheduler {
             }
         };
 
-        if probed.last_passed != passed {
-            probed.last_passed = passed;
-            probed.streak = 0;
+        if own.last_passed != passed {
+            own.last_passed = passed;
+            own.streak = 0;
         }
-        probed.streak = probed.streak.saturating_add(1);
+        own.streak = own.streak.saturating_add(1);
 
         // By default one certain failure is enough. Other results must repeat.
         let (service, client, index) = id.instance;
-        let (probe, pace, worked) = registry.probe(service, client, index as usize);
+        let (probe, pace, is_healthy) = registry.probe(service, client, index as usize);
         let configured = if passed {
             pace.recoveries
         } else {
             pace.failures
         };
         let needed = configured.unwrap_or(if certain { 1 } else { self.times });
-        if probe.is_none() || worked == passed || probed.streak < needed {
+        let is_still_probed = probe.is_some();
+        let changes_health = is_still_probed && passed != is_healthy && own.streak >= needed;
+        if !changes_health {
             return None;
         }
 

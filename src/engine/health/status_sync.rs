@@ -157,12 +157,15 @@ impl StatusSync {
         }
 
         // A member whose statuses differ gets the next page of all statuses.
-        for (member, difference) in &mut self.members {
-            let Some(after) = difference.next.take() else {
+        for (member, diverged) in &mut self.members {
+            let Some(after) = diverged.next.take() else {
+                // No full sync to this member is running.
                 continue;
             };
-            let (statuses, next) = registry.statuses(after.as_ref(), limits::HEALTH_STATUSES);
-            difference.next = next.map(Some);
+            // `after` is `None` for the first page. `last_key` is `None` after the last page, which
+            // ends the full sync.
+            let (statuses, last_key) = registry.statuses(after.as_ref(), limits::HEALTH_STATUSES);
+            diverged.next = last_key.map(Some);
             if !statuses.is_empty() {
                 out.push((*member, Message::HealthStatuses(statuses)));
             }

@@ -87,8 +87,10 @@ pub fn plan_copy(
     let their_digest = theirs.as_ref().and_then(digest);
     let base_digest = state.copied(key);
 
-    // Nacos never had the value, or nothing has changed since the last copy.
-    if their_digest == base_digest && (their_digest.is_none() || their_digest == our_digest) {
+    // The base is the value at the last copy. An absent value has no digest.
+    let was_never_in_nacos = their_digest.is_none() && base_digest.is_none();
+    let is_unchanged = their_digest == base_digest && our_digest == base_digest;
+    if was_never_in_nacos || is_unchanged {
         return Ok(None);
     }
 
@@ -122,7 +124,8 @@ pub fn plan_copy(
     // empty.
     let has_expired =
         ours.is_none() && matches!(key, CommittedKey::Service(_) | CommittedKey::Cluster(..));
-    if our_digest != base_digest && !has_expired && !overwrite {
+    let is_changed_here = our_digest != base_digest && !has_expired;
+    if is_changed_here && !overwrite {
         return Err(match our_digest {
             Some(_) => CopyConflict::Different,
             None => CopyConflict::Removed,

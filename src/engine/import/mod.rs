@@ -243,6 +243,7 @@ impl Importer {
 
         instances.retain(|instance| self.accepts(instance));
         dedup_addresses(&mut instances);
+        // Callable instances come first, because `false` sorts before `true`.
         instances.sort_by_key(|instance| !instance.is_callable());
         for instance in instances {
             self.add(&key, self.labelled(instance));
@@ -377,13 +378,16 @@ impl Importer {
             // lacks.
             WatchEvent::Reset => {
                 for key in self.listed.keys() {
-                    if views.find(key).is_none_or(|service| !service.view().listed) {
+                    let is_in_registry =
+                        views.find(key).is_some_and(|service| service.view().listed);
+                    if !is_in_registry {
                         self.append_listed(key, &mut touched);
                     }
                 }
             }
             WatchEvent::Gone(key) => self.append_listed(&key, &mut touched),
             WatchEvent::Service(service, view) => {
+                // The imports that the origin does not list, and then all that it lists.
                 for instance in imports_of(&view, &self.origin) {
                     let place = (service.key.clone(), address(instance));
                     if self.get(&place).is_none() {
@@ -424,9 +428,11 @@ impl Importer {
             let (key, address) = place;
 
             let what = if let Some(instance) = instance {
-                // Only an address that the registry lacks makes it grow.
+                // Only an address that the registry lacks makes it grow. With `None`, `is_imported`
+                // asks whether nothing is imported at the address.
                 let is_new = views.is_imported(&self.origin, &key, &address, None);
                 if is_new {
+                    // The registry may grow by twice the budget until it matches the origin again.
                     if self.growth / 2 >= self.rules.budget {
                         self.counts.refused += 1;
                         self.set(&key, &address, None);

@@ -307,6 +307,7 @@ impl Members {
         }
 
         for member in removed {
+            // If the member is added again, a late answer must not count for a new message.
             self.last_number = self.last_number.max(member.progress.highest_number() + 1);
             let Some(incarnation) = member.peer.incarnation else {
                 continue;
@@ -503,6 +504,7 @@ impl Members {
     /// incarnation resets what is known of the member. None if [`Self::find`] rejects the sender.
     pub(crate) fn identify(&mut self, address: &str, from: Incarnation) -> Option<&mut Member> {
         let index = self.find(address, from)?;
+        // A member may move to another address, but not to one that is in use.
         let is_taken = self.all.iter().any(|other| other.peer.address == address);
         let member = &mut self.all[index];
         if !is_taken {
@@ -561,16 +563,17 @@ impl Members {
             self.record_reports(now, time, index, heartbeat);
         }
 
+        // Any message ends a silence, but the replicas stay stale from when that silence began.
         let member = &mut self.all[index];
         member.stale_since = member.stale_since.or(member.silent_since);
         member.heard = Some(now.tick);
         member.silent_since = None;
 
         // The phase never goes back, because a heartbeat may have been overtaken.
-        let before = member.peer.phase;
+        let previous_phase = member.peer.phase;
         let phase = match heartbeat {
-            Some(heartbeat) => before.max(heartbeat.phase),
-            None => before,
+            Some(heartbeat) => previous_phase.max(heartbeat.phase),
+            None => previous_phase,
         };
         // A member that does not receive this node's messages stays suspect, so that no writes are
         // forwarded to it.
@@ -580,7 +583,7 @@ impl Members {
             MemberState::Up
         };
         self.transitions.extend(member.set_status(state, phase));
-        if phase == Phase::Leaving && before != phase {
+        if phase == Phase::Leaving && previous_phase != Phase::Leaving {
             self.transitions
                 .extend(member.peer.incarnation.map(Transition::Leaving));
         }
@@ -648,7 +651,8 @@ impl Members {
 
             let is_silent_for_majority = self.is_silent_for_majority(member);
             let member = &mut self.all[index];
-            if !is_silent_for_majority && now.since(since) < ALONE_MILLIS {
+            let is_down = is_silent_for_majority || now.since(since) >= ALONE_MILLIS;
+            if !is_down {
                 member.peer.state = MemberState::Suspect;
                 continue;
             }

@@ -32,7 +32,8 @@ impl Members {
             }
         }
 
-        if !to.reports_silent.iter().any(|node| self.is_unknown(*node)) {
+        let misses_unknown_node = to.reports_silent.iter().any(|node| self.is_unknown(*node));
+        if !misses_unknown_node {
             return gossip;
         }
 
@@ -86,12 +87,14 @@ impl Members {
             // A report that this node did not ask for counts only if a silent member has a new id.
             let is_replaced =
                 member.contact().is_silent() && member.peer.id() != Some(incarnation.node);
-            if !requested.contains(&report.address) && !is_replaced {
+            let is_wanted = requested.contains(&report.address) || is_replaced;
+            if !is_wanted {
                 continue;
             }
 
-            let own_address = member.peer.address.clone();
-            let Some(member) = self.identify(&own_address, incarnation) else {
+            // Only another node hears the member, so here it is suspect, and silent from now on.
+            let member_address = member.peer.address.clone();
+            let Some(member) = self.identify(&member_address, incarnation) else {
                 continue;
             };
             member.heard = Some(now);

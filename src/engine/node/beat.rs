@@ -33,9 +33,9 @@ impl Node {
         instance: Option<Box<Instance>>,
     ) -> Result<Reply, NodeError> {
         let numbers = self.registry.numbers(service, client);
-        let published =
-            numbers.and_then(|(service, client)| self.registry.publisher(service, client));
-        let registered = published
+        let publisher = numbers
+            .and_then(|(service_no, client_no)| self.registry.publisher(service_no, client_no));
+        let registered = publisher
             .as_ref()
             .and_then(|publisher| publisher.instances().first());
         let (Some((service_no, client_no)), Some(registered)) = (numbers, registered) else {

@@ -257,17 +257,18 @@ impl Node {
 
         // Look for a write that happened while this one travelled. The clocks of two nodes differ a
         // little, so only a clearly later version counts.
-        let meanwhile =
-            valid.start + limits::STEADY_SKEW_MILLIS..steady + limits::STEADY_SKEW_MILLIS;
+        let travel_start = valid.start + limits::STEADY_SKEW_MILLIS;
+        let travel_end = steady + limits::STEADY_SKEW_MILLIS;
         let is_overtaken = self
             .distro
             .version(&id)
-            .is_some_and(|version| meanwhile.contains(&version.time));
+            .is_some_and(|version| (travel_start..travel_end).contains(&version.time));
         let is_heartbeat = matches!(write.what, WriteOperation::Beat(_));
         if steady > valid.end || (is_overtaken && !is_heartbeat) {
             return Err(NodeError::Late);
         }
 
+        // `replicate_change` reads `received`, and gives that time to the version of the write.
         self.received = Some(valid.start.min(steady));
         let reply = self.write(now, write);
         self.received = None;
@@ -401,6 +402,8 @@ impl Node {
                 .poll(now, &self.registry, &linked, messages);
         }
 
+        // A starting member may serve once Distro's digests match. Delay the digest, so that the
+        // member gets the health statuses first.
         for Member { peer, progress, .. } in &mut self.members.all {
             if peer.phase == Phase::Loading
                 && let Some(node) = peer.id()

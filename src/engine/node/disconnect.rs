@@ -88,7 +88,8 @@ impl Node {
         if self.is_in_doubt(client) {
             return Some(self.hold_after_pause(client));
         }
-        if !reason.expects_reconnect() && self.members.phase != Phase::Leaving {
+        let may_reconnect = reason.expects_reconnect() || self.members.phase == Phase::Leaving;
+        if !may_reconnect {
             return None;
         }
 

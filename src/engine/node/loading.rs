@@ -175,7 +175,8 @@ impl Node {
         if self.is_loading_due(now.tick) || self.may_replay_journal(now.tick) {
             self.replay_journal(now);
         }
-        if !self.has_replayed_journal() || !self.is_loading_due(now.tick) {
+        let is_loaded = self.has_replayed_journal() && self.is_loading_due(now.tick);
+        if !is_loaded {
             return;
         }
 
@@ -208,22 +209,26 @@ impl Node {
     /// member is awaited for the first half of `loading_limit`. The second half is left for
     /// exchanging journals with the other starting nodes.
     fn may_replay_journal(&self, now: Tick) -> bool {
-        let Some(Loading {
-            until,
-            grace_until,
-            is_dialing: true,
-            journal: Some(journal),
-        }) = &self.loading
-        else {
+        let Some(loading) = &self.loading else {
             return false;
         };
+        let Some(journal) = &loading.journal else {
+            return false;
+        };
+        if !loading.is_dialing {
+            return false;
+        }
         if journal.is_replaying {
             return true;
         }
 
-        let is_first_half = until.is_none_or(|until| now + self.loading_limit / 2 < until);
+        let is_first_half = match loading.until {
+            Some(until) => now + self.loading_limit / 2 < until,
+            // The time limit begins only when the cluster has admitted this node.
+            None => true,
+        };
         let awaits_silent = is_first_half && !self.others_serve();
-        let is_grace_over = now >= *grace_until;
+        let is_grace_over = now >= loading.grace_until;
 
         self.members.all.iter().all(|member| {
             let serves = member.peer.phase == Phase::Serving;
@@ -261,6 +266,7 @@ impl Node {
         let written_at = journal.at;
         let batch = journal.states.split_off(left);
 
+        // The downtime counts against the leases only if clients had another node to move to.
         let downtime = if self.others_serve() {
             Some(self.time_since(now, written_at))
         } else {
@@ -304,11 +310,13 @@ impl Node {
     /// matched, after a short wait if the remaining members can be left out, and otherwise at the
     /// limit. None if the node serves, waits to be admitted, or may not connect to the others yet.
     pub(super) fn loading_due(&self) -> Option<Tick> {
+        const AT_ONCE: Tick = Tick(0);
+
         let loading = self.loading.as_ref()?;
         if let Some(journal) = &loading.journal
             && journal.is_replaying
         {
-            return Some(Tick(0));
+            return Some(AT_ONCE);
         }
         if !loading.is_dialing {
             return None;
@@ -321,7 +329,7 @@ impl Node {
             return Some(until);
         }
 
-        let mut due = Tick(0);
+        let mut due = AT_ONCE;
         for member in &self.members.all {
             if member.replicas_verified.is_some() {
                 continue;

@@ -91,8 +91,10 @@ impl Node {
         }
         // Both versions must stem from the same write. A later write always wins.
         let theirs = state.version;
-        let ours = self.distro.version(&state.id);
-        if ours.is_none_or(|ours| ours.time != theirs.time) {
+        let Some(ours) = self.distro.version(&state.id) else {
+            return false;
+        };
+        if ours.time != theirs.time {
             return false;
         }
 
@@ -107,6 +109,7 @@ impl Node {
             return false;
         }
 
+        // This node heard the client last. Publish the local copy with a version above theirs.
         let node = self.cluster().this.node;
         let version = theirs.heard(self.clock.lock().issue(now, theirs.heard), node);
         self.distro.record_write(

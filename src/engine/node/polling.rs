@@ -54,13 +54,13 @@ impl Node {
             compression: Compression::None,
         };
 
-        let (service, client) = if let Some((service, client)) =
-            self.registry.numbers(&service, &client)
-            && let Some(subscription) = self.registry.subscriber(service, client)
+        let numbers = self.registry.numbers(&service, &client);
+        let (service_no, client_no) = if let Some((service_no, client_no)) = numbers
+            && let Some(subscription) = self.registry.subscriber(service_no, client_no)
             && subscription.subscriber == subscriber
         {
             // To subscribe again would cancel the push in flight.
-            (service, client)
+            (service_no, client_no)
         } else {
             self.change(now, Cause::Client, |registry| {
                 registry.connect(&client, Attributes::default());
@@ -69,8 +69,8 @@ impl Node {
         };
 
         let expiry = now.tick + limits::POLLED_MILLIS;
-        self.polling.add((service, client), now.tick, expiry);
-        Ok(self.answer(now, service, client, selection))
+        self.polling.add((service_no, client_no), now.tick, expiry);
+        Ok(self.answer(now, service_no, client_no, selection))
     }
 
     /// Handles the acknowledgement of a UDP push, and replies with the time since the change.

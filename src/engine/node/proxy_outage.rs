@@ -136,6 +136,7 @@ impl ProxyOutages {
             .due(proxy.clone())
             .unwrap_or(now + CORRELATION_MILLIS);
 
+        // Take the state of the proxy out, so that it can be put back with a later due time.
         let mut broken = match self.0.remove(proxy.clone()) {
             Some(failed @ ProxyState::Failed { .. }) => {
                 // The usual coming and going of subscribers must not prolong an outage for ever.

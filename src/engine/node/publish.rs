@@ -142,23 +142,24 @@ impl Node {
             beating,
             content,
         };
-        let (service, client) = self.change(now, Cause::of_write(client), |registry| {
+        let (service_no, client_no) = self.change(now, Cause::of_write(client), |registry| {
             registry.register(client, service, publication)
         })?;
 
         // SDKs deregister a part of a batch by registering the rest. The whole batch may still be
         // held from their last connection.
-        if is_batch && let Some(publisher) = self.registry.publisher(service, client) {
-            self.end_predecessors(now, service, &publisher);
+        if is_batch && let Some(publisher) = self.registry.publisher(service_no, client_no) {
+            self.end_predecessors(now, service_no, &publisher);
         }
 
         // The events of the registry cannot start or stop the heartbeat timer: a registration with
         // the same instances causes no event, but may differ in `beating`.
         if beating {
-            self.beats.watch(now.tick, service, client, &self.registry);
-            self.beats.confirm(service, client);
+            self.beats
+                .watch(now.tick, service_no, client_no, &self.registry);
+            self.beats.confirm(service_no, client_no);
         } else {
-            self.beats.forget(service, client);
+            self.beats.forget(service_no, client_no);
         }
         Ok(Reply::Done)
     }
@@ -208,11 +209,12 @@ impl Node {
         service: &ServiceKey,
         cause: Cause,
     ) -> Result<Reply, NodeError> {
+        // A client over HTTP has no connection. Any other client is refused without one.
         let is_address = client.is_address();
         if !is_address {
             self.registry.connected(client)?;
         }
-        let Some(numbers) = self.registry.numbers(service, client) else {
+        let Some((service_no, client_no)) = self.registry.numbers(service, client) else {
             return Ok(Reply::Deregistered(false));
         };
 
@@ -220,11 +222,10 @@ impl Node {
             self.remember_deregistration(now, client, service);
         }
 
-        let (service, client) = numbers;
         let was_registered = self.change(now, cause, |registry| {
-            let was_registered = registry.deregister(service, client);
+            let was_registered = registry.deregister(service_no, client_no);
             if is_address {
-                registry.disconnect_idle(client);
+                registry.disconnect_idle(client_no);
             }
             was_registered
         });

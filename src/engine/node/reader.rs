@@ -275,19 +275,19 @@ impl Reader {
         consumer: Option<&ClientId>,
         mut selection: Selection,
     ) -> Result<ListSnapshot, NodeError> {
-        let (service, stamp) = self
+        let (service_and_view, stamp) = self
             .views
             .stamped(service, |floor| self.clock.lock().stamp(now, floor));
-        let view = service.as_ref().map(|(_, view)| view);
+        let view = service_and_view.as_ref().map(|(_, view)| view);
         self.check_certain(view)?;
 
         if let Some(consumer) = consumer
-            && let Some((service, view)) = &service
+            && let Some((service, view)) = &service_and_view
         {
             self.views.note_query(now.tick, consumer, service, view);
             selection = self.views.select_for(consumer, view, selection);
         }
-        Ok(ListSnapshot::new(service, selection, stamp))
+        Ok(ListSnapshot::new(service_and_view, selection, stamp))
     }
 
     /// Encodes the instance list of a snapshot for a client, or takes the encoding from the cache,

@@ -29,6 +29,8 @@ impl Node {
             self.registry.advance(now.tick, state.version.heard);
         }
 
+        // An operator's override ends when the client removes the instance, but not when the
+        // instance is lost. Keep the overridden publication, to see below what was removed.
         let is_by_client = state.publication.is_some()
             || matches!(
                 state.ended,
@@ -54,11 +56,11 @@ impl Node {
         self.distro
             .record_replica(now.tick, state, location, &self.registry, &mut self.members);
 
-        if let Some(before) = overridden {
+        if let Some(overridden) = overridden {
             let cause = Cause::Reported(state.owner.node, None);
             let at = Some(state.version.time);
             self.change(now, cause, |registry| {
-                registry.end_overrides(service, &before, at);
+                registry.end_overrides(service, &overridden, at);
             });
         }
     }
@@ -95,10 +97,12 @@ impl Node {
             .registry
             .overlapping(service, &state.id.client, instances)
         {
-            let rank = self.steady_time(own.client.since);
+            let connected_at = self.steady_time(own.client.since);
+            let has_connection = !own.client.id.is_address();
             let is_hidden = own.publication.rank <= theirs.rank;
-            let connected_later = rank > theirs.rank + limits::STEADY_SKEW_MILLIS;
-            if !is_hidden || !connected_later || own.client.id.is_address() {
+            let connected_later = connected_at > theirs.rank + limits::STEADY_SKEW_MILLIS;
+            let is_wrongly_hidden = has_connection && is_hidden && connected_later;
+            if !is_wrongly_hidden {
                 continue;
             }
 
@@ -107,7 +111,7 @@ impl Node {
                 && self.distro.owns((service, client))
             {
                 let mut publication = own.publication.clone();
-                publication.rerank(rank);
+                publication.rerank(connected_at);
                 self.change(now, Cause::Heard, |registry| {
                     registry.replicate(&own.client.id, key, publication)
                 });

@@ -65,11 +65,11 @@ impl SelfPreservation {
         self.forget_expired(now);
 
         // The first expiry opens a window, and fixes the size that the percentage refers to.
-        if self
+        let has_open_window = self
             .windows
             .get(service)
-            .is_none_or(|window| window.end() <= now)
-        {
+            .is_some_and(|window| now < window.end());
+        if !has_open_window {
             let window = Window {
                 since: now,
                 before: total,
@@ -82,12 +82,12 @@ impl SelfPreservation {
 
         let exceeds_share = (window.gone + count) * 100 > window.before * usize::from(share);
         if exceeds_share {
-            let since = match window.held {
+            let first_held = match window.held {
                 Some((first_held, _)) => first_held,
                 None => now,
             };
-            window.held = Some((since, now));
-            if now.since(since) < limits::SELF_PRESERVATION_MILLIS {
+            window.held = Some((first_held, now));
+            if now.since(first_held) < limits::SELF_PRESERVATION_MILLIS {
                 self.held += 1;
                 return false;
             }

@@ -47,14 +47,15 @@ impl Node {
             attributes,
             compression,
         };
-        let (service, client) = self.change(now, Cause::Client, |registry| {
+        let (service_no, client_no) = self.change(now, Cause::Client, |registry| {
             registry.subscribe(client, service, subscriber)
         })?;
 
+        // The client may ignore this list, if it has a later timestamp from an unreachable member.
         if !self.members.are_all_current() {
-            self.push.plan_refresh(now.tick, service, client);
+            self.push.plan_refresh(now.tick, service_no, client_no);
         }
-        Ok(self.answer(now, service, client, selection))
+        Ok(self.answer(now, service_no, client_no, selection))
     }
 
     /// Ends a client's subscription to a service, if it has one, and replies with the list.
@@ -66,21 +67,23 @@ impl Node {
         service: &ServiceKey,
         clusters: &str,
     ) -> Result<Reply, NodeError> {
-        let number = self.registry.connected(client)?;
-        if let Some(service) = self.registry.find(service) {
-            self.end_subscription(now, service, number);
+        let client_no = self.registry.connected(client)?;
+        if let Some(service_no) = self.registry.find(service) {
+            self.end_subscription(now, service_no, client_no);
         }
 
         let selection = Selection {
             filter: ClusterFilter::parse(clusters),
             ..Selection::default()
         };
-        let (service, stamp) = self
+        let (service_and_view, stamp) = self
             .registry
             .views()
             .stamped(service, |floor| self.clock.lock().stamp(now, floor));
         Ok(Reply::Snapshot(ListSnapshot::new(
-            service, selection, stamp,
+            service_and_view,
+            selection,
+            stamp,
         )))
     }
 

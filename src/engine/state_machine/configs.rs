@@ -100,7 +100,7 @@ impl Edit<'_> {
             config.attributes.data_key = previous.attributes.data_key.clone();
         }
 
-        // The empty name stands for the config itself.
+        // Check the data key against all gray releases, and the config itself (the empty name).
         let gray_names = self.gray_names(&config.key);
         let names = gray_names.iter().map(|name| name.as_str()).chain([""]);
         let stored = names.filter_map(|name| self.known_config(&config.key, name));
@@ -240,27 +240,24 @@ impl Edit<'_> {
         // Gray releases are counted apart, so that trying them never removes the version to go back
         // to.
         let by_age = &self.state.former.by_age;
-        let excess = self
-            .state
-            .former_configs(&key)
-            .filter(|until| {
-                by_age
-                    .get(until)
-                    .is_some_and(|entry| entry.is_gray == is_gray)
-            })
-            .nth_back(limits::FORMER_CONFIGS);
-        if let Some(oldest) = excess {
+        let same_kind = self.state.former_configs(&key).filter(|revision| {
+            by_age
+                .get(revision)
+                .is_some_and(|entry| entry.is_gray == is_gray)
+        });
+        let beyond_limit = same_kind.rev().nth(limits::FORMER_CONFIGS);
+        if let Some(oldest) = beyond_limit {
             self.remove(CommittedKey::FormerConfig(key, oldest));
         }
 
         // The history of all configs together is limited too. The oldest versions go first.
         while self.state.former.bytes > limits::FORMER_CONFIG_BYTES {
-            let Some((until, FormerEntry { key, .. })) =
+            let Some((revision, FormerEntry { key, .. })) =
                 self.state.former.by_age.get_min().cloned()
             else {
                 return;
             };
-            self.remove(CommittedKey::FormerConfig(key, until));
+            self.remove(CommittedKey::FormerConfig(key, revision));
         }
     }
 }

@@ -77,7 +77,9 @@ impl Watched {
     fn apply(&mut self, event: WatchEvent) {
         match event {
             WatchEvent::Reset => {
-                self.resets += usize::from(self.state.is_some());
+                if self.state.is_some() {
+                    self.resets += 1;
+                }
                 self.services.clear();
             }
             WatchEvent::Service(service, view) => {

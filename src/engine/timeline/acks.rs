@@ -60,6 +60,18 @@ struct AckWait {
     ack_state: AckState,
 }
 
+impl AckWait {
+    /// Whether the node still waits.
+    fn is_open(&self) -> bool {
+        self.last.is_none()
+    }
+
+    /// Whether the wait is over, and was only about revisions before `time`.
+    fn ended_before(&self, time: HybridTime) -> bool {
+        self.last.is_some_and(|last| last < time)
+    }
+}
+
 /// The waits by node and service, the oldest first.
 #[derive(Default)]
 pub(super) struct AckWaits(BTreeMap<(CompactString, Option<Arc<ServiceKey>>), Vec<AckWait>>);
@@ -69,9 +81,10 @@ impl AckWaits {
     /// about pushes, and so does not belong in the timeline.
     pub(super) fn follow(&mut self, node: &CompactString, event: &Event) -> bool {
         match event.kind {
+            // A push begins a wait, which replaces the open one.
             EventKind::Pushed { revision } => {
                 let waits = self.waits_mut(node, event);
-                waits.pop_if(|wait| wait.last.is_none());
+                waits.pop_if(|wait| wait.is_open());
                 waits.push(AckWait {
                     first: revision,
                     last: None,
@@ -87,7 +100,7 @@ impl AckWaits {
                 missed,
             } => {
                 let waits = self.waits_mut(node, event);
-                let first = match waits.pop_if(|wait| wait.last.is_none()) {
+                let first = match waits.pop_if(|wait| wait.is_open()) {
                     Some(open) => open.first,
                     None => revision,
                 };
@@ -138,16 +151,14 @@ impl AckWaits {
             return None;
         }
 
-        // At each node, the first wait that did not end before the event is about it, if it began
-        // soon enough.
+        // At each node, the event belongs to the first wait that did not end before the event,
+        // provided that this wait began soon enough.
         let mut states = Vec::new();
         for (node, recorded) in &moment.seen {
             let Some(waits) = self.0.get(&(node.clone(), moment.service.clone())) else {
                 continue;
             };
-            let wait = waits
-                .iter()
-                .find(|wait| wait.last.is_none_or(|last| last >= *recorded));
+            let wait = waits.iter().find(|wait| !wait.ended_before(*recorded));
             if let Some(wait) = wait
                 && wait.first.millis() <= recorded.millis() + PUSHED_WITHIN
             {

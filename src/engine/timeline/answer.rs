@@ -51,19 +51,19 @@ pub struct InstanceState {
 }
 
 /// The summary of `roster explain`: one text for each instance, with its state and the reason,
-/// missing instances first. Instances beyond the first 20 are only counted. `now` has the
+/// missing instances first. Instances beyond the first 20 are only counted. `present` has the
 /// registered instances. `asked` filters nothing: it only words the answer if there is no instance
 /// at all.
 pub fn answer(
     asked: &ExplainScope,
     timeline: &Timeline,
-    now: &BTreeMap<InstanceKey, InstanceState>,
+    present: &BTreeMap<InstanceKey, InstanceState>,
 ) -> Vec<String> {
     let language = timeline.language;
     let mut missing: Vec<_> = timeline
         .ends()
         .iter()
-        .filter(|(place, _)| !now.contains_key(place))
+        .filter(|(place, _)| !present.contains_key(place))
         .collect();
     missing.sort_by_key(|(_, end)| std::cmp::Reverse(end.at));
 
@@ -71,7 +71,7 @@ pub fn answer(
     for (place, end) in missing {
         texts.push(describe_missing(timeline, place, end));
     }
-    for (place, shown) in now {
+    for (place, shown) in present {
         texts.push(describe_present(timeline, place, shown));
     }
 

@@ -127,14 +127,15 @@ impl RegistrationReplay {
 
         let at = moment.clock();
         if let EventKind::Ended { cause, .. } = &moment.kind {
-            // A node that lags behind may also end an older registration.
             let is_final = !cause.origin().0.is_replicated();
-            let latest = self.ended.entry(key).or_default();
-            *latest = EndedRegistration {
+            let ended = EndedRegistration {
                 published,
                 is_final,
-            }
-            .max(*latest);
+            };
+            // Keep the latest, because a node that lags behind may also end an older registration.
+            let latest = self.ended.entry(key).or_default();
+            *latest = ended.max(*latest);
+
             if registrations.is_empty() {
                 let why = InstanceEndReason::Ended(cause.clone());
                 self.ends.insert(instance, InstanceEnd { at, why });

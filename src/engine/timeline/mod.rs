@@ -103,6 +103,7 @@ impl Timeline {
                 events.push((source.address.clone(), event));
             }
         }
+        // Events from a clock that was behind go last, so that another node's record sets the time.
         events.sort_by_key(|(_, event)| (is_before_its_cause(event), event.at));
 
         // Pushes and acks are not shown by themselves, but with the changes that they are about.

@@ -18,6 +18,7 @@ pub(super) fn person(language: Language, by: Option<&Requester>) -> String {
 pub fn describe_operation(language: Language, kind: &EventKind) -> Option<String> {
     let who = person(language, kind.requester());
     Some(match kind {
+        // An override that ended without a request.
         EventKind::Set {
             value: None,
             by: None,
