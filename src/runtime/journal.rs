@@ -279,14 +279,13 @@ fn read_record(file: &mut impl BufRead) -> io::Result<Option<Vec<u8>>> {
     let length = u32::from_be_bytes(length);
     file.by_ref().take(length.into()).read_to_end(&mut record)?;
 
-    if length > 0
-        && record.len() == length as usize
-        && crc32fast::hash(&record) == u32::from_be_bytes(crc)
-    {
+    let is_complete = length > 0 && record.len() == length as usize;
+    if is_complete && crc32fast::hash(&record) == u32::from_be_bytes(crc) {
         return Ok(Some(record));
     }
 
-    // After a power cut the file may end with zeros.
+    // A bad last record is an interrupted write, and any other is damage. A length of 0 counts as
+    // the end, because after a power cut the file may end with zeros.
     let is_last = length == 0 || file.fill_buf()?.is_empty();
     if is_last {
         return Err(ErrorKind::UnexpectedEof.into());

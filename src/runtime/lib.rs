@@ -396,6 +396,8 @@ impl Runtime {
                 () = tokio::time::sleep(CEILING_PERIOD) => {}
                 () = self.ceiling_requested.notified() => {}
             }
+
+            // Unrelated to the ceiling: the cache of encoded lists also needs a periodic call.
             self.reader.views().forget_unread(self.clock.tick());
 
             let runtime = self.clone();

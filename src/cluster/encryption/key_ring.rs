@@ -81,6 +81,7 @@ impl KeyRing {
                 continue;
             };
 
+            // Invalid Base64 gives no bytes, and so fails like any secret of the wrong length.
             let bytes = BASE64_STANDARD.decode(secret).unwrap_or_default();
             let Ok(bytes) = bytes.try_into() else {
                 return Err(KeyFileError::Damaged(path.to_owned(), number));

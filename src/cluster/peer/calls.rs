@@ -82,7 +82,7 @@ where
     C: Service<Uri, Response = TokioIo<S>, Error: Into<BoxError>> + Clone,
     S: AsyncRead + AsyncWrite + Unpin,
 {
-    let mut refusal = None;
+    let mut first_error = None;
     for method in credentials.methods() {
         let socket = connector
             .clone()
@@ -92,8 +92,8 @@ where
 
         match credentials.as_caller(method, socket.into_inner()).await {
             Ok((socket, node)) => return Ok((TokioIo::new(socket), node)),
-            Err(error) => refusal = refusal.or(Some(error)),
+            Err(error) => first_error = first_error.or(Some(error)),
         }
     }
-    Err(refusal.expect("there is at least one method").into())
+    Err(first_error.expect("there is at least one method").into())
 }

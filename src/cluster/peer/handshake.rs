@@ -36,7 +36,7 @@ use tonic::{Code, Status};
 
 use crate::peer::{
     IDLE_TIMEOUT, PeerSettings,
-    tls::{PeerSocket, PeerStream, PeerTls, PeerTlsError, check_caller},
+    tls::{PeerSocket, PeerStream, PeerTls, PeerTlsError, check_caller_certificate},
 };
 
 /// The maximum number of bytes of a step. HTTP and TLS begin with bytes that would be a greater
@@ -305,7 +305,7 @@ impl NodeCredentials {
         S: AsyncRead + AsyncWrite + Unpin,
     {
         let caller = receive_hello(socket).await?;
-        check_caller(socket)?;
+        check_caller_certificate(socket)?;
         let node = self.check(&caller)?;
         let listener = self.hello()?;
         send(socket, Step::Hello(listener.clone())).await?;

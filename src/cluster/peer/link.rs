@@ -129,7 +129,7 @@ struct DownOnDrop<'a>(&'a PeerLink);
 impl Drop for DownOnDrop<'_> {
     fn drop(&mut self) {
         self.0.up.lock().take();
-        self.0.gauge(0.0);
+        self.0.set_link_metric(0.0);
     }
 }
 
@@ -152,12 +152,12 @@ impl PeerLink {
     /// Sets the metric of this link to NaN, which says that the member was removed. Does not close
     /// the stream.
     pub(super) fn forget(&self) {
-        self.gauge(f64::NAN);
+        self.set_link_metric(f64::NAN);
     }
 
     /// Sets the metric of this link: 1 if it is up, 0 if it is down, and NaN if the member was
     /// removed.
-    fn gauge(&self, up: f64) {
+    fn set_link_metric(&self, up: f64) {
         ::metrics::gauge!(names::PEER_LINK, "peer" => self.address.to_string()).set(up);
     }
 
@@ -213,7 +213,7 @@ impl PeerLink {
         D: Fn() -> F,
         F: Future<Output = Result<(Incarnation, PeerChannelClient), LinkError>>,
     {
-        self.gauge(0.0);
+        self.set_link_metric(0.0);
         let mut pause = FIRST_PAUSE;
         loop {
             let began = Instant::now();
@@ -302,7 +302,7 @@ impl PeerLink {
         });
         let _down = DownOnDrop(self);
 
-        self.gauge(1.0);
+        self.set_link_metric(1.0);
         let address = self.address.clone();
         feed_node(core, Input::Linked { address, peer });
         tracing::info!(peer = %self.address, id = %peer.node, "connected to a member");

@@ -359,7 +359,7 @@ impl Peers {
 
         // With two streams each would replace the other, again and again.
         for other in self.links().iter() {
-            if other.peer().is_some_and(|other| other.node == peer.node) {
+            if other.peer().is_some_and(|linked| linked.node == peer.node) {
                 return Err(LinkError::SameNode(other.address.clone()));
             }
         }

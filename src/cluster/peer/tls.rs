@@ -131,7 +131,7 @@ impl PeerTls {
     }
 
     /// Does the server side of the TLS handshake. That only proves that the caller has some
-    /// certificate from the cluster's CA; [`check_caller`] checks that it is for a node.
+    /// certificate from the cluster's CA; [`check_caller_certificate`] checks that it is a node's.
     pub(super) async fn answer<S>(&self, socket: S) -> Result<TlsStream<S>, HandshakeError>
     where
         S: AsyncRead + AsyncWrite + Unpin,
@@ -142,7 +142,7 @@ impl PeerTls {
 }
 
 /// Fails unless the caller's certificate was issued for a node. A connection without TLS passes.
-pub(super) fn check_caller<S>(socket: &PeerStream<S>) -> Result<(), PeerTlsError> {
+pub(super) fn check_caller_certificate<S>(socket: &PeerStream<S>) -> Result<(), PeerTlsError> {
     let Either::Right(tls) = socket else {
         return Ok(());
     };

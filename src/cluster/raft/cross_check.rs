@@ -50,10 +50,12 @@ impl RunningRaft {
             return false;
         }
 
-        // After a snapshot, the applied state may reach further than the log.
+        // After a snapshot, the applied state may reach further than the log. `None` means no
+        // entry, and is less than any index.
         let applied_index = applied.map(|last| last.index);
         let log_index = log.last().map(|last| last.index);
-        if applied_index.max(log_index) < acknowledged {
+        let has_lost_entries = applied_index.max(log_index) < acknowledged;
+        if has_lost_entries {
             self.signals.stop(StopReason::RolledBack);
             return false;
         }
@@ -263,10 +265,12 @@ fn find_missing_quorum(
             missing.push(member);
         }
     }
-    if missing.len() * 2 < members.voter_ids().count() {
+    let has_quorum = missing.len() * 2 < members.voter_ids().count();
+    if has_quorum {
         return None;
     }
 
+    // A missing voter whose address answers with another disk id has lost its data directory.
     let mut emptied = Vec::new();
     for other in answers {
         let has_new_disk = missing

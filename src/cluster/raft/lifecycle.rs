@@ -387,6 +387,8 @@ impl Group {
         store: &Store,
     ) -> Result<(), Box<dyn Error + Send + Sync>> {
         let file = self.identity_file();
+        // The store and the identity file each get a marker at the first start. If only the file
+        // has it, the store was emptied since.
         let is_owned = store.value(OWNED)?.is_some();
         if file.is_used()? {
             if !is_owned {

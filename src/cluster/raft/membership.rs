@@ -131,10 +131,10 @@ impl Group {
         deadline: Instant,
     ) -> Result<u64, MemberChangeError> {
         let running = self.running()?;
-        if running
+        let is_leader = running
             .leader()
-            .is_none_or(|(id, _)| id != running.identity.id)
-        {
+            .is_some_and(|(id, _)| id == running.identity.id);
+        if !is_leader {
             return Err(MemberChangeError::NotLeader);
         }
 
@@ -424,7 +424,8 @@ impl Group {
             ));
         }
 
-        // Ask all members at once, and stop as soon as enough have answered.
+        // The change needs a quorum of the voters both before and after it. Ask all members at
+        // once, and stop as soon as enough have answered.
         let others = running.other_addresses();
         let mut answers: FuturesUnordered<_> =
             others.iter().map(|address| self.node_at(address)).collect();

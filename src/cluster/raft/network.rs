@@ -207,6 +207,8 @@ impl RaftNetworkV2<TypeConfig> for MemberConnection {
         rpc: AppendEntriesRequest<TypeConfig>,
         _: RPCOption,
     ) -> Result<AppendResult<TypeConfig>, RPCError<TypeConfig>> {
+        // With this index the member notices if it has lost entries. Only what it has acknowledged
+        // under the current vote counts.
         let acknowledged = match *self.acknowledged.lock() {
             Some((vote, index)) if vote == rpc.vote => Some(index),
             _ => None,
@@ -242,14 +244,14 @@ impl RaftNetworkV2<TypeConfig> for MemberConnection {
         };
         let answer = self.finish(answer).await?;
 
-        let last = match rpc.entries.last() {
+        let last_sent = match rpc.entries.last() {
             Some(entry) => Some(entry.log_id),
             None => rpc.prev_log_id,
         };
-        let result =
-            decode_append(answer, rpc.prev_log_id, last).map_err(|illegal| illegible(&illegal))?;
-        if let Ok(last) = result {
-            self.acknowledge(rpc.vote, last);
+        let result = decode_append(answer, rpc.prev_log_id, last_sent)
+            .map_err(|illegal| illegible(&illegal))?;
+        if let Ok(last_matched) = result {
+            self.acknowledge(rpc.vote, last_matched);
         }
         Ok(result)
     }
@@ -319,8 +321,8 @@ impl MemberConnection {
             pre,
         };
 
-        let vote = |mut client: MemberClient| async move { client.vote(message).await };
-        let answer = self.control.hedged(&self.member.address, vote).await;
+        let ask = |mut client: MemberClient| async move { client.vote(message).await };
+        let answer = self.control.hedged(&self.member.address, ask).await;
         let answer = self.finish(answer).await?;
 
         let vote = decode_vote(answer.vote).map_err(|illegal| illegible(&illegal))?;
@@ -351,6 +353,7 @@ impl MemberConnection {
             })
             .await;
 
+        // The member received a damaged snapshot. If the file here is the cause, no retry helps.
         if let Err(status) = &answer
             && status.code() == Code::DataLoss
             && matches!(off_thread(move || file.is_intact()).await, Ok(false))

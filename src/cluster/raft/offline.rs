@@ -306,16 +306,7 @@ async fn recover_damaged(
     DataTooOld::check(saved.applied.state.version())
         .map_err(|error| StoreError::TooOld(dir.to_owned(), error))?;
 
-    let mut gaps = Vec::new();
-    for gap in &saved.lost {
-        let last = gap.end - 1;
-        if gap.start == last {
-            gaps.push(last.to_string());
-        } else {
-            gaps.push(format!("{} to {last}", gap.start));
-        }
-    }
-
+    let gaps: Vec<String> = saved.lost.iter().map(describe_gap).collect();
     let mut lines = vec![
         format!("{} is damaged. This can be read:", dir.display()),
         BackupContents::of(&saved.applied.state).to_string(),
@@ -354,6 +345,16 @@ async fn recover_damaged(
         ));
     }
     Ok(lines.join("\n"))
+}
+
+/// Formats a range of lost log entries as "7" or "7 to 9".
+fn describe_gap(gap: &std::ops::Range<u64>) -> String {
+    let last = gap.end - 1;
+    if gap.start == last {
+        last.to_string()
+    } else {
+        format!("{} to {last}", gap.start)
+    }
 }
 
 /// A membership whose only member, and only voter, is this node.

@@ -176,10 +176,12 @@ impl Consensus for Group {
 
         // Without a leader the backup is made all the same, because it may be the last copy.
         let confirmed = self.confirm_current().await;
-        let applied = match self.applied().map(|shared| shared.current()) {
-            Some(applied) if applied.meta.last_log_id.is_some() => applied,
-            _ => return Err(self.not_ready()),
+        let Some(applied) = self.applied().map(|shared| shared.current()) else {
+            return Err(self.not_ready());
         };
+        if applied.meta.last_log_id.is_none() {
+            return Err(self.not_ready());
+        }
 
         let problems = self.problems.lock();
         let warning = match problems.iter().find(|problem| problem.stops_serving()) {
@@ -234,6 +236,7 @@ impl Group {
                     Attempt::Refused(BEHIND.into())
                 }
                 Ok(Some(Err(failed))) => failed,
+                // The async runtime is stopping, or no leader has answered by the deadline.
                 Ok(None) | Err(_) => Attempt::NotLeader(None),
             };
 
@@ -346,23 +349,24 @@ impl Group {
     ) -> Result<Outcome, GroupError> {
         // A retry would send the same bytes again, and add them to the log again. So a large
         // proposal gets the time for them.
-        let transfer = Duration::from_millis(command.len() as u64 / BYTES_PER_MILLISECOND);
+        let transfer_time = Duration::from_millis(command.len() as u64 / BYTES_PER_MILLISECOND);
         let mut pause = FIRST_PAUSE;
-        let mut maybe_proposed = None;
+        let mut why_unknown = None;
 
         loop {
-            let attempt_deadline = deadline.min(Instant::now() + ATTEMPT_TIMEOUT) + transfer;
+            let attempt_deadline = deadline.min(Instant::now() + ATTEMPT_TIMEOUT) + transfer_time;
             let reason = match self.attempt(command, attempt_deadline).await {
                 Attempt::Committed(Outcome::Late, _) => {
                     return Err(GroupError::Unknown(LATE.into()));
                 }
                 Attempt::Committed(outcome, index) => {
                     tracing::trace!(index, "the proposal is committed");
-                    self.wait_until_applied(index, deadline + transfer).await?;
+                    self.wait_until_applied(index, deadline + transfer_time)
+                        .await?;
                     return Ok(outcome);
                 }
                 Attempt::Unknown(why) => {
-                    maybe_proposed = Some(why.clone());
+                    why_unknown = Some(why.clone());
                     why
                 }
                 other => other.to_string(),
@@ -371,7 +375,7 @@ impl Group {
             // After one attempt with an unknown outcome, no later refusal proves that nothing
             // has changed.
             if self.is_out() || Instant::now() + pause >= deadline {
-                return Err(match maybe_proposed {
+                return Err(match why_unknown {
                     Some(why) => GroupError::Unknown(why),
                     None => self.unavailable(&reason),
                 });

@@ -51,8 +51,10 @@ impl Group {
         loop {
             if let Some(source) = self.find_source(group).await {
                 *self.replica_source.lock() = Some(source.clone());
-                let Err(status) = self.replicate_from(&source).await else {
-                    return self.set_removed();
+                let status = match self.replicate_from(&source).await {
+                    // Replication ends without an error only when this node is no longer a member.
+                    Ok(()) => return self.set_removed(),
+                    Err(status) => status,
                 };
                 *self.replica_source.lock() = None;
                 tracing::debug!(leader = %source.address, %status, "cannot fetch entries");
@@ -81,7 +83,7 @@ impl Group {
             }
         }
         addresses.remove(&self.address());
-        let configured = addresses.len() + 1;
+        let nodes_with_this_one = addresses.len() + 1;
 
         let mut foreign = BTreeSet::new();
         let mut answers: FuturesUnordered<_> = addresses
@@ -98,6 +100,7 @@ impl Group {
 
             let is_own_group = match group {
                 Some(group) => group == identity.group,
+                // The group id is lost. An open link shows that the node accepts this one.
                 None => members
                     .iter()
                     .any(|member| member.peer.listed_address == asked && member.linked),
@@ -109,10 +112,12 @@ impl Group {
                 continue;
             }
 
-            // The cause of the failure may be an entry of a newer release. Then the server stops
-            // this node.
+            // Raft may have failed here on an entry of a newer release. Then this check tells the
+            // server to stop this node.
             self.check_binary(other.version).ok()?;
-            if other.leader == other.address && !other.is_leaderless {
+
+            let leads_with_quorum = other.leader == other.address && !other.is_leaderless;
+            if leads_with_quorum {
                 return Some(ReplicaSource {
                     identity,
                     address: other.address,
@@ -120,7 +125,7 @@ impl Group {
             }
         }
 
-        if foreign.len() * 2 >= configured {
+        if foreign.len() * 2 >= nodes_with_this_one {
             self.set_problems(vec![GroupProblem::SeparateCluster(Vec::from_iter(foreign))]);
         }
         None

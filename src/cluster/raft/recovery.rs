@@ -40,8 +40,8 @@ struct Availability {
 
 pub(super) struct Recovery {
     availability: watch::Sender<Availability>,
-    /// When this node last found a leader.
-    leader_found: Mutex<Instant>,
+    /// When the timeout for finding a leader was last restarted.
+    leader_timeout_start: Mutex<Instant>,
     /// Whether another node has said that it has data of a group.
     group_found: AtomicBool,
 }
@@ -50,7 +50,7 @@ impl Default for Recovery {
     fn default() -> Self {
         Self {
             availability: watch::Sender::default(),
-            leader_found: Mutex::new(Instant::now()),
+            leader_timeout_start: Mutex::new(Instant::now()),
             group_found: AtomicBool::new(false),
         }
     }
@@ -89,8 +89,8 @@ impl Recovery {
 
     /// Restarts the timeout after which a starting node gives up finding a leader, and serves the
     /// data that it has.
-    fn found_leader(&self) {
-        *self.leader_found.lock() = Instant::now();
+    fn restart_leader_timeout(&self) {
+        *self.leader_timeout_start.lock() = Instant::now();
     }
 }
 
@@ -169,13 +169,13 @@ impl Group {
             if let Ok(read) = self.read_index().await {
                 target.get_or_insert(read);
                 led_at = Instant::now();
-                self.recovery.found_leader();
+                self.recovery.restart_leader_timeout();
             } else if self.is_receiving_first_data() {
                 led_at = Instant::now();
-                self.recovery.found_leader();
+                self.recovery.restart_leader_timeout();
             } else if self.is_joining() {
                 // A joining node has no data of its own to fall back on, so it keeps waiting.
-                self.recovery.found_leader();
+                self.recovery.restart_leader_timeout();
             }
 
             if timeout(PAUSE, reach_target(&mut target)).await.is_ok() {
@@ -195,8 +195,9 @@ impl Group {
     /// Decides what a node serves that has not caught up yet, by how long it has been without a
     /// leader. `led_at` is its last contact with one.
     fn check_recovery_timeout(&self, led_at: Instant) {
-        let has_leader = self.recovery.leader_found.lock().elapsed() < self.settings.recovery;
-        if !has_leader && self.recovery.availability.borrow().is_catching_up {
+        let keeps_waiting =
+            self.recovery.leader_timeout_start.lock().elapsed() < self.settings.recovery;
+        if !keeps_waiting && self.recovery.availability.borrow().is_catching_up {
             tracing::warn!(
                 "no leader found: persistent instances are shown as they were when this node \
                  stopped"
@@ -208,10 +209,12 @@ impl Group {
             }
         }
 
+        // A joining node restarts its timeout even without a leader, so only `led_at` tells for how
+        // long it has had none.
         let is_stalled =
-            has_leader && led_at.elapsed() >= self.settings.recovery && self.is_joining();
+            keeps_waiting && led_at.elapsed() >= self.settings.recovery && self.is_joining();
         self.change_availability(|now| {
-            now.is_catching_up = has_leader;
+            now.is_catching_up = keeps_waiting;
             now.is_stalled = is_stalled;
         });
     }

@@ -159,18 +159,21 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
         // durable before a restart can find the snapshot.
         self.applied.settle().await?;
 
-        let (state, read) =
+        let (state, loaded_meta) =
             off_thread(move || snapshot.load("the snapshot of the leader")).await??;
 
         // Only the announced snapshot is stored. It must then be the newest one in the store.
-        let mut is_as_announced = read == *meta;
+        let mut is_as_announced = loaded_meta == *meta;
         if is_as_announced {
-            let (newest, _) = self.snapshots.write(state.clone(), read.clone()).await?;
+            let (newest, _) = self
+                .snapshots
+                .write(state.clone(), loaded_meta.clone())
+                .await?;
             is_as_announced = newest == *meta;
         }
         if !is_as_announced {
             let what = format!(
-                "its last entry or its members differ from what the leader announced: {read}"
+                "its last entry or its members differ from what the leader announced: {loaded_meta}"
             );
             return Err(StoreError::Snapshot {
                 from: "the snapshot of the leader".into(),
@@ -180,7 +183,10 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
         }
 
         let applied = self.applied.clone();
-        let new = AppliedState { state, meta: read };
+        let new = AppliedState {
+            state,
+            meta: loaded_meta,
+        };
         let shared = self.shared.clone();
         let listener = self.listener.clone();
         // Comparing, showing and freeing a whole state may take seconds.

@@ -127,8 +127,12 @@ impl Group {
             Participation::Removed => ("removed", "the group removed this node".into(), None),
         };
 
-        if member.as_ref().is_none_or(MemberStatus::is_led) {
-            // With a leader, or without Raft, the last finding about the quorum is outdated.
+        // With a leader, or without Raft, the last finding about the quorum is outdated.
+        let is_quorum_finding_outdated = match &member {
+            Some(member) => member.is_led(),
+            None => true,
+        };
+        if is_quorum_finding_outdated {
             problems.retain(|problem| {
                 !matches!(
                     problem,

@@ -103,13 +103,13 @@ impl Group {
     pub(super) async fn follow_version(&self, running: &RunningRaft) -> String {
         let mut version = ClusterVersion::FIRST;
         loop {
-            let previous = running.shared.version();
+            let applied_before_wait = running.shared.version();
             let had_data = running.shared.current().state.count() > 0;
             version = running.shared.version_after(version).await;
 
             // Only an upgrade is worth a message: neither the version that the store had at the
             // start, nor the first raise of a new cluster, nor the log that a new member receives.
-            let is_upgrade = version > previous && had_data && running.has_joined();
+            let is_upgrade = version > applied_before_wait && had_data && running.has_joined();
 
             // The version is noted even if it is too new, so that this binary does not start again.
             let dir = self.bootstrap.dir.clone();
@@ -117,13 +117,13 @@ impl Group {
             if let Err(error) = self.check_binary(version) {
                 return error.to_string();
             }
-            let is_replay = match noted {
-                Ok(Ok(has_changed)) => !has_changed,
+            let is_newly_noted = match noted {
+                Ok(Ok(has_changed)) => has_changed,
                 Ok(Err(error)) => return error.to_string(),
                 Err(panic) => return panic.to_string(),
             };
 
-            if is_upgrade && !is_replay {
+            if is_upgrade && is_newly_noted {
                 tracing::info!(
                     version = version.0,
                     "the cluster version was raised; older releases cannot join any more"

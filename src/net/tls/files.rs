@@ -203,6 +203,7 @@ impl Renewal {
             Err(error) => error,
         };
 
+        // Count how many checks in a row have found this same error. Only the second reports it.
         let text = error.to_string();
         if self.failure != text {
             self.failure = text;

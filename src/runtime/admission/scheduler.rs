@@ -86,6 +86,7 @@ impl Scheduler {
             party,
             granted,
         };
+        // `granted` is `Some` only while the request waits in the queue.
         if let Some(granted) = &mut permit.granted {
             granted.await.expect("each waiter is granted a permit");
         }

@@ -122,11 +122,13 @@ impl Budget {
             None => self.begin(connection, party()),
         };
 
-        let more = bytes.min(self.connection).saturating_sub(reserved.bytes);
-        reserved.bytes += more;
-        if connection.fetch_add(more, Relaxed) + more > self.connection {
+        let connection_limit = self.connection;
+        let added = bytes.min(connection_limit).saturating_sub(reserved.bytes);
+        reserved.bytes += added;
+        let connection_total = connection.fetch_add(added, Relaxed) + added;
+        if connection_total > connection_limit {
             Self::count_refusal("connection");
-            return Err(BudgetError::Connection(self.connection));
+            return Err(BudgetError::Connection(connection_limit));
         }
 
         if !reserved.share.resize(bytes.min(reserved.limit)) {

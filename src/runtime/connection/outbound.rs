@@ -148,6 +148,7 @@ fn encode(push: &Push) -> (&'static str, BodyParts) {
             batch,
         }) => wire::notify_names(id, pattern, names, *initial, *batch),
         PushContent::Names(FuzzyUpdate::Complete(pattern)) => {
+            // An initial batch, 1 of 1, without names ends the initial synchronization.
             wire::notify_names(id, pattern, &[], true, (1, 1))
         }
         PushContent::Names(FuzzyUpdate::Changed { name, exists }) => {

@@ -357,7 +357,8 @@ impl Connections {
             return log_push(&push, "dropped");
         };
 
-        // The first push starts the time within which the client must acknowledge one.
+        // The first push starts the time within which the client must acknowledge one. 0 means no
+        // push so far. `fetch_max` keeps the `u64::MAX` that a concurrent ack may have stored.
         if connection.first_ack_due.load(Ordering::Relaxed) == 0 {
             connection.first_ack_due.fetch_max(
                 (self.runtime.clock().tick() + FIRST_ACK_MILLIS).0,
@@ -383,6 +384,7 @@ impl Connections {
     pub fn acked(&self, connection: &Connection, request_id: Option<u64>, success: bool) {
         let now = self.runtime.clock().tick();
         let push = request_id.and_then(request_id::push_of);
+        // An id that belongs to no push is that of a control message.
         if let Some(id) = request_id
             && push.is_none()
         {
@@ -400,6 +402,7 @@ impl Connections {
         );
         connection.touch(now);
         if success {
+            // The client has shown that it handles pushes, so its first ack is never due again.
             connection.first_ack_due.store(u64::MAX, Ordering::Relaxed);
         }
         self.acks.add(
@@ -561,6 +564,7 @@ impl Connections {
             IdleAction::Alive => None,
             IdleAction::Wait(timeout) => Some(timeout),
             IdleAction::Detect => {
+                // At least 1, because 0 means that no detection request is unanswered.
                 connection.detected.store(now.0.max(1), Ordering::Relaxed);
                 self.send_detection(connection, self.next_request_id());
                 Some(now + self.settings.liveness.detection_timeout)

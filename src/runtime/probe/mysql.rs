@@ -143,6 +143,7 @@ pub(super) async fn greet(
     let greeting =
         HandshakePacket::deserialize((), &mut ParseBuf(&greeting)).map_err(unreadable)?;
 
+    // Without a configured user, a server that denies the login has shown that it works.
     let Some(login) = login else {
         let nobody = MysqlLogin {
             user: NOBODY,
@@ -367,7 +368,9 @@ async fn query(server: &mut Conversation, command: &str) -> Result<(), ProbeErro
         if packet[0] == ERROR {
             return Err(refused(&packet, true));
         }
-        if packet[0] == END && packet.len() < 9 {
+        // A row can begin with the same byte as an end packet, but then it has at least 9 bytes.
+        let is_end_packet = packet[0] == END && packet.len() < 9;
+        if is_end_packet {
             if is_in_rows {
                 break;
             }
@@ -375,7 +378,7 @@ async fn query(server: &mut Conversation, command: &str) -> Result<(), ProbeErro
             continue;
         }
 
-        // Each value has its length in front.
+        // The last value of the row is "ON" or "1". Each value has its length in front.
         let is_on = packet.ends_with(b"\x02ON") || packet.ends_with(b"\x011");
         if is_in_rows && asks_read_only && is_on {
             return Err(ProbeError::certain("MySQL: the server is read-only"));

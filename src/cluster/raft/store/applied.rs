@@ -167,6 +167,8 @@ fn apply_step(applied: &mut AppliedState, step: &[u8]) -> Result<(), String> {
     let step = proto::Step::decode(step).map_err(|error| error.to_string())?;
     let meta = decode_meta(step.meta).map_err(|error| error.to_string())?;
 
+    // The step must not begin beyond the applied state. `None`, the empty state, is less than any
+    // log id.
     let last = applied.meta.last_log_id;
     if let Some(after) = step.after.map(decode_log_id)
         && Some(after) > last

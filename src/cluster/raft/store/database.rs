@@ -258,10 +258,15 @@ fn supervise<T: Send + 'static>(
     work: impl FnOnce(&AtomicU64) -> sled::Result<T> + Send + 'static,
 ) -> Result<T, StoreError> {
     let (sender, receiver) = mpsc::sync_channel(1);
-    let reads = Arc::new(AtomicU64::new(0));
-    let counted = reads.clone();
-    // The receiver is gone if the thread was abandoned.
-    let run = move || drop(sender.send(catch_unwind(AssertUnwindSafe(|| work(&counted)))));
+    let read_counter = Arc::new(AtomicU64::new(0));
+    let run = {
+        let read_counter = read_counter.clone();
+        move || {
+            let result = catch_unwind(AssertUnwindSafe(|| work(&read_counter)));
+            // The receiver is gone if the thread was abandoned.
+            let _ = sender.send(result);
+        }
+    };
     thread::Builder::new()
         .name("raft-open".into())
         .spawn(run)
@@ -277,7 +282,7 @@ fn supervise<T: Send + 'static>(
                 .map_err(|error| failed(dir, error));
         }
 
-        let reads = reads.load(Relaxed);
+        let reads = read_counter.load(Relaxed);
         if reads == last_reads {
             stalled += PROGRESS_PERIOD;
         } else {

@@ -326,7 +326,9 @@ impl LogStore {
         loop {
             let (from, to, truncations) = {
                 let tail = self.inner.tail.lock();
-                let first = tail.meta.entries.map_or(u64::MAX, |(first, _)| first);
+                let Some((first, _)) = tail.meta.entries else {
+                    return Ok(Vec::new());
+                };
                 let from = from.max(first);
                 let to = to.min(tail.meta.end());
                 if from >= to {
@@ -580,6 +582,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
 
         // With the old witness, the deleted entries would look like a loss after a crash.
         self.update_witness().await?;
+        // A log without entries gives an empty range.
         let first = before.entries.map_or(u64::MAX, |(first, _)| first);
         runs::truncate(&*self.inner.disk, end.max(first), before.end())?;
 

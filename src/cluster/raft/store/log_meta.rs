@@ -158,14 +158,18 @@ pub(super) fn check_witness(
 ) -> Result<(), StoreError> {
     let witness = Witness::decode(disk.dir(), &disk.witnessed()?)?;
 
-    if let Some(voted) = witness.vote
-        && !meta.vote.is_some_and(|vote| vote >= voted)
-    {
-        let now = meta.vote.map_or("none".to_owned(), |vote| vote.to_string());
-        let what = format!("this node voted {voted}, but the database has the vote {now}");
-        return Err(StoreError::damaged(disk.dir(), what));
+    if let Some(witnessed) = witness.vote {
+        let is_vote_kept = meta.vote.is_some_and(|stored| stored >= witnessed);
+        if !is_vote_kept {
+            let stored = meta.vote.map_or("none".to_owned(), |vote| vote.to_string());
+            let what =
+                format!("this node voted {witnessed}, but the database has the vote {stored}");
+            return Err(StoreError::damaged(disk.dir(), what));
+        }
     }
 
+    // After a snapshot, the applied state may reach further than the log. `None` means no entry,
+    // and is less than any log id.
     let reached = applied.max(meta.last());
     if let Some(last) = witness.last
         && reached < Some(last)

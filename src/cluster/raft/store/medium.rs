@@ -51,7 +51,8 @@ impl OnDisk {
         }
 
         let opened = Store::open(&self.dir, &self.keys);
-        // There may be no copy.
+        // The copy is kept only if the store cannot be opened. Errors are ignored, because there
+        // may be no copy.
         let _ = if opened.is_ok() {
             fs::remove_file(&copy)
         } else {

@@ -58,10 +58,34 @@ impl SalvagedState {
 
     /// Records the log entries after the last applied one and before `index` as lost, if there are
     /// any. Does not change the applied state.
-    fn skip_to(&mut self, index: u64) {
+    fn record_lost_before(&mut self, index: u64) {
         if self.next_index() < index {
             self.lost.push(self.next_index()..index);
         }
+    }
+
+    /// Applies those of `entries` that continue the log, and records the gaps between them as lost.
+    /// The entries may be in any order, and may include duplicates and truncated ones.
+    fn replay(&mut self, mut entries: Vec<Entry>) -> io::Result<()> {
+        // At each index the entry of the latest leader counts, so it comes first.
+        entries.sort_by_key(|entry| (entry.log_id.index, std::cmp::Reverse(entry.log_id)));
+
+        for entry in entries {
+            let id = entry.log_id;
+            if let Some(last_applied) = self.applied.meta.last_log_id {
+                let is_index_applied = id.index <= last_applied.index;
+                let is_from_former_leader = id.leader_id < last_applied.leader_id;
+                if is_index_applied || is_from_former_leader {
+                    continue;
+                }
+            }
+
+            // The entry is intact, so decoding fails only if a newer release wrote it.
+            let decoded = DecodedEntry::decode(entry)?;
+            self.record_lost_before(id.index);
+            self.applied.apply(decoded, &mut Effects::default());
+        }
+        Ok(())
     }
 }
 
@@ -69,50 +93,57 @@ impl SalvagedState {
 /// later log entries, and lists the lost entries. Changes no file. Fails if a database file cannot
 /// be opened, if `keys` lacks the key of the store, or if an entry is from a newer release.
 pub(crate) fn salvage(dir: &Path, keys: &KeyRing) -> io::Result<SalvagedState> {
+    // The witness is a separate file that names the last log entry. It may be damaged too.
     let witness = database::witnessed(dir)
         .and_then(|bytes| Witness::decode(dir, &bytes))
         .ok();
-    let end = witness.and_then(|witness| witness.last);
+    let last_witnessed = witness.and_then(|witness| witness.last);
 
     let folder = dir.join(SNAPSHOTS_NAME);
     let names = snapshots::names(&folder).unwrap_or_default();
     let snapshot_files: Vec<_> = names.iter().map(|name| folder.join(name)).collect();
-    let SalvagedLog {
-        mut entries,
-        is_encrypted,
-    } = salvage_log(dir, &snapshot_files, keys)?;
 
-    // Start from the newest intact snapshot, or else from an empty state.
-    let mut usable = snapshot_files
-        .iter()
-        .rev()
-        .filter(|file| snapshot_key(file).is_ok_and(|id| id.is_some() == is_encrypted));
-    let (state, meta) = usable
-        .find_map(|file| snapshots::read_file(file, keys).ok())
-        .unwrap_or_default();
-    let mut saved = SalvagedState {
-        applied: AppliedState { state, meta },
+    let mut log = salvage_log(dir, &snapshot_files, keys)?;
+    if let Some(last) = last_witnessed {
+        // sled's file may still have entries that Raft has truncated.
+        let was_truncated = |entry: &Entry| exclude_each_other(last, entry.log_id);
+        log.entries.retain(|entry| !was_truncated(entry));
+    }
+
+    let snapshot = newest_intact_snapshot(&snapshot_files, log.is_encrypted, keys);
+    let mut salvaged = SalvagedState {
+        applied: snapshot.unwrap_or_default(),
         lost: Vec::new(),
         is_end_known: witness.is_some(),
     };
+    salvaged.replay(log.entries)?;
 
-    // The file may still have entries that were truncated. At each index, the entry of the latest
-    // leader counts.
-    entries.retain(|entry| end.is_none_or(|end| !exclude_each_other(end, entry.log_id)));
-    entries.sort_by_key(|entry| (entry.log_id.index, std::cmp::Reverse(entry.log_id)));
-    for entry in entries {
-        let id = entry.log_id;
-        if id.index >= saved.next_index() && Some(id) > saved.applied.meta.last_log_id {
-            // The entry is intact, so only a newer release can have written one that cannot be
-            // decoded.
-            let entry = DecodedEntry::decode(entry)?;
-            saved.skip_to(id.index);
-            saved.applied.apply(entry, &mut Effects::default());
+    // Entries may also be missing at the end of the log.
+    if let Some(last) = last_witnessed {
+        salvaged.record_lost_before(last.index + 1);
+    }
+    Ok(salvaged)
+}
+
+/// Reads the last of `files` that is intact. In an encrypted store only encrypted snapshots count,
+/// and in a plain store only plain ones.
+fn newest_intact_snapshot(
+    files: &[PathBuf],
+    is_store_encrypted: bool,
+    keys: &KeyRing,
+) -> Option<AppliedState> {
+    for file in files.iter().rev() {
+        let Ok(key_id) = snapshot_key(file) else {
+            continue;
+        };
+        let is_file_encrypted = key_id.is_some();
+        if is_file_encrypted == is_store_encrypted
+            && let Ok((state, meta)) = snapshots::read_file(file, keys)
+        {
+            return Some(AppliedState { state, meta });
         }
     }
-
-    saved.skip_to(end.map_or(0, |last| last.index + 1));
-    Ok(saved)
+    None
 }
 
 /// The intact log entries of a damaged store, in any order and with duplicates.
@@ -159,6 +190,7 @@ fn salvage_log(dir: &Path, snapshot_files: &[PathBuf], keys: &KeyRing) -> io::Re
         });
     }
 
+    // No file names a key, but the values may still show that the store is encrypted.
     let entries = find_entries(&mut candidates(&bytes, &[FORMAT]));
     if entries.is_empty() && candidates(&bytes, &VALUE_MAGIC).next().is_some() {
         return Err(io::Error::other(
