@@ -290,7 +290,7 @@ impl PeerLink {
         mut client: PeerChannelClient,
     ) -> LinkError {
         let cancel = CancellationToken::new();
-        let (queue, outgoing) = queue(cancel.clone());
+        let (queue, outgoing) = queue(&self.address, cancel.clone());
         *self.known.lock() = Some(peer);
         *self.refusal.lock() = None;
 

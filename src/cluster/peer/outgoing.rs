@@ -9,6 +9,7 @@ use std::{
     task::{Context, Poll, ready},
 };
 
+use compact_str::CompactString;
 use futures_util::Stream;
 use prost::Message as _;
 use roster_model::PublicationState;
@@ -37,6 +38,8 @@ pub(super) struct Queue {
 
 /// The end of the queue that the gRPC stream reads. Encodes each message when it is sent.
 pub(super) struct OutgoingStream {
+    /// The main address of the member, for the log.
+    peer: CompactString,
     messages: mpsc::Receiver<QueuedMessages>,
     bytes: Arc<AtomicUsize>,
     cut: CancellationToken,
@@ -56,10 +59,10 @@ pub(super) enum DropReason {
     Ended,
 }
 
-/// Creates both ends of the bounded queue of messages to one member: the end for adding messages,
-/// and the stream that gRPC sends. Cancelling `cut` ends the stream. The queue cancels `cut` itself
-/// when it is full.
-pub(super) fn queue(cut: CancellationToken) -> (Queue, OutgoingStream) {
+/// Creates both ends of the bounded queue of messages to the member at `peer`: the end for adding
+/// messages, and the stream that gRPC sends. Cancelling `cut` ends the stream. The queue cancels
+/// `cut` itself when it is full.
+pub(super) fn queue(peer: &str, cut: CancellationToken) -> (Queue, OutgoingStream) {
     let (sender, receiver) = mpsc::channel(MAX_MESSAGES);
     let bytes = Arc::<AtomicUsize>::default();
     (
@@ -69,6 +72,7 @@ pub(super) fn queue(cut: CancellationToken) -> (Queue, OutgoingStream) {
             cut: cut.clone(),
         },
         OutgoingStream {
+            peer: peer.into(),
             messages: receiver,
             bytes,
             cut,
@@ -132,6 +136,8 @@ impl Stream for OutgoingStream {
             let frame = encode(&message);
             let bytes = frame.encoded_len();
             if bytes <= MESSAGE_BYTES {
+                // Logged only now, because a message in the queue may still be dropped.
+                trace_message("sent", &self.peer, &message);
                 ::metrics::counter!(names::PEER_MESSAGES, "direction" => "sent").increment(1);
                 ::metrics::counter!(names::PEER_BYTES, "direction" => "sent")
                     .increment(bytes as u64);
@@ -219,7 +225,7 @@ mod tests {
     #[tokio::test]
     async fn a_full_queue_ends_the_stream() {
         let cut = CancellationToken::new();
-        let (queue, mut outgoing) = queue(cut.clone());
+        let (queue, mut outgoing) = queue("n2:8848", cut.clone());
         for number in 0..MAX_MESSAGES as u64 {
             assert_eq!(queue.offer(taken(number)), Ok(()));
         }
@@ -237,7 +243,7 @@ mod tests {
             number: 1,
             differ: vec![0; MAX_BYTES + 1],
         };
-        let (queue, mut outgoing) = queue(CancellationToken::new());
+        let (queue, mut outgoing) = queue("n2:8848", CancellationToken::new());
         assert_eq!(queue.offer(huge.clone()), Ok(()));
         assert_eq!(queue.offer(taken(1)), Err(DropReason::Full));
         assert_eq!(outgoing.next().await, None);
@@ -245,7 +251,7 @@ mod tests {
 
     #[tokio::test]
     async fn a_message_that_is_too_long_is_skipped() {
-        let (queue, mut outgoing) = queue(CancellationToken::new());
+        let (queue, mut outgoing) = queue("n2:8848", CancellationToken::new());
         queue
             .offer(Message::Compared {
                 number: 1,

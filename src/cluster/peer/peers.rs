@@ -31,7 +31,7 @@ use crate::peer::{
     forward::{decode_answer, encode_write},
     handshake::{NodeCredentials, RemoteNode},
     link::{LinkError, PeerChannelClient, PeerLink, endpoint, feed_node},
-    outgoing::{DropReason, dropped, trace_message},
+    outgoing::{DropReason, dropped},
 };
 
 /// The address of a member has the wrong form.
@@ -237,13 +237,13 @@ impl Peers {
     /// messages. Never blocks.
     pub fn deliver(&self, to: NodeId, message: Message) {
         let kind = message.kind();
+        let has_states = matches!(message, Message::Sync { .. });
 
         // The first link with an open stream to the node takes the message.
         let mut message = Some(message);
         let offered = self.links().iter().find_map(|link| {
             link.with_queue(to, |queue| {
                 let message = message.take().expect("the search ends at this link");
-                trace_message("sent", &link.address, &message);
                 queue.offer(message)
             })
         });
@@ -253,7 +253,13 @@ impl Peers {
             Some(Err(DropReason::Full)) => "full",
             Some(Err(DropReason::Ended)) | None => "unlinked",
         };
-        tracing::trace!(%to, kind, reason, "dropped a message to a member");
+
+        // Heartbeats to a member that is down would flood the level `debug`.
+        if has_states {
+            tracing::debug!(%to, kind, reason, "dropped a message to a member");
+        } else {
+            tracing::trace!(%to, kind, reason, "dropped a message to a member");
+        }
         dropped(reason);
     }
 

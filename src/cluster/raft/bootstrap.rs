@@ -494,6 +494,17 @@ fn plan_join(
         return BootstrapStep::Wait(format!("cannot join {}: {error}", member.address));
     }
 
+    // The check above passes a group whose version was never raised, however old its binaries are.
+    if member.newest_version < ClusterVersion::OLDEST {
+        return BootstrapStep::Wait(format!(
+            "cannot join {}: it understands only cluster versions up to {}, and this node needs \
+             at least {} (docs/reference/compatibility.md)",
+            member.address,
+            member.newest_version,
+            ClusterVersion::OLDEST
+        ));
+    }
+
     // A single member may have stored an address that only its own machine reaches.
     if member.leader.is_empty() || member.members.len() == 1 {
         BootstrapStep::Join(member.address.clone())
