@@ -61,7 +61,9 @@ impl service_watch_server::ServiceWatch for ServiceWatch {
             })?;
 
         let events = stream::unfold(watch, |mut watch| async {
-            let event = event(watch.next().await?);
+            // The stream ends when the watch has no next event.
+            let next = watch.next().await?;
+            let event = event(next);
             Some((Ok(WatchEvent { event }), watch))
         });
         Ok(Response::new(Box::pin(events)))

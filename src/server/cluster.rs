@@ -33,7 +33,10 @@ pub(super) fn create_peers(
 ) -> Result<(Arc<Peers>, Option<CertificateWatch>), StartError> {
     let cluster = &settings.cluster;
     let (tls, certificate) = match &cluster.tls {
-        Some(files) => Some(load_for_nodes(files, runtime)?).unzip(),
+        Some(files) => {
+            let (tls, certificate) = load_for_nodes(files, runtime)?;
+            (Some(tls), Some(certificate))
+        }
         None => (None, None),
     };
     if cluster.previous_secret.is_some() || cluster.is_tls_optional {
@@ -51,7 +54,7 @@ pub(super) fn create_peers(
         (member, route.at.to_string())
     });
 
-    let settings = peer::PeerSettings {
+    let peer_settings = peer::PeerSettings {
         cluster: cluster.name.to_compact_string(),
         secret: cluster
             .secret
@@ -69,7 +72,7 @@ pub(super) fn create_peers(
         offset: PEER_OFFSET,
         routes: routes.collect(),
     };
-    Ok((Peers::new(runtime.clone(), &settings)?, certificate))
+    Ok((Peers::new(runtime.clone(), &peer_settings)?, certificate))
 }
 
 /// Loads the ephemeral instances that the last run wrote to the journal, and passes them to the
@@ -186,7 +189,7 @@ impl OutputDelivery {
             Output::LargeList(list) => {
                 let service = &list.service;
                 let bytes = list.bytes;
-                let subscribers = list.outgrown().0;
+                let (subscribers, _) = list.outgrown();
                 tracing::warn!(
                     %service, bytes, subscribers, outgrows = %list,
                     "the instance list of a service is too large for some subscribers, which get \

@@ -102,6 +102,7 @@ impl<S: AsyncRead + Unpin> AsyncRead for CoalescingStream<S> {
         match read_limit {
             None => Pin::new(stream).poll_read(context, into),
             Some(0) => {
+                // This turn has read its share. Ask to be polled again, to go on in the next one.
                 context.waker().wake_by_ref();
                 Poll::Pending
             }

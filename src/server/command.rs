@@ -72,7 +72,8 @@ async fn execute(args: ServerArgs) -> anyhow::Result<ExitCode> {
     let mut server = Server::start_with_log(&settings, Some(log)).await?;
     let ready = server.ready();
     let addresses = server.addresses();
-    let serve = async {
+    // This future never completes, so that the announcement does not end the `select!`.
+    let announce_when_ready = async {
         ready.await;
         announce(addresses, &settings);
         std::future::pending::<()>().await;
@@ -80,7 +81,7 @@ async fn execute(args: ServerArgs) -> anyhow::Result<ExitCode> {
     let cause = tokio::select! {
         cause = server.stop_cause() => Some(cause),
         () = &mut asked_to_stop => None,
-        () = serve => None,
+        () = announce_when_ready => None,
     };
 
     tracing::info!(
@@ -101,6 +102,7 @@ async fn execute(args: ServerArgs) -> anyhow::Result<ExitCode> {
             if asked_to_stop.now_or_never().is_some() {
                 return Ok(ExitCode::SUCCESS);
             }
+            // `restart` replaces the process, and returns only if that fails.
             Err(restart()).context("cannot restart after a rollback; start the node again")
         }
         Some(StopCause::Removed) => {

@@ -29,8 +29,11 @@ pub(super) struct ConnectionJob<'a, F> {
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum JobState {
+    /// The connection is polled freely, without turns.
     Unrestricted,
+    /// The connection has to wait for its next turn.
     BetweenTurns,
+    /// The connection has its turn, and may read a limited number of bytes.
     InTurn,
     /// The client has given up waiting. Its requests are not read.
     Abandoned,
@@ -134,6 +137,7 @@ impl<F: Future> Job for ConnectionJob<'_, F> {
             JobState::Unrestricted | JobState::BetweenTurns => self.serving.as_mut().poll(context),
         };
 
+        // A poll outside of a turn means that the node is no longer saturated.
         if self.state == JobState::BetweenTurns {
             self.state = JobState::Unrestricted;
             self.connection.load().end_backlog();

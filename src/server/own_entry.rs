@@ -112,9 +112,12 @@ fn choose<'a>(
 ) -> Result<&'a HostPort, OwnEntryError> {
     let host = listening.ip();
     let advertised = cluster.advertise.as_ref();
+
+    // A peer on another machine could not reach a node that listens on loopback.
     if host.is_loopback() {
         for peer in &cluster.peers {
-            if Some(peer) != advertised && !is_loopback(&(resolver.addresses)(peer)) {
+            let is_this_node = advertised == Some(peer);
+            if !is_this_node && !is_loopback(&(resolver.addresses)(peer)) {
                 return Err(OwnEntryError::Loopback(peer.clone(), host));
             }
         }

@@ -92,7 +92,7 @@ struct HttpTimeouts {
 struct ConnectionContext {
     connection: Arc<Connection>,
     /// The tick at which a connection for plain HTTP is closed. Each request moves it.
-    until: AtomicU64,
+    open_until: AtomicU64,
     /// Each response to a caller without a login has a clone, until it is sent.
     unsent: Arc<()>,
 }
@@ -180,7 +180,7 @@ impl App {
         let connection = transport.connection();
         let shared = Arc::new(ConnectionContext {
             connection: connection.clone(),
-            until: AtomicU64::new(0),
+            open_until: AtomicU64::new(0),
             unsent: Arc::default(),
         });
 
@@ -212,7 +212,7 @@ impl App {
                         return;
                     }
                     if !connection.is_plain_http() {
-                        self.expect_set_up(connection);
+                        self.close_unless_set_up(connection);
                         deadline = None;
                         continue;
                     }
@@ -227,7 +227,7 @@ impl App {
 
     /// When to check again whether a plain HTTP connection is idle. `None` if its time is over.
     fn next_idle_check(&self, shared: &ConnectionContext) -> Option<Tick> {
-        let until = Tick(shared.until.load(Relaxed));
+        let until = Tick(shared.open_until.load(Relaxed));
         let now = self.connections.runtime().clock().tick();
         if until <= now {
             tracing::debug!(connection = %shared.connection.id(), "connection is idle");
@@ -249,6 +249,7 @@ impl App {
             let received = request_log::received();
             let is_http2 = request.version() == Version::HTTP_2;
             let answer = pin!(self.answer(request, &shared));
+            // Only HTTP/2 can move a request into a task of its own.
             let response = if is_http2 {
                 charge_after_turn(self.connections.runtime(), &shared.connection, answer).await
             } else {
@@ -269,7 +270,7 @@ impl App {
 
     /// Called at the set-up deadline: closes the connection unless it has done the Nacos set-up, or
     /// is used for xDS or a native gRPC watch.
-    fn expect_set_up(&self, connection: &Arc<Connection>) {
+    fn close_unless_set_up(&self, connection: &Arc<Connection>) {
         if !connection.is_registered() && !connection.is_discovery() {
             self.connections.close(connection, CloseReason::NeverSetUp);
         }
@@ -308,7 +309,7 @@ impl App {
             shared.connection.set_plain_http();
         }
         // The idle timeout rests during the request, because the route has its own timeout.
-        shared.until.store(u64::MAX, Relaxed);
+        shared.open_until.store(u64::MAX, Relaxed);
 
         let address = ClientAddress::resolve(
             shared.connection.peer().ip(),
@@ -396,41 +397,53 @@ impl App {
         }
     }
 
-    /// Records the party to which admission control charges this connection. For unauthenticated
-    /// callers over HTTP/2, counts the unsent responses instead, and closes the connection if too
-    /// many pile up.
+    /// Records the party to which admission control charges this connection. A caller without the
+    /// required login has no such party, so over HTTP/2 its unsent responses are limited instead.
     fn account_response(
         &self,
         response: Response<Body>,
         shared: &ConnectionContext,
     ) -> Response<Body> {
-        let ConnectionContext {
-            connection, unsent, ..
-        } = shared;
-        if let Some(party @ (Party::User(_) | Party::Address(_))) = response.extensions().get() {
+        let connection = &shared.connection;
+        if let Some(party) = response.extensions().get::<Party>()
+            && !matches!(party, Party::Anonymous(_))
+        {
             connection.load().party = Some(party.clone());
             return response;
         }
+
+        // HTTP/1.1 has one response at a time, and a discovery client has been authorized already.
         if connection.is_plain_http() || connection.is_discovery() {
             return response;
         }
+        self.count_until_sent(response, shared)
+    }
 
-        if Arc::strong_count(unsent) > MAX_UNSENT_RESPONSES {
-            self.connections.close(connection, CloseReason::TooSlow);
+    /// Counts a response as unsent for as long as its body exists. Closes the connection if too
+    /// many such responses have piled up.
+    fn count_until_sent(
+        &self,
+        response: Response<Body>,
+        shared: &ConnectionContext,
+    ) -> Response<Body> {
+        // Each unsent body owns a clone of `unsent`, so the reference count counts them.
+        if Arc::strong_count(&shared.unsent) > MAX_UNSENT_RESPONSES {
+            self.connections
+                .close(&shared.connection, CloseReason::TooSlow);
         }
 
-        // The closure changes nothing. It makes the body own a clone of `unsent` until it is sent.
-        let unsent = unsent.clone();
-        let hold = move |error| {
+        // The closure changes no error. It is only the means by which the body owns its clone.
+        let unsent = shared.unsent.clone();
+        let own_clone = move |error| {
             let _counted = &unsent;
             error
         };
-        response.map(|body| Body::new(body.map_err(hold)))
+        response.map(|body| Body::new(body.map_err(own_clone)))
     }
 
     /// Restarts the idle timeout of a plain HTTP connection, so that it ends `time` from now.
     fn keep_open(&self, shared: &ConnectionContext, time: Duration) {
         let until = self.connections.runtime().clock().tick() + time.as_millis() as u64;
-        shared.until.store(until.0, Relaxed);
+        shared.open_until.store(until.0, Relaxed);
     }
 }

@@ -462,11 +462,11 @@ impl CompleteSettings {
              has failed or succeeded",
         )?;
 
-        let LeaseSettings {
-            node, reconnect, ..
-        } = self.leases();
+        let leases = self.leases();
+        // Each SDK has its own leases. Capping changes them only if one of them is too long.
+        let capped = leases.reconnect.at_most(&leases.node);
         refuse(
-            reconnect.at_most(&node) != reconnect,
+            capped != leases.reconnect,
             "reconnect_lease",
             "must not be longer than node_lease of the same SDK",
         )?;
@@ -481,8 +481,8 @@ impl CompleteSettings {
         self.check_cluster()
     }
 
-    /// Checks the addresses, the name and the timeouts of the cluster, and that `peers` and `join`
-    /// are not both set. An error names the first wrong setting and its problem.
+    /// Checks the addresses, the name, the timeouts and the version limit of the cluster. An error
+    /// names the first wrong setting and its problem.
     fn check_cluster(&self) -> Result<(), (&'static str, String)> {
         check_addresses(&self.peers.0).map_err(|problem| ("peers", problem))?;
         check_addresses(self.advertise.0.as_slice()).map_err(|problem| ("advertise", problem))?;
@@ -509,26 +509,36 @@ impl CompleteSettings {
              election",
         )?;
 
-        check_addresses(&self.join.0).map_err(|problem| ("join", problem))?;
+        self.check_join()?;
+
+        // 0 means no limit.
+        let is_too_old = (1..ClusterVersion::OLDEST.0).contains(&self.max_cluster_version);
         refuse(
-            !self.join.0.is_empty() && !self.peers.0.is_empty(),
+            is_too_old,
+            "max_cluster_version",
+            &format!("must be 0, or at least {}", ClusterVersion::OLDEST),
+        )
+    }
+
+    /// Checks the addresses in `join`, and the settings that need it or contradict it.
+    fn check_join(&self) -> Result<(), (&'static str, String)> {
+        check_addresses(&self.join.0).map_err(|problem| ("join", problem))?;
+
+        let joins = !self.join.0.is_empty();
+        refuse(
+            joins && !self.peers.0.is_empty(),
             "join",
             "cannot be combined with peers: peers creates a new cluster, join adds this node to a \
              running one",
         )?;
         refuse(
-            self.non_voter && self.join.0.is_empty(),
+            self.non_voter && !joins,
             "non_voter",
             "needs join: a non-voter joins a running cluster. To take the vote from a member, use \
              `roster cluster demote`",
         )?;
         refuse(
-            (1..ClusterVersion::OLDEST.0).contains(&self.max_cluster_version),
-            "max_cluster_version",
-            &format!("must be 0, or at least {}", ClusterVersion::OLDEST),
-        )?;
-        refuse(
-            self.port == 0 && !self.join.0.is_empty(),
+            joins && self.port == 0,
             "port",
             "must not be 0 with join, because the other nodes need to know the port",
         )

@@ -53,9 +53,15 @@ impl GivenValue {
             Self::Text(text) => text,
         };
 
+        // Rust reads integers first, because TOML refuses those with leading zeros.
+        let as_toml = match text.parse::<i64>() {
+            Ok(integer) => Ok(Value::Integer(integer)),
+            Err(_) => text.parse::<Value>(),
+        };
+
         // Numbers, `true`, `false`, and values in quotes or brackets are TOML, if the setting has
         // such a type.
-        let typed = match text.parse().map(Value::Integer).or_else(|_| text.parse()) {
+        let typed = match as_toml {
             Ok(quoted @ Value::String(_)) => return T::deserialize(quoted),
             Ok(Value::Datetime(_)) | Err(_) => return T::deserialize(Value::String(text)),
             Ok(typed) => typed,

@@ -97,7 +97,7 @@ impl TlsSettings {
                     "needs tls_certificate and tls_key, because it is for TLS",
                 );
             }
-            (None, None) if mode.is_none_or(|mode| mode == TlsMode::Off) => return Ok(None),
+            (None, None) if matches!(mode, None | Some(TlsMode::Off)) => return Ok(None),
             (None, None) => {
                 return refused(
                     "tls",

@@ -20,9 +20,9 @@ use crate::dns::{
 };
 
 /// A pointer to the name of the query.
-const ASKED: [u8; 2] = pointer(HEADER);
+const QUERY_NAME: [u8; 2] = pointer(HEADER);
 /// Pointers reach this far into a message.
-const POINTED: usize = 0x4000;
+const POINTER_REACH: usize = 0x4000;
 /// Bytes of an SRV record before the name of its target: pointer, type, class, TTL, length,
 /// priority, weight and port.
 const BEFORE_TARGET: usize = 18;
@@ -111,7 +111,7 @@ impl EncodedAnswer {
                 .collect();
             ips.dedup();
             answer.push_all(query, &ips, |records, ip| {
-                push_address(records, &ASKED, zone.ttl, *ip);
+                push_address(records, &QUERY_NAME, zone.ttl, *ip);
             });
         }
 
@@ -152,9 +152,10 @@ impl EncodedAnswer {
     fn push_srv(&mut self, query: &DnsQuery<'_>, zone: &Zone, endpoints: &[DnsEndpoint]) {
         self.push_all(query, endpoints, |records, endpoint| {
             let data = Srv::new(0, endpoint.weight, endpoint.port, target(endpoint, zone));
-            push(records, &ASKED, zone.ttl, &data);
+            push(records, &QUERY_NAME, zone.ttl, &data);
         });
 
+        // The additional section has the address of each target.
         let answers_end = self.records.len();
         let mut record_start = 0;
         for (endpoint, record_end) in endpoints.iter().zip(&self.ends) {
@@ -166,7 +167,7 @@ impl EncodedAnswer {
 
             // The name of the address is a pointer to the target of its SRV record, if one reaches
             // it.
-            let owner = if target_offset < POINTED {
+            let owner = if target_offset < POINTER_REACH {
                 pointer(target_offset).to_vec()
             } else {
                 self.far_owner(query, endpoint, ip)
@@ -174,6 +175,7 @@ impl EncodedAnswer {
             push_address(&mut self.records, &owner, zone.ttl, ip);
             self.additional += 1;
 
+            // If one address does not fit, all are left out.
             if query.start() + self.records.len() + OPT > TCP_BYTES {
                 self.records.truncate(answers_end);
                 self.additional = 0;

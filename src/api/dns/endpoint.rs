@@ -75,9 +75,12 @@ fn is_host_name(name: &str) -> bool {
 pub(super) fn endpoints(view: &ServiceView, cluster: Option<&str>) -> Vec<DnsEndpoint> {
     let mut weights: BTreeMap<(EndpointHost, u16), f64> = BTreeMap::new();
     for instance in &view.callable() {
-        let is_wanted =
-            cluster.is_none_or(|cluster| cluster.eq_ignore_ascii_case(&instance.cluster));
+        let is_wanted = match cluster {
+            Some(cluster) => cluster.eq_ignore_ascii_case(&instance.cluster),
+            None => true,
+        };
         if is_wanted && let Some(host) = EndpointHost::of(&instance.ip) {
+            // Instances with the same address become one endpoint, with the largest weight.
             let heaviest = weights.entry((host, instance.port)).or_default();
             *heaviest = heaviest.max(instance.weight);
         }

@@ -51,10 +51,10 @@ pub(super) struct ServiceLookup {
     pub(super) namespace: Option<String>,
     pub(super) cluster: Option<String>,
     /// Whether to answer with one instance instead of all.
-    pub(super) one: bool,
+    pub(super) wants_one_instance: bool,
     /// The name to look for in the default group if the group does not exist. Short names with dots
     /// are ambiguous.
-    pub(super) otherwise: Option<String>,
+    pub(super) fallback_name: Option<String>,
     /// Whether there are other names below this one. So it exists, even if there is no such
     /// service.
     pub(super) is_parent: bool,
@@ -153,7 +153,8 @@ fn long_form(labels: &[&str]) -> Option<QueryTarget> {
         [.., protocol] if PROTOCOLS.contains(protocol) => service_name(rest),
         _ => return None,
     };
-    if name.is_empty() || PROTOCOLS.contains(&name.as_str()) {
+    let lacks_service = name.is_empty() || PROTOCOLS.contains(&name.as_str());
+    if lacks_service {
         // A keyword alone may be the short name of a service.
         if labels.len() == 1 {
             return None;
@@ -168,13 +169,14 @@ fn long_form(labels: &[&str]) -> Option<QueryTarget> {
         group,
         namespace,
         cluster,
-        one: rest.last() == Some(&ANY),
+        wants_one_instance: rest.last() == Some(&ANY),
         ..ServiceLookup::default()
     }))
 }
 
 /// Parses the short forms `orders`, `orders.pay` and `pay@@orders`, where `pay` is the group.
 fn short_form(labels: &[&str]) -> QueryTarget {
+    // A name that ends in a keyword has names of the long form, or of instances, below it.
     let is_parent = labels.last().is_some_and(|last| {
         ends_service(last) || [INSTANCE, NAMESPACE, GROUP, CLUSTER].contains(last)
     });
@@ -191,7 +193,7 @@ fn short_form(labels: &[&str]) -> QueryTarget {
         // The last label may be a group, or a part of the service's name.
         lookup.name = name.join(".");
         lookup.group = Some((*group).to_owned());
-        lookup.otherwise = Some(whole_name);
+        lookup.fallback_name = Some(whole_name);
     } else {
         (lookup.group, lookup.name) = grouped(None, whole_name);
     }
@@ -258,7 +260,11 @@ mod tests {
             "{} {}{}",
             wanted.name,
             parts.join(" "),
-            if wanted.one { " one" } else { "" }
+            if wanted.wants_one_instance {
+                " one"
+            } else {
+                ""
+            }
         )
     }
 
@@ -314,7 +320,7 @@ mod tests {
         let QueryTarget::Service(wanted) = asked("com.example.orders") else {
             panic!("a service")
         };
-        assert_eq!(wanted.otherwise.as_deref(), Some("com.example.orders"));
+        assert_eq!(wanted.fallback_name.as_deref(), Some("com.example.orders"));
         assert_eq!(service("default_group@@orders"), "orders default_group - -");
         assert_eq!(
             service("default_group@@com.example.orders"),

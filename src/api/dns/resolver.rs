@@ -86,12 +86,19 @@ struct CachedService {
     service: Arc<Service>,
     revision: HybridTime,
     /// When the service was found by this name, in milliseconds.
-    found: AtomicU64,
-    /// Whether to answer with one instance.
-    one: bool,
+    resolved_at: AtomicU64,
+    /// Whether to answer with one random instance instead of all.
+    wants_one_instance: bool,
     endpoints: Vec<DnsEndpoint>,
-    /// For A, AAAA and SRV.
-    answers: [OnceLock<EncodedAnswer>; 3],
+    answers: CachedAnswers,
+}
+
+/// The answer with all instances for each record type. Each is encoded at its first query.
+#[derive(Debug, Default)]
+struct CachedAnswers {
+    a: OnceLock<EncodedAnswer>,
+    aaaa: OnceLock<EncodedAnswer>,
+    srv: OnceLock<EncodedAnswer>,
 }
 
 impl CachedService {
@@ -198,13 +205,8 @@ impl Resolver {
             } else {
                 QueryOutcome::Invalid
             };
-            return Some(write(
-                query,
-                outcome,
-                &EncodedAnswer::error(fault),
-                rng,
-                out,
-            ));
+            let answer = EncodedAnswer::error(fault);
+            return Some(write(query, outcome, &answer, rng, out));
         }
         if query.edns == Edns::Newer {
             // The OPT record of the answer has the error code.
@@ -231,25 +233,29 @@ impl Resolver {
         rng: &mut Rng,
         out: &mut Vec<u8>,
     ) -> (QueryOutcome, bool) {
-        let slot = match query.rtype {
-            Rtype::A => &service.answers[0],
-            Rtype::AAAA => &service.answers[1],
-            Rtype::SRV => &service.answers[2],
+        let cached_answer = match query.rtype {
+            Rtype::A => &service.answers.a,
+            Rtype::AAAA => &service.answers.aaaa,
+            Rtype::SRV => &service.answers.srv,
+            // A service has no records of other types.
             _ => {
                 let answer = EncodedAnswer::negative(query, &self.zone, Rcode::NOERROR);
                 return write(query, QueryOutcome::of(&answer), &answer, rng, out);
             }
         };
 
-        let answer = if service.one {
+        // Each query draws anew, so this answer cannot be cached.
+        if service.wants_one_instance {
             let endpoints = match service.pick_weighted(query.rtype, rng) {
                 Some(drawn) => std::slice::from_ref(drawn),
                 None => &[],
             };
-            &EncodedAnswer::of(query, &self.zone, endpoints)
-        } else {
-            slot.get_or_init(|| EncodedAnswer::of(query, &self.zone, &service.endpoints))
-        };
+            let answer = EncodedAnswer::of(query, &self.zone, endpoints);
+            return write(query, QueryOutcome::of(&answer), &answer, rng, out);
+        }
+
+        let answer =
+            cached_answer.get_or_init(|| EncodedAnswer::of(query, &self.zone, &service.endpoints));
         write(query, QueryOutcome::of(answer), answer, rng, out)
     }
 
@@ -278,7 +284,7 @@ impl Resolver {
 
         let view = entry.service.view();
         let is_certain = context.reader.check_certain(Some(&view)).is_ok();
-        let resolved_at = entry.found.load(Ordering::Relaxed);
+        let resolved_at = entry.resolved_at.load(Ordering::Relaxed);
         let is_fresh = context.now.0.saturating_sub(resolved_at) < MEANING_MILLIS;
         (is_certain && is_fresh && entry.is_current(&view)).then_some(entry)
     }
@@ -359,7 +365,7 @@ impl Resolver {
         let group = wanted.group.as_deref().unwrap_or(DEFAULT_GROUP);
         let mut matched = reader.service_in_any_case(namespace, group, &wanted.name)?;
         if let CaseInsensitiveMatch::NoGroup = matched
-            && let Some(whole_name) = &wanted.otherwise
+            && let Some(whole_name) = &wanted.fallback_name
         {
             matched = reader.service_in_any_case(namespace, DEFAULT_GROUP, whole_name)?;
         }
@@ -404,16 +410,16 @@ impl Resolver {
             && Arc::ptr_eq(&entry.service, &service)
             && entry.is_current(&view)
         {
-            entry.found.store(now.0, Ordering::Relaxed);
+            entry.resolved_at.store(now.0, Ordering::Relaxed);
             return entry;
         }
 
         let entry = Arc::new(CachedService {
             revision: view.revision,
-            found: AtomicU64::new(now.0),
-            one: wanted.one,
+            resolved_at: AtomicU64::new(now.0),
+            wants_one_instance: wanted.wants_one_instance,
             endpoints: endpoints(&view, wanted.cluster.as_deref()),
-            answers: Default::default(),
+            answers: CachedAnswers::default(),
             service,
         });
         self.cache

@@ -99,11 +99,12 @@ impl UdpSocket {
     pub(super) async fn serve(mut self, responder: Arc<Responder>, ended: CancellationToken) {
         let mut space = vec![0; BATCH * DATAGRAM_BYTES];
         let mut answer = Vec::new();
-        let mut read = [RecvMeta::default(); BATCH];
+        let mut metas = [RecvMeta::default(); BATCH];
 
         loop {
-            let count = match self.read(&mut space, &mut read, &ended).await {
+            let count = match self.next_batch(&mut space, &mut metas, &ended).await {
                 Ok(count) => count,
+                // The server stops, and no query is left to read.
                 Err(_) if ended.is_cancelled() => return,
                 Err(error) => {
                     tracing::debug!(%error, "cannot read DNS queries");
@@ -113,7 +114,7 @@ impl UdpSocket {
             };
 
             let context = responder.context();
-            for (datagrams, meta) in space.chunks(DATAGRAM_BYTES).zip(&read[..count]) {
+            for (datagrams, meta) in space.chunks(DATAGRAM_BYTES).zip(&metas[..count]) {
                 // The system may join several datagrams of one sender, each `stride` bytes long.
                 for query in datagrams[..meta.len].chunks(meta.stride.max(1)) {
                     self.answer(&responder, context, query, meta, &mut answer)
@@ -126,43 +127,43 @@ impl UdpSocket {
         }
     }
 
-    /// Receives a batch of datagrams into `space`, and returns how many entries of `read` were
+    /// Receives a batch of datagrams into `space`, and returns how many entries of `metas` were
     /// filled. Once the server has `ended`, it returns only what has arrived already, and fails
     /// instead of waiting.
-    async fn read(
+    async fn next_batch(
         &self,
         space: &mut [u8],
-        read: &mut [RecvMeta; BATCH],
+        metas: &mut [RecvMeta; BATCH],
         ended: &CancellationToken,
     ) -> io::Result<usize> {
-        loop {
-            let Some(ready) = ended.run_until_cancelled(self.socket.readable()).await else {
-                self.close().await?;
-                return self.receive(space, read);
-            };
-            ready?;
-
-            match self
+        while let Some(readable) = ended.run_until_cancelled(self.socket.readable()).await {
+            readable?;
+            let received = self
                 .socket
-                .try_io(Interest::READABLE, || self.receive(space, read))
-            {
+                .try_io(Interest::READABLE, || self.receive(space, metas));
+            match received {
+                // The socket only seemed readable. Wait again.
                 Err(error) if error.kind() == io::ErrorKind::WouldBlock => {}
-                other => return other,
+                result => return result,
             }
         }
+
+        // The server has ended. Take what is left in the receive buffer.
+        self.refuse_new_datagrams().await?;
+        self.receive(space, metas)
     }
 
     /// Receives the datagrams that have arrived, each into its part of `space`, without waiting.
-    fn receive(&self, space: &mut [u8], read: &mut [RecvMeta; BATCH]) -> io::Result<usize> {
+    fn receive(&self, space: &mut [u8], metas: &mut [RecvMeta; BATCH]) -> io::Result<usize> {
         let mut parts = space.chunks_mut(DATAGRAM_BYTES);
         let mut buffers: [_; BATCH] =
             array::from_fn(|_| IoSliceMut::new(parts.next().unwrap_or_default()));
-        self.state.recv((&self.socket).into(), &mut buffers, read)
+        self.state.recv((&self.socket).into(), &mut buffers, metas)
     }
 
     /// Makes the socket refuse new datagrams, so that a stopping server can empty its receive
     /// buffer. The socket stays open: datagrams that have arrived can still be read and answered.
-    async fn close(&self) -> io::Result<()> {
+    async fn refuse_new_datagrams(&self) -> io::Result<()> {
         let mut own = self.socket.local_addr()?;
         if own.ip().is_unspecified() {
             own.set_ip(if own.is_ipv4() {
@@ -189,7 +190,8 @@ impl UdpSocket {
             responder.limited.increment(1);
             return;
         }
-        if !responder.answer(context, query, DnsTransport::Udp, &mut self.rng, answer) {
+        let has_answer = responder.answer(context, query, DnsTransport::Udp, &mut self.rng, answer);
+        if !has_answer {
             return;
         }
 

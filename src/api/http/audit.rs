@@ -64,7 +64,8 @@ impl AuditedChange {
     /// unknown. Of several instances, the first is read.
     pub(crate) fn narrow(&mut self, context: &Context, proposal: &Proposal) {
         self.subject = self.subject_of(proposal);
-        if !self.before.is_null() {
+        let knows_state_before = !self.before.is_null();
+        if knows_state_before {
             return;
         }
 

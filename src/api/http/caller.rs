@@ -46,6 +46,8 @@ impl ClientAddress {
         let lines = headers.get_all(name).iter();
         let hops = lines.flat_map(|line| line.as_bytes().split(|byte| *byte == b','));
 
+        // Each proxy appends its sender. Go back until the first sender that is no trusted proxy,
+        // because that one may have made up the entries before it.
         for hop in hops.rev() {
             let hop = str::from_utf8(hop).unwrap_or_default();
             let Ok(ip) = hop.trim().parse::<IpAddr>() else {

@@ -171,6 +171,7 @@ impl Context {
             read.map_err(|error| unreadable(route, error, context.language()))?;
         }
 
+        // The head had no credentials. Authenticate again, now with those of the form.
         if form_may_have_login {
             let login = credentials(&context.caller, &context.params, route);
             let principal = context.api.authorizer.authenticate(login, address).await;
@@ -206,6 +207,7 @@ impl Context {
         let reading = connection.map(|connection| (connection, connection.begin_reading()));
 
         loop {
+            // Reserve memory for what has arrived so far, before waiting for more.
             if let Some((connection, reading)) = &reading {
                 let needed = bytes.len().max(reading.deposit());
                 self.api.connections.reserve(

@@ -49,7 +49,7 @@ pub(super) struct XdsClient {
     /// Whether the client gets the clusters of all services.
     has_everything: bool,
     /// The number of the last response, of any type. It is sent as the nonce.
-    last: u64,
+    last_nonce: u64,
     quiet_until: Instant,
 }
 
@@ -72,7 +72,7 @@ impl XdsClient {
             names,
             subscriptions,
             has_everything: false,
-            last: 0,
+            last_nonce: 0,
             quiet_until: Instant::now(),
         }
     }
@@ -181,15 +181,15 @@ impl XdsClient {
 
             let must_answer = std::mem::take(&mut self.subscription(kind).unanswered);
             if must_answer || !resources.is_empty() {
-                self.last += 1;
-                self.subscription(kind).last = self.last;
+                self.last_nonce += 1;
+                self.subscription(kind).last_nonce = self.last_nonce;
                 tracing::debug!(
                     ?kind,
-                    nonce = self.last,
+                    nonce = self.last_nonce,
                     changed = resources.len(),
                     "xDS response sent"
                 );
-                return Some((kind, self.last, resources));
+                return Some((kind, self.last_nonce, resources));
             }
         }
         None
@@ -203,6 +203,7 @@ impl XdsClient {
         name: CompactString,
         client_version: Option<u64>,
     ) -> Option<VersionedResource> {
+        // Drains wait until the client has a revision of a service, so `reader` is told of it.
         // First the revision and then the endpoints, so that the endpoints are never older.
         let revision = match kind {
             ResourceType::Endpoints => self.revision(&name),
@@ -218,10 +219,12 @@ impl XdsClient {
         }
 
         if let Some((service, revision)) = revision {
-            self.reader.sent(&service, self.last + 1, revision);
+            let next_nonce = self.last_nonce + 1;
+            self.reader.sent(&service, next_nonce, revision);
         }
         self.subscription(kind).sent(&name, version);
 
+        // The version of endpoints is the hash of their encoding, which is empty if there are none.
         let has_no_endpoints = kind == ResourceType::Endpoints && version == xxh3_64(&[]);
         Some(VersionedResource {
             name,

@@ -29,7 +29,7 @@ impl XdsVariant for DeltaState {
         let subscription = self.0.subscription(kind);
 
         // A first request without names is a wildcard subscription.
-        let is_first = subscription.last == 0 && request.response_nonce.is_empty();
+        let is_first = subscription.last_nonce == 0 && request.response_nonce.is_empty();
         let names_nothing = request.resource_names_subscribe.is_empty()
             && request.resource_names_unsubscribe.is_empty();
         if is_first {
@@ -37,6 +37,8 @@ impl XdsVariant for DeltaState {
             subscription.everything |= everything;
             // An empty response tells the client that there is nothing else.
             subscription.unanswered = everything;
+
+            // A client that reconnects says which versions it has already.
             for (name, version) in request.initial_resource_versions {
                 let version = u64::from_str_radix(&version, 16).ok();
                 subscription.add(name.into(), version, false)?;
@@ -48,6 +50,7 @@ impl XdsVariant for DeltaState {
                 subscription.everything = kind != ResourceType::Endpoints;
                 subscription.unanswered = true;
             } else {
+                // A name that the client asks for is sent, even if it was subscribed already.
                 subscription.add(name.into(), None, true)?;
             }
         }

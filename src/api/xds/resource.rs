@@ -180,6 +180,7 @@ pub(super) fn endpoints<'a>(instances: impl Iterator<Item = &'a Instance>) -> By
             break;
         }
         if addresses.insert((ip, instance.port)) {
+            // xDS takes whole numbers above 0, so weights are given in hundredths.
             let weight = (instance.weight * 100.0).ceil().clamp(1.0, 1e6) as u32;
             by_weight
                 .entry(weight)
@@ -195,9 +196,11 @@ pub(super) fn endpoints<'a>(instances: impl Iterator<Item = &'a Instance>) -> By
         .sum();
     let divisor = u32::try_from(total / u64::from(u32::MAX / 2) + 1).unwrap_or(u32::MAX);
 
-    let localities = by_weight
-        .into_iter()
-        .map(|(weight, endpoints)| locality((weight / divisor).max(1), weight, endpoints));
+    let localities = by_weight.into_iter().map(|(weight, endpoints)| {
+        // The locality is named after the original weight, because scaled ones may coincide.
+        let scaled_weight = (weight / divisor).max(1);
+        locality(scaled_weight, weight, endpoints)
+    });
     ClusterLoadAssignment {
         cluster_name: String::new(),
         endpoints: localities.collect(),

@@ -20,7 +20,7 @@ pub struct XdsSubscription {
     /// Whether the client wants everything. Only Envoy asks for that, and only for clusters.
     pub(super) everything: bool,
     /// The number of the last response. 0 before the first one.
-    pub(super) last: u64,
+    pub(super) last_nonce: u64,
     /// Whether a response must follow, even an empty one.
     pub(super) unanswered: bool,
     /// Names that were added or removed, and whether they are there now.
@@ -48,11 +48,13 @@ impl XdsSubscription {
         names: Vec<String>,
     ) -> Result<(), TooManyNamesError> {
         let is_first = nonce.is_empty();
-        if !is_first && nonce != self.last.to_string() {
+        if !is_first && nonce != self.last_nonce.to_string() {
             // The request crossed a newer response, which the client will answer too.
             return Ok(());
         }
-        self.everything |= is_first && names.is_empty() && kind != ResourceType::Endpoints;
+        if is_first && names.is_empty() && kind != ResourceType::Endpoints {
+            self.everything = true;
+        }
 
         // A request with the same names is only an ack.
         let mut requested = BTreeSet::new();
@@ -70,6 +72,7 @@ impl XdsSubscription {
             }
         }
 
+        // A first request is always answered, with all its names. Later ones get only new names.
         for name in requested {
             self.add(name, None, is_first)?;
         }
@@ -78,20 +81,20 @@ impl XdsSubscription {
     }
 
     /// Subscribes to a name, of which the client has `version`, and marks it as due. A name that is
-    /// subscribed already is left alone unless `again`. Fails if the limit on the number of names
+    /// subscribed already is left alone unless `resend`. Fails if the limit on the number of names
     /// or on their total length is reached.
     pub(super) fn add(
         &mut self,
         name: CompactString,
         version: Option<u64>,
-        again: bool,
+        resend: bool,
     ) -> Result<(), TooManyNamesError> {
-        let is_new = !self.names.contains_key(&name);
-        if !is_new && !again {
+        let is_subscribed = self.names.contains_key(&name);
+        if is_subscribed && !resend {
             return Ok(());
         }
 
-        if is_new {
+        if !is_subscribed {
             let name_bytes = self.name_bytes + name.len();
             if self.names.len() >= limits::XDS_NAMES || name_bytes > limits::XDS_NAME_BYTES {
                 return Err(TooManyNamesError);
@@ -184,7 +187,7 @@ mod tests {
     fn only_new_names_get_an_answer() {
         let mut asked = XdsSubscription::default();
         assert_eq!(set(&mut asked, "", &["a"]), ["a"]);
-        asked.last = 3;
+        asked.last_nonce = 3;
         assert!(set(&mut asked, "3", &["a"]).is_empty(), "an ack");
         assert!(
             set(&mut asked, "2", &["a", "b"]).is_empty(),
@@ -224,7 +227,7 @@ mod tests {
         asked
             .set(ResourceType::Cluster, "", vec!["a".into()])
             .expect("few");
-        asked.last = 1;
+        asked.last_nonce = 1;
         asked
             .set(ResourceType::Cluster, "1", Vec::new())
             .expect("few");
@@ -241,7 +244,7 @@ mod tests {
             .set(ResourceType::Cluster, "", Vec::new())
             .expect("few");
         asked.add("a".into(), None, false).expect("few");
-        asked.last = 1;
+        asked.last_nonce = 1;
         asked
             .set(ResourceType::Cluster, "1", Vec::new())
             .expect("few");

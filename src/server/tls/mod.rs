@@ -60,15 +60,15 @@ impl ClientTls {
         runtime: &Arc<Runtime>,
         address: &CompactString,
     ) -> Result<Option<(Arc<Self>, CertificateWatch)>, TlsError> {
-        let Some(tls) = &settings.tls else {
+        let Some(tls_settings) = &settings.tls else {
             return Ok(None);
         };
 
-        let (credentials, renewal) = tls.files.load()?;
+        let (credentials, renewal) = tls_settings.files.load()?;
         let tls = Arc::new(Self {
-            settings: tls.clone(),
+            settings: tls_settings.clone(),
             silence: settings.connection.setup_deadline,
-            current: RwLock::new(acceptor(tls, &credentials)?),
+            current: RwLock::new(acceptor(tls_settings, &credentials)?),
             handshakes: FairLimit::new(MAX_HANDSHAKES),
             failures: LogLimit::default(),
         });
@@ -120,18 +120,25 @@ impl ClientTls {
             HANDSHAKE_TIMEOUT.min(self.silence),
             Box::pin(acceptor.accept(stream)),
         );
-        let in_time = self.handshakes.run(peer.ip().into(), handshake).await?;
-        let error = match in_time.ok()? {
-            Ok(stream) => return Some(Box::new(stream)),
-            Err(error) => error,
-        };
 
+        match self.handshakes.run(peer.ip().into(), handshake).await {
+            Some(Ok(Ok(stream))) => Some(Box::new(stream)),
+            Some(Ok(Err(error))) => {
+                self.log_failed_handshake(peer, &error);
+                None
+            }
+            // It has timed out, or was cancelled to make room.
+            Some(Err(_)) | None => None,
+        }
+    }
+
+    /// Logs why a handshake failed, with advice if an operator can fix the problem.
+    fn log_failed_handshake(&self, peer: SocketAddr, error: &io::Error) {
         let tls_error = error.get_ref().and_then(|cause| cause.downcast_ref());
         match tls_error.and_then(Problem::of) {
-            Some(problem) => problem.report(&self.failures, peer, Some(&error)),
+            Some(problem) => problem.report(&self.failures, peer, Some(error)),
             None => tracing::debug!(%peer, %error, "a TLS handshake failed"),
         }
-        None
     }
 
     /// Turns away a client without TLS on a TLS-only port. Logs the problem, and tells an HTTP/1.1

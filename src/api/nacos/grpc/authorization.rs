@@ -23,6 +23,7 @@ pub(crate) fn authorize(
     require_login(principal, kind, body).map_err(|why| refused(&why, &connection.agent()))?;
 
     let request = wire::decode(kind, body)?;
+    // These requests share their type with their opposites. Only the body tells them apart.
     let operation = match &request {
         Request::Instance(_, InstanceOperation::Deregister(_))
         | Request::PersistentInstance(_, PersistentInstanceOperation::Deregister { .. }) => {
@@ -39,6 +40,8 @@ pub(crate) fn authorize(
         "operation requested"
     );
 
+    // The connection remembers sessions and refusals, so that it can be closed when a session is
+    // revoked or a missing permission is granted.
     let authorized = if let Some(session) = principal.session() {
         connection.login().record(session);
         let target = request.target();

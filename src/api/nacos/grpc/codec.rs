@@ -97,6 +97,7 @@ pub(super) fn response(
     // A long list is not copied into the first frame. It follows in frames of its own.
     let mut first = Vec::new();
     let rest = write_message(&mut first, kind, "", body, compression);
+    // The first byte of a gRPC message is its flag for compression.
     let is_compressed = first[0] == 1;
 
     let data = [Bytes::from(first)]

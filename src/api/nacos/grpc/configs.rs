@@ -76,6 +76,7 @@ impl UnaryService {
             ConfigOperation::Publish { config, .. } => &mut config.changed,
             ConfigOperation::Remove { by, .. } => &mut **by,
         };
+        // Keep only the name that the request gives. The node sets the user, address and time.
         *by = ChangedBy {
             author: by.author.clone(),
             ..principal.author()

@@ -29,6 +29,7 @@ impl UnaryService {
         principal: &Principal,
     ) -> Result<Body, RequestError> {
         let client = connection.id();
+        // A request without parameters cancels the watch.
         let Some(FuzzyWatchParams { known, initial }) = watch else {
             self.handle(Input::CancelFuzzyWatch {
                 client: client.clone(),
@@ -37,14 +38,14 @@ impl UnaryService {
             return Ok(wire::done());
         };
 
-        let watch = Input::FuzzyWatch {
+        let input = Input::FuzzyWatch {
             client: client.clone(),
             pattern: pattern.clone(),
             visibility: principal.visibility(),
             initial,
         };
         self.runtime()
-            .handle(watch)
+            .handle(input)
             .map_err(|rejection| match rejection {
                 NodeError::Registry(RegistryError::TooManyPatterns) => RequestError::typed(
                     rejection.code(),

@@ -97,14 +97,17 @@ impl UnaryService {
             .authorizer
             .authenticate(credentials, connection.peer().ip())
             .await;
-        let mut rules = None;
+
+        // Remember the access rules, to notice later changes. The connection keeps those of its
+        // first login.
+        let mut rules_at_start = None;
         if principal.session().is_some() {
-            let current = self.authorizer.rules();
+            let rules = self.authorizer.rules();
             connection
                 .login()
                 .rules
-                .get_or_insert_with(|| current.clone());
-            rules = Some(current);
+                .get_or_insert_with(|| rules.clone());
+            rules_at_start = Some(rules);
         }
 
         let caller = GrpcCaller {
@@ -122,7 +125,7 @@ impl UnaryService {
         };
 
         // The permission may have ended while the request was in progress.
-        if let Some(rules) = rules {
+        if let Some(rules) = rules_at_start {
             self.authorizer
                 .review(&self.connections, connection, &rules);
         }
@@ -137,9 +140,9 @@ impl UnaryService {
             answer = Err(overloaded(kind, connection, error));
         }
 
-        let (kind, body) = self.render(kind, answer, since);
+        let (response_kind, body) = self.render(kind, answer, since);
         Ok(UnaryResponse {
-            kind,
+            kind: response_kind,
             body,
             reservation,
             party: principal.party(),
@@ -273,7 +276,7 @@ impl UnaryService {
         service: ServiceKey,
         operation: PersistentInstanceOperation,
     ) -> Result<Body, RequestError> {
-        let (operation, answer) = match operation {
+        let (change, answer) = match operation {
             PersistentInstanceOperation::Register(instance) => (
                 PersistentOperation::Register { service, instance },
                 wire::registered(),
@@ -285,7 +288,7 @@ impl UnaryService {
         };
 
         principal
-            .propose(&self.group, Proposal::Instance(operation), AGENT)
+            .propose(&self.group, Proposal::Instance(change), AGENT)
             .await
             .map_err(failed)?;
         Ok(answer)

@@ -34,6 +34,7 @@ impl NacosGrpc {
         connection: &Connection,
     ) -> hyper::Result<(Bytes, Result<Reservation, BudgetError>)> {
         let mut reservation = Reservation::default();
+        // A connection with too many unfinished messages pays before anything is read.
         let reading = connection.begin_reading();
         if let Err(error) = self.reserve(&mut reservation, connection, &[], reading.deposit()) {
             return Ok((empty_message(String::new()), Err(error)));
@@ -51,11 +52,13 @@ impl NacosGrpc {
                 message.extend_from_slice(&data);
                 reserved = self.reserve(&mut reservation, connection, &message, message.len());
                 if reserved.is_err() {
+                    // Keep only the request's type, which the refusal needs.
                     message = empty_message(metadata(&message).r#type).into();
                 }
             }
         }
 
+        // The first byte is the flag for compression. Reserve what the message may unfold to.
         let is_compressed = message.first() == Some(&1);
         if is_compressed {
             let inflated = limits::MESSAGE_BYTES.min(message.len() * INFLATION);

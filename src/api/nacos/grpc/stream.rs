@@ -83,7 +83,7 @@ impl InboundStream {
     /// Handles the client's messages until the stream ends. If pushes were sent on this stream, the
     /// connection is closed too.
     async fn run(mut self, mut inbound: Streaming<Payload>) {
-        let (reason, end) = loop {
+        let (reason, error_status) = loop {
             match inbound.message().await {
                 Ok(Some(payload)) => self.handle_message(&payload),
                 Ok(None) => break (CloseReason::StreamEnded, None),
@@ -97,7 +97,7 @@ impl InboundStream {
         };
 
         if !self.carries_pushes {
-            self.outbound.end(end);
+            self.outbound.end(error_status);
             return;
         }
 

@@ -225,11 +225,11 @@ fn with_password(
     let principal = call.principal.clone();
 
     Ok(NextStep::Wait(Box::pin(async move {
-        let user = api
+        let account = api
             .authorizer
             .user_with(&user, &password, &principal)
             .await?;
-        let proposal = Proposal::Access(operation(user));
+        let proposal = Proposal::Access(operation(account));
         Ok(NextStep::propose_for(proposal, done(version, text)))
     })))
 }

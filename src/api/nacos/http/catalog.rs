@@ -394,6 +394,7 @@ fn instances(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
         call.required_single("clusterName", "String")?;
     }
     let page = call.required_page(0)?;
+    // `required_page` has turned a negative size into 0, so look at the parameter itself.
     if call.integer(PAGE_SIZE.name)?.is_some_and(|size| size < 0) {
         return Err(NacosError::validation("pageSize is negative"));
     }

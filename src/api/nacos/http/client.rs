@@ -228,6 +228,7 @@ fn publishers(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
 
     let mut entries = Vec::new();
     for published in call.publishers(&service)?.unwrap_or_default() {
+        // A filter that the request does not give lets every instance pass.
         let is_wanted = ip.is_none_or(|ip| published.instance.ip == ip)
             && port.is_none_or(|port| published.instance.port == port)
             && ephemeral.is_none_or(|ephemeral| published.is_ephemeral() == ephemeral);
@@ -253,6 +254,7 @@ fn subscribers(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
     for subscription in view.subscriptions() {
         let client = &subscription.client.id;
         let (ip, port) = client.host_port();
+        // A filter that the request does not give lets every subscriber pass.
         let is_wanted = wanted_ip.is_none_or(|wanted| wanted == ip)
             && wanted_port.is_none_or(|wanted| wanted == port);
         if !is_wanted {

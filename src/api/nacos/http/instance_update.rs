@@ -111,14 +111,15 @@ const REMOVE: Operation = Operation {
 };
 
 /// Replaces the operator's overrides of an instance: weight, `enabled` and metadata. Overrides that
-/// the request does not give are removed. `ephemeral` is the default kind, which only appears in
-/// the error text.
-fn replace(call: &NacosCall<'_>, ephemeral: bool) -> Result<NextStep, NacosError> {
+/// the request does not give are removed. `default_ephemeral` only appears in the error text.
+fn replace(call: &NacosCall<'_>, default_ephemeral: bool) -> Result<NextStep, NacosError> {
     let service = call.service()?;
     let instance = call.settings()?;
 
     if call.detail(&service)?.is_none() {
-        let ephemeral = call.flag("ephemeral", ephemeral).unwrap_or(ephemeral);
+        let ephemeral = call
+            .flag("ephemeral", default_ephemeral)
+            .unwrap_or(default_ephemeral);
         let ServiceKey {
             namespace,
             group,
@@ -194,17 +195,16 @@ fn amend(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
 }
 
 /// Overrides the metadata of the instances in the parameter `instances`, or of all instances of the
-/// service, and answers with their addresses. The function `metadata` decides whether the given
-/// entries are merged or removed. Unknown instances are skipped, and an unknown service is no
-/// error.
+/// service, and answers with their addresses. `merge_or_remove` decides what is done with the given
+/// entries. Unknown instances are skipped, and an unknown service is no error.
 fn batch(
     call: &NacosCall<'_>,
-    metadata: fn(Metadata) -> AmendedMetadata,
+    merge_or_remove: fn(Metadata) -> AmendedMetadata,
 ) -> Result<NextStep, NacosError> {
     let service = call.service()?;
     call.required("metadata", "String")?;
     let amendment = Amendment {
-        metadata: metadata(call.metadata()?),
+        metadata: merge_or_remove(call.metadata()?),
         ..Amendment::default()
     };
     let wanted = parse_addresses(call.params.text("instances"))?;
@@ -213,7 +213,8 @@ fn batch(
     let mut updated = Vec::new();
     for published in call.publishers(&service)?.unwrap_or_default() {
         let address = address(&published.instance);
-        if !wanted.is_empty() && !wanted.contains(&address) {
+        let is_wanted = wanted.is_empty() || wanted.contains(&address);
+        if !is_wanted {
             continue;
         }
 

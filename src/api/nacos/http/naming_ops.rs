@@ -55,6 +55,7 @@ const LOG: Operation = Operation::new(OperationId::SetLogLevel, log).params(&[
 /// Answers with the server status. With `onlyStatus=false` it adds the numbers of services,
 /// instances and clients.
 fn metrics(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
+    // The flag is on by default.
     let only_status = call.given("onlyStatus").is_none() || call.read_flag("onlyStatus")?;
     let status = guard::status(&call.api.switches(), call.api.cluster().phase).name();
     if only_status {

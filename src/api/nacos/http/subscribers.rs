@@ -55,6 +55,7 @@ fn subscribers(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
     } else {
         call.page()?
     };
+    // The flag is on by default.
     let of_all_nodes =
         call.given(AGGREGATION.name).is_none() || call.read_flag(AGGREGATION.name)?;
 

@@ -151,7 +151,7 @@ fn read_pace(entry: &str, value: &str) -> Result<Value, String> {
     if max < 3_000 {
         return Err(format!("max check time for {what} is too small(<3000)"));
     }
-    if i64::try_from(min.max(max)).is_err() {
+    if i64::try_from(min).is_err() || i64::try_from(max).is_err() {
         return Err(format!("check times for {what} are too large"));
     }
     if !(0.0..=1.0).contains(&factor) {

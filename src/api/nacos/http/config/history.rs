@@ -117,7 +117,11 @@ fn before_and_after(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
         .iter()
         .map(|(config, _)| config)
         .find(|config| config.revision == entry.revision);
-    let before = (entry.kind != ChangeKind::Insert).then_some(&entry.config);
+    // The entry has the config before the change, except for an insert, where there was none.
+    let before = match entry.kind {
+        ChangeKind::Insert => None,
+        ChangeKind::Update | ChangeKind::Delete => Some(&entry.config),
+    };
 
     let mut body = shown(&entry, call.version, false);
     add_side(
@@ -212,6 +216,7 @@ fn shown(
         ChangeKind::Update => "U",
         ChangeKind::Delete => "D",
     };
+    // An unknown user is null, but an empty string for the removal of a gray release.
     let mut user = by.name();
     if user.is_none() && is_gray && *kind == ChangeKind::Delete {
         user = Some("");
