@@ -239,16 +239,16 @@ impl AuditTrail {
     fn merge(&self) -> io::Result<()> {
         // The first pass measures, to find how much each user and operation may keep.
         let mut sizes = HashMap::new();
-        for line in self.lines()? {
-            let (entry, line) = line?;
+        for parsed in self.lines()? {
+            let (entry, line) = parsed?;
             *sizes.entry(entry.into_quota_key()).or_default() += line.len() as u64;
         }
         let quota = fair_share(sizes.values().copied().collect(), self.file_bytes);
 
         // The second pass copies. It skips the oldest entries of whoever is above the quota.
         let mut merged = BufWriter::new(File::create(self.dir.join(MERGED))?);
-        for line in self.lines()? {
-            let (entry, line) = line?;
+        for parsed in self.lines()? {
+            let (entry, line) = parsed?;
             match sizes.get_mut(&entry.into_quota_key()) {
                 Some(size) if *size > quota => *size -= line.len() as u64,
                 _ => merged.write_all(&line)?,

@@ -404,12 +404,13 @@ impl Authorizer {
         let (signed_part, _signature) = token.rsplit_once('.').unwrap_or_default();
         let nonce = Session::fingerprint(signed_part);
         let rules = self.rules();
-        let key = match rules.keys() {
+        // Tie the session to Roster's current key, so that it ends when that key is dropped.
+        let key_fingerprint = match rules.keys() {
             Some(keys) => Session::fingerprint(&keys.current),
             None => 0,
         };
         let session = Session {
-            token: Some((TokenId { expires, nonce }, key)),
+            token: Some((TokenId { expires, nonce }, key_fingerprint)),
             ..session
         };
 

@@ -128,11 +128,13 @@ impl Refusals {
         refusal.last_tick = now.tick;
         refusal.is_interactive &= is_interactive;
 
-        if (is_new && !is_flooding) || now.tick.since(refusal.logged) >= LOG_PAUSE {
+        let is_reminder_due = now.tick.since(refusal.logged) >= LOG_PAUSE;
+        if (is_new && !is_flooding) || is_reminder_due {
             refusal.logged = now.tick;
-            let refusal = refusal.clone();
+            // Log a copy, so that other requests do not wait for the lock meanwhile.
+            let copy = refusal.clone();
             drop(table);
-            refusal.log();
+            copy.log();
         }
     }
 

@@ -263,8 +263,11 @@ async fn import_part(
     size: EventSize,
 ) {
     // A message about anything else ends the service before it.
-    let key = update.as_ref().map(|update| &update.key);
-    if let Some(parts) = partial.take_if(|parts| Some(&parts.key) != key) {
+    let continues_service = match (&*partial, &update) {
+        (Some(parts), Some(next)) => parts.key == next.key,
+        _ => false,
+    };
+    if !continues_service && let Some(parts) = partial.take() {
         task.import(parts.join()).await;
     }
     let Some(update) = update else {
@@ -279,6 +282,7 @@ async fn import_part(
 
     // Only a full message can have a sequel.
     let is_complete = size.instances < limits::WATCHED_INSTANCES;
+    // Bound the buffer, or a site that keeps sending full messages would fill the memory.
     let is_too_large = parts.weight / 4 > link.budget;
     if is_complete || is_too_large {
         task.import(parts.join()).await;

@@ -376,12 +376,13 @@ impl Ops {
         let Some((service, view)) = self.service(&drain.service)? else {
             return Ok(DrainAnswer::default());
         };
-        let drained = view
-            .drained(&drain.address)
-            .filter(|drained| drained.at >= drain.at);
-        let Some(drained) = drained else {
+        let Some(drained) = view.drained(&drain.address) else {
             return Ok(DrainAnswer::default());
         };
+        // This node has applied only an earlier drain of the address.
+        if drained.at < drain.at {
+            return Ok(DrainAnswer::default());
+        }
         // After a new registration, lists show the instance again, and acknowledgements prove
         // nothing.
         if self.registered_after(drain, drained.at)?.is_some() {

@@ -207,10 +207,12 @@ impl Ops {
         }
 
         let cluster = self.cluster();
-        let node_names = cluster
-            .peers
-            .iter()
-            .filter_map(|peer| Some((peer.id()?, peer.address.clone())));
+        let mut node_names = Vec::new();
+        for peer in &cluster.peers {
+            if let Some(id) = peer.id() {
+                node_names.push((id, peer.address.clone()));
+            }
+        }
         let mut timeline = Timeline::new(sources, node_names);
         timeline.retain(|service| principal.may_read(service));
 
@@ -281,7 +283,8 @@ impl Ops {
             vec![Arc::new(service.clone())]
         } else {
             let address_prefix = format!("{}:", filter.ip.as_deref().unwrap_or_default());
-            self.with_index(principal, true, move |search, _| {
+            let for_words = true;
+            self.with_index(principal, for_words, move |search, _| {
                 search.all(&address_prefix)
             })
             .await?

@@ -211,9 +211,10 @@ impl Ops {
         }
 
         let mut listed = others.merge(readers, lists);
+        // The subscribers that have been late for longest come first.
         listed
             .entries
-            .sort_by(|(_, a), (_, b)| (b.late, &a.client).cmp(&(a.late, &b.client)));
+            .sort_by(|(_, a), (_, b)| b.late.cmp(&a.late).then_with(|| a.client.cmp(&b.client)));
         listed.entries.truncate(MAX_LISTED);
         Ok(PushStatus {
             listed,

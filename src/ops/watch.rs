@@ -246,6 +246,7 @@ impl Watches {
 
         let rules = self.authorizer.rules();
         let views = runtime.reader().views();
+        // The client gets `reason` with its first reset, if there is one.
         let (watcher, reason) = match start {
             WatchStart::Nothing => (Watcher::new(scope), "the watch begins"),
             WatchStart::Everything => (Watcher::from_now(scope, views), TOO_SLOW),
@@ -302,7 +303,8 @@ impl Watch {
             let is_caught_up = self.state.is_some();
             if is_caught_up {
                 // A batch of changes ends with its revision.
-                if self.sent_state.is_none() {
+                let is_revision_due = self.sent_state.is_none();
+                if is_revision_due {
                     return self.revision();
                 }
 
@@ -389,6 +391,7 @@ impl Watch {
             match self.events.pop_front()? {
                 WatchEvent::Reset => {
                     self.sent_state = None;
+                    // Later resets mean that the client fell behind, unless `read` says otherwise.
                     let reason = std::mem::replace(&mut self.reason, TOO_SLOW);
                     return Some(WatchMessage::Reset(reason));
                 }
@@ -447,6 +450,7 @@ impl ServiceInTransit {
     /// taken.
     fn next(&mut self) -> Option<ServiceUpdate> {
         let addresses: Vec<Address> = self.rest.by_ref().take(limits::WATCHED_INSTANCES).collect();
+        // Only the first part replaces the list and carries the settings.
         let replace = std::mem::take(&mut self.replace);
         let with_settings = std::mem::take(&mut self.settings);
         if addresses.is_empty() && !replace && !with_settings {

@@ -94,6 +94,7 @@ impl OidcProvider {
                 Err(ErrorKind::InvalidAudience | ErrorKind::MissingRequiredClaim(_)) => {
                     return Err(OidcError::WrongAudience);
                 }
+                // Another key may fit.
                 Err(_) => {}
             }
         }

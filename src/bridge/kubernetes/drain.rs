@@ -147,6 +147,7 @@ impl PodDrains {
 
     /// A drain for each instance at this IP and port, in any service, that is not drained yet.
     fn missing_drains(&self, views: &Views, socket: SocketAddr) -> Vec<DrainChange> {
+        // The index is sorted by socket first, and this is the lowest entry that has `socket`.
         let first = PodInstance {
             socket,
             service: Arc::default(),

@@ -58,7 +58,7 @@ struct SliceOutcome {
 
 /// The IP of an instance for an EndpointSlice, or why the instance must be left out. A single
 /// address that Kubernetes refuses would block its whole slice.
-fn usable(instance: &Instance, cluster_ips: &BTreeSet<IpAddr>) -> Result<IpAddr, &'static str> {
+fn usable_ip(instance: &Instance, cluster_ips: &BTreeSet<IpAddr>) -> Result<IpAddr, &'static str> {
     let ip = parse_ip(&instance.ip).ok_or("it is no IP address")?;
     let is_link_local = match ip {
         IpAddr::V4(ip) => ip.is_link_local(),
@@ -91,7 +91,7 @@ pub(super) fn slices<'a>(
     let mut groups = BTreeMap::<_, BTreeSet<String>>::new();
     let mut faults = Vec::new();
     for instance in instances {
-        match usable(instance, cluster_ips) {
+        match usable_ip(instance, cluster_ips) {
             Ok(ip) => {
                 let family = if ip.is_ipv4() { 4 } else { 6 };
                 let ips = groups.entry((family, instance.port)).or_default();
@@ -108,6 +108,7 @@ pub(super) fn slices<'a>(
     // of parts all slices have other names.
     let mut slices = BTreeMap::new();
     for ((family, port), ips) in groups {
+        // Hashes spread unevenly, so slices are at most three quarters full on average.
         let parts = ips.len().div_ceil(ENDPOINTS * 3 / 4).next_power_of_two() as u64;
         for ip in ips {
             let part = xxh3_64(ip.as_bytes()) % parts + 1;
@@ -189,6 +190,7 @@ impl KubernetesSession<'_> {
     /// instances. Reacts to changes on both sides, and retries failed writes. Never completes.
     pub(super) async fn export(&self) -> Result<Infallible, BridgeError> {
         let task = self.task;
+        // The engine reports changed services only while such a guard exists.
         let _announced = task.runtime().reader().watch_services();
         let mut changes = task.connections.service_watches().begin();
         changes.add_everything();
@@ -320,8 +322,10 @@ impl KubernetesSession<'_> {
 
         let mut failures = Vec::new();
         for (name, slice) in &wanted {
-            let old = existing.remove(name);
-            if old.is_none_or(|old| !is_same(&old, slice)) {
+            let is_current = existing
+                .remove(name)
+                .is_some_and(|old| is_same(&old, slice));
+            if !is_current {
                 let params = PatchParams::apply(&self.task.origin.mark).force();
                 let patch = Patch::Apply(slice);
                 failures.extend(self.write(api.patch(name, &params, &patch)).await);

@@ -139,10 +139,11 @@ impl ServiceBinding {
     fn pods_in<'a>(&self, slice: &'a EndpointSlice) -> Vec<PodPort<'a>> {
         let ports = slice.ports.as_deref().unwrap_or_default();
         let chosen_port = self.choose(ports);
-        let is_first_family = self
-            .family
-            .as_ref()
-            .is_none_or(|family| *family == slice.address_type);
+        let is_first_family = match &self.family {
+            Some(family) => *family == slice.address_type,
+            // The Service names no IP family, so each slice counts.
+            None => true,
+        };
 
         let mut pods = Vec::new();
         for port in ports {

@@ -50,12 +50,14 @@ impl PushDigest {
         ];
         let hasher = BuildHasherDefault::<DefaultHasher>::new();
 
+        // A sum does not depend on the order of the instances.
         let mut sum = self.0;
         for instance in instances {
-            if instance["enabled"] != false {
-                let values = members.map(|name| &instance[name]);
-                sum = sum.wrapping_add(hasher.hash_one(values));
+            if instance["enabled"] == false {
+                continue;
             }
+            let values = members.map(|name| &instance[name]);
+            sum = sum.wrapping_add(hasher.hash_one(values));
         }
         Self(sum)
     }

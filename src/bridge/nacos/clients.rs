@@ -67,7 +67,8 @@ impl NacosServer {
             let source = about
                 .labels
                 .as_ref()
-                .and_then(|labels| labels.get("source")?.as_deref());
+                .and_then(|labels| labels.get("source"))
+                .and_then(|source| source.as_deref());
 
             let is_bridge = agent.starts_with(AGENT);
             let is_member = source == Some("cluster");

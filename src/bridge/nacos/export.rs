@@ -152,6 +152,7 @@ async fn export(
     nacos: &NacosConnection,
     last: &mut Option<NacosConnection>,
 ) -> Infallible {
+    // The engine reports changed services only while such a guard exists.
     let _announced = task.runtime().reader().watch_services();
     let mut changes = task.connections.service_watches().begin();
     changes.add_everything();
@@ -178,6 +179,7 @@ async fn export(
 
         task.status.lock().exported = state.registered_count;
         if state.unsent.is_empty() {
+            // Each service was sent over this connection, so the previous one can close.
             *last = None;
             task.status.lock().is_complete = true;
         }
@@ -319,8 +321,8 @@ impl ExportedService {
         }
 
         let sent = self.send(task, nacos, key, wanted.clone()).await;
-        let is_refused = sent.is_err() && !self.is_uncertain;
-        if !is_refused {
+        // Only a clear refusal points to a bad instance.
+        if sent.is_ok() || self.is_uncertain {
             return sent;
         }
 
@@ -328,7 +330,9 @@ impl ExportedService {
         // fault is with the service, and a search for a bad instance is futile.
         let mut staying = self.registered.clone();
         staying.retain(|address, _| wanted.contains_key(address));
-        if staying != self.registered || (staying.is_empty() && wanted.len() > 1) {
+        let has_removals = staying != self.registered;
+        let probes_with_empty_batch = staying.is_empty() && wanted.len() > 1;
+        if has_removals || probes_with_empty_batch {
             self.send(task, nacos, key, staying).await?;
         }
         self.bisect(task, nacos, key, &wanted).await?;
@@ -402,6 +406,7 @@ impl ExportedService {
         let sent = nacos.call_for("BatchInstanceRequest", key, body).await;
         self.is_uncertain = match &sent {
             Ok(()) => false,
+            // Only these two codes count as a clear refusal of the batch.
             Err(BridgeError::Refused { code, .. }) => !matches!(code, 400 | 500),
             Err(_) => true,
         };

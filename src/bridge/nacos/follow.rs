@@ -181,12 +181,12 @@ async fn follow(task: &BridgeTask, migration: &Migration, url: &str) -> SessionE
         lists_work: AtomicBool::new(false),
     };
     let loops = [
-        mirror.beat().boxed(),
-        mirror.read().boxed(),
-        mirror.list().boxed(),
+        mirror.check_connection().boxed(),
+        mirror.read_queued().boxed(),
+        mirror.list_periodically().boxed(),
         mirror.resync().boxed(),
-        mirror.scan().boxed(),
-        mirror.watch().boxed(),
+        mirror.scan_clients().boxed(),
+        mirror.watch_configs().boxed(),
     ];
     let (first_error, ..) = select_all(loops).await;
     first_error
@@ -196,7 +196,7 @@ impl NacosMirror<'_> {
     /// Checks the connection every second, until it fails. While the lists can be read, each answer
     /// counts as contact with Nacos, and after the first full copy it also confirms the imported
     /// instances.
-    async fn beat(&self) -> SessionEnd {
+    async fn check_connection(&self) -> SessionEnd {
         let task = self.session.task;
         loop {
             self.session.nacos.beat().await?;
@@ -227,7 +227,7 @@ impl NacosMirror<'_> {
 
     /// Reads queued items concurrently, for ever. Half of the slots are reserved for announced
     /// changes, so that these do not wait for the first copy.
-    async fn read(&self) -> SessionEnd {
+    async fn read_queued(&self) -> SessionEnd {
         let mut running = FuturesUnordered::new();
         loop {
             while running.len() < 2 * PARALLEL {
@@ -265,6 +265,7 @@ impl NacosMirror<'_> {
             .session
             .synchronize(&item, summary.counts, state.changed, &mut digest)
             .await;
+        // A failed read must not remove the instances that were imported before.
         if read.is_err()
             && let SourceItem::Service(key) = &item
         {
@@ -323,7 +324,7 @@ impl NacosMirror<'_> {
 
     /// Periodically lists the services and configs of both sides, and queues what is new, changed
     /// or gone. Ends the session after repeated failures, so that the next server is tried.
-    async fn list(&self) -> SessionEnd {
+    async fn list_periodically(&self) -> SessionEnd {
         let mut failures = 0;
         let mut last_duration = Duration::ZERO;
         loop {
@@ -390,7 +391,7 @@ impl NacosMirror<'_> {
     /// Finds the namespaces that clients of Nacos 3 use but nobody created, by looking up what each
     /// client publishes: new clients at once, and known ones a few at a time. Idle for other
     /// versions. Never completes.
-    async fn scan(&self) -> SessionEnd {
+    async fn scan_clients(&self) -> SessionEnd {
         let server = &self.session.nacos.server;
         if server.dialect != Dialect::Nacos3 {
             return std::future::pending().await;
@@ -443,7 +444,7 @@ impl NacosMirror<'_> {
 
     /// After `switch-config`, queues each config that changes in Roster, so that it is written to
     /// Nacos. Queues all configs whenever the direction is switched. Never completes.
-    async fn watch(&self) -> SessionEnd {
+    async fn watch_configs(&self) -> SessionEnd {
         let task = self.session.task;
         let mut was_switched = self.session.is_switched();
         let mut configs = task.connections.config_watches().begin();

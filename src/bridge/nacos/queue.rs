@@ -147,6 +147,7 @@ impl ReadQueue {
         }
 
         state.is_due = true;
+        // Keep the time of the earliest change, because the reported delay counts from it.
         state.changed = state.changed.or(changed);
         state
     }
@@ -164,7 +165,8 @@ impl ReadQueue {
             let Some(state) = self.items.get_mut(&item) else {
                 continue;
             };
-            let is_first = !std::mem::replace(&mut state.was_pushed, true);
+            let is_first = !state.was_pushed;
+            state.was_pushed = true;
 
             if is_first && let Some(digest) = digest {
                 if state.is_running {
@@ -194,9 +196,11 @@ impl ReadQueue {
         }
 
         for (item, summary) in listing {
-            let needs_read = self.items.get(&item).is_none_or(|state| {
-                state.summary != summary || state.failures > 0 || state.is_obsolete
-            });
+            let needs_read = match self.items.get(&item) {
+                Some(state) => state.summary != summary || state.failures > 0 || state.is_obsolete,
+                // The item is new.
+                None => true,
+            };
             if needs_read {
                 let state = self.add(&item, None);
                 state.summary = summary;
@@ -251,6 +255,7 @@ impl ReadQueue {
         } else {
             0
         };
+        // An item that keeps failing counts as read, or the first copy would never be complete.
         let keeps_failing = state.failures >= ATTEMPTS;
         if !outcome.has_failed || keeps_failing {
             self.unread.remove(item);

@@ -299,6 +299,7 @@ impl<'a> MigrationSession<'a> {
         let mut faults = Vec::new();
         let namespaces = self.list_namespaces(&mut faults).await?;
         let mut configs = self.list_all_configs(&mut faults).await?;
+        // Without the list of all configs, which needs an admin, each namespace is listed below.
         let has_all_configs = !configs.is_empty();
 
         let mut listing = SourceListing::new();
@@ -420,8 +421,8 @@ impl<'a> MigrationSession<'a> {
         mut service: SourceService,
         changed: Option<Tick>,
     ) -> Differences {
-        let mut warnings = self.stray_marks(key, &service.ephemeral);
-        warnings.extend(self.disabled(&service.ephemeral));
+        let mut warnings = self.stray_mark_warnings(key, &service.ephemeral);
+        warnings.extend(self.disabled_warnings(&service.ephemeral));
 
         let update = ImportedService {
             key: key.clone(),
@@ -451,7 +452,7 @@ impl<'a> MigrationSession<'a> {
     /// Returns a warning for each disabled instance in `listed`, except those exported by this
     /// cluster. If an operator disabled it, which Nacos does not tell, it gets traffic again when
     /// its application moves to Roster.
-    fn disabled(&self, listed: &[Instance]) -> Vec<String> {
+    fn disabled_warnings(&self, listed: &[Instance]) -> Vec<String> {
         let theirs = listed.iter().filter(|instance| {
             !instance.enabled
                 && instance.metadata.get(Origin::LABEL) != Some(&*self.task.origin.mark)
@@ -467,7 +468,7 @@ impl<'a> MigrationSession<'a> {
     /// although Roster has no instance at its address. Such an instance is not imported. It happens
     /// because the console of Nacos stores all metadata of an instance that somebody edits, and the
     /// next owner of the address inherits them.
-    fn stray_marks(&self, key: &ServiceKey, listed: &[Instance]) -> Vec<String> {
+    fn stray_mark_warnings(&self, key: &ServiceKey, listed: &[Instance]) -> Vec<String> {
         let mark = &*self.task.origin.mark;
         let mut marked = BTreeSet::new();
         for instance in listed {
@@ -729,7 +730,8 @@ impl<'a> MigrationSession<'a> {
         // config does not block `finish` if only Roster changed it.
         if !differences.is_empty() {
             let digests = ValueDigests::new(state, &key, their_digest);
-            if digests.theirs != digests.base && digests.theirs != digests.ours {
+            let needs_copy = digests.theirs != digests.base && digests.theirs != digests.ours;
+            if needs_copy {
                 let why = "its beta has changed in Nacos, and is not copied while the config \
                            itself differs; make the config equal on both sides";
                 differences.push(BlockerKind::GrayReleases.because(why));
@@ -807,7 +809,8 @@ impl<'a> MigrationSession<'a> {
         theirs: Option<u64>,
     ) -> Differences {
         let key = CommittedKey::Config(config.clone(), gray.into());
-        if self.task.group.state()?.get(&key).as_ref().and_then(digest) != theirs {
+        let local_digest = self.task.group.state()?.get(&key).as_ref().and_then(digest);
+        if local_digest != theirs {
             // A node that is behind must not write an old text.
             self.task.group.catch_up().await?;
         }
@@ -825,7 +828,7 @@ impl<'a> MigrationSession<'a> {
 
             self.nacos.server.require_writable()?;
             match state.get(&key) {
-                Some(CommittedValue::Config(config)) => self.nacos.publish(&config).await?,
+                Some(CommittedValue::Config(release)) => self.nacos.publish(&release).await?,
                 _ => self.nacos.remove(config, gray).await?,
             }
             self.task.exports.increment(1);

@@ -40,13 +40,13 @@ fn build_hunk(input: &InternedInput<&str>, changes: &[Hunk]) -> DiffHunk {
     let last = &changes[changes.len() - 1];
     let leading = first.before.start.min(CONTEXT_LINES);
     let trailing = (input.before.len() as u32 - last.before.end).min(CONTEXT_LINES);
-    let before = first.before.start - leading..last.before.end + trailing;
-    let after = first.after.start - leading..last.after.end + trailing;
+    let old_lines = first.before.start - leading..last.before.end + trailing;
+    let new_lines = first.after.start - leading..last.after.end + trailing;
 
     // Each change: the unchanged lines before it, the removed lines, the added lines.
     let mut lines = Vec::new();
-    let mut next_old = before.start;
-    let mut next_new = after.start;
+    let mut next_old = old_lines.start;
+    let mut next_new = new_lines.start;
     for change in changes {
         for (old, new) in (next_old..change.before.start).zip(next_new..) {
             lines.push(diff_line(input, Some(old), Some(new)));
@@ -62,12 +62,12 @@ fn build_hunk(input: &InternedInput<&str>, changes: &[Hunk]) -> DiffHunk {
     }
 
     // The context after the last change.
-    for (old, new) in (next_old..before.end).zip(next_new..) {
+    for (old, new) in (next_old..old_lines.end).zip(next_new..) {
         lines.push(diff_line(input, Some(old), Some(new)));
     }
 
     DiffHunk {
-        header: format!("@@ -{} +{} @@", span(&before), span(&after)),
+        header: format!("@@ -{} +{} @@", span(&old_lines), span(&new_lines)),
         lines,
     }
 }

@@ -128,6 +128,7 @@ impl Ops {
             });
         }
 
+        // Listeners with an outdated content come first.
         listeners.sort_by(|a, b| (a.current, &a.address).cmp(&(b.current, &b.address)));
         Ok(ConfigListenerList {
             listeners,

@@ -193,6 +193,7 @@ fn check_bridge(language: Language, report: &BridgeReport) -> Option<Finding> {
     let advice = phrase!(language, "see-last-list-stays", command);
 
     if !report.is_stale {
+        // A fresh origin without a difference is fine.
         let first = report.differences.first()?;
         let count = report.difference_count;
         let problem = phrase!(language, "things-differ-such", count, origin, first);
@@ -512,10 +513,11 @@ fn describe_caller(
     let caller = match party {
         Party::User(user) => phrase!(language, "user", user),
         Party::Address(source) => source.to_string(),
-        Party::Anonymous(source) if *source != Default::default() => {
-            phrase!(language, "new-connections", source)
+        // The listener accepts connections under the default source, which names no address.
+        Party::Anonymous(source) if *source == Default::default() => {
+            phrase!(language, "new-connections-in-list")
         }
-        Party::Anonymous(_) => phrase!(language, "new-connections-in-list"),
+        Party::Anonymous(source) => phrase!(language, "new-connections", source),
     };
 
     let heaviest = connections

@@ -254,8 +254,13 @@ fn readable_losses(
         .losses()
         .filter(|loss| principal.may_read(&loss.service))
         .collect();
-    // Subscribers at other nodes are not known yet.
-    losses.sort_by_cached_key(|loss| (!loss.is_subscribed(views), loss.is_old, Reverse(loss.at)));
+
+    // The most important first. Subscribers at other nodes are not known yet.
+    losses.sort_by_cached_key(|loss| {
+        let subscribed_first = Reverse(loss.is_subscribed(views));
+        let newest_first = Reverse(loss.at);
+        (subscribed_first, loss.is_old, newest_first)
+    });
 
     losses
         .into_iter()
@@ -374,6 +379,29 @@ fn describe_callers(language: Language, services: &[ServiceLoss]) -> String {
     }
 }
 
+/// The number of services with a loss, for each series of the gauge.
+#[derive(Default)]
+struct LossCounts {
+    partial_unsubscribed: u32,
+    partial_subscribed: u32,
+    outage_unsubscribed: u32,
+    outage_subscribed: u32,
+}
+
+/// Counts the current losses, by whether they are outages and whether they have subscribers.
+fn count_losses(tracker: &LossTracker, views: &Views) -> LossCounts {
+    let mut counts = LossCounts::default();
+    for loss in tracker.current(views) {
+        match (loss.is_outage, loss.is_subscribed(views)) {
+            (false, false) => counts.partial_unsubscribed += 1,
+            (false, true) => counts.partial_subscribed += 1,
+            (true, false) => counts.outage_unsubscribed += 1,
+            (true, true) => counts.outage_subscribed += 1,
+        }
+    }
+    counts
+}
+
 impl Ops {
     /// Reports which of the services that the principal may read have lost instances, grouped by
     /// cause and with their callers on all nodes. Old losses count only while the service has
@@ -397,7 +425,10 @@ impl Ops {
                 .take(MAX_SERVICES)
                 .map(|entry| ServiceKey::clone(&entry.loss.service))
                 .collect();
-            let (dependencies, silent) = self.gather_dependencies(principal, keys, false).await?;
+            let with_callees = false;
+            let (dependencies, silent) = self
+                .gather_dependencies(principal, keys, with_callees)
+                .await?;
             for (entry, dependencies) in losses.iter_mut().zip(dependencies) {
                 entry.dependencies = dependencies;
             }
@@ -473,20 +504,14 @@ impl Ops {
             return;
         };
 
-        // One row for partial losses and one for outages, each without and with subscribers.
-        let counted = recorder.with_losses(|tracker, views| {
-            let mut counts = [[0_u32; 2]; 2];
-            for loss in tracker.current(views) {
-                counts[usize::from(loss.is_outage)][usize::from(loss.is_subscribed(views))] += 1;
-            }
-            counts
-        });
-        let rows = counted.await.unwrap_or_default();
-
-        for (lost, row) in ["some", "all"].into_iter().zip(rows) {
-            for (subscribed, count) in ["false", "true"].into_iter().zip(row) {
-                gauge!(names::LOSSES, "lost" => lost, "subscribed" => subscribed).set(count);
-            }
+        let counts = recorder.with_losses(count_losses).await.unwrap_or_default();
+        for (lost, subscribed, count) in [
+            ("some", "false", counts.partial_unsubscribed),
+            ("some", "true", counts.partial_subscribed),
+            ("all", "false", counts.outage_unsubscribed),
+            ("all", "true", counts.outage_subscribed),
+        ] {
+            gauge!(names::LOSSES, "lost" => lost, "subscribed" => subscribed).set(count);
         }
     }
 }

@@ -132,6 +132,13 @@ fn is_orderly(cause: &Cause) -> bool {
     )
 }
 
+/// Whether the service exists and has an instance, healthy or not.
+fn has_instances(views: &Views, key: &ServiceKey) -> bool {
+    views
+        .find(key)
+        .is_some_and(|service| service.view().instances > 0)
+}
+
 /// Sorts unexpected departures before orderly ones, each with the newest first.
 fn sort_by_importance(departures: &mut [Departure]) {
     departures.sort_by_key(|departure| (departure.is_orderly, Reverse(departure.at)));
@@ -147,11 +154,14 @@ impl Departure {
                 published,
                 ..
             } => (Some(cause.clone()), zone.clone(), published.millis()),
+            // A change of health names no zone and no time of registration. `complete_from` adds
+            // them later.
             EventKind::Health { healthy: false, .. }
             | EventKind::Checked { healthy: false, .. } => (None, CompactString::default(), 0),
             _ => return None,
         };
 
+        let ended_unhealthy = matches!(event.kind, EventKind::Ended { healthy: false, .. });
         Some(Self {
             address: event.address.clone()?,
             at: event.at.millis(),
@@ -159,7 +169,7 @@ impl Departure {
             zone,
             registered,
             is_orderly: event.kind.cause().is_some_and(is_orderly),
-            was_healthy: !matches!(event.kind, EventKind::Ended { healthy: false, .. }),
+            was_healthy: !ended_unhealthy,
         })
     }
 
@@ -391,7 +401,8 @@ impl TrackedService {
         let mut departures: Vec<&Departure> = self.lost().collect();
         let mut lost = departures.len();
 
-        // The sample stands for the departures that were dropped to save memory.
+        // The sample stands for the departures that were dropped to save memory. As in `lost`,
+        // orderly departures count only if no healthy instance is left.
         if let Some(sample) = &self.sample
             && self.unnamed > 0
             && (!sample.is_orderly || self.healthy == 0)
@@ -520,6 +531,7 @@ impl LossTracker {
         for (key, mut tracked) in services {
             tracked.trim(departures_per_service);
             let loss = tracked.loss(&key, self.now);
+            // `None`, for a service without a loss, is the lowest importance.
             let importance = loss.map(|loss| (loss.is_subscribed(views), loss.is_outage));
             let turn = turns
                 .entry((importance, key.namespace.clone()))
@@ -577,6 +589,7 @@ impl LossTracker {
         }
         *version = self.version;
 
+        // The value says whether the service lost all instances, or only vanished from the lists.
         let mut absent = BTreeMap::new();
         for service in self.vanished.keys() {
             absent.insert(service.clone(), false);
@@ -584,11 +597,7 @@ impl LossTracker {
 
         let mut lost = BTreeMap::new();
         for loss in self.current(views) {
-            let lost_all = loss.left == 0
-                && views
-                    .find(&loss.service)
-                    .is_none_or(|service| service.view().instances == 0);
-            if lost_all {
+            if loss.left == 0 && !has_instances(views, &loss.service) {
                 absent.insert(loss.service.clone(), true);
             }
             lost.insert(loss.service, loss.lost);

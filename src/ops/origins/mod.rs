@@ -462,9 +462,10 @@ impl Ops {
 
         // A new connection counts the held instances only with its next beat, so ask the registry
         // too whether there is at least one.
+        let at_least = usize::from(self.bridges.has_imports(Origin::NACOS));
         let imported = (status.imported + status.held)
             .max(report.imported)
-            .max(self.bridges.has_imports(Origin::NACOS).into());
+            .max(at_least);
         let exported = status.exported.max(report.exported);
         blockers.extend(Blocker::new(BlockerKind::Instances, imported, []));
         blockers.extend(Blocker::new(BlockerKind::Exported, exported, []));
@@ -599,10 +600,10 @@ impl Ops {
             OriginSettings::Nacos(migration.clone()),
         )?;
 
-        if let Ok((_, running)) = self.migration().await
-            && !share_a_server(&running.remote, &migration.remote)
+        if let Ok((_, settings)) = self.migration().await
+            && !share_a_server(&settings.remote, &migration.remote)
         {
-            let from = running.remote.urls.join(", ");
+            let from = settings.remote.urls.join(", ");
             return Err(BridgeError::Invalid(format!(
                 "a migration from {from} runs; finish or abort it, or name one of its addresses \
                  too"

@@ -39,8 +39,10 @@ pub(super) struct Segments {
     all: VecDeque<Segment>,
     /// The newest file, if this process created it.
     open: Option<File>,
-    /// Where two blocks of the open file begin: the tail, and the next tail.
-    tails: [u64; 2],
+    /// Where the tail of the open file begins, at the start of a block.
+    tail: u64,
+    /// Where the tail will begin once `TAIL_BYTES` follow this offset.
+    next_tail: u64,
 }
 
 /// The files at one moment, for a reader.
@@ -83,7 +85,8 @@ impl Segments {
             settings,
             all: segments.into(),
             open: None,
-            tails: [0; 2],
+            tail: 0,
+            next_tail: 0,
         })
     }
 
@@ -110,9 +113,9 @@ impl Segments {
         }
 
         // Advance the tail, which readers search first, once the next one is long enough.
-        let [_, next_tail] = self.tails;
-        if last.bytes >= next_tail + TAIL_BYTES {
-            self.tails = [next_tail, last.bytes];
+        if last.bytes >= self.next_tail + TAIL_BYTES {
+            self.tail = self.next_tail;
+            self.next_tail = last.bytes;
         }
 
         // Remove old files also after a failed write, because the disk may be full.
@@ -126,7 +129,8 @@ impl Segments {
         let begins = self.all.back().map_or(now, |last| now.max(last.begins + 1));
         let file = File::create_new(path(&self.dir, begins))?;
         self.all.push_back(Segment { begins, bytes: 0 });
-        self.tails = [0; 2];
+        self.tail = 0;
+        self.next_tail = 0;
         Ok(file)
     }
 
@@ -163,7 +167,7 @@ impl Segments {
         SegmentSnapshot {
             dir: self.dir.clone(),
             begins,
-            tail: self.tails[0],
+            tail: self.tail,
             oldest: self.oldest(now),
         }
     }
@@ -352,7 +356,7 @@ mod tests {
         );
         let mut segments = Segments::open(dir.path().into(), settings).expect("opens");
         (1..=5_000).for_each(|at| write(&mut segments, at));
-        assert!(segments.tails[0] > 0 && segments.all.len() == 1);
+        assert!(segments.tail > 0 && segments.all.len() == 1);
         assert_eq!(
             times(&segments, 5_000, 9_999),
             ((1..=5_000).collect(), false)

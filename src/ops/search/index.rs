@@ -175,11 +175,15 @@ impl TermIndex {
     /// is failing.
     pub(super) fn replace(&mut self, wanted: &BTreeMap<Arc<ServiceKey>, bool>) {
         // A service whose state has changed is removed too, and added again below.
-        let stale = self
-            .services
-            .keys()
-            .filter(|service| wanted.get(*service) != Some(&self.is_failing(service)));
-        let stale: Vec<_> = stale.cloned().collect();
+        let mut stale = Vec::new();
+        for service in self.services.keys() {
+            let is_current = wanted
+                .get(service)
+                .is_some_and(|is_failing| *is_failing == self.is_failing(service));
+            if !is_current {
+                stale.push(service.clone());
+            }
+        }
         for service in &stale {
             self.remove(service);
         }
@@ -245,9 +249,9 @@ impl TermIndex {
 
         // Take out the old instance.
         let indexed = self.services.get_mut(service).expect("added above");
-        let old = indexed.instances.remove(&address);
-        let existed = old.is_some();
-        let old = old.unwrap_or_default();
+        let removed = indexed.instances.remove(&address);
+        let existed = removed.is_some();
+        let old = removed.unwrap_or_default();
 
         let new_terms = match instance {
             Some(instance) if self.has_terms => terms::of_instance(&address, instance),
@@ -354,11 +358,9 @@ impl TermIndex {
         self.totals
             .range(first_namespace..)
             .map(|(namespace, _)| namespace)
-            .take_while(|namespace| {
-                query
-                    .namespace
-                    .as_ref()
-                    .is_none_or(|wanted| *namespace == wanted)
+            .take_while(|namespace| match &query.namespace {
+                Some(wanted) => *namespace == wanted,
+                None => true,
             })
             .filter(|namespace| !query.skipped.contains(*namespace))
             .flat_map(move |namespace| self.entries_in(namespace, query, word, after.clone()))

@@ -145,13 +145,14 @@ impl SearchIndex {
         word: Option<&'a String>,
         after: Option<IndexEntry>,
     ) -> impl Iterator<Item = IndexEntry> {
-        let absent = if word.is_some() || query.failing {
+        // Only a search for a word or for failing services also finds those that have vanished.
+        let absent_entries = if word.is_some() || query.failing {
             Some(self.absent.entries(query, word, after.clone()))
         } else {
             None
         };
         let mut listed = self.index.entries(query, word, after).peekable();
-        let mut absent = absent.into_iter().flatten().peekable();
+        let mut absent = absent_entries.into_iter().flatten().peekable();
 
         // Both sources are sorted. Take the smaller head, from both if they are equal.
         std::iter::from_fn(move || {

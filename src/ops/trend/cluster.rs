@@ -99,6 +99,7 @@ impl Ops {
             slowest_push: pushes.longest.as_millis() as u64,
         };
 
+        // Samples within the same interval of `RESOLUTION` are merged into one.
         match samples.back_mut() {
             Some(last) if last.at / RESOLUTION == at / RESOLUTION => append(last, &sample),
             _ => samples.push_back(sample),
