@@ -348,11 +348,11 @@ fn explain_command(service: &ServiceKey, address: &str) -> String {
     let mut words = vec!["roster", "explain", &service.name, address];
     words.retain(|word| !word.is_empty());
 
-    for (option, value) in [
-        ("--group", service.group.as_str()),
-        ("--namespace", service.namespace.as_str()),
+    for (option, value, default) in [
+        ("--group", service.group.as_str(), DEFAULT_GROUP),
+        ("--namespace", service.namespace.as_str(), DEFAULT_NAMESPACE),
     ] {
-        if value != DEFAULT_GROUP && value != DEFAULT_NAMESPACE {
+        if value != default {
             words.extend([option, value]);
         }
     }
@@ -846,6 +846,18 @@ mod tests {
         assert_eq!(
             of("shop", "it's;reboot", ""),
             r"roster explain 'it'\''s;reboot' --group shop"
+        );
+    }
+
+    #[test]
+    fn an_option_is_left_out_only_for_its_own_default() {
+        let defaults = ServiceKey::new("public", "DEFAULT_GROUP", "orders").expect("legal");
+        assert_eq!(explain_command(&defaults, ""), "roster explain orders");
+
+        let swapped = ServiceKey::new("DEFAULT_GROUP", "public", "orders").expect("legal");
+        assert_eq!(
+            explain_command(&swapped, ""),
+            "roster explain orders --group public --namespace DEFAULT_GROUP"
         );
     }
 
