@@ -109,6 +109,7 @@ pub(crate) async fn measure<W: LoopWorker>(
     length: &RunLength,
     mut workers: Vec<W>,
 ) -> Result<RunResult> {
+    // The first call of each worker is a warm-up, and is not measured.
     for worker in &mut workers {
         if let Err(error) = worker.step().await {
             session.tally.failure(&error);

@@ -220,16 +220,16 @@ impl CommonBenchArgs {
     /// What to measure: one cluster for `--servers`, or else a separate target for each `--server`.
     fn targets(&self) -> Result<Vec<BenchTarget>> {
         let is_cluster = !self.servers.is_empty();
-        let servers = if is_cluster {
+        let server_count = if is_cluster {
             self.servers.len()
         } else {
             self.server.len()
         };
-        let pids = self.server_pid.len();
+        let pid_count = self.server_pid.len();
         ensure!(
-            pids == 0 || pids == servers,
-            "there are {servers} servers but {pids} --server-pid. Give one for each server, or \
-             none"
+            pid_count == 0 || pid_count == server_count,
+            "there are {server_count} servers but {pid_count} --server-pid. Give one for each \
+             server, or none"
         );
 
         if is_cluster {

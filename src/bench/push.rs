@@ -245,6 +245,7 @@ impl Participants {
             )
             .await?;
 
+        // The clients that only have to stay connected.
         let mut others = Vec::with_capacity(args.subscribers + 1);
         if args.instances > 1 {
             // The instance that changes has its own connection, so that the change is not part of a
@@ -301,7 +302,8 @@ impl Participants {
         let instance = changed(round);
         let requested = Instant::now();
         if let Err(error) = self.publisher.register(&self.service, &instance).await {
-            return session.tally.failure(&error);
+            session.tally.failure(&error);
+            return;
         }
         let replied = Instant::now();
         let deadline = replied + args.wait;

@@ -288,21 +288,22 @@ impl BenchSession {
             .await
     }
 
-    /// Connects `count` gRPC clients, and returns them in the order of their indices. `node` and
-    /// `on_push` give the node and the push callback for each index. Fails if any connection fails.
+    /// Connects `count` gRPC clients, and returns them in the order of their indices. `node_for`
+    /// and `callback_for` give the node and the push callback for each index. Fails if any
+    /// connection fails.
     pub(crate) async fn connect_to<'a>(
         &self,
         count: usize,
-        node: impl Fn(usize) -> &'a BenchNode,
-        on_push: impl Fn(usize) -> PushCallback,
+        node_for: impl Fn(usize) -> &'a BenchNode,
+        callback_for: impl Fn(usize) -> PushCallback,
     ) -> Result<Vec<NacosClient>> {
         self.phase("connecting", count as u64);
 
         // The stream is lazy, so a task starts only when the buffer has room for it.
         let opening = stream::iter(0..count).map(|index| {
-            let address = node(index).address.clone();
+            let address = node_for(index).address.clone();
             let tally = Arc::clone(&self.tally);
-            let on_push = on_push(index);
+            let on_push = callback_for(index);
             tokio::spawn(async move { NacosClient::connect(&address, tally, on_push).await })
         });
         let mut opening = opening.buffered(CONNECTING_AT_ONCE);

@@ -77,20 +77,16 @@ async fn compare_lists(nodes: &ChaosCluster, expected: &ExpectedLists) -> Vec<St
     for node in &nodes.all {
         for (service, hosts) in expected {
             let target = format!("/nacos/v1/ns/instance/list?serviceName={service}");
-            let shown = nodes.http.get(&node.main, &target).await;
-            let shown = shown.and_then(|value| serde_json::from_value::<ListedService>(value).ok());
-            match shown {
-                Some(view) if view.sorted_hosts() == *hosts => {}
-                Some(view) => {
-                    let who = format!("node {}", node.number + 1);
-                    errors.push(describe_difference(
-                        &who,
-                        service,
-                        &view.sorted_hosts(),
-                        hosts,
-                    ));
-                }
-                None => errors.push(format!("node {} does not list {service}", node.number + 1)),
+            let who = format!("node {}", node.number + 1);
+            let response = nodes.http.get(&node.main, &target).await;
+            let Some(Ok(view)) = response.map(serde_json::from_value::<ListedService>) else {
+                errors.push(format!("{who} does not list {service}"));
+                continue;
+            };
+
+            let listed = view.sorted_hosts();
+            if listed != *hosts {
+                errors.push(describe_difference(&who, service, &listed, hosts));
             }
         }
     }
@@ -163,6 +159,7 @@ pub(crate) async fn check_histories(
     nodes: &ChaosCluster,
     journal: &RunJournal,
 ) -> Result<usize> {
+    // These final reads become part of the histories, so their results are checked below.
     let first_open = callers.first_open.load(Ordering::Acquire);
     for node in &nodes.all {
         callers.read_eras(&node.main, first_open..).await?;

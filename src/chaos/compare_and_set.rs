@@ -85,6 +85,7 @@ impl PersistentWorkload {
         let old_content = old_content.unwrap_or_default();
 
         // The first change of an era replaces the numbers of the era that had this config before.
+        // A content is the era and the numbers so far, as in `era3.17.21`.
         let head = format!("era{era}");
         let is_same_era = old_content.split('.').next() == Some(&head);
         let prefix = if is_same_era { &old_content } else { &head };
@@ -120,7 +121,8 @@ impl PersistentWorkload {
                     .split('.')
                     .filter(|part| part.parse() == Ok(*number))
                     .count();
-                if count != usize::from(*is_made) {
+                let expected_count = usize::from(*is_made);
+                if count != expected_count {
                     let outcome = if *is_made { "acknowledged" } else { "refused" };
                     let what = format!(
                         "compare-and-set {number} of config {era} was {outcome}, and is there \

@@ -129,7 +129,7 @@ async fn explain(
         ..Default::default()
     };
 
-    // Begin at the node that has sent the wrong list.
+    // Begin at the node that has sent the wrong list, and keep the most complete explanation.
     let mut fewest_silent = nodes.all.len();
     for node in nodes.all.iter().cycle().skip(sighting.node).take(TRIES) {
         sleep(PAUSE).await;

@@ -119,25 +119,24 @@ impl Incident {
     /// The faults shortly before the incident, which may have caused it. Empty if the promise is
     /// checked at the end of the run, because then the time says nothing about the cause.
     pub(crate) fn window<'a>(&self, injected: &'a [InjectedFault]) -> Vec<&'a InjectedFault> {
-        if !matches!(
+        let time_hints_at_cause = matches!(
             self.promise,
             Promise::NothingVanishes | Promise::NeverBack | Promise::Bounded | Promise::Recovers
-        ) {
+        );
+        if !time_hints_at_cause {
             return Vec::new();
         }
-        let earlier = || {
-            injected
-                .iter()
-                .filter(|injection| injection.from <= self.from)
-        };
+
+        let mut faults: Vec<&InjectedFault> = injected
+            .iter()
+            .filter(|fault| fault.from <= self.from)
+            .collect();
+
         // A lease may end long after the last fault. Then the window ends with that fault.
-        let end = earlier()
-            .map(|injection| injection.until)
-            .fold(0.0, f64::max)
-            .min(self.from);
-        earlier()
-            .filter(|injection| injection.until >= end - WINDOW)
-            .collect()
+        let last_repair = faults.iter().map(|fault| fault.until).fold(0.0, f64::max);
+        let window_end = last_repair.min(self.from);
+        faults.retain(|fault| fault.until >= window_end - WINDOW);
+        faults
     }
 }
 

@@ -462,6 +462,7 @@ async fn inject_random(
             }
         }
 
+        // The pause varies by 70 % either way. Only the first round may go on after `until`.
         let mut next_fault = Instant::now() + PAUSE.mul_f64(0.3 + 1.4 * injector.rng.f64());
         if !is_first_round {
             next_fault = next_fault.min(until);

@@ -96,7 +96,8 @@ impl PersistentWorkload {
             } else {
                 RegisterKind::Instance
             };
-            let key = (kind, self.era(), 1 + rng.usize(..INSTANCES) as u16);
+            let number = 1 + rng.usize(..INSTANCES) as u16;
+            let key = (kind, self.era(), number);
             let node = &self.nodes[rng.usize(..self.nodes.len())];
 
             // Of ten calls, five write, two delete and three read.

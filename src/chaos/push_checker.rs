@@ -43,7 +43,7 @@ impl SharedChecks {
     /// Whether `host` in the list `view` is an instance that its client never deregisters. Only
     /// such instances are checked for older versions. The others may appear again for a while,
     /// because an earlier connection of their client may not have ended for all nodes.
-    fn is_kept(&self, view: &ListedService, host: &ListedInstance) -> bool {
+    fn is_steady(&self, view: &ListedService, host: &ListedInstance) -> bool {
         self.steady.lock().acknowledged.contains_key(&(
             view.name.clone(),
             host.ip.clone(),
@@ -166,7 +166,7 @@ impl ConnectionViews {
             let Some(old_version) = find(previous, host).map(version) else {
                 continue;
             };
-            if !watch.shared.is_kept(view, host) {
+            if !watch.shared.is_steady(view, host) {
                 continue;
             }
 

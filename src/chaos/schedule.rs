@@ -25,16 +25,16 @@ impl FromStr for ScheduledFault {
     type Err = anyhow::Error;
 
     fn from_str(text: &str) -> Result<Self> {
-        let (fault, at) = text
+        let (fault_text, time_text) = text
             .trim()
             .split_once('@')
             .context("a fault needs a time, as in cut-off:3@2.5s")?;
-        let at = match humantime::parse_duration(at) {
+        let at = match humantime::parse_duration(time_text) {
             Ok(at) if at <= LATEST => at,
             _ => bail!("the time must be like 2.5s, and at most a day"),
         };
 
-        let mut parts = fault.split(':');
+        let mut parts = fault_text.split(':');
         let name = parts.next().unwrap_or_default();
         let Ok(kind) = FaultKind::from_str(name, false) else {
             bail!("there is no fault `{name}`; --help lists all faults");

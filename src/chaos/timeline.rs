@@ -148,6 +148,7 @@ fn draw_bars(
         let from = axis.x(injection.from);
         let until = axis.x(injection.until);
         let colour = match kind.group() {
+            // A fault without a proven effect is gray.
             _ if injection.evidence.is_none() => "#bbb",
             FaultGroup::Processes => "#c44",
             FaultGroup::Network => "#e92",

@@ -106,7 +106,8 @@ async fn save_scheduled(
     // Download under a name that does not count towards `keep`.
     let unconfirmed = dir.join(format!("{name}{UNCONFIRMED}"));
     let backup = download_backup(target, &unconfirmed).await?;
-    if keys.primary_id().is_some() && snapshot_key(&unconfirmed)?.is_none() {
+    let expects_encryption = keys.primary_id().is_some();
+    if expects_encryption && snapshot_key(&unconfirmed)?.is_none() {
         fs::remove_file(&unconfirmed)?;
         bail!(
             "the node at {} does not encrypt its backups, so this one is deleted",
@@ -131,8 +132,9 @@ async fn save_scheduled(
     print(format_args!("{} bytes in {}", backup.bytes, file.display()))?;
 
     // The new backup takes one of the places.
-    let earlier = earlier_backups(dir, &name, "")?;
-    delete(earlier.get(keep.get() - 1..).unwrap_or_default())?;
+    let places_left = keep.get() - 1;
+    let newest_first = earlier_backups(dir, &name, "")?;
+    delete(newest_first.get(places_left..).unwrap_or_default())?;
 
     target
         .call(endpoints::CONFIRM_BACKUP, &NoInput)
@@ -301,6 +303,7 @@ fn describe(results: &[RestoredValue], applied: bool) -> String {
         }
     }
 
+    // So far there is one line for each value that differs or has failed.
     let different = lines.len();
     let total = results.len();
     lines.push(if applied {

@@ -121,9 +121,13 @@ impl PlannedFile {
 pub(super) async fn run(args: CertArgs) -> anyhow::Result<ExitCode> {
     let files = plan_files(&args)?;
 
+    // Check all paths before the first file is written.
     let mut seen = BTreeSet::new();
     for PlannedFile { path, .. } in &files {
-        if path.symlink_metadata().is_ok() || !seen.insert(path) {
+        // Unlike `exists`, this also finds a symbolic link that leads nowhere.
+        let is_on_disk = path.symlink_metadata().is_ok();
+        let is_planned_twice = !seen.insert(path);
+        if is_on_disk || is_planned_twice {
             bail!(
                 "{} exists already; remove it, or choose another directory with --dir",
                 path.display()

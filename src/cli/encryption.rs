@@ -86,12 +86,12 @@ async fn status(target: &ApiArgs) -> anyhow::Result<ExitCode> {
     };
 
     let table = format_keys(&nodes);
-    let nodes: Vec<_> = nodes
+    let nodes_json: Vec<_> = nodes
         .iter()
         .map(|(address, report)| json!({"address": address, "encryption": report}))
         .collect();
     target.report(
-        &json!({"onlyKey": only_key, "nodes": nodes}),
+        &json!({"onlyKey": only_key, "nodes": nodes_json}),
         &format!("{table}\n{verdict}"),
     )?;
     Ok(success_if(only_key.is_some()))

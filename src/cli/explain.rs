@@ -115,9 +115,9 @@ fn describe(story: &ExplainResponse, subject: &ExplainSubject<'_>) -> String {
     }
 
     // Each event names its instance, unless all are about the same one.
-    let is_named = subject.service.is_none() || subject.port.is_none();
+    let is_about_one_instance = subject.service.is_some() && subject.port.is_some();
     for event in &story.events {
-        lines.push(format!("  {}", line(event, is_named)));
+        lines.push(format!("  {}", line(event, !is_about_one_instance)));
     }
     lines.join("\n")
 }

@@ -298,7 +298,7 @@ fn describe_value(
 
 /// Registers an instance that needs no heartbeats, through the native API.
 async fn register(args: RegisterArgs) -> anyhow::Result<ExitCode> {
-    // JSON has no such numbers, so they would arrive as the default weight.
+    // JSON has no NaN or infinity, so they would arrive as the default weight.
     anyhow::ensure!(args.weight.is_finite(), "the weight must be a number");
 
     let InstanceArgs { ip, port } = args.address;

@@ -138,7 +138,8 @@ impl NodeAddress {
                 key: key.clone(),
                 client_ca: None,
             };
-            identity = Some(files.load()?.0);
+            let (credentials, _renewal) = files.load()?;
+            identity = Some(credentials);
         }
 
         Ok(client_builder(tls::client(roots, identity.as_ref())?)

@@ -115,11 +115,10 @@ async fn protect(
     threshold: Option<f64>,
     target: &ApiArgs,
 ) -> anyhow::Result<ExitCode> {
-    // JSON has no such numbers, so they would arrive as no threshold.
-    anyhow::ensure!(
-        threshold.is_none_or(f64::is_finite),
-        "the threshold must be a number"
-    );
+    // JSON has no NaN or infinity, so they would arrive as no threshold.
+    if let Some(threshold) = threshold {
+        anyhow::ensure!(threshold.is_finite(), "the threshold must be a number");
+    }
 
     let request = ProtectionRequest { service, threshold };
     let answer = target.call(endpoints::PROTECT_SERVICE, &request).await?;

@@ -278,17 +278,17 @@ async fn reset_admin(name: &str, data: &Path, source: &PasswordSource) -> anyhow
             sleep(Duration::from_millis(100)).await;
         }
     };
-    let which = source.describe(&password);
+    let password_text = source.describe(&password);
     if timeout(TIMEOUT, applied).await.is_err() {
         print(format_args!(
-            "not done yet: {name} gets {which} when the node runs and has a leader. To withdraw \
-             this, remove {}",
+            "not done yet: {name} gets {password_text} when the node runs and has a leader. To \
+             withdraw this, remove {}",
             request.display()
         ))?;
         return Ok(ExitCode::FAILURE);
     }
 
-    print(format_args!("{name} is an admin, and has {which}"))?;
+    print(format_args!("{name} is an admin, and has {password_text}"))?;
     Ok(ExitCode::SUCCESS)
 }
 

@@ -32,8 +32,8 @@ pub(super) fn run(command: &XdsCommand) -> anyhow::Result<ExitCode> {
 /// Builds the xDS bootstrap file that points gRPC clients at the gRPC port of a node, and at one
 /// namespace and group.
 fn bootstrap(place: &ServiceGroup, server: &NodeAddress) -> anyhow::Result<Value> {
-    let address = server.to_string();
-    let (scheme, address) = address.split_once("://").unwrap_or(("http", &address));
+    let url = server.to_string();
+    let (scheme, address) = url.split_once("://").unwrap_or(("http", &url));
     let main: HostPort = address
         .trim_end_matches('/')
         .parse()

@@ -141,9 +141,10 @@ pub(super) async fn review_draft(visit: &Visit) -> PageResult {
     };
 
     // Somebody else may have changed the config since the editor was opened.
-    let base = visit.param("base").parse().unwrap_or_default();
-    if draft.revision.unwrap_or_default() != base {
-        dialog.concurrent = Some(concurrent_change(visit, &config, base).await?);
+    let opened_revision = visit.param("base").parse().unwrap_or_default();
+    let current_revision = draft.revision.unwrap_or_default();
+    if current_revision != opened_revision {
+        dialog.concurrent = Some(concurrent_change(visit, &config, opened_revision).await?);
     }
 
     // The API says what is wrong with an invalid audience when the form is sent.

@@ -45,8 +45,7 @@ impl OriginsPage<'_> {
     /// The steps of a migration in the order of the guide, and which of them are done.
     fn stages(&self, nacos: &OriginStatus) -> [MigrationStage; 4] {
         let is_copied = nacos.state != OriginState::Copying;
-        let have_moved =
-            is_copied && nacos.client_count == Some(0) && nacos.imported + nacos.held == 0;
+        let is_nacos_empty = nacos.client_count == Some(0) && nacos.imported + nacos.held == 0;
 
         [
             MigrationStage {
@@ -55,7 +54,7 @@ impl OriginsPage<'_> {
             },
             MigrationStage {
                 name: self.frame.t("step-move"),
-                is_done: have_moved,
+                is_done: is_copied && is_nacos_empty,
             },
             MigrationStage {
                 name: self.frame.t("step-switch"),

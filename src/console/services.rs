@@ -222,7 +222,7 @@ pub(super) async fn show(visit: &Visit) -> PageResult {
         visit.t("search")
     };
     let frame = visit.frame(Section::Services, title);
-    let first = if search.after.is_empty() {
+    let first_page_url = if search.after.is_empty() {
         None
     } else {
         Some(search.page_url(""))
@@ -238,7 +238,7 @@ pub(super) async fn show(visit: &Visit) -> PageResult {
         is_empty: has_no_service(&services) && search.words.is_empty(),
         figures: key_figures(visit, search.namespace, &services),
         configs: configs?,
-        first,
+        first: first_page_url,
         next: services.next.as_ref().map(|next| search.page_url(next)),
         clients: clients?,
         address: ip_in(search.words).map(|ip| links::host(&ip)),

@@ -254,15 +254,13 @@ impl ProxyLink {
             Some(rate) => Duration::from_secs_f64(length as f64 / f64::from(rate)),
             None => Duration::ZERO,
         };
-        let lost = if condition.loss > rng.usize(..100) {
-            SENT_AGAIN
-        } else {
-            Duration::ZERO
-        };
+        let is_lost = rng.usize(..100) < condition.loss;
+        let retransmission = if is_lost { SENT_AGAIN } else { Duration::ZERO };
 
+        // The link sends one chunk at a time, so this one waits for those before it.
         let mut busy_until = self.busy_until.lock();
         *busy_until = Instant::now().max(*busy_until) + sending;
-        Some(*busy_until + condition.delay + lost)
+        Some(*busy_until + condition.delay + retransmission)
     }
 }
 

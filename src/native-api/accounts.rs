@@ -217,10 +217,10 @@ pub(crate) async fn set_password(
     check_new_password(&request.password)?;
 
     // A stolen token alone must not be enough to take over its account.
-    if principal
+    let is_own_account = principal
         .user()
-        .is_some_and(|sender| sender == request.user)
-    {
+        .is_some_and(|sender| sender == request.user);
+    if is_own_account {
         let check = api.authorizer.check_password(
             &request.user,
             &request.old_password,
@@ -271,8 +271,8 @@ pub(crate) async fn grant(context: &Context, request: GrantRequest) -> ApiResult
     // The new permission comes first, so that the role is never without one.
     changes.push(AccessOperation::AddPermission(permission.clone()));
     for old in rules.permissions() {
-        if old.role == permission.role && old.resource == permission.resource && *old != permission
-        {
+        let has_same_scope = old.role == permission.role && old.resource == permission.resource;
+        if has_same_scope && *old != permission {
             changes.push(AccessOperation::RemovePermission(old.clone()));
         }
     }

@@ -125,6 +125,10 @@ fn replaced_values(kind: &EventKind) -> Option<ReplacedValues> {
 fn recorded_event(timeline: &Timeline, moment: &TimelineEvent) -> RecordedEvent {
     let service = moment.service.as_deref();
     let address = moment.address.as_ref();
+    let cause = moment.kind.cause().map(|cause| {
+        let (original, _reporting_node) = cause.origin();
+        original.name()
+    });
 
     RecordedEvent {
         at: moment.clock(),
@@ -135,10 +139,7 @@ fn recorded_event(timeline: &Timeline, moment: &TimelineEvent) -> RecordedEvent 
         port: address.map(|address| address.port),
         cluster_name: address.map(|address| address.cluster.clone()),
         event: moment.kind.name().into(),
-        cause: moment
-            .kind
-            .cause()
-            .map(|cause| cause.origin().0.name().into()),
+        cause: cause.map(Into::into),
         text: timeline.describe(moment),
         nodes: moment.seen.iter().map(|(node, _)| node.clone()).collect(),
         acknowledged: moment.acknowledged(),

@@ -102,7 +102,8 @@ fn description(routes: &RouteTable, prefix: &str) -> Value {
             ),
             RouteHandler::Public(_) => continue,
         };
-        paths.entry(path).or_insert_with(|| json!({}))[method(route.method)] = operation;
+        let path_item = paths.entry(path).or_insert_with(|| json!({}));
+        path_item[method(route.method)] = operation;
     }
 
     let mut schemas = generator.take_definitions(true);
@@ -161,7 +162,7 @@ fn unique_name(route: &Route) -> String {
 }
 
 /// An OpenAPI operation object with the members that Nacos routes and native routes share.
-fn common(route: &Route, tag: &str, params: &[Value], responses: &Value) -> Value {
+fn base_operation(route: &Route, tag: &str, params: &[Value], responses: &Value) -> Value {
     json!({
         "operationId": unique_name(route),
         "summary": route.operation.summary(),
@@ -180,7 +181,7 @@ fn nacos_operation(route: &Route, version: ApiVersion, faults: &[u16]) -> Value 
         .into_iter()
         .map(|param| parameter(route.path, param))
         .collect();
-    let mut operation = common(
+    let mut operation = base_operation(
         route,
         &tag(route, version),
         &params,
@@ -216,7 +217,7 @@ fn native_operation(route: &Route, schemas: &mut SchemaGenerator) -> Value {
         .iter()
         .map(|param| parameter(route.path, param))
         .collect();
-    let mut operation = common(route, "roster", &params, &responses);
+    let mut operation = base_operation(route, "roster", &params, &responses);
 
     if let Some(schema) = route.request_schema() {
         operation["requestBody"] = request_body(schema);

@@ -65,12 +65,14 @@ fn parse_remote(request: &RemoteServers) -> ApiResult<Remote> {
         .collect();
     require(urls.len() <= 32, "name 32 addresses at most")?;
 
-    let login = request
-        .login
-        .split_once(':')
-        .map(|(user, password)| (user.to_owned(), password.to_owned()));
+    let login = match request.login.split_once(':') {
+        Some((user, password)) if request.login.len() <= 1_024 => {
+            Some((user.to_owned(), password.to_owned()))
+        }
+        _ => None,
+    };
     require(
-        request.login.is_empty() || (login.is_some() && request.login.len() <= 1_024),
+        request.login.is_empty() || login.is_some(),
         "the login must be user:password",
     )?;
 
@@ -78,12 +80,13 @@ fn parse_remote(request: &RemoteServers) -> ApiResult<Remote> {
         request.ca.len() <= 64 << 10 && !request.ca.contains("PRIVATE KEY"),
         "the CA must be 64 KiB of certificates at most",
     )?;
+    let ca = if request.ca.is_empty() {
+        None
+    } else {
+        Some(request.ca.clone())
+    };
 
-    Ok(Remote {
-        urls,
-        login,
-        ca: Some(request.ca.clone()).filter(|ca| !ca.is_empty()),
-    })
+    Ok(Remote { urls, login, ca })
 }
 
 /// Validates the parameter `holdMillis`, and fills in its default.

@@ -142,6 +142,7 @@ fn build_amendment(
     request: OverrideRequest,
 ) -> ApiResult<Amendment> {
     let mut amendment = Amendment::default();
+    // An undo without values removes the overrides of both the weight and the enabled flag.
     if sets_nothing(&request) {
         amendment.weight = Amended::Unset;
         amendment.enabled = Amended::Unset;

@@ -82,6 +82,7 @@ impl<'a> InstancePageFilter<'a> {
         }
 
         instances.retain(|(_, instance)| self.matches(&instance.ip, instance.port));
+        // Unhealthy instances come first, because `false` sorts before `true`.
         instances.sort_by_cached_key(|(_, instance)| {
             (instance.healthy, numeric_order(&instance.ip, instance.port))
         });

@@ -251,6 +251,7 @@ impl<'a> Generator<'a> {
         let address = self.target.node(node).address.clone();
         let tally = self.node_tallies[node].clone();
 
+        // A client that reconnects keeps its lists.
         let lists = match self.clients.get(&number) {
             Some(previous) => previous.lists.clone(),
             None => Arc::new(HeldLists::new(self.running.clone(), self.tally.clone())),

@@ -38,6 +38,7 @@ fn spring_metadata(
     let suffix: String = (0..5)
         .map(|_| random.alphanumeric().to_ascii_lowercase())
         .collect();
+    // As in Kubernetes: ten digits that the pods of a release share, and a random suffix.
     let pod = format!("service-{service}-{:010x}-{suffix}", release >> 24);
 
     let id = format!("{:032x}", random.u128(..));

@@ -72,6 +72,7 @@ impl HeldLists {
     /// if it lacks the instance of a running client that the held list has, or that all lists had
     /// when they were last right.
     pub(super) fn offer(&self, offered: &ListedService) {
+        // An instance carries the number of its client as its version.
         let mut numbers: Vec<u32> = offered
             .hosts
             .iter()

@@ -155,6 +155,7 @@ async fn run_phases(
     fleet.update_largest_service().await?;
     fleet.end(&phase).await?;
 
+    // The leader is killed in the next phase, so only the other nodes are measured from here on.
     fleet.nodes.retain(|node| *node != leader);
     let phase = fleet.begin("kill").await?;
     supervisor.expect_kill();

@@ -81,10 +81,10 @@ impl NodeWatch {
     }
 
     /// Counts each new suspicion and each new election that the kill does not explain.
-    fn check(&mut self, status: RaftStatus, is_killed: bool) {
+    fn check(&mut self, status: RaftStatus, is_victim_killed: bool) {
         let name = &self.name;
         let mut suspects = status.not_up;
-        if is_killed {
+        if is_victim_killed {
             suspects.retain(|suspect| *suspect != self.victim);
         }
         for suspect in &suspects {
@@ -99,7 +99,7 @@ impl NodeWatch {
             return;
         }
         let is_new_term = self.terms.insert(status.term);
-        let expected_terms = if is_killed { 2 } else { 1 };
+        let expected_terms = if is_victim_killed { 2 } else { 1 };
         if is_new_term && self.terms.len() > expected_terms {
             self.tally.wrong(&format!("{name} saw a needless election"));
         }

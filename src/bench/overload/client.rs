@@ -60,6 +60,7 @@ impl JavaClient {
         subscribed: &'static str,
         on_push: PushCallback,
     ) {
+        // Counting from the number of the client spreads the clients over the nodes.
         for attempt in self.number.. {
             let index = attempt % nodes.len();
             let connecting =

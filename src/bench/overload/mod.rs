@@ -294,6 +294,7 @@ impl OverloadScenario {
         base: &BaseLoad,
     ) -> Result<OverloadResult> {
         let extra = self.apply(cause, args, base.capacity).await?;
+        // Goodput is measured at the first node, which is the one that is overloaded.
         let usual = base.busy[0].take();
         // Only in a surge do the extra requests come from the busy clients.
         let mut in_time = usual.in_time;
@@ -332,6 +333,7 @@ impl OverloadScenario {
         let mut extra = LoadSample::default();
         match cause {
             OverloadCause::Surge => {
+                // Together with the base load, this is five times the capacity.
                 let rate = (5.0 - BASE_LOAD) * capacity;
                 extra = add_load(&self.busy[0], RequestMix::Usual, rate, duration).await;
             }
@@ -447,13 +449,15 @@ impl OverloadWorkload {
             None => this_program()?,
         };
 
-        let mut flags =
-            Vec::from(["--auth", "on", "--admin-password", PASSWORD].map(str::to_owned));
-        // Rebalancing would move the load away from the first node. An older binary does not know
-        // the setting.
-        if self.binary.is_none() {
-            flags.push("--rebalance-interval=0s".to_owned());
-        }
+        let flags = [
+            "--auth",
+            "on",
+            "--admin-password",
+            PASSWORD,
+            // Rebalancing would move the load away from the first node.
+            "--rebalance-interval=0s",
+        ]
+        .map(str::to_owned);
 
         let size = ClusterSize::voters(NODES);
         TemporaryCluster::start(&binary, size, &std::env::temp_dir(), &flags)

@@ -89,8 +89,9 @@ impl Injector {
         self.nodes.launch(node)?;
         self.nodes.ready(node).await?;
         sleep(LOST_WORK).await;
+        // This only waits until all nodes have applied those entries.
         self.healthy_follower(node).await?;
-        let term = self.term(node).await;
+        let term_before = self.term(node).await;
 
         // Restart the node from the copy.
         process.terminate().await?;
@@ -98,7 +99,8 @@ impl Injector {
         fs::rename(&copy, &process.data)?;
         self.nodes.launch(node)?;
         self.nodes.ready(node).await?;
-        if !quarantine.exists() && self.term(node).await != term {
+        let is_noticed = quarantine.exists();
+        if !is_noticed && self.term(node).await != term_before {
             return Ok(None);
         }
 
@@ -118,6 +120,7 @@ impl Injector {
 
         let all_current = async {
             for node in 0..count {
+                // A node that reports no applied index is behind, because `None` sorts first.
                 while self.member_id(node).await.is_none()
                     || self.nodes.raft(node).await.unwrap_or_default().applied < committed
                 {

@@ -210,11 +210,11 @@ impl Injector {
         })
     }
 
-    /// Makes the Raft files of a node fail with `wrong` until the node reports that its store
+    /// Makes the Raft files of a node fail with `fault` until the node reports that its store
     /// failed, and a little longer. Then repairs the disk and restarts the node. The result has no
     /// evidence if the node reported nothing within `NOTICED`.
-    pub(super) async fn break_disk(&mut self, node: usize, wrong: ShimFault) -> Result<Injection> {
-        self.shim(node)?.set(wrong)?;
+    pub(super) async fn break_disk(&mut self, node: usize, fault: ShimFault) -> Result<Injection> {
+        self.shim(node)?.set(fault)?;
 
         let until = Instant::now() + NOTICED;
         let mut evidence = None;

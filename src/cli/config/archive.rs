@@ -191,6 +191,8 @@ impl ImportArgs {
             "namespace not exist: create {} with `roster namespace add`",
             self.namespace
         );
+
+        // Keep only the namespaces that the import must create.
         content
             .namespaces
             .retain(|namespace| !is_created(&namespaces, &namespace.id));

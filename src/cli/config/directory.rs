@@ -269,7 +269,9 @@ impl DirectoryArgs {
         if self.prune {
             for key in stored.keys() {
                 // Hidden files are not read, so their configs only seem to have none.
-                if wanted.groups.contains(key.group.as_str()) && !key.id.starts_with('.') {
+                let is_hidden = key.id.starts_with('.');
+                if wanted.groups.contains(key.group.as_str()) && !is_hidden {
+                    // A config without a file gets no content, which means that it is removed.
                     wanted.configs.entry(key.clone()).or_insert(None);
                 }
             }
@@ -371,6 +373,7 @@ impl DirectoryArgs {
                 )));
             }
             md5s.insert(change.path(), change.new_md5());
+            // The `d` makes the past tense: created, changed, removed.
             done.push(format!("{}d {}", change.action(), change.path()));
         }
         remember(&seen_file, &md5s);

@@ -35,7 +35,7 @@ impl PollingClients {
     /// Records the current listeners, and returns one listener for each address where a notified
     /// client has vanished without polling again. Such a client must not count as having the new
     /// content.
-    fn silent(&mut self, listeners: &[ConfigListenerEntry]) -> Vec<ConfigListenerEntry> {
+    fn track_vanished(&mut self, listeners: &[ConfigListenerEntry]) -> Vec<ConfigListenerEntry> {
         let mut counts = BTreeMap::<&str, usize>::new();
         for listener in listeners {
             *counts.entry(&listener.address).or_default() += 1;
@@ -87,7 +87,7 @@ impl WaitOption {
             let mut still_pending = Vec::new();
             for (config, mut polling) in pending {
                 let list = fetch_listeners(target, config.clone()).await?;
-                let vanished = polling.silent(&list.listeners);
+                let vanished = polling.track_vanished(&list.listeners);
                 let is_delivered = list.listeners.iter().all(|listener| listener.current)
                     && vanished.is_empty()
                     && list.silent_nodes.is_empty();
@@ -199,10 +199,14 @@ mod tests {
         let mut polling = PollingClients::default();
         assert!(
             polling
-                .silent(&[listener(false), listener(false)])
+                .track_vanished(&[listener(false), listener(false)])
                 .is_empty()
         );
-        assert_eq!(polling.silent(&[listener(true)]), [listener(false)]);
-        assert!(polling.silent(&[listener(true), listener(true)]).is_empty());
+        assert_eq!(polling.track_vanished(&[listener(true)]), [listener(false)]);
+        assert!(
+            polling
+                .track_vanished(&[listener(true), listener(true)])
+                .is_empty()
+        );
     }
 }

@@ -476,7 +476,8 @@ fn format_diff(diff: &ContentDiff) -> String {
         .hunks
         .iter()
         .flat_map(|hunk| &hunk.lines)
-        .filter_map(|line| line.before.max(line.after))
+        .flat_map(|line| [line.before, line.after])
+        .flatten()
         .max();
     let width = highest_number.unwrap_or_default().to_string().len();
 

@@ -85,7 +85,8 @@ impl InsertColumns {
         tokens: &mut Tokens<'dump>,
         line: u64,
     ) -> Result<DumpRow<'row>> {
-        let items = list(tokens).with_context(|| format!("line {line}: the row is incomplete"))?;
+        let items =
+            take_list(tokens).with_context(|| format!("line {line}: the row is incomplete"))?;
         ensure!(
             (self.required..=self.names.len()).contains(&items.len()),
             "line {line}: the row has {} values for {} columns",
@@ -137,7 +138,7 @@ pub(super) fn read(bytes: &[u8], default_namespace: &str) -> Result<ImportConten
         !may_be_cut,
         "line {}: the dump ends without a semicolon, so rows may be cut off; if it is whole, add \
          one",
-        line(&tokens[tokens.len() - 1..])
+        line_of(&tokens[tokens.len() - 1..])
     );
 
     Ok(tables.into_content(default_namespace))
@@ -173,10 +174,10 @@ fn is_semicolon(token: &TokenWithSpan) -> bool {
 fn check_no_inner_insert(statement: Tokens<'_>) -> Result<()> {
     for start in 1..statement.len() {
         let inner = &statement[start..];
-        if is_insert(inner) && table(inner, &[CONFIGS, NAMESPACES]).is_some() {
+        if is_insert(inner) && find_table(inner, &[CONFIGS, NAMESPACES]).is_some() {
             bail!(
                 "line {}: the statement before this one lacks its semicolon",
-                line(inner)
+                line_of(inner)
             );
         }
     }
@@ -194,12 +195,12 @@ fn decode_hex(digits: &str) -> Option<String> {
 }
 
 /// The line of the dump in which the tokens begin, for messages. 0 if there are no tokens.
-fn line(tokens: Tokens<'_>) -> u64 {
+fn line_of(tokens: Tokens<'_>) -> u64 {
     tokens.first().map_or(0, |token| token.span.start.line)
 }
 
 /// The keyword or name at the start, in lower case. Empty if something else is there.
-fn word(tokens: Tokens<'_>) -> String {
+fn first_word(tokens: Tokens<'_>) -> String {
     match tokens.first().map(|first| &first.token) {
         Some(Token::Word(word)) => word.value.to_lowercase(),
         Some(Token::DoubleQuotedString(name)) => name.to_lowercase(),
@@ -209,7 +210,7 @@ fn word(tokens: Tokens<'_>) -> String {
 
 /// Whether the tokens begin with `INSERT` or `REPLACE`.
 fn is_insert(tokens: Tokens<'_>) -> bool {
-    ["insert", "replace"].contains(&word(tokens).as_str())
+    ["insert", "replace"].contains(&first_word(tokens).as_str())
 }
 
 /// Removes the first of `tokens` if it is `expected`, and returns whether it did.
@@ -221,7 +222,7 @@ fn skip(tokens: &mut Tokens<'_>, expected: &Token) -> bool {
 /// Removes a list in parentheses from the start of `tokens`, and returns the tokens of each item
 /// between its commas. If no complete list begins there, returns `None` and leaves `tokens`
 /// unchanged.
-fn list<'a>(tokens: &mut Tokens<'a>) -> Option<Vec<Tokens<'a>>> {
+fn take_list<'a>(tokens: &mut Tokens<'a>) -> Option<Vec<Tokens<'a>>> {
     if tokens.first()?.token != Token::LParen {
         return None;
     }
@@ -251,9 +252,9 @@ fn list<'a>(tokens: &mut Tokens<'a>) -> Option<Vec<Tokens<'a>>> {
 
 /// The table of a statement, and the tokens after its name. None unless the table is one of
 /// `names`.
-fn table<'a>(statement: Tokens<'a>, names: &[&str]) -> Option<(String, Tokens<'a>)> {
+fn find_table<'a>(statement: Tokens<'a>, names: &[&str]) -> Option<(String, Tokens<'a>)> {
     let mut rest = statement.get(1..)?;
-    while MODIFIERS.contains(&word(rest).as_str()) {
+    while MODIFIERS.contains(&first_word(rest).as_str()) {
         rest = &rest[1..];
     }
     if rest
@@ -263,8 +264,8 @@ fn table<'a>(statement: Tokens<'a>, names: &[&str]) -> Option<(String, Tokens<'a
         rest = &rest[2..];
     }
     names
-        .contains(&word(rest).as_str())
-        .then(|| (word(rest), &rest[1..]))
+        .contains(&first_word(rest).as_str())
+        .then(|| (first_word(rest), &rest[1..]))
 }
 
 /// The value of a string literal by the rules of MySQL. sqlparser 0.64 would turn `\a` and `\f`
@@ -274,7 +275,8 @@ fn unescape(literal: &str, quote: char) -> String {
     let mut chars = literal.chars();
     while let Some(c) = chars.next() {
         // A quote inside the literal is doubled, so it escapes as a backslash does.
-        if c != '\\' && c != quote {
+        let begins_escape = c == '\\' || c == quote;
+        if !begins_escape {
             value.push(c);
             continue;
         }
@@ -287,6 +289,7 @@ fn unescape(literal: &str, quote: char) -> String {
             Some('r') => value.push('\r'),
             Some('t') => value.push('\t'),
             Some('Z') => value.push('\x1a'),
+            // MySQL keeps the backslash before the wildcards of `LIKE`.
             Some(wildcard @ ('%' | '_')) => value.extend([c, wildcard]),
             Some(other) => value.push(other),
         }
@@ -303,7 +306,7 @@ impl DumpRow<'_> {
         };
 
         // A character set may come first, as in `_utf8mb4'text'`.
-        let literal = if word(value).starts_with('_') {
+        let literal = if first_word(value).starts_with('_') {
             &value[1..]
         } else {
             value
@@ -317,7 +320,7 @@ impl DumpRow<'_> {
             [Token::DoubleQuotedString(text)] => Some(unescape(text, '"')),
             [Token::Number(digits, _)] => Some(digits.clone()),
             [Token::HexStringLiteral(digits)] => decode_hex(digits),
-            [Token::Word(_)] if ["null", "default"].contains(&word(literal).as_str()) => {
+            [Token::Word(_)] if ["null", "default"].contains(&first_word(literal).as_str()) => {
                 Some(String::new())
             }
             _ => None,
@@ -336,41 +339,45 @@ impl DumpRow<'_> {
 }
 
 impl DumpTables {
+    /// Notes an insert into one of [`IGNORED_TABLES`], once for each table.
+    fn note_ignored_rows(&mut self, statement: Tokens<'_>) {
+        if is_insert(statement)
+            && let Some((table, _)) = find_table(statement, &IGNORED_TABLES)
+            && self.ignored_tables.insert(table.clone())
+        {
+            self.ignored
+                .push(format!("line {}: the rows of {table}", line_of(statement)));
+        }
+    }
+
     /// Interprets one SQL statement: `CREATE` gives the columns, and `INSERT` or `REPLACE` add
     /// rows. Skips statements for other tables, notes updates and gray releases as ignored, and
     /// fails where configs could be misread.
     fn apply(&mut self, mut statement: Tokens<'_>, default_namespace: &str) -> Result<()> {
         // What is left of a comment that consists of dashes.
         while skip(&mut statement, &Token::Minus) {}
-        let verb = word(statement);
-        let first_line = line(statement);
+        let verb = first_word(statement);
+        let first_line = line_of(statement);
         check_no_inner_insert(statement)?;
+        self.note_ignored_rows(statement);
 
-        if is_insert(statement)
-            && let Some((table, _)) = table(statement, &IGNORED_TABLES)
-            && self.ignored_tables.insert(table.clone())
-        {
-            self.ignored
-                .push(format!("line {first_line}: the rows of {table}"));
-        }
-
-        let Some((table, mut rest)) = table(statement, &[CONFIGS, NAMESPACES]) else {
+        let Some((table, mut rest)) = find_table(statement, &[CONFIGS, NAMESPACES]) else {
             return Ok(());
         };
 
         // Other databases put the name of the table in double quotes.
-        let name = &statement[statement.len() - rest.len() - 1].token;
+        let table_token = &statement[statement.len() - rest.len() - 1].token;
         ensure!(
-            matches!(name, Token::Word(_)),
+            matches!(table_token, Token::Word(_)),
             "line {first_line}: this is no dump of MySQL, so its backslashes would be misread"
         );
 
         match verb.as_str() {
             "create" => {
-                let items = list(&mut rest).with_context(|| {
+                let items = take_list(&mut rest).with_context(|| {
                     format!("line {first_line}: {table} has no list of columns")
                 })?;
-                let mut columns: Vec<String> = items.into_iter().map(word).collect();
+                let mut columns: Vec<String> = items.into_iter().map(first_word).collect();
                 columns.retain(|name| !CONSTRAINTS.contains(&name.as_str()));
                 self.columns.insert(table, columns);
             }
@@ -397,8 +404,8 @@ impl DumpTables {
     /// is removed. Or they come from an earlier `CREATE`, or else from the schema of Nacos.
     fn take_columns(&self, table: &str, rest: &mut Tokens<'_>) -> InsertColumns {
         let mut optional = 0;
-        let names: Vec<String> = if let Some(items) = list(rest) {
-            items.into_iter().map(word).collect()
+        let names: Vec<String> = if let Some(items) = take_list(rest) {
+            items.into_iter().map(first_word).collect()
         } else if let Some(created) = self.columns.get(table) {
             created.clone()
         } else if table == CONFIGS {
@@ -424,9 +431,9 @@ impl DumpTables {
         default_namespace: &str,
     ) -> Result<()> {
         let columns = self.take_columns(table, &mut rest);
-        let mut current_line = line(statement);
+        let mut current_line = line_of(statement);
 
-        match word(rest).as_str() {
+        match first_word(rest).as_str() {
             "values" | "value" => rest = &rest[1..],
             "select" => {
                 self.ignored.push(format!(
@@ -438,10 +445,11 @@ impl DumpTables {
         }
 
         // `INSERT IGNORE`, perhaps with a priority between the two words.
-        let keeps_first = word(&statement[1..]) == "ignore" || word(&statement[2..]) == "ignore";
+        let keeps_first =
+            first_word(&statement[1..]) == "ignore" || first_word(&statement[2..]) == "ignore";
         loop {
             // At the end of the statement there is no token to tell the line.
-            current_line = current_line.max(line(rest));
+            current_line = current_line.max(line_of(rest));
             let row = columns.take_row(&mut rest, current_line)?;
             let added = if table == CONFIGS {
                 self.add_config(&row, default_namespace, keeps_first)
@@ -457,9 +465,9 @@ impl DumpTables {
 
         // `ON DUPLICATE KEY UPDATE` may follow.
         ensure!(
-            rest.is_empty() || word(rest) == "on",
+            rest.is_empty() || first_word(rest) == "on",
             "line {}: a comma or a semicolon is missing",
-            line(rest)
+            line_of(rest)
         );
         Ok(())
     }
@@ -496,6 +504,7 @@ impl DumpTables {
         let config = Config::new(key.clone(), &content, attributes, ChangedBy::default());
         check(&config)?;
 
+        // A config may be there under both the empty and a named tenant. `into_content` picks one.
         let slot = (key.clone(), tenant.is_empty());
         if let Some(earlier) = self.configs.get(&slot) {
             if keeps_first || earlier.md5 == config.md5 {

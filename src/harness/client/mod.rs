@@ -342,25 +342,27 @@ async fn connect_counted(
 
 /// Parses a response. A refusal is a failed call, and a response of another type is a wrong answer.
 fn check(
-    kind: &str,
-    reply_kind: &str,
+    request_kind: &str,
+    expected_kind: &str,
     actual_kind: &str,
     body: &[u8],
 ) -> Result<ServerResponse, CallError> {
     let reply: ServerResponse = serde_json::from_slice(body).map_err(|error| {
-        CallError::Wrong(format!("{kind}: the {actual_kind} cannot be read: {error}"))
+        CallError::Wrong(format!(
+            "{request_kind}: the {actual_kind} cannot be read: {error}"
+        ))
     })?;
 
     if reply.result_code != 200 {
         let message = reply.message.as_deref().unwrap_or("no message");
         return Err(CallError::Failed(format!(
-            "{kind}: {actual_kind} {}/{}: {message}",
+            "{request_kind}: {actual_kind} {}/{}: {message}",
             reply.result_code, reply.error_code
         )));
     }
-    if actual_kind != reply_kind {
+    if actual_kind != expected_kind {
         return Err(CallError::Wrong(format!(
-            "{kind}: answered by {actual_kind}"
+            "{request_kind}: answered by {actual_kind}"
         )));
     }
     Ok(reply)
