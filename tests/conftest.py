@@ -11,6 +11,8 @@ from harness.programs import BuildError, Program
 from harness.stage import Stage
 from harness.waiting import in_parallel
 
+BUILD_ERROR = pytest.StashKey[BuildError]()
+
 
 def pytest_addoption(parser):
     group = parser.getgroup("roster")
@@ -71,12 +73,20 @@ def pytest_runtestloop(session):
     try:
         in_parallel(program.install for program in programs)
     except BuildError as error:
-        pytest.exit(str(error), returncode=pytest.ExitCode.TESTS_FAILED)
+        if session.config.option.install:
+            pytest.exit(str(error), returncode=pytest.ExitCode.TESTS_FAILED)
+        # A worker of xdist must not exit here, so the tests report the error.
+        session.stash[BUILD_ERROR] = error
 
     if session.config.option.install:
         names = ", ".join(sorted(program.name for program in programs))
         pytest.exit(f"installed: {names or 'nothing'}", returncode=pytest.ExitCode.OK)
     return None
+
+
+def pytest_runtest_setup(item):
+    if error := item.session.stash.get(BUILD_ERROR, None):
+        pytest.fail(str(error), pytrace=False)
 
 
 def requirements(item):
