@@ -108,7 +108,8 @@ class Installation:
 
     def providers_at(self, node):
         """The providers that are connected to a node. Those over HTTP call all nodes."""
-        connection_of = registrations(node)
+        # Ask all nodes, because one that was just frozen does not know yet who has left it.
+        connection_of = registrations(*self.nodes)
         local_connections = connections(node)
         return [
             provider
@@ -134,9 +135,10 @@ def connections(node):
     return set(read(node, "/v2/core/loader/current"))
 
 
-def registrations(node):
+def registrations(*nodes):
     """For each address, the newest connection that has registered it."""
-    rows = read(node, f"/v2/ns/client/service/publisher/list?serviceName={SERVICE}")["data"]
+    path = f"/v2/ns/client/service/publisher/list?serviceName={SERVICE}"
+    rows = [row for node in nodes for row in read(node, path)["data"]]
     return dict(sorted((f"{row['ip']}:{row['port']}", row["clientId"]) for row in rows))
 
 

@@ -98,7 +98,8 @@ def test_proxy_restart(installation, observer, subtests):
 def test_reset(installation, observer, subtests):
     obeying = [provider for provider in installation.providers if provider.sdk in OBEY_RESETS]
     fault = injection.reset_requested(installation.nodes)
-    observer.observe(fault, obeying, installation.nodes[0], kills=False)
+    # For 15 s after a reset, a closed connection gets a lease. The next test must not see that.
+    observer.observe(fault, obeying, installation.nodes[0], kills=False, at_least=17)
     check_measurements(observer, subtests)
 
 
