@@ -6,6 +6,7 @@ import signal
 import subprocess
 import threading
 import time
+from contextlib import suppress
 
 from harness.waiting import PAUSE
 
@@ -138,4 +139,8 @@ class ClientProcess(Process):
             code = self.child.wait(seconds)
         except subprocess.TimeoutExpired:
             raise AssertionError(f"{self.name}: did not end within {seconds} s") from None
+
+        # The Python SDK for HTTP leaves a child process behind.
+        with suppress(ProcessLookupError):
+            os.killpg(self.child.pid, signal.SIGKILL)
         assert code == 0, f"{self.name}: ended with exit code {code}"
