@@ -97,7 +97,7 @@ async fn run(probe: &Probe, targets: ProbeTargets, lookups: Arc<Semaphore>) -> P
         Err(ProbeError::Instance { certain, reason }) => ProbeResult::Failed { certain, reason },
         Err(ProbeError::Node(error)) => {
             tracing::debug!(
-                instance = %Quoted(&probe.ip), port = probe.port, error,
+                instance = %Quoted(&probe.ip), port = probe.port, error = %Quoted(&error),
                 "this node could not check an instance"
             );
             ProbeResult::Unknown
@@ -177,7 +177,7 @@ async fn allowed_addresses(
     if targets == ProbeTargets::Remote {
         WARNING.call_once(|| {
             tracing::warn!(
-                instance = %probe.ip,
+                instance = %Quoted(&probe.ip),
                 "instances at local addresses are not checked, and keep their health; see the \
                  setting probe_targets"
             );
