@@ -70,6 +70,8 @@ impl DataDir {
             cause,
         };
 
+        // Hide the data from other accounts: first all future files, then those that exist. Files
+        // that are not Roster's keep their permissions.
         create_only_private_files();
         fs::create_dir_all(path).map_err(unwritable)?;
         protect(path, &|entry| {

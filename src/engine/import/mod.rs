@@ -237,6 +237,8 @@ impl Importer {
         let ImportedService {
             key, mut instances, ..
         } = update;
+
+        // Only note that these are no longer listed. Their removals are queued at the end.
         for address in &dropped {
             self.set(&key, address, None);
         }

@@ -76,7 +76,8 @@ impl Members {
                 continue;
             };
 
-            // A report adds nothing if this node already has news of that incarnation.
+            // A report adds nothing if this node already has news of that incarnation. It is also
+            // ignored if the member list has the member at another address.
             let member = &self.all[index];
             let is_known = member.peer.incarnation == Some(incarnation)
                 && member.contact() != Contact::Unknown;
@@ -99,8 +100,8 @@ impl Members {
             };
             member.heard = Some(now);
             member.silent_since = Some(now);
-            let returned = member.set_status(MemberState::Suspect, Phase::Serving);
-            self.transitions.extend(returned);
+            let transition = member.set_status(MemberState::Suspect, Phase::Serving);
+            self.transitions.extend(transition);
         }
     }
 

@@ -513,7 +513,8 @@ impl PushEngine {
                 source: None,
             }),
             PushTask::All(topic) => {
-                // Take as many of the next subscribers as the budget allows. Each costs `weight`.
+                // Begin the fan-out of the topic, or continue it `after` the previous batch. Take
+                // as many subscribers as the budget allows. Each costs `weight`.
                 let FanOut { weight, after, .. } = *self.fan_out(now, topic, burst, registry)?;
                 let limit = budget.div_ceil(weight);
                 let clients: Vec<_> = self

@@ -236,7 +236,8 @@ impl UnaryService {
             return Err(overloaded(Some(kind), connection, BudgetError::Backlog));
         }
 
-        // These two need no set-up.
+        // Even before the set-up, a server check is answered, and a request that only Nacos servers
+        // may send is refused. The codes and texts of the errors are those of Nacos.
         match kind {
             RequestType::ClusterOnly(name) => {
                 return Err(RequestError::state(
