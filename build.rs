@@ -39,5 +39,13 @@ fn generate() -> Result<(), Box<dyn std::error::Error>> {
         services =
             services.extern_path(format!(".{name}"), format!("::roster_wire::proto::{name}"));
     }
-    Ok(services.compile_fds(descriptors)?)
+
+    // The operator service needs no generated client, because `roster-ops` has its own.
+    let mut operator = descriptors.clone();
+    operator.file.retain(|file| file.name() == "operator.proto");
+    let mut others = descriptors;
+    others.file.retain(|file| file.name() != "operator.proto");
+
+    services.clone().build_client(false).compile_fds(operator)?;
+    Ok(services.compile_fds(others)?)
 }

@@ -40,7 +40,7 @@ impl FirstAdmin {
         if self.authorizer.rules().has_admin() {
             return;
         }
-        if let Err(error) = self.create_one().await {
+        if let Err(error) = self.create_admin().await {
             tracing::error!(
                 %error,
                 "cannot create the first admin; restart this node to try again"
@@ -50,7 +50,7 @@ impl FirstAdmin {
 
     /// Creates the first admin with the operator's password, or with a random one. All nodes of a
     /// new cluster do this at once, so only the winner keeps the file with its random password.
-    async fn create_one(&self) -> anyhow::Result<()> {
+    async fn create_admin(&self) -> anyhow::Result<()> {
         if let Some(password) = &self.password {
             self.propose_admin(password).await?;
             return Ok(());
@@ -80,7 +80,7 @@ impl FirstAdmin {
     async fn propose_admin(&self, password: &str) -> anyhow::Result<bool> {
         let authorizer = &self.authorizer;
         let user = authorizer
-            .user_with(FIRST_ADMIN, password, &authorizer.node())
+            .user_with_hashed_password(FIRST_ADMIN, password, &authorizer.node())
             .await?;
 
         while !authorizer.rules().has_admin() {

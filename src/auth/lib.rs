@@ -365,7 +365,7 @@ impl Authorizer {
         }
 
         let (session, _) = verified?;
-        if rules.is_valid(&session) && self.trusts(&session.user) {
+        if rules.is_valid(&session) && self.is_from_trusted_issuer(&session.user) {
             Ok(session)
         } else {
             Err(TokenError::Invalid.into())
@@ -373,7 +373,7 @@ impl Authorizer {
     }
 
     /// Whether this is a local user, or an identity of the provider that is configured now.
-    fn trusts(&self, user: &Account) -> bool {
+    fn is_from_trusted_issuer(&self, user: &Account) -> bool {
         matches!(user, Account::Local(_))
             || self
                 .oidc
@@ -491,7 +491,7 @@ impl Authorizer {
     /// Records that a request of `sender` lacks a permission. Returns `error` if authentication is
     /// enforced, and `Ok` if it is only observed. A node that may not know the current users
     /// reports that it is unavailable instead.
-    fn refuse(
+    fn refuse_if_enforced(
         &self,
         error: AuthError,
         operation: OperationId,
@@ -595,7 +595,7 @@ impl Authorizer {
 
     /// Issues a token for a person who has signed in at the provider, or records why that has
     /// failed.
-    async fn signed_in(
+    async fn conclude_sign_in(
         &self,
         session: Result<Session, OidcError>,
         sender: &Principal,
@@ -619,7 +619,7 @@ impl Authorizer {
         if self.mode == AuthMode::Off {
             return error;
         }
-        self.refuse(error.clone(), OperationId::Login, target, sender)
+        self.refuse_if_enforced(error.clone(), OperationId::Login, target, sender)
             .err()
             .unwrap_or(error)
     }
@@ -660,7 +660,7 @@ impl Authorizer {
     /// Hashes a new password, and returns the record of the user without storing it. Hashing waits
     /// for the turn of the sender `by`, and fails with `Busy` after a long wait. Also fails if the
     /// password is empty or too long.
-    pub async fn user_with(
+    pub async fn user_with_hashed_password(
         &self,
         name: &str,
         password: &str,

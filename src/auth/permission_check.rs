@@ -113,7 +113,7 @@ impl Principal {
     /// Whether the sender may read at least a part of the services or configs (`kind`) in
     /// `namespace`, or in any namespace for `None`. For hiding namespaces and pages in which the
     /// sender could see nothing.
-    pub fn reads_some(&self, kind: ResourceKind, namespace: Option<&str>) -> bool {
+    pub fn may_read_some(&self, kind: ResourceKind, namespace: Option<&str>) -> bool {
         self.may_some(Action::Read, kind, namespace)
     }
 
@@ -127,7 +127,7 @@ impl Principal {
     ) -> Result<Authorized<T>, AuthError> {
         if let Err(error) = self.decide(operation, &value) {
             self.authorizer
-                .refuse(error, operation, &value.target(), self)?;
+                .refuse_if_enforced(error, operation, &value.target(), self)?;
         }
         Ok(Authorized { value })
     }

@@ -86,14 +86,14 @@ impl Authorizer {
                 Some(noted) => std::mem::replace(noted, rules.clone()),
                 None => continue,
             };
-            self.review(connections, &connection, &old_rules);
+            self.close_if_access_changed(connections, &connection, &old_rules);
         }
     }
 
     /// Closes a connection if one of its sessions has become invalid, or if its permissions differ
     /// from `old_rules` in a way that needs a reconnect. Does nothing unless authentication is
     /// enforced.
-    pub fn review(
+    pub fn close_if_access_changed(
         &self,
         connections: &Connections,
         connection: &Connection,
@@ -110,7 +110,7 @@ impl Authorizer {
                 return true;
             }
             let has_other_permissions = !rules.has_same(old_rules, &session.user);
-            has_other_permissions && self.is_outdated(&rules, connection, &login, &session.user)
+            has_other_permissions && self.needs_reconnect(&rules, connection, &login, &session.user)
         });
         let Some(Session { user, .. }) = affected else {
             return;
@@ -181,7 +181,7 @@ impl Authorizer {
     /// Whether the client must reconnect for the changed permissions of `user` to take effect: it
     /// uses something that is now forbidden, or would never retry a refused request that is now
     /// allowed. Always true for config listeners.
-    fn is_outdated(
+    fn needs_reconnect(
         &self,
         rules: &AccessRules,
         connection: &Connection,

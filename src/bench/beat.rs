@@ -16,7 +16,7 @@ use super::{
         HttpCaller, HttpLoad, for_each_number,
         message::{HttpInstance, HttpRequest, check_beat},
     },
-    http_query::read,
+    http_query::count_listed,
     report::{Latencies, RunResult, latencies, per, record},
     session::BenchSession,
 };
@@ -106,10 +106,10 @@ async fn hold(
     args: &BeatWorkload,
     workers: Vec<BeatWorker>,
 ) -> Result<RunResult> {
-    session.phase("settling", 0);
+    session.show_phase("settling", 0);
     time::sleep(args.settle).await;
 
-    session.phase("beating", 0);
+    session.show_phase("beating", 0);
     let meter = session.meter()?;
     let begin = time::Instant::now();
     let pace = BeatSchedule {
@@ -119,7 +119,7 @@ async fn hold(
     };
     let mut running = JoinSet::new();
     for worker in workers {
-        running.spawn(pace.keep(worker, Arc::clone(&session.tally)));
+        running.spawn(pace.send_beats(worker, Arc::clone(&session.tally)));
     }
     let beats: Latencies = running.join_all().await.into_iter().sum();
     let usage = meter.read();
@@ -150,7 +150,8 @@ async fn count_lost_instances(session: &BenchSession, args: &BeatWorkload) -> Re
         async move {
             // The instances are dealt out in turn, so the first services may have one more.
             let expected = instances / services + usize::from(number < instances % services);
-            let healthy = read(&mut caller, &names[number], true).await?;
+            let healthy_only = true;
+            let healthy = count_listed(&mut caller, &names[number], healthy_only).await?;
             for _ in healthy..expected {
                 tally.lost("an instance that beats is not shown healthy");
             }
@@ -198,7 +199,7 @@ impl BeatSchedule {
     /// Sends each heartbeat of `worker` when it is due, until the schedule ends. Returns the
     /// latencies, and counts failures in `tally`. Latencies are measured from when a beat was due,
     /// so a slow server cannot hide its delays.
-    async fn keep(self, mut worker: BeatWorker, tally: Arc<CallCounters>) -> Latencies {
+    async fn send_beats(self, mut worker: BeatWorker, tally: Arc<CallCounters>) -> Latencies {
         let mut histogram = latencies();
         loop {
             let due = self.due(worker.next, worker.instances.len());

@@ -116,7 +116,7 @@ pub(crate) async fn measure<W: LoopWorker>(
         }
     }
 
-    session.phase("measuring", length.count.unwrap_or(0));
+    session.show_phase("measuring", length.count.unwrap_or(0));
     let before = session.tally.counts();
     let meter = session.meter()?;
     let budget = Arc::new(CallBudget::new(length));

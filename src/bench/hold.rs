@@ -84,7 +84,7 @@ pub async fn run(session: &BenchSession, args: &HoldWorkload) -> Result<RunResul
         spot_check(session, args, &clients).await?;
     }
 
-    session.phase("settling", 0);
+    session.show_phase("settling", 0);
     time::sleep(args.settle).await;
     memory.settled = resident_bytes(session)?;
 
@@ -207,7 +207,7 @@ fn report_loading_cost(run: &mut RunResult, args: &HoldWorkload, load: &Resource
 
 /// Idles for `--duration`, and returns a meter that has run since the start of that time.
 async fn hold(session: &BenchSession, args: &HoldWorkload) -> Result<ResourceMeter> {
-    session.phase("holding", args.duration.as_secs());
+    session.show_phase("holding", args.duration.as_secs());
     let meter = session.meter()?;
     let until = time::Instant::now() + args.duration;
     while time::Instant::now() < until {
@@ -227,12 +227,12 @@ pub(crate) async fn publish(
     clients: Vec<NacosClient>,
 ) -> Result<(Vec<NacosClient>, Latencies)> {
     let names = session.services(services);
-    session.phase("registering", clients.len() as u64);
+    session.show_phase("registering", clients.len() as u64);
 
     let mut running = stream::iter(clients)
         .enumerate()
         .map(|(number, client)| {
-            let share = share(number, per_connection, services);
+            let share = instances_by_service(number, per_connection, services);
             tokio::spawn(publish_share(client, number, share, Arc::clone(&names)))
         })
         .buffer_unordered(REGISTERING_CLIENTS);
@@ -250,7 +250,11 @@ pub(crate) async fn publish(
 
 /// The number of instances of a connection, by service. Instance k belongs to service k modulo
 /// `services`, and each connection gets the next `per_connection` instances.
-fn share(connection: usize, per_connection: usize, services: usize) -> BTreeMap<usize, usize> {
+fn instances_by_service(
+    connection: usize,
+    per_connection: usize,
+    services: usize,
+) -> BTreeMap<usize, usize> {
     let mut share = BTreeMap::new();
     for number in connection * per_connection..(connection + 1) * per_connection {
         *share.entry(number % services).or_insert(0) += 1;
@@ -302,7 +306,7 @@ async fn read_all(
     clients: &[NacosClient],
 ) -> Result<()> {
     let client = clients.first().context("no client is left to read")?;
-    session.phase("reading", args.services as u64);
+    session.show_phase("reading", args.services as u64);
     for service in 0..args.services {
         client.query(&session.service(service)).await?;
         session.progress.inc(1);
@@ -318,7 +322,7 @@ mod tests {
     fn shares_are_equal_on_both_sides() {
         let mut by_service = BTreeMap::new();
         for connection in 0..20 {
-            let share = share(connection, 100, 200);
+            let share = instances_by_service(connection, 100, 200);
             assert_eq!(share.values().sum::<usize>(), 100);
             assert!(share.values().all(|count| *count == 1));
             for (service, count) in share {
@@ -331,7 +335,13 @@ mod tests {
 
     #[test]
     fn a_small_number_of_services_makes_batches() {
-        assert_eq!(share(0, 5, 2), BTreeMap::from([(0, 3), (1, 2)]));
-        assert_eq!(share(1, 5, 2), BTreeMap::from([(0, 2), (1, 3)]));
+        assert_eq!(
+            instances_by_service(0, 5, 2),
+            BTreeMap::from([(0, 3), (1, 2)])
+        );
+        assert_eq!(
+            instances_by_service(1, 5, 2),
+            BTreeMap::from([(0, 2), (1, 3)])
+        );
     }
 }

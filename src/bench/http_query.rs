@@ -76,7 +76,7 @@ impl HttpQueryWorker {
         loop {
             match check_count(
                 &self.service,
-                read(&mut self.caller, &self.service, false).await?,
+                count_listed(&mut self.caller, &self.service, false).await?,
                 self.hosts,
             ) {
                 Err(_) if time::Instant::now() < deadline => time::sleep(POLL).await,
@@ -91,7 +91,7 @@ impl LoopWorker for HttpQueryWorker {
     async fn step(&mut self) -> Result<(), CallError> {
         check_count(
             &self.service,
-            read(&mut self.caller, &self.service, false).await?,
+            count_listed(&mut self.caller, &self.service, false).await?,
             self.hosts,
         )
     }
@@ -99,7 +99,7 @@ impl LoopWorker for HttpQueryWorker {
 
 /// Queries a service over HTTP, and returns the number of listed instances. A malformed list, or
 /// that of another service, is an error.
-pub async fn read(
+pub async fn count_listed(
     caller: &mut HttpCaller,
     service: &str,
     healthy_only: bool,

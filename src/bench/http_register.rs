@@ -11,7 +11,7 @@ use super::{
     closed_loop::{self, LoopWorker},
     http::{
         HttpCaller, HttpLoad,
-        instance_cycle::{InstanceCycle, publication},
+        instance_cycle::{InstanceCycle, numbered_instance},
     },
     report::RunResult,
     session::BenchSession,
@@ -43,7 +43,7 @@ pub async fn run(session: &BenchSession, args: &HttpRegisterWorkload) -> Result<
     );
 
     let names = session.services(args.services);
-    let instances = (0..args.instances).map(|number| publication(&names, number, 0));
+    let instances = (0..args.instances).map(|number| numbered_instance(&names, number, 0));
     let instances = Arc::new(Vec::from_iter(instances));
     if args.same {
         args.load.register_all(session, &instances).await?;

@@ -92,7 +92,7 @@ pub(crate) async fn run(
     );
     let participants = Participants::connect(session, args, placing).await?;
 
-    session.phase("rounds", args.rounds);
+    session.show_phase("rounds", args.rounds);
     let before = session.tally.counts();
     let meter = session.meter()?;
     let mut times = PushLatencies {
@@ -236,7 +236,7 @@ impl Participants {
         let service = session.service(0);
         let inbox = Arc::new(Inbox::default());
         let publisher = session.connect().await?;
-        publisher.register(&service, &changed(0)).await?;
+        publisher.register(&service, &changing_instance(0)).await?;
         let subscribers = session
             .connect_to(
                 args.subscribers,
@@ -299,7 +299,7 @@ impl Participants {
             bystander.reset();
         }
 
-        let instance = changed(round);
+        let instance = changing_instance(round);
         let requested = Instant::now();
         if let Err(error) = self.publisher.register(&self.service, &instance).await {
             session.tally.failure(&error);
@@ -411,7 +411,9 @@ impl Bystander {
         let client = NacosClient::connect(address, tally.clone(), ignore_pushes()).await?;
         for version in 0.. {
             let began = Instant::now();
-            client.register(service, &changed(version)).await?;
+            client
+                .register(service, &changing_instance(version))
+                .await?;
             slowest.send_modify(|slowest| *slowest = began.elapsed().max(*slowest));
             time::sleep(Duration::from_millis(1)).await;
         }
@@ -437,7 +439,7 @@ impl Bystander {
 
 /// The instance that changes, in this version. Versions have seven digits, so that all messages
 /// have the same size.
-fn changed(version: u64) -> ClientInstance {
+fn changing_instance(version: u64) -> ClientInstance {
     ClientInstance::new(0, 8080, 1_000_000 + version)
 }
 

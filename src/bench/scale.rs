@@ -102,7 +102,7 @@ async fn measure_node(
     publisher: NacosClient,
 ) -> Result<RunResult> {
     // The memory of the empty node, and of the full one.
-    let idle = resident(session, args.settle).await?;
+    let idle = settled_resident_bytes(session, args.settle).await?;
     let clients = session
         .connect_all(args.connections, |_| ignore_pushes())
         .await?;
@@ -113,10 +113,10 @@ async fn measure_node(
         clients,
     )
     .await?;
-    let full = resident(session, args.settle).await?;
+    let full = settled_resident_bytes(session, args.settle).await?;
 
     // What the changes cost while nothing else happens.
-    session.phase("changing", 0);
+    session.show_phase("changing", 0);
     let changed = session.service(args.services);
     let meter = session.meter()?;
     let written_before = disk_bytes(session)?;
@@ -124,7 +124,7 @@ async fn measure_node(
         time::sleep(args.duration).await;
         Ok(())
     };
-    beside_changes(&publisher, &changed, quiet).await?;
+    while_changing(&publisher, &changed, quiet).await?;
     let usage = meter.read();
     let written = disk_bytes(session)? - written_before;
 
@@ -134,7 +134,7 @@ async fn measure_node(
         count: Some(args.queries),
     };
     let queries = slowest_query(session, 1, length);
-    let slowest_during_changes = beside_changes(&publisher, &changed, queries).await?;
+    let slowest_during_changes = while_changing(&publisher, &changed, queries).await?;
     let slowest_during_loss = slowest_query_during_loss(session, clients, args.duration).await?;
 
     let instances = args.connections * args.instances_per_connection;
@@ -179,8 +179,11 @@ async fn slowest_query_during_loss(
 }
 
 /// Sleeps for `settle`, and returns the resident memory of the node in bytes.
-pub(crate) async fn resident(session: &BenchSession, settle: Duration) -> Result<u64> {
-    session.phase("settling", 0);
+pub(crate) async fn settled_resident_bytes(
+    session: &BenchSession,
+    settle: Duration,
+) -> Result<u64> {
+    session.show_phase("settling", 0);
     time::sleep(settle).await;
     Ok(ProcessStats::of(&session.target.pids)?
         .context("the process id of the node is missing")?
@@ -199,7 +202,7 @@ fn disk_bytes(session: &BenchSession) -> Result<u64> {
 
 /// Awaits `work` while `client` changes an instance of `service` every second. A failed change
 /// cancels the work, and is returned as the error.
-async fn beside_changes<T>(
+async fn while_changing<T>(
     client: &NacosClient,
     service: &str,
     work: impl Future<Output = Result<T>>,

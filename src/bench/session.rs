@@ -25,7 +25,7 @@ use super::{
 
 const DEFAULT_PORT: u16 = 8848;
 /// Longest wait for a temporary node to start.
-const START: Duration = Duration::from_secs(60);
+const START_TIMEOUT: Duration = Duration::from_secs(60);
 const RETRY: Duration = Duration::from_millis(50);
 /// How many connections are opened at the same time. With more, the limit would be the kernel's
 /// queue for new connections.
@@ -77,7 +77,7 @@ impl BenchTarget {
     }
 
     /// A target with the same settings for the nodes of a temporary cluster.
-    pub(crate) fn moved_to(&self, cluster: &TemporaryCluster) -> Result<Self> {
+    pub(crate) fn for_cluster(&self, cluster: &TemporaryCluster) -> Result<Self> {
         let accepts_gzip = self.node(0).address.accepts_gzip;
         Ok(
             Self::parse(&cluster.addresses(), cluster.pids(), self.timeout)?
@@ -180,21 +180,21 @@ impl BenchSession {
 
     /// Creates a session for another run against the temporary `node`, and waits until that node
     /// accepts a client. Returns the session, which stops the node when it is dropped, and the
-    /// client. Fails after `START`.
+    /// client. Fails after `START_TIMEOUT`.
     pub(crate) async fn with_node(
         &self,
         run: usize,
         node: TemporaryCluster,
     ) -> Result<(Self, NacosClient)> {
-        let target = self.target.moved_to(&node)?;
+        let target = self.target.for_cluster(&node)?;
         let session = Self {
             target,
             _node: Some(node),
             ..self.next_run(run)
         };
 
-        session.phase("starting", 0);
-        let until = time::Instant::now() + START;
+        session.show_phase("starting", 0);
+        let until = time::Instant::now() + START_TIMEOUT;
         loop {
             match session.connect().await {
                 Ok(client) => return Ok((session, client)),
@@ -253,7 +253,7 @@ impl BenchSession {
 
     /// Restarts the progress bar with the label `name` and a total of `length`, which is 0 if it is
     /// unknown.
-    pub fn phase(&self, name: &'static str, length: u64) {
+    pub fn show_phase(&self, name: &'static str, length: u64) {
         let template = if length == 0 {
             "{msg:12} {pos}"
         } else {
@@ -297,7 +297,7 @@ impl BenchSession {
         node_for: impl Fn(usize) -> &'a BenchNode,
         callback_for: impl Fn(usize) -> PushCallback,
     ) -> Result<Vec<NacosClient>> {
-        self.phase("connecting", count as u64);
+        self.show_phase("connecting", count as u64);
 
         // The stream is lazy, so a task starts only when the buffer has room for it.
         let opening = stream::iter(0..count).map(|index| {

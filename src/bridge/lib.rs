@@ -4,7 +4,7 @@
 //! Suppose an application registers an instance in Nacos during a migration. [`Bridges::run`] has
 //! started an import task on the one node that is responsible for that origin. Nacos pushes the
 //! service to the task, which queues the service (`nacos/follow.rs`) and reads it in full over HTTP
-//! (`nacos/session.rs`). The task gives the list to its `roster_engine::import::Importer`, which
+//! (`nacos/session/`). The task gives the list to its `roster_engine::import::Importer`, which
 //! works out the writes that the registry needs, and passes these to the engine (`task.rs`). From
 //! there Distro replicates the instance, and subscribers get a push. Persistent data, such as a
 //! config, is proposed to Raft instead. Whatever cannot be copied is recorded as a difference,
@@ -146,7 +146,7 @@ impl Bridges {
             return None;
         }
 
-        let mut response = tonic::Status::failed_precondition(remote::LOOP).into_http();
+        let mut response = tonic::Status::failed_precondition(remote::LOOP_MESSAGE).into_http();
         *response.status_mut() = StatusCode::LOOP_DETECTED;
         Some(response)
     }
@@ -298,7 +298,7 @@ async fn run_bridge(task: &BridgeTask, kubernetes: Option<KubernetesScope>) {
         },
         // An origin that has ended lists nothing, so each confirmation removes instances.
         None => loop {
-            task.confirm().await;
+            task.confirm_full_copy().await;
             sleep(PAUSE).await;
         },
     }
@@ -306,13 +306,13 @@ async fn run_bridge(task: &BridgeTask, kubernetes: Option<KubernetesScope>) {
 
 /// Ends the origin Kubernetes after [`UNSET_GRACE`], because this node is not set up to follow it.
 async fn end_kubernetes(task: &BridgeTask) {
-    task.fail(
+    task.record_error(
         &"this node lacks the setting kubernetes_namespaces, so the bridge ends in 5 minutes",
     );
     sleep(UNSET_GRACE).await;
 
     let end = OriginOperation::End(Origin::KUBERNETES.into());
     if let Err(error) = task.propose(end).await {
-        task.fail(&error);
+        task.record_error(&error);
     }
 }

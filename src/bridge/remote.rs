@@ -26,12 +26,19 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
 /// The longest response.
 pub(super) const RESPONSE_BYTES: usize = 128 << 20;
 /// A token that is refused is replaced, unless it is newer than this.
-const NEW_TOKEN: Duration = Duration::from_secs(10);
+const MIN_TOKEN_AGE: Duration = Duration::from_secs(10);
+/// The lifetime of a token if the server names none, and the bounds for one that it names.
+const DEFAULT_TOKEN_SECONDS: u64 = 600;
+const MIN_TOKEN_SECONDS: u64 = 2;
+const MAX_TOKEN_SECONDS: u64 = 86_400;
+const MAX_URL_BYTES: usize = 512;
+/// The main port of a server whose URL names none.
+const DEFAULT_PORT: u16 = 8848;
 /// Begins the name under which bridges appear in other servers.
 pub(super) const AGENT: &str = "Roster-Bridge";
 /// Why a node refuses the requests of its own cluster.
-pub(super) const LOOP: &str = "this address leads to this cluster itself; name the servers of the \
-                               origin by their own addresses";
+pub(super) const LOOP_MESSAGE: &str = "this address leads to this cluster itself; name the \
+                                       servers of the origin by their own addresses";
 
 /// Why a bridge cannot do something. No text has a password or a token.
 #[derive(Debug, Error)]
@@ -135,7 +142,7 @@ impl ServerUrl {
 
     fn parse_parts(text: &str) -> Option<Self> {
         // A login, a query and a fragment are not allowed.
-        if text.contains(['@', '?', '#']) || text.len() > 512 {
+        if text.contains(['@', '?', '#']) || text.len() > MAX_URL_BYTES {
             return None;
         }
         let (scheme, rest) = text.split_once("://").unwrap_or(("http", text));
@@ -147,7 +154,7 @@ impl ServerUrl {
         let host = uri.host().filter(|host| !host.is_empty())?;
         let port = match uri.port_u16() {
             Some(port) => port,
-            None if uri.authority()? == host => 8848,
+            None if uri.authority()? == host => DEFAULT_PORT,
             // Something follows the host, but it is no port.
             None => return None,
         };
@@ -325,7 +332,7 @@ impl RemoteServer {
         self.pacer.wait(1).await;
         let (status, body) = with_timeout(&root, TIMEOUT, send(request)).await?;
         if status == StatusCode::LOOP_DETECTED {
-            return Err(BridgeError::Invalid(format!("{root}: {LOOP}")));
+            return Err(BridgeError::Invalid(format!("{root}: {LOOP_MESSAGE}")));
         }
         Ok((status, body))
     }
@@ -345,11 +352,12 @@ impl RemoteServer {
             }
             // This caller renews the token. Let the others use the old one meanwhile.
             token.since = now;
-            token.renew_at = now + NEW_TOKEN;
+            token.renew_at = now + MIN_TOKEN_AGE;
         }
 
         let grant = self.log_in(user, password).await?;
-        let lifetime = Duration::from_secs(grant.token_ttl.unwrap_or(600).clamp(2, 86_400));
+        let seconds = grant.token_ttl.unwrap_or(DEFAULT_TOKEN_SECONDS);
+        let lifetime = Duration::from_secs(seconds.clamp(MIN_TOKEN_SECONDS, MAX_TOKEN_SECONDS));
         *self.token.lock() = Some(RemoteToken {
             text: grant.access_token.clone(),
             since: now,
@@ -383,7 +391,7 @@ impl RemoteServer {
         let mut token = self.token.lock();
         if matches!(code, 401 | 403) {
             if let Some(token) = token.as_mut() {
-                token.renew_at = token.renew_at.min(token.since + NEW_TOKEN);
+                token.renew_at = token.renew_at.min(token.since + MIN_TOKEN_AGE);
             }
             return BridgeError::Denied(format!("{request} at {}", self.url.root()));
         }
@@ -422,6 +430,7 @@ impl RemoteServer {
 
         let mut answer: Value = serde_json::from_slice(&body)
             .map_err(|error| BridgeError::Malformed(format!("{path}: {error}")))?;
+        // Some APIs wrap their data in an envelope, whose code for success is 0 or 200.
         match answer["code"].as_i64() {
             None => Ok(answer),
             Some(0 | 200) => Ok(answer["data"].take()),

@@ -52,7 +52,7 @@ pub(super) async fn run(task: &BridgeTask, link: &SiteLink) {
 }
 
 /// Parses the patterns that select the services of a link.
-fn scope(link: &SiteLink) -> Result<WatchScope, BridgeError> {
+fn parse_scope(link: &SiteLink) -> Result<WatchScope, BridgeError> {
     let [namespace, group, service] = &link.services;
     WatchScope::parse(namespace, group, service)
         .map_err(|error| BridgeError::Invalid(error.to_string()))
@@ -67,7 +67,7 @@ async fn open(
     revision: &str,
 ) -> Result<(RemoteServer, Streaming<proto::WatchEvent>), BridgeError> {
     // Refuse illegal patterns without asking the site.
-    scope(link)?;
+    parse_scope(link)?;
     let server = RemoteServer::new(
         mark,
         &link.remote,
@@ -105,7 +105,7 @@ fn refusal(url: &str, status: &Status) -> BridgeError {
         Code::Unauthenticated | Code::PermissionDenied => {
             BridgeError::Denied(format!("the watch at {url}"))
         }
-        _ if status.message() == crate::remote::LOOP => {
+        _ if status.message() == crate::remote::LOOP_MESSAGE => {
             BridgeError::Invalid(format!("{url}: {}", status.message()))
         }
         _ => BridgeError::Unreachable(format!("the watch at {url} fails: {}", status.message())),
@@ -121,13 +121,13 @@ struct ServiceParts {
     replaces: bool,
     /// The instances by address. None stands for a removal.
     instances: BTreeMap<Address, Option<Instance>>,
-    /// The total weight of the events so far, in instances or KiB. It limits how much is buffered.
-    weight: usize,
+    /// The total cost of the events so far, in instances or KiB. It limits how much is buffered.
+    cost: usize,
 }
 
 impl ServiceParts {
     /// Merges the next event of the service. A full list discards the parts before it.
-    fn add(&mut self, part: ImportedService, weight: usize) {
+    fn add(&mut self, part: ImportedService, cost: usize) {
         match part.removed {
             None => {
                 self.replaces = true;
@@ -142,7 +142,7 @@ impl ServiceParts {
                 .into_iter()
                 .map(|instance| (address(&instance), Some(instance))),
         );
-        self.weight += weight;
+        self.cost += cost;
     }
 
     /// Combines the collected parts into one update for the importer.
@@ -171,10 +171,10 @@ async fn follow(
     url: &str,
     revision: &mut String,
 ) -> Result<Infallible, BridgeError> {
-    let scope = scope(link)?;
+    let scope = parse_scope(link)?;
     if scope.one().is_some() {
-        // Such a watch would also resume at a site that has restarted empty, and say that the
-        // service is gone.
+        // Never resume the watch of a single service. A site that has restarted empty would accept
+        // the revision, and say that the service is gone.
         revision.clear();
     }
     let (server, mut events) = open(&task.origin.mark, link, url, revision).await?;
@@ -184,10 +184,10 @@ async fn follow(
     loop {
         let message = next_message(&mut events, url).await?;
         let size = EventSize::of(&message);
-        server.pacer.wait(size.weight as u32).await;
+        server.pacer.wait(size.cost as u32).await;
         task.record_contact();
 
-        // Any message but a keep-alive leads away from the last revision.
+        // After any message but a keep-alive, the watch cannot resume from the last revision.
         if message.event.is_some() {
             revision.clear();
         }
@@ -199,14 +199,14 @@ async fn follow(
         import_part(task, link, &mut partial, update, size).await;
 
         match message.event {
-            Some(Event::Reset(_)) => task.reset(),
+            Some(Event::Reset(_)) => task.begin_full_copy(),
             Some(Event::Revision(state)) => *revision = state,
             _ => {}
         }
 
         // At a revision the importer has exactly what the site has.
         if !revision.is_empty() {
-            task.confirm().await;
+            task.confirm_full_copy().await;
             note_if_empty(task, link);
             if needs_refetch(task, link, began) {
                 revision.clear();
@@ -239,7 +239,7 @@ struct EventSize {
     /// The number of changed and removed instances.
     instances: usize,
     /// The cost for the rate limit and the buffer: instances or KiB, whichever is more.
-    weight: usize,
+    cost: usize,
 }
 
 impl EventSize {
@@ -248,8 +248,8 @@ impl EventSize {
             Some(Event::Service(update)) => update.instances.len() + update.removed.len(),
             _ => 0,
         };
-        let weight = 1 + instances.max(message.encoded_len() / 1024);
-        Self { instances, weight }
+        let cost = 1 + instances.max(message.encoded_len() / 1024);
+        Self { instances, cost }
     }
 }
 
@@ -278,12 +278,12 @@ async fn import_part(
         key: update.key.clone(),
         ..ServiceParts::default()
     });
-    parts.add(update, size.weight);
+    parts.add(update, size.cost);
 
-    // Only a full message can have a sequel.
+    // The service can continue in the next message only if this one is full.
     let is_complete = size.instances < limits::WATCHED_INSTANCES;
     // Bound the buffer, or a site that keeps sending full messages would fill the memory.
-    let is_too_large = parts.weight / 4 > link.budget;
+    let is_too_large = parts.cost / 4 > link.budget;
     if is_complete || is_too_large {
         task.import(parts.join()).await;
     } else {
@@ -301,7 +301,7 @@ fn note_if_empty(task: &BridgeTask, link: &SiteLink) {
             link.services.join(":")
         ));
     }
-    task.note("services", notes);
+    task.set_notes("services", notes);
 }
 
 /// Whether a new full copy is due, because instances were refused and a tenth of the budget is free

@@ -234,7 +234,7 @@ impl BridgeTask {
 
     /// Prepares for a full copy of the origin: resets the importer, forgets all differences, and
     /// reports the copy as incomplete.
-    pub(super) fn reset(&self) {
+    pub(super) fn begin_full_copy(&self) {
         self.importer.lock().reset(self.now());
         self.differences.lock().clear();
         self.status.lock().is_complete = false;
@@ -250,7 +250,7 @@ impl BridgeTask {
     /// Call when the origin has just answered and its full list is imported. Marks the copy as
     /// complete, and lets the importer compare the registry with the list and repair it, which
     /// removes instances that the origin no longer has.
-    pub(super) async fn confirm(&self) {
+    pub(super) async fn confirm_full_copy(&self) {
         self.record_contact();
         self.status.lock().is_complete = true;
         // One time for all steps: the answer says nothing about a later moment.
@@ -273,7 +273,7 @@ impl BridgeTask {
             };
             match self.runtime().handle(write) {
                 Ok(_) => self.imports.increment(1),
-                Err(error) => self.note("an instance", vec![error.to_string()]),
+                Err(error) => self.set_notes("an instance", vec![error.to_string()]),
             }
             consume_budget().await;
         }
@@ -291,7 +291,7 @@ impl BridgeTask {
 
     /// Stores why the origin cannot be followed, for the report. Only the first error of an outage
     /// is logged.
-    pub(super) fn fail(&self, error: &dyn Display) {
+    pub(super) fn record_error(&self, error: &dyn Display) {
         if self
             .status
             .lock()
@@ -311,7 +311,7 @@ impl BridgeTask {
     /// Records the error, and waits before the next connection. The wait is long after a wrong
     /// password, because servers lock out clients that seem to guess.
     pub(super) async fn back_off(&self, error: BridgeError) {
-        self.fail(&error);
+        self.record_error(&error);
         let is_wrong_password = match error {
             BridgeError::Login(_) => true,
             // The password has worked when the operator gave it. So the server is probably
@@ -331,13 +331,13 @@ impl BridgeTask {
 
     /// Replaces the reported differences of one subject by `notes`, which inform the operator and
     /// block no step. An empty list clears them.
-    pub(super) fn note(&self, subject: impl Display, notes: Vec<String>) {
-        self.record(subject, notes.into_iter().map(Difference::note).collect());
+    pub(super) fn set_notes(&self, subject: impl Display, notes: Vec<String>) {
+        self.set_differences(subject, notes.into_iter().map(Difference::note).collect());
     }
 
     /// Replaces the reported differences of one subject, such as a service. An empty list clears
     /// them.
-    pub(super) fn record(&self, subject: impl Display, differences: Vec<Difference>) {
+    pub(super) fn set_differences(&self, subject: impl Display, differences: Vec<Difference>) {
         let mut by_subject = self.differences.lock();
         if !differences.is_empty() {
             by_subject.insert(subject.to_string(), differences);
@@ -346,7 +346,7 @@ impl BridgeTask {
         }
     }
 
-    /// The differences that [`Self::record`] has last stored for a subject.
+    /// The differences that [`Self::set_differences`] has last stored for a subject.
     pub(super) fn recorded(&self, subject: impl Display) -> Vec<Difference> {
         self.differences
             .lock()
@@ -413,7 +413,7 @@ impl BridgeTask {
             let note = "is used up, so instances are missing; select fewer services, or raise it";
             budget_notes.push(note.to_owned());
         }
-        self.note("budget", budget_notes);
+        self.set_notes("budget", budget_notes);
 
         let age = self.age();
         let (differences, difference_count) = self.differences(NAMED);

@@ -7,7 +7,7 @@ use roster_model::Language;
 use roster_ops::{audit::NodeAuditEntry, endpoints::GET_AUDIT_TRAIL};
 use roster_schema::AuditParams;
 
-use crate::{ApiArgs, millis, moment, row, say_missing, table};
+use crate::{ApiArgs, millis, moment, row, table, warn_of_missing_nodes};
 
 /// Show who changed what. Asks all nodes, because each one has the changes that were requested from
 /// it.
@@ -79,6 +79,6 @@ pub(super) async fn run(args: AuditArgs) -> anyhow::Result<ExitCode> {
         ]));
     }
 
-    say_missing(&report.silent_nodes, &report.down_nodes);
+    warn_of_missing_nodes(&report.silent_nodes, &report.down_nodes);
     args.target.report(&report, &table.to_string())
 }

@@ -156,11 +156,11 @@ fn plan_files(args: &CertArgs) -> anyhow::Result<Vec<PlannedFile>> {
     for names in &args.nodes {
         let key = KeyPair::generate()?;
         let params = if args.clients {
-            client(names)
+            client_params(names)
         } else {
-            node(names)?
+            node_params(names)?
         };
-        let certificate = certificate(params, &key, &authority)?;
+        let certificate = issue_certificate(params, &key, &authority)?;
 
         let key_path = args.dir.join(names.file_name() + ".key");
         let certificate_path = args.dir.join(names.file_name() + ".pem");
@@ -200,7 +200,7 @@ fn load_authority(dir: &Path) -> anyhow::Result<Option<CertificateAuthority>> {
         .with_context(|| format!("{} has no certificate", certificate_path.display()))?;
     Ok(Some(CertificateAuthority {
         certificate,
-        issuer: Issuer::new(ca(&key), key),
+        issuer: Issuer::new(ca_params(&key), key),
     }))
 }
 
@@ -214,7 +214,7 @@ fn generate_authority(
     files: &mut Vec<PlannedFile>,
 ) -> anyhow::Result<CertificateAuthority> {
     let key = KeyPair::generate()?;
-    let params = ca(&key);
+    let params = ca_params(&key);
     let certificate = params.self_signed(&key)?;
 
     files.push(PlannedFile::key(dir.join(CA_KEY), &key));
@@ -230,7 +230,7 @@ fn generate_authority(
 
 /// The parameters of the CA certificate for this key. Its name depends only on the key, so that
 /// later runs sign with the same issuer name.
-fn ca(key: &KeyPair) -> CertificateParams {
+fn ca_params(key: &KeyPair) -> CertificateParams {
     let mut ca = valid_for(CA_VALIDITY);
     let id: String = ca
         .key_identifier(key)
@@ -248,7 +248,7 @@ fn ca(key: &KeyPair) -> CertificateParams {
 /// The parameters of a node's certificate, which it uses as a server for clients, and on both ends
 /// of connections between nodes. Besides `names` it covers localhost, and the name that all nodes
 /// share.
-fn node(names: &NodeNames) -> anyhow::Result<CertificateParams> {
+fn node_params(names: &NodeNames) -> anyhow::Result<CertificateParams> {
     let mut alt_names = BTreeSet::new();
     alt_names.extend(names.0.iter().cloned());
     alt_names.extend(LOCAL_NAMES.map(str::to_owned));
@@ -267,7 +267,7 @@ fn node(names: &NodeNames) -> anyhow::Result<CertificateParams> {
 
 /// The parameters of a client's certificate, named after the first of `names`. The certificate has
 /// no alternative names, so nobody can use it to act as a server or to join the cluster.
-fn client(names: &NodeNames) -> CertificateParams {
+fn client_params(names: &NodeNames) -> CertificateParams {
     let mut client = valid_for(NODE_VALIDITY);
     client
         .distinguished_name
@@ -278,7 +278,7 @@ fn client(names: &NodeNames) -> CertificateParams {
 
 /// Signs a certificate for `key` with the CA, and verifies that somebody who trusts the CA would
 /// accept it.
-fn certificate(
+fn issue_certificate(
     mut params: CertificateParams,
     key: &KeyPair,
     authority: &CertificateAuthority,

@@ -27,7 +27,7 @@ const TIMEOUT: Duration = Duration::from_secs(10);
 const CHANGE_TIMEOUT: Duration = Duration::from_secs(35);
 /// Timeout for changes of the cluster and for backups. It is longer than the node's own timeout for
 /// them.
-pub(super) const OPERATION: Duration =
+pub(super) const SLOW_CALL_TIMEOUT: Duration =
     OPERATION_REQUEST_TIMEOUT.saturating_add(Duration::from_secs(5));
 /// Timeout for health probes.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(3);
@@ -82,7 +82,7 @@ impl ApiArgs {
 
             let (status, body) = exchange(timeout, &self.server, request).await?;
             if !status.is_success() {
-                return Err(refused(status, &body));
+                return Err(refusal_error(status, &body));
             }
             Ok(body)
         })
@@ -96,7 +96,7 @@ fn undecodable(server: &NodeAddress, error: serde_json::Error) -> anyhow::Error 
 
 /// Builds the error for a failed response from the node's message. If authentication is the cause,
 /// it advises on `ROSTER_LOGIN`, because the node's own text is meant for applications.
-fn refused(status: StatusCode, body: &[u8]) -> anyhow::Error {
+fn refusal_error(status: StatusCode, body: &[u8]) -> anyhow::Error {
     let Ok(ErrorResponse {
         reason, message, ..
     }) = serde_json::from_slice(body)
@@ -152,7 +152,7 @@ pub(super) fn reason_of(error: &anyhow::Error) -> Option<ErrorCode> {
 }
 
 /// The error for a request without a response. It names the flag that helps if TLS is the cause.
-fn unreachable(server: &NodeAddress, error: reqwest::Error) -> anyhow::Error {
+fn unreachable_error(server: &NodeAddress, error: reqwest::Error) -> anyhow::Error {
     let error = anyhow::Error::from(error.without_url());
     let remedy = match error.chain().find_map(tls_error) {
         Some(rustls::Error::InvalidCertificate(
@@ -192,13 +192,15 @@ pub(super) async fn download(
     let mut out = NewFile::create(file, FileAccess::Owner)?;
 
     let request = server.request(Method::GET, path)?.query(query);
-    let mut response = tokio::time::timeout(OPERATION, request.send())
+    let mut response = tokio::time::timeout(SLOW_CALL_TIMEOUT, request.send())
         .await
-        .with_context(|| format!("the node at {server} did not answer within {OPERATION:?}"))?
-        .map_err(|error| unreachable(server, error))?;
+        .with_context(|| {
+            format!("the node at {server} did not answer within {SLOW_CALL_TIMEOUT:?}")
+        })?
+        .map_err(|error| unreachable_error(server, error))?;
     let status = response.status();
     if !status.is_success() {
-        return Err(refused(status, &response.bytes().await?));
+        return Err(refusal_error(status, &response.bytes().await?));
     }
 
     let warning = response.headers().get(Backup::WARNING_HEADER);
@@ -238,7 +240,7 @@ pub(super) async fn probe(server: &NodeAddress, probe: &str) -> anyhow::Result<b
     let request = server.request(Method::GET, &format!("/v2/console/health/{probe}"))?;
     let (status, body) = exchange(PROBE_TIMEOUT, server, request).await?;
     if status.is_client_error() {
-        Err(refused(status, &body))
+        Err(refusal_error(status, &body))
     } else {
         Ok(status.is_success())
     }
@@ -270,5 +272,5 @@ async fn exchange(
         .with_context(|| {
             format!("the node at {server} did not answer within {timeout:?}{caution}")
         })?
-        .map_err(|error| unreachable(server, error))
+        .map_err(|error| unreachable_error(server, error))
 }

@@ -17,7 +17,9 @@ use roster_schema::{
     RaftMemberEntry, RemoveNodeParams, TransferRequest, endpoints,
 };
 
-use crate::{ApiArgs, backup, client::OPERATION, encryption::KeyFileArgs, name_of, row, table};
+use crate::{
+    ApiArgs, backup, client::SLOW_CALL_TIMEOUT, encryption::KeyFileArgs, row, table, variant_name,
+};
 
 #[derive(Subcommand)]
 pub(super) enum ClusterCommand {
@@ -129,7 +131,7 @@ pub(super) async fn run(command: ClusterCommand) -> anyhow::Result<ExitCode> {
     match command {
         ClusterCommand::Status { target } => show_status(&target).await?,
         ClusterCommand::Join { address, target } => {
-            let id = change(&target, endpoints::JOIN_CLUSTER, &address).await?;
+            let id = change_member(&target, endpoints::JOIN_CLUSTER, &address).await?;
             print(format_args!("{address} has joined as member {id}"))?;
         }
         ClusterCommand::Leave { target } => leave(&target).await?,
@@ -138,11 +140,11 @@ pub(super) async fn run(command: ClusterCommand) -> anyhow::Result<ExitCode> {
             print(format_args!("{address} is not a member any more"))?;
         }
         ClusterCommand::Promote { address, target } => {
-            change(&target, endpoints::PROMOTE_NODE, &address).await?;
+            change_member(&target, endpoints::PROMOTE_NODE, &address).await?;
             print(format_args!("{address} is a voter"))?;
         }
         ClusterCommand::Demote { address, target } => {
-            change(&target, endpoints::DEMOTE_NODE, &address).await?;
+            change_member(&target, endpoints::DEMOTE_NODE, &address).await?;
             print(format_args!("{address} is a non-voter"))?;
         }
         ClusterCommand::TransferLeader { address, target } => {
@@ -151,7 +153,7 @@ pub(super) async fn run(command: ClusterCommand) -> anyhow::Result<ExitCode> {
         ClusterCommand::Rebalance { target } => rebalance(&target).await?,
         ClusterCommand::Snapshot { target } => {
             target
-                .call_within(OPERATION, endpoints::WRITE_SNAPSHOT, &NoInput)
+                .call_within(SLOW_CALL_TIMEOUT, endpoints::WRITE_SNAPSHOT, &NoInput)
                 .await?;
             print(format_args!("the node writes a snapshot"))?;
         }
@@ -194,7 +196,7 @@ async fn transfer_leadership(target: &ApiArgs, address: Option<HostPort>) -> any
         address: address.map(|address| address.to_compact_string()),
     };
     let leader = target
-        .call_within(OPERATION, endpoints::TRANSFER_LEADERSHIP, &request)
+        .call_within(SLOW_CALL_TIMEOUT, endpoints::TRANSFER_LEADERSHIP, &request)
         .await?;
     print(format_args!("member {} is the leader", leader.id))
 }
@@ -217,7 +219,7 @@ async fn restore(file: &Path, node: &StoppedNodeArgs) -> anyhow::Result<()> {
 /// Fails if they are still uneven.
 async fn rebalance(target: &ApiArgs) -> anyhow::Result<()> {
     let report = target
-        .call_within(OPERATION, endpoints::BALANCE_CONNECTIONS, &NoInput)
+        .call_within(SLOW_CALL_TIMEOUT, endpoints::BALANCE_CONNECTIONS, &NoInput)
         .await?;
 
     let mut nodes = table(&["NODE", "CONNECTIONS BEFORE", "NOW"]);
@@ -236,7 +238,7 @@ async fn rebalance(target: &ApiArgs) -> anyhow::Result<()> {
 
 /// Changes the member at `address`, with the long timeout for such operations. Returns the Raft id
 /// of the member.
-async fn change(
+async fn change_member(
     target: &ApiArgs,
     endpoint: Endpoint<MemberRequest, MemberResponse>,
     address: &HostPort,
@@ -244,7 +246,9 @@ async fn change(
     let request = MemberRequest {
         address: address.to_compact_string(),
     };
-    let MemberResponse { id } = target.call_within(OPERATION, endpoint, &request).await?;
+    let MemberResponse { id } = target
+        .call_within(SLOW_CALL_TIMEOUT, endpoint, &request)
+        .await?;
     Ok(id)
 }
 
@@ -254,7 +258,7 @@ async fn remove(target: &ApiArgs, address: &str) -> anyhow::Result<MemberRespons
         address: address.into(),
     };
     target
-        .call_within(OPERATION, endpoints::REMOVE_NODE, &params)
+        .call_within(SLOW_CALL_TIMEOUT, endpoints::REMOVE_NODE, &params)
         .await
 }
 
@@ -329,15 +333,15 @@ fn format_members(ClusterStatus { node, members, .. }: &ClusterStatus) -> String
     table.add_row(row(&[
         &node.address,
         &"this node",
-        &name_of(&node.phase),
+        &variant_name(&node.phase),
         &short_id(&node.id),
     ]));
 
     for member in members {
         table.add_row(row(&[
             &member.address,
-            &name_of(&member.state),
-            &name_of(&member.phase),
+            &variant_name(&member.state),
+            &variant_name(&member.phase),
             &short_id(member.id.as_deref().unwrap_or(UNKNOWN)),
             &yes_or_no(member.linked),
             &ago(member.heard),

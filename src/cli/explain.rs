@@ -7,7 +7,7 @@ use clap::Args;
 use roster_model::HostPort;
 use roster_schema::{ExplainParams, ExplainResponse, RecordedEvent, endpoints};
 
-use crate::{ApiArgs, ServiceGroup, address, millis, printable, say_missing};
+use crate::{ApiArgs, ServiceGroup, address, millis, printable, warn_of_missing_nodes};
 
 /// Tell why an instance is missing or unhealthy, since when, and what happened to it before. Asks
 /// all nodes.
@@ -93,7 +93,7 @@ pub(super) async fn run(args: ExplainArgs) -> anyhow::Result<ExitCode> {
     };
     let story = args.target.call(endpoints::EXPLAIN, &params).await?;
 
-    say_missing(&story.silent_nodes, &story.down_nodes);
+    warn_of_missing_nodes(&story.silent_nodes, &story.down_nodes);
     args.target.report(&story, &describe(&story, &subject))
 }
 
@@ -117,20 +117,20 @@ fn describe(story: &ExplainResponse, subject: &ExplainSubject<'_>) -> String {
     // Each event names its instance, unless all are about the same one.
     let is_about_one_instance = subject.service.is_some() && subject.port.is_some();
     for event in &story.events {
-        lines.push(format!("  {}", line(event, !is_about_one_instance)));
+        lines.push(format!("  {}", format_event(event, !is_about_one_instance)));
     }
     lines.join("\n")
 }
 
-/// Formats an event with its time in UTC, and with its service and address if `is_named`.
-fn line(event: &RecordedEvent, is_named: bool) -> String {
+/// Formats an event with its time in UTC, and with its service and address if `names_instance`.
+fn format_event(event: &RecordedEvent, names_instance: bool) -> String {
     let at = std::time::UNIX_EPOCH + Duration::from_millis(event.at);
     let at = humantime::format_rfc3339_millis(at)
         .to_string()
         .replace('T', " ")
         .replace('Z', "");
     let of = match (&event.service, &event.ip, event.port) {
-        (Some(service), Some(ip), Some(port)) if is_named => {
+        (Some(service), Some(ip), Some(port)) if names_instance => {
             format!("{service} {}  ", address(ip, port))
         }
         _ => String::new(),

@@ -7,7 +7,7 @@ use roster_schema::{
     AffectedService, DependencyEntry, NoInput, ServiceName, ServiceParams, endpoints,
 };
 
-use crate::{ApiArgs, ServiceGroup, printable, row, say_missing, table};
+use crate::{ApiArgs, ServiceGroup, printable, row, table, warn_of_missing_nodes};
 
 /// The name of a service, with its group and its namespace if they are not the defaults.
 fn service_name(service: &ServiceName) -> String {
@@ -43,7 +43,7 @@ pub(super) async fn losses(target: &ApiArgs) -> anyhow::Result<ExitCode> {
         lines.push("No service has lost instances.".into());
     }
 
-    say_missing(&answer.silent_nodes, &[]);
+    warn_of_missing_nodes(&answer.silent_nodes, &[]);
     target.report(&answer, &lines.join("\n"))
 }
 
@@ -80,7 +80,7 @@ pub(super) async fn dependencies(
         table.add_row(row(&[&service, &"->", &name, &callee.clients]));
     }
 
-    say_missing(&answer.silent_nodes, &[]);
+    warn_of_missing_nodes(&answer.silent_nodes, &[]);
     target.report(
         &answer,
         &format!("{table}\nThese are subscriptions, not measured calls."),

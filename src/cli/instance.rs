@@ -147,16 +147,22 @@ fn label(text: &str) -> Result<(String, String), String> {
 pub(super) async fn run(command: InstanceCommand) -> anyhow::Result<ExitCode> {
     match command {
         InstanceCommand::List(args) => list(args).await,
-        InstanceCommand::Unhealthy { namespace, target } => unhealthy(&namespace, &target).await,
+        InstanceCommand::Unhealthy { namespace, target } => {
+            list_unhealthy(&namespace, &target).await
+        }
         InstanceCommand::Weight { instance, weight } => {
             anyhow::ensure!(weight.is_finite(), "the weight must be a number");
-            change(instance, OverrideChange::Weight(weight)).await
+            override_instance(instance, OverrideChange::Weight(weight)).await
         }
-        InstanceCommand::Enable(instance) => change(instance, OverrideChange::Enabled(true)).await,
+        InstanceCommand::Enable(instance) => {
+            override_instance(instance, OverrideChange::Enabled(true)).await
+        }
         InstanceCommand::Disable(instance) => {
-            change(instance, OverrideChange::Enabled(false)).await
+            override_instance(instance, OverrideChange::Enabled(false)).await
         }
-        InstanceCommand::Reset(instance) => change(instance, OverrideChange::Reset).await,
+        InstanceCommand::Reset(instance) => {
+            override_instance(instance, OverrideChange::Reset).await
+        }
         InstanceCommand::Register(args) => register(*args).await,
         InstanceCommand::Drain(args) => drain::run(args).await,
         InstanceCommand::Deregister(args) => deregister(args).await,
@@ -217,7 +223,7 @@ fn format_hosts(hosts: &[&ListedHost]) -> String {
 }
 
 /// Prints the unhealthy instances of all services in a namespace, or in all namespaces for `*`.
-async fn unhealthy(namespace: &str, target: &ApiArgs) -> anyhow::Result<ExitCode> {
+async fn list_unhealthy(namespace: &str, target: &ApiArgs) -> anyhow::Result<ExitCode> {
     let params = ServiceSearchParams {
         namespace: namespace.into(),
         unhealthy: true.into(),
@@ -254,7 +260,7 @@ async fn unhealthy(namespace: &str, target: &ApiArgs) -> anyhow::Result<ExitCode
 }
 
 /// Sends an operator's override for an instance, and prints the affected values before and after.
-async fn change(args: OverrideArgs, change: OverrideChange) -> anyhow::Result<ExitCode> {
+async fn override_instance(args: OverrideArgs, change: OverrideChange) -> anyhow::Result<ExitCode> {
     let mut request = OverrideRequest {
         service: args.place.reference(&args.service),
         ip: args.address.host.clone(),

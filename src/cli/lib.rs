@@ -228,7 +228,7 @@ fn address(ip: &str, port: u16) -> String {
 
 /// Warns on standard error if a response for the whole cluster is incomplete, and names the silent
 /// and down nodes.
-fn say_missing(silent: &[CompactString], down: &[CompactString]) {
+fn warn_of_missing_nodes(silent: &[CompactString], down: &[CompactString]) {
     for (nodes, why) in [(silent, "did not answer"), (down, "are down")] {
         if !nodes.is_empty() {
             say(format_args!(
@@ -240,7 +240,7 @@ fn say_missing(silent: &[CompactString], down: &[CompactString]) {
 }
 
 /// The name that a variant of an enum has in the API, such as `up`.
-fn name_of(variant: &impl Serialize) -> String {
+fn variant_name(variant: &impl Serialize) -> String {
     serde_json::to_value(variant)
         .ok()
         .and_then(|name| name.as_str().map(str::to_owned))

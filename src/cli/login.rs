@@ -11,7 +11,7 @@ use std::{
 
 use anyhow::{Context, bail, ensure};
 use clap::Args;
-use roster_platform::files::{create_directory, create_only_private_files};
+use roster_platform::files::{create_directory, set_private_umask};
 use roster_process::{
     login_of_commands,
     terminal::{print, say},
@@ -77,7 +77,7 @@ impl TokenFile {
 
     /// Replaces the file by one that only this account can read.
     fn save(&self) -> anyhow::Result<()> {
-        create_only_private_files();
+        set_private_umask();
         let write = |file: &mut std::fs::File| writeln!(file, "{:#}", json!(self.tokens));
         let saved = create_directory(&self.dir, 0o700)
             .and_then(|()| durable::replace(&self.dir, FILE_NAME, write));
@@ -166,6 +166,7 @@ async fn with_device_flow(target: &ApiArgs) -> anyhow::Result<LoginResponse> {
             "the code has expired; run `roster login` again"
         );
         if poll.slow_down {
+            // RFC 8628, section 3.5, prescribes this step.
             interval += Duration::from_secs(5);
         }
     }

@@ -15,14 +15,14 @@ use tokio::time::{Instant, sleep};
 
 use crate::{
     ApiArgs,
-    client::OPERATION,
+    client::SLOW_CALL_TIMEOUT,
     millis,
-    origins::{FULL_READ, RemoteArgs, WaiverArgs, describe, listing},
+    origins::{FULL_READ_TIMEOUT, RemoteArgs, WaiverArgs, describe, format_counted_list},
     printable,
 };
 
 /// `start` stops waiting when the copy has failed for so long.
-const FAILING: Duration = Duration::from_secs(15);
+const MAX_ERROR_DURATION: Duration = Duration::from_secs(15);
 
 #[derive(Subcommand)]
 pub(super) enum MigrateCommand {
@@ -148,11 +148,11 @@ async fn start(args: &MigrationArgs, waiver: &WaiverArgs) -> anyhow::Result<Exit
     let request = args.request(waiver.names())?;
     let started = args
         .target
-        .call_within(OPERATION, endpoints::START_MIGRATION, &request)
+        .call_within(SLOW_CALL_TIMEOUT, endpoints::START_MIGRATION, &request)
         .await?;
     say(format_args!("copying from {}", printable(&started.source)));
 
-    wait(&args.target).await.context(
+    wait_for_first_copy(&args.target).await.context(
         "the copy is not complete; the cluster goes on with it, see `roster migrate status`",
     )?;
     show(&args.target).await
@@ -163,7 +163,7 @@ async fn check(args: &MigrationArgs) -> anyhow::Result<ExitCode> {
     let request = args.request(String::new())?;
     let inventory = args
         .target
-        .call_within(FULL_READ, CHECK_MIGRATION, &request)
+        .call_within(FULL_READ_TIMEOUT, CHECK_MIGRATION, &request)
         .await?;
 
     let mut heading = printable(&inventory.source);
@@ -184,7 +184,7 @@ async fn check(args: &MigrationArgs) -> anyhow::Result<ExitCode> {
     ] {
         lines.push(format!("{name}: {count}"));
     }
-    lines.push(listing(
+    lines.push(format_counted_list(
         "cannot move, or differs",
         Some(inventory.difference_count),
         &inventory.differences,
@@ -205,7 +205,8 @@ async fn status(target: &ApiArgs, clients: bool) -> anyhow::Result<Option<Origin
 
 /// Prints the status of the migration, with the clients that remain on Nacos.
 async fn show(target: &ApiArgs) -> anyhow::Result<ExitCode> {
-    let status = status(target, true).await?;
+    let with_clients = true;
+    let status = status(target, with_clients).await?;
     target.report(
         &status,
         &status
@@ -215,19 +216,20 @@ async fn show(target: &ApiArgs) -> anyhow::Result<ExitCode> {
 }
 
 /// Prints the progress until the first full copy is complete. Fails if some items keep failing, or
-/// if the bridge has an error for longer than [`FAILING`].
-async fn wait(target: &ApiArgs) -> anyhow::Result<()> {
+/// if the bridge has an error for longer than [`MAX_ERROR_DURATION`].
+async fn wait_for_first_copy(target: &ApiArgs) -> anyhow::Result<()> {
     let mut last_without_error = Instant::now();
     let mut last_printed = Instant::now();
     loop {
         sleep(Duration::from_millis(100)).await;
-        let status = status(target, false)
+        let with_clients = false;
+        let status = status(target, with_clients)
             .await?
             .context("somebody has ended it")?;
 
         if status.state == OriginState::Following {
             if status.failing > 0 {
-                let copies = listing(
+                let copies = format_counted_list(
                     "copies that fail",
                     Some(status.failing),
                     &status.differences,
@@ -239,7 +241,9 @@ async fn wait(target: &ApiArgs) -> anyhow::Result<()> {
 
         match &status.error {
             None => last_without_error = Instant::now(),
-            Some(error) if last_without_error.elapsed() > FAILING => bail!("{}", printable(error)),
+            Some(error) if last_without_error.elapsed() > MAX_ERROR_DURATION => {
+                bail!("{}", printable(error))
+            }
             // The bridge tries again.
             Some(_) => {}
         }

@@ -25,7 +25,7 @@ pub(super) enum FileAccess {
 /// deletes it.
 pub(super) struct NewFile {
     path: PathBuf,
-    beside: PathBuf,
+    temporary_path: PathBuf,
     file: tokio::fs::File,
 }
 
@@ -35,8 +35,8 @@ impl NewFile {
     /// writing the temporary file.
     pub(super) fn create(path: &Path, readers: FileAccess) -> anyhow::Result<Self> {
         refuse_existing(path)?;
-        let beside = durable::beside(path);
-        let failed = || format!("cannot write {}", beside.display());
+        let temporary_path = durable::beside(path);
+        let failed = || format!("cannot write {}", temporary_path.display());
 
         // An existing temporary file stays as it is until the lock shows that nobody writes it.
         let mode = match readers {
@@ -45,11 +45,11 @@ impl NewFile {
         };
         let file = create_with_mode(mode)
             .truncate(false)
-            .open(&beside)
+            .open(&temporary_path)
             .with_context(failed)?;
         match file.try_lock() {
             Err(TryLockError::WouldBlock) => {
-                bail!("another process is writing {}", beside.display())
+                bail!("another process is writing {}", temporary_path.display())
             }
             // Some file systems do not support locks.
             Ok(()) | Err(TryLockError::Error(_)) => {}
@@ -57,14 +57,14 @@ impl NewFile {
 
         // A file that a killed process has left has its old mode and content.
         if readers == FileAccess::Owner {
-            close_to_others(&beside).with_context(failed)?;
+            close_to_others(&temporary_path).with_context(failed)?;
         }
         file.set_len(0).with_context(failed)?;
 
         Ok(Self {
             path: path.to_owned(),
             file: tokio::fs::File::from_std(file),
-            beside,
+            temporary_path,
         })
     }
 
@@ -73,7 +73,7 @@ impl NewFile {
         self.file
             .write_all(bytes)
             .await
-            .with_context(|| format!("cannot write {}", self.beside.display()))
+            .with_context(|| format!("cannot write {}", self.temporary_path.display()))
     }
 
     /// Syncs the file, and gives it its final name. Fails if a file with that name exists by now.
@@ -84,13 +84,13 @@ impl NewFile {
         self.file.flush().await.with_context(failed)?;
         self.file.sync_all().await.with_context(failed)?;
         // A hard link never replaces an existing file. A rename would.
-        match fs::hard_link(&self.beside, &self.path) {
+        match fs::hard_link(&self.temporary_path, &self.path) {
             Ok(()) => {}
             Err(error) if error.kind() == ErrorKind::AlreadyExists => refuse_existing(&self.path)?,
             // Some file systems do not support hard links.
             Err(_) => {
                 refuse_existing(&self.path)?;
-                fs::rename(&self.beside, &self.path).with_context(failed)?;
+                fs::rename(&self.temporary_path, &self.path).with_context(failed)?;
             }
         }
         durable::sync_parent(&self.path).with_context(failed)
@@ -100,7 +100,7 @@ impl NewFile {
 impl Drop for NewFile {
     fn drop(&mut self) {
         // After a rename there is no temporary file, so this fails.
-        let _ = fs::remove_file(&self.beside);
+        let _ = fs::remove_file(&self.temporary_path);
     }
 }
 

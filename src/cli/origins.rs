@@ -13,10 +13,11 @@ use roster_schema::{
     BlockerWaiver, ChangeResponse, Endpoint, EndpointInput, OriginListParams, RemoteServers,
 };
 
-use crate::{ApiArgs, client::OPERATION, name_of, printable};
+use crate::{ApiArgs, client::SLOW_CALL_TIMEOUT, printable, variant_name};
 
 /// The timeout for a request that reads all of Nacos.
-pub(super) const FULL_READ: Duration = Duration::from_secs(3_600).saturating_add(OPERATION);
+pub(super) const FULL_READ_TIMEOUT: Duration =
+    Duration::from_secs(3_600).saturating_add(SLOW_CALL_TIMEOUT);
 
 /// The blockers that a step accepts.
 #[derive(Args)]
@@ -80,7 +81,8 @@ impl ApiArgs {
         let params = OriginListParams {
             clients: clients.into(),
         };
-        self.call_within(OPERATION, LIST_ORIGINS, &params).await
+        self.call_within(SLOW_CALL_TIMEOUT, LIST_ORIGINS, &params)
+            .await
     }
 
     /// Posts a change of a migration or of a site link, and prints `done`. The timeout is about an
@@ -91,14 +93,14 @@ impl ApiArgs {
         input: &I,
         done: &str,
     ) -> anyhow::Result<ExitCode> {
-        let answer = self.call_within(FULL_READ, endpoint, input).await?;
+        let answer = self.call_within(FULL_READ_TIMEOUT, endpoint, input).await?;
         self.report(&answer, done)
     }
 }
 
 /// Formats `heading: count`, the `first` entries below it, and how many more there are. A `count`
 /// of `None` is shown as `unknown`.
-pub(super) fn listing(heading: &str, count: Option<usize>, first: &[String]) -> String {
+pub(super) fn format_counted_list(heading: &str, count: Option<usize>, first: &[String]) -> String {
     let mut text = match count {
         Some(count) => format!("{heading}: {count}"),
         None => format!("{heading}: unknown"),
@@ -117,7 +119,7 @@ pub(super) fn listing(heading: &str, count: Option<usize>, first: &[String]) -> 
 /// Formats the status of an origin for `roster migrate status` and `roster site status`.
 pub(super) fn describe(status: &OriginStatus) -> String {
     let name = &status.name;
-    let state = name_of(&status.state);
+    let state = variant_name(&status.state);
     let mut lines = vec![format!("{name}: {state} {}", status.urls.join(", "))];
 
     lines.extend(describe_import(status));
@@ -127,7 +129,7 @@ pub(super) fn describe(status: &OriginStatus) -> String {
         lines.push(format!("exported: {} instances", status.exported));
     }
 
-    lines.push(listing(
+    lines.push(format_counted_list(
         "differences",
         Some(status.difference_count),
         &status.differences,
@@ -210,7 +212,7 @@ fn describe_migration(status: &OriginStatus) -> Vec<String> {
             providers.moved.count, providers.moving.count, providers.remaining.count
         ));
     }
-    lines.push(listing(
+    lines.push(format_counted_list(
         "clients on Nacos",
         status.client_count,
         &status.clients,

@@ -105,12 +105,12 @@ pub(super) async fn run(command: ServiceCommand) -> anyhow::Result<ExitCode> {
             threshold,
             place,
             target,
-        } => protect(place.reference(&service), threshold, &target).await,
+        } => set_protect_threshold(place.reference(&service), threshold, &target).await,
     }
 }
 
 /// Sets the protection threshold of a service, or removes it.
-async fn protect(
+async fn set_protect_threshold(
     service: ServiceReference,
     threshold: Option<f64>,
     target: &ApiArgs,

@@ -19,7 +19,7 @@ use crate::{
 const MAX_INSTANCES: usize = 100;
 /// The most instances that the API returns. More than those may have a part of their address in
 /// common.
-const FOUND: usize = 1_000;
+const MAX_PAGE_SIZE: usize = 1_000;
 
 /// A change of an instance.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -101,7 +101,7 @@ async fn read_chosen(visit: &Visit, service: &ServiceName) -> Result<InstancePag
     let params = InstancePageParams {
         service: service.reference(),
         address: addresses.join(",").into(),
-        page_size: FOUND.into(),
+        page_size: MAX_PAGE_SIZE.into(),
         ..Default::default()
     };
     let mut page = visit.ask(endpoints::LIST_ALL_INSTANCES, &params).await?;

@@ -18,7 +18,7 @@ use crate::{
 
 /// Reads a version of a config with its content. An empty `revision` means the current version, and
 /// then a missing config gives an empty document with revision 0 instead of an error.
-pub(super) async fn document(
+pub(super) async fn read_document(
     visit: &Visit,
     config: &ConfigReference,
     revision: &str,
@@ -184,12 +184,12 @@ pub(super) async fn show(visit: &Visit) -> PageResult {
     (page.versions, page.listeners, page.shown) = tokio::try_join!(
         visit.ask(endpoints::LIST_CONFIG_VERSIONS, &params),
         read_listeners(visit, &config),
-        document(visit, &config, revision),
+        read_document(visit, &config, revision),
     )?;
 
     let compared_revision = visit.param("compare");
     if !compared_revision.is_empty() {
-        let compared = document(visit, &config, compared_revision).await?;
+        let compared = read_document(visit, &config, compared_revision).await?;
         let diff = compare(&page.shown.content, &compared.content);
         page.compared = Some((compared.version.revision, diff));
     }

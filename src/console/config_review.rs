@@ -14,12 +14,15 @@ use roster_schema::{
 };
 
 use crate::{
-    config::{document, read_listeners},
+    config::{read_document, read_listeners},
     frame::{Frame, Section},
     links,
     visit::{PageError, PageResult, Visit, none_if},
     widgets::Texts,
 };
+
+/// The revision that selects the current version of a config.
+const CURRENT_REVISION: &str = "";
 
 /// What the form in the dialog does.
 enum ReviewedChange {
@@ -61,7 +64,7 @@ struct ReviewDialog<'a> {
 
 /// How many listeners a new content for `audience` would reach. The clients of a gray release keep
 /// their content when the config itself changes.
-fn reached(list: &ConfigListenerList, audience: &Audience) -> usize {
+fn count_reached(list: &ConfigListenerList, audience: &Audience) -> usize {
     let all = list.listeners.iter();
     match audience {
         Audience::All => all.filter(|one| one.gray.is_empty()).count(),
@@ -83,10 +86,10 @@ async fn concurrent_change(
     config: &ConfigReference,
     base: u64,
 ) -> Result<ConcurrentChange, PageError> {
-    let current = document(visit, config, "").await?;
+    let current = read_document(visit, config, CURRENT_REVISION).await?;
     // The history has no revision 0, and may have dropped an old one. Then all of the current
     // content is shown as new.
-    let before = match document(visit, config, &base.to_string()).await {
+    let before = match read_document(visit, config, &base.to_string()).await {
         Err(error) if error.is(ErrorCode::RevisionNotFound) => ConfigDocument::default(),
         found => found?,
     };
@@ -113,7 +116,7 @@ async fn running_gray(
         return Ok(None);
     };
 
-    let current = document(visit, config, "").await?;
+    let current = read_document(visit, config, CURRENT_REVISION).await?;
     let diff = compare(&current.content, &running.content);
     Ok(Some((running.version, diff)))
 }
@@ -151,7 +154,7 @@ pub(super) async fn review_draft(visit: &Visit) -> PageResult {
     let Ok(audience) = Audience::new(visit.param("betaIps"), visit.param("tag")) else {
         return Ok(dialog.render()?);
     };
-    dialog.reached = reached(&listeners, &audience);
+    dialog.reached = count_reached(&listeners, &audience);
 
     // A gray release replaces the running one of its name, and not the config itself.
     let gray = audience.gray_name();
@@ -171,8 +174,8 @@ pub(super) async fn review_draft(visit: &Visit) -> PageResult {
 pub(super) async fn review_version(visit: &Visit) -> PageResult {
     let config = visit.config();
     let (current, chosen, listeners) = tokio::try_join!(
-        document(visit, &config, ""),
-        document(visit, &config, visit.param("revision")),
+        read_document(visit, &config, CURRENT_REVISION),
+        read_document(visit, &config, visit.param("revision")),
         read_listeners(visit, &config),
     )?;
 
@@ -195,7 +198,7 @@ pub(super) async fn review_version(visit: &Visit) -> PageResult {
         syntax_error: None,
         concurrent: None,
         replaced_gray: None,
-        reached: reached(&listeners, &Audience::All),
+        reached: count_reached(&listeners, &Audience::All),
         listeners: &listeners,
     };
     Ok(dialog.render()?)

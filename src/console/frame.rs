@@ -65,8 +65,8 @@ impl Section {
     fn is_visible(self, visit: &Visit) -> bool {
         match self {
             Self::None | Self::Overview | Self::Cluster | Self::Namespaces => true,
-            Self::Services => visit.principal.reads_some(ResourceKind::Services, None),
-            Self::Configs => visit.principal.reads_some(ResourceKind::Configs, None),
+            Self::Services => visit.principal.may_read_some(ResourceKind::Services, None),
+            Self::Configs => visit.principal.may_read_some(ResourceKind::Configs, None),
             Self::Origins | Self::Problems | Self::Users | Self::Audit => visit.is_admin,
         }
     }

@@ -21,16 +21,16 @@ use crate::{
 const LATEST: usize = 12;
 /// Events of each node for a page. Nodes also note what subscribers acknowledge, so fewer are
 /// shown.
-const ASKED: usize = 200;
+const EVENTS_PER_NODE: usize = 200;
 /// Subscribers may still acknowledge a change that is younger, in milliseconds.
-const YOUNG: Millis = 3_000;
+const ACK_WINDOW_MILLIS: Millis = 3_000;
 
 /// The events on a page, the newest first.
 pub(super) struct EventTable {
     pub(super) rows: Vec<EventRow>,
     /// Whether the newest event is so recent that acknowledgements of subscribers may still be
     /// added to it. The page then asks the browser to refresh it again.
-    pub(super) is_young: bool,
+    pub(super) may_get_acks: bool,
 }
 
 /// An event with its links.
@@ -118,7 +118,7 @@ impl EventTable {
     ) -> Result<Option<Self>, PageError> {
         let params = ExplainParams {
             service: service.map(ServiceName::reference).unwrap_or_default(),
-            limit: ASKED.into(),
+            limit: EVENTS_PER_NODE.into(),
             ..Default::default()
         };
         let history = visit.ask(endpoints::EXPLAIN, &params).await;
@@ -153,9 +153,9 @@ impl EventTable {
         }
 
         Self {
-            is_young: rows
+            may_get_acks: rows
                 .first()
-                .is_some_and(|row| now.saturating_sub(row.event.at) < YOUNG),
+                .is_some_and(|row| now.saturating_sub(row.event.at) < ACK_WINDOW_MILLIS),
             rows,
         }
     }
@@ -218,7 +218,7 @@ pub(super) async fn show(visit: &Visit) -> PageResult {
         service: service.reference(),
         ip: ip.into(),
         port: QueryNumber::unparsed(port),
-        limit: ASKED.into(),
+        limit: EVENTS_PER_NODE.into(),
         ..Default::default()
     };
     let (history, clients) = tokio::join!(

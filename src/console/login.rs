@@ -113,11 +113,11 @@ fn inside(to: &str) -> &str {
 /// The page after a login: the overview, unless the user may not read services in the default
 /// namespace. Then it is the list of services or of configs, whichever the user may read.
 fn first_page(user: &Principal) -> &'static str {
-    if user.reads_some(ResourceKind::Services, Some(DEFAULT_NAMESPACE)) {
+    if user.may_read_some(ResourceKind::Services, Some(DEFAULT_NAMESPACE)) {
         ROOT
-    } else if user.reads_some(ResourceKind::Services, None) {
+    } else if user.may_read_some(ResourceKind::Services, None) {
         "/console/services"
-    } else if user.reads_some(ResourceKind::Configs, None) {
+    } else if user.may_read_some(ResourceKind::Configs, None) {
         "/console/configs"
     } else {
         ROOT
@@ -199,7 +199,7 @@ pub(super) async fn finish_sign_in(console: Arc<Console>, request: Request<Body>
     // The cookie of the session replaces that of the attempt.
     let is_secure = console_url(&console).is_some_and(SecureUrl::is_https);
     let expired = private_cookie(ATTEMPT_COOKIE, "", 0, is_secure);
-    let redirect = enter(&console, &login.token, address, &to, is_secure);
+    let redirect = start_session(&console, &login.token, address, &to, is_secure);
     (AppendHeaders([(header::SET_COOKIE, expired)]), redirect).into_response()
 }
 
@@ -218,7 +218,13 @@ fn failed_sign_in(console: &Console, headers: &HeaderMap, to: &str, error: &Auth
 }
 
 /// Stores a new token in the session cookie, and redirects to the page `to`.
-fn enter(console: &Console, token: &str, address: IpAddr, to: &str, is_secure: bool) -> Response {
+fn start_session(
+    console: &Console,
+    token: &str,
+    address: IpAddr,
+    to: &str,
+    is_secure: bool,
+) -> Response {
     let user = console
         .authorizer
         .authenticate_token(Credentials::Token(token), address);
@@ -254,7 +260,7 @@ pub(super) async fn log_in(console: Arc<Console>, request: Request<Body>) -> Res
     match request_token(&console, &head, &username, &password).await {
         Ok(token) => {
             let address = ClientAddress::of(&head.extensions);
-            enter(&console, &token, address, &to, came_over_tls(&head.headers))
+            start_session(&console, &token, address, &to, came_over_tls(&head.headers))
         }
         Err(status) if status.is_server_error() => {
             page.fail(status, &language.t("login-unavailable"))

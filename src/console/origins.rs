@@ -62,6 +62,7 @@ impl OriginsPage<'_> {
             },
             MigrationStage {
                 name: self.frame.t("step-finish"),
+                // A finished migration is no longer listed.
                 is_done: false,
             },
         ]

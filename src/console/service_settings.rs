@@ -19,7 +19,7 @@ use crate::{
 
 /// The most instances whose clusters are offered for health checks. It is the largest page of the
 /// API.
-const INSTANCES: usize = 1_000;
+const MAX_PAGE_SIZE: usize = 1_000;
 
 #[derive(Template)]
 #[template(path = "service_settings.html")]
@@ -45,7 +45,7 @@ pub(super) async fn show(visit: &Visit) -> PageResult {
 
     let params = InstancePageParams {
         service: service.reference(),
-        page_size: INSTANCES.into(),
+        page_size: MAX_PAGE_SIZE.into(),
         ..Default::default()
     };
     let listing = visit.ask(endpoints::LIST_ALL_INSTANCES, &params).await?;

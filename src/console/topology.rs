@@ -61,6 +61,7 @@ fn place_nodes(rows: &[NodeRow]) -> Vec<PlacedNode<'_>> {
     } else {
         0.0
     };
+    // Angles run clockwise from the top. Two nodes stand side by side, the first on the left.
     let first_angle = if rows.len() == 2 { -PI / 2.0 } else { 0.0 };
 
     let mut nodes = Vec::new();

@@ -142,7 +142,7 @@ pub(super) fn language_of(headers: &HeaderMap) -> Language {
 
 /// If the URL has a choice of the visitor, the parameter `language` or `switch`, returns a redirect
 /// that moves it into a cookie. So the choice stays, and URLs can be shared without it.
-fn remember_choice(uri: &Uri, params: &[(String, String)]) -> Option<Response> {
+fn redirect_saving_preference(uri: &Uri, params: &[(String, String)]) -> Option<Response> {
     let (name, chosen) = params
         .iter()
         .rfind(|(name, _)| name == "language" || name == "switch")?;
@@ -181,7 +181,7 @@ fn authenticate(console: &Console, parts: &Parts) -> Result<Principal, AuthError
 }
 
 /// The response for a visitor who is not let in: the way to the login, if that can help.
-fn turn_away(uri: &Uri, why: &AuthError) -> Response {
+fn refusal_response(uri: &Uri, why: &AuthError) -> Response {
     match why {
         AuthError::NoLogin | AuthError::Token(_) | AuthError::Denied(_) | AuthError::Oidc(_) => {
             let wanted = uri.path_and_query().map_or("", |wanted| wanted.as_str());
@@ -236,11 +236,12 @@ impl Visit {
     /// that stores a choice of the visitor.
     fn new(console: &Arc<Console>, parts: Parts, body: Body) -> Result<Self, Box<Response>> {
         let params = params(&parts.uri);
-        if let Some(redirect) = remember_choice(&parts.uri, &params) {
+        if let Some(redirect) = redirect_saving_preference(&parts.uri, &params) {
             return Err(redirect.into());
         }
 
-        let principal = authenticate(console, &parts).map_err(|why| turn_away(&parts.uri, &why))?;
+        let principal =
+            authenticate(console, &parts).map_err(|why| refusal_response(&parts.uri, &why))?;
         let language = language_of(&parts.headers);
 
         Ok(Self {
@@ -345,9 +346,10 @@ impl Visit {
             .unwrap_or_default();
         let mut ids = self.namespaces.iter().map(|one| one.id.as_str());
         if !ids.clone().any(|id| id == self.home) {
-            let with_services = ids
-                .clone()
-                .find(|id| self.principal.reads_some(ResourceKind::Services, Some(id)));
+            let with_services = ids.clone().find(|id| {
+                self.principal
+                    .may_read_some(ResourceKind::Services, Some(id))
+            });
             self.home = with_services
                 .or(ids.next())
                 .unwrap_or(DEFAULT_NAMESPACE)

@@ -166,7 +166,7 @@ impl Cause {
 
     /// Who asked for the change over HTTP, if that is known, even if another node took the request.
     pub(crate) fn requester(&self) -> Option<&Requester> {
-        match self.origin().0 {
+        match self.original() {
             Cause::Request(by) | Cause::Committed(Some(by)) => Some(by),
             _ => None,
         }
@@ -191,11 +191,19 @@ impl Cause {
         }
     }
 
+    /// The cause at the node where the change happened, if that node reported it.
+    pub fn original(&self) -> &Cause {
+        match self {
+            Cause::Reported(_, Some(cause)) => cause.original(),
+            _ => self,
+        }
+    }
+
     /// Unwraps a cause that another node reported. Returns the original cause, and the reporting
     /// node, which is `None` if the cause is local.
     pub fn origin(&self) -> (&Cause, Option<NodeId>) {
         match self {
-            Cause::Reported(node, Some(cause)) => (cause.origin().0, Some(*node)),
+            Cause::Reported(node, Some(cause)) => (cause.original(), Some(*node)),
             Cause::Reported(node, None) => (self, Some(*node)),
             _ => (self, None),
         }

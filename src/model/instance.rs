@@ -282,7 +282,7 @@ impl Published {
 
     /// The size for the flow control of replication: the number of instances or their KiB,
     /// whichever is greater. Unrelated to the load balancing weight of an instance.
-    pub fn weight(&self) -> usize {
+    pub fn size_units(&self) -> usize {
         self.instances().len().max(self.bytes() / 1024)
     }
 
@@ -316,9 +316,9 @@ mod tests {
     #[test]
     fn long_metadata_weigh_more_than_their_instance() {
         let of = |text: &str| Published::One(with_metadata(&[("k", text)]));
-        assert_eq!(of("v").weight(), 1);
-        assert_eq!(of(&"v".repeat(64 * 1024)).weight(), 64);
-        assert_eq!(Published::Batch([].into()).weight(), 0);
+        assert_eq!(of("v").size_units(), 1);
+        assert_eq!(of(&"v".repeat(64 * 1024)).size_units(), 64);
+        assert_eq!(Published::Batch([].into()).size_units(), 0);
     }
 
     #[test]

@@ -177,7 +177,7 @@ pub struct ValueCopy {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum SitePolicy {
     /// `reserve` or `reserve:N`: the first site with so many callable instances, the own one first.
-    Reserve(usize),
+    Failover(usize),
     /// `local`: only the own site.
     Local,
     /// `merge`: all sites.
@@ -194,21 +194,21 @@ impl SitePolicy {
         match text {
             "local" => Some(Self::Local),
             "merge" => Some(Self::Merge),
-            "reserve" => Some(Self::Reserve(1)),
+            "reserve" => Some(Self::Failover(1)),
             _ => text
                 .strip_prefix("reserve:")?
                 .parse()
                 .ok()
                 .filter(|least| *least > 0)
-                .map(Self::Reserve),
+                .map(Self::Failover),
         }
     }
 
-    /// The policy in the label `roster.sites` of a service. `Reserve(1)` if that is missing or
+    /// The policy in the label `roster.sites` of a service. `Failover(1)` if that is missing or
     /// invalid.
     pub fn of(labels: Option<&Metadata>) -> Self {
         labels
             .and_then(|labels| Self::parse(labels.get(Self::LABEL)?))
-            .unwrap_or(Self::Reserve(1))
+            .unwrap_or(Self::Failover(1))
     }
 }

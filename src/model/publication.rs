@@ -35,7 +35,7 @@ impl Version {
 
     /// The next version after a write of the client. `time` and `heard` are the moment of the write
     /// on the steady and the hybrid clock.
-    pub fn written(self, time: SteadyTime, heard: HybridTime, node: NodeId) -> Self {
+    pub fn after_write(self, time: SteadyTime, heard: HybridTime, node: NodeId) -> Self {
         Self {
             time: time.max(self.time.next()),
             heard,
@@ -45,7 +45,7 @@ impl Version {
 
     /// The next version after a heartbeat of the client, or when `node` takes over the publication.
     /// The client counts as heard at `heard`. The write time stays, so any later write wins.
-    pub fn heard(self, heard: HybridTime, node: NodeId) -> Self {
+    pub fn after_heartbeat(self, heard: HybridTime, node: NodeId) -> Self {
         Self {
             heard,
             node,
@@ -55,7 +55,7 @@ impl Version {
 
     /// The next version after the client's heartbeats timed out. It is only minimally newer, so a
     /// node that received a later heartbeat wins.
-    pub fn silent(self, node: NodeId) -> Self {
+    pub fn after_timeout(self, node: NodeId) -> Self {
         Self {
             heard: self.heard.next(),
             node,

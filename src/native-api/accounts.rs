@@ -40,7 +40,7 @@ async fn user_with_password(context: &Context, name: &str, password: &str) -> Ap
     Ok(context
         .api
         .authorizer
-        .user_with(name, password, &context.principal)
+        .user_with_hashed_password(name, password, &context.principal)
         .await?)
 }
 

@@ -15,7 +15,10 @@ use roster_schema::{
     SkippedConfig,
 };
 
-use crate::{config_key, configs::find_current};
+use crate::{
+    config_key,
+    configs::{NO_GRAY, find_current},
+};
 
 /// The sender of an operation on several values, which checks the permission for each of them.
 /// `message` is the reason that the history of a config shows.
@@ -25,7 +28,7 @@ pub(crate) fn batch_sender(context: &Context, message: &str) -> BatchSender {
         ..context.principal.author()
     };
     BatchSender {
-        principal: context.authorize_each(),
+        principal: context.defer_authorization(),
         agent: context.agent().into(),
         by,
     }
@@ -46,7 +49,7 @@ pub(crate) async fn clone(context: &Context, request: CloneRequest) -> ApiResult
         .principal
         .authorize(OperationId::GetConfig, config_key(&request.config)?)?;
     context.api.group.catch_up().await?;
-    let source = find_current(&context.api, &key, "")?;
+    let source = find_current(&context.api, &key, NO_GRAY)?;
 
     let namespace = if request.to_namespace.is_empty() {
         &key.namespace

@@ -19,6 +19,9 @@ use roster_schema::{
 
 use crate::{EncodedJson, authorize_config, not_blank};
 
+/// The gray name that selects the config itself, and none of its gray releases.
+pub(crate) const NO_GRAY: &str = "";
+
 /// Finds the current version of a config, or that of the gray release `gray` unless that is empty.
 /// Fails with status 404 if there is none.
 pub(crate) fn find_current(
@@ -57,7 +60,7 @@ pub(crate) async fn list(
 ) -> ApiResult<EncodedJson<Vec<ConfigVersion>>> {
     let api = &context.api;
     let filter = config_filter(&params)?;
-    let principal = context.authorize_each();
+    let principal = context.defer_authorization();
     let limit = params.limit.parse()?.unwrap_or(usize::MAX);
     let (_, configs) = api.find_configs(&principal, filter, 0..limit).await?;
 
@@ -237,7 +240,7 @@ fn published_attributes(
     key: &Authorized<ConfigKey>,
     request: &PublishRequest,
 ) -> ApiResult<ConfigAttributes> {
-    let stored = match api.config(key, "")? {
+    let stored = match api.config(key, NO_GRAY)? {
         Some(config) => config.attributes,
         None => ConfigAttributes::default(),
     };
@@ -260,7 +263,7 @@ pub(crate) async fn compare_draft(
     draft: CompareRequest,
 ) -> ApiResult<EncodedJson<DraftComparison>> {
     let key = authorize_config(context, &draft.config)?;
-    let current = context.api.config(&key, "")?;
+    let current = context.api.config(&key, NO_GRAY)?;
     let stored_format = match &current {
         Some(config) => config.attributes.format,
         None => ConfigFormat::default(),
@@ -332,7 +335,7 @@ pub(crate) async fn promote(
     // Publish the content of the gray release to all clients.
     config.audience = Audience::All;
     config.changed = author.clone();
-    if let Some(replaced) = context.api.config(&key, "")? {
+    if let Some(replaced) = context.api.config(&key, NO_GRAY)? {
         config.attributes = promoted_attributes(config.attributes, replaced.attributes);
     }
     let publish = ConfigOperation::publish(config).expecting(precondition(request.replaced_md5));

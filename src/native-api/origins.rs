@@ -19,6 +19,11 @@ use strum::VariantNames;
 
 use crate::authorize_service;
 
+/// The longest `user:password` for an origin.
+const MAX_LOGIN_BYTES: usize = 1_024;
+/// The longest text of a site policy.
+const MAX_POLICY_BYTES: usize = 16;
+
 /// A check and each later step read all of Nacos.
 pub(crate) const CHECK_TIMEOUT: Duration = Duration::from_secs(3_600);
 
@@ -66,7 +71,7 @@ fn parse_remote(request: &RemoteServers) -> ApiResult<Remote> {
     require(urls.len() <= 32, "name 32 addresses at most")?;
 
     let login = match request.login.split_once(':') {
-        Some((user, password)) if request.login.len() <= 1_024 => {
+        Some((user, password)) if request.login.len() <= MAX_LOGIN_BYTES => {
             Some((user.to_owned(), password.to_owned()))
         }
         _ => None,
@@ -276,7 +281,7 @@ pub(crate) async fn set_policy(
 ) -> ApiResult<ChangeResponse> {
     let service = authorize_service(context, &service)?;
     require(
-        policy.len() <= 16 && SitePolicy::parse(&policy).is_some(),
+        policy.len() <= MAX_POLICY_BYTES && SitePolicy::parse(&policy).is_some(),
         "the policy must be reserve, reserve:N, local or merge",
     )?;
 

@@ -43,6 +43,7 @@ pub(crate) async fn show(
     let nacos_form = CheckerJson::new(&settings.checker, settings.pace)
         .with_secrets(context.principal.is_admin());
     let mut checker: HealthCheckSettings = transcode(&nacos_form);
+    // Not even admins get the password back.
     checker.pwd = None;
 
     let port = if settings.use_instance_port {

@@ -33,7 +33,7 @@ pub(crate) async fn search(
         .api
         .with_index(&context.principal, has_words, move |index, _| {
             for namespace in index.namespaces() {
-                if !principal.reads_some(ResourceKind::Services, Some(namespace)) {
+                if !principal.may_read_some(ResourceKind::Services, Some(namespace)) {
                     query.skipped.insert(namespace.clone());
                 }
             }

@@ -134,7 +134,7 @@ impl Ops {
 
         let others = self.other_nodes();
         let local = async {
-            let _turn = self.scans.turn(principal.party()).await;
+            let _turn = self.scan_queue.turn(principal.party()).await;
             self.local_clients(query.clone()).await
         };
         let remote = async {
@@ -161,7 +161,7 @@ impl Ops {
     ) -> Result<Vec<ClientMatch>, OpsError> {
         let ops = self.clone();
         let scan = run_blocking(move || {
-            let views = ops.unfiltered()?;
+            let views = ops.unfiltered_views()?;
             let rules = ops.authorizer.rules();
             let matches = views
                 .subscribers()

@@ -55,7 +55,7 @@ impl RebalancePolicy {
 
     /// How many connections a node may keep in the next round, given the counts of all nodes.
     /// `None` if they are balanced.
-    fn keep(self, counts: &[u64]) -> Option<u64> {
+    fn connections_to_keep(self, counts: &[u64]) -> Option<u64> {
         let average = average(counts);
         let limit = (average + (average * self.tolerance).max(self.min_tolerance)).ceil() as u64;
         let fullest = *counts.iter().max()?;
@@ -113,6 +113,7 @@ impl Ops {
         self: &Arc<Self>,
         request: &ConnectionsRequest,
     ) -> ConnectionsAnswer {
+        // A request of a rebalancing also moves the connections beyond `keep` to other nodes.
         if let Some(keep) = request.keep {
             let targets: Vec<_> = request
                 .targets
@@ -217,9 +218,7 @@ impl Ops {
         self: &Arc<Self>,
     ) -> Result<BTreeMap<CompactString, u64>, RebalanceError> {
         let nodes = self.connection_counts().await;
-        let silent = self
-            .other_nodes()
-            .silent(&|peer| nodes.iter().any(|(node, _)| node == peer));
+        let silent = self.other_nodes().missing_from(&nodes);
         if let Some(node) = silent.into_iter().next() {
             return Err(RebalanceError(node));
         }
@@ -244,7 +243,7 @@ impl Ops {
         progress: &mut RebalanceProgress,
     ) -> bool {
         let counts: Vec<u64> = nodes.values().copied().collect();
-        let Some(keep) = policy.keep(&counts) else {
+        let Some(keep) = policy.connections_to_keep(&counts) else {
             *progress = RebalanceProgress::default();
             return false;
         };
@@ -315,7 +314,9 @@ impl Ops {
         }
 
         let counts: Vec<u64> = after.values().copied().collect();
-        let balanced = RebalancePolicy::MANUAL.keep(&counts).is_none();
+        let balanced = RebalancePolicy::MANUAL
+            .connections_to_keep(&counts)
+            .is_none();
         Ok(RebalanceReport {
             balanced,
             before,
@@ -418,7 +419,7 @@ mod tests {
     ) -> ([u64; 3], u32) {
         let (mut progress, mut rounds) = (RebalanceProgress::default(), 0);
         while let Some(keep) = policy
-            .keep(&counts)
+            .connections_to_keep(&counts)
             .filter(|_| progress.is_promising(&counts))
         {
             for (node, moved) in counts
@@ -439,7 +440,11 @@ mod tests {
         for policy in [RebalancePolicy::AUTOMATIC, RebalancePolicy::MANUAL] {
             for counts in [[0, 13, 1], [9_000, 0, 0], [500, 500, 0]] {
                 let (after, _) = rebalanced(counts, policy, [1, 2, 0]);
-                assert_eq!(policy.keep(&after), None, "{counts:?} became {after:?}");
+                assert_eq!(
+                    policy.connections_to_keep(&after),
+                    None,
+                    "{counts:?} became {after:?}"
+                );
             }
         }
     }
@@ -454,9 +459,18 @@ mod tests {
 
     #[test]
     fn an_automatic_round_is_small_and_tolerates_small_differences() {
-        assert_eq!(RebalancePolicy::AUTOMATIC.keep(&[9_000, 0, 0]), Some(8_100));
-        assert_eq!(RebalancePolicy::AUTOMATIC.keep(&[2, 0, 0]), None);
-        assert_eq!(RebalancePolicy::AUTOMATIC.keep(&[1_050, 1_000, 950]), None);
+        assert_eq!(
+            RebalancePolicy::AUTOMATIC.connections_to_keep(&[9_000, 0, 0]),
+            Some(8_100)
+        );
+        assert_eq!(
+            RebalancePolicy::AUTOMATIC.connections_to_keep(&[2, 0, 0]),
+            None
+        );
+        assert_eq!(
+            RebalancePolicy::AUTOMATIC.connections_to_keep(&[1_050, 1_000, 950]),
+            None
+        );
     }
 
     #[test]

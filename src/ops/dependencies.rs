@@ -143,6 +143,7 @@ fn count_dependencies(
     for subscription in view.subscribers.values() {
         let published = views.published_by(&subscription.client);
         if published.is_empty() {
+            // A subscriber that registers no service is counted under its own name.
             callers.add(None, caller_name(subscription), 1);
         }
         for service in published.iter().filter(|service| *service.key != *key) {
@@ -190,7 +191,7 @@ impl Ops {
         self: &Arc<Self>,
         principal: &Principal,
         services: Vec<ServiceKey>,
-        callees: bool,
+        with_callees: bool,
     ) -> Result<(Vec<Dependencies>, Vec<CompactString>), OpsError> {
         if services.is_empty() {
             return Ok(Default::default());
@@ -198,12 +199,12 @@ impl Ops {
 
         let request = proto::DependenciesRequest {
             services: services.iter().map(encode_service).collect(),
-            callees,
+            callees: with_callees,
         };
         let others = self.other_nodes();
         let remote = others.gather_with(request.clone(), |answer| Some(vec![answer]));
         let local = async {
-            let _turn = self.scans.turn(principal.party()).await;
+            let _turn = self.scan_queue.turn(principal.party()).await;
             self.local_dependencies(request.clone()).await
         };
         let (own, responses) = tokio::join!(local, remote);
@@ -222,7 +223,7 @@ impl Ops {
     ) -> Result<proto::DependenciesAnswer, OpsError> {
         let ops = self.clone();
         let scan = run_blocking(move || {
-            let views = ops.unfiltered()?;
+            let views = ops.unfiltered_views()?;
             let keys = services
                 .iter()
                 .map(|service| decode_service(Some(service)).unwrap_or_default());

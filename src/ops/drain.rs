@@ -313,7 +313,7 @@ impl Ops {
         answers: NodeResponses<DrainAnswer>,
     ) -> DrainReport {
         // A node that has not applied the drain yet counts as silent.
-        let mut silent_nodes = others.silent(&|peer| {
+        let mut silent_nodes = others.silent_unless(&|peer| {
             answers
                 .iter()
                 .any(|(node, progress)| node == peer && progress.known)
@@ -373,6 +373,7 @@ impl Ops {
     /// instance. The answer is not `known` if this node has not applied the drain yet, or if the
     /// instance was registered again since.
     fn drain_progress_now(&self, drain: &ActiveDrain) -> Result<DrainAnswer, NodeError> {
+        // The default answer says that this node does not know the drain.
         let Some((service, view)) = self.service(&drain.service)? else {
             return Ok(DrainAnswer::default());
         };
@@ -411,7 +412,7 @@ impl Ops {
         }
 
         // Subscribers over the Nacos protocol.
-        self.each_unacked(
+        self.for_each_unacked(
             &drain.service,
             drained.before,
             &mut |subscription, millis| {

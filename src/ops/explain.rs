@@ -111,7 +111,7 @@ impl Ops {
             let hybrid_now = runtime.time();
             let now = runtime.clock().now().wall;
             // After a restart the time of events is ahead of the clock for a while.
-            let ahead = hybrid_now.saturating_sub(now);
+            let clock_lead = hybrid_now.saturating_sub(now);
 
             let filter = EventFilter {
                 service: query.service.map(Authorized::into_inner),
@@ -122,10 +122,10 @@ impl Ops {
             };
             let others = self.other_nodes();
             let responses = self.gather_events(&others, principal, &filter).await?;
-            let silent = others.silent(&|peer| responses.iter().any(|(node, _)| node == peer));
+            let silent = others.missing_from(&responses);
 
             let events = self.merge_events(responses, principal, &filter);
-            let begins = events.begins.saturating_sub(ahead);
+            let begins = events.begins.saturating_sub(clock_lead);
             let mut timeline = events.timeline;
             timeline.language = query.language;
 
@@ -136,7 +136,7 @@ impl Ops {
                 timeline.begin_with_services();
                 let leased = self.still_leased(&timeline);
                 instances = self
-                    .registered_instances(principal, &filter, &leased, ahead)
+                    .registered_instances(principal, &filter, &leased, clock_lead)
                     .await?;
                 let scope = ExplainScope {
                     service: filter.service,
@@ -175,7 +175,7 @@ impl Ops {
             most: filter.limit as u64,
         };
         let local = async {
-            let _turn = self.scans.turn(principal.party()).await;
+            let _turn = self.scan_queue.turn(principal.party()).await;
             self.local_events(filter.clone()).await
         };
         let (own, mut responses) = tokio::join!(local, others.gather_with(request, decode_events));
@@ -267,25 +267,25 @@ impl Ops {
     }
 
     /// The current state of the registered instances that match the filter and that the principal
-    /// may read. `leased` has the publications under a lease, and `ahead` is the lead of the hybrid
-    /// clock over the wall clock.
+    /// may read. `leased` has the publications under a lease, and `clock_lead` is the lead of the
+    /// hybrid clock over the wall clock.
     async fn registered_instances(
         self: &Arc<Self>,
         principal: &Principal,
         filter: &EventFilter,
         leased: &BTreeSet<PublicationId>,
-        ahead: Millis,
+        clock_lead: Millis,
     ) -> Result<BTreeMap<InstanceKey, InstanceState>, OpsError> {
         // Fail while this node does not have all data.
-        self.unfiltered()?;
+        self.unfiltered_views()?;
 
         let services = if let Some(service) = &filter.service {
             vec![Arc::new(service.clone())]
         } else {
             let address_prefix = format!("{}:", filter.ip.as_deref().unwrap_or_default());
-            let for_words = true;
-            self.with_index(principal, for_words, move |search, _| {
-                search.all(&address_prefix)
+            let needs_terms = true;
+            self.with_index(principal, needs_terms, move |search, _| {
+                search.services_matching(&address_prefix)
             })
             .await?
         };
@@ -304,7 +304,7 @@ impl Ops {
                 let since = match registered.millis() {
                     // The time of the registration is unknown.
                     0 => None,
-                    millis => Some(millis.saturating_sub(ahead)),
+                    millis => Some(millis.saturating_sub(clock_lead)),
                 };
                 if let Some(state) = instance_state(key, &view, &address, since, &origins, leased) {
                     instances.insert((key.clone(), address), state);
@@ -365,6 +365,6 @@ fn instance_state(
         weight: instance.weight,
         origin: client.origin().map(Into::into),
         stale_since: origin.and_then(|origin| origin.stale_since),
-        reserve: standby_site.map(Into::into),
+        standby_site: standby_site.map(Into::into),
     })
 }

@@ -89,7 +89,7 @@ pub struct Ops {
     search: SearchCache,
     load: LoadSamples,
     /// Allows one scan of all events or all clients at a time.
-    scans: FairQueue,
+    scan_queue: FairQueue,
     /// Allows one search, export or syntax check of configs at a time.
     config_work: FairQueue,
 }
@@ -147,7 +147,7 @@ impl Ops {
             recorder,
             search: SearchCache::default(),
             load: LoadSamples::default(),
-            scans: FairQueue::default(),
+            scan_queue: FairQueue::default(),
             config_work: FairQueue::default(),
         })
     }

@@ -17,7 +17,7 @@ impl Ops {
         principal: &Principal,
     ) -> Result<BTreeMap<CompactString, Option<Namespace>>, OpsError> {
         // Namespaces that clients use or may use, whether or not somebody created them.
-        let mut ids = self.unfiltered()?.first_namespaces();
+        let mut ids = self.unfiltered_views()?.first_namespaces();
         ids.extend(self.all_configs()?.namespaces().cloned());
         ids.push(DEFAULT_NAMESPACE.into());
         if let Some(session) = principal.session() {
@@ -35,8 +35,8 @@ impl Ops {
         }
 
         namespaces.retain(|id, _| {
-            principal.reads_some(ResourceKind::Services, Some(id))
-                || principal.reads_some(ResourceKind::Configs, Some(id))
+            principal.may_read_some(ResourceKind::Services, Some(id))
+                || principal.may_read_some(ResourceKind::Configs, Some(id))
         });
         Ok(namespaces)
     }

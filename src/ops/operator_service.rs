@@ -34,7 +34,7 @@ const ANSWER_BYTES: usize = MESSAGE_BYTES / 4;
 
 /// Takes entries from the start of a list while they fit into `ANSWER_BYTES` together, so that the
 /// response to another node stays within the message limit. `bytes` gives the size of an entry.
-fn fitting<T>(entries: impl Iterator<Item = T>, bytes: impl Fn(&T) -> usize) -> Vec<T> {
+fn take_what_fits<T>(entries: impl Iterator<Item = T>, bytes: impl Fn(&T) -> usize) -> Vec<T> {
     let mut total_bytes = 0;
     let mut taken = Vec::new();
     for entry in entries {
@@ -116,7 +116,7 @@ impl Operator for OperatorService {
         let summaries = summaries.map_err(unavailable)?;
 
         let total = summaries.len();
-        let subscribers = fitting(
+        let subscribers = take_what_fits(
             summaries.into_iter().map(SubscriberSummary::encode),
             prost::Message::encoded_len,
         );
@@ -248,7 +248,7 @@ impl Operator for OperatorService {
     ) -> Result<Response<proto::ConfigListenersAnswer>, Status> {
         let listeners = self.0.local_listeners(request.into_inner());
         let total = listeners.len();
-        let listeners = fitting(listeners.into_iter(), prost::Message::encoded_len);
+        let listeners = take_what_fits(listeners.into_iter(), prost::Message::encoded_len);
         Ok(Response::new(proto::ConfigListenersAnswer {
             cut: listeners.len() < total,
             listeners,
@@ -278,7 +278,7 @@ impl Operator for OperatorService {
             .iter()
             .filter_map(|entry| serde_json::to_vec(entry).ok().map(Bytes::from));
         Ok(Response::new(proto::AuditAnswer {
-            entries: fitting(entries, Bytes::len),
+            entries: take_what_fits(entries, Bytes::len),
         }))
     }
 

@@ -52,7 +52,7 @@ impl Ops {
 
     /// The views of all services, without a permission check: the caller must leave out what its
     /// principal may not read. Fails while this node does not have all data.
-    pub(crate) fn unfiltered(&self) -> Result<&Views, NodeError> {
+    pub(crate) fn unfiltered_views(&self) -> Result<&Views, NodeError> {
         self.unchecked().complete()
     }
 

@@ -95,7 +95,7 @@ impl Ops {
         let exists = match &value {
             // A service exists without settings too, and its settings may outlast it.
             CommittedValue::Service { service, .. } => self
-                .unfiltered()?
+                .unfiltered_views()?
                 .find(service)
                 .is_some_and(|service| service.view().listed),
             _ => action == RestoreAction::Replace,

@@ -61,7 +61,10 @@ impl OtherNodes {
     }
 
     /// The addresses of the nodes that are not down and did not respond.
-    pub(super) fn silent(&self, responded: &dyn Fn(&CompactString) -> bool) -> Vec<CompactString> {
+    pub(super) fn silent_unless(
+        &self,
+        responded: &dyn Fn(&CompactString) -> bool,
+    ) -> Vec<CompactString> {
         self.alive()
             .map(|peer| &peer.address)
             .filter(|address| !responded(address))
@@ -69,10 +72,15 @@ impl OtherNodes {
             .collect()
     }
 
+    /// The addresses of the nodes that are not down and have no entry in `responses`.
+    pub(super) fn missing_from<T>(&self, responses: &[(CompactString, T)]) -> Vec<CompactString> {
+        self.silent_unless(&|peer| responses.iter().any(|(node, _)| node == peer))
+    }
+
     /// Concatenates this node's entries and those of the others, each with the address of its node.
     /// Also names the nodes that did not respond or are down.
     pub(super) fn merge<T>(&self, own: Vec<T>, responses: NodeResponses<Vec<T>>) -> Gathered<T> {
-        let silent = self.silent(&|peer| responses.iter().any(|(node, _)| node == peer));
+        let silent = self.missing_from(&responses);
         let mut entries = Vec::new();
         for (node, list) in std::iter::once((self.cluster.address.clone(), own)).chain(responses) {
             for entry in list {

@@ -237,7 +237,7 @@ impl Ops {
         let previous_revision = HybridTime(view.revision.0.saturating_sub(1));
         let mut readers = Vec::new();
         let mut late = 0;
-        self.each_unacked(service, previous_revision, &mut |subscription, millis| {
+        self.for_each_unacked(service, previous_revision, &mut |subscription, millis| {
             late += 1;
             if readers.len() < MAX_LISTED {
                 readers.push(reader(subscription, Some(millis)));
@@ -265,7 +265,7 @@ impl Ops {
 
     /// Visits this node's subscribers of a service that have acknowledged no list newer than the
     /// revision `before`, each with the milliseconds that it has waited.
-    pub(super) fn each_unacked(
+    pub(super) fn for_each_unacked(
         &self,
         service: &Authorized<ServiceKey>,
         before: HybridTime,

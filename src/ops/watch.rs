@@ -126,7 +126,7 @@ pub struct Watches {
     connections: Arc<Connections>,
     group: Arc<dyn Consensus>,
     authorizer: Arc<Authorizer>,
-    free: Arc<Quota>,
+    quota: Arc<Quota>,
 }
 
 /// A service that is being sent in parts.
@@ -135,7 +135,7 @@ struct ServiceInTransit {
     view: ServiceView,
     replace: bool,
     settings: bool,
-    rest: vec::IntoIter<Address>,
+    unsent: vec::IntoIter<Address>,
 }
 
 /// One watch.
@@ -149,9 +149,9 @@ pub struct Watch {
     events: VecDeque<WatchEvent>,
     sending: Option<ServiceInTransit>,
     /// Why the watch would begin anew now.
-    reason: &'static str,
-    /// The state after these events.
-    state: Option<StateHash>,
+    reset_reason: &'static str,
+    /// The state after these events. None while the registry has more to read.
+    caught_up_state: Option<StateHash>,
     /// The last revision that was sent. None if something else was sent since.
     sent_state: Option<StateHash>,
     quiet_until: Instant,
@@ -189,7 +189,7 @@ impl Drop for StreamGuard {
 /// The value with which revisions are masked for this principal: a fingerprint of its permissions,
 /// or 0. With other permissions the same state shows other services, so a revision must not be
 /// resumable after they change.
-fn mask(rules: &AccessRules, principal: &Principal) -> u64 {
+fn permissions_mask(rules: &AccessRules, principal: &Principal) -> u64 {
     if let Visibility::User(user) = principal.visibility() {
         rules.fingerprint(&user)
     } else {
@@ -209,7 +209,7 @@ impl Watches {
             connections,
             group,
             authorizer,
-            free: Quota::new(limits::WATCHES),
+            quota: Quota::new(limits::WATCHES),
         }
     }
 
@@ -223,7 +223,7 @@ impl Watches {
         principal: Principal,
     ) -> Result<Watch, WatchError> {
         let permit = self
-            .free
+            .quota
             .take(principal.party(), 1)
             .ok_or(WatchError::TooMany)?;
 
@@ -246,12 +246,12 @@ impl Watches {
 
         let rules = self.authorizer.rules();
         let views = runtime.reader().views();
-        // The client gets `reason` with its first reset, if there is one.
-        let (watcher, reason) = match start {
+        // `start` says what the client has. It gets `reset_reason` with its first reset, if any.
+        let (watcher, reset_reason) = match start {
             WatchStart::Nothing => (Watcher::new(scope), "the watch begins"),
             WatchStart::Everything => (Watcher::from_now(scope, views), TOO_SLOW),
             WatchStart::State(revision) => {
-                let state = revision.masked(mask(&rules, &principal));
+                let state = revision.masked(permissions_mask(&rules, &principal));
                 (Watcher::resume(scope, state, views), FORGOTTEN)
             }
         };
@@ -265,8 +265,8 @@ impl Watches {
             changes,
             events: VecDeque::new(),
             sending: None,
-            reason,
-            state: None,
+            reset_reason,
+            caught_up_state: None,
             sent_state: None,
             quiet_until: Instant::now(),
             _open: open,
@@ -300,18 +300,18 @@ impl Watch {
                 return None;
             }
 
-            let is_caught_up = self.state.is_some();
+            let is_caught_up = self.caught_up_state.is_some();
             if is_caught_up {
                 // A batch of changes ends with its revision.
                 let is_revision_due = self.sent_state.is_none();
                 if is_revision_due {
-                    return self.revision();
+                    return self.revision_message();
                 }
 
-                let has_changed = self.wait(keep_alive).await;
+                let has_changed = self.wait_for_change(keep_alive).await;
                 if !has_changed {
                     // A keep-alive is due, unless a last read finds something to send.
-                    self.read();
+                    self.buffer_changes();
                     if self.events.is_empty() {
                         return self.keep_alive_message();
                     }
@@ -320,30 +320,31 @@ impl Watch {
             }
 
             sleep_until(self.quiet_until).await;
-            self.read();
+            self.buffer_changes();
         }
     }
 
     /// The message for a client whose services did not change. Other services may have changed, so
     /// the same services can have a new revision, which is sent then.
     fn keep_alive_message(&mut self) -> Option<WatchMessage> {
-        if self.sent_state == self.state {
+        if self.sent_state == self.caught_up_state {
             Some(WatchMessage::KeepAlive)
         } else {
-            self.revision()
+            self.revision_message()
         }
     }
 
     /// Builds the message with the revision that the client has reached, and records it as sent.
-    fn revision(&mut self) -> Option<WatchMessage> {
-        self.sent_state = self.state.or(self.sent_state);
-        self.sent_state
-            .map(|state| WatchMessage::Revision(state.masked(mask(&self.rules, &self.principal))))
+    fn revision_message(&mut self) -> Option<WatchMessage> {
+        self.sent_state = self.caught_up_state.or(self.sent_state);
+        self.sent_state.map(|state| {
+            WatchMessage::Revision(state.masked(permissions_mask(&self.rules, &self.principal)))
+        })
     }
 
     /// Waits until a service in the scope of the watch changes. Returns false if none does before
     /// `until`.
-    async fn wait(&self, until: Instant) -> bool {
+    async fn wait_for_change(&self, until: Instant) -> bool {
         // A timeout alone never ends while services keep changing, even if the client is told of
         // none.
         while Instant::now() < until
@@ -361,14 +362,14 @@ impl Watch {
 
     /// Buffers the next batch of changes from the registry. Starts over with a snapshot if the
     /// user's permissions changed.
-    fn read(&mut self) {
+    fn buffer_changes(&mut self) {
         let rules = self.authorizer.rules();
         if let Visibility::User(user) = self.principal.visibility()
             && !rules.has_same(&self.rules, &user)
         {
             // The user may now read other services than before.
             self.watcher = Watcher::new(self.watcher.scope().clone());
-            self.reason = "the permissions of the user changed";
+            self.reset_reason = "the permissions of the user changed";
         }
         self.rules = rules;
 
@@ -377,7 +378,7 @@ impl Watch {
             self.quiet_until = Instant::now() + PAUSE;
         }
         self.events = events.into();
-        self.state = state;
+        self.caught_up_state = state;
     }
 
     /// Turns buffered events into the next message, skipping services that the user may not read.
@@ -391,9 +392,10 @@ impl Watch {
             match self.events.pop_front()? {
                 WatchEvent::Reset => {
                     self.sent_state = None;
-                    // Later resets mean that the client fell behind, unless `read` says otherwise.
-                    let reason = std::mem::replace(&mut self.reason, TOO_SLOW);
-                    return Some(WatchMessage::Reset(reason));
+                    // Later resets mean that the client fell behind, unless `buffer_changes` says
+                    // otherwise.
+                    let reset_reason = std::mem::replace(&mut self.reset_reason, TOO_SLOW);
+                    return Some(WatchMessage::Reset(reset_reason));
                 }
                 WatchEvent::Gone(service) => {
                     if self.principal.may_read(&service) {
@@ -414,7 +416,7 @@ impl Watch {
                     view,
                     replace: false,
                     settings,
-                    rest: Vec::from_iter(instances).into_iter(),
+                    unsent: Vec::from_iter(instances).into_iter(),
                 }),
             }
         }
@@ -441,7 +443,7 @@ impl ServiceInTransit {
             view,
             replace: true,
             settings: true,
-            rest: addresses.into_iter(),
+            unsent: addresses.into_iter(),
         }
     }
 
@@ -449,7 +451,11 @@ impl ServiceInTransit {
     /// addresses. Only the first part has the settings and `replace`. None when all parts were
     /// taken.
     fn next(&mut self) -> Option<ServiceUpdate> {
-        let addresses: Vec<Address> = self.rest.by_ref().take(limits::WATCHED_INSTANCES).collect();
+        let addresses: Vec<Address> = self
+            .unsent
+            .by_ref()
+            .take(limits::WATCHED_INSTANCES)
+            .collect();
         // Only the first part replaces the list and carries the settings.
         let replace = std::mem::take(&mut self.replace);
         let with_settings = std::mem::take(&mut self.settings);

@@ -7,7 +7,7 @@ use std::{
 };
 
 use roster_model::NodeId;
-use roster_platform::files::{close_to_others, create_only_private_files};
+use roster_platform::files::{close_to_others, set_private_umask};
 use thiserror::Error;
 
 use crate::{
@@ -72,13 +72,14 @@ impl DataDir {
 
         // Hide the data from other accounts: first all future files, then those that exist. Files
         // that are not Roster's keep their permissions.
-        create_only_private_files();
+        set_private_umask();
         fs::create_dir_all(path).map_err(unwritable)?;
-        protect(path, &|entry| {
+        let is_own_file = |entry: &Path| {
             OWN_FILES
                 .iter()
                 .any(|name| entry.file_prefix() == Some(name.as_ref()))
-        });
+        };
+        close_tree_to_others(path, &is_own_file);
 
         let lock = File::create(path.join("lock")).map_err(unwritable)?;
         match lock.try_lock() {
@@ -127,7 +128,7 @@ impl DataDir {
 /// Removes the permissions of other accounts from `path`, from its entries that `is_wanted`
 /// selects, and from everything below those. Skips symbolic links, and leaves the mode of shared
 /// directories such as `/tmp` (sticky bit). Failures are only logged.
-fn protect(path: &Path, is_wanted: &dyn Fn(&Path) -> bool) {
+fn close_tree_to_others(path: &Path, is_wanted: &dyn Fn(&Path) -> bool) {
     // No reason not to start: the root of a volume often belongs to another account.
     if let Err(error) = close_to_others(path) {
         tracing::warn!(path = %path.display(), %error, "cannot close this to other accounts");
@@ -138,7 +139,7 @@ fn protect(path: &Path, is_wanted: &dyn Fn(&Path) -> bool) {
         .flatten()
         .map(|entry| entry.path());
     for entry in entries.filter(|entry| is_wanted(entry) && !entry.is_symlink()) {
-        protect(&entry, &|_| true);
+        close_tree_to_others(&entry, &|_| true);
     }
 }
 

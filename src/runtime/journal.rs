@@ -93,7 +93,7 @@ struct JournalFile {
     file: File,
     bytes: u64,
     /// Bytes of the publications that are not outdated.
-    live: u64,
+    live_bytes: u64,
     /// The length of each current publication in bytes, by its number.
     lengths: Vec<u32>,
 }
@@ -179,12 +179,13 @@ impl PublicationsFile {
         let mut open = self.journal.lock();
         let appendable = open
             .take()
-            .filter(|journal| journal.bytes <= 2 * journal.live + TOLERATED_OUTDATED_BYTES);
+            .filter(|journal| journal.bytes <= 2 * journal.live_bytes + TOLERATED_OUTDATED_BYTES);
 
         let needs_all = appendable.is_none();
         let Some(first) = read(needs_all) else {
             return Ok(());
         };
+        // Only the first call may ask for all publications. The later ones go on from there.
         let batches = iter::successors(
             Some(first),
             |batch| {
@@ -207,7 +208,7 @@ impl PublicationsFile {
         let mut journal = JournalFile {
             file: File::create(&beside)?,
             bytes: 0,
-            live: 0,
+            live_bytes: 0,
             lengths: Vec::new(),
         };
         let written = journal
@@ -250,7 +251,8 @@ impl JournalFile {
             if state.is_some() {
                 self.lengths[number] = (record.len() - start) as u32;
             }
-            self.live = self.live - u64::from(old_length) + u64::from(self.lengths[number]);
+            self.live_bytes =
+                self.live_bytes - u64::from(old_length) + u64::from(self.lengths[number]);
         }
 
         // Now the header can be filled in.

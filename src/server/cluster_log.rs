@@ -97,7 +97,7 @@ struct ClusterLog {
     cluster: Arc<Cluster>,
     /// Members that were up at least once, by configured address. Before that, changes of a member
     /// are not logged, because nodes that start do not know each other for a moment.
-    known: BTreeSet<CompactString>,
+    seen_up: BTreeSet<CompactString>,
     held_back: u64,
     holding: bool,
 }
@@ -107,7 +107,7 @@ impl ClusterLog {
     /// are compared.
     fn new(cluster: Arc<Cluster>, held_back: u64) -> Self {
         let is_up = |peer: &&Peer| peer.state == MemberState::Up;
-        let known = cluster
+        let seen_up = cluster
             .peers
             .iter()
             .filter(is_up)
@@ -115,7 +115,7 @@ impl ClusterLog {
             .collect();
         Self {
             cluster,
-            known,
+            seen_up,
             held_back,
             holding: false,
         }
@@ -124,19 +124,19 @@ impl ClusterLog {
     /// Compares the members with their previous state, remembers the new state, and returns the
     /// differences as events. Restarts and changes of state count only for a member that has been
     /// up before, so that a cluster's start is quiet.
-    fn members(&mut self, cluster: Arc<Cluster>) -> Vec<ClusterEvent> {
+    fn update_members(&mut self, cluster: Arc<Cluster>) -> Vec<ClusterEvent> {
         let mut events = Vec::new();
         for before in &self.cluster.peers {
             if find_peer(&cluster, before).is_none() {
-                self.known.remove(&before.listed_address);
+                self.seen_up.remove(&before.listed_address);
                 events.push(ClusterEvent::Removed(before.address.clone()));
             }
         }
 
         for peer in &cluster.peers {
-            let has_been_up = self.known.contains(&peer.listed_address);
+            let has_been_up = self.seen_up.contains(&peer.listed_address);
             if peer.state == MemberState::Up {
-                self.known.insert(peer.listed_address.clone());
+                self.seen_up.insert(peer.listed_address.clone());
             }
 
             let Some(before) = find_peer(&self.cluster, peer) else {
@@ -159,7 +159,7 @@ impl ClusterLog {
 
     /// Returns an event if self-preservation has begun or ceased to delay expiries since the last
     /// call. `all` is the total count of delayed attempts so far.
-    fn held_back(&mut self, all: u64) -> Option<ClusterEvent> {
+    fn update_held_back(&mut self, all: u64) -> Option<ClusterEvent> {
         let tries = all - std::mem::replace(&mut self.held_back, all);
         let was = std::mem::replace(&mut self.holding, tries > 0);
         match (was, self.holding) {
@@ -211,7 +211,7 @@ pub(super) async fn log_changes(runtime: Arc<Runtime>, recorder: Option<Arc<Flig
                 // This task holds the runtime, so the sender still exists.
                 let Ok(()) = changed else { return };
                 let cluster = changes.borrow_and_update().clone();
-                let events = log.members(cluster);
+                let events = log.update_members(cluster);
 
                 for event in &events {
                     event.log();
@@ -221,7 +221,7 @@ pub(super) async fn log_changes(runtime: Arc<Runtime>, recorder: Option<Arc<Flig
                 }
             }
             _ = checks.tick() => {
-                if let Some(event) = log.held_back(runtime.stats().held_back) {
+                if let Some(event) = log.update_held_back(runtime.stats().held_back) {
                     event.log();
                 }
             }
@@ -295,7 +295,7 @@ mod tests {
             ),
         ];
         for (step, (now, events)) in steps.into_iter().enumerate() {
-            assert_eq!(log.members(now), events, "step {step}");
+            assert_eq!(log.update_members(now), events, "step {step}");
         }
     }
 
@@ -314,7 +314,7 @@ mod tests {
             with(&[("n2:1", MemberState::Up), ("n3:1", MemberState::Suspect)]),
             0,
         );
-        let events = log.members(with(&[
+        let events = log.update_members(with(&[
             ("n3:1", MemberState::Suspect),
             ("n4:1", MemberState::Down),
         ]));
@@ -325,7 +325,7 @@ mod tests {
                 ClusterEvent::Added("n4:1".into())
             ]
         );
-        let events = log.members(with(&[
+        let events = log.update_members(with(&[
             ("n3:1", MemberState::Down),
             ("n4:1", MemberState::Up),
             ("n2:1", MemberState::Down),
@@ -335,7 +335,7 @@ mod tests {
             [ClusterEvent::Added("n2:1".into())],
             "none of them was up before"
         );
-        let events = log.members(with(&[
+        let events = log.update_members(with(&[
             ("n4:1", MemberState::Down),
             ("n2:1", MemberState::Up),
         ]));
@@ -351,7 +351,7 @@ mod tests {
     #[test]
     fn delayed_expiries_are_logged_at_the_start_and_at_the_end() {
         let mut log = ClusterLog::new(cluster(None, MemberState::Down, false), 3);
-        let told = [3, 3, 7, 9, 12, 12, 12, 13].map(|all| log.held_back(all));
+        let told = [3, 3, 7, 9, 12, 12, 12, 13].map(|all| log.update_held_back(all));
         let expected = [
             None,
             None,

@@ -394,7 +394,7 @@ impl Server {
 
     /// Gives these events to the flight recorder, after all that the engine has traced so far. Does
     /// nothing if the recorder is off.
-    async fn record(&self, events: Vec<EventKind>) {
+    async fn flush_to_recorder(&self, events: Vec<EventKind>) {
         if let Some(recorder) = &self.parts.recorder {
             recorder.note(events).await;
         }
@@ -409,7 +409,7 @@ impl Server {
         // Take no new clients, and wait until the other nodes know that this node leaves.
         let leaving = runtime.handle(Input::Leave);
         debug_assert!(leaving.is_ok(), "the node never refuses `Input::Leave`");
-        self.record(vec![EventKind::Stopping]).await;
+        self.flush_to_recorder(vec![EventKind::Stopping]).await;
         self.signals.stop.cancel();
         let left = timeout(LEAVE_TIMEOUT, self.signals.left.cancelled()).await;
         if left.is_err() {
@@ -422,7 +422,7 @@ impl Server {
             .await;
 
         // Save the last events and the publications for the next run.
-        self.record(Vec::new()).await;
+        self.flush_to_recorder(Vec::new()).await;
         if let Err(error) = runtime.store_publications_now(&self.parts.data).await {
             tracing::warn!(%error, "what clients published is not kept");
         }

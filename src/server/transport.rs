@@ -294,12 +294,12 @@ impl App {
             .await;
         }
         // This future is much larger than that of a gRPC call.
-        Box::pin(self.answer_plain(request, shared)).await
+        Box::pin(self.answer_plain_http(request, shared)).await
     }
 
     /// Answers a request that is not gRPC: finds the client's address behind trusted proxies,
     /// applies CORS, and restarts the idle timeout of the connection.
-    async fn answer_plain(
+    async fn answer_plain_http(
         self: &Arc<Self>,
         mut request: Request<Incoming>,
         shared: &Arc<ConnectionContext>,
@@ -326,7 +326,9 @@ impl App {
         };
 
         let service = tower_fn(|request| async {
-            let response = self.answer_http(request, address, &shared.connection).await;
+            let response = self
+                .route_within_budget(request, address, &shared.connection)
+                .await;
             Ok::<_, Infallible>(response)
         });
         let Ok(mut response) = match &self.cors {
@@ -369,7 +371,7 @@ impl App {
     /// Passes a request to the HTTP router, and reserves memory for the response until it is sent.
     /// If the budget has no room, the response is replaced by an overload error, although the
     /// request has been executed.
-    async fn answer_http(
+    async fn route_within_budget(
         &self,
         request: Request<Body>,
         from: ClientAddress,
@@ -381,7 +383,7 @@ impl App {
         // reservation.
         let length = response.body().size_hint().exact().unwrap_or_default();
         let mut reservation = Reservation::default();
-        let reserved = self.connections.reserve(
+        let reserved = self.connections.reserve_memory(
             &mut reservation,
             connection,
             || match response.extensions().get::<Party>() {

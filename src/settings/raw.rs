@@ -408,7 +408,11 @@ fn limit(value: usize) -> Option<usize> {
 }
 
 /// Fails with the name of the setting and its problem if `wrong` is true.
-fn refuse(wrong: bool, setting: &'static str, problem: &str) -> Result<(), (&'static str, String)> {
+fn refuse_if(
+    wrong: bool,
+    setting: &'static str,
+    problem: &str,
+) -> Result<(), (&'static str, String)> {
     if wrong {
         Err((setting, problem.to_owned()))
     } else {
@@ -439,23 +443,23 @@ impl CompleteSettings {
     /// Checks the rules beyond the range of each value, mostly those between settings. An error
     /// names the first wrong setting and its problem.
     fn check_relations(&self) -> Result<(), (&'static str, String)> {
-        refuse(
+        refuse_if(
             self.port > u16::MAX - PEER_OFFSET,
             "port",
             "must be at most 64534, because the node also uses port + 1000 and port + 1001",
         )?;
 
-        refuse(
+        refuse_if(
             self.push_window_max.0 < self.push_window.0,
             "push_window_max",
             "must not be below push_window",
         )?;
-        refuse(
+        refuse_if(
             self.push_retry_max.0 < self.push_retry.0,
             "push_retry_max",
             "must not be below push_retry",
         )?;
-        refuse(
+        refuse_if(
             self.http_timeout.0 <= self.write_deadline.0,
             "http_timeout",
             "must be longer than write_deadline; otherwise a request times out before its write \
@@ -465,14 +469,14 @@ impl CompleteSettings {
         let leases = self.leases();
         // Each SDK has its own leases. Capping changes them only if one of them is too long.
         let capped = leases.reconnect.at_most(&leases.node);
-        refuse(
+        refuse_if(
             capped != leases.reconnect,
             "reconnect_lease",
             "must not be longer than node_lease of the same SDK",
         )?;
 
         let origins = &self.cors_origins.0;
-        refuse(
+        refuse_if(
             origins.len() > 1 && origins.iter().any(WebOrigin::is_any),
             "cors_origins",
             "contains * and other origins; * alone allows all",
@@ -486,23 +490,23 @@ impl CompleteSettings {
     fn check_cluster(&self) -> Result<(), (&'static str, String)> {
         check_addresses(&self.peers.0).map_err(|problem| ("peers", problem))?;
         check_addresses(self.advertise.0.as_slice()).map_err(|problem| ("advertise", problem))?;
-        refuse(
+        refuse_if(
             self.port == 0 && !self.peers.0.is_empty(),
             "port",
             "must be the port of this node's entry in peers, not 0",
         )?;
-        refuse(
+        refuse_if(
             self.cluster.trim().is_empty(),
             "cluster",
             "must not be empty",
         )?;
 
-        refuse(
+        refuse_if(
             self.peer_suspect.0 <= self.peer_heartbeat.0,
             "peer_suspect",
             "must be longer than peer_heartbeat",
         )?;
-        refuse(
+        refuse_if(
             self.raft_election.0 < self.raft_heartbeat.0 * 3,
             "raft_election",
             "must be at least three times raft_heartbeat; otherwise one late heartbeat causes an \
@@ -513,7 +517,7 @@ impl CompleteSettings {
 
         // 0 means no limit.
         let is_too_old = (1..ClusterVersion::OLDEST.0).contains(&self.max_cluster_version);
-        refuse(
+        refuse_if(
             is_too_old,
             "max_cluster_version",
             &format!("must be 0, or at least {}", ClusterVersion::OLDEST),
@@ -525,19 +529,19 @@ impl CompleteSettings {
         check_addresses(&self.join.0).map_err(|problem| ("join", problem))?;
 
         let joins = !self.join.0.is_empty();
-        refuse(
+        refuse_if(
             joins && !self.peers.0.is_empty(),
             "join",
             "cannot be combined with peers: peers creates a new cluster, join adds this node to a \
              running one",
         )?;
-        refuse(
+        refuse_if(
             self.non_voter && !joins,
             "non_voter",
             "needs join: a non-voter joins a running cluster. To take the vote from a member, use \
              `roster cluster demote`",
         )?;
-        refuse(
+        refuse_if(
             joins && self.port == 0,
             "port",
             "must not be 0 with join, because the other nodes need to know the port",
@@ -638,16 +642,16 @@ impl CompleteSettings {
     fn oidc(&self) -> Result<Option<OidcSettings>, (&'static str, String)> {
         let Some(issuer) = self.oidc_issuer.0.clone() else {
             let has_roles = !self.oidc_roles.0.is_empty();
-            refuse(has_roles, "oidc_roles", "needs oidc_issuer")?;
+            refuse_if(has_roles, "oidc_roles", "needs oidc_issuer")?;
             return Ok(None);
         };
 
-        refuse(
+        refuse_if(
             self.auth() == AuthMode::Off,
             "oidc_issuer",
             "has no effect while auth is off; set auth to on",
         )?;
-        refuse(
+        refuse_if(
             self.oidc_roles.0.is_empty(),
             "oidc_issuer",
             "needs oidc_roles, because nobody can sign in without a role",

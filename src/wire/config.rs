@@ -120,7 +120,7 @@ struct ListeningForm {
 pub(super) fn decode(request: RequestType, body: &[u8]) -> Result<ConfigRequest, RequestError> {
     let form: ConfigForm = json::read(body)
         .map_err(|_| RequestError::malformed())?
-        .ok_or(RequestError::state(502, "Invalid request"))?;
+        .ok_or(RequestError::null_body())?;
 
     Ok(match request {
         RequestType::ConfigPublish => {
@@ -180,7 +180,7 @@ impl AdditionForm {
     /// `grayName`, which is not supported.
     fn into_config(self, key: ConfigKey, content: &str) -> Result<Config, RequestError> {
         if !self.gray_name.is_empty() {
-            return Err(RequestError::typed(
+            return Err(RequestError::for_caller(
                 501,
                 "`grayName` is not supported. Use `betaIps` or `tag`.",
             ));
@@ -225,7 +225,7 @@ impl ListeningForm {
 /// The error for a config that does not exist. It must have code 300, because SDKs treat every
 /// other code as a failure.
 fn absent() -> RequestError {
-    RequestError::typed(300, "config data not exist")
+    RequestError::for_caller(300, "config data not exist")
 }
 
 /// The response to a config query, or the error "config data not exist" for `None`.

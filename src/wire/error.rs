@@ -40,9 +40,18 @@ struct ErrorBody<'a> {
 }
 
 impl RequestError {
+    /// `errorCode`: the node cannot serve the request now.
+    pub const NOT_READY: i32 = 300;
+    /// `errorCode`: the connection is not set up. SDKs reconnect.
+    pub const UNREGISTERED: i32 = 301;
+    /// `errorCode`: the class of the request is unknown.
+    pub const NO_HANDLER: i32 = 302;
+    /// `errorCode`: the request cannot be read or accepted.
+    pub const INVALID_REQUEST: i32 = 502;
+
     /// An `ErrorResponse` about the state of the connection or the server, with `resultCode` 500
-    /// and `code` as `errorCode`.
-    pub fn state(code: i32, message: impl Into<Cow<'static, str>>) -> Self {
+    /// and `code` as `errorCode`. SDKs retry the request.
+    pub fn retryable(code: i32, message: impl Into<Cow<'static, str>>) -> Self {
         Self {
             shape: ResponseShape::Error,
             result: 500,
@@ -64,7 +73,7 @@ impl RequestError {
 
     /// A refusal in the request's own response class, with `resultCode` 500 and `code` as
     /// `errorCode`. SDKs hand it to their caller instead of retrying.
-    pub fn typed(code: i32, message: impl Into<Cow<'static, str>>) -> Self {
+    pub fn for_caller(code: i32, message: impl Into<Cow<'static, str>>) -> Self {
         Self {
             shape: ResponseShape::Typed,
             result: 500,
@@ -75,12 +84,20 @@ impl RequestError {
 
     /// The refusal, with code 400, of a parameter that fails validation.
     pub(crate) fn param(fault: impl std::fmt::Display) -> Self {
-        Self::typed(400, format!("Param check invalid:{fault}"))
+        Self::for_caller(400, format!("Param check invalid:{fault}"))
+    }
+
+    /// The error for a body that is `null`.
+    pub(crate) fn null_body() -> Self {
+        Self::retryable(Self::INVALID_REQUEST, "Invalid request")
     }
 
     /// The error for a body that cannot be parsed.
     pub(crate) fn malformed() -> Self {
-        Self::state(502, "errCode: 101, errMsg: Nacos deserialize failed.  ")
+        Self::retryable(
+            Self::INVALID_REQUEST,
+            "errCode: 101, errMsg: Nacos deserialize failed.  ",
+        )
     }
 
     /// The refusal as the JSON of a response: its two codes, its message, and `success: false`.

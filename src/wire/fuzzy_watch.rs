@@ -50,7 +50,7 @@ pub(super) fn decode(
 ) -> Result<FuzzyWatchRequest, RequestError> {
     let form: FuzzyWatchForm = json::read(body)
         .map_err(|_| RequestError::malformed())?
-        .ok_or(RequestError::state(502, "Invalid request"))?;
+        .ok_or(RequestError::null_body())?;
     let kind = form
         .watch_type
         .ok_or(RequestError::thrown(500, "The request has no watchType"))?;

@@ -89,13 +89,14 @@ impl CompressedList {
             Some(previous) => &previous.blocks,
             None => &[],
         };
-        let changed = &plain[total(front).plain..plain.len() - total(back).plain];
+        let changed = &plain[total_lengths(front).plain..plain.len() - total_lengths(back).plain];
 
-        let mut blocks = previous_blocks[..total(front).compressed].to_vec();
+        let mut blocks = previous_blocks[..total_lengths(front).compressed].to_vec();
         let mut segments = front.to_vec();
 
         if !changed.is_empty() {
-            let mut compressor = Compress::new(flate2::Compression::fast(), false);
+            let zlib_header = false;
+            let mut compressor = Compress::new(flate2::Compression::fast(), zlib_header);
             let segment_count = changed.len().div_ceil(SEGMENT_BYTES);
             segments.reserve(segment_count);
             // Spread the bytes evenly over the segments.
@@ -105,7 +106,7 @@ impl CompressedList {
             }
         }
 
-        let back_start = previous_blocks.len() - total(back).compressed;
+        let back_start = previous_blocks.len() - total_lengths(back).compressed;
         blocks.extend_from_slice(&previous_blocks[back_start..]);
         segments.extend_from_slice(back);
         blocks.shrink_to_fit();
@@ -201,7 +202,7 @@ impl CompressedList {
 }
 
 /// The sum of the lengths of some segments.
-fn total(segments: &[SegmentLengths]) -> SegmentLengths {
+fn total_lengths(segments: &[SegmentLengths]) -> SegmentLengths {
     let plain = segments.iter().map(|segment| segment.plain).sum();
     let compressed = segments.iter().map(|segment| segment.compressed).sum();
     SegmentLengths { plain, compressed }

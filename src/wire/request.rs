@@ -151,7 +151,7 @@ pub fn decode(request: RequestType, body: &[u8]) -> Result<Request, RequestError
 
     let form: RequestForm = json::read(body)
         .map_err(|_| RequestError::malformed())?
-        .ok_or(RequestError::state(502, "Invalid request"))?;
+        .ok_or(RequestError::null_body())?;
     match request {
         RequestType::HealthCheck => Ok(Request::HealthCheck),
         RequestType::Instance => form.instance_request(),

@@ -196,7 +196,7 @@ fn overtake(
             sent_states.insert(state.id.clone(), state);
         } else if let Some(before) = sent_states.remove(&state.id) {
             // The versions are removed, so the last message counts.
-            let version = state.version.silent(state.version.node);
+            let version = state.version.after_timeout(state.version.node);
             all.push(Arc::new(PublicationState {
                 version,
                 ..(*before).clone()

@@ -16,16 +16,16 @@ use fastrand::Rng;
 use crate::dns::{
     endpoint::{DnsEndpoint, EndpointHost},
     name::{INSTANCE, instance_label},
-    query::{DnsQuery, Edns, HEADER, OPT, TCP_BYTES, UDP_BYTES},
+    query::{DnsQuery, Edns, HEADER_BYTES, OPT_BYTES, TCP_BYTES, UDP_BYTES},
 };
 
 /// A pointer to the name of the query.
-const QUERY_NAME: [u8; 2] = pointer(HEADER);
+const QUERY_NAME: [u8; 2] = pointer(HEADER_BYTES);
 /// Pointers reach this far into a message.
 const POINTER_REACH: usize = 0x4000;
 /// Bytes of an SRV record before the name of its target: pointer, type, class, TTL, length,
 /// priority, weight and port.
-const BEFORE_TARGET: usize = 18;
+const SRV_TARGET_OFFSET: usize = 18;
 /// Length of an A record, and of an AAAA record.
 const A_BYTES: usize = 16;
 const AAAA_BYTES: usize = 28;
@@ -50,7 +50,7 @@ pub(super) struct EncodedAnswer {
     /// The records of the answer section, and then the others.
     records: Vec<u8>,
     /// Where each record of the answer section ends.
-    ends: Vec<u16>,
+    answer_ends: Vec<u16>,
     /// Records in the authority section.
     authority: u16,
     /// Records in the additional section. They can be left out.
@@ -66,7 +66,7 @@ impl EncodedAnswer {
         Self {
             rcode,
             records: Vec::new(),
-            ends: Vec::new(),
+            answer_ends: Vec::new(),
             authority: 0,
             additional: 0,
             is_cut: false,
@@ -88,7 +88,7 @@ impl EncodedAnswer {
     pub(super) fn soa(query: &DnsQuery<'_>, zone: &Zone) -> Self {
         let mut answer = Self::error(Rcode::NOERROR);
         answer.push_soa(query, zone);
-        answer.ends.push(answer.records.len() as u16);
+        answer.answer_ends.push(answer.records.len() as u16);
         answer
     }
 
@@ -115,7 +115,7 @@ impl EncodedAnswer {
             });
         }
 
-        if answer.ends.is_empty() {
+        if answer.answer_ends.is_empty() {
             Self::negative(query, zone, Rcode::NOERROR)
         } else {
             answer
@@ -125,7 +125,7 @@ impl EncodedAnswer {
     /// Appends the SOA record of the zone. Its owner name points to the zone's part of the queried
     /// name.
     fn push_soa(&mut self, query: &DnsQuery<'_>, zone: &Zone) {
-        let apex = HEADER + query.name().len() - zone.name.len();
+        let apex = HEADER_BYTES + query.name().len() - zone.name.len();
         let administrator = [b"\x0ahostmaster", zone.name.as_slice()].concat();
         let administrator = Name::from_octets(administrator).expect("a zone is short");
         let [hour, ttl] = [HOUR, zone.ttl].map(Ttl::from_secs);
@@ -138,13 +138,13 @@ impl EncodedAnswer {
     fn push_all<T>(&mut self, query: &DnsQuery<'_>, items: &[T], write: impl Fn(&mut Vec<u8>, &T)) {
         for item in items {
             write(&mut self.records, item);
-            if query.start() + self.records.len() + OPT > TCP_BYTES {
+            if query.records_offset() + self.records.len() + OPT_BYTES > TCP_BYTES {
                 self.records
-                    .truncate(self.ends.last().copied().unwrap_or_default().into());
+                    .truncate(self.answer_ends.last().copied().unwrap_or_default().into());
                 self.is_cut = true;
                 return;
             }
-            self.ends.push(self.records.len() as u16);
+            self.answer_ends.push(self.records.len() as u16);
         }
     }
 
@@ -158,8 +158,8 @@ impl EncodedAnswer {
         // The additional section has the address of each target.
         let answers_end = self.records.len();
         let mut record_start = 0;
-        for (endpoint, record_end) in endpoints.iter().zip(&self.ends) {
-            let target_offset = query.start() + record_start + BEFORE_TARGET;
+        for (endpoint, record_end) in endpoints.iter().zip(&self.answer_ends) {
+            let target_offset = query.records_offset() + record_start + SRV_TARGET_OFFSET;
             record_start = usize::from(*record_end);
             let Some(ip) = endpoint.host.ip() else {
                 continue;
@@ -170,13 +170,13 @@ impl EncodedAnswer {
             let owner = if target_offset < POINTER_REACH {
                 pointer(target_offset).to_vec()
             } else {
-                self.far_owner(query, endpoint, ip)
+                self.distant_target_name(query, endpoint, ip)
             };
             push_address(&mut self.records, &owner, zone.ttl, ip);
             self.additional += 1;
 
             // If one address does not fit, all are left out.
-            if query.start() + self.records.len() + OPT > TCP_BYTES {
+            if query.records_offset() + self.records.len() + OPT_BYTES > TCP_BYTES {
                 self.records.truncate(answers_end);
                 self.additional = 0;
                 return;
@@ -187,10 +187,10 @@ impl EncodedAnswer {
     /// Encodes the name of an SRV target that lies beyond the reach of compression pointers: its
     /// own label, and a pointer to the rest of the first target. The first target is no host name,
     /// because host names sort last.
-    fn far_owner(&self, query: &DnsQuery<'_>, one: &DnsEndpoint, ip: IpAddr) -> Vec<u8> {
+    fn distant_target_name(&self, query: &DnsQuery<'_>, one: &DnsEndpoint, ip: IpAddr) -> Vec<u8> {
         let label = instance_label(ip, one.port);
-        let first = usize::from(self.records[BEFORE_TARGET]);
-        let parent = pointer(query.start() + BEFORE_TARGET + 1 + first);
+        let first = usize::from(self.records[SRV_TARGET_OFFSET]);
+        let parent = pointer(query.records_offset() + SRV_TARGET_OFFSET + 1 + first);
         [&[label.len() as u8], label.as_bytes(), &parent].concat()
     }
 
@@ -198,8 +198,8 @@ impl EncodedAnswer {
     /// addresses shuffled to spread the load. Returns whether records of the answer section were
     /// cut.
     pub(super) fn write(&self, query: &DnsQuery<'_>, rng: &mut Rng, out: &mut Vec<u8>) -> bool {
-        let room = query.max_bytes.saturating_sub(query.start());
-        let mut answers = self.ends.len();
+        let room = query.max_bytes.saturating_sub(query.records_offset());
+        let mut answers = self.answer_ends.len();
         let mut end = self.records.len();
         let mut additional = self.additional;
 
@@ -209,16 +209,18 @@ impl EncodedAnswer {
             additional = 0;
         }
         if end > room {
-            answers = self.ends.partition_point(|end| usize::from(*end) <= room);
+            answers = self
+                .answer_ends
+                .partition_point(|end| usize::from(*end) <= room);
             end = self.length_of(answers);
         }
-        let is_cut = answers < self.ends.len();
+        let is_cut = answers < self.answer_ends.len();
 
         let mut header = query.reply();
         header.set_aa(self.rcode == Rcode::NOERROR || self.rcode == Rcode::NXDOMAIN);
         header.set_tc(is_cut);
         header.set_rcode(self.rcode);
-        let questions = u16::from(!query.bytes.is_empty());
+        let questions = u16::from(!query.question_bytes.is_empty());
         let with_opt = additional + u16::from(query.edns != Edns::None);
         let counts = [questions, answers as u16, self.authority, with_opt];
 
@@ -227,11 +229,11 @@ impl EncodedAnswer {
         for count in &counts {
             out.extend_from_slice(&count.to_be_bytes());
         }
-        out.extend_from_slice(query.bytes);
+        out.extend_from_slice(query.question_bytes);
         out.extend_from_slice(&self.records[..end]);
 
         // Only the order changes. If the answer is cut, the same addresses remain each time.
-        let answered = &mut out[query.start()..];
+        let answered = &mut out[query.records_offset()..];
         match query.rtype {
             Rtype::A => shuffle::<A_BYTES>(answered, answers, rng),
             Rtype::AAAA => shuffle::<AAAA_BYTES>(answered, answers, rng),
@@ -246,13 +248,13 @@ impl EncodedAnswer {
     fn length_of(&self, answers: usize) -> usize {
         match answers {
             0 => 0,
-            _ => self.ends[answers - 1].into(),
+            _ => self.answer_ends[answers - 1].into(),
         }
     }
 
     /// Whether there are records of the wanted type.
     pub(super) fn has_records(&self) -> bool {
-        !self.ends.is_empty()
+        !self.answer_ends.is_empty()
     }
 }
 

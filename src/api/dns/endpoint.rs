@@ -9,10 +9,10 @@ use roster_engine::registry::ServiceView;
 
 /// The weight of an instance is multiplied by this. HAProxy divides it by the same number, so with
 /// less it would not see any difference between small weights.
-const SCALE: f64 = 256.0;
+const WEIGHT_SCALE: f64 = 256.0;
 /// Above this weight the scaled one would be too large. Then all weights of the service become
 /// smaller.
-const LARGEST: f64 = 255.0;
+const MAX_SCALABLE_WEIGHT: f64 = 255.0;
 
 /// Where an instance is. The order is that of SRV records.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -88,10 +88,10 @@ pub(super) fn endpoints(view: &ServiceView, cluster: Option<&str>) -> Vec<DnsEnd
 
     // The weight of an SRV record is a whole number of 16 bits.
     let largest = weights.values().copied().fold(0.0, f64::max);
-    let scale = if largest > LARGEST {
+    let scale = if largest > MAX_SCALABLE_WEIGHT {
         f64::from(u16::MAX) / largest
     } else {
-        SCALE
+        WEIGHT_SCALE
     };
 
     let mut endpoints = Vec::with_capacity(weights.len());

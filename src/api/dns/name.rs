@@ -26,7 +26,7 @@ const NAMESPACE: &str = "ns";
 /// Protocols in names like `_orders._tcp`.
 const PROTOCOLS: [&str; 4] = ["_tcp", "_udp", "_grpc", "_http"];
 /// Between the group and the name of a service, as some Nacos clients write it.
-const GROUPED: &str = "@@";
+const GROUP_SEPARATOR: &str = "@@";
 
 /// What a name asks for.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -90,7 +90,7 @@ impl QueryTarget {
 
 /// Splits the labels `VALUE.KEY` off the end of a name. Returns the rest and the value, or all
 /// labels and `None` if they do not end with a value and `key`.
-fn take<'a, 'b>(labels: &'b [&'a str], key: &str) -> (&'b [&'a str], Option<&'a str>) {
+fn take_keyed_label<'a, 'b>(labels: &'b [&'a str], key: &str) -> (&'b [&'a str], Option<&'a str>) {
     match labels {
         [rest @ .., value, last] if *last == key => (rest, Some(value)),
         _ => (labels, None),
@@ -146,7 +146,7 @@ fn long_form(labels: &[&str]) -> Option<QueryTarget> {
     // The optional parts are taken from the end.
     let (rest, namespace) = take_namespace(labels)?;
     let (rest, group) = take_group(rest)?;
-    let (rest, cluster) = take(rest, CLUSTER);
+    let (rest, cluster) = take_keyed_label(rest, CLUSTER);
 
     let name = match rest {
         [name @ .., SERVICE | ANY] => service_name(name),
@@ -162,7 +162,7 @@ fn long_form(labels: &[&str]) -> Option<QueryTarget> {
         return Some(QueryTarget::Parent);
     }
 
-    let (group, name) = grouped(group, name);
+    let (group, name) = split_group(group, name);
     let cluster = cluster.map(str::to_owned);
     Some(QueryTarget::Service(ServiceLookup {
         name,
@@ -188,22 +188,22 @@ fn short_form(labels: &[&str]) -> QueryTarget {
     let whole_name = labels.join(".");
     if let [name @ .., group] = labels
         && !name.is_empty()
-        && !whole_name.contains(GROUPED)
+        && !whole_name.contains(GROUP_SEPARATOR)
     {
         // The last label may be a group, or a part of the service's name.
         lookup.name = name.join(".");
         lookup.group = Some((*group).to_owned());
         lookup.fallback_name = Some(whole_name);
     } else {
-        (lookup.group, lookup.name) = grouped(None, whole_name);
+        (lookup.group, lookup.name) = split_group(None, whole_name);
     }
     QueryTarget::Service(lookup)
 }
 
 /// Returns the group and the service name. A `name` of the form `GROUP@@NAME` is split, and
 /// overrides `group`.
-fn grouped(group: Option<String>, name: String) -> (Option<String>, String) {
-    match name.split_once(GROUPED) {
+fn split_group(group: Option<String>, name: String) -> (Option<String>, String) {
+    match name.split_once(GROUP_SEPARATOR) {
         Some((group, name)) => (Some(group.to_owned()), name.to_owned()),
         None => (group, name),
     }

@@ -7,9 +7,9 @@ use domain::base::{
 };
 
 /// Length of the header of a message.
-pub(super) const HEADER: usize = 12;
+pub(super) const HEADER_BYTES: usize = 12;
 /// Length of the OPT record that each answer to a query with EDNS has.
-pub(super) const OPT: usize = 11;
+pub(super) const OPT_BYTES: usize = 11;
 /// The largest answer over UDP, whatever the client takes. Larger datagrams may be lost in
 /// fragments.
 pub(super) const UDP_BYTES: usize = 1_232;
@@ -44,7 +44,7 @@ pub(super) struct DnsQuery<'a> {
     /// The header of the message.
     header: Header,
     /// The query as it was sent: name, type and class. Empty if there is none that can be read.
-    pub(super) bytes: &'a [u8],
+    pub(super) question_bytes: &'a [u8],
     pub(super) rtype: Rtype,
     pub(super) edns: Edns,
     /// The size of the largest answer, without the OPT record.
@@ -67,7 +67,7 @@ impl<'a> DnsQuery<'a> {
         // The query counts as malformed until its question has been read.
         let mut query = Self {
             header,
-            bytes: &[],
+            question_bytes: &[],
             rtype: Rtype::ANY,
             edns: Edns::None,
             max_bytes: PLAIN_BYTES,
@@ -82,18 +82,18 @@ impl<'a> DnsQuery<'a> {
             return Some(query);
         };
         // The name is followed by two bytes each for the type and the class.
-        let end = HEADER + usize::from(asked.qname().compose_len()) + 4;
+        let end = HEADER_BYTES + usize::from(asked.qname().compose_len()) + 4;
         // The answer repeats the bytes of the name. In domain 0.12.3 a name that is only a pointer
         // does not count as compressed.
         let is_in_place = asked
             .qname()
             .as_flat_slice()
-            .is_some_and(|name| bytes[HEADER..].starts_with(name));
+            .is_some_and(|name| bytes[HEADER_BYTES..].starts_with(name));
         if !is_in_place || end > bytes.len() {
             return Some(query);
         }
 
-        query.bytes = &bytes[HEADER..end];
+        query.question_bytes = &bytes[HEADER_BYTES..end];
         query.rtype = asked.qtype();
         query.fault = match asked.qclass() {
             Class::IN | Class::ANY => None,
@@ -119,14 +119,14 @@ impl<'a> DnsQuery<'a> {
             DnsTransport::Tcp => TCP_BYTES,
         };
         if self.edns != Edns::None {
-            self.max_bytes -= OPT;
+            self.max_bytes -= OPT_BYTES;
         }
     }
 
     /// The queried name as it was sent: in the encoding of DNS, and in its original case. Empty if
     /// the query is unreadable.
     pub(super) fn name(&self) -> &'a [u8] {
-        &self.bytes[..self.bytes.len().saturating_sub(4)]
+        &self.question_bytes[..self.question_bytes.len().saturating_sub(4)]
     }
 
     /// The queried name as people write it, for the log. Empty if the query is unreadable.
@@ -139,8 +139,8 @@ impl<'a> DnsQuery<'a> {
 
     /// The byte offset in the response at which its records begin, after the header and the
     /// repeated question.
-    pub(super) fn start(&self) -> usize {
-        HEADER + self.bytes.len()
+    pub(super) fn records_offset(&self) -> usize {
+        HEADER_BYTES + self.question_bytes.len()
     }
 
     /// Starts the header of the response. It repeats the query's id, opcode and RD flag, and the

@@ -55,21 +55,21 @@ impl AuditedChange {
             before: Value::Null,
             params,
         };
-        change.before = change.state(context);
+        change.before = change.read_state(context);
         change
     }
 
     /// Makes the entry more precise once the proposal is known: names the instance, namespace,
     /// account or origin that changes, and reads the state before the change if that is still
     /// unknown. Of several instances, the first is read.
-    pub(crate) fn narrow(&mut self, context: &Context, proposal: &Proposal) {
+    pub(crate) fn refine_subject(&mut self, context: &Context, proposal: &Proposal) {
         self.subject = self.subject_of(proposal);
         let knows_state_before = !self.before.is_null();
         if knows_state_before {
             return;
         }
 
-        // Tell the operation that shows the state which object changes.
+        // `read_state` finds the object by `self.params`, so add the parameters that name it.
         match proposal {
             Proposal::Metadata(MetadataOperation::Override { amendments, .. }) => {
                 if let Some((address, _)) = amendments.first() {
@@ -100,10 +100,10 @@ impl AuditedChange {
             _ => return,
         }
 
-        self.before = self.state(context);
+        self.before = self.read_state(context);
     }
 
-    /// Makes [`Self::state`] read this instance.
+    /// Makes [`Self::read_state`] read this instance.
     fn select_instance(&mut self, Address { ip, port, cluster }: &Address) {
         self.params.add("ip".into(), ip.clone());
         self.params.add("port".into(), port.to_string().into());
@@ -155,7 +155,7 @@ impl AuditedChange {
 
     /// The current state of the changed object as JSON: what the Nacos API shows, plus drains, and
     /// the revisions of a config and its gray releases.
-    fn state(&self, context: &Context) -> Value {
+    fn read_state(&self, context: &Context) -> Value {
         let mut state = current_state(context, self.params.clone());
         if state.is_object()
             && let Some(is_drained) = self.is_drained(context)
@@ -186,7 +186,7 @@ impl AuditedChange {
         context: &Context,
         status: StatusCode,
     ) -> impl Future<Output = ()> + use<> {
-        let after = self.state(context);
+        let after = self.read_state(context);
         let (before, after) = differences(self.before, after);
 
         let Context {
@@ -297,6 +297,7 @@ fn hide_passwords(value: &mut Value) {
             members.remove("pwd");
             members.remove("headers");
             for (name, member) in members {
+                // A checker may be JSON inside a string. Parse it to reach its secrets.
                 if name == "healthChecker"
                     && let Some(text) = member.as_str()
                 {

@@ -60,7 +60,7 @@ pub struct Context {
 
 /// The response to a request whose parameters cannot be read. Versions 2 and 3 of the Nacos API
 /// have their own wrapper.
-fn unreadable(route: &Route, error: ParamsError, language: Language) -> Response {
+fn unreadable_response(route: &Route, error: ParamsError, language: Language) -> Response {
     let error = ApiError::from(error);
     if !matches!(
         route.handler,
@@ -138,7 +138,8 @@ impl Context {
 
         // Authenticate by the head of the request.
         let params = Params::of_head(&mut head).await;
-        let params = params.map_err(|error| unreadable(route, error, language(&head.headers)))?;
+        let params =
+            params.map_err(|error| unreadable_response(route, error, language(&head.headers)))?;
         let caller = CallerHeaders::read(&head.uri, &head.headers);
         let address = ClientAddress::of(&head.extensions);
         let login = credentials(&caller, &params, route);
@@ -158,17 +159,17 @@ impl Context {
         }
         if body.size_hint().lower() > route.body_bytes as u64 {
             let error = ParamsError::TooLong(route.body_bytes);
-            return Err(unreadable(route, error, context.language()));
+            return Err(unreadable_response(route, error, context.language()));
         }
 
-        // Of the operations for everybody, only the logins of the native API have a JSON body.
+        // An operation that needs no login reads JSON only if its route declares a request body.
         let takes_json = operation.need() != Need::Nothing || route.request.is_some();
         if let Some(format) = format
             && (has_form || takes_json)
         {
             // Boxed, because most requests have no body, and the future for reading one is large.
             let read = Box::pin(context.read_body(body, format, route.body_bytes)).await;
-            read.map_err(|error| unreadable(route, error, context.language()))?;
+            read.map_err(|error| unreadable_response(route, error, context.language()))?;
         }
 
         // The head had no credentials. Authenticate again, now with those of the form.
@@ -177,12 +178,14 @@ impl Context {
             let principal = context.api.authorizer.authenticate(login, address).await;
             context.principal = principal.with_agent(&context.caller.agent);
         }
-        context.check_sender().map_err(|why| context.refusal(why))?;
+        context
+            .authorize_without_target()
+            .map_err(|why| context.refusal(why))?;
         Ok(context)
     }
 
     /// Checks as much of the sender's permission as is possible without knowing the target.
-    fn check_sender(&self) -> Result<(), AuthError> {
+    fn authorize_without_target(&self) -> Result<(), AuthError> {
         match self.operation.need() {
             Need::Nothing | Need::Login | Need::Admin => {
                 self.authorize(AccessTarget::Server).map(drop)
@@ -210,7 +213,7 @@ impl Context {
             // Reserve memory for what has arrived so far, before waiting for more.
             if let Some((connection, reading)) = &reading {
                 let needed = bytes.len().max(reading.deposit());
-                self.api.connections.reserve(
+                self.api.connections.reserve_memory(
                     &mut self.reservation,
                     connection,
                     || self.principal.party(),
@@ -262,7 +265,7 @@ impl Context {
 
     /// Returns the sender, and marks the request as authorized without checking anything. For
     /// operations on several configs: the caller must check the permission for each of them.
-    pub fn authorize_each(&self) -> Principal {
+    pub fn defer_authorization(&self) -> Principal {
         self.is_authorized.store(true, Relaxed);
         self.principal.clone()
     }
@@ -292,7 +295,7 @@ impl Context {
         }
         let mut proposal = proposal.into_inner();
         if let Some(change) = &mut *self.change.lock() {
-            change.narrow(self, &proposal);
+            change.refine_subject(self, &proposal);
             if matches!(proposal, Proposal::Instance(_) | Proposal::Metadata(_)) {
                 proposal = Proposal::Requested(self.principal.requester(), Box::new(proposal));
             }

@@ -167,6 +167,7 @@ impl Api {
         let began = runtime.clock().tick();
         match self.peers.forward(to, &write, FORWARD_DEADLINE).await {
             Ok(ForwardedReply { result, state }) => {
+                // Apply the owner's state here at once. That fails if this node has a newer one.
                 let is_outranked = match state {
                     Some(state) => runtime.handle(Input::Learn(Arc::new(state))).is_err(),
                     None => false,

@@ -17,7 +17,7 @@ use xxhash_rust::xxh3::xxh3_64;
 use crate::xds::{
     ResourceSource, name,
     resource::{self, ResourceType},
-    subscription::{TooManyNamesError, XdsSubscription},
+    subscription::{NameChange, TooManyNamesError, XdsSubscription},
 };
 
 /// Pause between two responses with changes, so that many changes are sent together.
@@ -85,16 +85,16 @@ impl XdsClient {
     /// Updates the watches of the registry after the client's subscription to `kind` has changed. A
     /// new wildcard subscription to clusters also subscribes to each service that the client may
     /// read, and fails if these are too many.
-    pub(super) fn follow(&mut self, kind: ResourceType) -> Result<(), TooManyNamesError> {
-        let moved = self.subscription(kind).take_moved();
+    pub(super) fn update_watches(&mut self, kind: ResourceType) -> Result<(), TooManyNamesError> {
+        let changes = self.subscription(kind).take_name_changes();
         match kind {
             ResourceType::Endpoints => {
-                for (name, is_there) in moved {
-                    self.watch_endpoints(name, is_there);
+                for (name, change) in changes {
+                    self.watch_endpoints(name, change);
                 }
             }
             ResourceType::Cluster => {
-                if self.subscription(kind).everything && !self.has_everything {
+                if self.subscription(kind).is_wildcard && !self.has_everything {
                     self.subscribe_to_all_clusters()?;
                 }
             }
@@ -112,7 +112,7 @@ impl XdsClient {
         let clusters = &mut self.subscriptions[ResourceType::Cluster as usize];
         for service in self.source.services() {
             if self.principal.may_read(&service) {
-                clusters.add(name::of(&service).into(), None, false)?;
+                clusters.subscribe(name::of(&service).into())?;
             }
         }
         Ok(())
@@ -120,11 +120,11 @@ impl XdsClient {
 
     /// Starts or stops watching the service behind an endpoints name. A service can have several
     /// names, and is watched until the client has dropped the last one.
-    fn watch_endpoints(&mut self, name: CompactString, is_there: bool) {
+    fn watch_endpoints(&mut self, name: CompactString, change: NameChange) {
         let Ok(service) = name::service(&name).map(Arc::new) else {
             return;
         };
-        if is_there {
+        if change == NameChange::Subscribed {
             self.watch.add(service.clone());
             self.reader.follow(&service);
             self.names.entry(service).or_default().insert(name);
@@ -149,12 +149,12 @@ impl XdsClient {
             }
 
             let clusters = &mut self.subscriptions[ResourceType::Cluster as usize];
-            if clusters.everything
+            if clusters.is_wildcard
                 && self.source.is_listed(&service)
                 && self.principal.may_read(&service)
             {
                 // A client with too many names gets no more.
-                let _ = clusters.add(name::of(&service).into(), None, false);
+                let _ = clusters.subscribe(name::of(&service).into());
             }
         }
         self.quiet_until = Instant::now() + PAUSE;
@@ -162,7 +162,9 @@ impl XdsClient {
 
     /// Takes the next response to send: its type, its number, and the resources whose versions the
     /// client lacks. Records them as sent. `None` if nothing is due.
-    pub(super) fn due(&mut self) -> Option<(ResourceType, u64, Vec<VersionedResource>)> {
+    pub(super) fn take_due_response(
+        &mut self,
+    ) -> Option<(ResourceType, u64, Vec<VersionedResource>)> {
         for kind in ResourceType::ALL {
             if !self.subscriptions[kind as usize].is_due() {
                 continue;
@@ -179,7 +181,7 @@ impl XdsClient {
                 }
             }
 
-            let must_answer = std::mem::take(&mut self.subscription(kind).unanswered);
+            let must_answer = std::mem::take(&mut self.subscription(kind).needs_response);
             if must_answer || !resources.is_empty() {
                 self.last_nonce += 1;
                 self.subscription(kind).last_nonce = self.last_nonce;
@@ -236,7 +238,7 @@ impl XdsClient {
 
     /// Records the ack of endpoints in a request, for which drains wait. A refusal (NACK) is only
     /// logged. Returns the request's resource type, or `None` if Roster does not serve that type.
-    pub(super) fn acked(
+    pub(super) fn record_ack_or_nack(
         &mut self,
         type_url: &str,
         nonce: &str,

@@ -19,8 +19,8 @@ impl XdsVariant for DeltaState {
 
     /// Applies a delta request: its ack, the versions that a reconnecting client has, and the names
     /// that it adds and removes.
-    fn take(&mut self, request: DeltaDiscoveryRequest) -> Result<(), TooManyNamesError> {
-        let kind = self.0.acked(
+    fn handle_request(&mut self, request: DeltaDiscoveryRequest) -> Result<(), TooManyNamesError> {
+        let kind = self.0.record_ack_or_nack(
             &request.type_url,
             &request.response_nonce,
             request.error_detail,
@@ -33,37 +33,37 @@ impl XdsVariant for DeltaState {
         let names_nothing = request.resource_names_subscribe.is_empty()
             && request.resource_names_unsubscribe.is_empty();
         if is_first {
-            let everything = names_nothing && kind != ResourceType::Endpoints;
-            subscription.everything |= everything;
+            let is_wildcard = names_nothing && kind != ResourceType::Endpoints;
+            subscription.is_wildcard |= is_wildcard;
             // An empty response tells the client that there is nothing else.
-            subscription.unanswered = everything;
+            subscription.needs_response = is_wildcard;
 
             // A client that reconnects says which versions it has already.
             for (name, version) in request.initial_resource_versions {
                 let version = u64::from_str_radix(&version, 16).ok();
-                subscription.add(name.into(), version, false)?;
+                subscription.resume(name.into(), version)?;
             }
         }
 
         for name in request.resource_names_subscribe {
             if name == "*" {
-                subscription.everything = kind != ResourceType::Endpoints;
-                subscription.unanswered = true;
+                subscription.is_wildcard = kind != ResourceType::Endpoints;
+                subscription.needs_response = true;
             } else {
                 // A name that the client asks for is sent, even if it was subscribed already.
-                subscription.add(name.into(), None, true)?;
+                subscription.subscribe_anew(name.into())?;
             }
         }
         for name in &request.resource_names_unsubscribe {
             subscription.remove(name);
         }
 
-        self.0.follow(kind)
+        self.0.update_watches(kind)
     }
 
     /// The next response that is due, with only the resources that changed.
     fn response(&mut self) -> Option<DeltaDiscoveryResponse> {
-        let (kind, number, changed) = self.0.due()?;
+        let (kind, number, changed) = self.0.take_due_response()?;
         let resources = changed.into_iter().map(|one| xds::Resource {
             name: one.name.into(),
             version: format!("{:x}", one.version),

@@ -27,6 +27,9 @@ use roster_wire::proto::{
 
 use crate::xds::name;
 
+/// The value of `V3` in Envoy's enum `ApiVersion`.
+const API_VERSION_V3: i32 = 2;
+
 /// The types of resources.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum ResourceType {
@@ -131,7 +134,7 @@ pub fn cluster(asked: &str) -> Any {
     let specifier = config_source::ConfigSourceSpecifier::Ads(AggregatedConfigSource {});
     let source = ConfigSource {
         config_source_specifier: Some(specifier),
-        resource_api_version: 2,
+        resource_api_version: API_VERSION_V3,
     };
 
     let http2 = ExplicitHttpConfig {
@@ -153,6 +156,7 @@ pub fn cluster(asked: &str) -> Any {
             eds_config: Some(source),
         }),
         common_lb_config: Some(CommonLbConfig {
+            // Turns off Envoy's panic mode, in which it would also call unhealthy endpoints.
             healthy_panic_threshold: Some(Percent { value: 0.0 }),
         }),
         typed_extension_protocol_options: [(

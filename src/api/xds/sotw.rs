@@ -34,11 +34,11 @@ impl XdsVariant for SotwState {
     }
 
     /// Applies a request: its ack, and its names, which replace the subscription to that type.
-    fn take(&mut self, request: DiscoveryRequest) -> Result<(), TooManyNamesError> {
+    fn handle_request(&mut self, request: DiscoveryRequest) -> Result<(), TooManyNamesError> {
         self.forgets_slowly |= request
             .node
             .is_some_and(|node| node.user_agent_name == "gRPC Java");
-        let kind = self.client.acked(
+        let kind = self.client.record_ack_or_nack(
             &request.type_url,
             &request.response_nonce,
             request.error_detail,
@@ -50,13 +50,13 @@ impl XdsVariant for SotwState {
             &request.response_nonce,
             request.resource_names,
         )?;
-        self.client.follow(kind)
+        self.client.update_watches(kind)
     }
 
     /// The next response that is due: the changed endpoints, or all subscribed listeners or
     /// clusters.
     fn response(&mut self) -> Option<DiscoveryResponse> {
-        let (kind, number, changed) = self.client.due()?;
+        let (kind, number, changed) = self.client.take_due_response()?;
         let resources = if kind == ResourceType::Endpoints {
             self.hide_emptied(&changed);
             changed
@@ -95,7 +95,7 @@ impl SotwState {
         };
         let subscription = self.client.subscription(kind);
         subscription.answer_all();
-        subscription.unanswered = !hidden.is_empty();
+        subscription.needs_response = !hidden.is_empty();
 
         let names: Vec<CompactString> = subscription.names().cloned().collect();
         let shown = names.iter().filter(|name| !hidden.contains(*name));
@@ -113,6 +113,6 @@ impl SotwState {
             .iter()
             .filter(|one| self.forgets_slowly && one.is_emptied && clusters.has(&one.name));
         self.hidden.extend(emptied.map(|one| one.name.clone()));
-        clusters.unanswered |= !self.hidden.is_empty();
+        clusters.needs_response |= !self.hidden.is_empty();
     }
 }

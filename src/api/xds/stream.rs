@@ -22,7 +22,7 @@ pub(super) trait XdsVariant: Send + 'static {
     fn client(&mut self) -> &mut XdsClient;
 
     /// Applies a request of the client to its subscriptions.
-    fn take(&mut self, request: Self::Request) -> Result<(), TooManyNamesError>;
+    fn handle_request(&mut self, request: Self::Request) -> Result<(), TooManyNamesError>;
 
     /// The next response, if one is due.
     fn response(&mut self) -> Option<Self::Response>;
@@ -82,7 +82,7 @@ async fn next<F: XdsVariant>(
         tokio::select! {
             biased;
             request = requests.message() => match request {
-                Ok(Some(request)) => if let Err(error) = variant.take(request) {
+                Ok(Some(request)) => if let Err(error) = variant.handle_request(request) {
                     return Some(Err(Status::resource_exhausted(error.to_string())));
                 },
                 Ok(None) | Err(_) => return None,

@@ -18,13 +18,20 @@ pub struct XdsSubscription {
     /// Names that may have changed since the last response.
     due: BTreeSet<CompactString>,
     /// Whether the client wants everything. Only Envoy asks for that, and only for clusters.
-    pub(super) everything: bool,
+    pub(super) is_wildcard: bool,
     /// The number of the last response. 0 before the first one.
     pub(super) last_nonce: u64,
     /// Whether a response must follow, even an empty one.
-    pub(super) unanswered: bool,
-    /// Names that were added or removed, and whether they are there now.
-    moved: BTreeMap<CompactString, bool>,
+    pub(super) needs_response: bool,
+    /// The last change of each name for which the watches of the registry are not updated yet.
+    name_changes: BTreeMap<CompactString, NameChange>,
+}
+
+/// How the subscription to one name has changed.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum NameChange {
+    Subscribed,
+    Unsubscribed,
 }
 
 /// The client asks for too many names.
@@ -53,7 +60,7 @@ impl XdsSubscription {
             return Ok(());
         }
         if is_first && names.is_empty() && kind != ResourceType::Endpoints {
-            self.everything = true;
+            self.is_wildcard = true;
         }
 
         // A request with the same names is only an ack.
@@ -65,7 +72,7 @@ impl XdsSubscription {
 
         // The node has added the names of a wildcard subscription, so the client does not repeat
         // them.
-        if !self.everything {
+        if !self.is_wildcard {
             let dropped = self.names.keys().filter(|name| !requested.contains(*name));
             for name in dropped.cloned().collect::<Vec<_>>() {
                 self.remove(&name);
@@ -74,27 +81,47 @@ impl XdsSubscription {
 
         // A first request is always answered, with all its names. Later ones get only new names.
         for name in requested {
-            self.add(name, None, is_first)?;
+            if is_first {
+                self.subscribe_anew(name)?;
+            } else {
+                self.subscribe(name)?;
+            }
         }
-        self.unanswered |= is_first;
+        self.needs_response |= is_first;
         Ok(())
     }
 
-    /// Subscribes to a name, of which the client has `version`, and marks it as due. A name that is
-    /// subscribed already is left alone unless `resend`. Fails if the limit on the number of names
-    /// or on their total length is reached.
-    pub(super) fn add(
+    /// Subscribes to a resource that the client does not have, unless it is subscribed already.
+    pub(super) fn subscribe(&mut self, name: CompactString) -> Result<(), TooManyNamesError> {
+        self.resume(name, None)
+    }
+
+    /// Subscribes to a resource and has it sent, even if it is subscribed already.
+    pub(super) fn subscribe_anew(&mut self, name: CompactString) -> Result<(), TooManyNamesError> {
+        self.insert(name, None)
+    }
+
+    /// Subscribes to a resource of which the client may have a version from an earlier stream,
+    /// unless it is subscribed already.
+    pub(super) fn resume(
+        &mut self,
+        name: CompactString,
+        client_version: Option<u64>,
+    ) -> Result<(), TooManyNamesError> {
+        if self.has(&name) {
+            return Ok(());
+        }
+        self.insert(name, client_version)
+    }
+
+    /// Stores a name with the version that the client has, and marks it as due. Fails if the limit
+    /// on the number of names or on their total length is reached.
+    fn insert(
         &mut self,
         name: CompactString,
         version: Option<u64>,
-        resend: bool,
     ) -> Result<(), TooManyNamesError> {
-        let is_subscribed = self.names.contains_key(&name);
-        if is_subscribed && !resend {
-            return Ok(());
-        }
-
-        if !is_subscribed {
+        if !self.has(&name) {
             let name_bytes = self.name_bytes + name.len();
             if self.names.len() >= limits::XDS_NAMES || name_bytes > limits::XDS_NAME_BYTES {
                 return Err(TooManyNamesError);
@@ -103,7 +130,8 @@ impl XdsSubscription {
         }
 
         self.names.insert(name.clone(), version);
-        self.moved.insert(name.clone(), true);
+        self.name_changes
+            .insert(name.clone(), NameChange::Subscribed);
         self.due.insert(name);
         Ok(())
     }
@@ -114,13 +142,13 @@ impl XdsSubscription {
             self.name_bytes -= name.len();
         }
         self.due.remove(name);
-        self.moved.insert(name.into(), false);
+        self.name_changes
+            .insert(name.into(), NameChange::Unsubscribed);
     }
 
-    /// Takes the names that were added or removed since the last call, and whether they are there
-    /// now.
-    pub(super) fn take_moved(&mut self) -> BTreeMap<CompactString, bool> {
-        std::mem::take(&mut self.moved)
+    /// Takes the names that were added or removed since the last call.
+    pub(super) fn take_name_changes(&mut self) -> BTreeMap<CompactString, NameChange> {
+        std::mem::take(&mut self.name_changes)
     }
 
     /// Marks a subscribed name as due, because its resource may have changed.
@@ -148,7 +176,7 @@ impl XdsSubscription {
     /// Whether a response may be needed: a request still needs an answer, or a subscribed resource
     /// is new or may have changed.
     pub(super) fn is_due(&self) -> bool {
-        self.unanswered || !self.due.is_empty()
+        self.needs_response || !self.due.is_empty()
     }
 
     /// Takes the next name that may have changed, with the version that the client has.
@@ -212,8 +240,8 @@ mod tests {
     fn a_full_subscription_may_repeat_its_names() {
         let mut asked = XdsSubscription::default();
         let name = CompactString::from("a".repeat(limits::XDS_NAME_BYTES));
-        assert!(asked.add(name.clone(), None, true).is_ok() && asked.add(name, None, true).is_ok());
-        assert!(asked.add("b".into(), None, true).is_err());
+        assert!(asked.subscribe_anew(name.clone()).is_ok() && asked.subscribe_anew(name).is_ok());
+        assert!(asked.subscribe_anew("b".into()).is_err());
     }
 
     #[test]
@@ -222,7 +250,7 @@ mod tests {
         asked
             .set(ResourceType::Cluster, "", Vec::new())
             .expect("few");
-        assert!(asked.everything && asked.unanswered);
+        assert!(asked.is_wildcard && asked.needs_response);
         let mut asked = XdsSubscription::default();
         asked
             .set(ResourceType::Cluster, "", vec!["a".into()])
@@ -232,7 +260,7 @@ mod tests {
             .set(ResourceType::Cluster, "1", Vec::new())
             .expect("few");
         assert!(
-            !asked.everything && asked.names().next().is_none(),
+            !asked.is_wildcard && asked.names().next().is_none(),
             "none any more"
         );
     }
@@ -243,7 +271,7 @@ mod tests {
         asked
             .set(ResourceType::Cluster, "", Vec::new())
             .expect("few");
-        asked.add("a".into(), None, false).expect("few");
+        asked.subscribe("a".into()).expect("few");
         asked.last_nonce = 1;
         asked
             .set(ResourceType::Cluster, "1", Vec::new())
@@ -255,10 +283,10 @@ mod tests {
     fn the_length_of_all_names_is_limited() {
         let mut asked = XdsSubscription::default();
         let long = CompactString::from("a".repeat(limits::XDS_NAME_BYTES));
-        asked.add(long.clone(), None, false).expect("fits");
-        assert_eq!(asked.add("b".into(), None, false), Err(TooManyNamesError));
+        asked.subscribe(long.clone()).expect("fits");
+        assert_eq!(asked.subscribe("b".into()), Err(TooManyNamesError));
         asked.remove(&long);
-        assert_eq!(asked.add("b".into(), None, false), Ok(()));
+        assert_eq!(asked.subscribe("b".into()), Ok(()));
     }
 
     #[test]

@@ -316,7 +316,7 @@ impl Authorizer {
         Box::pin(async move {
             let provider = self.provider()?;
             let session = self.redeem_code(provider, attempt, callback, sender).await;
-            self.signed_in(session, sender).await
+            self.conclude_sign_in(session, sender).await
         })
     }
 
@@ -412,7 +412,9 @@ impl Authorizer {
 
             let tokens = tokens.map_err(|error| self.refuse_sign_in(failure(error), sender))?;
             let session = provider.identify(&tokens, None, self.now()).await;
-            Ok(DevicePoll::Done(self.signed_in(session, sender).await?))
+            Ok(DevicePoll::Done(
+                self.conclude_sign_in(session, sender).await?,
+            ))
         })
     }
 }

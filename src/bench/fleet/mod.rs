@@ -95,7 +95,7 @@ pub async fn run(session: &BenchSession, args: &FleetWorkload) -> Result<Vec<Run
     for binary in binaries {
         let mut nodes = TemporaryCluster::start(&binary, size, &std::env::temp_dir(), &[])?;
         let mut run_session = session.next_run(runs.len());
-        run_session.target = session.target.moved_to(&nodes)?;
+        run_session.target = session.target.for_cluster(&nodes)?;
         let run = run_phases(&run_session, args, &mut nodes).await?;
         runs.push(run.with_heading(binary.display().to_string()));
     }
@@ -361,7 +361,7 @@ impl<'a> Fleet<'a> {
 
     /// Starts to measure a phase. Pass the result to [`Self::end`].
     async fn begin(&self, name: &'static str) -> Result<PhaseStart> {
-        self.session.phase(name, 0);
+        self.session.show_phase(name, 0);
         Ok(PhaseStart {
             name,
             totals: self.totals().await,

@@ -99,6 +99,7 @@ impl NodeWatch {
             return;
         }
         let is_new_term = self.terms.insert(status.term);
+        // The victim is the leader, so its death causes one election.
         let expected_terms = if is_victim_killed { 2 } else { 1 };
         if is_new_term && self.terms.len() > expected_terms {
             self.tally.wrong(&format!("{name} saw a needless election"));

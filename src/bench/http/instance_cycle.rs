@@ -11,7 +11,7 @@ const PORT: u16 = 8080;
 
 /// Builds the instance `number`, in one of the services `names`, with `round` as the version in its
 /// metadata. Versions always have seven digits, so all requests have the same size.
-pub(crate) fn publication(names: &[String], number: usize, round: u64) -> HttpInstance {
+pub(crate) fn numbered_instance(names: &[String], number: usize, round: u64) -> HttpInstance {
     let instance = ClientInstance::new(number, PORT, 1_000_000 + round);
     HttpInstance {
         service: names[number % names.len()].clone(),
@@ -50,7 +50,7 @@ impl InstanceCycle {
     /// This caller's next instance. After the last it starts over, and if `changes` is set, all
     /// instances of the new round get a new version in their metadata.
     pub(crate) fn next(&mut self, changes: bool) -> HttpInstance {
-        let publication = publication(&self.names, self.next, self.round);
+        let publication = numbered_instance(&self.names, self.next, self.round);
         self.next += self.step;
         if self.next >= self.count {
             self.next = self.first;

@@ -138,7 +138,7 @@ impl HttpCaller {
         };
 
         let method = request.method.clone();
-        let (status, body) = round_trip(&mut sender, self.complete(request)?)
+        let (status, body) = round_trip(&mut sender, self.build_request(request)?)
             .await
             .map_err(|error| CallError::Failed(format!("{method}: {}", chain(error))))?;
         self.sender = Some(sender);
@@ -173,7 +173,7 @@ impl HttpCaller {
     }
 
     /// Completes a request with the context path, the host, the token and the content type.
-    fn complete(&self, request: HttpRequest) -> Result<Request<Full<Bytes>>, CallError> {
+    fn build_request(&self, request: HttpRequest) -> Result<Request<Full<Bytes>>, CallError> {
         let uri = request.uri(&self.context);
         let mut builder = Request::builder()
             .method(request.method)
@@ -225,7 +225,7 @@ pub(crate) async fn for_each_number<F>(
 where
     F: Future<Output = Result<HttpCaller, CallError>> + Send,
 {
-    session.phase(phase, count as u64);
+    session.show_phase(phase, count as u64);
 
     // The numbers are dealt out in turn. `act` gives the caller back for its next number.
     let mut running = JoinSet::new();

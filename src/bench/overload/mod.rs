@@ -36,6 +36,21 @@ use self::{
 };
 use crate::TemporaryCluster;
 
+/// Clients that send the base load.
+const BUSY_CLIENTS: usize = 300;
+/// Busy clients that provide the same service.
+const CLIENTS_PER_SERVICE: usize = 3;
+/// Providers of the watched service, including the quiet client.
+const WATCHED_CLIENTS: usize = 12;
+/// Providers of the largest service.
+const LARGEST_CLIENTS: usize = 60;
+/// Clients of the second user.
+const OTHER_USER_CLIENTS: usize = 10;
+/// Registrations per second while the largest service flaps.
+const FLAPPING_RATE: f64 = 200.0;
+/// Queries per second of the quiet client.
+const QUIET_RATE: f64 = 2.0;
+
 const NODES: usize = 3;
 /// The password of all users. The nodes listen only on the loopback interface.
 const PASSWORD: &str = "overload-bench";
@@ -45,7 +60,7 @@ const LARGEST: &str = "largest";
 const BASE_LOAD: f64 = 0.6;
 const RECOVERY_LIMIT: Duration = Duration::from_secs(30);
 /// The time over which the capacity and the normal latency are measured.
-const SAMPLE: Duration = Duration::from_secs(5);
+const CALIBRATION_TIME: Duration = Duration::from_secs(5);
 
 #[derive(clap::Args)]
 pub(crate) struct OverloadWorkload {
@@ -192,7 +207,7 @@ impl OverloadScenario {
         scenario.spawn_clients(&other_user_endpoints);
         scenario.spawn_observers(&args.witness)?;
         retry(async || scenario.check_providers(args.witness.len()).await).await?;
-        sleep(SAMPLE).await;
+        sleep(CALIBRATION_TIME).await;
 
         for pid in scenario.cluster.pids() {
             scenario.limits.push(CpuLimit::start(pid, args.cores())?);
@@ -203,25 +218,29 @@ impl OverloadScenario {
     /// Starts all clients that imitate the Java SDK.
     fn spawn_clients(&mut self, other_user_endpoints: &[ServerEndpoint]) {
         let endpoints = self.endpoints.clone();
-        for number in 0..300 {
-            let client = self.spawn_client(number, format!("service-{}", number / 3), &endpoints);
+        for number in 0..BUSY_CLIENTS {
+            let client = self.spawn_client(
+                number,
+                format!("service-{}", number / CLIENTS_PER_SERVICE),
+                &endpoints,
+            );
             self.busy[number % NODES].push(client);
         }
 
         let quiet_client = self.spawn_client(0, WATCHED.into(), &endpoints[..1]);
         self.watched.push(quiet_client);
-        for number in 1..12 {
+        for number in 1..WATCHED_CLIENTS {
             let client = self.spawn_client(number, WATCHED.into(), &endpoints);
             self.watched.push(client);
         }
 
-        for number in 0..60 {
+        for number in 0..LARGEST_CLIENTS {
             let client = self.spawn_client(number, LARGEST.into(), &endpoints);
             self.largest.push(client);
         }
 
         let first_node = &other_user_endpoints[..1];
-        for number in 0..10 {
+        for number in 0..OTHER_USER_CLIENTS {
             let client = self.spawn_client(number, format!("batch-{number}"), first_node);
             self.other_user.push(client);
         }
@@ -338,12 +357,18 @@ impl OverloadScenario {
                 extra = add_load(&self.busy[0], RequestMix::Usual, rate, duration).await;
             }
             OverloadCause::Queries => {
-                // Nine of ten requests of the base load are queries.
+                // Ten times the queries of the base load, which are 90 % of its requests.
                 let rate = 10.0 * 0.9 * BASE_LOAD * capacity;
                 extra = add_load(&self.other_user, RequestMix::Queries, rate, duration).await;
             }
             OverloadCause::Flapping => {
-                extra = add_load(&self.largest, RequestMix::Registrations, 200.0, duration).await;
+                extra = add_load(
+                    &self.largest,
+                    RequestMix::Registrations,
+                    FLAPPING_RATE,
+                    duration,
+                )
+                .await;
             }
             OverloadCause::Flood => {
                 flood(&self.endpoints[0], duration).await?;
@@ -414,16 +439,17 @@ struct BaseLoad {
 impl BaseLoad {
     /// Measures the capacity, and starts to use [`BASE_LOAD`] of it. Fails if that is too much.
     async fn start(scenario: &OverloadScenario) -> Result<Self> {
-        let capacity = load::capacity(&scenario.busy.concat(), SAMPLE).await / NODES as f64;
+        let capacity =
+            load::capacity(&scenario.busy.concat(), CALIBRATION_TIME).await / NODES as f64;
         ensure!(capacity > 0.0, "the nodes answer no request; raise --cpu");
 
         let busy = scenario
             .busy
             .each_ref()
             .map(|clients| OpenLoop::start(clients, RequestMix::Usual, BASE_LOAD * capacity));
-        let quiet = OpenLoop::start(&scenario.watched[..1], RequestMix::Queries, 2.0);
+        let quiet = OpenLoop::start(&scenario.watched[..1], RequestMix::Queries, QUIET_RATE);
 
-        let normal_latency = measure_latency(&busy, SAMPLE).await;
+        let normal_latency = measure_latency(&busy, CALIBRATION_TIME).await;
         say(format_args!(
             "capacity of a node: {capacity:.0} requests/s; 99th percentile at 60 % of it: \
              {normal_latency:.0?}"

@@ -93,10 +93,10 @@ async fn measure_writers(
     writers: usize,
 ) -> Result<RunResult> {
     tokio::time::sleep(SETTLE).await;
-    let memory_before = resident(&session.target.pids)?;
+    let memory_before = resident_bytes(&session.target.pids)?;
 
     let dir = load.dir();
-    session.phase("fdatasync", 0);
+    session.show_phase("fdatasync", 0);
     let disk = tokio::task::spawn_blocking(move || DiskSpeed::measure(&dir))
         .await
         .context("measuring the disk")??;
@@ -132,7 +132,7 @@ async fn measure_writers(
     }
 
     tokio::time::sleep(SETTLE).await;
-    let memory_after = resident(&session.target.pids)?;
+    let memory_after = resident_bytes(&session.target.pids)?;
     for (index, (before, after)) in memory_before.into_iter().zip(memory_after).enumerate() {
         run.count(&format!("node{}_rss_bytes_before", index + 1), before);
         run.count(&format!("node{}_rss_bytes_after", index + 1), after);
@@ -156,7 +156,7 @@ fn select_nodes(statuses: &[RaftStatus], at: WriteTarget) -> Result<Vec<usize>> 
 }
 
 /// The resident memory of each process, in bytes.
-fn resident(pids: &[u32]) -> Result<Vec<u64>> {
+fn resident_bytes(pids: &[u32]) -> Result<Vec<u64>> {
     pids.iter()
         .map(|pid| Ok(ProcessStats::take(*pid)?.resident_bytes))
         .collect()

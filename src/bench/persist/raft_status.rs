@@ -73,7 +73,7 @@ pub(crate) async fn read_all(session: &BenchSession) -> Result<Vec<RaftStatus>> 
 /// Waits until there is exactly one leader, and all nodes know a leader, see each other as up and
 /// are ready. Fails after [`SETTLING`].
 pub(crate) async fn wait_until_settled(session: &BenchSession) -> Result<()> {
-    session.phase("waiting for a leader", 0);
+    session.show_phase("waiting for a leader", 0);
     let until = Instant::now() + SETTLING;
     loop {
         let statuses = read_all(session).await;

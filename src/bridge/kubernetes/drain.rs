@@ -201,7 +201,7 @@ impl KubernetesSession<'_> {
             pods_changed = notified.is_ok() || fault.is_some();
 
             self.task
-                .note("terminating pods", fault.into_iter().collect());
+                .set_notes("terminating pods", fault.into_iter().collect());
             yield_now().await;
         }
     }

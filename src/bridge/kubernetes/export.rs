@@ -32,7 +32,7 @@ use crate::{
 };
 
 /// The most endpoints of a slice.
-const ENDPOINTS: usize = 1_000;
+const MAX_SLICE_ENDPOINTS: usize = 1_000;
 /// Services whose slices are written at once.
 const PARALLEL: usize = 8;
 const RETRY_MILLIS: Millis = 3_000;
@@ -104,12 +104,15 @@ pub(super) fn slices<'a>(
         }
     }
 
-    // Large groups are split by hash, so that a change moves no other address. With another number
-    // of parts all slices have other names.
+    // Large groups are split by hash, so that a change moves no other address. The name of a slice
+    // includes the number of parts, so a new split creates new slices and leaves the old intact.
     let mut slices = BTreeMap::new();
     for ((family, port), ips) in groups {
         // Hashes spread unevenly, so slices are at most three quarters full on average.
-        let parts = ips.len().div_ceil(ENDPOINTS * 3 / 4).next_power_of_two() as u64;
+        let parts = ips
+            .len()
+            .div_ceil(MAX_SLICE_ENDPOINTS * 3 / 4)
+            .next_power_of_two() as u64;
         for ip in ips {
             let part = xxh3_64(ip.as_bytes()) % parts + 1;
             let name = format!("{}-{mark}-v{family}-{port}-{part}of{parts}", service.name);
@@ -191,7 +194,7 @@ impl KubernetesSession<'_> {
     pub(super) async fn export(&self) -> Result<Infallible, BridgeError> {
         let task = self.task;
         // The engine reports changed services only while such a guard exists.
-        let _announced = task.runtime().reader().watch_services();
+        let _watch_guard = task.runtime().reader().watch_services();
         let mut changes = task.connections.service_watches().begin();
         changes.add_everything();
 
@@ -209,7 +212,7 @@ impl KubernetesSession<'_> {
                 .buffer_unordered(PARALLEL);
             while let Some(outcome) = outcomes.next().await {
                 let service = outcome.service;
-                task.note(format_args!("slices of {service}"), outcome.faults);
+                task.set_notes(format_args!("slices of {service}"), outcome.faults);
                 if outcome.needs_retry {
                     due.add(service.clone(), (), now + RETRY_MILLIS);
                 }
@@ -250,10 +253,10 @@ impl KubernetesSession<'_> {
     fn take_due(&self, due: &mut DelayedTasks<ObjectName, ()>, now: Tick) -> Vec<ObjectName> {
         if !self.may_write() {
             let note = "are not written while this node has no majority";
-            self.task.note("slices", vec![note.to_owned()]);
+            self.task.set_notes("slices", vec![note.to_owned()]);
             return Vec::new();
         }
-        self.task.note("slices", Vec::new());
+        self.task.set_notes("slices", Vec::new());
 
         let mut services = Vec::new();
         while let Some((name, ())) = due.pop_due(now) {

@@ -131,14 +131,12 @@ where
     watcher::watcher(api, config)
         .map_err(|error| BridgeError::Unreachable(format!("{API_SERVER}: {}", brief(&error))))
         .try_filter_map(move |event| {
+            let exists = !matches!(event, Event::Delete(_));
             let event = match event {
                 Event::Init => None,
                 Event::InitDone => Some(ObjectEvent::Listed),
-                Event::Apply(object) | Event::InitApply(object) => {
-                    Some(ObjectEvent::Changed(change(Box::new(object), true)))
-                }
-                Event::Delete(object) => {
-                    Some(ObjectEvent::Changed(change(Box::new(object), false)))
+                Event::Apply(object) | Event::InitApply(object) | Event::Delete(object) => {
+                    Some(ObjectEvent::Changed(change(Box::new(object), exists)))
                 }
             };
             std::future::ready(Ok(event))
@@ -174,7 +172,7 @@ async fn follow(
         }
     }
 
-    task.reset();
+    task.begin_full_copy();
     let session = KubernetesSession {
         task,
         client,
@@ -224,7 +222,7 @@ impl KubernetesSession<'_> {
         self.pods_changed.notify_one();
         let (services, faults): (BTreeSet<_>, _) = self.objects.lock().take_changed();
         for (name, fault) in faults {
-            self.task.note(name, fault.into_iter().collect());
+            self.task.set_notes(name, fault.into_iter().collect());
         }
         for key in services {
             let service = self.objects.lock().imported(key);
@@ -241,7 +239,7 @@ impl KubernetesSession<'_> {
                 Ok(services.list(&ListParams::default().limit(1)).await?)
             })
             .await?;
-            self.task.confirm().await;
+            self.task.confirm_full_copy().await;
             sleep(CHECK_INTERVAL).await;
         }
     }

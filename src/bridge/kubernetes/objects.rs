@@ -138,7 +138,7 @@ impl ServiceBinding {
     /// Each port of each pod in one slice.
     fn pods_in<'a>(&self, slice: &'a EndpointSlice) -> Vec<PodPort<'a>> {
         let ports = slice.ports.as_deref().unwrap_or_default();
-        let chosen_port = self.choose(ports);
+        let chosen_port = self.choose_port(ports);
         let is_first_family = match &self.family {
             Some(family) => *family == slice.address_type,
             // The Service names no IP family, so each slice counts.
@@ -167,7 +167,7 @@ impl ServiceBinding {
 
     /// Picks the port to import among the ports of a slice, by name. Falls back to a port that
     /// seems renamed, because slices keep the old name until their controller updates them.
-    fn choose<'a>(&self, ports: &'a [EndpointPort]) -> Option<&'a EndpointPort> {
+    fn choose_port<'a>(&self, ports: &'a [EndpointPort]) -> Option<&'a EndpointPort> {
         let name = |port: &EndpointPort| port.name.clone().unwrap_or_default();
         let is_renamed = |port: &&EndpointPort| {
             !self.port_names.contains(&name(port))
@@ -326,7 +326,7 @@ impl KubernetesObjects {
 
         self.faults.insert(name.clone(), fault);
         self.bind(&name, binding);
-        self.refresh(name);
+        self.on_service_changed(name);
     }
 
     /// Stores a slice with the Service that its label names, or removes it.
@@ -347,7 +347,7 @@ impl KubernetesObjects {
             let service = self.services.entry(old_owner.clone()).or_default();
             service.slices.remove(&slice_name);
             if old_owner != owner {
-                self.refresh(old_owner);
+                self.on_service_changed(old_owner);
             }
         }
 
@@ -358,12 +358,12 @@ impl KubernetesObjects {
             service.slices.insert(slice_name, slice);
             self.slice_owners.insert(id, owner.clone());
         }
-        self.refresh(owner);
+        self.on_service_changed(owner);
     }
 
     /// After a change of a Service or its slices: recomputes its terminating pods, marks it for
     /// import and export, and forgets it if nothing is left of it.
-    fn refresh(&mut self, name: ObjectName) {
+    fn on_service_changed(&mut self, name: ObjectName) {
         let service = self.services.entry(name.clone()).or_default();
         if let Some(binding) = &service.binding {
             self.changed.insert(binding.key.clone());

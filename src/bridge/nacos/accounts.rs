@@ -14,7 +14,7 @@ use crate::{
 
 /// Converts a user of Nacos, with its bcrypt hash. The error tells the operator why the user cannot
 /// be copied.
-fn user(entry: &UserEntry) -> Result<CommittedValue, String> {
+fn convert_user(entry: &UserEntry) -> Result<CommittedValue, String> {
     let name = &entry.username;
     let hash = entry.password.as_deref().unwrap_or_default();
     check_account_name("its name", name)
@@ -28,7 +28,7 @@ fn user(entry: &UserEntry) -> Result<CommittedValue, String> {
 }
 
 /// Converts a role assignment of Nacos. The error tells the operator why it cannot be copied.
-fn role(RoleEntry { role, username }: &RoleEntry) -> Result<CommittedValue, String> {
+fn convert_role(RoleEntry { role, username }: &RoleEntry) -> Result<CommittedValue, String> {
     check_account_name("its name", role)
         .map_err(|why| format!("role {role:.64} cannot move: {why}"))?;
     Ok(CommittedValue::RoleMember(RoleMember {
@@ -38,7 +38,7 @@ fn role(RoleEntry { role, username }: &RoleEntry) -> Result<CommittedValue, Stri
 }
 
 /// Converts a permission of Nacos. The error tells the operator why it cannot be copied.
-fn permission(
+fn convert_permission(
     PermissionEntry {
         role,
         resource,
@@ -69,19 +69,19 @@ impl NacosServer {
         }
 
         let users = self
-            .whole_list(self.pick("/v1/auth/users", "/v3/auth/user/list"))
+            .whole_list(self.by_version("/v1/auth/users", "/v3/auth/user/list"))
             .await?;
         let roles = self
-            .whole_list(self.pick("/v1/auth/roles", "/v3/auth/role/list"))
+            .whole_list(self.by_version("/v1/auth/roles", "/v3/auth/role/list"))
             .await?;
         let permissions = self
-            .whole_list(self.pick("/v1/auth/permissions", "/v3/auth/permission/list"))
+            .whole_list(self.by_version("/v1/auth/permissions", "/v3/auth/permission/list"))
             .await?;
 
         let mut values = Vec::new();
-        values.extend(users.iter().map(user));
-        values.extend(roles.iter().map(role));
-        values.extend(permissions.iter().map(permission));
+        values.extend(users.iter().map(convert_user));
+        values.extend(roles.iter().map(convert_role));
+        values.extend(permissions.iter().map(convert_permission));
         Ok(values)
     }
 
@@ -93,7 +93,7 @@ impl NacosServer {
     ) -> Result<BTreeSet<T>, BridgeError> {
         let mut entries = BTreeSet::new();
         let count = self
-            .pages(path, &[("search", "accurate")], 1_000, &mut |entry| {
+            .visit_pages(path, &[("search", "accurate")], 1_000, &mut |entry| {
                 entries.insert(entry);
             })
             .await?;

@@ -20,7 +20,7 @@ use super::responses::{
 };
 use crate::{
     blocker::{BlockerKind, Difference},
-    nacos::{Dialect, MAX_LIST_ENTRIES, NacosServer, skipped_entries},
+    nacos::{Dialect, MAX_LIST_ENTRIES, NacosServer, report_skipped_entries},
     remote::BridgeError,
 };
 
@@ -38,8 +38,8 @@ pub(super) struct PushDigest(u64);
 
 impl PushDigest {
     /// Adds instances to the hash. Disabled instances are skipped, because pushes lack them.
-    pub(super) fn with(self, instances: &[Value]) -> Self {
-        let members = [
+    pub(super) fn with_instances(self, instances: &[Value]) -> Self {
+        let hashed_fields = [
             "ip",
             "port",
             "clusterName",
@@ -56,7 +56,7 @@ impl PushDigest {
             if instance["enabled"] == false {
                 continue;
             }
-            let values = members.map(|name| &instance[name]);
+            let values = hashed_fields.map(|name| &instance[name]);
             sum = sum.wrapping_add(hasher.hash_one(values));
         }
         Self(sum)
@@ -164,7 +164,7 @@ impl NacosServer {
         let entries: Vec<SourceNamespace> = self
             .remote
             .get(
-                self.pick("/v1/console/namespaces", "/v3/admin/core/namespace/list"),
+                self.by_version("/v1/console/namespaces", "/v3/admin/core/namespace/list"),
                 &[],
             )
             .await?;
@@ -201,7 +201,7 @@ impl NacosServer {
         client: &str,
     ) -> Result<Vec<CompactString>, BridgeError> {
         let entries: Vec<PublishedService> = self
-            .find("/v3/admin/ns/client/publish/list", &[("clientId", client)])
+            .get_optional("/v3/admin/ns/client/publish/list", &[("clientId", client)])
             .await?
             .unwrap_or_default();
         Ok(entries
@@ -218,15 +218,15 @@ impl NacosServer {
         namespace: &str,
         faults: &mut Vec<Difference>,
     ) -> Result<Vec<(ServiceKey, InstanceCounts)>, BridgeError> {
-        let path = self.pick("/v1/ns/catalog/services", "/v3/admin/ns/service/list");
+        let path = self.by_version("/v1/ns/catalog/services", "/v3/admin/ns/service/list");
         let params = [("namespaceId", namespace), ("withInstances", "false")];
         let mut entries: Vec<ServiceEntry> = Vec::new();
         let count = self
-            .pages(path, &params, 1_000, &mut |entry| entries.push(entry))
+            .visit_pages(path, &params, 1_000, &mut |entry| entries.push(entry))
             .await?;
 
         let mut services = Vec::new();
-        let mut names = BTreeSet::new();
+        let mut distinct_names = BTreeSet::new();
         for entry in entries {
             let name = entry.name;
             let counts = InstanceCounts {
@@ -241,10 +241,15 @@ impl NacosServer {
                     faults.push(BlockerKind::NotCopied.because(why));
                 }
             }
-            names.insert((entry.group_name, name));
+            distinct_names.insert((entry.group_name, name));
         }
 
-        faults.extend(skipped_entries("services", namespace, names.len(), count));
+        faults.extend(report_skipped_entries(
+            "services",
+            namespace,
+            distinct_names.len(),
+            count,
+        ));
         Ok(services)
     }
 
@@ -260,7 +265,7 @@ impl NacosServer {
         let names = [
             ("namespaceId", key.namespace.as_str()),
             ("groupName", &key.group),
-            ("serviceName", self.pick(grouped.as_str(), &key.name)),
+            ("serviceName", self.by_version(grouped.as_str(), &key.name)),
         ];
         if self.dialect == Dialect::RNacos {
             return self.service_of_r_nacos(key, &names, counts).await;
@@ -298,10 +303,10 @@ impl NacosServer {
         names: &[(&str, &str)],
     ) -> Result<Option<CatalogService>, BridgeError> {
         if self.dialect != Dialect::Nacos3 {
-            return self.find("/v1/ns/catalog/service", names).await;
+            return self.get_optional("/v1/ns/catalog/service", names).await;
         }
 
-        let detail: Option<AdminService> = self.find("/v3/admin/ns/service", names).await?;
+        let detail: Option<AdminService> = self.get_optional("/v3/admin/ns/service", names).await?;
         Ok(detail.map(|detail| CatalogService {
             service: detail.service,
             clusters: detail.cluster_map.into_values().collect(),
@@ -329,7 +334,7 @@ impl NacosServer {
         cluster: &str,
         service: &mut SourceService,
     ) -> Result<(), BridgeError> {
-        let path = self.pick("/v1/ns/catalog/instances", "/v3/admin/ns/instance/list");
+        let path = self.by_version("/v1/ns/catalog/instances", "/v3/admin/ns/instance/list");
         let size = MAX_LIST_ENTRIES.to_string();
         let mut params = names.to_vec();
         params.extend([
@@ -340,13 +345,13 @@ impl NacosServer {
 
         let page = if self.dialect == Dialect::Nacos3 {
             // Nacos 3 answers with a plain list.
-            let list: Option<Vec<Value>> = self.find(path, &params).await?;
+            let list: Option<Vec<Value>> = self.get_optional(path, &params).await?;
             list.map(|instances| Page {
                 total_count: instances.len(),
                 page_items: instances,
             })
         } else {
-            self.find(path, &params).await?
+            self.get_optional(path, &params).await?
         };
         let Some(page) = page else {
             return Ok(());
@@ -357,7 +362,7 @@ impl NacosServer {
             ));
         }
 
-        service.digest = service.digest.with(&page.page_items);
+        service.digest = service.digest.with_instances(&page.page_items);
         for instance in &page.page_items {
             service.read_instance(key, instance);
         }

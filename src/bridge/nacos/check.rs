@@ -57,7 +57,7 @@ async fn open<'a>(
     mode: SessionMode,
 ) -> Result<MigrationSession<'a>, BridgeError> {
     let nacos = NacosConnection::open(
-        NacosServer::any(&task.origin.mark, migration).await?,
+        NacosServer::first_reachable(&task.origin.mark, migration).await?,
         Box::new(|_| {}),
     )
     .await?;
@@ -123,7 +123,7 @@ pub fn inventory<'a>(
 
         // All other values are seen only when the items are read.
         read_all(session, listing).await?;
-        for key in session.seen.lock().iter() {
+        for key in session.seen_in_nacos.lock().iter() {
             match key {
                 CommittedKey::Namespace(id) => {
                     namespaces.insert(id.clone());
@@ -153,7 +153,7 @@ pub fn compare<'a>(
     Box::pin(async move {
         let session = open(task, migration, SessionMode::Compare).await?;
         let mut listing = list_all(&session).await?;
-        for item in session.own_items() {
+        for item in session.items_in_roster() {
             listing.entry(item).or_default();
         }
         read_all(&session, listing).await?;
@@ -195,7 +195,7 @@ async fn read_all(
         let read = session
             .synchronize(&item, summary.unwrap_or_default().counts, None, &mut None)
             .await;
-        session.task.record(
+        session.task.set_differences(
             &item,
             read.unwrap_or_else(|error| vec![item.unreadable(&error)]),
         );
@@ -203,5 +203,5 @@ async fn read_all(
     stream::iter(listing)
         .for_each_concurrent(PARALLEL, read)
         .await;
-    session.nacos.check().await
+    session.nacos.ensure_not_restarted().await
 }

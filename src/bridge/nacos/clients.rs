@@ -22,7 +22,7 @@ impl NacosServer {
         let members: Vec<MemberEntry> = self
             .remote
             .get(
-                self.pick("/v1/core/cluster/nodes", "/v3/admin/core/cluster/node/list"),
+                self.by_version("/v1/core/cluster/nodes", "/v3/admin/core/cluster/node/list"),
                 &[],
             )
             .await?;
@@ -40,7 +40,7 @@ impl NacosServer {
     pub(super) async fn client_ids(&self) -> Result<BTreeSet<String>, BridgeError> {
         self.remote
             .get(
-                self.pick("/v2/ns/client/list", "/v3/admin/ns/client/list"),
+                self.by_version("/v2/ns/client/list", "/v3/admin/ns/client/list"),
                 &[],
             )
             .await
@@ -58,7 +58,7 @@ impl NacosServer {
         // A client over HTTP has an id such as `10.0.0.1:80#true`.
         clients.retain(|id| id.ends_with("#true"));
 
-        let path = self.pick("/v2/core/loader/current", "/v3/admin/core/loader/current");
+        let path = self.by_version("/v2/core/loader/current", "/v3/admin/core/loader/current");
         let connections: BTreeMap<String, ConnectionEntry> = self.remote.get(path, &[]).await?;
         for (id, connection) in &connections {
             let about = connection.meta_info.as_deref().unwrap_or(connection);
@@ -110,7 +110,7 @@ async fn named_members(
     // Ask each server which member it is.
     let mut reached = BTreeSet::new();
     for server in &servers {
-        let path = server.pick("/v1/core/cluster/self", "/v3/admin/core/cluster/node/self");
+        let path = server.by_version("/v1/core/cluster/self", "/v3/admin/core/cluster/node/self");
         let member: MemberEntry = server.remote.get(path, &[]).await.ok()?;
         reached.insert(member.address);
     }
@@ -124,7 +124,7 @@ async fn named_members(
 /// Connects to every member of the Nacos cluster: by the operator's URLs if possible, or else by
 /// the addresses that Nacos reports.
 async fn open_members(mark: &str, migration: &Migration) -> Result<Vec<NacosServer>, BridgeError> {
-    let first = NacosServer::any(mark, migration).await?;
+    let first = NacosServer::first_reachable(mark, migration).await?;
     if first.dialect == Dialect::RNacos {
         return Err(BridgeError::Invalid(
             "r-nacos does not list its clients".into(),

@@ -20,7 +20,7 @@ use super::responses::{
 };
 use crate::{
     blocker::{BlockerKind, Difference},
-    nacos::{Dialect, NacosServer, connection::NacosConnection, skipped_entries},
+    nacos::{Dialect, NacosServer, connection::NacosConnection, report_skipped_entries},
     remote::BridgeError,
 };
 
@@ -62,6 +62,9 @@ fn time(timestamp: &NumberOrText) -> Option<Millis> {
     local.checked_add_signed(-(zone / 100 * 60 + zone % 100) * 60_000)
 }
 
+/// The time of a change for which the history of Nacos has none.
+const UNKNOWN_TIME: Millis = 0;
+
 /// Who made a change in Nacos, and when. `otherwise` is the time to use if Nacos reports no
 /// plausible one.
 fn changed_by(change: &SourceChange, otherwise: Millis) -> ChangedBy {
@@ -80,13 +83,13 @@ fn changed_by(change: &SourceChange, otherwise: Millis) -> ChangedBy {
     ChangedBy {
         address: cut(&change.create_ip),
         author: cut(&change.create_user),
-        ..copied_at(at.unwrap_or(otherwise))
+        ..changed_by_migration(at.unwrap_or(otherwise))
     }
 }
 
 /// The change record for a config that a migration writes at the time `at`: no author, and the
 /// message "copied from Nacos".
-pub(super) fn copied_at(at: Millis) -> ChangedBy {
+pub(super) fn changed_by_migration(at: Millis) -> ChangedBy {
     ChangedBy {
         at,
         message: "copied from Nacos".into(),
@@ -123,7 +126,7 @@ fn beta_audience(detail: &ConfigDetail) -> Option<Audience> {
 /// Converts a config or a history entry of Nacos into a config of Roster, with `changed` as its
 /// author and time. Attributes that are empty or missing are taken from `extInfo`, where a history
 /// entry has them.
-fn config(key: &ConfigKey, detail: &ConfigDetail, changed: ChangedBy) -> Config {
+fn convert_config(key: &ConfigKey, detail: &ConfigDetail, changed: ChangedBy) -> Config {
     let own = &detail.attributes;
     let extra: SourceAttributes = detail
         .ext_info
@@ -165,12 +168,12 @@ impl SourceHistoryEntry {
 impl NacosServer {
     /// The HTTP parameters that identify a config in the dialect of this server, followed by
     /// `more`.
-    fn config_names<'a>(
+    fn config_params<'a>(
         &self,
         key: &'a ConfigKey,
         more: &[(&'a str, &'a str)],
     ) -> Vec<(&'a str, &'a str)> {
-        let (group, namespace) = self.pick(
+        let (group, namespace) = self.by_version(
             ("group", ("tenant", tenant(&key.namespace))),
             ("groupName", ("namespaceId", &key.namespace)),
         );
@@ -190,7 +193,7 @@ impl NacosServer {
         faults: &mut Vec<Difference>,
     ) -> Result<BTreeMap<ConfigKey, CompactString>, BridgeError> {
         let mut configs = BTreeMap::new();
-        let mut names = BTreeSet::new();
+        let mut distinct_names = BTreeSet::new();
         let count = self
             .visit_configs(namespace, &mut |entry| {
                 // Without content and MD5, only a notice or the resync finds a change.
@@ -209,11 +212,16 @@ impl NacosServer {
                         faults.push(BlockerKind::NotCopied.because(why));
                     }
                 }
-                names.insert((entry.tenant, entry.group, id));
+                distinct_names.insert((entry.tenant, entry.group, id));
             })
             .await?;
 
-        faults.extend(skipped_entries("configs", namespace, names.len(), count));
+        faults.extend(report_skipped_entries(
+            "configs",
+            namespace,
+            distinct_names.len(),
+            count,
+        ));
         Ok(configs)
     }
 
@@ -224,16 +232,16 @@ impl NacosServer {
         namespace: &str,
         visit: &mut (dyn FnMut(ConfigEntry) + Send),
     ) -> Result<usize, BridgeError> {
-        let path = self.pick("/v1/cs/configs", "/v3/admin/cs/config/list");
+        let path = self.by_version("/v1/cs/configs", "/v3/admin/cs/config/list");
         // Before Nacos 3 a page has the contents, so it must be shorter.
-        let size = self.pick(200, 1_000);
+        let size = self.by_version(200, 1_000);
         let any_name = ConfigKey::first(namespace);
-        let params = self.config_names(&any_name, &[("search", "blur")]);
+        let params = self.config_params(&any_name, &[("search", "blur")]);
 
-        match self.pages(path, &params, size, visit).await {
+        match self.visit_pages(path, &params, size, visit).await {
             // If the source is a Roster, it limits the bytes of a page.
             Err(BridgeError::Refused { code: 400, .. }) => {
-                self.pages(path, &params, 10, visit).await
+                self.visit_pages(path, &params, 10, visit).await
             }
             count => count,
         }
@@ -246,8 +254,8 @@ impl NacosServer {
             return Ok(Vec::new());
         }
 
-        let path = self.pick("/v1/cs/history", "/v3/admin/cs/history/list");
-        let params = self.config_names(
+        let path = self.by_version("/v1/cs/history", "/v3/admin/cs/history/list");
+        let params = self.config_params(
             key,
             &[("search", "accurate"), ("pageNo", "1"), ("pageSize", "100")],
         );
@@ -270,16 +278,16 @@ impl NacosServer {
             };
             let end = VersionEnd {
                 revision: 0,
-                by: changed_by(&entry.change, 0),
+                by: changed_by(&entry.change, UNKNOWN_TIME),
                 is_removal: entry.is_removal(),
             };
 
             // The next older entry has created this version.
             let created = match entries.get(index + 1) {
-                Some(older) => changed_by(&older.change, 0),
-                None => copied_at(end.by.at),
+                Some(older) => changed_by(&older.change, UNKNOWN_TIME),
+                None => changed_by_migration(end.by.at),
             };
-            let config = config(key, &version, created);
+            let config = convert_config(key, &version, created);
             if config.check().is_ok() && config.content.len() <= limits::CONFIG_BYTES {
                 history.push(FormerConfig { end, config });
             }
@@ -297,9 +305,9 @@ impl NacosServer {
             NumberOrText::Number(id) => id.to_string(),
             NumberOrText::Text(id) => id.clone(),
         };
-        self.find(
-            self.pick("/v1/cs/history", "/v3/admin/cs/history"),
-            &self.config_names(key, &[("nid", &id)]),
+        self.get_optional(
+            self.by_version("/v1/cs/history", "/v3/admin/cs/history"),
+            &self.config_params(key, &[("nid", &id)]),
         )
         .await
     }
@@ -315,10 +323,10 @@ impl NacosServer {
             return Ok(Vec::new());
         }
 
-        let path = self.pick("/v1/cs/history", "/v3/admin/cs/history/list");
-        let params = self.config_names(key, &[("search", "accurate")]);
+        let path = self.by_version("/v1/cs/history", "/v3/admin/cs/history/list");
+        let params = self.config_params(key, &[("search", "accurate")]);
         let mut entries = Vec::new();
-        self.pages(path, &params, 500, &mut |entry: SourceHistoryEntry| {
+        self.visit_pages(path, &params, 500, &mut |entry: SourceHistoryEntry| {
             if entry.is_gray() {
                 entries.push(entry);
             }
@@ -363,16 +371,16 @@ impl NacosConnection {
         let server = &self.server;
         let detail = match server.dialect {
             Dialect::Nacos2 => {
-                let params = server.config_names(key, &[("show", "all")]);
-                server.find("/v1/cs/configs", &params).await?
+                let params = server.config_params(key, &[("show", "all")]);
+                server.get_optional("/v1/cs/configs", &params).await?
             }
             Dialect::Nacos3 => {
-                let params = server.config_names(key, &[]);
-                server.find("/v3/admin/cs/config", &params).await?
+                let params = server.config_params(key, &[]);
+                server.get_optional("/v3/admin/cs/config", &params).await?
             }
             Dialect::RNacos => self.config_of_r_nacos(key).await?,
         };
-        Ok(detail.map(|detail| config(key, &detail, changed_by(&detail.change, now))))
+        Ok(detail.map(|detail| convert_config(key, &detail, changed_by(&detail.change, now))))
     }
 
     /// Reads a config from r-nacos: its content and attributes from a search, and its format from a
@@ -382,7 +390,7 @@ impl NacosConnection {
         key: &ConfigKey,
     ) -> Result<Option<ConfigDetail>, BridgeError> {
         let search = [("search", "accurate"), ("pageNo", "1"), ("pageSize", "100")];
-        let params = self.server.config_names(key, &search);
+        let params = self.server.config_params(key, &search);
         let page: Page<ConfigEntry> = self.server.remote.get("/v1/cs/configs", &params).await?;
 
         let entry = page
@@ -419,9 +427,9 @@ impl NacosConnection {
             return Ok(None);
         }
 
-        let path = server.pick("/v1/cs/configs", "/v3/admin/cs/config/beta");
-        let params = server.config_names(key, &[("beta", "true")]);
-        let Some(detail) = server.find::<ConfigDetail>(path, &params).await? else {
+        let path = server.by_version("/v1/cs/configs", "/v3/admin/cs/config/beta");
+        let params = server.config_params(key, &[("beta", "true")]);
+        let Some(detail) = server.get_optional::<ConfigDetail>(path, &params).await? else {
             return Ok(None);
         };
 
@@ -430,7 +438,7 @@ impl NacosConnection {
         };
         Ok(Some(Config {
             audience,
-            ..config(key, &detail, changed_by(&detail.change, now))
+            ..convert_config(key, &detail, changed_by(&detail.change, now))
         }))
     }
 
@@ -503,13 +511,13 @@ impl NacosConnection {
         }
         let path = self
             .server
-            .pick("/v1/cs/configs", "/v3/admin/cs/config/beta");
+            .by_version("/v1/cs/configs", "/v3/admin/cs/config/beta");
         self.server
             .remote
             .call(
                 Method::DELETE,
                 path,
-                &self.server.config_names(key, &[("beta", "true")]),
+                &self.server.config_params(key, &[("beta", "true")]),
             )
             .await
             .map(drop)

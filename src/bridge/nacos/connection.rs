@@ -104,7 +104,7 @@ impl NacosConnection {
 
     /// Sends a gRPC request of the type `kind` about one service, after logging in if needed. Adds
     /// the names of `service` to `body`. Returns only whether Nacos has accepted the request.
-    pub(super) async fn call_for(
+    pub(super) async fn call_for_service(
         &self,
         kind: &str,
         service: &ServiceKey,
@@ -119,7 +119,7 @@ impl NacosConnection {
 
     /// Sends a health check. Success proves that the server has not restarted since the handshake,
     /// so its earlier answers are not those of an empty, restarted Nacos.
-    pub(super) async fn check(&self) -> Result<(), BridgeError> {
+    pub(super) async fn ensure_not_restarted(&self) -> Result<(), BridgeError> {
         self.send("HealthCheckRequest", json!({"module": "internal"}), None)
             .await
             .map(drop)
@@ -134,7 +134,7 @@ impl NacosConnection {
                 let server = self.server.remote.url.root();
                 Err(BridgeError::Unreachable(format!("{server}: {}", *self.end.borrow())))
             }
-            () = sleep(CHECK_INTERVAL) => self.check().await,
+            () = sleep(CHECK_INTERVAL) => self.ensure_not_restarted().await,
         }
     }
 }

@@ -32,7 +32,7 @@ type ExportBatch = BTreeMap<Address, Instance>;
 struct ExportedService {
     registered: ExportBatch,
     /// Whether Nacos may have something else, because an answer is missing.
-    is_uncertain: bool,
+    is_outcome_unknown: bool,
     /// The instances that Nacos has refused, each with the reason. They are left out until they
     /// change or a retry is due.
     refused: BTreeMap<Address, (Instance, String)>,
@@ -45,9 +45,9 @@ struct ExportedService {
 pub(crate) async fn run(task: &BridgeTask) {
     // The last connection stays until the next one has registered everything, because Nacos may
     // still list its instances.
-    let mut last = None;
+    let mut previous_connection = None;
     // The ids of ended connections that Nacos may still list.
-    let mut frozen = BTreeSet::new();
+    let mut frozen_ids = BTreeSet::new();
 
     // The two exporting nodes begin at different servers.
     let rank = task.runtime().cluster().rank_for(&task.origin.name);
@@ -61,21 +61,30 @@ pub(crate) async fn run(task: &BridgeTask) {
         }
 
         let url = &urls[attempt % urls.len()];
-        if let Err(error) = run_session(task, &migration, url, &mut last, &mut frozen).await {
+        if let Err(error) = run_session(
+            task,
+            &migration,
+            url,
+            &mut previous_connection,
+            &mut frozen_ids,
+        )
+        .await
+        {
             task.back_off(error).await;
         }
     }
 }
 
 /// Exports over one connection to `url`, until that breaks or the settings change. [`run`]
-/// describes `last` and `frozen`.
+/// describes `previous_connection` and `frozen_ids`.
 async fn run_session(
     task: &BridgeTask,
     migration: &Migration,
     url: &str,
-    last: &mut Option<NacosConnection>,
-    frozen: &mut BTreeSet<String>,
+    previous_connection: &mut Option<NacosConnection>,
+    frozen_ids: &mut BTreeSet<String>,
 ) -> Result<(), BridgeError> {
+    // Each of the two exports has a tenth of the rate. The import has the rest.
     let server = NacosServer::open(&task.origin.mark, migration, url, migration.rate / 10).await?;
     server.require_writable()?;
     let is_standalone = server
@@ -83,24 +92,24 @@ async fn run_session(
         .await
         .is_ok_and(|members| members.len() <= 1);
     let nacos = NacosConnection::open(server, Box::new(|_| {})).await?;
-    task.reset();
+    task.begin_full_copy();
 
     let end = tokio::select! {
         end = keep_alive(task, migration, &nacos) => end,
-        never = wait_for_thaw(task, &nacos, frozen) => match never {},
-        never = export(task, &nacos, last) => match never {},
+        never = wait_for_frozen_to_expire(task, &nacos, frozen_ids) => match never {},
+        never = export(task, &nacos, previous_connection) => match never {},
     };
 
     // If this member of Nacos has ended, the others keep what the connection had registered.
     let mut status = task.status.lock();
     if end.is_err() && !is_standalone && status.exported > 0 {
-        frozen.extend(nacos.stream.connection_id.clone());
+        frozen_ids.extend(nacos.stream.connection_id.clone());
         status.frozen_until = Some(task.runtime().clock().now().wall + FROZEN_MILLIS);
     }
 
     // An older connection is still there if this one did not get to register everything.
-    if last.is_none() {
-        *last = Some(nacos);
+    if previous_connection.is_none() {
+        *previous_connection = Some(nacos);
     }
     end
 }
@@ -110,20 +119,20 @@ fn settings(task: &BridgeTask) -> Option<Migration> {
     task.latest(|origin| origin.migration().cloned())?
 }
 
-/// Polls until Nacos has dropped `frozen`, the ids of our earlier connections to a failed member,
+/// Polls until Nacos has dropped `frozen_ids`, our earlier connections to a failed member,
 /// and then clears the warning about them. Never completes.
 ///
 /// Waiting is the only remedy: nobody can deregister their instances, and disabling them would also
 /// hide a provider that returns to Nacos.
-async fn wait_for_thaw(
+async fn wait_for_frozen_to_expire(
     task: &BridgeTask,
     nacos: &NacosConnection,
-    frozen: &mut BTreeSet<String>,
+    frozen_ids: &mut BTreeSet<String>,
 ) -> Infallible {
-    while !frozen.is_empty() {
+    while !frozen_ids.is_empty() {
         tokio::time::sleep(2 * CHECK_INTERVAL).await;
         if let Ok(listed) = nacos.server.client_ids().await {
-            frozen.retain(|id| listed.contains(id));
+            frozen_ids.retain(|id| listed.contains(id));
         }
     }
     task.status.lock().frozen_until = None;
@@ -145,15 +154,15 @@ async fn keep_alive(
 }
 
 /// Registers all services over this connection, and then each service that changes, with backoff
-/// after failures. Closes `last`, the previous connection, after the first pass, so that Nacos
+/// after failures. Closes `previous_connection` after the first pass, so that Nacos
 /// lists the instances without a gap.
 async fn export(
     task: &BridgeTask,
     nacos: &NacosConnection,
-    last: &mut Option<NacosConnection>,
+    previous_connection: &mut Option<NacosConnection>,
 ) -> Infallible {
     // The engine reports changed services only while such a guard exists.
-    let _announced = task.runtime().reader().watch_services();
+    let _watch_guard = task.runtime().reader().watch_services();
     let mut changes = task.connections.service_watches().begin();
     changes.add_everything();
 
@@ -180,7 +189,7 @@ async fn export(
         task.status.lock().exported = state.registered_count;
         if state.unsent.is_empty() {
             // Each service was sent over this connection, so the previous one can close.
-            *last = None;
+            *previous_connection = None;
             task.status.lock().is_complete = true;
         }
         tokio::task::yield_now().await;
@@ -236,7 +245,7 @@ impl ExportState {
         for (key, mut service, error) in join_all(updates).await {
             let problems = service.describe_problems(error.as_ref());
             let needs_retry = !problems.is_empty();
-            task.note(SourceItem::Service(key.clone()), problems);
+            task.set_notes(SourceItem::Service(key.clone()), problems);
 
             if needs_retry {
                 service.pause = service.next_pause();
@@ -296,7 +305,7 @@ impl ExportedService {
 
     /// The backoff after a failure. It grows only if Nacos has clearly refused something.
     fn next_pause(&self) -> Millis {
-        if self.is_uncertain {
+        if self.is_outcome_unknown {
             1_000
         } else {
             (self.pause * 2).clamp(250, REFUSED_MILLIS)
@@ -316,13 +325,13 @@ impl ExportedService {
         self.refused
             .retain(|address, (instance, _)| wanted.get(address) == Some(instance));
         wanted.retain(|address, _| !self.refused.contains_key(address));
-        if wanted == self.registered && !self.is_uncertain {
+        if wanted == self.registered && !self.is_outcome_unknown {
             return Ok(());
         }
 
         let sent = self.send(task, nacos, key, wanted.clone()).await;
         // Only a clear refusal points to a bad instance.
-        if sent.is_ok() || self.is_uncertain {
+        if sent.is_ok() || self.is_outcome_unknown {
             return sent;
         }
 
@@ -373,7 +382,7 @@ impl ExportedService {
             let Err(error) = self.send(task, nacos, key, batch).await else {
                 continue;
             };
-            if self.is_uncertain {
+            if self.is_outcome_unknown {
                 return Err(error);
             }
 
@@ -388,7 +397,7 @@ impl ExportedService {
         Ok(())
     }
 
-    /// Registers `batch` in place of the previous batch. Sets `is_uncertain` unless Nacos has
+    /// Registers `batch` in place of the previous batch. Sets `is_outcome_unknown` unless Nacos has
     /// clearly accepted or refused it.
     async fn send(
         &mut self,
@@ -403,10 +412,12 @@ impl ExportedService {
             .collect();
         let body = json!({"type": "batchRegisterInstance", "instances": instances});
 
-        let sent = nacos.call_for("BatchInstanceRequest", key, body).await;
-        self.is_uncertain = match &sent {
+        let sent = nacos
+            .call_for_service("BatchInstanceRequest", key, body)
+            .await;
+        self.is_outcome_unknown = match &sent {
             Ok(()) => false,
-            // Only these two codes count as a clear refusal of the batch.
+            // Only an invalid parameter (400) or a failed handler (500) is a clear refusal.
             Err(BridgeError::Refused { code, .. }) => !matches!(code, 400 | 500),
             Err(_) => true,
         };

@@ -37,11 +37,11 @@ use crate::{
 };
 
 /// The pause after reading the lists is so many times as long as the read.
-const LISTING_SHARE: u32 = 20;
+const PAUSE_FACTOR: u32 = 20;
 /// The resync reads `rate / RESYNC_SHARE` items per second.
 const RESYNC_SHARE: u32 = 100;
-/// Replaces [`LISTING_SHARE`] during the first copy and after a failure.
-const URGENT_LISTING_SHARE: u32 = 4;
+/// Replaces [`PAUSE_FACTOR`] during the first copy and after a failure.
+const URGENT_PAUSE_FACTOR: u32 = 4;
 /// How often a failed read of the lists is repeated before the session ends.
 const LISTING_RETRIES: u32 = 5;
 
@@ -74,7 +74,7 @@ impl PushedItem {
         if self.reach_protection_threshold == Some(true) {
             return None;
         }
-        Some(PushDigest::default().with(self.hosts.as_ref()?))
+        Some(PushDigest::default().with_instances(self.hosts.as_ref()?))
     }
 
     /// The name of a pushed config. None if it is incomplete or illegal.
@@ -101,10 +101,10 @@ struct SharedQueue {
 }
 
 impl SharedQueue {
-    /// Queues an item and wakes the reader. With `changed`, the time of an announced change, the
+    /// Queues an item and wakes the reader. With `announced_at`, the time of a notice, the
     /// item is read before the backlog.
-    fn add(&self, item: &SourceItem, changed: Option<Tick>) {
-        self.queue.lock().add(item, changed);
+    fn add(&self, item: &SourceItem, announced_at: Option<Tick>) {
+        self.queue.lock().add(item, announced_at);
         self.wake.notify_one();
     }
 
@@ -118,7 +118,7 @@ impl SharedQueue {
         if let Some(service) = &push.service_info {
             if let Some(names) = service.group_and_name() {
                 let digest = service.digest();
-                self.queue.lock().pushed(&names, digest, now);
+                self.queue.lock().on_push(&names, digest, now);
                 self.wake.notify_one();
             }
         } else if let Some(key) = push.config_key() {
@@ -140,14 +140,15 @@ struct NacosMirror<'a> {
     /// Whether the queue has had the items of all namespaces.
     is_listed: AtomicBool,
     /// Whether the last attempt to read the lists has succeeded.
-    lists_work: AtomicBool,
+    last_listing_succeeded: AtomicBool,
 }
 
-/// The pause after reading the lists: `share` times as long as the read `took`, from 1 to 60 s, to
-/// limit the load on Nacos. `before` remembers the previous read. The faster of both counts, so
-/// that one slow read does not hide new services for a minute.
-fn list_pause(took: Duration, before: &mut Duration, share: u32) -> Duration {
-    (took.min(std::mem::replace(before, took)) * share).clamp(CHECK_INTERVAL, 60 * CHECK_INTERVAL)
+/// The pause after reading the lists: `pause_factor` times as long as the read `took`, from 1 to 60
+/// s, to limit the load on Nacos. `before` remembers the previous read. The faster of both counts,
+/// so that one slow read does not hide new services for a minute.
+fn list_pause(took: Duration, before: &mut Duration, pause_factor: u32) -> Duration {
+    (took.min(std::mem::replace(before, took)) * pause_factor)
+        .clamp(CHECK_INTERVAL, 60 * CHECK_INTERVAL)
 }
 
 /// Mirrors Nacos into Roster from one server, and moves on to the next after each failure. Never
@@ -171,14 +172,14 @@ async fn follow(task: &BridgeTask, migration: &Migration, url: &str) -> SessionE
     let queue = shared.clone();
     let on_push = Box::new(move |body: &[u8]| queue.receive(runtime.clock().tick(), body));
     let nacos = NacosConnection::open(server, on_push).await?;
-    task.reset();
+    task.begin_full_copy();
 
     let mirror = NacosMirror {
         session: MigrationSession::new(task, migration, nacos, SessionMode::Follow),
         shared,
         is_scanned: AtomicBool::new(!needs_scan),
         is_listed: AtomicBool::new(false),
-        lists_work: AtomicBool::new(false),
+        last_listing_succeeded: AtomicBool::new(false),
     };
     let loops = [
         mirror.check_connection().boxed(),
@@ -201,12 +202,12 @@ impl NacosMirror<'_> {
         loop {
             self.session.nacos.beat().await?;
             let is_complete = self.note_progress();
-            if !self.lists_work.load(Relaxed) {
+            if !self.last_listing_succeeded.load(Relaxed) {
                 continue;
             }
 
             if is_complete {
-                task.confirm().await;
+                task.confirm_full_copy().await;
             } else {
                 task.record_contact();
             }
@@ -263,7 +264,7 @@ impl NacosMirror<'_> {
         let mut digest = None;
         let read = self
             .session
-            .synchronize(&item, summary.counts, state.changed, &mut digest)
+            .synchronize(&item, summary.counts, state.announced_at, &mut digest)
             .await;
         // A failed read must not remove the instances that were imported before.
         if read.is_err()
@@ -289,7 +290,7 @@ impl NacosMirror<'_> {
                 )));
             }
         }
-        task.record(item, differences);
+        task.set_differences(item, differences);
     }
 
     /// Subscribes to the changes of an item, or unsubscribes. For a config, `md5` is that of the
@@ -304,7 +305,9 @@ impl NacosMirror<'_> {
         match item {
             SourceItem::Service(key) => {
                 let body = json!({"subscribe": subscribe, "clusters": ""});
-                nacos.call_for("SubscribeServiceRequest", key, body).await
+                nacos
+                    .call_for_service("SubscribeServiceRequest", key, body)
+                    .await
             }
             SourceItem::Config(key) => nacos.listen(key, md5, subscribe).await,
             SourceItem::Namespaces | SourceItem::Accounts => Ok(()),
@@ -333,19 +336,25 @@ impl NacosMirror<'_> {
                 Ok(()) => failures = 0,
                 Err(error) if failures == LISTING_RETRIES => return Err(error),
                 Err(error) => {
-                    self.session.task.fail(&error);
+                    self.session.task.record_error(&error);
                     failures += 1;
                 }
             }
-            self.lists_work.store(failures == 0, Relaxed);
+            self.last_listing_succeeded.store(failures == 0, Relaxed);
 
+            // Listing is urgent after a failure, and until the first full copy is complete.
             let is_routine = failures == 0 && self.note_progress();
-            let share = if is_routine {
-                LISTING_SHARE
+            let pause_factor = if is_routine {
+                PAUSE_FACTOR
             } else {
-                URGENT_LISTING_SHARE
+                URGENT_PAUSE_FACTOR
             };
-            sleep(list_pause(began.elapsed(), &mut last_duration, share)).await;
+            sleep(list_pause(
+                began.elapsed(),
+                &mut last_duration,
+                pause_factor,
+            ))
+            .await;
         }
     }
 
@@ -354,11 +363,11 @@ impl NacosMirror<'_> {
         // The listing is complete only if all namespaces were known before it began.
         let is_complete = self.is_scanned.load(Relaxed);
         let mut listing = self.session.list().await?;
-        for item in self.session.own_items() {
+        for item in self.session.items_in_roster() {
             listing.entry(item).or_default();
         }
 
-        self.shared.queue.lock().listed(listing);
+        self.shared.queue.lock().on_listing(listing);
         self.shared.wake.notify_one();
         self.is_listed.fetch_or(is_complete, Relaxed);
         Ok(())
@@ -402,7 +411,7 @@ impl NacosMirror<'_> {
         loop {
             let began = Instant::now();
             let clients = server.client_ids().await;
-            let pause = list_pause(began.elapsed(), &mut last_duration, LISTING_SHARE);
+            let pause = list_pause(began.elapsed(), &mut last_duration, PAUSE_FACTOR);
 
             let scanned = match clients {
                 Ok(clients) => self.scan_once(&mut progress, clients, pause).await,
@@ -413,7 +422,7 @@ impl NacosMirror<'_> {
                 let why = format!("namespaces that nobody created may be missing: {error}");
                 faults.push(BlockerKind::UncheckedData.because(why));
             }
-            self.session.task.record("clients", faults);
+            self.session.task.set_differences("clients", faults);
 
             self.is_scanned.store(true, Relaxed);
             sleep(pause).await;
@@ -446,7 +455,7 @@ impl NacosMirror<'_> {
     /// Nacos. Queues all configs whenever the direction is switched. Never completes.
     async fn watch_configs(&self) -> SessionEnd {
         let task = self.session.task;
-        let mut was_switched = self.session.is_switched();
+        let mut roster_owned_configs = self.session.roster_owns_configs();
         let mut configs = task.connections.config_watches().begin();
         configs.add_everything();
 
@@ -454,16 +463,17 @@ impl NacosMirror<'_> {
             let changed = tokio::time::timeout(CHECK_INTERVAL / 5, configs.changed())
                 .await
                 .unwrap_or_default();
-            let is_switched = self.session.is_switched();
-            if is_switched {
+            let roster_owns_configs = self.session.roster_owns_configs();
+            if roster_owns_configs {
                 for key in changed {
                     let item = SourceItem::Config(ConfigKey::clone(&key));
                     self.shared.add(&item, Some(task.now()));
                 }
             }
 
-            if is_switched != was_switched {
-                was_switched = is_switched;
+            // The direction of the copy has changed, so all configs go to the backlog.
+            if roster_owns_configs != roster_owned_configs {
+                roster_owned_configs = roster_owns_configs;
                 let items = self.shared.queue.lock().items();
                 for item in &items {
                     if let SourceItem::Config(_) = item {

@@ -3,7 +3,7 @@
 //!
 //! - `connection.rs` is gRPC. `catalog.rs`, `configs.rs`, `accounts.rs` and `clients.rs` know the
 //!   HTTP API of each version, and `responses.rs` has its JSON.
-//! - `session.rs` compares one service or config with Roster, and `follow.rs` decides when, with
+//! - `session/` compares one service or config with Roster, and `follow.rs` decides when, with
 //!   `queue.rs`.
 //! - `export.rs` registers Roster's instances in Nacos.
 //! - `check.rs` answers the commands of the operator. It changes nothing.
@@ -115,7 +115,7 @@ impl NacosServer {
 
     /// Connects to the first reachable server of the migration. Any other error, such as a wrong
     /// password, ends the search.
-    async fn any(mark: &str, migration: &Migration) -> Result<Self, BridgeError> {
+    async fn first_reachable(mark: &str, migration: &Migration) -> Result<Self, BridgeError> {
         let mut result = Err(BridgeError::Invalid("name an address of Nacos".into()));
         for url in &migration.remote.urls {
             result = Self::open(mark, migration, url, migration.rate).await;
@@ -165,7 +165,7 @@ impl NacosServer {
 
     /// Returns `since_3` for Nacos 3, which renamed most paths and parameters, and `before_3` for
     /// other servers.
-    fn pick<T>(&self, before_3: T, since_3: T) -> T {
+    fn by_version<T>(&self, before_3: T, since_3: T) -> T {
         if self.dialect == Dialect::Nacos3 {
             since_3
         } else {
@@ -176,7 +176,7 @@ impl NacosServer {
     /// Sends a GET request, and returns None if Nacos says that the resource does not exist. Only
     /// its exact codes and words count: proxies answer 404, too, and a broken database says that a
     /// table "does not exist".
-    async fn find<T: DeserializeOwned>(
+    async fn get_optional<T: DeserializeOwned>(
         &self,
         path: &str,
         params: &[(&str, &str)],
@@ -185,7 +185,7 @@ impl NacosServer {
         data.map(|data| parse(path, data)).transpose()
     }
 
-    /// The part of [`Self::find`] that is not generic.
+    /// The part of [`Self::get_optional`] that is not generic.
     async fn find_json(
         &self,
         path: &str,
@@ -205,7 +205,7 @@ impl NacosServer {
 
     /// Passes each entry of a paged list to `visit`, and returns the highest total that a page has
     /// reported. Stops at that total, because Nacos 2.5.1 repeats the last page for ever.
-    async fn pages<T: DeserializeOwned>(
+    async fn visit_pages<T: DeserializeOwned>(
         &self,
         path: &str,
         params: &[(&str, &str)],
@@ -268,7 +268,7 @@ fn unsupported(url: &str, what: &str) -> BridgeError {
 /// Returns the blocker `unchecked-data` if a paged list of `what` had fewer `distinct` entries than
 /// its `count`, and None otherwise. A change between two pages can cause that, so the next listing
 /// may be complete.
-fn skipped_entries(
+fn report_skipped_entries(
     what: &str,
     namespace: &str,
     distinct: usize,

@@ -54,7 +54,7 @@ pub(super) struct ItemState {
     /// Whether Nacos announces its changes.
     pub(super) is_subscribed: bool,
     /// Since when a change waits.
-    pub(super) changed: Option<Tick>,
+    pub(super) announced_at: Option<Tick>,
     /// Whether neither side names it any more. It is forgotten after a read that leaves it
     /// unsubscribed.
     pub(super) is_obsolete: bool,
@@ -62,9 +62,9 @@ pub(super) struct ItemState {
     digest: Option<PushDigest>,
     was_pushed: bool,
     /// The first push, if it came during a read.
-    early_push: Option<(PushDigest, Tick)>,
+    push_during_read: Option<(PushDigest, Tick)>,
     is_due: bool,
-    is_running: bool,
+    is_being_read: bool,
     failures: u32,
 }
 
@@ -117,10 +117,10 @@ impl ReadQueue {
         self.backlog.is_empty()
     }
 
-    /// Queues an item for reading, at most once, and returns its state. With `changed`, the time of
-    /// an announced change, it goes before the backlog. An item that is being read is queued when
+    /// Queues an item for reading, at most once, and returns its state. With `announced_at`, the
+    /// time of a notice, it goes before the backlog. An item that is being read is queued when
     /// that read ends.
-    pub(super) fn add(&mut self, item: &SourceItem, changed: Option<Tick>) -> &mut ItemState {
+    pub(super) fn add(&mut self, item: &SourceItem, announced_at: Option<Tick>) -> &mut ItemState {
         let state = match self.items.entry(item.clone()) {
             Entry::Occupied(entry) => entry.into_mut(),
             Entry::Vacant(entry) => {
@@ -136,9 +136,9 @@ impl ReadQueue {
             }
         };
 
-        let is_already_urgent = state.changed.is_some();
-        if !state.is_running && !is_already_urgent {
-            if changed.is_some() {
+        let is_already_urgent = state.announced_at.is_some();
+        if !state.is_being_read && !is_already_urgent {
+            if announced_at.is_some() {
                 self.backlog.remove(item);
                 self.urgent.push_back(item.clone());
             } else {
@@ -148,14 +148,14 @@ impl ReadQueue {
 
         state.is_due = true;
         // Keep the time of the earliest change, because the reported delay counts from it.
-        state.changed = state.changed.or(changed);
+        state.announced_at = state.announced_at.or(announced_at);
         state
     }
 
     /// Queues the services with this group and name after a push, in all namespaces. The first push
     /// of a service only answers the subscription, and is ignored if `digest` matches what was
     /// read. Otherwise the first copy would read each service twice.
-    pub(super) fn pushed(
+    pub(super) fn on_push(
         &mut self,
         names: &(CompactString, CompactString),
         digest: Option<PushDigest>,
@@ -169,9 +169,9 @@ impl ReadQueue {
             state.was_pushed = true;
 
             if is_first && let Some(digest) = digest {
-                if state.is_running {
+                if state.is_being_read {
                     // The push is compared when the read ends.
-                    state.early_push = Some((digest, now));
+                    state.push_during_read = Some((digest, now));
                     continue;
                 }
                 if state.digest == Some(digest) {
@@ -184,7 +184,7 @@ impl ReadQueue {
 
     /// Compares a new listing of both sides with the known items, and queues the items that are
     /// new, changed or gone, or whose last read has failed.
-    pub(super) fn listed(&mut self, listing: SourceListing) {
+    pub(super) fn on_listing(&mut self, listing: SourceListing) {
         let gone: Vec<SourceItem> = self
             .items
             .keys()
@@ -221,9 +221,9 @@ impl ReadQueue {
         })?;
         let state = self.items.get_mut(&item)?;
         let before = state.clone();
-        state.is_running = true;
+        state.is_being_read = true;
         state.is_due = false;
-        state.changed = None;
+        state.announced_at = None;
         Some((item, before))
     }
 
@@ -237,17 +237,17 @@ impl ReadQueue {
         let Some(state) = self.items.get_mut(item) else {
             return;
         };
-        state.is_running = false;
+        state.is_being_read = false;
         state.is_subscribed = outcome.is_subscribed;
         state.digest = outcome.digest;
 
         // A push during the read is a change, unless the read has found the same instances.
-        let early_push = state.early_push.take();
-        if let Some((pushed, at)) = early_push
+        let push_during_read = state.push_during_read.take();
+        if let Some((pushed, at)) = push_during_read
             && Some(pushed) != outcome.digest
         {
             state.is_due = true;
-            state.changed = Some(at);
+            state.announced_at = Some(at);
         }
 
         state.failures = if outcome.has_failed {
@@ -268,8 +268,8 @@ impl ReadQueue {
 
         // The first retry does not wait for the next list, which may be a minute away.
         if state.is_due || state.failures == 1 {
-            let changed = state.changed.take();
-            self.add(item, changed);
+            let announced_at = state.announced_at.take();
+            self.add(item, announced_at);
         } else if state.is_obsolete && !state.is_subscribed {
             self.forget(item);
         }
@@ -304,8 +304,8 @@ mod tests {
         let item = SourceItem::Service(Arc::new(
             ServiceKey::new("public", "shop", "orders").expect("a legal name"),
         ));
-        let [same, other] =
-            [1, 2].map(|weight| Some(PushDigest::default().with(&[json!({"weight": weight})])));
+        let [same, other] = [1, 2]
+            .map(|weight| Some(PushDigest::default().with_instances(&[json!({"weight": weight})])));
         for pushes in [vec![same], vec![other], vec![None], vec![same, same]] {
             for early in 0..=pushes.len() {
                 let (mut queue, names) = (ReadQueue::default(), ("shop".into(), "orders".into()));
@@ -313,7 +313,7 @@ mod tests {
                 assert!(queue.begin(false).is_some());
                 pushes[..early]
                     .iter()
-                    .for_each(|digest| queue.pushed(&names, *digest, Tick::default()));
+                    .for_each(|digest| queue.on_push(&names, *digest, Tick::default()));
                 let outcome = ReadOutcome {
                     digest: same,
                     is_subscribed: true,
@@ -322,7 +322,7 @@ mod tests {
                 queue.finish_read(&item, outcome);
                 pushes[early..]
                     .iter()
-                    .for_each(|digest| queue.pushed(&names, *digest, Tick::default()));
+                    .for_each(|digest| queue.on_push(&names, *digest, Tick::default()));
                 assert_eq!(
                     queue.begin(true).is_none(),
                     pushes == [same],

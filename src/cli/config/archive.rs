@@ -17,7 +17,7 @@ use roster_schema::{
 use serde_json::{Value, json};
 
 use super::sql_dump;
-use crate::{ApiArgs, client::download, name_of, namespace, printable, row, table};
+use crate::{ApiArgs, client::download, namespace, printable, row, table, variant_name};
 
 /// The export of the Nacos API. Nodes serve it without a context path too, so the command need not
 /// know the context path.
@@ -159,7 +159,7 @@ fn read_zip(bytes: &[u8], namespace: &str) -> anyhow::Result<ImportContent> {
 /// Splits sorted configs into parts that are uploaded as one zip file each. A part has configs of
 /// only one namespace, and stays below a node's size limit for requests in Base64, even if it does
 /// not compress at all.
-fn parts(configs: &[Config]) -> impl Iterator<Item = &[Config]> {
+fn split_into_requests(configs: &[Config]) -> impl Iterator<Item = &[Config]> {
     /// More than the names and attributes of a config take in a zip.
     const OVERHEAD: usize = 4 << 10;
     let mut bytes = 0;
@@ -252,7 +252,7 @@ impl ImportArgs {
             let action = ImportAction::of(stored_md5.copied(), &config.md5, overwrite);
 
             table.add_row(row(&[
-                &name_of(&action),
+                &variant_name(&action),
                 key,
                 &config.attributes.format.name(),
                 &config.content.len(),
@@ -286,7 +286,7 @@ impl ImportArgs {
         let total = content.configs.len();
         let mut imported = 0;
         let mut skipped = Vec::new();
-        for part in parts(&content.configs) {
+        for part in split_into_requests(&content.configs) {
             let request = ImportRequest {
                 namespace: part[0].key.namespace.clone(),
                 content: BASE64_STANDARD.encode(archive::write(part, IndexFormat::Yaml)?),
@@ -340,7 +340,7 @@ mod tests {
         ];
         configs[70].key = key("b");
         assert_eq!(
-            Vec::from_iter(parts(&configs).map(<[_]>::len)),
+            Vec::from_iter(split_into_requests(&configs).map(<[_]>::len)),
             [10, 10, 10, 10, 10, 10, 10, 1]
         );
     }

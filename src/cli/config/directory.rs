@@ -66,7 +66,7 @@ struct PlannedChange {
     /// The content of the file. None if there is none.
     content: Option<String>,
     /// The MD5 of the config in the cluster. Empty if the config does not exist.
-    md5: String,
+    stored_md5: String,
     format: ConfigFormat,
     /// Whether a plug-in of the clients has encrypted the config in the cluster.
     is_encrypted: bool,
@@ -79,14 +79,14 @@ impl PlannedChange {
             format: ConfigFormat::of_file(&key.id),
             key,
             content,
-            md5: String::new(),
+            stored_md5: String::new(),
             is_encrypted: false,
         };
 
         if let Some(stored) = stored {
             let stored_format = ConfigFormat::named(&stored.format).unwrap_or_default();
             change.format = stored_format.or(change.format);
-            change.md5 = stored.md5.to_string();
+            change.stored_md5 = stored.md5.to_string();
             change.is_encrypted = change.key.is_cipher() && stored.has_data_key;
         }
         change
@@ -123,7 +123,7 @@ impl PlannedChange {
     fn action(&self) -> &'static str {
         match self.content {
             None => "remove",
-            Some(_) if self.md5.is_empty() => "create",
+            Some(_) if self.stored_md5.is_empty() => "create",
             Some(_) => "change",
         }
     }
@@ -165,8 +165,8 @@ fn entries(dir: &Path) -> anyhow::Result<Vec<(String, PathBuf)>> {
     Ok(named.filter(|(name, _)| !name.starts_with('.')).collect())
 }
 
-/// Reads what [`remember`] has saved. `None` if there is no such file.
-fn recall(file: &Path) -> anyhow::Result<Option<SeenContents>> {
+/// Reads what [`save_seen`] has saved. `None` if there is no such file.
+fn load_seen(file: &Path) -> anyhow::Result<Option<SeenContents>> {
     let Ok(bytes) = fs::read(file) else {
         return Ok(None);
     };
@@ -190,7 +190,7 @@ fn check_changes(
         if let Some(seen) = seen {
             let seen_md5 = seen.get(&path).map(String::as_str).unwrap_or_default();
             ensure!(
-                seen_md5 == change.md5,
+                seen_md5 == change.stored_md5,
                 "nothing was changed: {path} is not as the last diff or apply here saw it; run \
                  `roster config diff`"
             );
@@ -201,7 +201,7 @@ fn check_changes(
 
 /// Saves the MD5 of each config in `file`, so that the next `apply` notices changes by others. Adds
 /// a `.gitignore` beside it. A failure is only a warning.
-fn remember(file: &Path, seen: &SeenContents) {
+fn save_seen(file: &Path, seen: &SeenContents) {
     let written = fs::create_dir_all(file.with_file_name(""))
         .and_then(|()| fs::write(file.with_file_name(".gitignore"), "*\n"))
         .and_then(|()| fs::write(file, json!(seen).to_string()));
@@ -281,8 +281,8 @@ impl DirectoryArgs {
         for (key, content) in wanted.configs {
             let version = stored.get(&key);
             let change = PlannedChange::new(key, content, version);
-            plan.md5s.insert(change.path(), change.md5.clone());
-            if change.new_md5() != change.md5 {
+            plan.md5s.insert(change.path(), change.stored_md5.clone());
+            if change.new_md5() != change.stored_md5 {
                 plan.changes.push(change);
             }
         }
@@ -291,7 +291,7 @@ impl DirectoryArgs {
 
     /// Reads the content that a change replaces. Empty for a new config.
     async fn stored_content(&self, change: &PlannedChange) -> anyhow::Result<String> {
-        if change.md5.is_empty() {
+        if change.stored_md5.is_empty() {
             return Ok(String::new());
         }
 
@@ -325,7 +325,11 @@ impl DirectoryArgs {
         for change in &plan.changes {
             let before = self.stored_content(change).await?;
             let diff = compare(&before, change.content.as_deref().unwrap_or_default());
-            let problem = change.check(false).err().map(|error| error.to_string());
+            let skip_syntax = false;
+            let problem = change
+                .check(skip_syntax)
+                .err()
+                .map(|error| error.to_string());
 
             let mut heading = format!("{} {}", change.action(), change.path());
             if let Some(problem) = &problem {
@@ -343,7 +347,7 @@ impl DirectoryArgs {
             sections.push("no differences".into());
         }
 
-        remember(&self.seen_file().await?, &plan.md5s);
+        save_seen(&self.seen_file().await?, &plan.md5s);
         self.target.report(&json, &sections.join("\n\n"))?;
         Ok(success_if(plan.changes.is_empty()))
     }
@@ -358,13 +362,13 @@ impl DirectoryArgs {
     ) -> anyhow::Result<ExitCode> {
         let DirectoryPlan { changes, mut md5s } = self.plan().await?;
         let seen_file = self.seen_file().await?;
-        check_changes(&changes, recall(&seen_file)?.as_ref(), skip_check)?;
+        check_changes(&changes, load_seen(&seen_file)?.as_ref(), skip_check)?;
 
         let mut done = Vec::new();
         for change in &changes {
             if let Err(error) = self.send(change, &options.message).await {
                 // The next `apply` must not take the changes so far for somebody else's.
-                remember(&seen_file, &md5s);
+                save_seen(&seen_file, &md5s);
                 return Err(error.context(format!(
                     "{} of {} changes were made, but not {}",
                     done.len(),
@@ -376,7 +380,7 @@ impl DirectoryArgs {
             // The `d` makes the past tense: created, changed, removed.
             done.push(format!("{}d {}", change.action(), change.path()));
         }
-        remember(&seen_file, &md5s);
+        save_seen(&seen_file, &md5s);
 
         let text = if done.is_empty() {
             "nothing to do".into()
@@ -399,8 +403,9 @@ impl DirectoryArgs {
             let request = PublishRequest {
                 config: change.reference(),
                 content: content.clone(),
-                expected_md5: Some(change.md5.as_str().into()),
+                expected_md5: Some(change.stored_md5.as_str().into()),
                 message: message.into(),
+                // `check_changes` has checked the syntax, unless the operator opted out.
                 skip_check: true,
                 ..Default::default()
             };
@@ -410,7 +415,7 @@ impl DirectoryArgs {
         } else {
             let params = RemoveConfigParams {
                 config: change.reference(),
-                expected_md5: change.md5.as_str().into(),
+                expected_md5: change.stored_md5.as_str().into(),
                 message: message.into(),
                 ..Default::default()
             };

@@ -10,7 +10,7 @@ use roster_schema::{
 use tokio::time::{Instant, sleep};
 
 use super::ConfigArgs;
-use crate::{ApiArgs, row, say_missing, table};
+use crate::{ApiArgs, row, table, warn_of_missing_nodes};
 
 /// Pause between two questions to the node.
 const PAUSE: Duration = Duration::from_millis(100);
@@ -64,13 +64,13 @@ impl PollingClients {
 impl WaitOption {
     /// With `--wait`, polls until all nodes that are not down report that the listeners of these
     /// configs have their content. After `--timeout` it names those that do not, and the exit code
-    /// is a failure. With `published`, the MD5 of a new content, it also says if only some
+    /// is a failure. With `published_md5`, the MD5 of a new content, it also says if only some
     /// listeners get that content.
     pub(super) async fn until_delivered(
         &self,
         target: &ApiArgs,
         configs: &[ConfigReference],
-        published: Option<&str>,
+        published_md5: Option<&str>,
     ) -> anyhow::Result<ExitCode> {
         if !self.wait {
             return Ok(ExitCode::SUCCESS);
@@ -93,7 +93,7 @@ impl WaitOption {
                     && list.silent_nodes.is_empty();
 
                 if is_delivered {
-                    say_delivered(&config.data_id, &list, published);
+                    say_delivered(&config.data_id, &list, published_md5);
                 } else if Instant::now() < deadline {
                     still_pending.push((config, polling));
                 } else {
@@ -119,14 +119,14 @@ async fn fetch_listeners(
 }
 
 /// Says that all listeners of a config are up to date. During a gray release, only some of them
-/// have the content with the MD5 `published`.
-fn say_delivered(name: &str, list: &ConfigListenerList, published: Option<&str>) {
+/// have the content with the MD5 `published_md5`.
+fn say_delivered(name: &str, list: &ConfigListenerList, published_md5: Option<&str>) {
     let total = list.listeners.len();
     say(format_args!(
         "{name}: {total} of {total} listeners have their content"
     ));
 
-    if let Some(md5) = published {
+    if let Some(md5) = published_md5 {
         let reached = list.listeners.iter().filter(|listener| listener.md5 == md5);
         let count = reached.count();
         if count < total {
@@ -135,7 +135,7 @@ fn say_delivered(name: &str, list: &ConfigListenerList, published: Option<&str>)
             ));
         }
     }
-    say_missing(&list.silent_nodes, &list.down_nodes);
+    warn_of_missing_nodes(&list.silent_nodes, &list.down_nodes);
 }
 
 /// Names the listeners of a config that are outdated, or have `vanished` after a notification.
@@ -149,7 +149,7 @@ fn say_undelivered(name: &str, list: &ConfigListenerList, vanished: &[ConfigList
         list.listeners.len() + vanished.len(),
         format_listeners(&behind)
     ));
-    say_missing(&list.silent_nodes, &list.down_nodes);
+    warn_of_missing_nodes(&list.silent_nodes, &list.down_nodes);
 }
 
 /// Formats listeners as a table, with whether each has the current content.
@@ -178,7 +178,7 @@ fn format_listeners(listeners: &[ConfigListenerEntry]) -> String {
 /// its current content. Warns if some nodes did not answer.
 pub(super) async fn show(config: &ConfigArgs) -> anyhow::Result<ExitCode> {
     let answer = fetch_listeners(&config.target, config.reference()).await?;
-    say_missing(&answer.silent_nodes, &answer.down_nodes);
+    warn_of_missing_nodes(&answer.silent_nodes, &answer.down_nodes);
     config
         .target
         .report(&answer, &format_listeners(&answer.listeners))

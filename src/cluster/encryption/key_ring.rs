@@ -9,7 +9,7 @@ use std::{
 };
 
 use base64::prelude::{BASE64_STANDARD, Engine};
-use roster_platform::files::{copy_owner, create_only_private_files};
+use roster_platform::files::{copy_owner, set_private_umask};
 use roster_runtime::durable;
 use thiserror::Error;
 
@@ -120,7 +120,7 @@ impl KeyRing {
     /// Writes a key file atomically. A new file is private, and an existing one keeps its owner and
     /// its permissions.
     fn replace_file(path: &Path, text: &str) -> io::Result<()> {
-        create_only_private_files();
+        set_private_umask();
         let mut file = fs::File::create(durable::beside(path))?;
         if path.try_exists()? {
             copy_owner(path, &file)?;

@@ -58,7 +58,7 @@ where
         }
     });
 
-    // There is always room for one more handshake, which ends another one.
+    // One more than the limit, so that a new handshake can start and evict a running one.
     handshakes
         .buffer_unordered(HANDSHAKES + 1)
         .filter_map(ready)

@@ -244,7 +244,7 @@ impl NodeCredentials {
         let caller = self.hello()?;
         send(&mut socket, Step::Hello(caller.clone())).await?;
         let listener = receive_hello(&mut socket).await?;
-        let node = self.check(&listener)?;
+        let node = self.check_hello(&listener)?;
 
         // Both sides prove that they have the secret, the caller first.
         let hellos = Hellos { caller, listener };
@@ -306,7 +306,7 @@ impl NodeCredentials {
     {
         let caller = receive_hello(socket).await?;
         check_caller_certificate(socket)?;
-        let node = self.check(&caller)?;
+        let node = self.check_hello(&caller)?;
         let listener = self.hello()?;
         send(socket, Step::Hello(listener.clone())).await?;
 
@@ -350,7 +350,7 @@ impl NodeCredentials {
     ///
     /// The version comes first, because the other fields may mean something else in another
     /// version.
-    fn check(&self, hello: &Bytes) -> Result<RemoteNode, HandshakeError> {
+    fn check_hello(&self, hello: &Bytes) -> Result<RemoteNode, HandshakeError> {
         if self.unprotected {
             return Err(HandshakeError::Unprotected);
         }

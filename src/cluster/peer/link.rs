@@ -108,7 +108,7 @@ pub(super) struct PeerLink {
     known: Mutex<Option<Incarnation>>,
     up: Mutex<Option<OpenStream>>,
     /// Notified when the member connects to this node. Then it is up and can be dialled at once.
-    called: Notify,
+    redial: Notify,
     logged: LoggedOnce,
     /// Why the last handshake failed, if one side refused the other.
     pub(super) refusal: Mutex<Option<String>>,
@@ -142,7 +142,7 @@ impl PeerLink {
             endpoint,
             known,
             up,
-            called: Notify::new(),
+            redial: Notify::new(),
             logged: LoggedOnce::default(),
             refusal: Mutex::default(),
             is_foreign: AtomicBool::new(false),
@@ -151,7 +151,7 @@ impl PeerLink {
 
     /// Sets the metric of this link to NaN, which says that the member was removed. Does not close
     /// the stream.
-    pub(super) fn forget(&self) {
+    pub(super) fn report_removed(&self) {
         self.set_link_metric(f64::NAN);
     }
 
@@ -199,9 +199,9 @@ impl PeerLink {
 
     /// Tells this link that its member has connected to this node, and so is up. If the link waits
     /// before its next attempt to dial, it dials at once.
-    pub(super) fn called(&self) {
+    pub(super) fn redial_if_down(&self) {
         if self.peer().is_none() {
-            self.called.notify_waiters();
+            self.redial.notify_waiters();
         }
     }
 
@@ -235,7 +235,7 @@ impl PeerLink {
             tracing::debug!(%error, ?pause, "the link is down");
 
             // Retry at once if the member connects to this node.
-            let _ = timeout(pause, self.called.notified()).await;
+            let _ = timeout(pause, self.redial.notified()).await;
             pause = LONGEST_PAUSE.min(pause * 2);
         }
     }

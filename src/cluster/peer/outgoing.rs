@@ -33,7 +33,7 @@ const MAX_BYTES: usize = 2 * MESSAGE_BYTES;
 pub(super) struct Queue {
     messages: mpsc::Sender<QueuedMessages>,
     bytes: Arc<AtomicUsize>,
-    cut: CancellationToken,
+    close_signal: CancellationToken,
 }
 
 /// The end of the queue that the gRPC stream reads. Encodes each message when it is sent.
@@ -42,12 +42,12 @@ pub(super) struct OutgoingStream {
     peer: CompactString,
     messages: mpsc::Receiver<QueuedMessages>,
     bytes: Arc<AtomicUsize>,
-    cut: CancellationToken,
+    close_signal: CancellationToken,
 }
 
 struct QueuedMessages {
     message: Message,
-    weight: usize,
+    estimated_bytes: usize,
 }
 
 /// Why a message was not queued.
@@ -60,22 +60,22 @@ pub(super) enum DropReason {
 }
 
 /// Creates both ends of the bounded queue of messages to the member at `peer`: the end for adding
-/// messages, and the stream that gRPC sends. Cancelling `cut` ends the stream. The queue cancels
-/// `cut` itself when it is full.
-pub(super) fn queue(peer: &str, cut: CancellationToken) -> (Queue, OutgoingStream) {
+/// messages, and the stream that gRPC sends. Cancelling `close_signal` ends the stream. The queue
+/// cancels `close_signal` itself when it is full.
+pub(super) fn queue(peer: &str, close_signal: CancellationToken) -> (Queue, OutgoingStream) {
     let (sender, receiver) = mpsc::channel(MAX_MESSAGES);
     let bytes = Arc::<AtomicUsize>::default();
     (
         Queue {
             messages: sender,
             bytes: bytes.clone(),
-            cut: cut.clone(),
+            close_signal: close_signal.clone(),
         },
         OutgoingStream {
             peer: peer.into(),
             messages: receiver,
             bytes,
-            cut,
+            close_signal,
         },
     )
 }
@@ -84,26 +84,29 @@ impl Queue {
     /// Queues a message without waiting. If the queue is full, the stream is ended, so that the
     /// receiver notices the loss.
     pub(super) fn offer(&self, message: Message) -> Result<(), DropReason> {
-        if self.cut.is_cancelled() {
+        if self.close_signal.is_cancelled() {
             return Err(DropReason::Ended);
         }
 
         let offered = self.try_push(message);
         if offered.is_err() {
-            self.cut.cancel();
+            self.close_signal.cancel();
         }
         offered
     }
 
     /// Adds a message, unless that would exceed a limit of the queue.
     fn try_push(&self, message: Message) -> Result<(), DropReason> {
-        let weight = weight(&message);
-        let waiting = self.bytes.fetch_add(weight, Relaxed);
-        if waiting > 0 && waiting + weight > MAX_BYTES {
+        let estimated_bytes = estimate_bytes(&message);
+        let waiting = self.bytes.fetch_add(estimated_bytes, Relaxed);
+        if waiting > 0 && waiting + estimated_bytes > MAX_BYTES {
             return Err(DropReason::Full);
         }
 
-        match self.messages.try_send(QueuedMessages { message, weight }) {
+        match self.messages.try_send(QueuedMessages {
+            message,
+            estimated_bytes,
+        }) {
             Ok(()) => Ok(()),
             Err(mpsc::error::TrySendError::Full(_)) => Err(DropReason::Full),
             Err(mpsc::error::TrySendError::Closed(_)) => Err(DropReason::Ended),
@@ -115,8 +118,8 @@ impl Stream for OutgoingStream {
     type Item = proto::Frame;
 
     /// Encodes the next queued message, and counts it in the metrics. A message above the size
-    /// limit is logged and skipped. The stream ends once `cut` is cancelled, even if messages still
-    /// wait.
+    /// limit is logged and skipped. The stream ends once `close_signal` is cancelled, even if
+    /// messages still wait.
     fn poll_next(
         mut self: Pin<&mut Self>,
         context: &mut Context<'_>,
@@ -124,14 +127,18 @@ impl Stream for OutgoingStream {
         loop {
             // Cancelling wakes nobody. That is not needed: a full queue always has a next message
             // to wake the reader.
-            if self.cut.is_cancelled() {
+            if self.close_signal.is_cancelled() {
                 return Poll::Ready(None);
             }
             let next = ready!(self.messages.poll_recv(context));
-            let Some(QueuedMessages { message, weight }) = next else {
+            let Some(QueuedMessages {
+                message,
+                estimated_bytes,
+            }) = next
+            else {
                 return Poll::Ready(None);
             };
-            self.bytes.fetch_sub(weight, Relaxed);
+            self.bytes.fetch_sub(estimated_bytes, Relaxed);
 
             let frame = encode(&message);
             let bytes = frame.encoded_len();
@@ -144,7 +151,7 @@ impl Stream for OutgoingStream {
                 return Poll::Ready(Some(frame));
             }
 
-            dropped("oversized");
+            count_dropped("oversized");
             tracing::error!(
                 bytes,
                 "dropped a message to a member: it is longer than the limit"
@@ -171,12 +178,12 @@ pub(super) fn trace_message(action: &str, peer: &str, message: &Message) {
 }
 
 /// Increments the metric of dropped messages between nodes, with `reason` as its label.
-pub(super) fn dropped(reason: &'static str) {
+pub(super) fn count_dropped(reason: &'static str) {
     ::metrics::counter!(names::PEER_DROPPED, "reason" => reason).increment(1);
 }
 
 /// Estimates the size of a message in bytes without encoding it, for the byte limit of the queue.
-fn weight(message: &Message) -> usize {
+fn estimate_bytes(message: &Message) -> usize {
     const SMALL: usize = 64;
     SMALL
         + match message {
@@ -224,15 +231,15 @@ mod tests {
 
     #[tokio::test]
     async fn a_full_queue_ends_the_stream() {
-        let cut = CancellationToken::new();
-        let (queue, mut outgoing) = queue("n2:8848", cut.clone());
+        let close_signal = CancellationToken::new();
+        let (queue, mut outgoing) = queue("n2:8848", close_signal.clone());
         for number in 0..MAX_MESSAGES as u64 {
             assert_eq!(queue.offer(taken(number)), Ok(()));
         }
         assert_eq!(outgoing.next().await, Some(encode(&taken(0))));
         assert_eq!(queue.offer(taken(64)), Ok(()), "there is room again");
         assert_eq!(queue.offer(taken(65)), Err(DropReason::Full));
-        assert!(cut.is_cancelled());
+        assert!(close_signal.is_cancelled());
         assert_eq!(outgoing.next().await, None, "nothing is sent behind a gap");
         assert_eq!(queue.offer(taken(66)), Err(DropReason::Ended));
     }

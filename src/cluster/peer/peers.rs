@@ -31,7 +31,7 @@ use crate::peer::{
     forward::{decode_answer, encode_write},
     handshake::{NodeCredentials, RemoteNode},
     link::{LinkError, PeerChannelClient, PeerLink, endpoint, feed_node},
-    outgoing::{DropReason, dropped},
+    outgoing::{DropReason, count_dropped},
 };
 
 /// The address of a member has the wrong form.
@@ -260,7 +260,7 @@ impl Peers {
         } else {
             tracing::trace!(%to, kind, reason, "dropped a message to a member");
         }
-        dropped(reason);
+        count_dropped(reason);
     }
 
     /// Forwards a write to `to`, the node that is responsible for the client, and waits up to
@@ -318,13 +318,13 @@ impl Peers {
     /// Tells the link to the member with this address or node id that the member has connected to
     /// this node. If the link has no stream, it dials at once instead of waiting for its next
     /// retry.
-    pub(super) fn called(&self, address: &str, incarnation: Incarnation) {
+    pub(super) fn redial_if_down(&self, address: &str, incarnation: Incarnation) {
         for link in self
             .links()
             .iter()
             .filter(|link| link.is_to(address, incarnation.node))
         {
-            link.called();
+            link.redial_if_down();
         }
     }
 
@@ -420,7 +420,7 @@ async fn stop_removed_links(
     }
 
     for task in &removed {
-        task.link.forget();
+        task.link.report_removed();
     }
 }
 

@@ -38,7 +38,7 @@ use crate::peer::{
     handshake::RemoteNode,
     link::feed_node,
     logged_once::LoggedOnce,
-    outgoing::{dropped, trace_message},
+    outgoing::{count_dropped, trace_message},
 };
 
 /// The maximum number of calls at the same time on one connection: the stream and forwarded writes.
@@ -166,7 +166,8 @@ impl Peer for PeerService {
             .streams
             .begin(caller.incarnation)
             .map_err(|refusal| refusal.status())?;
-        self.peers.called(&caller.address, caller.incarnation);
+        self.peers
+            .redial_if_down(&caller.address, caller.incarnation);
         tracing::debug!(peer = %caller.address, "a member opened its link to this node");
 
         let mut changes = self.peers.changes();
@@ -182,7 +183,7 @@ impl Peer for PeerService {
                 () = self.stopped.cancelled() => {
                     return Err(Status::unavailable("this node is stopping"));
                 }
-                () = stream.cut.cancelled() => {
+                () = stream.close_signal.cancelled() => {
                     return Err(Status::aborted("the same node has opened a newer stream"));
                 }
                 _ = changes.changed() => {
@@ -200,6 +201,7 @@ impl Peer for PeerService {
                 tracing::debug!(peer = %caller.address, "a member closed its link to this node");
                 return Ok(Response::new(proto::LinkEnd {}));
             };
+            // The frame is complete, so the count of bytes starts again for the next one.
             caller.received.store(0, Relaxed);
             self.receive(&caller, frame);
         }
@@ -262,7 +264,7 @@ impl PeerService {
         let message = match decode(frame) {
             Ok(message) => message,
             Err(illegal) => {
-                dropped("illegible");
+                count_dropped("illegible");
                 let problem = format!("{} {illegal}", caller.incarnation.node);
                 if self.illegible.is_new(&problem) {
                     tracing::warn!(%peer, %illegal, "cannot decode a message of a member");
@@ -298,7 +300,7 @@ struct IncomingStreams(Mutex<BTreeMap<NodeId, NewestStream>>);
 
 struct NewestStream {
     incarnation: Incarnation,
-    cut: CancellationToken,
+    close_signal: CancellationToken,
     /// Counts the streams of this node, as long as there is one.
     number: u64,
 }
@@ -308,7 +310,7 @@ struct IncomingGuard<'a> {
     streams: &'a IncomingStreams,
     node: NodeId,
     number: u64,
-    cut: CancellationToken,
+    close_signal: CancellationToken,
 }
 
 impl IncomingStreams {
@@ -321,14 +323,14 @@ impl IncomingStreams {
             if previous.incarnation.since > incarnation.since {
                 return Err(HandshakeError::Outlived(incarnation.node));
             }
-            previous.cut.cancel();
+            previous.close_signal.cancel();
             number = previous.number + 1;
         }
 
-        let cut = CancellationToken::new();
+        let close_signal = CancellationToken::new();
         let newest = NewestStream {
             incarnation,
-            cut: cut.clone(),
+            close_signal: close_signal.clone(),
             number,
         };
         streams.insert(incarnation.node, newest);
@@ -337,7 +339,7 @@ impl IncomingStreams {
             streams: self,
             node: incarnation.node,
             number,
-            cut,
+            close_signal,
         })
     }
 }

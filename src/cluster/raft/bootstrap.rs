@@ -164,7 +164,7 @@ impl Group {
         let in_largest_group =
             with_data.max_by_key(|other| (other.members.len(), !other.is_leaderless));
         if let Some(member) = in_largest_group {
-            self.recovery.found_group();
+            self.recovery.note_existing_group();
             return plan_join(member, &answers, running);
         }
 
@@ -226,7 +226,7 @@ impl Group {
     }
 
     /// Asks the node at `address` for its Raft status, on a new connection.
-    pub(super) async fn node_at(&self, address: &str) -> Result<NodeStatus, String> {
+    pub(super) async fn fetch_status(&self, address: &str) -> Result<NodeStatus, String> {
         let mut client = self
             .clients
             .connect(address)
@@ -464,8 +464,8 @@ fn plan_join(
     answers: &[NodeStatus],
     running: Option<&RunningRaft>,
 ) -> BootstrapStep {
-    // A seed may be a stray node with a group of its own. Only the operator knows which data
-    // counts, unless the largest group works.
+    // A seed may be a stray node with a group of its own. It is ignored if the group of `member`
+    // is larger and has a leader. Otherwise only the operator knows which data counts.
     for other in answers {
         let has_other_group =
             other.has_data && other.group().is_some() && other.group() != member.group();
@@ -542,4 +542,68 @@ fn decode_status(
         applied: answer.applied.map(Checkpoint::decode).unwrap_or_default(),
         contradicts: answer.contradicts,
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const ADDRESS: &str = "n1:8848";
+    const TOO_OLD: ClusterVersion = ClusterVersion(ClusterVersion::OLDEST.0 - 1);
+
+    /// The only member of a group whose data has `version`.
+    fn member(version: ClusterVersion) -> NodeStatus {
+        let answer = proto::StatusAnswer {
+            identity: Some(MemberIdentity { group: 7, id: 1 }.encode()),
+            node: Some(roster_wire::peer::encode_node(NodeId(1))),
+            has_data: true,
+            members: vec![1],
+            version: version.0,
+            newest_version: ClusterVersion::NEWEST.0,
+            ..proto::StatusAnswer::default()
+        };
+        decode_status(ADDRESS.into(), answer).expect("a complete answer")
+    }
+
+    /// Where a new node asks to join if `member` is its only seed, or why it waits.
+    fn join_address(member: &NodeStatus) -> Result<CompactString, String> {
+        match plan_join(member, std::slice::from_ref(member), None) {
+            BootstrapStep::Join(address) => Ok(address),
+            BootstrapStep::Wait(why) => Err(why),
+            BootstrapStep::Bootstrap(_) => panic!("a group exists already"),
+        }
+    }
+
+    #[test]
+    fn joins_a_new_group_and_one_with_a_supported_version() {
+        for version in [ClusterVersion::FIRST, ClusterVersion::OLDEST] {
+            assert_eq!(join_address(&member(version)), Ok(ADDRESS.into()));
+        }
+    }
+
+    #[test]
+    fn waits_if_the_data_of_the_group_is_too_old() {
+        let error = DataTooOld::check(TOO_OLD).expect_err("too old");
+        assert_eq!(
+            join_address(&member(TOO_OLD)),
+            Err(format!("cannot join {ADDRESS}: {error}"))
+        );
+    }
+
+    #[test]
+    fn waits_if_a_group_that_was_never_raised_has_old_binaries() {
+        let mut member = member(ClusterVersion::FIRST);
+        member.newest_version = TOO_OLD;
+
+        let why = join_address(&member).expect_err("waits");
+        assert!(why.contains(&format!("versions up to {TOO_OLD}")), "{why}");
+    }
+
+    #[test]
+    fn ignores_the_missing_version_of_a_node_where_raft_does_not_run() {
+        let mut member = member(ClusterVersion(0));
+        member.identity = None;
+
+        assert_eq!(join_address(&member), Ok(ADDRESS.into()));
+    }
 }

@@ -28,7 +28,7 @@ impl RunningRaft {
     ///
     /// `entries` are ids from the leader's log. `acknowledged` is the highest index that, according
     /// to the leader, this node has acknowledged.
-    pub(super) fn check_leader(
+    pub(super) fn agrees_with_leader_or_stop(
         &self,
         vote: Vote,
         mut entries: impl Iterator<Item = LogId>,
@@ -97,7 +97,7 @@ impl Group {
         let own = running.identity;
         let members = running.members();
         let committed = running.metrics().committed_membership_config;
-        let known_at = committed.log_id().map_or(0, |at| at.index);
+        let own_members_at = committed.log_id().map_or(0, |at| at.index);
 
         let mut addresses = running.other_addresses();
         addresses.extend(self.other_seeds(&members));
@@ -109,7 +109,8 @@ impl Group {
         // only here.
         let was_member = committed.get_node(&own.id).is_some();
         for other in &answers {
-            let has_newer_members = other.group() == Some(own.group) && other.members_at > known_at;
+            let has_newer_members =
+                other.group() == Some(own.group) && other.members_at > own_members_at;
             if was_member && has_newer_members && !other.members.contains(&own.id) {
                 // If a later member has this address, this directory is from before that member.
                 let reason = if other.addresses.contains(&self.address().into()) {
@@ -175,7 +176,7 @@ impl Group {
             .filter(|member| !foreign.contains(&member.address))
             .count();
         // `peers` names all nodes of a cluster. `join` only names some that were members once, so
-        // these count only if they object.
+        // these count only if they answer as another cluster.
         let other_seeds = self
             .other_seeds(members)
             .filter(|seed| self.bootstrap.is_initial_member || foreign.contains(seed));
@@ -227,11 +228,12 @@ fn compare_states(
         }
     }
 
+    // If a majority of the voters differs from this node, its own state is the wrong one.
     if differing.len() * 2 > members.voter_ids().count() {
         running.signals.stop(StopReason::Diverged);
     }
 
-    // Silence does not settle a dispute.
+    // A member that differed in the previous check, and does not answer now, still differs.
     for problem in previous {
         let GroupProblem::StatesDiffer(addresses) = problem else {
             continue;

@@ -27,14 +27,14 @@ const BATCH: usize = 256;
 impl Group {
     /// While this node leads, periodically proposes to remove the expired settings of services and
     /// instances from the Raft state. Never returns.
-    pub(super) async fn forget(&self, running: &RunningRaft) {
+    pub(super) async fn expire_settings_regularly(&self, running: &RunningRaft) {
         loop {
             tokio::time::sleep(PAUSE).await;
             if running
                 .leader()
                 .is_some_and(|(id, _)| id == running.identity.id)
             {
-                self.forget_unneeded(running).await;
+                self.remove_unneeded_settings(running).await;
             }
         }
     }
@@ -42,7 +42,7 @@ impl Group {
     /// Proposes to remove each operator's override that has ended because its instance was
     /// deregistered, unless it was set again since. Runs on every member, not only the leader, and
     /// retries failures. Never returns.
-    pub(super) async fn forget_ended(&self, running: &RunningRaft) {
+    pub(super) async fn remove_ended_overrides(&self, running: &RunningRaft) {
         loop {
             let ended = self.runtime.ended_overrides(BATCH).await;
 
@@ -76,7 +76,7 @@ impl Group {
 
     /// Scans all services once for expired settings, and proposes their removal in batches. Gives
     /// up at the first failure, because the next scan finds them again.
-    async fn forget_unneeded(&self, running: &RunningRaft) {
+    async fn remove_unneeded_settings(&self, running: &RunningRaft) {
         let mut after = None;
         loop {
             let (keys, next) = self.unneeded(after).await;

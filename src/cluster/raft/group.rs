@@ -130,7 +130,7 @@ pub(super) struct RunningRaft {
     pub(super) snapshots: Snapshots,
     pub(super) log: LogStore,
     /// When this node last accepted a message from a leader.
-    pub(super) followed: Mutex<Option<Instant>>,
+    pub(super) last_append_at: Mutex<Option<Instant>>,
     pub(super) signals: Arc<RaftSignals>,
     /// The main addresses whose nodes last answered as members of another group.
     pub(super) foreign_nodes: Mutex<BTreeSet<CompactString>>,
@@ -236,12 +236,12 @@ impl Group {
             dir: bootstrap.dir.join("store"),
             keys: bootstrap.keys.clone(),
         };
-        Self::with(runtime, peers, calls, Arc::new(medium), bootstrap, settings)
+        Self::from_parts(runtime, peers, calls, Arc::new(medium), bootstrap, settings)
     }
 
     /// Like [`Group::new`], but with another network (`calls`) and another disk (`medium`), for the
     /// simulation.
-    pub(super) fn with(
+    pub(super) fn from_parts(
         runtime: Arc<Runtime>,
         peers: Arc<Peers>,
         calls: Arc<dyn PeerDialer>,
@@ -352,7 +352,7 @@ impl Group {
 
     /// Whether Raft has failed on this node, or the group has removed the node. Neither ends while
     /// the process runs, so retrying a proposal is useless.
-    pub(super) fn is_out(&self) -> bool {
+    pub(super) fn is_broken_or_removed(&self) -> bool {
         matches!(
             self.participation(),
             Participation::Broken(_) | Participation::Removed
@@ -434,7 +434,7 @@ impl RunningRaft {
     }
 
     /// Returns when this node learns of a leader whose member id differs from `than`.
-    pub(super) async fn another_leads(&self, than: u64) {
+    pub(super) async fn wait_for_other_leader(&self, than: u64) {
         // Unlike `metrics()`, these do not change with each log entry.
         let mut changes = self.raft.server_metrics();
         let is_other = |leader: Option<u64>| leader.is_some_and(|leader| leader != than);

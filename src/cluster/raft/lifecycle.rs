@@ -309,7 +309,7 @@ impl Group {
         let store = opened
             .map_err(|panic| panic.to_string())?
             .map_err(|error| error.to_string())?;
-        self.check_store(identity, &store)
+        self.check_store_not_emptied(identity, &store)
             .await
             .map_err(|error| error.to_string())?;
 
@@ -333,7 +333,7 @@ impl Group {
             identity,
             acknowledged: BTreeMap::new(),
         };
-        let config = config(&self.settings, identity).validate();
+        let config = openraft_config(&self.settings, identity).validate();
         let config = Arc::new(config.map_err(|error| error.to_string())?);
 
         let state_machine_dropped = CancellationToken::new();
@@ -369,7 +369,7 @@ impl Group {
             shared,
             snapshots: store.snapshots(),
             log: store.log(),
-            followed: Mutex::default(),
+            last_append_at: Mutex::default(),
             signals,
             foreign_nodes: Mutex::default(),
             state_machine_dropped,
@@ -381,7 +381,7 @@ impl Group {
     /// Fails if the store was in use but has been emptied, because the node may have forgotten its
     /// votes. On first use, writes the marks in the store and in the identity file by which that is
     /// detected.
-    async fn check_store(
+    async fn check_store_not_emptied(
         &self,
         identity: MemberIdentity,
         store: &Store,
@@ -443,16 +443,16 @@ impl Group {
             () = self.identity_changed.notified() => StopReason::IdentityChanged,
             end = running.signals.stop_reason.wait() => end.clone(),
             end = self.watch_members(running) => end,
-            Err(fatal) = running.compact_log() => failure(&fatal),
+            Err(fatal) = running.compact_log() => stop_reason_of(&fatal),
             error = running.log.maintain_witness() => StopReason::Broken(error.to_string()),
-            why = self.follow_version(running) => StopReason::Broken(why),
+            why = self.persist_version_raises(running) => StopReason::Broken(why),
             // These never return.
             () = self.raise_version(running) => StopReason::Stopped,
             () = self.cross_check_regularly(running) => StopReason::Stopped,
             () = join => StopReason::Stopped,
             () = self.recover() => StopReason::Stopped,
-            () = self.forget(running) => StopReason::Stopped,
-            () = self.forget_ended(running) => StopReason::Stopped,
+            () = self.expire_settings_regularly(running) => StopReason::Stopped,
+            () = self.remove_ended_overrides(running) => StopReason::Stopped,
             () = self.leave_joint_configurations(running) => StopReason::Stopped,
         }
     }
@@ -470,7 +470,7 @@ impl Group {
         loop {
             let metrics = changes.borrow_watched().clone();
             if let Err(fatal) = &metrics.running_state {
-                return failure(fatal);
+                return stop_reason_of(fatal);
             }
 
             let members = metrics.membership_config.membership();
@@ -500,7 +500,7 @@ impl Group {
                 if changes.changed().await.is_err() {
                     // Any call now returns why openraft has stopped.
                     let fatal = running.raft.is_initialized().await.err();
-                    return failure(&fatal.unwrap_or(Fatal::Stopped));
+                    return stop_reason_of(&fatal.unwrap_or(Fatal::Stopped));
                 }
             }
         }
@@ -569,7 +569,7 @@ fn emptied(dir: &Path) -> String {
 
 /// Converts a fatal error of openraft into the reason for stopping. Panics if openraft has
 /// panicked: a node goes on after an error of the disk, but not after a bug.
-fn failure(fatal: &Fatal<TypeConfig>) -> StopReason {
+fn stop_reason_of(fatal: &Fatal<TypeConfig>) -> StopReason {
     assert!(
         !matches!(fatal, Fatal::Panicked),
         "a task of openraft has panicked"
@@ -598,7 +598,7 @@ pub(super) fn feed_node(runtime: &Runtime, input: Input) {
 }
 
 /// Translates Roster's Raft settings into the configuration of openraft for this member.
-fn config(settings: &RaftSettings, identity: MemberIdentity) -> Config {
+fn openraft_config(settings: &RaftSettings, identity: MemberIdentity) -> Config {
     // Writing a snapshot takes a core for a while, so not all members write theirs at the same log
     // entry.
     let snapshot_entries =

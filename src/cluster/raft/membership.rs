@@ -66,7 +66,9 @@ impl Group {
             let own_id = running.identity.id;
             let leader = running.leader();
             let result = match &leader {
-                Some((id, _)) if *id == own_id => self.change_here(change.clone(), deadline).await,
+                Some((id, _)) if *id == own_id => {
+                    self.change_as_leader(change.clone(), deadline).await
+                }
                 Some((_, leader)) => {
                     self.request_change(&leader.address, change.clone(), deadline)
                         .await
@@ -108,7 +110,7 @@ impl Group {
         let to_any = Change::Transfer(proto::TransferTo {
             address: String::new(),
         });
-        let transfer = self.change_here(to_any, Instant::now() + HAND_OVER_TIMEOUT);
+        let transfer = self.change_as_leader(to_any, Instant::now() + HAND_OVER_TIMEOUT);
         match timeout(HAND_OVER_TIMEOUT, transfer).await {
             Ok(Ok(to)) => tracing::info!(to, "another member leads now"),
             Ok(Err(MemberChangeError::NotLeader)) => {}
@@ -125,7 +127,7 @@ impl Group {
     /// affected member. Other nodes fail with `NotLeader`. Once begun, the change goes on even if
     /// the caller stops waiting. `deadline` only limits how long a new voter may catch up, so the
     /// call may end later.
-    pub(super) async fn change_here(
+    pub(super) async fn change_as_leader(
         &self,
         change: Change,
         deadline: Instant,
@@ -183,7 +185,7 @@ impl Group {
                 continue;
             };
 
-            let change = end_of_joint(&running.members());
+            let change = change_to_leave_joint(&running.members());
             match running.commit_members(change).await {
                 Ok(()) => tracing::info!("finished a change of the members that was interrupted"),
                 Err(error) => tracing::debug!(
@@ -215,13 +217,13 @@ impl Group {
         deadline: Instant,
     ) -> Result<u64, MemberChangeError> {
         if running.other_addresses().is_empty()
-            && let Some(problem) = self.changed_address(running)
+            && let Some(problem) = self.find_address_change(running)
         {
             // With a second member, the stored address could not be corrected without a loss.
             return Err(MemberChangeError::refused(problem));
         }
 
-        let node = self.node_at(address).await?;
+        let node = self.fetch_status(address).await?;
         let needed_version = running.shared.version().max(ClusterVersion::OLDEST);
         BinaryTooOld::check(needed_version, node.newest_version)
             .map_err(|error| format!("{address} cannot join: {error}"))?;
@@ -308,7 +310,7 @@ impl Group {
         id: u64,
         address: &str,
     ) -> MemberChangeError {
-        if self.takes_part(running, id, address).await {
+        if self.answers_as_member(running, id, address).await {
             // Its link is slow. Removing it would discard all that it has received. It asks again
             // by itself.
             return MemberChangeError::Unknown(format!(
@@ -324,8 +326,8 @@ impl Group {
     }
 
     /// Whether the node at `address` answers as the member `id`.
-    async fn takes_part(&self, running: &RunningRaft, id: u64, address: &str) -> bool {
-        self.node_at(address)
+    async fn answers_as_member(&self, running: &RunningRaft, id: u64, address: &str) -> bool {
+        self.fetch_status(address)
             .await
             .is_ok_and(|node| node.is_member(running.identity.group, id))
     }
@@ -345,7 +347,7 @@ impl Group {
         }
 
         // A dead member has the whole log too, if nothing was written since.
-        if !self.takes_part(running, id, address).await {
+        if !self.answers_as_member(running, id, address).await {
             return Err(format!(
                 "{address} does not take part in the group; start it before you promote it"
             )
@@ -427,8 +429,10 @@ impl Group {
         // The change needs a quorum of the voters both before and after it. Ask all members at
         // once, and stop as soon as enough have answered.
         let others = running.other_addresses();
-        let mut answers: FuturesUnordered<_> =
-            others.iter().map(|address| self.node_at(address)).collect();
+        let mut answers: FuturesUnordered<_> = others
+            .iter()
+            .map(|address| self.fetch_status(address))
+            .collect();
         let mut alive = BTreeSet::from([own.id]);
         while !is_quorum(&alive, &voters) || !is_quorum(&alive, &remaining) {
             let Some(answer) = answers.next().await else {
@@ -488,7 +492,7 @@ impl Group {
         }
         if !to_any {
             // Openraft steps down even if that member is dead.
-            let answered = self.node_at(address).await;
+            let answered = self.fetch_status(address).await;
             answered.map_err(|why| {
                 MemberChangeError::Refused(format!("{address} cannot lead: {why}"))
             })?;
@@ -711,7 +715,7 @@ fn leads_joint_configuration(metrics: &RaftMetrics) -> bool {
 
 /// The change that ends a joint configuration. Of the voters that are only in its former half,
 /// those that were demoted stay, and the others are removed.
-fn end_of_joint(members: &RaftMembership) -> ChangeMembers<u64, RaftMember> {
+fn change_to_leave_joint(members: &RaftMembership) -> ChangeMembers<u64, RaftMember> {
     let voters = members
         .get_joint_config()
         .last()

@@ -139,7 +139,10 @@ impl MemberConnection {
     /// Converts a gRPC result for openraft. Each error becomes `Unreachable`, so that openraft
     /// pauses before it retries. If the other node does not know yet that it is this member, it is
     /// sent its identity.
-    async fn finish<T>(&mut self, answer: Result<T, Status>) -> Result<T, RPCError<TypeConfig>> {
+    async fn handle_answer<T>(
+        &mut self,
+        answer: Result<T, Status>,
+    ) -> Result<T, RPCError<TypeConfig>> {
         if answer
             .as_ref()
             .is_err_and(|status| status.code() == Code::FailedPrecondition)
@@ -192,7 +195,7 @@ fn unreachable(status: impl std::error::Error + 'static) -> RPCError<TypeConfig>
 
 /// Reports an answer that cannot be decoded as `Unreachable`, so that openraft retries after a
 /// pause.
-fn illegible(illegal: &MessageError) -> RPCError<TypeConfig> {
+fn decode_error(illegal: &MessageError) -> RPCError<TypeConfig> {
     unreachable(io::Error::other(illegal.to_string()))
 }
 
@@ -242,14 +245,14 @@ impl RaftNetworkV2<TypeConfig> for MemberConnection {
                 .await
             }
         };
-        let answer = self.finish(answer).await?;
+        let answer = self.handle_answer(answer).await?;
 
         let last_sent = match rpc.entries.last() {
             Some(entry) => Some(entry.log_id),
             None => rpc.prev_log_id,
         };
         let result = decode_append(answer, rpc.prev_log_id, last_sent)
-            .map_err(|illegal| illegible(&illegal))?;
+            .map_err(|illegal| decode_error(&illegal))?;
         if let Ok(last_matched) = result {
             self.acknowledge(rpc.vote, last_matched);
         }
@@ -261,7 +264,7 @@ impl RaftNetworkV2<TypeConfig> for MemberConnection {
         rpc: VoteRequest<TypeConfig>,
         _: RPCOption,
     ) -> Result<VoteResponse<TypeConfig>, RPCError<TypeConfig>> {
-        self.request_vote(rpc, false).await
+        self.request_vote(rpc, VoteKind::Vote).await
     }
 
     async fn pre_vote(
@@ -269,7 +272,7 @@ impl RaftNetworkV2<TypeConfig> for MemberConnection {
         rpc: VoteRequest<TypeConfig>,
         _: RPCOption,
     ) -> Result<VoteResponse<TypeConfig>, RPCError<TypeConfig>> {
-        self.request_vote(rpc, true).await
+        self.request_vote(rpc, VoteKind::PreVote).await
     }
 
     async fn full_snapshot(
@@ -299,33 +302,40 @@ impl RaftNetworkV2<TypeConfig> for MemberConnection {
 
         let transfer = |mut client: MemberClient| async move { client.transfer(message).await };
         let answer = self.control.hedged(&self.member.address, transfer).await;
-        let answer = self.finish(answer).await?;
+        let answer = self.handle_answer(answer).await?;
         decode_transfer(answer, rpc.from_leader(), rpc.last_log_id())
-            .map_err(|illegal| illegible(&illegal))
+            .map_err(|illegal| decode_error(&illegal))
     }
 }
 
+/// What a candidate asks of a member.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum VoteKind {
+    Vote,
+    /// Only whether it would vote, which does not change its term.
+    PreVote,
+}
+
 impl MemberConnection {
-    /// Asks the member for its vote. With `pre`, only asks whether it would vote, which does not
-    /// change its term.
+    /// Asks the member for its vote, or whether it would give it.
     async fn request_vote(
         &mut self,
         rpc: VoteRequest<TypeConfig>,
-        pre: bool,
+        kind: VoteKind,
     ) -> Result<VoteResponse<TypeConfig>, RPCError<TypeConfig>> {
         let message = proto::VoteRequest {
             target: self.target(),
             vote: Some(encode_vote(&rpc.vote)),
             last: rpc.last_log_id.as_ref().map(encode_log_id),
             transfer: rpc.leadership_transfer_from.is_some(),
-            pre,
+            pre: kind == VoteKind::PreVote,
         };
 
         let ask = |mut client: MemberClient| async move { client.vote(message).await };
         let answer = self.control.hedged(&self.member.address, ask).await;
-        let answer = self.finish(answer).await?;
+        let answer = self.handle_answer(answer).await?;
 
-        let vote = decode_vote(answer.vote).map_err(|illegal| illegible(&illegal))?;
+        let vote = decode_vote(answer.vote).map_err(|illegal| decode_error(&illegal))?;
         Ok(VoteResponse {
             vote,
             vote_granted: answer.granted,
@@ -346,7 +356,7 @@ impl MemberConnection {
             meta: Some(encode_meta(&snapshot.meta)),
         };
         let file = snapshot.snapshot;
-        let pieces = pieces(head, file.clone());
+        let pieces = stream_pieces(head, file.clone());
         let answer = self
             .send_bulk(file.size(), |mut client| async move {
                 client.snapshot(pieces).await
@@ -364,8 +374,8 @@ impl MemberConnection {
         }
 
         // A member with another vote has not installed the snapshot.
-        let answer = self.finish(answer).await?;
-        let theirs = decode_vote(answer.vote).map_err(|illegal| illegible(&illegal))?;
+        let answer = self.handle_answer(answer).await?;
+        let theirs = decode_vote(answer.vote).map_err(|illegal| decode_error(&illegal))?;
         if theirs == vote {
             self.acknowledge(vote, snapshot.meta.last_log_id);
         }
@@ -376,7 +386,10 @@ impl MemberConnection {
 /// Streams a snapshot for another member: first `head`, and then the file in pieces, which a
 /// background task reads. If the file cannot be read, the stream ends early, and the receiver finds
 /// the snapshot incomplete.
-fn pieces(head: proto::SnapshotHead, file: SnapshotData) -> ReceiverStream<proto::SnapshotPiece> {
+fn stream_pieces(
+    head: proto::SnapshotHead,
+    file: SnapshotData,
+) -> ReceiverStream<proto::SnapshotPiece> {
     let (sender, receiver) = mpsc::channel(PIECES);
     tokio::spawn(async move {
         if let Err(error) = send_pieces(head, file, sender).await {

@@ -90,7 +90,7 @@ pub fn restore<'a>(
         }
         let (state, _) = read_snapshot(backup, keys)?;
         let things = state.count();
-        let beside = fill_beside(&dir, state, address, keys).await?;
+        let beside = create_group_beside(&dir, state, address, keys).await?;
         durable::move_to(&beside, &dir)?;
         Ok(things)
     })
@@ -99,7 +99,7 @@ pub fn restore<'a>(
 /// Creates the Raft data of a new group with `state` in a temporary directory beside `dir`. The
 /// node at `address` is its only member. Removes what an earlier attempt left there. Returns that
 /// directory, which the caller must move to `dir`.
-async fn fill_beside(
+async fn create_group_beside(
     dir: &Path,
     state: State,
     address: &str,
@@ -111,7 +111,7 @@ async fn fill_beside(
     }
     std::fs::create_dir(&beside)?;
     durable::sync_parent(&beside)?;
-    let filled = fill(&beside, state, address, keys).await;
+    let filled = create_group_in(&beside, state, address, keys).await;
     if filled.is_err() {
         // The caller gets the first error. The next run removes what is left.
         let _ = std::fs::remove_dir_all(&beside);
@@ -122,7 +122,12 @@ async fn fill_beside(
 /// Writes the Raft data of a new group into `dir`: a snapshot of `state`, a vote, the cluster
 /// version, and a new identity. The node at `address` is the only member. The store is closed when
 /// this returns.
-async fn fill(dir: &Path, state: State, address: &str, keys: &KeyRing) -> Result<(), OfflineError> {
+async fn create_group_in(
+    dir: &Path,
+    state: State,
+    address: &str,
+    keys: &KeyRing,
+) -> Result<(), OfflineError> {
     let identity = MemberIdentity {
         group: random_bits()?,
         id: 1,
@@ -137,7 +142,7 @@ async fn fill(dir: &Path, state: State, address: &str, keys: &KeyRing) -> Result
         },
         1,
     );
-    let members = alone(identity.id, address, IdentityFile::new(dir).disk_id()?)?;
+    let members = sole_voter_membership(identity.id, address, IdentityFile::new(dir).disk_id()?)?;
     let meta = SnapshotMeta {
         last_log_id: Some(last),
         last_membership: StoredMembership::new(Some(last), members),
@@ -243,7 +248,7 @@ async fn found_new_group(
         term: voted_term.max(end.leader_id.term) + 1,
         node_id: identity.id,
     };
-    let members = alone(identity.id, address, file.disk_id()?)?;
+    let members = sole_voter_membership(identity.id, address, file.disk_id()?)?;
 
     // From here on the log has the new members but the old group id. The node must not start
     // like that: it would go on alone in the old group, beside the other members.
@@ -289,7 +294,7 @@ fn open_member(dir: &Path, keys: &KeyRing) -> Result<(MemberIdentity, Store), Of
         dir: store,
         keys: keys.clone(),
     };
-    Ok((identity, medium.open_as_it_is()?))
+    Ok((identity, medium.open_without_rewrite()?))
 }
 
 /// Salvages what is readable of the damaged data in `dir`, and replaces it by a new group with only
@@ -335,7 +340,7 @@ async fn recover_damaged(
         );
     } else {
         // The damaged files move only when their replacement is complete.
-        let beside = fill_beside(dir, saved.applied.state, address, keys).await?;
+        let beside = create_group_beside(dir, saved.applied.state, address, keys).await?;
         let kept = quarantine::set_aside(dir)?;
         quarantine::clear_marks(dir)?;
         durable::move_to(&beside, dir)?;
@@ -358,7 +363,7 @@ fn describe_gap(gap: &std::ops::Range<u64>) -> String {
 }
 
 /// A membership whose only member, and only voter, is this node.
-fn alone(
+fn sole_voter_membership(
     id: u64,
     address: &str,
     node: NodeId,

@@ -32,16 +32,16 @@ use crate::raft::{
 };
 
 /// Requests to the leader under way at the same time.
-const REQUESTS: usize = 4;
+const MAX_IN_FLIGHT: usize = 4;
 /// While a request is under way, another one needs so many proposals. Each costs all members a
 /// sync, whatever its size.
-const GROUP: usize = 64;
+const WORTHWHILE_BATCH: usize = 64;
 /// With fewer concurrent proposals the outbox never lingers.
 const LINGER_FROM: usize = 8;
 /// It lingers no longer than this, and no longer than the last request took.
 const LONGEST_LINGER: Duration = Duration::from_millis(5);
 /// The maximum number of proposals of one request.
-const BATCH: usize = 256;
+const MAX_BATCH: usize = 256;
 /// A request gets no further proposal once it has this many bytes.
 const BATCH_BYTES: usize = 512 << 10;
 /// The maximum number of proposals that wait for a request. Beyond that callers get
@@ -104,7 +104,7 @@ impl OutboxState {
     /// request briefly, so that the callers just answered can join it. Returns the end of that
     /// delay, if there is one.
     fn start_linger(&mut self, now: Instant, count: usize, took: Duration) -> Option<Instant> {
-        let proposals = GROUP.min(count + self.waiting.len());
+        let proposals = WORTHWHILE_BATCH.min(count + self.waiting.len());
         if proposals < LINGER_FROM {
             return None;
         }
@@ -126,14 +126,15 @@ impl OutboxState {
 
         // An idle outbox sends at once. A busy one waits until another request is worth its sync.
         let is_idle = self.under_way == 0 && self.linger.is_none();
-        let is_worth_another = self.under_way < REQUESTS && self.waiting.len() >= GROUP;
+        let is_worth_another =
+            self.under_way < MAX_IN_FLIGHT && self.waiting.len() >= WORTHWHILE_BATCH;
         if !is_idle && !is_worth_another {
             return None;
         }
 
         let mut batch = Vec::new();
         let mut bytes = 0;
-        while batch.len() < BATCH && bytes < BATCH_BYTES {
+        while batch.len() < MAX_BATCH && bytes < BATCH_BYTES {
             let Some(proposal) = self.waiting.pop_front() else {
                 break;
             };
@@ -224,7 +225,7 @@ impl Group {
         let result = self.propose_to_leader(commands, deadline).await;
 
         // The next batch need not wait until this one is applied here.
-        self.linger(batch.len(), sent.elapsed());
+        self.delay_next_batch(batch.len(), sent.elapsed());
         drop(under_way);
         self.send_batch();
 
@@ -245,7 +246,7 @@ impl Group {
 
     /// Under load, delays the request that follows one with `count` proposals, and spawns a task
     /// that sends it when the delay ends.
-    fn linger(&self, count: usize, took: Duration) {
+    fn delay_next_batch(&self, count: usize, took: Duration) {
         let until = self
             .outbox
             .0
@@ -304,7 +305,7 @@ impl Group {
             attempts = proposed => attempts,
             // The old leader may be dead. The caller asks the new one, which knows whether the
             // proposals were applied.
-            () = running.another_leads(id) => {
+            () = running.wait_for_other_leader(id) => {
                 Err(Attempt::Unknown("another member became the leader".into()))
             }
         }
@@ -368,7 +369,7 @@ impl Group {
     /// As the leader: proposes the commands that another node has forwarded, and returns one result
     /// for each, in the same order. Refuses the commands that this release cannot decode, because
     /// such a log entry would stop Raft on this node.
-    pub(super) async fn propose_for_another(
+    pub(super) async fn propose_forwarded(
         &self,
         running: &RunningRaft,
         commands: Vec<Bytes>,
@@ -546,20 +547,20 @@ mod tests {
         drop(callers.remove(3));
         let first_and_count =
             |batch: Option<Vec<QueuedProposal>>| batch.map(|batch| (batch[0].number, batch.len()));
-        let taken: Vec<_> = (0..REQUESTS + 1)
+        let taken: Vec<_> = (0..MAX_IN_FLIGHT + 1)
             .map(|_| first_and_count(inner.take_batch(Instant::now())))
             .collect();
         assert_eq!(
             taken,
             [
                 Some((600, 1)),
-                Some((0, BATCH)),
-                Some((257, BATCH)),
+                Some((0, MAX_BATCH)),
+                Some((257, MAX_BATCH)),
                 Some((513, 87)),
                 None
             ]
         );
-        assert_eq!(inner.under_way, REQUESTS);
+        assert_eq!(inner.under_way, MAX_IN_FLIGHT);
         inner.waiting.push_back(proposal(601, 1).0);
         assert!(
             inner.take_batch(Instant::now()).is_none(),
@@ -576,7 +577,7 @@ mod tests {
             (8, 9, 8, 0, true),
             (8, 9, 1, 5, true),
             (8, 2, 1, 2, true),
-            (BATCH, 9, GROUP as u64, 0, true),
+            (MAX_BATCH, 9, WORTHWHILE_BATCH as u64, 0, true),
         ] {
             let mut outbox = OutboxState::default();
             outbox.start_linger(start, answered, millis(took));

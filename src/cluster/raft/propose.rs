@@ -254,7 +254,7 @@ impl Group {
     fn unavailable(&self, why: &str) -> GroupError {
         if let Ok(running) = self.running()
             && !running.is_led()
-            && let Some(cause) = self.changed_address(&running)
+            && let Some(cause) = self.find_address_change(&running)
         {
             return GroupError::Unavailable(format!("{why}: {cause}"));
         }
@@ -374,7 +374,7 @@ impl Group {
 
             // After one attempt with an unknown outcome, no later refusal proves that nothing
             // has changed.
-            if self.is_out() || Instant::now() + pause >= deadline {
+            if self.is_broken_or_removed() || Instant::now() + pause >= deadline {
                 return Err(match why_unknown {
                     Some(why) => GroupError::Unknown(why),
                     None => self.unavailable(&reason),
@@ -434,7 +434,7 @@ impl Group {
         tokio::select! {
             biased;
             read = asked => read,
-            () = running.another_leads(id) => Err(Attempt::NotLeader(None)),
+            () = running.wait_for_other_leader(id) => Err(Attempt::NotLeader(None)),
         }
     }
 

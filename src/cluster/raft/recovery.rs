@@ -83,7 +83,7 @@ impl Recovery {
 
     /// Records that another node has data of a Raft group. From then on, until this node has
     /// joined, it keeps waiting for a leader instead of serving its own data.
-    pub(super) fn found_group(&self) {
+    pub(super) fn note_existing_group(&self) {
         self.group_found.store(true, Relaxed);
     }
 
@@ -164,14 +164,14 @@ impl Group {
     pub(super) async fn recover(&self) {
         // The first commit index that a leader reports. Later ones would be a moving target.
         let mut target = None;
-        let mut led_at = Instant::now();
+        let mut last_leader_contact = Instant::now();
         loop {
             if let Ok(read) = self.read_index().await {
                 target.get_or_insert(read);
-                led_at = Instant::now();
+                last_leader_contact = Instant::now();
                 self.recovery.restart_leader_timeout();
             } else if self.is_receiving_first_data() {
-                led_at = Instant::now();
+                last_leader_contact = Instant::now();
                 self.recovery.restart_leader_timeout();
             } else if self.is_joining() {
                 // A joining node has no data of its own to fall back on, so it keeps waiting.
@@ -181,10 +181,10 @@ impl Group {
             if timeout(PAUSE, reach_target(&mut target)).await.is_ok() {
                 break;
             }
-            self.check_recovery_timeout(led_at);
+            self.check_recovery_timeout(last_leader_contact);
         }
 
-        self.first_version().await;
+        self.wait_for_first_version().await;
         if let Ok(running) = self.running() {
             self.cross_check_if_minority(&running).await;
         }
@@ -193,8 +193,8 @@ impl Group {
     }
 
     /// Decides what a node serves that has not caught up yet, by how long it has been without a
-    /// leader. `led_at` is its last contact with one.
-    fn check_recovery_timeout(&self, led_at: Instant) {
+    /// leader. `last_leader_contact` is its last contact with one.
+    fn check_recovery_timeout(&self, last_leader_contact: Instant) {
         let keeps_waiting =
             self.recovery.leader_timeout_start.lock().elapsed() < self.settings.recovery;
         if !keeps_waiting && self.recovery.availability.borrow().is_catching_up {
@@ -203,16 +203,17 @@ impl Group {
                  stopped"
             );
             if let Ok(running) = self.running()
-                && let Some(problem) = self.changed_address(&running)
+                && let Some(problem) = self.find_address_change(&running)
             {
                 tracing::warn!("{problem}");
             }
         }
 
-        // A joining node restarts its timeout even without a leader, so only `led_at` tells for how
-        // long it has had none.
-        let is_stalled =
-            keeps_waiting && led_at.elapsed() >= self.settings.recovery && self.is_joining();
+        // A joining node restarts its timeout even without a leader, so only `last_leader_contact`
+        // tells for how long it has had none.
+        let is_stalled = keeps_waiting
+            && last_leader_contact.elapsed() >= self.settings.recovery
+            && self.is_joining();
         self.change_availability(|now| {
             now.is_catching_up = keeps_waiting;
             now.is_stalled = is_stalled;
@@ -232,7 +233,7 @@ impl Group {
     fn is_receiving_first_data(&self) -> bool {
         self.running().is_ok_and(|running| {
             let is_led = running
-                .followed
+                .last_append_at
                 .lock()
                 .is_some_and(|at| at.elapsed() < self.settings.recovery);
             is_led && running.metrics().membership_config.nodes().next().is_none()

@@ -187,13 +187,13 @@ impl Raft for RaftService {
         // All these ids are from the leader's log, so none may contradict this node's state.
         let entry_ids = rpc.entries.iter().map(|entry| entry.log_id);
         let log_ids = entry_ids.chain(rpc.prev_log_id).chain(rpc.leader_commit);
-        if !running.check_leader(rpc.vote, log_ids, request.acknowledged) {
+        if !running.agrees_with_leader_or_stop(rpc.vote, log_ids, request.acknowledged) {
             return Err(stopping());
         }
 
         let result = running.raft.append_entries(rpc).await.map_err(internal)?;
         if !matches!(result, Err(AppendError::HigherVote(_))) {
-            *running.followed.lock() = Some(Instant::now());
+            *running.last_append_at.lock() = Some(Instant::now());
         }
 
         let result = match result {
@@ -252,7 +252,8 @@ impl Raft for RaftService {
         let running = self.raft_of(head.target)?;
         let vote = decode_vote(head.vote).map_err(invalid_message)?;
         let meta = decode_meta(head.meta).map_err(invalid_message)?;
-        if !running.check_leader(vote, meta.last_log_id.into_iter(), None) {
+        // A snapshot does not say which entries this node has acknowledged.
+        if !running.agrees_with_leader_or_stop(vote, meta.last_log_id.into_iter(), None) {
             return Err(stopping());
         }
 
@@ -326,7 +327,7 @@ impl Raft for RaftService {
         let time_limit = Duration::from_millis(request.timeout);
         let attempts = self
             .0
-            .propose_for_another(&running, request.commands, time_limit)
+            .propose_forwarded(&running, request.commands, time_limit)
             .await;
         Ok(Response::new(encode_answer(attempts)))
     }
@@ -397,7 +398,7 @@ impl Raft for RaftService {
             .ok_or(MessageError::Missing("a change"))
             .map_err(invalid_message)?;
         let deadline = Instant::now() + OPERATION_TIMEOUT.min(Duration::from_millis(timeout));
-        let result = match self.0.change_here(change, deadline).await {
+        let result = match self.0.change_as_leader(change, deadline).await {
             Ok(id) => Answer::Done(id),
             Err(MemberChangeError::NotLeader) => Answer::NotLeader(proto::NotLeader::default()),
             Err(MemberChangeError::Refused(why)) => Answer::Refused(why),

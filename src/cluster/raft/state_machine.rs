@@ -65,7 +65,7 @@ impl StateMachine {
         let Some((last, _)) = entries.last() else {
             return Ok(());
         };
-        self.log.durable(last.log_id.index).await?;
+        self.log.wait_durable(last.log_id.index).await?;
 
         // Decode all entries first, so that an unreadable one leaves the state unchanged.
         let mut decoded = Vec::with_capacity(entries.len());
@@ -157,7 +157,7 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
     ) -> Result<(), io::Error> {
         // Openraft may have truncated log entries that conflict with this snapshot. Make that
         // durable before a restart can find the snapshot.
-        self.applied.settle().await?;
+        self.applied.sync_disk().await?;
 
         let (state, loaded_meta) =
             off_thread(move || snapshot.load("the snapshot of the leader")).await??;
@@ -224,7 +224,7 @@ impl RaftSnapshotBuilder<TypeConfig> for SnapshotBuilder {
         let (meta, snapshot) = self.snapshots.write(state, meta).await?;
         let applied = self.applied.clone();
         let last = meta.last_log_id;
-        off_thread(move || applied.forget(last)).await??;
+        off_thread(move || applied.delete_up_to(last)).await??;
         Ok(SnapshotOf::<TypeConfig, _> { meta, snapshot })
     }
 }

@@ -113,7 +113,7 @@ impl Group {
             Participation::Running(running) => {
                 // For a node that stays alone, the stored address does not matter.
                 if !running.other_addresses().is_empty() || self.bootstrap.seeds.len() > 1 {
-                    problems.extend(self.changed_address(&running));
+                    problems.extend(self.find_address_change(&running));
                 }
                 (
                     "member",
@@ -171,7 +171,7 @@ impl Group {
 
     /// Returns `AddressChanged` if the group has stored another main address for this node than the
     /// one that it advertises now. The other members may then be unable to reach it.
-    pub(super) fn changed_address(&self, running: &RunningRaft) -> Option<GroupProblem> {
+    pub(super) fn find_address_change(&self, running: &RunningRaft) -> Option<GroupProblem> {
         let stored = running
             .members()
             .get_node(&running.identity.id)?
@@ -218,7 +218,7 @@ impl RunningRaft {
 
     /// Milliseconds since this node last accepted a message from a leader. `None` if it never did.
     fn leader_ago(&self) -> Option<Millis> {
-        self.followed
+        self.last_append_at
             .lock()
             .map(|at| at.elapsed().as_millis() as Millis)
     }

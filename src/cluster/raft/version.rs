@@ -100,7 +100,7 @@ impl Group {
     /// Writes each raise of the cluster version to the file `version`. Returns only with the reason
     /// why this node must leave Raft: the version is too new for this binary, or the file cannot be
     /// written.
-    pub(super) async fn follow_version(&self, running: &RunningRaft) -> String {
+    pub(super) async fn persist_version_raises(&self, running: &RunningRaft) -> String {
         let mut version = ClusterVersion::FIRST;
         loop {
             let applied_before_wait = running.shared.version();
@@ -184,7 +184,7 @@ impl Group {
     /// not look like an unfinished upgrade. Skips that if a member prevents the raise, and gives up
     /// after the `recovery` timeout. In any cluster it then waits until the registry shows all
     /// applied entries.
-    pub(super) async fn first_version(&self) {
+    pub(super) async fn wait_for_first_version(&self) {
         let Ok(running) = self.running() else { return };
         let is_new = running.shared.current().state.is_empty();
         if is_new && self.version_allowed_by_all(&running).await.is_ok() {

@@ -118,7 +118,7 @@ impl AccessRules {
     /// Applies a committed change of users, roles, permissions or token keys. Returns false for any
     /// other change, and then keeps the same `Arc`, because a new one makes the node review the
     /// permissions of all its connections.
-    pub(crate) fn change(self: &mut Arc<Self>, change: &CommittedChange) -> bool {
+    pub(crate) fn apply_committed(self: &mut Arc<Self>, change: &CommittedChange) -> bool {
         match change {
             CommittedChange::Put(CommittedValue::User(user)) => {
                 Arc::make_mut(self)
@@ -396,7 +396,7 @@ mod tests {
             permission("viewers", "dev:*:*", "r"),
             permission("shop", "dev:shop:naming/*", "rw"),
         ] {
-            assert!(rules.change(&CommittedChange::Put(thing)));
+            assert!(rules.apply_committed(&CommittedChange::Put(thing)));
         }
         rules
     }
@@ -406,12 +406,12 @@ mod tests {
         let known = rules();
         let mut rules = known.clone();
         assert!(
-            !rules.change(&CommittedChange::Gone(CommittedKey::Namespace(
+            !rules.apply_committed(&CommittedChange::Gone(CommittedKey::Namespace(
                 "dev".into()
             )))
         );
         assert!(Arc::ptr_eq(&known, &rules));
-        assert!(rules.change(&CommittedChange::Gone(CommittedKey::User("ann".into()))));
+        assert!(rules.apply_committed(&CommittedChange::Gone(CommittedKey::User("ann".into()))));
         assert!(!Arc::ptr_eq(&known, &rules));
     }
 
@@ -483,7 +483,7 @@ mod tests {
             role: "shop".into(),
             user: "ann".into(),
         };
-        rules.change(&CommittedChange::Gone(CommittedKey::RoleMember(member)));
+        rules.apply_committed(&CommittedChange::Gone(CommittedKey::RoleMember(member)));
         assert!(!rules.allows(&local("ann"), OperationId::RegisterInstance, &place("shop")));
         assert_eq!(rules.members().count(), 2);
     }

@@ -89,7 +89,7 @@ impl Configs {
 
     /// Applies a committed change, and returns what it means for clients. `None` if it is not about
     /// configs.
-    pub(crate) fn change(&mut self, change: &CommittedChange) -> Option<ConfigChange> {
+    pub(crate) fn apply_committed(&mut self, change: &CommittedChange) -> Option<ConfigChange> {
         match change {
             CommittedChange::Put(CommittedValue::Config(config)) => {
                 let stored = Arc::new(Config::clone(config));

@@ -16,7 +16,7 @@ fn config(namespace: &str, id: &str, content: &str) -> Config {
 
 fn put(configs: &mut Configs, config: Config) -> ConfigChange {
     configs
-        .change(&CommittedChange::Put(CommittedValue::Config(Box::new(
+        .apply_committed(&CommittedChange::Put(CommittedValue::Config(Box::new(
             config,
         ))))
         .expect("about configs")

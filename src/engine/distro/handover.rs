@@ -102,7 +102,7 @@ impl Distro {
             );
             self.orphans
                 .add(number, Lease::new(hold.closed), hold.until.max(now));
-            self.note_lease(now, number);
+            self.queue_lease_for_trace(now, number);
 
             // After a pause that was longer than the lease, the others may have forgotten it, and
             // must not list it again. This node keeps it only until it has caught up with them.

@@ -108,9 +108,9 @@ impl Distro {
             leases: self.orphans.elapsed(now),
         };
         let mut entries = Vec::new();
-        let mut instances = 0;
+        let mut size_units = 0;
         let mut more = true;
-        while entries.len() < limits::JOURNAL_BATCH && instances < limits::SYNC_INSTANCES {
+        while entries.len() < limits::JOURNAL_BATCH && size_units < limits::SYNC_INSTANCES {
             let end = self.records.end();
             let Some(number) = self.records.dirty.pop(end) else {
                 let next_expiry = self.records.dirty.recent_replicas.next_due();
@@ -124,10 +124,10 @@ impl Distro {
             }
 
             // The journal has the end of a lease, not the time that is left.
-            let mut state = self.read(now, number, registry);
+            let mut state = self.publication_state(now, number, registry);
             state.lease = state.lease.map(|left| time.leases + left);
             if let Some(publication) = &state.publication {
-                instances += publication.content.weight();
+                size_units += publication.content.size_units();
             }
             entries.push((number.0, Some(state)));
         }

@@ -446,7 +446,7 @@ impl Distro {
 
         // Beyond the limit the oldest tombstone goes, even if it is not due yet.
         if self.tombstones.len() > limits::TOMBSTONES
-            && let Some((oldest, _)) = self.tombstones.pop_due(Tick(u64::MAX))
+            && let Some((oldest, _)) = self.tombstones.pop_earliest()
         {
             self.forget(oldest, members);
         }
@@ -510,7 +510,7 @@ impl Distro {
             );
 
             if let Some(hash) = record.hash() {
-                let state = self.read(Tick(0), number, registry);
+                let state = self.publication_state(Tick(0), number, registry);
                 assert_eq!(
                     digest::fingerprint(&state),
                     hash,

@@ -107,7 +107,7 @@ impl Distro {
             }
         }
 
-        let before = members.publish()?;
+        let before = members.update_cluster_view()?;
         self.last_disruption = now;
         if !before.has_same_owners(members.cluster()) {
             self.reconcile_from = Some(RecordNo::default());
@@ -133,7 +133,7 @@ impl Distro {
                 self.reconcile(now, number, cluster, |distro, record| {
                     distro.node_lease_end(now, record, registry)
                 });
-                self.note_lease(now, number);
+                self.queue_lease_for_trace(now, number);
             }
         }
 
@@ -171,7 +171,7 @@ impl Distro {
 
     /// Appends the lease of a publication to `begun_leases`, for the flight recorder. Does nothing
     /// if it has no lease, or the lease is already over.
-    pub(super) fn note_lease(&mut self, now: Tick, number: RecordNo) {
+    pub(super) fn queue_lease_for_trace(&mut self, now: Tick, number: RecordNo) {
         let record = self.records.get(number);
         if let Some((location, lease)) = record.location.zip(self.orphans.get(number))
             && let Some(end) = self.orphans.due(number).filter(|end| *end > now)
@@ -389,7 +389,7 @@ impl Distro {
                 break;
             }
             // The oldest tombstone may expire before its timer is due.
-            let Some((number, tombstone)) = self.tombstones.pop_due(Tick(u64::MAX)) else {
+            let Some((number, tombstone)) = self.tombstones.pop_earliest() else {
                 break;
             };
 

@@ -35,7 +35,7 @@ struct InFlightSync {
     due: Tick,
     records: Vec<RecordNo>,
     /// The size of the message for flow control: instances, or KiB if the instances are large.
-    weight: usize,
+    size_units: usize,
 }
 
 /// A pass over all records that finds those a member may lack, and schedules sync tasks for them in
@@ -127,7 +127,7 @@ impl Progress {
                 incarnation: Some(incarnation),
                 ..Self::new(self.window, self.highest_number())
             };
-            self.scan(None, HybridTime::default());
+            self.start_scan(None, HybridTime::default());
         }
         self.link = StreamState::Open;
         self.reschedule_in_flight(now);
@@ -185,7 +185,7 @@ impl Progress {
     /// `since` or later. The member may lack them, because it does not hear from `owner`, or
     /// `owner` was removed. A restart keeps the earlier `since`. An `owner` of `None` starts the
     /// initial sync. Does nothing before the first stream to the member.
-    pub(crate) fn scan(&mut self, owner: Option<NodeId>, since: HybridTime) {
+    pub(crate) fn start_scan(&mut self, owner: Option<NodeId>, since: HybridTime) {
         if self.incarnation.is_some() {
             let since = self
                 .scans
@@ -231,7 +231,7 @@ impl Progress {
                 continue;
             }
             if let Some(incarnation) = request.incarnation {
-                self.scan(Some(incarnation.node), HybridTime::default());
+                self.start_scan(Some(incarnation.node), HybridTime::default());
             }
             // A loading member waits for the heartbeat that confirms the relay. That heartbeat
             // follows the digest, which follows the states.
@@ -311,7 +311,7 @@ impl Progress {
 
     /// If the oldest message was not acknowledged in time, schedules all unacknowledged states
     /// again, backs off exponentially, and returns true.
-    pub(crate) fn time_out(&mut self, now: Tick) -> bool {
+    pub(crate) fn resend_if_timed_out(&mut self, now: Tick) -> bool {
         if self.ack_due().is_none_or(|due| due > now) {
             return false;
         }
@@ -325,7 +325,10 @@ impl Progress {
     /// The total size of all unacknowledged messages, in instances (or KiB for large ones), for
     /// flow control.
     fn weight_in_flight(&self) -> usize {
-        self.in_flight.values().map(|flight| flight.weight).sum()
+        self.in_flight
+            .values()
+            .map(|flight| flight.size_units)
+            .sum()
     }
 
     /// Whether the unacknowledged messages are below the limits of number and size, so that another
@@ -337,7 +340,7 @@ impl Progress {
 
     /// Whether states may be sent now: the stream is open, no backoff is running, and flow control
     /// has room.
-    pub(crate) fn is_open(&self, now: Tick) -> bool {
+    pub(crate) fn may_send(&self, now: Tick) -> bool {
         self.is_linked() && self.paused_until <= now && self.has_room()
     }
 
@@ -354,7 +357,7 @@ impl Progress {
 
     /// Takes the next record whose sync task is due. When a digest is due, all tasks are taken
     /// early: the digest already includes their changes, so it must follow them.
-    pub(crate) fn next(&mut self, now: Tick) -> Option<RecordNo> {
+    pub(crate) fn pop_due_record(&mut self, now: Tick) -> Option<RecordNo> {
         let until = if self.next_digest <= now {
             Tick(u64::MAX)
         } else {
@@ -363,12 +366,18 @@ impl Progress {
         self.tasks.pop_due(until).map(|(record, ())| record)
     }
 
-    /// Records a message with these records as in flight, and returns its number. A greater
-    /// `weight` gives it a longer timeout.
-    pub(crate) fn send(&mut self, now: Tick, records: Vec<RecordNo>, weight: usize) -> u64 {
+    /// Records a message with these records as in flight, and returns its number. More
+    /// `size_units` give it a longer timeout.
+    pub(crate) fn record_in_flight(
+        &mut self,
+        now: Tick,
+        records: Vec<RecordNo>,
+        size_units: usize,
+    ) -> u64 {
         // The time for the bytes doubles with each timeout, so a message of any size gets over a
         // link of any speed.
-        let seconds = ((weight / limits::SYNC_WEIGHT_PER_SECOND) as u64) << self.failures.min(8);
+        let seconds =
+            ((size_units / limits::SYNC_WEIGHT_PER_SECOND) as u64) << self.failures.min(8);
         let due = now + limits::SYNC_ACK_MILLIS + seconds * 1_000;
         self.last_number += 1;
         self.last_sent = Some(now);
@@ -377,7 +386,7 @@ impl Progress {
             InFlightSync {
                 due,
                 records,
-                weight,
+                size_units,
             },
         );
         self.last_number

@@ -45,13 +45,13 @@ impl Distro {
         // States made for one member are sent to the others as well.
         let mut built = BTreeMap::new();
         for Member { progress, .. } in &mut members.all {
-            if progress.time_out(now) {
+            if progress.resend_if_timed_out(now) {
                 self.counts.timeouts += 1;
             }
             let Some(to) = progress.receiver() else {
                 continue;
             };
-            if !progress.is_open(now) {
+            if !progress.may_send(now) {
                 continue;
             }
 
@@ -114,11 +114,11 @@ impl Distro {
     ) -> Option<Message> {
         let mut records = Vec::new();
         let mut states = Vec::new();
-        let mut instances = 0;
+        let mut size_units = 0;
 
         // A removal needs room for its successor.
-        while states.len() + 1 < limits::SYNC_STATES && instances < limits::SYNC_INSTANCES {
-            let Some(number) = progress.next(now) else {
+        while states.len() + 1 < limits::SYNC_STATES && size_units < limits::SYNC_INSTANCES {
+            let Some(number) = progress.pop_due_record(now) else {
                 break;
             };
             // A task that was scheduled again after a timeout may name a record that was forgotten
@@ -134,7 +134,7 @@ impl Distro {
                     .or_insert_with(|| self.build_state(now, number, registry))
                     .clone();
                 if let Some(publication) = &state.publication {
-                    instances += publication.content.weight();
+                    size_units += publication.content.size_units();
                 }
                 states.push(state);
             }
@@ -145,7 +145,7 @@ impl Distro {
         }
 
         self.counts.sent += states.len() as u64;
-        let message_number = progress.send(now, records, instances);
+        let message_number = progress.record_in_flight(now, records, size_units);
         Some(Message::Sync {
             number: message_number,
             states,
@@ -162,7 +162,7 @@ impl Distro {
         may_send_digest: bool,
     ) -> Option<Message> {
         let is_due =
-            progress.is_open(now) && progress.next_digest <= now && progress.is_caught_up();
+            progress.may_send(now) && progress.next_digest <= now && progress.is_caught_up();
         if !is_due {
             return None;
         }
@@ -181,7 +181,7 @@ impl Distro {
 
     /// Schedules the local state of a publication for a member that has just sent an older one, and
     /// counts that one as stale.
-    pub(crate) fn correct(&mut self, now: Tick, member: &mut Member, id: &PublicationId) {
+    pub(crate) fn send_correction(&mut self, now: Tick, member: &mut Member, id: &PublicationId) {
         self.counts.stale += 1;
         self.send_state(now, member, id);
     }
@@ -212,7 +212,7 @@ impl Distro {
             } else if let Some(theirs) = theirs {
                 // The tombstone was forgotten. The new version is just above the member's, so any
                 // real later write still wins.
-                let version = theirs.silent(self.this.node);
+                let version = theirs.after_timeout(self.this.node);
                 self.add_tombstone(now, &id, version, self.this, Cause::Unknown.into(), members);
             }
         }
@@ -226,7 +226,7 @@ impl Distro {
         number: RecordNo,
         registry: &Registry,
     ) -> Arc<PublicationState> {
-        let state = self.read(now, number, registry);
+        let state = self.publication_state(now, number, registry);
         if self.records.get(number).hash().is_none() {
             self.records.set_hash(number, digest::fingerprint(&state));
         }
@@ -235,7 +235,7 @@ impl Distro {
 
     /// Assembles the state of a record from its metadata here and its instances in the registry.
     /// Changes nothing.
-    pub(super) fn read(
+    pub(super) fn publication_state(
         &self,
         now: Tick,
         number: RecordNo,

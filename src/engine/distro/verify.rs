@@ -14,7 +14,7 @@ use crate::{
 impl Distro {
     /// Compares a member's digest of its own publications with the replicas here. Returns the
     /// answer, which names the buckets that differ. If none does, the member counts as in sync.
-    pub(crate) fn compare(
+    pub(crate) fn compare_digest(
         &mut self,
         now: Tick,
         member: &mut Member,
@@ -30,7 +30,7 @@ impl Distro {
         }
 
         if differ.is_empty() {
-            member.verify(now);
+            member.mark_replicas_verified(now);
         } else {
             self.counts.differences += 1;
         }
@@ -66,7 +66,7 @@ impl Distro {
     /// Compares the contents of an owner's buckets, as of its time `at`, with the replicas here.
     /// Returns the publications to request, each with the local version. Where the local version is
     /// newer, it is sent to the owner instead.
-    pub(crate) fn differences(
+    pub(crate) fn find_wanted(
         &mut self,
         now: Tick,
         member: &mut Member,
@@ -77,7 +77,7 @@ impl Distro {
         let mut wanted = Vec::new();
         let mut scanned = 0;
         for BucketContents { bucket, states } in buckets {
-            // The rest differs in the next digest too.
+            // Bound the work. The next digest finds the remaining buckets again.
             if scanned > limits::CONTENTS {
                 break;
             }

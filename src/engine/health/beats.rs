@@ -214,7 +214,8 @@ impl Beats {
                 && instance.healthy
                 && !instance.has_own_timeouts();
 
-            // Or it may be waiting at this node: one turn for its connection, and one for itself.
+            // Or it may be queued at this node. It waits twice: once for its connection, and once
+            // for the request itself.
             let timeout = deadline(instance, last);
             let queued_until = timeout + 2 * self.queue_delay;
             let may_be_queued = (timeout..queued_until).contains(&now);

@@ -140,15 +140,15 @@ pub(crate) struct ProbeScheduler {
     instances: DelayedTasks<ProbeKey, ProbedInstance>,
     is_enabled: bool,
     /// How many equal results in a row change the health, if nothing else is set.
-    times: u32,
+    default_streak: u32,
     /// When the members last changed, or this node last began to run again after a pause.
     last_reassignment: Tick,
     /// For how long the node that was responsible until then had made no probes.
-    silence: Millis,
+    unprobed_before_reassignment: Millis,
     /// When this node last began to run again after a pause.
-    awake: Tick,
+    pause_ended: Tick,
     /// When this node last began to probe again, because it ran again or was not cut off any more.
-    resumed: Tick,
+    probing_resumed: Tick,
 
     last_number: u64,
     counts: ProbeCounts,
@@ -160,7 +160,7 @@ impl ProbeScheduler {
         let switches = Switches::default();
         Self {
             is_enabled: switches.checks(),
-            times: switches.check_times(),
+            default_streak: switches.check_times(),
             ..Self::default()
         }
     }
@@ -177,7 +177,7 @@ impl ProbeScheduler {
     /// health.
     pub(crate) fn switch(&mut self, switches: &Switches) {
         self.is_enabled = switches.checks();
-        self.times = switches.check_times();
+        self.default_streak = switches.check_times();
     }
 
     /// When [`ProbeScheduler::poll`] must next check whether an instance is due for a probe. `None`
@@ -188,7 +188,7 @@ impl ProbeScheduler {
 
     /// Updates the schedule after a publication changed: adds its new instances, and drops those
     /// that are gone or not probed. `time` is hybrid time.
-    pub(crate) fn follow(
+    pub(crate) fn update_schedule(
         &mut self,
         now: Tick,
         time: Millis,
@@ -256,8 +256,8 @@ impl ProbeScheduler {
     pub(crate) fn apply_member_changes(&mut self, now: Tick, before: &Cluster, cluster: &Cluster) {
         if !before.has_same_owners(cluster) {
             // A death does not shorten the wait after the change before it.
-            let waited = self.silence + now.since(self.last_reassignment);
-            self.silence = if has_member_died(before, cluster) {
+            let waited = self.unprobed_before_reassignment + now.since(self.last_reassignment);
+            self.unprobed_before_reassignment = if has_member_died(before, cluster) {
                 DEAD.min(waited)
             } else {
                 0
@@ -266,19 +266,19 @@ impl ProbeScheduler {
         }
 
         if is_cut_off(before) && !is_cut_off(cluster) {
-            self.resumed = now;
+            self.probing_resumed = now;
             self.last_reassignment = now;
-            self.silence = 0;
+            self.unprobed_before_reassignment = 0;
         }
     }
 
     /// Treats all instances as newly taken over after a pause of this node, because another node
     /// may have probed them meanwhile.
     pub(crate) fn resume_after_pause(&mut self, now: Tick) {
-        self.awake = now;
-        self.resumed = now;
+        self.pause_ended = now;
+        self.probing_resumed = now;
         self.last_reassignment = now;
-        self.silence = 0;
+        self.unprobed_before_reassignment = 0;
     }
 
     /// Checks one batch of due instances, and returns the probes that this node must run. `time` is
@@ -316,7 +316,7 @@ impl ProbeScheduler {
                     interval: pace.interval(),
                     late,
                 };
-                probes.extend(self.begin(now, due, &mut own, cluster));
+                probes.extend(self.try_start_probe(now, due, &mut own, cluster));
             }
 
             // Instances that this node has never probed need no memory for its probes.
@@ -333,7 +333,7 @@ impl ProbeScheduler {
 
     /// Starts a due probe. Returns None if this node must not make it, if it is postponed after a
     /// takeover, or if it is skipped as too early or too late.
-    fn begin(
+    fn try_start_probe(
         &mut self,
         now: Tick,
         due: DueProbe,
@@ -358,14 +358,14 @@ impl ProbeScheduler {
         // After a pause or a partition, the instance counts as newly taken over.
         let was_responsible = own
             .responsible_since
-            .is_some_and(|since| since >= self.resumed);
+            .is_some_and(|since| since >= self.probing_resumed);
         if !was_responsible {
             own.responsible_since = Some(now);
         }
 
         // Another node may have probed the instance just before this node became responsible.
         let is_takeover = own.responsible_since == Some(now) && !cluster.peers.is_empty();
-        let takeover_delay = interval.saturating_sub(self.silence);
+        let takeover_delay = interval.saturating_sub(self.unprobed_before_reassignment);
         if is_takeover && now.since(self.last_reassignment) < takeover_delay {
             own.first_due = Some(now + takeover_delay);
             return None;
@@ -376,7 +376,7 @@ impl ProbeScheduler {
         let is_early = own
             .begun
             .is_some_and(|last| now.since(last) < interval * 9 / 10);
-        let is_late = late > now.since(self.awake).min(interval / 2);
+        let is_late = late > now.since(self.pause_ended).min(interval / 2);
         if is_early || is_late {
             self.counts.skipped += 1;
             return None;
@@ -444,7 +444,7 @@ impl ProbeScheduler {
         } else {
             pace.failures
         };
-        let needed = configured.unwrap_or(if certain { 1 } else { self.times });
+        let needed = configured.unwrap_or(if certain { 1 } else { self.default_streak });
         let is_still_probed = probe.is_some();
         let changes_health = is_still_probed && passed != is_healthy && own.streak >= needed;
         if !changes_health {

@@ -44,9 +44,15 @@ struct DivergedMember {
     since: Tick,
     /// When this node last began to send all health statuses.
     sent: Option<Tick>,
-    /// The cursor of the full sync: None if none runs, `Some(None)` at its start, and otherwise the
-    /// last key that was sent.
-    next: Option<Option<StatusKey>>,
+    /// `None` if no full sync to the member is running.
+    full_sync: Option<FullSync>,
+}
+
+/// The progress of sending all health statuses to a member, page by page.
+#[derive(Debug, Default)]
+struct FullSync {
+    /// The last key that was sent. `None` before the first page.
+    after: Option<StatusKey>,
 }
 
 impl StatusSync {
@@ -88,7 +94,7 @@ impl StatusSync {
             DivergedMember {
                 since: now,
                 sent: Some(now),
-                next: Some(None),
+                full_sync: Some(FullSync::default()),
             },
         );
     }
@@ -100,7 +106,7 @@ impl StatusSync {
         let member = self
             .members
             .get(&member)
-            .filter(|member| member.next.is_some())?;
+            .filter(|member| member.full_sync.is_some())?;
         let is_initial_sync = member.sent == Some(member.since);
         is_initial_sync.then(|| self.next.min(member.since + MAX_DIGEST_DELAY))
     }
@@ -115,23 +121,26 @@ impl StatusSync {
         let known = self.members.entry(member).or_insert(DivergedMember {
             since: now,
             sent: None,
-            next: None,
+            full_sync: None,
         });
         let is_recent = now.since(known.since) < GRACE_MILLIS;
         let was_sent = known
             .sent
             .is_some_and(|sent| now.since(sent) < limits::VERIFY_MILLIS);
-        if !is_recent && !was_sent && known.next.is_none() {
+        if !is_recent && !was_sent && known.full_sync.is_none() {
             known.sent = Some(now);
-            known.next = Some(None);
+            known.full_sync = Some(FullSync::default());
         }
     }
 
     /// When [`StatusSync::poll`] may send the next batch of health statuses. `None` if no new
     /// status waits and no full sync runs.
     pub(crate) fn next_due(&self) -> Option<Tick> {
-        let is_due =
-            !self.news.is_empty() || self.members.values().any(|member| member.next.is_some());
+        let is_due = !self.news.is_empty()
+            || self
+                .members
+                .values()
+                .any(|member| member.full_sync.is_some());
         is_due.then_some(self.next)
     }
 
@@ -158,14 +167,12 @@ impl StatusSync {
 
         // A member whose statuses differ gets the next page of all statuses.
         for (member, diverged) in &mut self.members {
-            let Some(after) = diverged.next.take() else {
-                // No full sync to this member is running.
+            let Some(FullSync { after }) = diverged.full_sync.take() else {
                 continue;
             };
-            // `after` is `None` for the first page. `last_key` is `None` after the last page, which
-            // ends the full sync.
+            // `last_key` is `None` after the last page, which ends the full sync.
             let (statuses, last_key) = registry.statuses(after.as_ref(), limits::HEALTH_STATUSES);
-            diverged.next = last_key.map(Some);
+            diverged.full_sync = last_key.map(|key| FullSync { after: Some(key) });
             if !statuses.is_empty() {
                 out.push((*member, Message::HealthStatuses(statuses)));
             }

@@ -240,7 +240,7 @@ impl Importer {
 
         // Only note that these are no longer listed. Their removals are queued at the end.
         for address in &dropped {
-            self.set(&key, address, None);
+            self.set_listed(&key, address, None);
         }
 
         instances.retain(|instance| self.accepts(instance));
@@ -307,14 +307,14 @@ impl Importer {
         let fits =
             self.counts.weight + weight(&instance) - known.map_or(0, weight) <= self.rules.budget;
         self.counts.refused += usize::from(!fits);
-        self.set(key, &place.1, fits.then_some(instance));
+        self.set_listed(key, &place.1, fits.then_some(instance));
         self.delayed.remove(place.clone());
         self.ready.push_back(place);
     }
 
     /// Stores or, for `None`, removes the listed instance at an address, and updates the counts.
     /// Queues no write.
-    fn set(&mut self, key: &Arc<ServiceKey>, address: &Address, instance: Option<Instance>) {
+    fn set_listed(&mut self, key: &Arc<ServiceKey>, address: &Address, instance: Option<Instance>) {
         let all = self.listed.entry(key.clone()).or_default();
         if let Some(before) = all.remove(address) {
             self.counts.instances -= 1;
@@ -331,7 +331,7 @@ impl Importer {
 
     /// Whether the registry differs at an address from what the origin lists.
     fn differs(&self, views: &Views, place: &ImportKey) -> bool {
-        !views.is_imported(&self.origin, &place.0, &place.1, self.get(place))
+        !views.import_equals(&self.origin, &place.0, &place.1, self.get(place))
     }
 
     /// Compares one batch of the registry with what the origin lists, and schedules corrections.
@@ -430,14 +430,13 @@ impl Importer {
             let (key, address) = place;
 
             let what = if let Some(instance) = instance {
-                // Only an address that the registry lacks makes it grow. With `None`, `is_imported`
-                // asks whether nothing is imported at the address.
-                let is_new = views.is_imported(&self.origin, &key, &address, None);
+                // Only an address that the registry lacks makes it grow.
+                let is_new = views.import_equals(&self.origin, &key, &address, None);
                 if is_new {
                     // The registry may grow by twice the budget until it matches the origin again.
                     if self.growth / 2 >= self.rules.budget {
                         self.counts.refused += 1;
-                        self.set(&key, &address, None);
+                        self.set_listed(&key, &address, None);
                         continue;
                     }
                     self.growth += weight(&instance);

@@ -138,7 +138,7 @@ impl Member {
 
     /// Records that a digest of the member matched the replicas here. That ends
     /// [`Contact::Resyncing`], unless the digest may have waited in the socket during a pause.
-    pub(crate) fn verify(&mut self, now: Tick) {
+    pub(crate) fn mark_replicas_verified(&mut self, now: Tick) {
         self.replicas_verified = Some(now);
         if self.backlog_until.is_none() {
             self.stale_since = None;
@@ -215,7 +215,8 @@ impl Member {
 pub(crate) struct Members {
     settings: MemberSettings,
     cluster: Arc<Cluster>,
-    /// Whether this node loads, serves or leaves. Readers see a change after [`Members::publish`].
+    /// Whether this node loads, serves or leaves. Readers see a change after
+    /// [`Members::update_cluster_view`].
     pub phase: Phase,
     /// Whether this node counts towards majorities.
     suffrage: Suffrage,
@@ -232,7 +233,8 @@ pub(crate) struct Members {
 
 impl Members {
     /// The members at the start of a node. A single node serves at once. A node that has `peers` or
-    /// `joins` a cluster begins by loading. All count as voters until [`Self::set`] says otherwise.
+    /// `joins` a cluster begins by loading. All count as voters until [`Self::set_member_list`]
+    /// says otherwise.
     pub(crate) fn new(
         settings: MemberSettings,
         this: Incarnation,
@@ -269,7 +271,7 @@ impl Members {
         for address in peers.iter().cloned() {
             members.add(address, Suffrage::Voter);
         }
-        members.publish();
+        members.update_cluster_view();
         members
     }
 
@@ -289,7 +291,11 @@ impl Members {
 
     /// Replaces the list of members. `addresses` may include this node. A removed member counts as
     /// dead, and its recent changes are relayed to the others. `time` is hybrid time.
-    pub(crate) fn set(&mut self, mut addresses: BTreeMap<CompactString, Suffrage>, time: Millis) {
+    pub(crate) fn set_member_list(
+        &mut self,
+        mut addresses: BTreeMap<CompactString, Suffrage>,
+        time: Millis,
+    ) {
         // Each known address is taken out of `addresses`, so that only the new members remain.
         if let Some(suffrage) = addresses.remove(&self.cluster.address) {
             self.suffrage = suffrage;
@@ -315,7 +321,9 @@ impl Members {
             self.transitions.push(Transition::Confirmed(incarnation));
             // Its last changes may have reached only this node.
             for other in &mut self.all {
-                other.progress.scan(Some(incarnation.node), recent(time));
+                other
+                    .progress
+                    .start_scan(Some(incarnation.node), relay_start(time));
             }
         }
 
@@ -338,7 +346,7 @@ impl Members {
         self.all.is_empty() && self.last_number == 0
     }
 
-    /// The view of the cluster that readers see, as of the last [`Members::publish`].
+    /// The view of the cluster that readers see, as of the last [`Members::update_cluster_view`].
     pub(crate) fn cluster(&self) -> &Arc<Cluster> {
         &self.cluster
     }
@@ -456,7 +464,7 @@ impl Members {
 
     /// Replaces the [`Cluster`] view if anything has changed. Returns the previous view in that
     /// case.
-    pub(crate) fn publish(&mut self) -> Option<Arc<Cluster>> {
+    pub(crate) fn update_cluster_view(&mut self) -> Option<Arc<Cluster>> {
         let peers = || self.all.iter().map(|member| &member.peer);
         if self.phase == self.cluster.phase
             && self.suffrage == self.cluster.suffrage
@@ -589,7 +597,7 @@ impl Members {
         }
 
         if let Some(heartbeat) = heartbeat {
-            self.apply_gossip(now.tick, &heartbeat.known);
+            self.learn_incarnations_from_gossip(now.tick, &heartbeat.known);
         }
     }
 
@@ -610,8 +618,8 @@ impl Members {
         let mut reports_silent = BTreeSet::new();
         reports_silent.extend(heartbeat.missed.iter().copied());
         for node in reports_silent.difference(&member.reports_silent) {
-            let since = recent(time.saturating_sub(heartbeat.stale_for));
-            member.progress.scan(Some(*node), since);
+            let since = relay_start(time.saturating_sub(heartbeat.stale_for));
+            member.progress.start_scan(Some(*node), since);
         }
         member.reports_silent = reports_silent;
         member.progress.set_relay_requests(now.tick, relay_requests);
@@ -837,7 +845,7 @@ impl Members {
 
 /// The time from which changes are relayed to a member that lost contact with their owner at
 /// `time`. It is a little earlier, because the last messages may be lost.
-fn recent(time: Millis) -> HybridTime {
+fn relay_start(time: Millis) -> HybridTime {
     HybridTime::at(time.saturating_sub(limits::RECENT_MILLIS))
 }
 

@@ -66,7 +66,7 @@ impl Members {
     /// Learns the incarnations of unreachable members from another member's report. They count as
     /// serving but silent from now on. So their publications have an owner, and other members relay
     /// their changes.
-    pub(super) fn apply_gossip(&mut self, now: Tick, reports: &[MemberGossip]) {
+    pub(super) fn learn_incarnations_from_gossip(&mut self, now: Tick, reports: &[MemberGossip]) {
         let requested = self.relay_requests();
         for report in reports {
             let Some(incarnation) = report.incarnation else {

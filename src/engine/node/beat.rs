@@ -3,6 +3,7 @@
 
 use roster_model::{Cause, ClientId, Fingerprint, Instance, Millis, Now, Published, ServiceKey};
 
+use super::publish::Heartbeats;
 use crate::{
     health::Silence,
     node::{Beat, Node, NodeError, Reply},
@@ -108,7 +109,13 @@ impl Node {
             return Ok(Reply::Beat(Beat::Unknown));
         };
         let interval = self.beat_interval(&instance);
-        self.register(now, client, service, Published::One(*instance), true)?;
+        self.register(
+            now,
+            client,
+            service,
+            Published::One(*instance),
+            Heartbeats::Expected,
+        )?;
         Ok(Reply::Beat(Beat::Alive { interval }))
     }
 
@@ -130,7 +137,7 @@ impl Node {
         for (service, client, silence, outcome) in self.beats.poll(now.tick, registry, may_remove) {
             self.change(now, Cause::Silence(silence), |registry| match outcome {
                 Silence::Held(lease) => {
-                    registry.trace_hold((service, client), lease, Cause::Silence(silence));
+                    registry.trace_lease_start((service, client), lease, Cause::Silence(silence));
                 }
                 Silence::Unhealthy => registry.set_healthy(service, client, false),
                 Silence::Removed => {

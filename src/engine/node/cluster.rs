@@ -27,7 +27,7 @@ impl Node {
     /// timeout of loading.
     pub(super) fn membership(&mut self, now: Now, addresses: BTreeMap<CompactString, Suffrage>) {
         self.detect_pause(now);
-        self.members.set(addresses, self.time(now));
+        self.members.set_member_list(addresses, self.time(now));
         // One voter less may make a majority.
         self.members.poll(now.tick);
         self.apply_member_changes(now);
@@ -161,7 +161,7 @@ impl Node {
             }
             Message::SyncTaken { number } => member.progress.acknowledged(now.tick, number),
             Message::Digest(digest) => {
-                let compared = self.distro.compare(now.tick, member, from, &digest);
+                let compared = self.distro.compare_digest(now.tick, member, from, &digest);
                 self.queue_message(from.node, compared);
             }
             Message::Compared { number, differ } => {
@@ -170,7 +170,7 @@ impl Node {
             Message::Contents { at, buckets } => {
                 let wanted = self
                     .distro
-                    .differences(now.tick, member, from, at, &buckets);
+                    .find_wanted(now.tick, member, from, at, &buckets);
                 for batch in wanted.chunks(limits::WANTED) {
                     let wanted = batch.to_vec();
                     self.queue_message(from.node, Message::Want { wanted });
@@ -180,7 +180,11 @@ impl Node {
                 self.distro
                     .send_requested(now.tick, &mut self.members, from.node, wanted);
             }
-            Message::ConnectionBroke(client) => self.connection_broke(now, &client, false),
+            Message::ConnectionBroke(client) => {
+                // The client's own node decides whether it is removed.
+                let awaits_verdict = false;
+                self.connection_broke(now, &client, awaits_verdict);
+            }
             Message::LeaveTaken => member.progress.knows_leaving = true,
             Message::HealthStatuses(statuses) => self.receive_statuses(now, from.node, &statuses),
         }
@@ -268,24 +272,28 @@ impl Node {
             return Err(NodeError::Late);
         }
 
-        // `replicate_change` reads `received`, and gives that time to the version of the write.
-        self.received = Some(valid.start.min(steady));
+        // `replicate_change` gives this time to the version of the write.
+        self.forwarded_write_time = Some(valid.start.min(steady));
         let reply = self.write(now, write);
-        self.received = None;
+        self.forwarded_write_time = None;
         reply
     }
 
     /// Applies the state with which the responsible node answered a forwarded write, so that the
     /// client can read its write here. Fails with [`NodeError::Late`] if a write at another node
     /// has a newer version.
-    pub(super) fn learned(&mut self, now: Now, state: &PublicationState) -> Result<(), NodeError> {
+    pub(super) fn apply_forwarded_result(
+        &mut self,
+        now: Now,
+        state: &PublicationState,
+    ) -> Result<(), NodeError> {
         // A later write at the same node may have overtaken the answer.
         let is_superseded = self
             .distro
             .version(&state.id)
             .is_some_and(|known| known.node == state.version.node);
         match self.distro.compare_state(state, true, &self.registry) {
-            StateComparison::Newer => self.learn(now, state),
+            StateComparison::Newer => self.apply_replica(now, state),
             StateComparison::Older if !is_superseded => return Err(NodeError::Late),
             StateComparison::Older | StateComparison::Ours | StateComparison::Known => {}
         }
@@ -332,11 +340,11 @@ impl Node {
             preservation.allows(now.tick, service, registry.direct_instances(service), count)
         };
 
-        // This node may not have heard the client that it takes over. If the client is silent, that
-        // shows soon.
+        // A takeover counts as a heartbeat, although this node may not have heard the client. If
+        // the client is dead, its heartbeat timeout removes it.
         let node = self.members.cluster().this.node;
         let next_version =
-            |before: Version| before.heard(clock.lock().issue(now, before.heard), node);
+            |before: Version| before.after_heartbeat(clock.lock().issue(now, before.heard), node);
         let actions = self.distro.expire(
             now.tick,
             registry,
@@ -349,7 +357,7 @@ impl Node {
         for action in actions {
             match action {
                 LeaseAction::Gone(id, cause) => self.remove_replica(now, &id, cause),
-                LeaseAction::TakenOver(location) => self.watch(now.tick, location),
+                LeaseAction::TakenOver(location) => self.expect_heartbeats(now.tick, location),
             }
         }
     }

@@ -33,10 +33,10 @@ impl Node {
                     Arc::make_mut(&mut self.reader.namespaces.write()).remove(&id);
                 }
                 CommittedChange::Put(CommittedValue::Switch(switch)) => {
-                    self.switch(|switches| switches.set(switch));
+                    self.update_switches(|switches| switches.set(switch));
                 }
                 CommittedChange::Gone(CommittedKey::Switch(name)) => {
-                    self.switch(|switches| switches.reset(&name));
+                    self.update_switches(|switches| switches.reset(&name));
                 }
                 CommittedChange::Put(CommittedValue::ClusterVersion(version)) => {
                     self.cluster_version = version;
@@ -47,7 +47,7 @@ impl Node {
                 change => {
                     // The access rules and the configs recognize their own changes. The rest
                     // belongs to the registry.
-                    if self.reader.access.write().change(&change) {
+                    if self.reader.access.write().apply_committed(&change) {
                         continue;
                     }
                     if self.change_config(now, &change) {
@@ -83,11 +83,11 @@ impl Node {
     /// waiting HTTP requests that it affects. Returns false, and does nothing, if the change is not
     /// about configs.
     fn change_config(&mut self, now: Now, change: &CommittedChange) -> bool {
-        let Some(change) = self.reader.configs.write().change(change) else {
+        let Some(change) = self.reader.configs.write().apply_committed(change) else {
             return false;
         };
         if let ConfigChange::Existence(key) = &change {
-            self.names.changed(|| key.clone().into());
+            self.fuzzy_watches.changed(|| key.clone().into());
         }
         if let ConfigChange::Content(key) | ConfigChange::Existence(key) = change {
             self.change(now, Cause::Committed(None), |registry| {
@@ -166,7 +166,7 @@ impl Node {
 
     /// Applies `change` to this node's switches, and passes the result to the push engine and the
     /// probe scheduler.
-    pub(super) fn switch(&mut self, change: impl FnOnce(&mut Switches)) {
+    pub(super) fn update_switches(&mut self, change: impl FnOnce(&mut Switches)) {
         change(Arc::make_mut(&mut self.reader.switches.write()));
         let switches = self.reader.switches();
         self.push.switch(switches.pushes(), switches.push_cache());

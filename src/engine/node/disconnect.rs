@@ -41,12 +41,15 @@ impl Node {
         }
     }
 
-    /// Records a connection that broke behind a proxy, at this node or at another one. `waits` is
-    /// true for a provider of this node, whose removal waits for the verdict. If the proxy turns
-    /// out to have failed, all its waiting providers get a lease.
-    pub(super) fn connection_broke(&mut self, now: Now, id: &ClientId, waits: bool) {
+    /// Records a connection that broke behind a proxy, at this node or at another one.
+    /// `awaits_verdict` is true for a provider of this node, whose removal waits for the verdict.
+    /// If the proxy turns out to have failed, all its waiting providers get a lease.
+    pub(super) fn connection_broke(&mut self, now: Now, id: &ClientId, awaits_verdict: bool) {
         let provider = Provider::of(id, &self.registry);
-        for client in self.proxy_outages.record(now.tick, id, provider, waits) {
+        for client in self
+            .proxy_outages
+            .record(now.tick, id, provider, awaits_verdict)
+        {
             self.remove_client(now, &client, CloseReason::ProxyOutage);
         }
     }
@@ -60,13 +63,13 @@ impl Node {
     }
 
     /// Removes a disconnected client with its subscriptions. Its publications are removed too,
-    /// unless [`Self::hold`] gives them a lease.
+    /// unless [`Self::decide_hold`] gives them a lease.
     fn remove_client(&mut self, now: Now, id: &ClientId, reason: CloseReason) {
         let Ok(client) = self.registry.connected(id) else {
             return;
         };
-        self.names.forget(client);
-        let hold = self.hold(now.tick, client, reason);
+        self.fuzzy_watches.forget(client);
+        let hold = self.decide_hold(now.tick, client, reason);
         self.holds.extend(hold.map(|hold| (client, hold)));
         let disconnect = if hold.is_some() {
             Registry::orphan
@@ -82,7 +85,7 @@ impl Node {
     /// lease without starting it. They stay if the client is expected to reconnect, if this node is
     /// leaving, or if the client may have moved during a pause of this node. `None` if they must be
     /// removed at once, or the client publishes nothing.
-    fn hold(&self, now: Tick, client: ClientNo, reason: CloseReason) -> Option<ClientHold> {
+    fn decide_hold(&self, now: Tick, client: ClientNo, reason: CloseReason) -> Option<ClientHold> {
         // A client that publishes nothing needs no lease.
         self.registry.next_published(client, None)?;
         if self.is_in_doubt(client) {
@@ -149,7 +152,7 @@ impl Node {
         for (location, lease, cause) in std::mem::take(&mut self.distro.begun_leases) {
             self.registry
                 .advance(now.tick, HybridTime::at(self.time(now)));
-            self.registry.trace_hold(location, lease, cause);
+            self.registry.trace_lease_start(location, lease, cause);
         }
     }
 }

@@ -23,7 +23,7 @@ impl Node {
             return Reply::Acked(None);
         };
         if let Some(push) = push {
-            self.names.acked(now.tick, client, push, success);
+            self.fuzzy_watches.acked(now.tick, client, push, success);
         }
         let delay = self.push.acked(now.tick, client, push, success);
         self.trace_push_events(now);
@@ -33,7 +33,11 @@ impl Node {
     /// Appends one batch of the due fuzzy watch notifications to `out`. They tell clients which
     /// services or configs matching their patterns exist, have appeared or have disappeared.
     pub(super) fn push_fuzzy_updates(&mut self, now: Now, out: &mut Vec<Output>) {
-        if self.names.next_due().is_some_and(|due| due <= now.tick) {
+        if self
+            .fuzzy_watches
+            .next_due()
+            .is_some_and(|due| due <= now.tick)
+        {
             let rules = self.reader.access();
             let configs = self.reader.configs();
             let watched = WatchedSource {
@@ -41,7 +45,7 @@ impl Node {
                 configs: &configs,
                 rules: &rules,
             };
-            self.names
+            self.fuzzy_watches
                 .poll(now.tick, watched, || self.push.take_number(), out);
         }
     }

@@ -87,6 +87,7 @@ impl Node {
                 loading.grace_until = now.tick + limits::TOGETHER_MILLIS;
             }
             None => {
+                // No member is waited for, and no downtime counts against the leases.
                 for state in states {
                     self.restore_state(now, state, None);
                 }
@@ -133,8 +134,12 @@ impl Node {
 
         // A journal is not the owner. So it does not bring back what a member has removed after its
         // lease.
-        match self.distro.compare_state(&state, false, &self.registry) {
-            StateComparison::Newer => self.learn(now, &state),
+        let from_owner = false;
+        match self
+            .distro
+            .compare_state(&state, from_owner, &self.registry)
+        {
+            StateComparison::Newer => self.apply_replica(now, &state),
             StateComparison::Known if was_connected => self.distro.renew_lease(now.tick, &state),
             _ => {}
         }
@@ -222,6 +227,8 @@ impl Node {
             return true;
         }
 
+        // A silent member may be starting too. While no other node serves, wait for it during the
+        // first half of the time limit.
         let is_first_half = match loading.until {
             Some(until) => now + self.loading_limit / 2 < until,
             // The time limit begins only when the cluster has admitted this node.

@@ -23,21 +23,21 @@ impl Node {
                     return;
                 }
 
-                self.learn(now, state);
+                self.apply_replica(now, state);
                 self.send_state(now.tick, &state.id, |member| {
                     member.needs_relay_of(state.owner.node)
                 });
             }
             StateComparison::Older => {
                 if let Some(member) = self.members.get_mut(from.node) {
-                    self.distro.correct(now.tick, member, &state.id);
+                    self.distro.send_correction(now.tick, member, &state.id);
                 }
             }
             StateComparison::Known => {
                 if state.owner.node == from.node && state.lease.is_some() {
                     self.distro.renew_lease(now.tick, state);
                 } else if self.is_replaced_elsewhere(state) {
-                    self.learn(now, state);
+                    self.apply_replica(now, state);
                 }
             }
             StateComparison::Ours => {}
@@ -111,7 +111,7 @@ impl Node {
 
         // This node heard the client last. Publish the local copy with a version above theirs.
         let node = self.cluster().this.node;
-        let version = theirs.heard(self.clock.lock().issue(now, theirs.heard), node);
+        let version = theirs.after_heartbeat(self.clock.lock().issue(now, theirs.heard), node);
         self.distro.record_write(
             now.tick,
             location,

@@ -153,7 +153,7 @@ pub struct Node {
     registry: Registry,
     push: PushEngine,
     /// Fuzzy watches.
-    names: FuzzyWatches,
+    fuzzy_watches: FuzzyWatches,
     beats: Beats,
     /// What was deregistered a moment ago: hashes of service and client.
     recent_deregistrations: DelayedTasks<u64, ()>,
@@ -177,7 +177,7 @@ pub struct Node {
     cluster_version: ClusterVersion,
     /// While a forwarded write is applied: the time at which the first node received it. Its
     /// version gets that time.
-    received: Option<SteadyTime>,
+    forwarded_write_time: Option<SteadyTime>,
     /// Whether the node leaves, and `Output::Left` is still to come.
     leaving: bool,
     /// Outputs that inputs have caused. The next poll returns them.
@@ -238,7 +238,7 @@ impl Node {
             holds: BTreeMap::new(),
             proxy_outages: ProxyOutages::default(),
             cluster_version: ClusterVersion::FIRST,
-            received: None,
+            forwarded_write_time: None,
             leaving: false,
             outputs: Vec::new(),
             reader: Arc::new(Reader::new(
@@ -248,7 +248,7 @@ impl Node {
             )),
             registry,
             push: PushEngine::new(settings.push),
-            names: FuzzyWatches::new(settings.push),
+            fuzzy_watches: FuzzyWatches::new(settings.push),
             recent_deregistrations: DelayedTasks::default(),
             beats: Beats::default(),
             probes: ProbeScheduler::new(),
@@ -298,7 +298,7 @@ impl Node {
                 service,
                 clusters,
             } => return self.unsubscribe(now, &client, &service, &clusters),
-            Input::Poll(poll) => return self.polled(now, poll),
+            Input::Poll(poll) => return self.answer_poll(now, poll),
             Input::Listen {
                 client,
                 recipient,
@@ -322,7 +322,8 @@ impl Node {
                 initial,
             } => {
                 let client = self.registry.connected(&client)?;
-                self.names.watch(client, &pattern, visibility, initial)?;
+                self.fuzzy_watches
+                    .watch(client, &pattern, visibility, initial)?;
             }
             Input::FuzzySync {
                 client,
@@ -331,13 +332,13 @@ impl Node {
                 last,
             } => {
                 if let Some(client) = self.registry.client_no(&client) {
-                    self.names
+                    self.fuzzy_watches
                         .queue_differences(now.tick, client, &pattern, names, last);
                 }
             }
             Input::CancelFuzzyWatch { client, pattern } => {
                 if let Some(client) = self.registry.client_no(&client) {
-                    self.names.cancel(client, &pattern);
+                    self.fuzzy_watches.cancel(client, &pattern);
                 }
             }
 
@@ -385,7 +386,7 @@ impl Node {
                 let state = self.distro.state(now.tick, &id, &self.registry);
                 return Ok(Reply::State(state));
             }
-            Input::Learn(state) => self.learned(now, &state)?,
+            Input::Learn(state) => self.apply_forwarded_result(now, &state)?,
             Input::Leave => self.leave(now),
 
             // The disk of this node.
@@ -406,7 +407,7 @@ impl Node {
                 self.reader.configs.write().quotas = quotas.clone();
                 self.registry.quota = InstanceQuota::new(quotas);
             }
-            Input::Switch(switch) => self.switch(|switches| switches.set(switch)),
+            Input::Switch(switch) => self.update_switches(|switches| switches.set(switch)),
         }
         Ok(Reply::Done)
     }
@@ -449,7 +450,7 @@ impl Node {
             self.push.next_due(),
             self.probes.next_due(),
             self.status_sync.next_due(),
-            self.names.next_due(),
+            self.fuzzy_watches.next_due(),
             self.proxy_outages.next_due(),
             self.cluster_due(),
         ];
@@ -519,7 +520,7 @@ impl Node {
     pub fn assert_invariants(&self) {
         self.registry.assert_invariants();
         self.push.assert_invariants(&self.registry);
-        self.names.assert_invariants();
+        self.fuzzy_watches.assert_invariants();
         self.beats.assert_invariants(&self.registry);
         self.probes.assert_invariants(&self.registry);
         self.assert_polling_invariants();
@@ -582,7 +583,7 @@ impl Node {
             self.detach(client);
         }
         let by_client = is_local && cause != Cause::Heard;
-        self.follow_ended(now, changes.ended, by_client);
+        self.hand_over_ended_publications(now, changes.ended, by_client);
 
         self.trace_push_events(now);
     }
@@ -590,7 +591,7 @@ impl Node {
     /// Tells the push engine, the watches and the health checks of one event of the registry.
     fn dispatch_change(&mut self, now: Now, change: Change) {
         self.changes[change.discriminant() as usize] += 1;
-        self.push.note(now.tick, change, &self.registry);
+        self.push.handle_change(now.tick, change, &self.registry);
 
         match change {
             Change::ServiceChanged(service) if self.reader.is_watched() => {
@@ -598,7 +599,7 @@ impl Node {
                 self.outputs.push(Output::ServiceChanged(key));
             }
             Change::ServiceAppeared(service) | Change::ServiceDisappeared(service) => {
-                self.names
+                self.fuzzy_watches
                     .changed(|| WatchedName::Service(self.registry.service(service).key.clone()));
             }
             Change::ServiceRemoved(service) => self.preservation.forget(service),
@@ -610,8 +611,12 @@ impl Node {
                 self.beats.forget(service, client);
             }
             Change::ClientChanged { service, client } => {
-                self.probes
-                    .follow(now.tick, self.time(now), (service, client), &self.registry);
+                self.probes.update_schedule(
+                    now.tick,
+                    self.time(now),
+                    (service, client),
+                    &self.registry,
+                );
             }
             _ => {}
         }
@@ -623,11 +628,13 @@ impl Node {
         let clock = &self.clock;
         let node = self.members.cluster().this.node;
         // A forwarded write counts from when the first node received it.
-        let written_at = self.received.unwrap_or(self.steady_time(now.tick));
+        let written_at = self
+            .forwarded_write_time
+            .unwrap_or(self.steady_time(now.tick));
         let next_version = |before: Version| match cause {
-            Cause::Silence(_) => before.silent(node),
-            Cause::Heard => before.heard(clock.lock().issue(now, before.heard), node),
-            _ => before.written(written_at, clock.lock().issue(now, before.heard), node),
+            Cause::Silence(_) => before.after_timeout(node),
+            Cause::Heard => before.after_heartbeat(clock.lock().issue(now, before.heard), node),
+            _ => before.after_write(written_at, clock.lock().issue(now, before.heard), node),
         };
 
         match change {

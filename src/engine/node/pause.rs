@@ -52,7 +52,7 @@ impl PauseDetector {
     ///
     /// The time counts from the last poll at the earliest: a node that polls but has a backlog is
     /// busy, not paused.
-    pub(super) fn missed(&self, now: Tick, deadline: Option<Tick>) -> Option<Millis> {
+    pub(super) fn pause_past_deadline(&self, now: Tick, deadline: Option<Tick>) -> Option<Millis> {
         let delay = now.since(deadline?.max(self.last_run));
         (delay > limits::MIN_PAUSE_MILLIS).then_some(delay)
     }
@@ -78,7 +78,10 @@ impl Node {
     /// against it.
     pub(super) fn detect_pause(&mut self, now: Now) {
         // Every deadline is missed by at most this much.
-        let Some(gap) = self.pause.missed(now.tick, Some(self.pause.last_run)) else {
+        let Some(gap) = self
+            .pause
+            .pause_past_deadline(now.tick, Some(self.pause.last_run))
+        else {
             return;
         };
 
@@ -88,12 +91,20 @@ impl Node {
             loading.until = loading.until.map(|until| until + gap);
             was_paused = true;
         }
-        if self.pause.missed(now.tick, self.beats.next_due()).is_some() {
+        if self
+            .pause
+            .pause_past_deadline(now.tick, self.beats.next_due())
+            .is_some()
+        {
             self.beats.restart_timeouts(now.tick);
             was_paused = true;
         }
         let next_probe = self.probes.next_due();
-        if self.pause.missed(now.tick, next_probe).is_some() {
+        if self
+            .pause
+            .pause_past_deadline(now.tick, next_probe)
+            .is_some()
+        {
             self.probes.resume_after_pause(now.tick);
             was_paused = true;
         }
@@ -109,7 +120,7 @@ impl Node {
             self.distro.next_lease_end(),
         ];
         let earliest = deadlines.into_iter().flatten().min();
-        if let Some(length) = self.pause.missed(now.tick, earliest) {
+        if let Some(length) = self.pause.pause_past_deadline(now.tick, earliest) {
             self.resume_replication(now, length);
             was_paused = true;
         }

@@ -32,7 +32,7 @@ pub struct Poll {
 impl Node {
     /// Answers the query of an HTTP client that wants UDP pushes with the list of the service. Also
     /// subscribes the client, or renews its subscription, for [`limits::POLLED_MILLIS`].
-    pub(super) fn polled(&mut self, now: Now, poll: Poll) -> Result<Reply, NodeError> {
+    pub(super) fn answer_poll(&mut self, now: Now, poll: Poll) -> Result<Reply, NodeError> {
         let Poll {
             from,
             attributes,
@@ -70,7 +70,7 @@ impl Node {
 
         let expiry = now.tick + limits::POLLED_MILLIS;
         self.polling.add((service_no, client_no), now.tick, expiry);
-        Ok(self.answer(now, service_no, client_no, selection))
+        Ok(self.answer_subscriber(now, service_no, client_no, selection))
     }
 
     /// Handles the acknowledgement of a UDP push, and replies with the time since the change.

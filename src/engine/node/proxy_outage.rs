@@ -118,7 +118,7 @@ impl ProxyOutages {
     }
 
     /// Records a connection that broke behind a proxy. `provider` is `None` if it publishes
-    /// nothing, and `waits` is true for a provider of this node.
+    /// nothing, and `awaits_verdict` is true for a provider of this node.
     ///
     /// The proxy counts as failed once the connections of different providers, or very many of any
     /// kind, have broken. Then this returns the providers that waited for the verdict, including
@@ -128,7 +128,7 @@ impl ProxyOutages {
         now: Tick,
         client: &ClientId,
         provider: Option<Provider>,
-        waits: bool,
+        awaits_verdict: bool,
     ) -> Vec<ClientId> {
         let proxy = CompactString::from(client.host_port().0);
         let mut due = self
@@ -144,7 +144,7 @@ impl ProxyOutages {
                     due = now + OUTAGE_MILLIS;
                 }
                 self.0.add(proxy, failed, due);
-                return if waits {
+                return if awaits_verdict {
                     vec![client.clone()]
                 } else {
                     Vec::new()
@@ -154,7 +154,7 @@ impl ProxyOutages {
             None => BrokenConnections::default(),
         };
         broken.count += 1;
-        if waits {
+        if awaits_verdict {
             broken.waiting.push(client.clone());
         }
 

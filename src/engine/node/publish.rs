@@ -68,6 +68,13 @@ impl Input {
     }
 }
 
+/// Whether a client must send heartbeats to keep its registration.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Heartbeats {
+    Expected,
+    NotExpected,
+}
+
 impl Node {
     /// Applies a registration, heartbeat or deregistration, and ends the overrides of instances
     /// that it removes. This node becomes the owner if the client uses HTTP. If the client may have
@@ -91,14 +98,18 @@ impl Node {
             self.claim(now, &client, &service);
         }
 
-        let overridden = self.registry.overridden(&service, &client);
+        let overridden = self.registry.publication_with_overrides(&service, &client);
         let reply = match what {
             WriteOperation::Register(content) => {
-                self.register(now, &client, &service, content, false)
+                self.register(now, &client, &service, content, Heartbeats::NotExpected)
             }
-            WriteOperation::RegisterBeating(instance) => {
-                self.register(now, &client, &service, Published::One(*instance), true)
-            }
+            WriteOperation::RegisterBeating(instance) => self.register(
+                now,
+                &client,
+                &service,
+                Published::One(*instance),
+                Heartbeats::Expected,
+            ),
             WriteOperation::Beat(instance) => self.beat(now, &client, &service, instance),
             WriteOperation::Deregister => {
                 let cause = match by {
@@ -118,9 +129,9 @@ impl Node {
         reply
     }
 
-    /// Registers the client's instances, replacing its previous ones. A `beating` registration
-    /// expires without heartbeats. Any other one ends when the client disconnects or deregisters
-    /// it.
+    /// Registers the client's instances, replacing its previous ones. If heartbeats are expected,
+    /// the registration expires without them. Any other one ends when the client disconnects or
+    /// deregisters it.
     ///
     /// A batch also ends the leased publications of the program's previous connection that share an
     /// address with it. SDKs deregister a part of a batch by registering the rest, and the old
@@ -131,10 +142,11 @@ impl Node {
         client: &ClientId,
         service: &ServiceKey,
         mut content: Published,
-        beating: bool,
+        heartbeats: Heartbeats,
     ) -> Result<Reply, NodeError> {
+        let beating = heartbeats == Heartbeats::Expected;
         let published = self.generate_ids(now, service, content.instances_mut());
-        let rank = self.rank(now, client, service, &content);
+        let rank = self.rank_of_registration(now, client, service, &content);
         let is_batch = matches!(content, Published::Batch(_));
         let publication = Publication {
             published,
@@ -168,7 +180,7 @@ impl Node {
     /// same address. It is the rank that the client's publication already has, or else the time at
     /// which the client connected. It is raised above other clients' known publications of these
     /// addresses, so that the client reads what it wrote.
-    fn rank(
+    fn rank_of_registration(
         &self,
         now: Now,
         id: &ClientId,

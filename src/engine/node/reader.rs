@@ -88,7 +88,7 @@ impl ListSnapshot {
         let Some((service, view)) = &self.service else {
             return false;
         };
-        view.weight > instances && !service.is_encoded(view, &self.selection, self.compression)
+        view.size_units > instances && !service.is_encoded(view, &self.selection, self.compression)
     }
 }
 

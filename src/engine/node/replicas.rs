@@ -16,11 +16,11 @@ impl Node {
     /// It also stops the local heartbeat timer, because the owner now expects the heartbeats, and
     /// corrects local ranks that are too low. If a client made the change, it ends the overrides of
     /// the removed instances.
-    pub(super) fn learn(&mut self, now: Now, state: &PublicationState) {
+    pub(super) fn apply_replica(&mut self, now: Now, state: &PublicationState) {
         let PublicationId { client, service } = &state.id;
         self.correct_ranks(now, state);
         if let Some((service, client)) = self.registry.numbers(service, client) {
-            // Its owner expects its heartbeats.
+            // From now on the owner of the publication expects the heartbeats.
             self.beats.forget(service, client);
         }
 
@@ -37,7 +37,7 @@ impl Node {
                 Some(Cause::Client | Cause::Request(_) | Cause::Origin(_))
             );
         let overridden = if is_by_client {
-            self.registry.overridden(service, client)
+            self.registry.publication_with_overrides(service, client)
         } else {
             None
         };
@@ -137,7 +137,7 @@ impl Node {
     /// Applies the rules for moving clients to the publications that the last change removed or
     /// overwrote: names their successors, and ends their predecessors if a local client made the
     /// change (`by_client`).
-    pub(super) fn follow_ended(
+    pub(super) fn hand_over_ended_publications(
         &mut self,
         now: Now,
         publishers: Vec<(ServiceNo, SharedPublisher)>,
@@ -171,7 +171,11 @@ impl Node {
 
     /// Starts the heartbeat timeout of a publication that this node took over. Does nothing if it
     /// needs no heartbeats.
-    pub(super) fn watch(&mut self, now: Tick, (service, client): (ServiceNo, ClientNo)) {
+    pub(super) fn expect_heartbeats(
+        &mut self,
+        now: Tick,
+        (service, client): (ServiceNo, ClientNo),
+    ) {
         if self.registry.beats(service, client) {
             self.beats.watch(now, service, client, &self.registry);
         }
@@ -186,12 +190,13 @@ impl Node {
         };
         let clock = &mut self.clock;
         let node = self.members.cluster().this.node;
-        let next = |before: Version| before.heard(clock.lock().issue(now, before.heard), node);
+        let next =
+            |before: Version| before.after_heartbeat(clock.lock().issue(now, before.heard), node);
         if self
             .distro
             .claim(now.tick, location, &self.registry, &mut self.members, next)
         {
-            self.watch(now.tick, location);
+            self.expect_heartbeats(now.tick, location);
         }
     }
 }

@@ -25,9 +25,9 @@ pub(super) struct SelfPreservation {
 struct Window {
     since: Tick,
     /// Instances of the service when the window began.
-    before: usize,
+    initial_instances: usize,
     /// Instances that expired since.
-    gone: usize,
+    expired_instances: usize,
     /// When self-preservation held something back for the first time and for the last time.
     held: Option<(Tick, Tick)>,
 }
@@ -72,15 +72,16 @@ impl SelfPreservation {
         if !has_open_window {
             let window = Window {
                 since: now,
-                before: total,
-                gone: 0,
+                initial_instances: total,
+                expired_instances: 0,
                 held: None,
             };
             self.windows.add(service, window, window.end());
         }
         let window = self.windows.get_mut(service).expect("just added");
 
-        let exceeds_share = (window.gone + count) * 100 > window.before * usize::from(share);
+        let exceeds_share = (window.expired_instances + count) * 100
+            > window.initial_instances * usize::from(share);
         if exceeds_share {
             let first_held = match window.held {
                 Some((first_held, _)) => first_held,
@@ -93,7 +94,7 @@ impl SelfPreservation {
             }
         }
 
-        window.gone += count;
+        window.expired_instances += count;
         true
     }
 

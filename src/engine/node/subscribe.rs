@@ -55,7 +55,7 @@ impl Node {
         if !self.members.are_all_current() {
             self.push.plan_refresh(now.tick, service_no, client_no);
         }
-        Ok(self.answer(now, service_no, client_no, selection))
+        Ok(self.answer_subscriber(now, service_no, client_no, selection))
     }
 
     /// Ends a client's subscription to a service, if it has one, and replies with the list.
@@ -118,7 +118,7 @@ impl Node {
 
     /// Takes the list with which a subscription or a poll is answered. Its timestamp is recorded,
     /// because the client ignores pushes that do not have a later one.
-    pub(super) fn answer(
+    pub(super) fn answer_subscriber(
         &mut self,
         now: Now,
         service: ServiceNo,
@@ -129,7 +129,7 @@ impl Node {
         let stamp = self
             .registry
             .stamp(service, above, |floor| self.clock.lock().stamp(now, floor));
-        self.push.answered(service, client, stamp);
+        self.push.record_stamp(service, client, stamp);
         let (service, view) = self.registry.shared(service);
         let selection =
             self.registry

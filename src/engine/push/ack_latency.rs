@@ -79,7 +79,7 @@ impl UnackedServices {
     /// Records whether a subscriber's ack for the newest list of a service is awaited, confirmed or
     /// missed. When no ack is outstanding and the fan-out is over, the flight recorder gets the
     /// `Acknowledged` event.
-    pub(super) fn note(&mut self, service: ServiceNo, client: ClientNo, receipt: Receipt) {
+    pub(super) fn set_receipt(&mut self, service: ServiceNo, client: ClientNo, receipt: Receipt) {
         let unacked = self.all.entry(service).or_default();
         unacked.awaited += usize::from(receipt == Receipt::Awaited);
         unacked.awaited -=
@@ -99,7 +99,7 @@ impl UnackedServices {
                 .and_then(|unacked| unacked.receipts.get(&client))
                 == Some(&Receipt::Awaited)
         {
-            self.note(service, client, receipt);
+            self.set_receipt(service, client, receipt);
         }
     }
 

@@ -119,9 +119,9 @@ pub(super) enum Recipients {
     /// One subscriber, outside a fan-out.
     One,
     /// The next subscribers of a fan-out.
-    Next,
+    NonFinalBatch,
     /// The last subscribers of a fan-out.
-    Last,
+    FinalBatch,
 }
 
 /// The lists that some subscribers of one service need. Each task must be answered.
@@ -166,7 +166,7 @@ impl EncodeTask {
     /// The work of encoding the whole service, as a number of ordinary instances. The runtime uses
     /// it to move large tasks to a blocking thread.
     pub fn cost(&self) -> usize {
-        self.0.source.view.weight
+        self.0.source.view.size_units
     }
 
     /// Encodes the list of each subscriber, once for all subscribers with the same selection. Stops
@@ -308,7 +308,7 @@ impl PushEngine {
                 fan_out.is_warned = warning.is_some();
             }
             // The next turn uses the same view and its lists.
-            if pushes.recipients == Recipients::Next {
+            if pushes.recipients == Recipients::NonFinalBatch {
                 fan_out.source = Some(pushes.source);
             }
         }
@@ -316,7 +316,7 @@ impl PushEngine {
             out.push(warning.into());
         }
 
-        self.end_turn(now.tick, topic, pushes.burst, pushes.recipients);
+        self.finish_batch(now.tick, topic, pushes.burst, pushes.recipients);
     }
 
     /// Builds the push for the subscriber at `index` of a task, and starts waiting for its ack.
@@ -354,16 +354,16 @@ impl PushEngine {
             self.schedule(PushTask::Subscriber(topic, client), pushes.burst, now.tick);
             let by_udp = registry.client(client).id.is_address();
             if !by_udp {
-                self.acks.note(service, client, Receipt::Awaited);
+                self.acks.set_receipt(service, client, Receipt::Awaited);
             }
             return None;
         };
 
         if let Some(list) = self.check_size(now.tick, task, index, list, warning)
-            && let Some(attempt) = self.send_list(now.tick, topic, client, list, pushes)
+            && let Some(attempt) = self.record_list_in_flight(now.tick, topic, client, list, pushes)
         {
             let stamp = task.stamp(now, last_stamp);
-            self.answered(service, client, stamp);
+            self.record_stamp(service, client, stamp);
             return Some(Push {
                 client: subscription.client.id.clone(),
                 number: attempt.number,
@@ -375,7 +375,7 @@ impl PushEngine {
 
         // Record the stamp even without a push, so that the lists of an older task are not sent.
         // A subscriber whose ack is still awaited has this list already.
-        self.answered(service, client, pushes.source.stamp);
+        self.record_stamp(service, client, pushes.source.stamp);
         self.acks.settle(topic, client, Receipt::Confirmed);
         None
     }
@@ -420,7 +420,7 @@ impl PushEngine {
                 fits = bytes <= room_for_hosts(key, &subscription.subscriber.clusters, limit);
             }
             if !fits {
-                self.acks.note(service, *client, Receipt::Missed);
+                self.acks.set_receipt(service, *client, Receipt::Missed);
             }
         }
 
@@ -433,7 +433,7 @@ impl PushEngine {
 
     /// Records the push of a list as in flight, and returns its number and that of the previous
     /// push. `None` if the same list is already in flight or acknowledged.
-    fn send_list(
+    fn record_list_in_flight(
         &mut self,
         now: Tick,
         topic: Topic,
@@ -452,7 +452,7 @@ impl PushEngine {
             self.end_in_flight(topic, client);
         }
 
-        let attempt = self.send(
+        let attempt = self.record_in_flight(
             now,
             topic,
             client,

@@ -27,7 +27,7 @@ pub(super) struct FanOut {
     /// The last subscriber that had its turn.
     pub(super) after: Option<ClientNo>,
     /// What one push costs, in pushes of a short list.
-    pub(super) weight: usize,
+    pub(super) cost_per_push: usize,
     /// The changes since it began. They wait for its end.
     pub(super) later: Option<Burst>,
     /// Whether operators were warned of its length.
@@ -47,7 +47,7 @@ impl PushEngine {
 
     /// Returns the fan-out of a topic that is in progress, or starts one. `None` if the push is
     /// expensive and was rescheduled to merge more changes.
-    pub(super) fn fan_out(
+    pub(super) fn start_or_continue_fan_out(
         &mut self,
         now: Tick,
         topic: Topic,
@@ -91,7 +91,7 @@ impl PushEngine {
             self.acks.begin(service, registry.revision_of(service));
         }
         let fan_out = FanOut {
-            weight: 1 + bytes / PUSH_BYTES,
+            cost_per_push: 1 + bytes / PUSH_BYTES,
             ..FanOut::default()
         };
         Some(self.fan_outs.entry(topic).or_insert(fan_out))
@@ -99,7 +99,7 @@ impl PushEngine {
 
     /// Finishes one batch of pushes. Schedules the next batch of the fan-out or, after the last
     /// batch, a push for the changes that came meanwhile.
-    pub(super) fn end_turn(
+    pub(super) fn finish_batch(
         &mut self,
         now: Tick,
         topic: Topic,
@@ -108,8 +108,8 @@ impl PushEngine {
     ) {
         match recipients {
             Recipients::One => {}
-            Recipients::Next => self.schedule(PushTask::All(topic), burst, now),
-            Recipients::Last => {
+            Recipients::NonFinalBatch => self.schedule(PushTask::All(topic), burst, now),
+            Recipients::FinalBatch => {
                 if let Topic::Service(service) = topic {
                     self.acks.end(service);
                 }

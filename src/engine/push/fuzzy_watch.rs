@@ -37,9 +37,9 @@ pub(crate) struct FuzzyWatches {
     /// Names that appeared or disappeared.
     log: NameLog,
     /// The last change in the log for which all clients were woken.
-    woken: u64,
+    woken_until: u64,
     /// The scan of the watches that is in progress: the newest change at its start, and its cursor.
-    waking: Option<(u64, (Arc<NamePattern>, ClientNo))>,
+    wake_scan: Option<(u64, (Arc<NamePattern>, ClientNo))>,
     /// Clients with a message to send or an ack timeout to check.
     due: DelayedTasks<ClientNo, ()>,
 }
@@ -208,7 +208,7 @@ impl FuzzyWatches {
     /// When [`FuzzyWatches::poll`] must run next: at once if changed names have not been matched
     /// against all patterns, and otherwise when a client's next notification or ack timeout is due.
     pub(crate) fn next_due(&self) -> Option<Tick> {
-        if self.woken < self.log.last() {
+        if self.woken_until < self.log.last() {
             Some(Tick(0))
         } else {
             self.due.next_due()
@@ -232,8 +232,8 @@ impl FuzzyWatches {
     /// Marks the watchers whose patterns match a changed name as due, within one poll's budget.
     fn wake_watchers(&mut self, now: Tick) {
         let mut cost = 0;
-        while cost < limits::PUSHES_PER_POLL && self.woken < self.log.last() {
-            self.wake_some(now, &mut cost);
+        while cost < limits::PUSHES_PER_POLL && self.woken_until < self.log.last() {
+            self.wake_next_watchers(now, &mut cost);
         }
         steps::count(cost);
     }
@@ -282,16 +282,16 @@ impl FuzzyWatches {
 
     /// Advances the scan of all watches by one batch: schedules clients of the next pattern if a
     /// changed name matches it. Adds the work done to `cost`.
-    fn wake_some(&mut self, now: Tick, cost: &mut usize) {
+    fn wake_next_watchers(&mut self, now: Tick, cost: &mut usize) {
         // Continue the scan in progress, or begin one for the changes that the log has until now.
-        let (until, start) = match self.waking.take() {
+        let (until, start) = match self.wake_scan.take() {
             Some((until, cursor)) => (until, Bound::Excluded(cursor)),
             None => (self.log.last(), Bound::Unbounded),
         };
         let rest = self.watches.range((start, Bound::Unbounded));
         let Some((pattern, _)) = rest.clone().next() else {
             // The scan has passed all watches.
-            self.woken = until;
+            self.woken_until = until;
             return;
         };
 
@@ -299,7 +299,7 @@ impl FuzzyWatches {
         // again moves to the end of the log.
         let mut compared = 0;
         let mut has_match = false;
-        for (_, name) in self.log.after(self.woken) {
+        for (_, name) in self.log.after(self.woken_until) {
             compared += 1;
             if pattern.matches(name) {
                 has_match = true;
@@ -319,7 +319,7 @@ impl FuzzyWatches {
         }
 
         *cost += 1 + compared / COMPARISONS_PER_PUSH;
-        self.waking = Some((until, (pattern.clone(), last_client)));
+        self.wake_scan = Some((until, (pattern.clone(), last_client)));
     }
 
     /// Panics if the index of patterns, the watchers and the timers disagree.

@@ -55,7 +55,7 @@ pub(super) struct InitialSync {
     /// Whether `waiting` has everything.
     complete: bool,
     /// The last change in the log when the client asked. The answer has all changes until then.
-    asked: u64,
+    requested_at_change: u64,
 }
 
 impl FuzzyWatcher {
@@ -82,7 +82,7 @@ impl FuzzyWatcher {
         sync.initial |= initial;
         sync.batches = 0;
         sync.complete = false;
-        sync.asked = log.last();
+        sync.requested_at_change = log.last();
     }
 
     /// Queues names about which the client and this node disagree. `last` says that no more follow
@@ -163,10 +163,9 @@ impl FuzzyWatcher {
             if let Some((number, name)) = log.after(self.read).next() {
                 self.read = *number;
                 // Changes from before the request for a pattern are part of its synchronization.
-                let is_watched = self
-                    .patterns
-                    .iter()
-                    .any(|(pattern, sync)| sync.asked < *number && pattern.matches(name));
+                let is_watched = self.patterns.iter().any(|(pattern, sync)| {
+                    sync.requested_at_change < *number && pattern.matches(name)
+                });
                 if !is_watched {
                     continue;
                 }

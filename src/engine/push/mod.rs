@@ -84,12 +84,19 @@ enum PushTask {
     Subscriber(Topic, ClientNo),
 }
 
+/// Why a push was not acknowledged.
+#[derive(Clone, Copy, Debug)]
+enum PushFailure {
+    Refused,
+    TimedOut,
+}
+
 /// The subscribers of one topic that get their pushes in one step.
 struct PushBatch {
     topic: Topic,
     clients: Vec<ClientNo>,
     /// What one push costs, in pushes of a short list.
-    weight: usize,
+    cost_per_push: usize,
     recipients: Recipients,
     /// The state of the service from the previous batch of the same fan-out.
     source: Option<ListSource>,
@@ -179,7 +186,7 @@ impl PushEngine {
 
     /// Reacts to a change of the registry: schedules pushes, or adds or drops the state of a
     /// subscription.
-    pub(crate) fn note(&mut self, now: Tick, change: Change, registry: &Registry) {
+    pub(crate) fn handle_change(&mut self, now: Tick, change: Change, registry: &Registry) {
         match change {
             Change::ServiceChanged(service) => self.changed(now, Topic::Service(service), registry),
             Change::ConfigChanged(config) => self.changed(now, Topic::Config(config), registry),
@@ -215,9 +222,9 @@ impl PushEngine {
             }
             Change::ConfigForgotten(config) => self.forget(Topic::Config(config)),
 
-            // What a client publishes has the labels that selectors compare.
+            // Selectors compare the labels of the client's own instances, so its lists may change.
             Change::ClientChanged { client, .. } | Change::ClientDeregistered { client, .. } => {
-                for service in registry.selecting(client) {
+                for service in registry.subscriptions_with_selector(client) {
                     self.schedule(
                         PushTask::Subscriber(Topic::Service(service), client),
                         Burst::at(now),
@@ -277,7 +284,7 @@ impl PushEngine {
         let mut late = Vec::new();
         let subscribers = self.subscribers(Topic::Service(service), after);
         for (index, (client, delivery)) in subscribers.enumerate() {
-            if !delivery.retry.is_udp() && delivery.has <= before {
+            if !delivery.retry.is_udp() && delivery.acked_revision <= before {
                 late.push((client, delivery.in_flight.as_ref().map(|push| push.since)));
             }
             if index + 1 == limits::PUSHES_PER_POLL {
@@ -297,7 +304,7 @@ impl PushEngine {
 
     /// Records that a subscriber got a list with this timestamp, so that later pushes get greater
     /// ones.
-    pub(crate) fn answered(&mut self, service: ServiceNo, client: ClientNo, stamp: Millis) {
+    pub(crate) fn record_stamp(&mut self, service: ServiceNo, client: ClientNo, stamp: Millis) {
         if let Some(delivery) = self.deliveries.get_mut(&(Topic::Service(service), client)) {
             delivery.stamp = delivery.stamp.max(stamp);
         }
@@ -396,6 +403,7 @@ impl PushEngine {
     ) -> Option<Millis> {
         let flight = match number {
             Some(number) => (client, number),
+            // An ack without a number counts for the client's oldest push in flight.
             None => self
                 .flights
                 .first_in((client, PushNo(0))..=(client, PushNo(u64::MAX)))?,
@@ -403,8 +411,7 @@ impl PushEngine {
         let topic = *self.flights.get(flight)?;
         if !success {
             self.counts.refused += 1;
-            let is_timeout = false;
-            self.retry(now, topic, client, is_timeout);
+            self.retry(now, topic, client, PushFailure::Refused);
             return None;
         }
 
@@ -441,8 +448,7 @@ impl PushEngine {
                 break;
             };
             self.counts.timed_out += 1;
-            let is_timeout = true;
-            self.retry(now.tick, topic, client, is_timeout);
+            self.retry(now.tick, topic, client, PushFailure::TimedOut);
         }
 
         // Start the pushes that are due, until the budget of this poll is used up.
@@ -460,11 +466,11 @@ impl PushEngine {
             let PushBatch {
                 topic,
                 mut clients,
-                weight,
+                cost_per_push,
                 recipients,
                 source,
             } = batch;
-            cost += (clients.len() * weight).max(1);
+            cost += (clients.len() * cost_per_push).max(1);
             clients.retain(|client| self.admit_or_defer(topic, *client, burst));
 
             match topic {
@@ -486,7 +492,7 @@ impl PushEngine {
                             out.push(push.into());
                         }
                     }
-                    self.end_turn(now.tick, topic, burst, recipients);
+                    self.finish_batch(now.tick, topic, burst, recipients);
                 }
             }
         }
@@ -508,24 +514,28 @@ impl PushEngine {
             PushTask::Subscriber(topic, client) => Some(PushBatch {
                 topic,
                 clients: vec![client],
-                weight: 1,
+                cost_per_push: 1,
                 recipients: Recipients::One,
                 source: None,
             }),
             PushTask::All(topic) => {
                 // Begin the fan-out of the topic, or continue it `after` the previous batch. Take
-                // as many subscribers as the budget allows. Each costs `weight`.
-                let FanOut { weight, after, .. } = *self.fan_out(now, topic, burst, registry)?;
-                let limit = budget.div_ceil(weight);
+                // as many subscribers as the budget allows. Each costs `cost_per_push`.
+                let FanOut {
+                    cost_per_push,
+                    after,
+                    ..
+                } = *self.start_or_continue_fan_out(now, topic, burst, registry)?;
+                let limit = budget.div_ceil(cost_per_push);
                 let clients: Vec<_> = self
                     .subscribers(topic, after)
                     .take(limit)
                     .map(|(client, _)| client)
                     .collect();
                 let recipients = if clients.len() < limit {
-                    Recipients::Last
+                    Recipients::FinalBatch
                 } else {
-                    Recipients::Next
+                    Recipients::NonFinalBatch
                 };
 
                 let fan_out = self.fan_outs.get_mut(&topic).expect("it has begun");
@@ -533,7 +543,7 @@ impl PushEngine {
                 Some(PushBatch {
                     topic,
                     clients,
-                    weight,
+                    cost_per_push,
                     recipients,
                     source: fan_out.source.take(),
                 })
@@ -544,7 +554,7 @@ impl PushEngine {
     /// Ends a push that was refused or timed out, and schedules another after a backoff, unless the
     /// retries are used up. A newer change that waited is pushed in any case, and at once after a
     /// timeout.
-    fn retry(&mut self, now: Tick, topic: Topic, client: ClientNo, is_timeout: bool) {
+    fn retry(&mut self, now: Tick, topic: Topic, client: ClientNo, failure: PushFailure) {
         let Some(push) = self.end_in_flight(topic, client) else {
             return;
         };
@@ -558,7 +568,10 @@ impl PushEngine {
         if let Some(burst) = pending {
             // A later change is pushed even if the earlier one is given up. After a timeout it has
             // waited long enough.
-            let pause = if is_timeout { 0 } else { backoff.unwrap_or(0) };
+            let pause = match failure {
+                PushFailure::TimedOut => 0,
+                PushFailure::Refused => backoff.unwrap_or(0),
+            };
             self.schedule(task, burst, now + pause);
         } else if let Some(pause) = backoff {
             self.schedule(task, Burst::at(push.since), now + pause);
@@ -593,7 +606,7 @@ impl PushEngine {
         let namespace = registry.listener_namespace(config, client)?;
 
         // The version of a config serves as its fingerprint. Only services have revisions.
-        let attempt = self.send(
+        let attempt = self.record_in_flight(
             now,
             Topic::Config(config),
             client,
@@ -618,7 +631,7 @@ impl PushEngine {
     /// Records a push as in flight and starts its ack timeout; the caller builds the message.
     /// Returns its number and that of the previous push. `None` if the subscriber has already
     /// acknowledged the same content.
-    fn send(
+    fn record_in_flight(
         &mut self,
         now: Tick,
         topic: Topic,
@@ -629,8 +642,8 @@ impl PushEngine {
     ) -> Option<PushAttempt> {
         let delivery = self.deliveries.get_mut(&(topic, client))?;
         // A client that has this content already needs no push to be at the new revision.
-        if delivery.seen == Some(fingerprint) {
-            delivery.has = revision;
+        if delivery.acked_fingerprint == Some(fingerprint) {
+            delivery.acked_revision = revision;
             self.counts.unchanged += 1;
             return None;
         }
@@ -643,7 +656,7 @@ impl PushEngine {
         if delivery.retry.is_udp() {
             self.udp_flights.insert(number, client);
         } else if let Topic::Service(service) = topic {
-            self.acks.note(service, client, Receipt::Awaited);
+            self.acks.set_receipt(service, client, Receipt::Awaited);
         }
         delivery.in_flight = Some(InFlight {
             number,

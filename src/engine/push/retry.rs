@@ -33,9 +33,9 @@ pub(super) struct Delivery {
     /// The number of the last push, which the next one supersedes.
     pub(super) last: Option<PushNo>,
     /// The fingerprint of the list that it acked last.
-    pub(super) seen: Option<u64>,
+    pub(super) acked_fingerprint: Option<u64>,
     /// The subscriber has the list of this revision of the service, or a later one.
-    pub(super) has: HybridTime,
+    pub(super) acked_revision: HybridTime,
     pub(super) retry: Retry,
 }
 
@@ -43,22 +43,21 @@ impl Delivery {
     /// The state of a new subscription that has not got any push yet. `retry` decides how its
     /// failed pushes are repeated.
     pub(super) fn new(retry: Retry) -> Self {
-        let has = HybridTime::default();
         Self {
             in_flight: None,
             pending: None,
             stamp: 0,
             last: None,
-            seen: None,
-            has,
+            acked_fingerprint: None,
+            acked_revision: HybridTime::default(),
             retry,
         }
     }
 
     /// Records that the subscriber has the content of a push, and resets its failures.
     pub(super) fn acknowledge(&mut self, push: &InFlight) {
-        self.seen = Some(push.fingerprint);
-        self.has = push.revision;
+        self.acked_fingerprint = Some(push.fingerprint);
+        self.acked_revision = push.revision;
         self.retry.succeed();
     }
 
@@ -66,7 +65,7 @@ impl Delivery {
     /// unchanged. Also drops the changes that waited for an ack.
     pub(super) fn forget_content(&mut self) {
         self.retry.reset_udp_retry();
-        self.seen = None;
+        self.acked_fingerprint = None;
         self.pending = None;
     }
 
@@ -74,7 +73,7 @@ impl Delivery {
     /// until the retry, or `None` to give up.
     pub(super) fn fail(&mut self, settings: &PushSettings, push: &InFlight) -> Option<Millis> {
         // The client may have the list, and only the ack was lost.
-        self.seen = None;
+        self.acked_fingerprint = None;
         self.retry.fail(settings, push.number, push.fingerprint)
     }
 }
@@ -169,6 +168,7 @@ impl Retry {
                     return None;
                 }
 
+                // Exponential backoff, with a jitter of up to a quarter.
                 let pause = settings
                     .retry
                     .saturating_mul(1 << (*failures).min(16))
@@ -259,11 +259,11 @@ mod tests {
             since: Tick(0),
         };
         delivery.acknowledge(&of(1));
-        assert_eq!(delivery.seen, Some(1));
+        assert_eq!(delivery.acked_fingerprint, Some(1));
         let push = of(2);
         assert!(delivery.fail(&PushSettings::DEFAULT, &push).is_some());
         assert_eq!(
-            delivery.seen, None,
+            delivery.acked_fingerprint, None,
             "the refused push may have arrived all the same"
         );
     }

@@ -45,7 +45,7 @@ pub(super) struct Activity {
     /// Whether its connection has ended, and only its publications stay.
     is_orphan: bool,
     /// The approximate bytes of the client's publications, subscriptions and config listeners.
-    pub(super) kept: usize,
+    pub(super) used_bytes: usize,
     pub(super) publishes: NumberSet<ServiceNo>,
     pub(super) subscribes: NumberSet<ServiceNo>,
     /// The configs that it listens to.
@@ -57,7 +57,7 @@ impl Client {
         let activity = Activity {
             updated: now,
             is_orphan: false,
-            kept: 0,
+            used_bytes: 0,
             publishes: NumberSet::new(),
             subscribes: NumberSet::new(),
             listens: NumberSet::new(),
@@ -109,7 +109,10 @@ impl Registry {
         let slot = self.clients.insert_with(|slot| {
             let number = ClientNo(u32::try_from(slot).expect("fewer than 2^32 clients"));
             let client = Arc::new(Client::new(now, number, id.clone(), attributes));
-            views.change().clients.insert(id.clone(), client.clone());
+            views
+                .write_index()
+                .clients
+                .insert(id.clone(), client.clone());
             client
         });
         let number = ClientNo(slot as u32);
@@ -127,7 +130,7 @@ impl Registry {
     /// at once. A client with very many entries is cleaned up later, in batches, by
     /// [`Registry::expire`], because hundreds of such clients may disconnect at once.
     pub(crate) fn disconnect(&mut self, id: &ClientId) {
-        let mut index = self.views.change();
+        let mut index = self.views.write_index();
         index.subscribers.remove(id);
         let client = index.clients.remove(id);
         drop(index);
@@ -138,9 +141,9 @@ impl Registry {
         let topics = activity.publishes.len() + activity.subscribes.len() + activity.listens.len();
         drop(activity);
         if topics > limits::REMOVED_AT_ONCE {
-            self.leave_later(&client);
+            self.queue_client_removal(&client);
         } else {
-            self.leave(client.number);
+            self.remove_client_batch(client.number);
         }
     }
 
@@ -171,14 +174,14 @@ impl Registry {
     pub(crate) fn orphan(&mut self, id: &ClientId) {
         if let Some(client) = self.client_no(id) {
             self.client(client).lock().is_orphan = true;
-            self.leave(client);
+            self.remove_client_batch(client);
         }
     }
 
     /// Removes one batch of the publications, subscriptions and listeners of a disconnected client,
     /// and the client itself once nothing is left. An orphan stays, with its publications.
     /// [`Registry::expire`] continues with the next batch.
-    pub(super) fn leave(&mut self, client: ClientNo) {
+    pub(super) fn remove_client_batch(&mut self, client: ClientNo) {
         let gone = self.shared_client(client);
         // An orphan is still found by its id. What it publishes stays.
         let is_orphan = self.client_no(&gone.id) == Some(client);
@@ -220,12 +223,12 @@ impl Registry {
         }
 
         // The batch is used up, so a later poll continues.
-        self.leave_later(&gone);
+        self.queue_client_removal(&gone);
     }
 
     /// Queues a disconnected client for cleanup by [`Registry::expire`]. Clients with instances go
     /// first, because subscribers still see those instances.
-    fn leave_later(&mut self, client: &Client) {
+    fn queue_client_removal(&mut self, client: &Client) {
         let cause = self.cause().clone();
         let activity = client.lock();
         let has_instances = !activity.is_orphan && !activity.publishes.is_empty();

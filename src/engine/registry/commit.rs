@@ -145,7 +145,8 @@ impl Registry {
 
         // The publication counts against the memory limit of its client.
         let mut activity = self.client(client).lock();
-        activity.kept = activity.kept + bytes_of(new_publisher) - bytes_of(old_publisher);
+        activity.used_bytes =
+            activity.used_bytes + bytes_of(new_publisher) - bytes_of(old_publisher);
         activity.updated = now;
         old
     }

@@ -39,10 +39,13 @@ impl Registry {
                 if !self.service(number).lock().listed {
                     self.service(number).lock().ephemeral = ephemeral;
                     self.set_listed(number, true);
-                    self.empty
-                        .add(number, (), self.now + self.limits.empty_service_expiry);
+                    self.empty_services.add(
+                        number,
+                        (),
+                        self.now + self.limits.empty_service_expiry,
+                    );
                 }
-                self.set(number, &CommittedKey::Service(service), |_, record| {
+                self.edit_settings(number, &CommittedKey::Service(service), |_, record| {
                     record.metadata = metadata;
                 });
             }
@@ -54,7 +57,7 @@ impl Registry {
             }) => {
                 let number = self.find_or_create(&service);
                 let key = CommittedKey::Cluster(service, cluster.clone());
-                self.set(number, &key, |_, record| {
+                self.edit_settings(number, &key, |_, record| {
                     record.clusters.insert(cluster, metadata);
                 });
             }
@@ -68,10 +71,10 @@ impl Registry {
                 let number = self.find_or_create(&service);
                 let key = CommittedKey::Override(service, address.clone());
                 self.ended_overrides.remove(&key);
-                self.set(number, &key, |service, record| {
-                    let entry = record.on_instance(now, service, address);
+                self.edit_settings(number, &key, |service, record| {
+                    let entry = record.override_entry(now, service, address);
                     entry.value = Some(value);
-                    entry.heir = None;
+                    entry.inherited_by = None;
                 });
             }
 
@@ -88,8 +91,8 @@ impl Registry {
                     read_until: self.service(number).read_until(),
                 };
                 let key = CommittedKey::Drained(service, address.clone());
-                self.set(number, &key, |service, record| {
-                    record.on_instance(now, service, address).drained = Some(mark);
+                self.edit_settings(number, &key, |service, record| {
+                    record.override_entry(now, service, address).drained = Some(mark);
                 });
             }
 
@@ -136,7 +139,7 @@ impl Registry {
 
     /// Runs `edit` on the persistent settings of a service, creating them if needed, and commits
     /// that as a change of `key`. Returns whether nothing is set on the service any more.
-    fn set(
+    fn edit_settings(
         &mut self,
         number: ServiceNo,
         key: &CommittedKey,
@@ -165,11 +168,11 @@ impl Registry {
                 old_hash = old_hash.wrapping_add(commit.statuses.forget_unprobed(number, view));
             }
             view.changed(commit.revision);
-            commit.note((old_hash, new_hash), vec![delta]);
+            commit.record_change((old_hash, new_hash), vec![delta]);
             is_bare
         });
 
-        self.recorded.insert(number);
+        self.services_with_settings.insert(number);
         self.note_selector(number);
         is_bare
     }
@@ -181,7 +184,7 @@ impl Registry {
         let Some(number) = key.service().and_then(|service| self.find(service)) else {
             return;
         };
-        let is_bare = self.set(number, key, |_, record| match key {
+        let is_bare = self.edit_settings(number, key, |_, record| match key {
             CommittedKey::Service(_) => record.metadata = ServiceMetadata::default(),
             CommittedKey::Cluster(_, cluster) => drop(record.clusters.remove(cluster)),
             CommittedKey::Override(_, address) => record.forget(address, |set| set.value = None),
@@ -190,9 +193,9 @@ impl Registry {
         });
         if is_bare {
             self.service(number).lock().record = None;
-            self.recorded.remove(&number);
+            self.services_with_settings.remove(&number);
         }
-        if matches!(key, CommittedKey::Service(_)) && self.empty.remove(number).is_some() {
+        if matches!(key, CommittedKey::Service(_)) && self.empty_services.remove(number).is_some() {
             self.set_listed(number, false);
         }
         self.forget_if_unused(number);

@@ -64,7 +64,7 @@ impl Registry {
                 added_bytes += LISTENER_BYTES;
             }
         }
-        self.check_room(client, added_bytes, 0)?;
+        self.check_client_memory(client, added_bytes, 0)?;
 
         for context in configs {
             let config = self.find_or_add_config(&context.key);
@@ -83,7 +83,7 @@ impl Registry {
             if activity.listens.contains(config) {
                 continue;
             }
-            activity.kept += LISTENER_BYTES;
+            activity.used_bytes += LISTENER_BYTES;
             activity.listens.insert(config);
             drop(activity);
 
@@ -131,7 +131,7 @@ impl Registry {
     /// Removes a listener and refunds its memory. With the last listener, the number of the config
     /// is freed. The caller must already have removed `config` from the client's own set.
     pub(super) fn forget_listener(&mut self, config: ConfigNo, client: ClientNo) {
-        self.client(client).lock().kept -= LISTENER_BYTES;
+        self.client(client).lock().used_bytes -= LISTENER_BYTES;
         self.views
             .listeners
             .unlisten(&self.client(client).id, &self.listened(config).key);

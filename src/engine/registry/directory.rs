@@ -88,7 +88,7 @@ impl Directory {
 
     /// All services, listed or not, that sort after `key` by namespace, group and name. A scan uses
     /// this to continue after its last service, which need not exist any more.
-    pub(super) fn behind<'a>(
+    pub(super) fn services_after<'a>(
         &'a self,
         key: &'a ServiceKey,
     ) -> impl Iterator<Item = &'a Arc<Service>> + 'a {

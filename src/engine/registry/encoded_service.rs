@@ -261,7 +261,7 @@ impl EncodedService {
 
     /// Brings the encoding to the state of `view`, which may be newer or older. Encodes only the
     /// instances that differ if the history names them, and all instances otherwise.
-    pub(super) fn follow(&mut self, views: &Views, service: &Service, view: &ServiceView) {
+    pub(super) fn update_to(&mut self, views: &Views, service: &Service, view: &ServiceView) {
         let key = &*service.key;
         let cursor = view.listed.then_some(view.last_change);
         let changed = match (self.cursor, cursor) {
@@ -339,7 +339,7 @@ impl EncodedService {
         SelectedHosts {
             json: &self.json,
             runs: vec![],
-            healed: vec![],
+            shown_as_healthy: vec![],
             count,
             protected: false,
             bytes: self.json.len(),
@@ -382,17 +382,17 @@ impl EncodedService {
 
         // If too few hosts are healthy, the protection shows the others as healthy too.
         let protected = is_protected(self.threshold, count - unhealthy.len(), count);
-        let healed = if protected { unhealthy } else { Vec::new() };
+        let shown_as_healthy = if protected { unhealthy } else { Vec::new() };
 
         let host_bytes: usize = runs.iter().map(Range::len).sum();
         let commas = runs.len().saturating_sub(1);
-        let saved_by_healing = healed.len() * ("false".len() - "true".len());
-        let bytes = "[]".len() + host_bytes + commas - saved_by_healing;
+        let saved_bytes = shown_as_healthy.len() * ("false".len() - "true".len());
+        let bytes = "[]".len() + host_bytes + commas - saved_bytes;
 
         SelectedHosts {
             json: &self.json,
             runs,
-            healed,
+            shown_as_healthy,
             count,
             protected,
             bytes,
@@ -403,7 +403,7 @@ impl EncodedService {
     /// Panics unless following the history gave the same as encoding everything.
     pub(super) fn assert_invariants(&self, views: &Views, service: &Service, view: &ServiceView) {
         let mut whole = Self::default();
-        whole.follow(views, service, view);
+        whole.update_to(views, service, view);
         assert!(
             (&self.hosts, &self.json) == (&whole.hosts, &whole.json),
             "the history has all changes of {}",
@@ -439,7 +439,7 @@ pub(super) struct SelectedHosts<'a> {
     /// all hosts are selected.
     runs: Vec<Range<usize>>,
     /// The byte ranges of the unhealthy hosts that the protection threshold shows as healthy.
-    healed: Vec<Range<usize>>,
+    shown_as_healthy: Vec<Range<usize>>,
     count: usize,
     protected: bool,
     /// The length of the list.
@@ -470,11 +470,11 @@ impl SelectedHosts<'_> {
     /// Copies the selected hosts into a new JSON array, rewriting protected hosts as healthy.
     fn copy(&self) -> Bytes {
         let mut list = ListWriter::with_capacity(self.bytes);
-        let mut healed = self.healed.iter().peekable();
+        let mut shown_as_healthy = self.shown_as_healthy.iter().peekable();
         for run in &self.runs {
             let out = list.next();
             let mut start = run.start;
-            while let Some(host) = healed.next_if(|host| host.end <= run.end) {
+            while let Some(host) = shown_as_healthy.next_if(|host| host.end <= run.end) {
                 out.extend_from_slice(&self.json[start..host.start]);
                 append_as_healthy(out, &self.json[host.clone()]);
                 start = host.end;

@@ -338,7 +338,7 @@ impl Views {
             None => {
                 // Bring the encoded hosts up to date, and select the list from them.
                 let mut hosts = entry.hosts.take().unwrap_or_default();
-                hosts.follow(self, service, view);
+                hosts.update_to(self, service, view);
                 let list = entry.build_list(&hosts, selection, max_bytes);
                 entry.hosts = Some(hosts);
                 list

@@ -159,7 +159,7 @@ struct ServiceSites {
     callable: BTreeMap<CompactString, BTreeSet<Address>>,
     /// A site that is better than the standby site in use, and since when. The failback delay
     /// counts from that time.
-    better: Option<(CompactString, Tick)>,
+    failback_candidate: Option<(CompactString, Tick)>,
 }
 
 impl ServiceSites {
@@ -229,7 +229,7 @@ impl ServiceSites {
         min_instances: usize,
         current: Option<&str>,
     ) -> (&'a str, Option<Tick>) {
-        let previous_better = self.better.take();
+        let previous_candidate = self.failback_candidate.take();
 
         let mut best = OWN;
         let mut best_supply = self.count(OWN).min(min_instances);
@@ -254,7 +254,7 @@ impl ServiceSites {
         }
 
         // The same site must stay the best one for the whole failback delay.
-        let best_since = match previous_better {
+        let best_since = match previous_candidate {
             Some((site, since)) if site == best => since,
             _ => now,
         };
@@ -262,7 +262,7 @@ impl ServiceSites {
         if now >= failback {
             return (best, None);
         }
-        self.better = Some((best.into(), best_since));
+        self.failback_candidate = Some((best.into(), best_since));
         (&current_site.name, Some(failback))
     }
 }
@@ -302,7 +302,7 @@ impl Failover {
         let chosen = match SitePolicy::of(labels) {
             SitePolicy::Local => ServedSites::Own,
             SitePolicy::Merge => ServedSites::All,
-            SitePolicy::Reserve(min_instances) => {
+            SitePolicy::Failover(min_instances) => {
                 // A starting node gets the sites in any order, so no failback delay applies.
                 let is_loading = commit.trace.cause == Cause::Loaded;
                 let current = if is_loading {
@@ -339,7 +339,7 @@ impl ServiceCommit<'_> {
         let hashes = (self.view.sites.hash(self.key), sites.hash(self.key));
         self.view.changed(self.revision);
         self.view.sites = sites;
-        self.note(hashes, vec![ServiceDelta::Everything]);
+        self.record_change(hashes, vec![ServiceDelta::Everything]);
     }
 }
 

@@ -105,7 +105,7 @@ impl HealthStatuses {
 
     /// Removes the `ended` health statuses from the service and from the digest. Returns the sum of
     /// their hashes. The service's state hash still includes that sum, until it is passed to
-    /// `ServiceCommit::note`.
+    /// `ServiceCommit::record_change`.
     fn forget(
         &mut self,
         service: ServiceNo,
@@ -225,7 +225,7 @@ impl ServiceCommit<'_> {
             self.trace_event(Some(address.clone()), checked);
         }
         let delta = ServiceDelta::Instance(Box::new(address));
-        self.note((old_hash, new_hash), vec![delta]);
+        self.record_change((old_hash, new_hash), vec![delta]);
         true
     }
 }

@@ -235,17 +235,18 @@ impl ServiceCommit<'_> {
                 .map(|instance| ServiceDelta::Standby(address(instance).into()))
                 .collect()
         } else {
-            self.view.compare(instances_of(old), instances_of(new))
+            self.view
+                .deltas_between(instances_of(old), instances_of(new))
         };
 
         let old_hash = hash_publisher(self.key, old).wrapping_add(ended_statuses_hash);
         let new_hash = hash_publisher(self.key, new);
-        self.note((old_hash, new_hash), changes);
+        self.record_change((old_hash, new_hash), changes);
     }
 
     /// Updates the state hash of the service, and appends `changes` to the history if the service
     /// is listed. `part` is the old and the new hash of what changed; zero stands for absent.
-    pub(super) fn note(&mut self, part: (u64, u64), changes: Vec<ServiceDelta>) {
+    pub(super) fn record_change(&mut self, part: (u64, u64), changes: Vec<ServiceDelta>) {
         let before = self.view.hash;
         self.view.hash.replace(part);
         if self.view.listed {
@@ -296,7 +297,7 @@ impl ServiceView {
     /// The history entries for a client that replaces its instances: one for each affected address,
     /// `Everything` if there are too many, or `Hidden` if watchers see no difference. Call it after
     /// updating the view.
-    pub(super) fn compare(
+    pub(super) fn deltas_between(
         &self,
         old_instances: &[Instance],
         new_instances: &[Instance],

@@ -10,7 +10,7 @@ impl Registry {
         self.assert_service_invariants();
         self.assert_listener_invariants();
         self.assert_status_invariants();
-        self.empty.assert_invariants();
+        self.empty_services.assert_invariants();
         self.views.assert_invariants(self.services.count());
     }
 
@@ -105,7 +105,7 @@ impl Registry {
             }
 
             assert_eq!(
-                activity.kept, kept,
+                activity.used_bytes, kept,
                 "what {} has kept is counted",
                 client.id
             );
@@ -138,13 +138,13 @@ impl Registry {
 
             // A service stays only while it is in use, or waits for its expiry.
             let empty = view.publications.is_empty();
-            let expires = self.empty.get(number).is_some();
+            let expires = self.empty_services.get(number).is_some();
             assert!(view.listed || empty, "{key} has publishers and is listed");
             assert!(!view.is_unused(), "{key} is of use to somebody");
             assert_eq!(expires, view.listed && empty, "{key} expires");
 
             // The registry knows which services have settings or a selector.
-            let recorded = self.recorded.contains(&number);
+            let recorded = self.services_with_settings.contains(&number);
             assert_eq!(recorded, view.record.is_some(), "{key} has settings");
             let selects = !view.common_labels().is_empty();
             assert_eq!(

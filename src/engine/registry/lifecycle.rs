@@ -17,7 +17,7 @@ impl Registry {
         let revision = self.next_revision();
         let slot = self.services.insert_with(|slot| {
             self.views
-                .change()
+                .write_index()
                 .insert(ServiceNo::of(slot), key, revision)
         });
         let number = ServiceNo::of(slot);
@@ -36,7 +36,9 @@ impl Registry {
             commit.note_listed(listed);
             commit.trace_event(None, EventKind::Listed(listed));
         });
-        self.views.change().set_listed(self.service(number), listed);
+        self.views
+            .write_index()
+            .set_listed(self.service(number), listed);
         self.size.services = if listed {
             self.size.services + 1
         } else {
@@ -50,7 +52,7 @@ impl Registry {
             let service = self.services.remove(number.slot());
             self.service_index
                 .remove(self.hasher.hash_one(&service.key), number);
-            self.views.change().remove(&service);
+            self.views.write_index().remove(&service);
             // The node cannot follow changes of a service that is gone.
             self.changes
                 .events
@@ -73,7 +75,7 @@ impl Registry {
 
         // Services that have been empty for long enough leave the lists.
         for _ in 0..limits::EXPIRED_PER_POLL {
-            let Some((number, ())) = self.empty.pop_due(self.now) else {
+            let Some((number, ())) = self.empty_services.pop_due(self.now) else {
                 break;
             };
             self.set_listed(number, false);
@@ -91,7 +93,7 @@ impl Registry {
             .or_else(|| self.leaving.pop_front())
         {
             self.set_cause(cause);
-            self.leave(client);
+            self.remove_client_batch(client);
         }
     }
 }

@@ -153,9 +153,9 @@ pub struct Registry {
     /// see their instances.
     leaving_providers: VecDeque<(ClientNo, Cause)>,
     /// Listed services without instances, due when lists do not show them any more.
-    empty: DelayedTasks<ServiceNo, ()>,
+    empty_services: DelayedTasks<ServiceNo, ()>,
     /// Services with something set on them.
-    recorded: BTreeSet<ServiceNo>,
+    services_with_settings: BTreeSet<ServiceNo>,
     /// Overrides that have ended here, with their times, until the Raft group removes or replaces
     /// them.
     ended_overrides: BTreeMap<CommittedKey, SteadyTime>,
@@ -189,8 +189,8 @@ impl Registry {
             listened_to: BTreeMap::new(),
             leaving: VecDeque::new(),
             leaving_providers: VecDeque::new(),
-            empty: DelayedTasks::default(),
-            recorded: BTreeSet::new(),
+            empty_services: DelayedTasks::default(),
+            services_with_settings: BTreeSet::new(),
             ended_overrides: BTreeMap::new(),
             selecting: BTreeSet::new(),
             statuses: health_status::HealthStatuses::default(),
@@ -393,9 +393,13 @@ impl Registry {
     pub(crate) fn next_due(&self) -> Option<Tick> {
         let leaving =
             (!self.leaving.is_empty() || !self.leaving_providers.is_empty()).then_some(Tick(0));
-        [leaving, self.empty.next_due(), self.failover.due.next_due()]
-            .into_iter()
-            .flatten()
-            .min()
+        [
+            leaving,
+            self.empty_services.next_due(),
+            self.failover.due.next_due(),
+        ]
+        .into_iter()
+        .flatten()
+        .min()
     }
 }

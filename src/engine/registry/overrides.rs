@@ -20,12 +20,12 @@ impl Registry {
     /// A client's publication for a service, but only if one of its instances has an override or a
     /// drain. The node takes it before a write, so that it can afterwards end the overrides of the
     /// instances that the write removed.
-    pub(crate) fn overridden(
+    pub(crate) fn publication_with_overrides(
         &self,
         service: &ServiceKey,
         client: &ClientId,
     ) -> Option<SharedPublisher> {
-        if self.recorded.is_empty() {
+        if self.services_with_settings.is_empty() {
             return None;
         }
         let (service, client) = self.numbers(service, client)?;
@@ -113,7 +113,7 @@ impl Registry {
         client: ClientNo,
         before: Option<&Publisher>,
     ) {
-        if !self.recorded.contains(&service) {
+        if !self.services_with_settings.contains(&service) {
             return;
         }
         let Some(publisher) = self.publisher(service, client) else {
@@ -135,13 +135,13 @@ impl Registry {
                 continue;
             }
 
-            // `heir` keeps a repeated registration from causing a second event.
+            // `inherited_by` keeps a repeated registration from causing a second event.
             let address = address(instance);
             if let Some(entry) = record.overrides.get_mut(&address)
                 && let Some(value) = &entry.value
-                && entry.heir != Some(published)
+                && entry.inherited_by != Some(published)
             {
-                entry.heir = Some(published);
+                entry.inherited_by = Some(published);
                 let inherited = EventKind::Inherited(value.clone());
                 self.trace.event(at, &service.key, Some(address), inherited);
             }

@@ -138,7 +138,7 @@ impl Registry {
         after: Option<ServiceNo>,
     ) -> (Vec<CommittedKey>, Option<ServiceNo>) {
         let from = after.map_or(Bound::Unbounded, Bound::Excluded);
-        let services = self.recorded.range((from, Bound::Unbounded));
+        let services = self.services_with_settings.range((from, Bound::Unbounded));
 
         let mut keys = Vec::new();
         let mut last = None;

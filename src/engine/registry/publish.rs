@@ -41,7 +41,7 @@ impl Registry {
         }
         if let Some(client) = client_no {
             let freed = bytes_of(previous.as_deref());
-            self.check_room(client, publication.content.bytes(), freed)?;
+            self.check_client_memory(client, publication.content.bytes(), freed)?;
         }
 
         // A client over HTTP has no connection, so it begins with its first registration.
@@ -57,7 +57,7 @@ impl Registry {
         // registered again has started again.
         if let Some(previous) = &previous
             && previous.publication.content == publication.content
-            && !self.service(service_no).lock().hides(previous)
+            && !self.service(service_no).lock().drain_hides(previous)
         {
             publication.published = previous.publication.published;
             publication.rank = previous.publication.rank;
@@ -153,7 +153,7 @@ impl Registry {
             self.set_listed(number, true);
         }
         if is_first {
-            self.empty.remove(number);
+            self.empty_services.remove(number);
             self.changes.events.push(Change::ServiceAppeared(number));
         }
     }
@@ -179,7 +179,7 @@ impl Registry {
             .expect("the index agrees with the client");
         self.changes.ended.push((number, withdrawn));
         if self.service(number).lock().publications.is_empty() {
-            self.empty
+            self.empty_services
                 .add(number, (), self.now + self.limits.empty_service_expiry);
             self.changes.events.push(Change::ServiceDisappeared(number));
         }

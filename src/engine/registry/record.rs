@@ -51,13 +51,13 @@ pub(super) struct OverrideEntry {
     pub(super) value: Option<Override>,
     /// The time of the last registration that inherited the override, so that the event is recorded
     /// only once.
-    pub(super) heir: Option<HybridTime>,
+    pub(super) inherited_by: Option<HybridTime>,
     pub(super) drained: Option<DrainMark>,
 }
 
 impl OverrideEntry {
     /// Whether a drain hides a registration that was made at `published`.
-    fn hides(&self, published: HybridTime) -> bool {
+    fn drain_hides(&self, published: HybridTime) -> bool {
         self.drained.is_some_and(|drained| published <= drained.at)
     }
 
@@ -68,7 +68,7 @@ impl OverrideEntry {
             instance.enabled = value.enabled.unwrap_or(instance.enabled);
             instance.metadata = instance.metadata.merged(&value.metadata);
         }
-        instance.enabled &= !self.hides(published);
+        instance.enabled &= !self.drain_hides(published);
     }
 }
 
@@ -141,7 +141,7 @@ impl ServiceRecord {
 
     /// The override entry of an address, created if necessary. If nobody publishes the address, its
     /// expiry starts now.
-    pub(super) fn on_instance(
+    pub(super) fn override_entry(
         &mut self,
         now: Tick,
         service: &ServiceView,
@@ -187,12 +187,12 @@ impl ServiceView {
 
     /// Whether a drain hides at least one instance of a publication. Drains from before its
     /// registration do not count.
-    pub(super) fn hides(&self, publisher: &Publisher) -> bool {
+    pub(super) fn drain_hides(&self, publisher: &Publisher) -> bool {
         let mut all = publisher
             .instances()
             .iter()
             .filter_map(|instance| self.override_of(instance));
-        all.any(|set| set.hides(publisher.publication.published))
+        all.any(|set| set.drain_hides(publisher.publication.published))
     }
 
     /// The drain mark of an address, if it has one. A later registration may be visible in spite of

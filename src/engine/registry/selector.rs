@@ -150,7 +150,7 @@ impl Registry {
     /// The services with a selector that a client subscribes to. It gets other instances there if
     /// its own labels change. Empty once the client has disconnected, so that removing its
     /// publications does not scan its subscriptions for each of them.
-    pub(crate) fn selecting(&self, client: ClientNo) -> Vec<ServiceNo> {
+    pub(crate) fn subscriptions_with_selector(&self, client: ClientNo) -> Vec<ServiceNo> {
         if self.selecting.is_empty() {
             return Vec::new();
         }

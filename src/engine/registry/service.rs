@@ -214,7 +214,7 @@ pub struct ServiceView {
     pub instances: usize,
     /// The sum of the weights of its publications, which tells how much work its whole list is to
     /// encode. An instance counts as 1, or as its KiB if it has much metadata.
-    pub(crate) weight: usize,
+    pub(crate) size_units: usize,
     /// How many publications are imported, and how many of those from other sites. Each has one
     /// instance.
     pub(super) imports: u32,
@@ -297,7 +297,7 @@ impl ServiceView {
 
         if let Some(added) = publisher {
             self.instances += added.instances().len();
-            self.weight += added.publication.content.weight();
+            self.size_units += added.publication.content.size_units();
             if added.client.id.origin().is_some() {
                 self.imports += 1;
                 self.site_imports += u32::from(added.client.id.site().is_some());
@@ -305,7 +305,7 @@ impl ServiceView {
         }
         if let Some(removed) = &replaced {
             self.instances -= removed.instances().len();
-            self.weight -= removed.publication.content.weight();
+            self.size_units -= removed.publication.content.size_units();
             if removed.client.id.origin().is_some() {
                 self.imports -= 1;
                 self.site_imports -= u32::from(removed.client.id.site().is_some());

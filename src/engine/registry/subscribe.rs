@@ -22,7 +22,7 @@ impl Registry {
             .and_then(|service| self.subscriber(service, client_no));
         let bytes = subscriber.bytes();
         let freed = previous.map_or(0, |previous| previous.subscriber.bytes());
-        self.check_room(client_no, bytes, freed)?;
+        self.check_client_memory(client_no, bytes, freed)?;
 
         // The service gets the subscriber.
         let service = self.find_or_create(service);
@@ -39,13 +39,13 @@ impl Registry {
 
         // The client gets the service. With its first one, readers find it among the subscribers.
         let mut activity = client.lock();
-        activity.kept = activity.kept + bytes - freed;
+        activity.used_bytes = activity.used_bytes + bytes - freed;
         let is_first = activity.subscribes.is_empty();
         activity.subscribes.insert(service);
         drop(activity);
         if is_first {
             self.views
-                .change()
+                .write_index()
                 .subscribers
                 .insert(client.id.clone(), client);
         }
@@ -73,7 +73,7 @@ impl Registry {
     pub(super) fn forget_subscriber(&mut self, service: ServiceNo, client: ClientNo) {
         let removed = self.service(service).lock().subscribers.remove(&client);
         let removed = removed.expect("the index agrees with the client");
-        removed.client.lock().kept -= removed.subscriber.bytes();
+        removed.client.lock().used_bytes -= removed.subscriber.bytes();
         self.size.subscribers -= 1;
         self.changes
             .events
@@ -84,14 +84,14 @@ impl Registry {
     /// Fails if keeping `more` bytes in place of `instead_of` would make a connection grow beyond
     /// its memory limit. Reserves nothing. Clients that are identified by their address have no
     /// limit.
-    pub(super) fn check_room(
+    pub(super) fn check_client_memory(
         &self,
         client: ClientNo,
         more: usize,
         instead_of: usize,
     ) -> Result<(), RegistryError> {
         let client = self.client(client);
-        let kept = client.lock().kept + more - instead_of;
+        let kept = client.lock().used_bytes + more - instead_of;
         let full = more > instead_of && kept > self.limits.client && !client.id.is_address();
         if full {
             Err(RegistryError::NoRoom(self.limits.client))

@@ -53,19 +53,25 @@ pub(super) struct Trace {
     pub(super) cause: Cause,
     entries: Vec<TraceEntry>,
     /// The number of entries plus the instances in them. It is limited by [`limits::TRACE`].
-    weight: usize,
+    used_capacity: usize,
     /// Entries for which there was no room.
     lost: u64,
 }
 
 impl Trace {
-    /// Appends an entry that refers to `weight` instances. If the trace is full, counts the entry
-    /// as lost instead. Does nothing while tracing is off.
-    fn add(&mut self, at: HybridTime, service: &Arc<ServiceKey>, weight: usize, what: TraceKind) {
-        if self.weight >= limits::TRACE {
+    /// Appends an entry that refers to `instance_count` instances. If the trace is full, counts the
+    /// entry as lost instead. Does nothing while tracing is off.
+    fn add(
+        &mut self,
+        at: HybridTime,
+        service: &Arc<ServiceKey>,
+        instance_count: usize,
+        what: TraceKind,
+    ) {
+        if self.used_capacity >= limits::TRACE {
             self.lost += 1;
         } else if self.is_on {
-            self.weight += 1 + weight;
+            self.used_capacity += 1 + instance_count;
             self.entries.push(TraceEntry {
                 at,
                 service: service.clone(),
@@ -112,10 +118,12 @@ impl ServiceCommit<'_> {
 
         let before = before.cloned();
         let now = now.cloned();
-        let weight = instances_of(before.as_deref()).len() + instances_of(now.as_deref()).len();
+        let instance_count =
+            instances_of(before.as_deref()).len() + instances_of(now.as_deref()).len();
         let cause = self.trace.cause.clone();
         let kind = TraceKind::Published { before, now, cause };
-        self.trace.add(self.revision, self.key, weight, kind);
+        self.trace
+            .add(self.revision, self.key, instance_count, kind);
     }
 
     /// Records an event of this commit for the flight recorder, unless tracing is off or the change
@@ -158,14 +166,14 @@ impl Registry {
             "whoever takes the trace has used the last one"
         );
         std::mem::swap(&mut self.trace.entries, entries);
-        self.trace.weight = 0;
+        self.trace.used_capacity = 0;
         std::mem::take(&mut self.trace.lost)
     }
 
     /// Records for the flight recorder that a publication stays for `lease` milliseconds, and will
     /// then end for `cause`. Starts no lease itself. Skipped if the publication is gone, or the
     /// trace is half full.
-    pub(crate) fn trace_hold(
+    pub(crate) fn trace_lease_start(
         &mut self,
         (service, client): (ServiceNo, ClientNo),
         lease: Millis,
@@ -173,7 +181,7 @@ impl Registry {
     ) {
         // A failed node may leave more leases than the trace has room for. Leases get only half of
         // the room, so that they do not displace the changes of lists.
-        if self.trace.weight >= limits::TRACE / 2 {
+        if self.trace.used_capacity >= limits::TRACE / 2 {
             return;
         }
         let Some(publisher) = self.publisher(service, client) else {
@@ -181,11 +189,11 @@ impl Registry {
         };
 
         let at = self.next_revision();
-        let weight = publisher.instances().len();
+        let instance_count = publisher.instances().len();
         self.trace.add(
             at,
             &self.services[service.slot()].key,
-            weight,
+            instance_count,
             TraceKind::Held {
                 publisher,
                 lease,

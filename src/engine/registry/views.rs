@@ -153,7 +153,7 @@ impl Views {
     }
 
     /// Locks the index for writing. Only the node does this.
-    pub(super) fn change(&self) -> RwLockWriteGuard<'_, ViewIndex> {
+    pub(super) fn write_index(&self) -> RwLockWriteGuard<'_, ViewIndex> {
         self.index.write()
     }
 
@@ -183,7 +183,7 @@ impl Views {
 
     /// Scans the services after `after`, ordered by namespace, group and name, until `within`
     /// returns false. Services that are added or removed during the scan may be missed.
-    pub(crate) fn services_behind(
+    pub(crate) fn services_after(
         &self,
         after: ServiceKey,
         within: impl Fn(&ServiceKey) -> bool,
@@ -191,7 +191,7 @@ impl Views {
         let all = self.walk(move |index, last: Option<&Arc<Service>>, limit| {
             index
                 .directory
-                .behind(last.map_or(&after, |last| &last.key))
+                .services_after(last.map_or(&after, |last| &last.key))
                 .take(limit)
                 .cloned()
                 .collect()
@@ -206,7 +206,7 @@ impl Views {
             namespace: namespace.unwrap_or_default().into(),
             ..ServiceKey::default()
         };
-        self.services_behind(first, move |key| {
+        self.services_after(first, move |key| {
             namespace.is_none_or(|wanted| key.namespace == wanted)
         })
     }
@@ -260,7 +260,7 @@ impl Views {
                 && pattern.group().is_none_or(|group| key.group == group)
         };
         let matching = self
-            .services_behind(first, within)
+            .services_after(first, within)
             .filter(|service| pattern.matches_parts(&service.key.group, &service.key.name));
         matching
             .filter(|service| !service.lock().publications.is_empty())
@@ -285,7 +285,7 @@ impl Views {
             ..group.clone()
         };
         let listed = self
-            .services_behind(first, |key| {
+            .services_after(first, |key| {
                 key.namespace == group.namespace && key.group == group.group
             })
             .filter(|service| service.lock().listed);
@@ -342,7 +342,7 @@ impl Views {
     /// Whether the instance imported from `origin` at an address equals `wanted`. For `None`,
     /// whether no instance is imported there. An importer uses this to find where the registry
     /// differs from the origin.
-    pub(crate) fn is_imported(
+    pub(crate) fn import_equals(
         &self,
         origin: &str,
         key: &ServiceKey,

@@ -92,7 +92,7 @@ pub struct Watcher {
     cursor: WatchCursor,
     /// The latest change contained in any view that the watcher received. Views are current, so
     /// this may be ahead of the cursor.
-    ahead: u64,
+    newest_change_sent: u64,
     /// Whether changes at standby sites that are not in use are reported too.
     sees_standby_sites: bool,
 }
@@ -212,7 +212,7 @@ impl Watcher {
         Self {
             scope,
             cursor: WatchCursor::Start,
-            ahead: 0,
+            newest_change_sent: 0,
             sees_standby_sites: false,
         }
     }
@@ -237,7 +237,7 @@ impl Watcher {
         Self {
             scope,
             cursor: cursor.unwrap_or(WatchCursor::Start),
-            ahead: 0,
+            newest_change_sent: 0,
             sees_standby_sites: false,
         }
     }
@@ -252,7 +252,7 @@ impl Watcher {
         Self {
             scope,
             cursor,
-            ahead: 0,
+            newest_change_sent: 0,
             sees_standby_sites: false,
         }
     }
@@ -297,7 +297,7 @@ impl Watcher {
     /// Continues the initial listing with one batch of services after `reported`. At the end it
     /// goes on with the changes after change `since`.
     fn list(&mut self, views: &Views, reported: Option<&ServiceKey>, since: u64) -> WatchUpdate {
-        // The scan begins behind a key. So the first batch must look up the service whose name is
+        // The scan begins after a key. So the first batch must look up the service whose name is
         // the prefix itself.
         let first = self.scope.first();
         let exact_match = if reported.is_none() {
@@ -305,20 +305,20 @@ impl Watcher {
         } else {
             None
         };
-        let behind = views.services_behind(reported.cloned().unwrap_or(first), |key| {
+        let following = views.services_after(reported.cloned().unwrap_or(first), |key| {
             self.scope.reaches(key)
         });
 
         let mut events = Vec::new();
         let mut instances = 0;
-        for service in exact_match.into_iter().chain(behind) {
+        for service in exact_match.into_iter().chain(following) {
             let view = service.view();
             self.cursor = WatchCursor::Listing {
                 reported: Some(service.key.clone()),
                 since,
             };
             if view.listed && self.scope.matches(&service.key) {
-                self.ahead = self.ahead.max(view.last_change);
+                self.newest_change_sent = self.newest_change_sent.max(view.last_change);
                 instances += view.instances;
                 events.push(WatchEvent::Service(service, view));
             }
@@ -375,12 +375,16 @@ impl Watcher {
                 continue;
             };
             let view = service.view();
-            self.ahead = self.ahead.max(view.last_change);
+            self.newest_change_sent = self.newest_change_sent.max(view.last_change);
             events.extend(event(service, view, deltas));
         }
 
         // The hash does not describe the watcher's state if a view already had later changes.
-        let state = if self.ahead <= read { hash } else { None };
+        let state = if self.newest_change_sent <= read {
+            hash
+        } else {
+            None
+        };
         self.cursor = WatchCursor::Following(read);
         WatchUpdate { events, state }
     }

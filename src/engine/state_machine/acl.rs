@@ -162,7 +162,7 @@ impl Edit<'_> {
         let mut own = logouts_of(&CommittedKey::ExternalLogouts(name.clone()));
         let all = self
             .state
-            .keys_like(CommittedKey::ExternalLogouts("".into()));
+            .keys_of_kind_from(CommittedKey::ExternalLogouts("".into()));
         let expired: Vec<_> = all
             .filter(|key| logouts_of(key).have_expired(now))
             .cloned()
@@ -204,7 +204,7 @@ impl Edit<'_> {
     /// All pairs of role and user.
     fn members(&self) -> impl Iterator<Item = &RoleMember> {
         self.state
-            .keys_like(CommittedKey::RoleMember(RoleMember::default()))
+            .keys_of_kind_from(CommittedKey::RoleMember(RoleMember::default()))
             .filter_map(|key| match key {
                 CommittedKey::RoleMember(member) => Some(member),
                 _ => None,
@@ -243,7 +243,7 @@ impl Edit<'_> {
     /// Fails if the users, role assignments or permissions have reached [`limits::ACCESS_ENTRIES`].
     /// `first` is the smallest key of the kind to count.
     fn require_room(&self, first: CommittedKey) -> Result<(), AccessError> {
-        let count = self.state.keys_like(first).count();
+        let count = self.state.keys_of_kind_from(first).count();
         if count < limits::ACCESS_ENTRIES {
             Ok(())
         } else {

@@ -38,8 +38,8 @@ impl State {
         let outcome = match earlier_outcome {
             Some(outcome) => outcome,
             None => {
-                let outcome = edit.decide(proposal);
-                edit.remember(id, outcome.clone());
+                let outcome = edit.apply_proposal(proposal);
+                edit.remember_outcome(id, outcome.clone());
                 outcome
             }
         };
@@ -62,7 +62,7 @@ pub(super) struct Edit<'a> {
 impl Edit<'_> {
     /// Applies a proposal of any kind, and returns its outcome. Does not check whether it is a
     /// retry.
-    pub(super) fn decide(&mut self, proposal: Proposal) -> Outcome {
+    pub(super) fn apply_proposal(&mut self, proposal: Proposal) -> Outcome {
         match proposal {
             Proposal::Instance(operation) => return self.apply_instance(operation),
             Proposal::Metadata(operation) => return self.apply_metadata(operation),
@@ -71,7 +71,7 @@ impl Edit<'_> {
             Proposal::Config(operation) => return self.apply_config(operation),
             Proposal::Origin(operation) => return self.apply_origin(operation),
             Proposal::Requested(by, change) => {
-                let outcome = self.decide(*change);
+                let outcome = self.apply_proposal(*change);
                 // Each resulting change names its requester, for the history of the service.
                 for change in std::mem::take(&mut self.changes) {
                     let requested = CommittedChange::Requested(by.clone(), Box::new(change));
@@ -277,7 +277,7 @@ impl Edit<'_> {
             CommittedKey::Drained(service.clone(), Address::default()),
         ];
         for first in first_of_each_kind {
-            let keys: Vec<CommittedKey> = self.state.keys_like(first).cloned().collect();
+            let keys: Vec<CommittedKey> = self.state.keys_of_kind_from(first).cloned().collect();
             for key in keys {
                 self.remove(key);
             }
@@ -323,7 +323,9 @@ impl Edit<'_> {
                     return Outcome::Refused(RegistryError::NamespaceExists(namespace.id));
                 }
 
-                let namespaces = self.state.keys_like(CommittedKey::Namespace("".into()));
+                let namespaces = self
+                    .state
+                    .keys_of_kind_from(CommittedKey::Namespace("".into()));
                 if namespaces.count() >= limits::NAMESPACES {
                     return Outcome::Refused(RegistryError::TooManyNamespaces(limits::NAMESPACES));
                 }

@@ -81,7 +81,7 @@ impl Edit<'_> {
         expected: &Precondition,
     ) -> Result<(), ConfigError> {
         let gray = config.audience.gray_name();
-        let previous = self.expected_config(&config.key, &gray, expected)?;
+        let previous = self.check_precondition(&config.key, &gray, expected)?;
 
         // Complete the new version from the one that it replaces.
         config.revision = self.next_revision();
@@ -92,7 +92,8 @@ impl Edit<'_> {
         let previous_attributes = previous.as_ref().map(|previous| &previous.attributes);
         config.attributes.inherit(previous_attributes);
 
-        // An export has no key, and the same encrypted content is useless without it.
+        // Unchanged content keeps its data key: an exported config comes back without the key, and
+        // could not be decrypted.
         if let Some(previous) = &previous
             && previous.md5 == config.md5
             && config.attributes.data_key.is_none()
@@ -103,7 +104,7 @@ impl Edit<'_> {
         // Check the data key against all gray releases, and the config itself (the empty name).
         let gray_names = self.gray_names(&config.key);
         let names = gray_names.iter().map(|name| name.as_str()).chain([""]);
-        let stored = names.filter_map(|name| self.known_config(&config.key, name));
+        let stored = names.filter_map(|name| self.stored_config(&config.key, name));
         config.check_data_key(stored, self.state.version())?;
 
         if let Some(previous) = previous {
@@ -111,7 +112,8 @@ impl Edit<'_> {
             if previous.has_same_content(&config) {
                 return Ok(());
             }
-            self.add_former_version(previous, config.changed.clone(), false);
+            let is_removal = false;
+            self.add_former_version(previous, config.changed.clone(), is_removal);
         } else if !gray.is_empty() && gray_names.len() >= limits::GRAY_RELEASES {
             let limit = limits::GRAY_RELEASES;
             return Err(ConfigError::Invalid(format!(
@@ -133,13 +135,13 @@ impl Edit<'_> {
         by: &ChangedBy,
         expected: &Precondition,
     ) -> Result<(), ConfigError> {
-        let target = self.expected_config(key, gray, expected)?;
+        let target = self.check_precondition(key, gray, expected)?;
 
         // A config takes its gray releases with it.
         let mut removed = Vec::new();
         if gray.is_empty() {
             for name in self.gray_names(key) {
-                removed.extend(self.known_config(key, &name));
+                removed.extend(self.stored_config(key, &name));
             }
         }
         removed.extend(target);
@@ -153,7 +155,8 @@ impl Edit<'_> {
                 key.clone(),
                 config.audience.gray_name(),
             ));
-            self.add_former_version(config, by.clone(), true);
+            let is_removal = true;
+            self.add_former_version(config, by.clone(), is_removal);
         }
         Ok(())
     }
@@ -183,7 +186,7 @@ impl Edit<'_> {
     }
 
     /// The stored gray release `gray` of a config, or the config itself if that name is empty.
-    fn known_config(&self, key: &ConfigKey, gray: &str) -> Option<Config> {
+    fn stored_config(&self, key: &ConfigKey, gray: &str) -> Option<Config> {
         match self
             .state
             .get(&CommittedKey::Config(key.clone(), gray.into()))
@@ -195,13 +198,13 @@ impl Edit<'_> {
 
     /// The stored config or gray release, if any. Fails if its MD5 does not meet the precondition
     /// (compare-and-set).
-    fn expected_config(
+    fn check_precondition(
         &self,
         key: &ConfigKey,
         gray: &str,
         expected: &Precondition,
     ) -> Result<Option<Config>, ConfigError> {
-        let known = self.known_config(key, gray);
+        let known = self.stored_config(key, gray);
         let holds = expected.holds(known.as_ref().map_or("", |known| &known.md5));
         if holds {
             Ok(known)
@@ -214,7 +217,7 @@ impl Edit<'_> {
     fn gray_names(&self, key: &ConfigKey) -> Vec<CompactString> {
         let all = self
             .state
-            .keys_like(CommittedKey::Config(key.clone(), CompactString::default()));
+            .keys_of_kind_from(CommittedKey::Config(key.clone(), CompactString::default()));
         let names = all.map_while(|one| match one {
             CommittedKey::Config(of, gray) if of == key => Some(gray.clone()),
             _ => None,

@@ -46,11 +46,14 @@ impl State {
         if let Some(done) = self.applied.get(&(id.origin, id.number)) {
             return Some(done.0.outcome.clone());
         }
-        (id.number < self.oldest(id.origin)).then_some(Outcome::Late)
+        (id.number < self.oldest_accepted_number(id.origin)).then_some(Outcome::Late)
     }
 
     /// The remembered proposals of one proposing incarnation (`origin`), by ascending number.
-    fn numbers(&self, origin: u128) -> impl DoubleEndedIterator<Item = (u64, &AppliedProposal)> {
+    fn applied_proposals(
+        &self,
+        origin: u128,
+    ) -> impl DoubleEndedIterator<Item = (u64, &AppliedProposal)> {
         self.applied
             .range((origin, 0)..=(origin, u64::MAX))
             .map(|((_, number), done)| (*number, &done.0))
@@ -58,8 +61,8 @@ impl State {
 
     /// The smallest proposal number of an origin that is not refused as late. It depends only on
     /// the origin's newest proposal, which is forgotten last, so it is the same after a restart.
-    fn oldest(&self, origin: u128) -> u64 {
-        let newest = self.numbers(origin).next_back();
+    fn oldest_accepted_number(&self, origin: u128) -> u64 {
+        let newest = self.applied_proposals(origin).next_back();
         newest.map_or(0, |(newest, done)| {
             done.oldest.max(newest.saturating_sub(WINDOW))
         })
@@ -81,7 +84,7 @@ impl State {
         iter::from_fn(move || {
             let (origin, _) = *self.applied.range((next?, 0)..).next()?.0;
             next = origin.checked_add(1);
-            let (_, newest) = self.numbers(origin).next_back()?;
+            let (_, newest) = self.applied_proposals(origin).next_back()?;
             Some((newest.turn, origin))
         })
     }
@@ -91,8 +94,8 @@ impl Edit<'_> {
     /// Stores the outcome of a proposal for deduplication, and advances the turn. Also forgets a
     /// few outcomes that its proposer no longer waits for and, beyond [`State::max_origins`], all
     /// outcomes of the idlest one.
-    pub(super) fn remember(&mut self, id: &ProposalId, outcome: Outcome) {
-        let is_new_origin = self.state.numbers(id.origin).next().is_none();
+    pub(super) fn remember_outcome(&mut self, id: &ProposalId, outcome: Outcome) {
+        let is_new_origin = self.state.applied_proposals(id.origin).next().is_none();
 
         self.state.turn += 1;
         let done = AppliedProposal {
@@ -104,24 +107,27 @@ impl Edit<'_> {
         self.pairs.extend(pair);
 
         // The proposer never repeats a proposal that nobody waits for.
-        let oldest = self.state.oldest(id.origin);
+        let oldest = self.state.oldest_accepted_number(id.origin);
         let settled = self
             .state
-            .numbers(id.origin)
+            .applied_proposals(id.origin)
             .map(|(number, _)| number)
             .take_while(|number| *number < oldest);
-        self.forget_done(id.origin, settled.take(FORGOTTEN_AT_ONCE).collect());
+        self.forget_proposals(id.origin, settled.take(FORGOTTEN_AT_ONCE).collect());
 
         // Each start of a node adds an origin, so the origins of earlier runs must make room.
         if is_new_origin && self.state.origins().count() > self.state.max_origins() {
             let (_, idlest) = self.state.origins().min().expect("there are origins");
-            let numbers = self.state.numbers(idlest).map(|(number, _)| number);
-            self.forget_done(idlest, numbers.collect());
+            let numbers = self
+                .state
+                .applied_proposals(idlest)
+                .map(|(number, _)| number);
+            self.forget_proposals(idlest, numbers.collect());
         }
     }
 
     /// Removes the remembered outcomes of these proposals of an origin, also from the disk.
-    fn forget_done(&mut self, origin: u128, numbers: Vec<u64>) {
+    fn forget_proposals(&mut self, origin: u128, numbers: Vec<u64>) {
         for number in numbers {
             self.pairs
                 .extend(self.state.set_applied((origin, number), None));

@@ -30,7 +30,7 @@ impl State {
     /// `first`, or at the smallest key for `None`.
     pub fn copied_keys(&self, first: Option<CommittedKey>) -> impl Iterator<Item = &CommittedKey> {
         let first = first.unwrap_or_else(|| CommittedKey::Service(ServiceKey::default()));
-        let all = self.keys_like(CommittedKey::Copied(Box::new(first)));
+        let all = self.keys_of_kind_from(CommittedKey::Copied(Box::new(first)));
         all.filter_map(|key| {
             if let CommittedKey::Copied(key) = key {
                 Some(&**key)
@@ -100,7 +100,7 @@ impl Edit<'_> {
         if change.is_some() && self.state.fingerprint(&key) != expected {
             return Outcome::Done;
         }
-        match (change.map(|change| self.decide(change)), digest) {
+        match (change.map(|change| self.apply_proposal(change)), digest) {
             (Some(refused @ Outcome::Refused(_)), _) => return refused,
             (_, Some(digest)) => self.put(CommittedValue::Copied(Box::new(key), digest)),
             (_, None) => self.remove(CommittedKey::Copied(Box::new(key))),

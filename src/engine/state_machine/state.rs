@@ -168,7 +168,10 @@ impl State {
     /// The sorted stored keys from `first` on that are of the same kind as `first`, and of the same
     /// service if it belongs to one. Pass the smallest key of a kind to list, for example, all
     /// users. Never finds persistent instances, which are stored apart.
-    pub(super) fn keys_like(&self, first: CommittedKey) -> impl Iterator<Item = &CommittedKey> {
+    pub(super) fn keys_of_kind_from(
+        &self,
+        first: CommittedKey,
+    ) -> impl Iterator<Item = &CommittedKey> {
         let keys = self.values.range(first.clone()..).map(|(key, _)| &**key);
         keys.take_while(move |key| {
             discriminant(*key) == discriminant(&first) && key.service() == first.service()

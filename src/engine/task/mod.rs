@@ -71,6 +71,11 @@ impl<K: Ord + Clone, T> DelayedTasks<K, T> {
             .map(|(key, (_, task))| (key, task))
     }
 
+    /// Takes the task with the earliest due time, whether or not it is due.
+    pub(crate) fn pop_earliest(&mut self) -> Option<(K, T)> {
+        self.pop_due(Tick(u64::MAX))
+    }
+
     /// Removes and returns the task of `key`, whether or not it is due.
     pub(crate) fn remove(&mut self, key: K) -> Option<T> {
         steps::count(1);

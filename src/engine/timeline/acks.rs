@@ -79,7 +79,7 @@ pub(super) struct AckWaits(BTreeMap<(CompactString, Option<Arc<ServiceKey>>), Ve
 impl AckWaits {
     /// Updates the waits for acks with the next event of a node. Returns true if the event is only
     /// about pushes, and so does not belong in the timeline.
-    pub(super) fn follow(&mut self, node: &CompactString, event: &Event) -> bool {
+    pub(super) fn consume_push_event(&mut self, node: &CompactString, event: &Event) -> bool {
         match event.kind {
             // A push begins a wait, which replaces the open one.
             EventKind::Pushed { revision } => {

@@ -47,7 +47,7 @@ pub struct InstanceState {
     /// When that origin was heard last, if its list is stale.
     pub stale_since: Option<Millis>,
     /// The standby site that callers get instead of this instance.
-    pub reserve: Option<CompactString>,
+    pub standby_site: Option<CompactString>,
 }
 
 /// The summary of `roster explain`: one text for each instance, with its state and the reason,
@@ -112,7 +112,7 @@ fn describe_present(timeline: &Timeline, place: &InstanceKey, shown: &InstanceSt
     if let Some(at) = shown.stale_since.map(time) {
         sentences.push(phrase!(language, "list-stale-since", at));
     }
-    if let Some(site) = &shown.reserve {
+    if let Some(site) = &shown.standby_site {
         sentences.push(super::sentence::describe_failover(language, Some(site)));
     }
     language.join(&sentences)

@@ -127,7 +127,7 @@ impl RegistrationReplay {
 
         let at = moment.clock();
         if let EventKind::Ended { cause, .. } = &moment.kind {
-            let is_final = !cause.origin().0.is_replicated();
+            let is_final = !cause.original().is_replicated();
             let ended = EndedRegistration {
                 published,
                 is_final,
@@ -162,7 +162,7 @@ impl EndedRegistration {
         }
 
         // After a long pause, a node hears of an end whose cause the others have forgotten.
-        let has_cause = *cause.origin().0 != Cause::Unknown;
+        let has_cause = *cause.original() != Cause::Unknown;
         let explains_end = has_cause && matches!(event, EventKind::Ended { .. });
         self.is_final || !explains_end
     }

@@ -29,7 +29,7 @@ pub use sentence::span;
 
 /// The same setting or state, recorded by two nodes within this time, is one event. Registrations
 /// are identified exactly.
-const TOGETHER: Millis = 15_000;
+const SAME_EVENT_MILLIS: Millis = 15_000;
 
 /// The events that one node recorded.
 #[derive(Clone, Debug)]
@@ -110,7 +110,7 @@ impl Timeline {
         let mut by_identity = BTreeMap::new();
         let mut acks = AckWaits::default();
         for (node, event) in events {
-            let is_about_pushes = acks.follow(&node, &event);
+            let is_about_pushes = acks.consume_push_event(&node, &event);
             if !is_about_pushes {
                 self.add(node, event, &mut by_identity);
             }
@@ -149,16 +149,16 @@ impl Timeline {
     /// keeps the better known cause. `by_identity` has the index of the last event of each
     /// identity.
     fn add(&mut self, node: CompactString, event: Event, by_identity: &mut BTreeMap<u64, usize>) {
-        let (identity, is_exact) = identify(&event);
+        let (identity, is_unique) = identity_hash(&event);
         let home = home(&event.kind, &node, &self.names);
 
         if let Some(identity) = identity
             && let Some(index) = by_identity.get(&identity)
         {
             let moment = &mut self.moments[*index];
-            let is_near = event.at.millis().abs_diff(moment.at.millis()) <= TOGETHER;
+            let is_near = event.at.millis().abs_diff(moment.at.millis()) <= SAME_EVENT_MILLIS;
             let is_other_node = moment.seen.iter().all(|(other, _)| *other != node);
-            if is_other_node && (is_exact || is_near) {
+            if is_other_node && (is_unique || is_near) {
                 if certainty(&event.kind) > certainty(&moment.kind) {
                     moment.home = home.or(moment.home.take());
                     moment.kind = event.kind;
@@ -203,8 +203,9 @@ impl TimelineEvent {
     }
 }
 
-/// Whether an event is dated more than [`TOGETHER`] before the registration that it is about. The
-/// recording node's clock was behind then, so the event's time must not decide the order.
+/// Whether an event is dated more than [`SAME_EVENT_MILLIS`] before the registration that it is
+/// about. The recording node's clock was behind then, so the event's time must not decide the
+/// order.
 fn is_before_its_cause(event: &Event) -> bool {
     let (EventKind::Registered { published, .. }
     | EventKind::Changed { published, .. }
@@ -212,13 +213,13 @@ fn is_before_its_cause(event: &Event) -> bool {
     else {
         return false;
     };
-    event.at.millis() + TOGETHER < published.millis()
+    event.at.millis() + SAME_EVENT_MILLIS < published.millis()
 }
 
 /// A hash by which the records of one event on different nodes are matched; `None` if only one node
 /// records it. Also returns whether the hash is unique to the event. If not, the records must also
 /// be close in time.
-fn identify(event: &Event) -> (Option<u64>, bool) {
+fn identity_hash(event: &Event) -> (Option<u64>, bool) {
     let mut hash = Fingerprint::default();
     if let Some(service) = &event.service {
         hash.service(service);
@@ -231,7 +232,7 @@ fn identify(event: &Event) -> (Option<u64>, bool) {
 
     // `kind` is an arbitrary tag that keeps the hashes of different kinds of events apart. A text
     // and a number tell the events of one kind apart.
-    let (kind, text, number, is_exact) = match &event.kind {
+    let (kind, text, number, is_unique) = match &event.kind {
         EventKind::Registered {
             client, published, ..
         } => (1, client.as_str(), published.0, true),
@@ -244,7 +245,7 @@ fn identify(event: &Event) -> (Option<u64>, bool) {
             published,
             cause,
             ..
-        } => match cause.origin().0 {
+        } => match cause.original() {
             Cause::LeaseOver(_) | Cause::Replaced => (12, client.as_str(), published.0, true),
             _ => (3, client.as_str(), published.0, true),
         },
@@ -278,7 +279,7 @@ fn identify(event: &Event) -> (Option<u64>, bool) {
     hash.text(text);
     hash.number(kind);
     hash.number(number);
-    (Some(hash.finish()), is_exact)
+    (Some(hash.finish()), is_unique)
 }
 
 /// Ranks how well a node's record explains an event. The record with the highest rank is shown: the
@@ -286,7 +287,7 @@ fn identify(event: &Event) -> (Option<u64>, bool) {
 fn certainty(kind: &EventKind) -> u8 {
     match kind.cause() {
         Some(cause) if !cause.is_replicated() => 4,
-        Some(cause) if *cause.origin().0 == Cause::Unknown => 1,
+        Some(cause) if *cause.original() == Cause::Unknown => 1,
         Some(Cause::Reported(_, Some(_))) => 3,
         Some(
             Cause::LeaseOver(_)

@@ -99,7 +99,7 @@ impl Timeline {
             }
             EventKind::Health { healthy, cause, .. } => describe_health(language, *healthy, cause),
             // The client has registered again, so only its old registration has ended.
-            EventKind::Ended { cause, .. } if moment.other.is_some() => match cause.origin().0 {
+            EventKind::Ended { cause, .. } if moment.other.is_some() => match cause.original() {
                 Cause::LeaseOver(node) => {
                     let node = self.name(*node);
                     phrase!(language, "down-or-cut-off", node)
@@ -166,7 +166,7 @@ impl Timeline {
     /// reported, describes the original cause.
     pub fn describe_end(&self, cause: &Cause) -> String {
         let language = self.language;
-        match cause.origin().0 {
+        match cause.original() {
             Cause::Client => phrase!(language, "client-deregistered"),
             Cause::Request(by) => {
                 let Requester { address, user } = &**by;
@@ -270,7 +270,7 @@ pub(super) fn describe_failover(language: Language, site: Option<&str>) -> Strin
 
 /// Describes why an instance became healthy or unhealthy: heartbeats, an operator or its origin.
 fn describe_health(language: Language, healthy: bool, cause: &Cause) -> String {
-    match cause.origin().0 {
+    match cause.original() {
         Cause::Committed(by) => match (person(language, by.as_deref()), healthy) {
             (who, true) => phrase!(language, "set-healthy", who),
             (who, false) => phrase!(language, "set-unhealthy", who),

@@ -137,7 +137,7 @@ impl Ops {
         let operations = writes
             .into_iter()
             .map(|config| ConfigOperation::publish(config).expecting(expected.clone()));
-        let (imported, created_meanwhile) = self.change_all(sender, operations.collect()).await?;
+        let (imported, created_meanwhile) = self.propose_all(sender, operations.collect()).await?;
         report.imported = imported;
         report.conflicts(policy).extend(created_meanwhile);
         Ok(report)
@@ -288,13 +288,13 @@ impl Ops {
             ));
         }
 
-        self.change_all(sender, operations).await?;
+        self.propose_all(sender, operations).await?;
         Ok(())
     }
 
     /// Proposes the operations to Raft, several at a time. Returns how many were applied, and the
     /// configs whose precondition failed. Any other error interrupts the batch.
-    fn change_all<'a>(
+    fn propose_all<'a>(
         &'a self,
         sender: &'a BatchSender,
         operations: Vec<ConfigOperation>,

@@ -47,7 +47,7 @@ fn is_successor(poll: &ConfigListener, answered: &ConfigListener) -> bool {
 /// Drops each answered long poll whose client has since polled another node, as clients do behind a
 /// load balancer. Otherwise that client would be listed twice, once with an outdated content. The
 /// order of the entries changes.
-fn without_moved(
+fn without_superseded_polls(
     mut listeners: Vec<(CompactString, ConfigListener)>,
 ) -> Vec<(CompactString, ConfigListener)> {
     // The oldest first, so that each poll finds its predecessor.
@@ -103,7 +103,7 @@ impl Ops {
 
         let configs = self.all_configs()?;
         let mut listeners = Vec::new();
-        for (node, listener) in without_moved(gathered.entries) {
+        for (node, listener) in without_superseded_polls(gathered.entries) {
             let recipient = Recipient {
                 address: (&listener.address).into(),
                 tag: (&listener.tag).into(),
@@ -218,7 +218,7 @@ mod tests {
                         },
                     )
                 });
-            without_moved(all.collect())
+            without_superseded_polls(all.collect())
                 .into_iter()
                 .map(|(_, one)| one.md5)
                 .collect::<String>()

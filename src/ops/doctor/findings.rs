@@ -269,7 +269,7 @@ fn check_unregistered_services(
     views: &Views,
 ) -> Vec<Finding> {
     let mut services = views.awaited();
-    for key in search.empty().take(limits::FOUND) {
+    for key in search.empty_services().take(limits::FOUND) {
         if let Some(service) = views.find(key)
             && !service.view().subscribers.is_empty()
         {

@@ -106,7 +106,7 @@ impl Ops {
 
         // What only a comparison of the nodes shows.
         let mut cluster_findings = Vec::new();
-        for node in others.silent(&|peer| answers.iter().any(|(node, _)| node == peer)) {
+        for node in others.missing_from(&answers) {
             cluster_findings.push(report_silent_node(language, &node));
         }
         cluster_findings.extend(divergence);

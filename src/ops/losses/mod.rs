@@ -22,7 +22,7 @@ use roster_engine::{
 use roster_model::{Cause, Language, Millis, NodeId, ServiceKey, phrase};
 use roster_runtime::metrics::names;
 pub use tracker::Departure;
-pub(crate) use tracker::{Loss, LossTracker, MISSED};
+pub(crate) use tracker::{Absence, Loss, LossTracker, MISSING_MILLIS};
 
 use crate::{Ops, OpsError, dependencies::Dependencies};
 
@@ -136,7 +136,7 @@ fn causes(tracker: &LossTracker, loss: &Loss) -> Vec<(CommonCause, usize)> {
 
 /// The node whose failure ended an instance, if that is why it departed.
 fn failed_node(departure: &Departure) -> Option<CommonCause> {
-    match departure.cause.as_ref()?.origin().0 {
+    match departure.cause.as_ref()?.original() {
         Cause::LeaseOver(node) => Some(CommonCause::Node(*node)),
         _ => None,
     }
@@ -259,7 +259,7 @@ fn readable_losses(
     losses.sort_by_cached_key(|loss| {
         let subscribed_first = Reverse(loss.is_subscribed(views));
         let newest_first = Reverse(loss.at);
-        (subscribed_first, loss.is_old, newest_first)
+        (subscribed_first, loss.is_expired, newest_first)
     });
 
     losses
@@ -412,7 +412,7 @@ impl Ops {
         language: Language,
     ) -> BoxFuture<'a, Result<LossReport, OpsError>> {
         Box::pin(async move {
-            let views = self.unfiltered()?;
+            let views = self.unfiltered_views()?;
             let recorder = self.recorder.as_ref().ok_or(OpsError::RecorderOff)?;
             let reader = principal.clone();
             let mut losses = recorder
@@ -432,7 +432,7 @@ impl Ops {
             for (entry, dependencies) in losses.iter_mut().zip(dependencies) {
                 entry.dependencies = dependencies;
             }
-            losses.retain(|entry| !entry.loss.is_old || entry.dependencies.subscribers > 0);
+            losses.retain(|entry| !entry.loss.is_expired || entry.dependencies.subscribers > 0);
 
             for entry in &mut losses {
                 if let Some(service) = views.find(&entry.loss.service) {

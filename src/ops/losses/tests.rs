@@ -9,7 +9,7 @@ use super::*;
 
 const KILLED: Cause = Cause::Closed(CloseReason::TransportBroke);
 const MINUTE: Millis = 60_000;
-const DAY: Millis = 24 * MISSED;
+const DAY: Millis = 24 * MISSING_MILLIS;
 
 /// Each instance has its own client. Hosts from 100 on are in the zone `b`, the others in `a`.
 struct Fleet {
@@ -55,7 +55,7 @@ impl Fleet {
         services
             .iter()
             .for_each(|service| hosts.iter().for_each(|host| fleet.start(service, *host)));
-        fleet.wait(MISSED);
+        fleet.wait(MISSING_MILLIS);
         fleet
     }
 
@@ -175,7 +175,10 @@ fn an_outage_is_a_loss_until_the_instances_are_back() {
             .tracker
             .summary(&mut 0, fleet.registry.views())
             .map(|summary| summary.absent);
-        assert_eq!(absent, Some([(key("orders"), true)].into()));
+        assert_eq!(
+            absent,
+            Some([(key("orders"), Absence::LostAllInstances)].into())
+        );
         [1, 7, 8]
             .into_iter()
             .for_each(|host| fleet.start("orders", host));
@@ -261,7 +264,7 @@ fn neither_a_reconnect_nor_a_rolling_update_hides_a_crash() {
             .collect::<Vec<_>>(),
         ["10.0.0.1"]
     );
-    assert_eq!(fleet.wait(MISSED), [], "then it is the normal size");
+    assert_eq!(fleet.wait(MISSING_MILLIS), [], "then it is the normal size");
 }
 
 #[test]

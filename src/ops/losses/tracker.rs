@@ -19,17 +19,20 @@ use roster_model::{
 };
 
 /// How long an instance that departed unexpectedly counts as missing.
-pub(crate) const MISSED: Millis = 3_600_000;
+pub(crate) const MISSING_MILLIS: Millis = 3_600_000;
 /// The longest time between the start of an instance and the end of the one that it replaces, in
 /// either order.
 const ROLLOUT: Millis = 600_000;
 /// Instances that start within this time belong together, so none of them replaces another one.
 const COHORT: Millis = 3_000;
 /// Instances that depart within this time may have one cause.
-const TOGETHER: Millis = 10_000;
-/// Limit for the tracked services and departures together, to bound memory. One service gets at
-/// most half.
+const COMMON_CAUSE_MILLIS: Millis = 10_000;
+/// Limit for the tracked services and departures together, to bound memory.
 const CAPACITY: usize = 10_000;
+/// The most departures of one service.
+const MAX_PER_SERVICE: usize = CAPACITY / 2;
+/// An eviction leaves room, so that the next events do not cause another one.
+const SIZE_AFTER_EVICTION: usize = CAPACITY * 3 / 4;
 
 /// An instance that ended or became unhealthy.
 #[derive(Clone, Debug, PartialEq)]
@@ -64,14 +67,27 @@ pub struct Loss {
     pub(crate) at: Millis,
     /// Whether all departures have expired. Such a loss is shown only while the service has
     /// subscribers.
-    pub(super) is_old: bool,
+    pub(super) is_expired: bool,
+}
+
+/// Why a service is absent.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Absence {
+    /// Lists do not show the service any more, for another reason than a total loss.
+    Vanished,
+    LostAllInstances,
+}
+
+impl Absence {
+    pub(crate) fn is_failure(self) -> bool {
+        self == Self::LostAllInstances
+    }
 }
 
 /// What the search index needs to know about losses, because the registry does not show them.
 pub(crate) struct LossSummary {
-    /// The services that lost all instances (true), and the other services that vanished from lists
-    /// (false).
-    pub(crate) absent: BTreeMap<Arc<ServiceKey>, bool>,
+    /// The services that lost all instances, or vanished from lists.
+    pub(crate) absent: BTreeMap<Arc<ServiceKey>, Absence>,
     /// How many instances each service with a loss has lost.
     pub(crate) lost: BTreeMap<Arc<ServiceKey>, usize>,
 }
@@ -87,14 +103,14 @@ struct TrackedService {
     is_callable: bool,
     missing: Vec<Departure>,
     /// The number of further lost instances, whose departures were dropped to save memory.
-    unnamed: usize,
-    /// One of the dropped departures. Its time and kind stand for all that `unnamed` counts.
-    sample: Option<Box<Departure>>,
+    dropped_losses: usize,
+    /// One of the dropped departures. Its time and kind stand for all that `dropped_losses` counts.
+    dropped_sample: Option<Box<Departure>>,
     /// Departures that were not judged yet.
-    fresh: Vec<Departure>,
+    unjudged: Vec<Departure>,
     /// Departures that a younger instance seemed to replace. If all instances follow at once, that
     /// was wrong.
-    covered: Vec<Departure>,
+    maybe_replaced: Vec<Departure>,
     /// The zone of all missing instances, if no healthy one is left there.
     dead_zone: Option<CompactString>,
     last_departure: Millis,
@@ -121,7 +137,7 @@ type HealthyInstances<'a> = BTreeMap<(&'a str, u16, &'a str), (&'a Instance, Hyb
 /// Whether an instance departed on purpose, and not by a failure.
 fn is_orderly(cause: &Cause) -> bool {
     matches!(
-        cause.origin().0,
+        cause.original(),
         Cause::Client
             | Cause::Request(_)
             | Cause::Committed(_)
@@ -195,7 +211,12 @@ impl Departure {
     /// Whether the departure is too old to count. An orderly departure expires sooner than an
     /// unexpected one.
     fn is_expired(&self, now: Millis) -> bool {
-        now.saturating_sub(self.at) >= if self.is_orderly { ROLLOUT } else { MISSED }
+        now.saturating_sub(self.at)
+            >= if self.is_orderly {
+                ROLLOUT
+            } else {
+                MISSING_MILLIS
+            }
     }
 }
 
@@ -218,26 +239,26 @@ impl TrackedService {
         self.missing
             .retain(|departure| !healthy.contains_key(&departure.address.parts()));
 
-        let mut fresh = self.take_fresh(view);
-        self.raise_expected(&healthy, &fresh);
-        fresh.retain(|departure| !healthy.contains_key(&departure.address.parts()));
-        self.split_missing_from_covered(fresh);
+        let mut unjudged = self.take_unjudged(view);
+        self.raise_expected(&healthy, &unjudged);
+        unjudged.retain(|departure| !healthy.contains_key(&departure.address.parts()));
+        self.split_missing_from_replaced(unjudged);
         self.forget_replaced(&healthy, now);
 
-        // Without a healthy instance, nothing has replaced the covered departures after all.
+        // Without a healthy instance, nothing has replaced these departures after all.
         if healthy.is_empty() {
-            self.missing.append(&mut self.covered);
-            self.expected = self.missing.len() + self.unnamed;
+            self.missing.append(&mut self.maybe_replaced);
+            self.expected = self.missing.len() + self.dropped_losses;
         }
 
-        self.trim(CAPACITY / 2);
+        self.trim(MAX_PER_SERVICE);
         self.dead_zone = self.find_dead_zone(&healthy);
     }
 
     /// Raises the expected size of the service to the size of the generation that the first of the
-    /// `fresh` departures belongs to.
-    fn raise_expected(&mut self, healthy: &HealthyInstances<'_>, fresh: &[Departure]) {
-        let Some(first) = fresh.iter().min_by_key(|departure| departure.at) else {
+    /// `unjudged` departures belongs to.
+    fn raise_expected(&mut self, healthy: &HealthyInstances<'_>, unjudged: &[Departure]) {
+        let Some(first) = unjudged.iter().min_by_key(|departure| departure.at) else {
             return;
         };
 
@@ -246,7 +267,7 @@ impl TrackedService {
             registered.insert(*address, at.millis());
         }
         // A client that reconnected has a new registration, but its instance is as old as before.
-        for departure in fresh {
+        for departure in unjudged {
             registered.insert(departure.address.parts(), departure.registered);
         }
 
@@ -255,36 +276,36 @@ impl TrackedService {
         self.expected = self.expected.max(generation.count());
     }
 
-    /// Counts as many departures as missing as the service lacks instances. The other `fresh`
-    /// departures are covered by a replacement.
-    fn split_missing_from_covered(&mut self, mut fresh: Vec<Departure>) {
+    /// Counts as many departures as missing as the service lacks instances. The other `unjudged`
+    /// departures seem to have a replacement.
+    fn split_missing_from_replaced(&mut self, mut unjudged: Vec<Departure>) {
         // Each instance has its replacement after its own departure. So the departures that were
         // missing before stay so.
         let mut deficit = self.expected.saturating_sub(self.healthy);
         self.missing.truncate(deficit);
         deficit -= self.missing.len();
-        self.unnamed = self.unnamed.min(deficit);
-        deficit -= self.unnamed;
+        self.dropped_losses = self.dropped_losses.min(deficit);
+        deficit -= self.dropped_losses;
 
-        sort_by_importance(&mut fresh);
-        let replaced = fresh.split_off(fresh.len().min(deficit));
-        self.missing.append(&mut fresh);
-        self.covered.extend(replaced);
+        sort_by_importance(&mut unjudged);
+        let replaced = unjudged.split_off(unjudged.len().min(deficit));
+        self.missing.append(&mut unjudged);
+        self.maybe_replaced.extend(replaced);
     }
 
-    /// Forgets the covered departures that are replaced for good: an instance was registered after
-    /// them, or they are too old to share a cause with the next departure.
+    /// Forgets the `maybe_replaced` departures that are replaced for good: an instance was
+    /// registered after them, or they are too old to share a cause with the next departure.
     fn forget_replaced(&mut self, healthy: &HealthyInstances<'_>, now: Millis) {
         let mut newest_registration = 0;
         for (_, registered) in healthy.values() {
             newest_registration = registered.millis().max(newest_registration);
         }
-        for departure in self.missing.iter().chain(&self.covered) {
+        for departure in self.missing.iter().chain(&self.maybe_replaced) {
             newest_registration = departure.registered.max(newest_registration);
         }
 
-        self.covered.retain(|departure| {
-            departure.at >= newest_registration && now < departure.at + TOGETHER
+        self.maybe_replaced.retain(|departure| {
+            departure.at >= newest_registration && now < departure.at + COMMON_CAUSE_MILLIS
         });
     }
 
@@ -311,48 +332,48 @@ impl TrackedService {
         let still_counts = |departure: &Departure| {
             !departure.is_expired(now) || (is_outage && now < departure.at + retention)
         };
-        let missing_before = self.missing.len() + self.unnamed;
+        let missing_before = self.missing.len() + self.dropped_losses;
 
         self.missing.retain(still_counts);
-        self.covered
-            .retain(|departure| now < departure.at + TOGETHER);
-        if let Some(sample) = &self.sample
-            && !still_counts(sample)
+        self.maybe_replaced
+            .retain(|departure| now < departure.at + COMMON_CAUSE_MILLIS);
+        if let Some(dropped_sample) = &self.dropped_sample
+            && !still_counts(dropped_sample)
         {
-            self.sample = None;
-            self.unnamed = 0;
+            self.dropped_sample = None;
+            self.dropped_losses = 0;
         }
 
-        let expired = missing_before - self.missing.len() - self.unnamed;
+        let expired = missing_before - self.missing.len() - self.dropped_losses;
         self.expected = self.expected.saturating_sub(expired);
     }
 
-    /// Cuts the missing and the covered departures to `limit` each. Dropped losses are still
-    /// counted in `unnamed`.
+    /// Cuts the missing and the `maybe_replaced` departures to `limit` each. Dropped losses are
+    /// still counted in `dropped_losses`.
     fn trim(&mut self, limit: usize) {
         if self.missing.len() > limit {
             let lost = self.lost().count();
             sort_by_importance(&mut self.missing);
-            let sample = self.missing.drain(limit..).next();
+            let dropped_sample = self.missing.drain(limit..).next();
             let dropped = lost.saturating_sub(self.lost().count());
             if dropped > 0 {
-                self.unnamed += dropped;
-                self.sample = sample.map(Box::new);
+                self.dropped_losses += dropped;
+                self.dropped_sample = dropped_sample.map(Box::new);
             }
         }
         self.missing.shrink_to_fit();
-        self.covered.truncate(limit);
+        self.maybe_replaced.truncate(limit);
     }
 
     /// Takes the departures that were not judged yet, and returns the newest of each address that
     /// was healthy before. The departure of an address that is missing already only updates that
     /// entry.
-    fn take_fresh(&mut self, view: Option<&ServiceView>) -> Vec<Departure> {
-        let mut fresh = take(&mut self.fresh);
-        fresh.sort_by_key(|departure| departure.at);
+    fn take_unjudged(&mut self, view: Option<&ServiceView>) -> Vec<Departure> {
+        let mut unjudged = take(&mut self.unjudged);
+        unjudged.sort_by_key(|departure| departure.at);
 
         let mut newest = BTreeMap::<Address, Departure>::new();
-        for mut departure in fresh {
+        for mut departure in unjudged {
             if let Some(earlier) = newest.get(&departure.address) {
                 departure.was_healthy |= earlier.was_healthy;
             }
@@ -363,10 +384,10 @@ impl TrackedService {
         }
 
         // An address has one departure at most.
-        self.covered
+        self.maybe_replaced
             .retain(|departure| !newest.contains_key(&departure.address));
         for missing in &mut self.missing {
-            // An unhealthy instance has ended.
+            // An instance that was missing as unhealthy has now ended. It keeps its first time.
             if let Some(later) = newest.remove(&missing.address) {
                 *missing = Departure {
                     at: missing.at,
@@ -392,7 +413,8 @@ impl TrackedService {
             .min()
             .unwrap_or_default();
         self.missing.iter().filter(move |departure| {
-            !departure.is_orderly || (self.healthy == 0 && departure.at + TOGETHER > crash)
+            !departure.is_orderly
+                || (self.healthy == 0 && departure.at + COMMON_CAUSE_MILLIS > crash)
         })
     }
 
@@ -403,29 +425,29 @@ impl TrackedService {
 
         // The sample stands for the departures that were dropped to save memory. As in `lost`,
         // orderly departures count only if no healthy instance is left.
-        if let Some(sample) = &self.sample
-            && self.unnamed > 0
-            && (!sample.is_orderly || self.healthy == 0)
+        if let Some(dropped_sample) = &self.dropped_sample
+            && self.dropped_losses > 0
+            && (!dropped_sample.is_orderly || self.healthy == 0)
         {
-            departures.push(sample);
-            lost += self.unnamed;
+            departures.push(dropped_sample);
+            lost += self.dropped_losses;
         }
 
         let at = departures.iter().map(|departure| departure.at).max()?;
-        let is_old = departures.iter().all(|departure| departure.is_expired(now));
+        let is_expired = departures.iter().all(|departure| departure.is_expired(now));
         Some(Loss {
             service: service.clone(),
             lost,
             left: self.healthy,
             is_outage: !self.is_callable,
             at,
-            is_old,
+            is_expired,
         })
     }
 
     /// How much of [`CAPACITY`] this service uses: one, and one for each departure that it keeps.
     fn size(&self) -> usize {
-        1 + self.missing.len() + self.covered.len()
+        1 + self.missing.len() + self.maybe_replaced.len()
     }
 }
 
@@ -451,8 +473,8 @@ impl LossTracker {
         if let Some(departure) = Departure::from_event(event) {
             let tracked = self.services.entry(service.clone()).or_default();
             tracked.last_departure = tracked.last_departure.max(departure.at);
-            if tracked.fresh.len() < CAPACITY / 2 {
-                tracked.fresh.push(departure);
+            if tracked.unjudged.len() < MAX_PER_SERVICE {
+                tracked.unjudged.push(departure);
                 // One for the departure, and one because the service may be new.
                 self.size += 2;
             }
@@ -484,7 +506,7 @@ impl LossTracker {
                 self.version += 1;
             }
         }
-        if now >= self.expired_at + TOGETHER || self.size > CAPACITY {
+        if now >= self.expired_at + COMMON_CAUSE_MILLIS || self.size > CAPACITY {
             self.expire(retention);
             self.evict(views);
         }
@@ -496,7 +518,8 @@ impl LossTracker {
         let now = self.now;
         self.services.retain(|_, tracked| {
             tracked.expire(now, retention);
-            tracked.missing.len() + tracked.unnamed > 0 || now < tracked.last_departure + ROLLOUT
+            tracked.missing.len() + tracked.dropped_losses > 0
+                || now < tracked.last_departure + ROLLOUT
         });
         self.vanished.retain(|_, at| now < *at + retention);
 
@@ -545,7 +568,7 @@ impl LossTracker {
         // Put back as many as fit.
         self.size = 0;
         for (_, key, tracked) in ranked {
-            if self.size + tracked.size() <= CAPACITY * 3 / 4 {
+            if self.size + tracked.size() <= SIZE_AFTER_EVICTION {
                 self.size += tracked.size();
                 self.services.insert(key, tracked);
             }
@@ -563,7 +586,7 @@ impl LossTracker {
     /// The losses that are recent, or whose services have subscribers at this node.
     pub(super) fn current<'a>(&'a self, views: &'a Views) -> impl Iterator<Item = Loss> {
         self.losses()
-            .filter(|loss| !loss.is_old || loss.is_subscribed(views))
+            .filter(|loss| !loss.is_expired || loss.is_subscribed(views))
     }
 
     /// The departures that make up the loss of a service. Empty if it has no loss. Departures that
@@ -589,16 +612,15 @@ impl LossTracker {
         }
         *version = self.version;
 
-        // The value says whether the service lost all instances, or only vanished from the lists.
         let mut absent = BTreeMap::new();
         for service in self.vanished.keys() {
-            absent.insert(service.clone(), false);
+            absent.insert(service.clone(), Absence::Vanished);
         }
 
         let mut lost = BTreeMap::new();
         for loss in self.current(views) {
             if loss.left == 0 && !has_instances(views, &loss.service) {
-                absent.insert(loss.service.clone(), true);
+                absent.insert(loss.service.clone(), Absence::LostAllInstances);
             }
             lost.insert(loss.service, loss.lost);
         }

@@ -100,7 +100,7 @@ impl Ops {
             return Ok(origins);
         }
 
-        for service in self.unfiltered()?.services(None) {
+        for service in self.unfiltered_views()?.services(None) {
             let view = service.view();
             let other_readers = self.other_readers(&service);
             for callers in &mut origins {
@@ -113,7 +113,7 @@ impl Ops {
     /// For each site: the services whose callers at this node get that site instead of their own,
     /// as `namespace:group:name`.
     pub(crate) fn local_failovers(&self) -> BTreeMap<CompactString, Vec<String>> {
-        let failed_over = self.unfiltered().map(Views::failed_over);
+        let failed_over = self.unfiltered_views().map(Views::failed_over);
 
         let mut by_site = BTreeMap::<_, Vec<_>>::new();
         for service in failed_over.unwrap_or_default() {

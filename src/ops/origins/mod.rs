@@ -460,8 +460,8 @@ impl Ops {
         };
         blockers.extend(report.blockers);
 
-        // A new connection counts the held instances only with its next beat, so ask the registry
-        // too whether there is at least one.
+        // A bridge that has just reconnected has not counted its held instances yet, so ask the
+        // registry too whether there is at least one.
         let at_least = usize::from(self.bridges.has_imports(Origin::NACOS));
         let imported = (status.imported + status.held)
             .max(report.imported)
@@ -490,7 +490,7 @@ impl Ops {
         step: OriginStep,
         waiver: &Waiver,
     ) -> Result<(), BridgeError> {
-        self.refuse_blockers(
+        self.ensure_not_blocked(
             origin,
             &step.to_string(),
             &|blocker| blocker.steps.contains(&step),
@@ -501,7 +501,7 @@ impl Ops {
 
     /// Checks the origin anew, and fails if it has a blocker that `applies` selects and that is not
     /// waived. `change` names the refused action in the error. [`Waiver::All`] skips the check.
-    fn refuse_blockers<'a>(
+    fn ensure_not_blocked<'a>(
         &'a self,
         origin: Origin,
         change: &'a str,
@@ -617,7 +617,7 @@ impl Ops {
                 .migration()
                 .is_some_and(|settings| !settings.read_only)
         {
-            self.refuse_blockers(
+            self.ensure_not_blocked(
                 running,
                 "--read-only",
                 &|blocker| blocker.kind == BlockerKind::Exported,
@@ -691,7 +691,7 @@ impl Ops {
         {
             let change = "a link with fewer services, a smaller budget, another user or only \
                           other addresses";
-            self.refuse_blockers(running, change, &|_| true, waiver)
+            self.ensure_not_blocked(running, change, &|_| true, waiver)
                 .await?;
         }
 

@@ -12,7 +12,7 @@ impl Ops {
     /// it fails while this node does not have all of them.
     pub(super) fn migration_progress(&self) -> Result<MigrationProgress, NodeError> {
         let mut progress = MigrationProgress::default();
-        for service in self.unfiltered()?.services(None) {
+        for service in self.unfiltered_views()?.services(None) {
             let view = service.view();
             let in_nacos = view.ephemeral_instances_from(Some(Origin::NACOS));
             let in_roster = view.ephemeral_instances_from(None);

@@ -25,7 +25,7 @@ pub(crate) struct FlappingInstance {
 fn is_absence(kind: &EventKind) -> bool {
     match kind {
         EventKind::Ended { cause, .. } => !matches!(
-            cause.origin().0,
+            cause.original(),
             Cause::Replaced | Cause::Instead | Cause::ReconnectLeaseOver(CloseReason::Moved)
         ),
         EventKind::Health { healthy, .. } | EventKind::Checked { healthy, .. } => *healthy,
@@ -51,8 +51,8 @@ impl SegmentSnapshot {
         // Decoding is costly. So first count the records by their hashes, to skip the instances
         // with few events.
         let mut record_counts = HashMap::<(u32, u32), u32>::new();
-        self.each(since, |record| {
-            if let Some(instance) = record.instance() {
+        self.for_each_since(since, |record| {
+            if let Some(instance) = record.instance_hashes() {
                 *record_counts.entry(instance).or_default() += 1;
             }
         })?;
@@ -64,9 +64,9 @@ impl SegmentSnapshot {
         // Decode the records of the remaining instances, and count their absences.
         let mut absences = HashMap::<(Arc<ServiceKey>, Address), u32>::new();
         let mut flapping = Vec::new();
-        self.each(since, |record| {
+        self.for_each_since(since, |record| {
             let is_candidate = record
-                .instance()
+                .instance_hashes()
                 .is_some_and(|instance| record_counts.contains_key(&instance));
             if !is_candidate {
                 return;

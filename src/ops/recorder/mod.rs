@@ -22,7 +22,7 @@ use roster_runtime::{DataDir, Runtime, propagate_panic};
 use crate::{
     OpsError,
     blocking::run_blocking,
-    losses::{LossTracker, MISSED},
+    losses::{LossTracker, MISSING_MILLIS},
     reads::tracked_views,
     recorder::{
         record::EventBlock,
@@ -84,10 +84,10 @@ pub struct FlightRecorder {
 
 struct EventWriter {
     segments: Segments,
-    taken: Vec<TraceEntry>,
+    trace_buffer: Vec<TraceEntry>,
     block: EventBlock,
     /// Events that could not be kept, and are not yet in a file as [`EventKind::Lost`].
-    lost: u64,
+    dropped_events: u64,
     /// Whether the last write failed.
     is_failing: bool,
 }
@@ -104,9 +104,9 @@ impl FlightRecorder {
         let segments = Segments::open(data.events(), settings)?;
         let writer = EventWriter {
             segments,
-            taken: Vec::new(),
+            trace_buffer: Vec::new(),
             block: EventBlock::default(),
-            lost: 0,
+            dropped_events: 0,
             is_failing: false,
         };
 
@@ -155,11 +155,11 @@ impl FlightRecorder {
 
     /// Passes the recorded events that still matter to the loss tracker.
     fn replay(&self, files: &SegmentSnapshot) -> io::Result<()> {
-        let since = self.runtime.time().saturating_sub(MISSED);
+        let since = self.runtime.time().saturating_sub(MISSING_MILLIS);
 
         // A vanished service is remembered for as long as its events are kept.
-        files.each(0, |record| {
-            if record.instance().is_none()
+        files.for_each_since(0, |record| {
+            if record.instance_hashes().is_none()
                 && let Some(event) = record.decode()
             {
                 self.replay_event(&event);
@@ -167,8 +167,8 @@ impl FlightRecorder {
         })?;
 
         // An instance counts as missing only for a while.
-        files.each(since, |record| {
-            if record.instance().is_some()
+        files.for_each_since(since, |record| {
+            if record.instance_hashes().is_some()
                 && let Some(event) = record.decode()
                 && event.at.millis() >= since
             {
@@ -235,14 +235,14 @@ impl FlightRecorder {
     /// readers know of the gap. Blocks.
     fn write(&self, mut events: Vec<EventKind>) {
         let mut writer = self.writer.lock();
-        let mut taken = std::mem::take(&mut writer.taken);
-        writer.lost += self.runtime.take_trace(&mut taken);
+        let mut trace_buffer = std::mem::take(&mut writer.trace_buffer);
+        writer.dropped_events += self.runtime.take_trace(&mut trace_buffer);
         let now = self.runtime.time();
         let ahead = now.saturating_sub(self.runtime.clock().now().wall);
 
         // The events of the engine.
         let mut losses = self.losses.lock();
-        for entry in taken.drain(..) {
+        for entry in trace_buffer.drain(..) {
             entry.describe(|event| {
                 losses.note(&event);
                 writer.block.add(&Event { ahead, ..event });
@@ -257,13 +257,13 @@ impl FlightRecorder {
         drop(losses);
 
         // Reuse the buffer for the next write.
-        taken.shrink_to(JOURNAL_ENTRIES);
-        writer.taken = taken;
+        trace_buffer.shrink_to(JOURNAL_ENTRIES);
+        writer.trace_buffer = trace_buffer;
 
-        // The events about nodes, and the gap.
-        let lost = std::mem::take(&mut writer.lost);
-        if lost > 0 {
-            events.push(EventKind::Lost(lost));
+        // The events about nodes, and one that marks the gap if events were dropped.
+        let dropped_events = std::mem::take(&mut writer.dropped_events);
+        if dropped_events > 0 {
+            events.push(EventKind::Lost(dropped_events));
         }
         for kind in events {
             writer.block.add(&Event {
@@ -279,7 +279,7 @@ impl FlightRecorder {
             let is_written = writer.append(now);
             if !is_written {
                 // The record of the gap was dropped too, so the next write must repeat it.
-                writer.lost += lost;
+                writer.dropped_events += dropped_events;
             }
         }
     }
@@ -291,7 +291,7 @@ impl EventWriter {
     fn append(&mut self, now: Millis) -> bool {
         let written = self.segments.append(now, &self.block);
         if let Err(error) = &written {
-            self.lost += self.block.len();
+            self.dropped_events += self.block.len();
             if !self.is_failing {
                 tracing::warn!(
                     %error,

@@ -100,7 +100,7 @@ impl EventRecord<'_> {
 
     /// The hashes of the service name and the IP, to group records by instance without decoding
     /// them. Different instances may collide. `None` if the event is about no instance.
-    pub(super) fn instance(&self) -> Option<(u32, u32)> {
+    pub(super) fn instance_hashes(&self) -> Option<(u32, u32)> {
         (self.ip != 0).then_some((self.service, self.ip))
     }
 }

@@ -38,11 +38,11 @@ pub(super) struct Segments {
     settings: RecorderSettings,
     all: VecDeque<Segment>,
     /// The newest file, if this process created it.
-    open: Option<File>,
+    open_file: Option<File>,
     /// Where the tail of the open file begins, at the start of a block.
-    tail: u64,
+    tail_offset: u64,
     /// Where the tail will begin once `TAIL_BYTES` follow this offset.
-    next_tail: u64,
+    next_tail_offset: u64,
 }
 
 /// The files at one moment, for a reader.
@@ -50,7 +50,7 @@ pub(super) struct SegmentSnapshot {
     dir: PathBuf,
     begins: VecDeque<Millis>,
     /// Where the tail of the newest file begins.
-    tail: u64,
+    tail_offset: u64,
     /// Events before this are too old.
     oldest: Millis,
 }
@@ -84,9 +84,9 @@ impl Segments {
             dir,
             settings,
             all: segments.into(),
-            open: None,
-            tail: 0,
-            next_tail: 0,
+            open_file: None,
+            tail_offset: 0,
+            next_tail_offset: 0,
         })
     }
 
@@ -100,22 +100,23 @@ impl Segments {
             .all
             .back()
             .is_some_and(|last| last.bytes < max_file_bytes);
-        let file = match self.open.take() {
+        let file = match self.open_file.take() {
             Some(file) if has_room => file,
-            _ => self.begin(now)?,
+            _ => self.start_segment(now)?,
         };
 
         let last = self.all.back_mut().expect("the open file is the newest");
         // The next block overwrites what a failed write left.
-        let written = FileCursor::new(self.open.insert(file), last.bytes).write_all(&bytes);
+        let written = FileCursor::new(self.open_file.insert(file), last.bytes).write_all(&bytes);
         if written.is_ok() {
             last.bytes += bytes.len() as u64;
         }
 
-        // Advance the tail, which readers search first, once the next one is long enough.
-        if last.bytes >= self.next_tail + TAIL_BYTES {
-            self.tail = self.next_tail;
-            self.next_tail = last.bytes;
+        // Readers search the tail of the file first. Move its start forward as soon as that leaves
+        // it at least `TAIL_BYTES` long.
+        if last.bytes >= self.next_tail_offset + TAIL_BYTES {
+            self.tail_offset = self.next_tail_offset;
+            self.next_tail_offset = last.bytes;
         }
 
         // Remove old files also after a failed write, because the disk may be full.
@@ -125,12 +126,12 @@ impl Segments {
 
     /// Creates the next segment file, named by `now`, or by a later time if needed to keep the
     /// names in order.
-    fn begin(&mut self, now: Millis) -> io::Result<File> {
+    fn start_segment(&mut self, now: Millis) -> io::Result<File> {
         let begins = self.all.back().map_or(now, |last| now.max(last.begins + 1));
         let file = File::create_new(path(&self.dir, begins))?;
         self.all.push_back(Segment { begins, bytes: 0 });
-        self.tail = 0;
-        self.next_tail = 0;
+        self.tail_offset = 0;
+        self.next_tail_offset = 0;
         Ok(file)
     }
 
@@ -167,7 +168,7 @@ impl Segments {
         SegmentSnapshot {
             dir: self.dir.clone(),
             begins,
-            tail: self.tail,
+            tail_offset: self.tail_offset,
             oldest: self.oldest(now),
         }
     }
@@ -186,7 +187,7 @@ impl SegmentSnapshot {
 
         let mut events = VecDeque::new();
         let mut is_cut = false;
-        self.read_back(filter.since, &mut |bytes| {
+        self.read_newest_first(filter.since, &mut |bytes| {
             for event in newest(bytes, &filter) {
                 if events.len() == filter.limit {
                     is_cut = true;
@@ -207,12 +208,12 @@ impl SegmentSnapshot {
     /// Calls `visit` with each undecoded record since the hybrid time `since`, in no particular
     /// order. Files are read whole, so older records are passed too, and the caller must filter by
     /// time.
-    pub(super) fn each(
+    pub(super) fn for_each_since(
         &self,
         since: Millis,
         mut visit: impl FnMut(EventRecord<'_>),
     ) -> io::Result<()> {
-        self.read_back(since.max(self.oldest), &mut |bytes| {
+        self.read_newest_first(since.max(self.oldest), &mut |bytes| {
             for record in records(bytes) {
                 visit(record);
             }
@@ -222,7 +223,7 @@ impl SegmentSnapshot {
 
     /// Passes the blocks of the files with events since a hybrid time to `visit`, the newest first,
     /// until it breaks.
-    fn read_back(
+    fn read_newest_first(
         &self,
         since: Millis,
         visit: &mut dyn FnMut(&[u8]) -> ControlFlow<()>,
@@ -236,9 +237,9 @@ impl SegmentSnapshot {
             };
 
             // The tail of the newest file is read on its own, because it is often enough.
-            let tail = if index == 0 { self.tail } else { 0 };
+            let tail_offset = if index == 0 { self.tail_offset } else { 0 };
             let length = file.metadata()?.len();
-            for (start, end) in [(tail, length), (0, tail)] {
+            for (start, end) in [(tail_offset, length), (0, tail_offset)] {
                 let mut bytes = vec![0; end.saturating_sub(start) as usize];
                 FileCursor::new(&file, start).read_exact(&mut bytes)?;
                 for block in blocks(&bytes) {
@@ -356,7 +357,7 @@ mod tests {
         );
         let mut segments = Segments::open(dir.path().into(), settings).expect("opens");
         (1..=5_000).for_each(|at| write(&mut segments, at));
-        assert!(segments.tail > 0 && segments.all.len() == 1);
+        assert!(segments.tail_offset > 0 && segments.all.len() == 1);
         assert_eq!(
             times(&segments, 5_000, 9_999),
             ((1..=5_000).collect(), false)
@@ -385,7 +386,7 @@ mod tests {
         let dir = tempfile::tempdir().expect("a directory");
         let mut segments = Segments::open(dir.path().into(), SETTINGS).expect("opens");
         write(&mut segments, 1);
-        let mut real = segments.open.replace(
+        let mut real = segments.open_file.replace(
             File::options()
                 .write(true)
                 .open("/dev/full")
@@ -406,7 +407,7 @@ mod tests {
         FileCursor::new(real.as_mut().expect("open"), end)
             .write_all(&[7; 100])
             .expect("a part of a block");
-        segments.open = real;
+        segments.open_file = real;
         write(&mut segments, 3);
         assert_eq!(
             (times(&segments, 3, 10).0, segments.all.len()),

@@ -26,11 +26,11 @@ pub(crate) struct SearchCache {
 
 impl SearchCache {
     /// Takes the cached index, or creates an empty one if there is none that suits the search.
-    fn take_index(&self, for_words: bool) -> SearchIndex {
+    fn take_index(&self, needs_terms: bool) -> SearchIndex {
         let cached = self.idle.lock().take();
         match cached {
-            Some(index) if index.has_terms || !for_words => index,
-            _ => SearchIndex::new(for_words),
+            Some(index) if index.has_terms || !needs_terms => index,
+            _ => SearchIndex::new(needs_terms),
         }
     }
 
@@ -52,18 +52,18 @@ type ErasedSearch = Box<dyn FnOnce(&SearchIndex, &Views) -> Box<dyn Any + Send> 
 
 impl Ops {
     /// Brings the search index up to date and calls `run` with it, on a blocking thread, one search
-    /// at a time. `for_words` asks for an index that finds words, which is slower to build than one
-    /// for lists and totals. `principal` only serves to queue callers fairly: `run` must leave out
-    /// what it may not read.
+    /// at a time. `needs_terms` asks for an index that finds words, which is slower to build than
+    /// one for lists and totals. `principal` only serves to queue callers fairly: `run` must leave
+    /// out what it may not read.
     pub async fn with_index<T: Send + 'static>(
         self: &Arc<Self>,
         principal: &Principal,
-        for_words: bool,
+        needs_terms: bool,
         run: impl FnOnce(&SearchIndex, &Views) -> T + Send + 'static,
     ) -> Result<T, OpsError> {
         let result = self.run_search(
             principal,
-            for_words,
+            needs_terms,
             Box::new(|search, views| Box::new(run(search, views))),
         );
         Ok(*result
@@ -78,18 +78,18 @@ impl Ops {
     fn run_search<'a>(
         self: &'a Arc<Self>,
         principal: &'a Principal,
-        for_words: bool,
+        needs_terms: bool,
         run: ErasedSearch,
     ) -> BoxFuture<'a, Result<Box<dyn Any + Send>, OpsError>> {
         Box::pin(async move {
             let turn = self.search.queue.turn(principal.party()).await;
-            let mut search = self.search.take_index(for_words);
+            let mut search = self.search.take_index(needs_terms);
 
             let ops = self.clone();
             let result = run_blocking(move || {
                 // The turn lasts as long as the work, even if nobody waits for the result any more.
                 let _turn = turn;
-                let views = ops.unfiltered()?;
+                let views = ops.unfiltered_views()?;
                 search.follow(views);
                 if let Some(recorder) = &ops.recorder {
                     recorder.read_losses(|losses, views| search.follow_losses(losses, views));

@@ -10,7 +10,10 @@ use std::{
 use compact_str::CompactString;
 use roster_model::{Address, Instance, ServiceKey};
 
-use crate::search::{SearchHit, SearchQuery, ServiceTotals, terms};
+use crate::{
+    losses::Absence,
+    search::{SearchHit, SearchQuery, ServiceTotals, terms},
+};
 
 /// A term, and a service that has it. Ordered by namespace, term and service.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -99,7 +102,7 @@ impl IndexEntry {
 struct IndexedInstance {
     healthy: bool,
     callable: bool,
-    texts: Box<[Arc<str>]>,
+    terms: Box<[Arc<str>]>,
 }
 
 /// What the index knows of a service.
@@ -126,7 +129,7 @@ pub(super) struct TermIndex {
     /// Services without instances.
     pub(super) empty: BTreeSet<Arc<ServiceKey>>,
     /// Services whose names are too long for a file of a client.
-    pub(super) long: BTreeSet<Arc<ServiceKey>>,
+    pub(super) long_named: BTreeSet<Arc<ServiceKey>>,
     /// Numbers of each namespace.
     totals: BTreeMap<CompactString, ServiceTotals>,
 }
@@ -160,7 +163,7 @@ impl TermIndex {
             .insert(service.clone(), IndexedService::default());
         self.empty.insert(service.clone());
         if terms::is_too_long_for_file(service) {
-            self.long.insert(service.clone());
+            self.long_named.insert(service.clone());
         }
         self.totals
             .entry(service.namespace.clone())
@@ -171,15 +174,15 @@ impl TermIndex {
         }
     }
 
-    /// Makes this an index of exactly these services, without instances. The map says whether each
-    /// is failing.
-    pub(super) fn replace(&mut self, wanted: &BTreeMap<Arc<ServiceKey>, bool>) {
+    /// Makes this an index of exactly these services, without instances. Those that lost all
+    /// instances count as failing.
+    pub(super) fn replace_services(&mut self, wanted: &BTreeMap<Arc<ServiceKey>, Absence>) {
         // A service whose state has changed is removed too, and added again below.
         let mut stale = Vec::new();
         for service in self.services.keys() {
             let is_current = wanted
                 .get(service)
-                .is_some_and(|is_failing| *is_failing == self.is_failing(service));
+                .is_some_and(|absence| absence.is_failure() == self.is_failing(service));
             if !is_current {
                 stale.push(service.clone());
             }
@@ -188,12 +191,12 @@ impl TermIndex {
             self.remove(service);
         }
 
-        for (service, is_failing) in wanted {
+        for (service, absence) in wanted {
             if self.has(service) {
                 continue;
             }
             self.add(service);
-            if *is_failing {
+            if absence.is_failure() {
                 self.failing.insert(service.clone());
                 let totals = self.totals.entry(service.namespace.clone()).or_default();
                 totals.failing += 1;
@@ -212,7 +215,7 @@ impl TermIndex {
             return;
         };
 
-        self.long.remove(service);
+        self.long_named.remove(service);
         self.unhealthy.remove(service);
         self.empty.remove(service);
         for term in indexed.terms.into_keys() {
@@ -237,7 +240,7 @@ impl TermIndex {
 
     /// Updates the terms and counts for the instance at an address. `None` removes the instance.
     /// Adds the service if it is new.
-    pub(super) fn set(
+    pub(super) fn set_instance(
         &mut self,
         service: &Arc<ServiceKey>,
         address: Address,
@@ -257,7 +260,7 @@ impl TermIndex {
             Some(instance) if self.has_terms => terms::of_instance(&address, instance),
             _ => Vec::new(),
         };
-        let texts = self.replace_terms(service, &old.texts, new_terms);
+        let terms = self.replace_terms(service, &old.terms, new_terms);
 
         // Put in the new instance.
         let healthy = instance.is_some_and(|instance| instance.healthy);
@@ -267,7 +270,7 @@ impl TermIndex {
             let new = IndexedInstance {
                 healthy,
                 callable,
-                texts,
+                terms,
             };
             indexed.instances.insert(address, new);
         }

@@ -127,7 +127,7 @@ impl SearchIndex {
     /// the last call.
     fn follow_losses(&mut self, tracker: &LossTracker, views: &Views) {
         if let Some(summary) = tracker.summary(&mut self.losses_version, views) {
-            self.absent.replace(&summary.absent);
+            self.absent.replace_services(&summary.absent);
             self.lost = summary.lost;
         }
     }
@@ -189,7 +189,7 @@ impl SearchIndex {
                 self.index.add(&service.key);
                 for (_, instance) in view.visible() {
                     self.index
-                        .set(&service.key, address(&instance), Some(&instance));
+                        .set_instance(&service.key, address(&instance), Some(&instance));
                 }
             }
             WatchEvent::Changed {
@@ -200,7 +200,8 @@ impl SearchIndex {
             } => {
                 for address in instances {
                     let instance = view.instance(&address).map(|(_, instance)| instance);
-                    self.index.set(&service.key, address, instance.as_ref());
+                    self.index
+                        .set_instance(&service.key, address, instance.as_ref());
                 }
             }
         }
@@ -296,7 +297,7 @@ impl SearchIndex {
 
     /// Collects from all pages the services of all namespaces that match the words in `text`.
     /// Checks no permission, so the caller must leave out what its principal may not read.
-    pub(crate) fn all(&self, text: &str) -> Vec<Arc<ServiceKey>> {
+    pub(crate) fn services_matching(&self, text: &str) -> Vec<Arc<ServiceKey>> {
         let mut query = SearchQuery {
             text: text.to_owned(),
             size: limits::FOUND,
@@ -319,13 +320,13 @@ impl SearchIndex {
     }
 
     /// Services without instances. Most of them disappear after a while.
-    pub(crate) fn empty(&self) -> impl Iterator<Item = &Arc<ServiceKey>> {
+    pub(crate) fn empty_services(&self) -> impl Iterator<Item = &Arc<ServiceKey>> {
         self.index.empty.iter()
     }
 
     /// Services whose lists Java clients cannot keep on disk, because their names are too long.
     pub(crate) fn long_names(&self) -> impl Iterator<Item = &Arc<ServiceKey>> {
-        self.index.long.iter()
+        self.index.long_named.iter()
     }
 
     /// Sums up the services and instances of the namespaces that `is_wanted` selects. `failing`

@@ -172,6 +172,7 @@ impl SchedulerState {
         }
 
         let (grant, granted) = oneshot::channel();
+        // Two fair queues: the first chooses a class, and the second a party within that class.
         self.classes.push(class, Duration::ZERO, class);
         self.parties[class as usize].push(
             party.clone(),

@@ -32,16 +32,16 @@ pub(super) enum IdleAction {
 
 /// Decides whether to leave a connection alone, send it a detection request, wait for the answer,
 /// or close it. Its client last sent something at `last_active`, and last got a detection request
-/// at `detected`. Any message since that request counts as the answer.
+/// at `detection_sent_at`. Any message since that request counts as the answer.
 pub(super) fn idle_action(
     now: Tick,
     last_active: Tick,
-    detected: Option<Tick>,
+    detection_sent_at: Option<Tick>,
     times: &Liveness,
 ) -> IdleAction {
-    match detected.filter(|detected| last_active < *detected) {
-        Some(detected) if now >= detected + times.detection_timeout => IdleAction::Close,
-        Some(detected) => IdleAction::Wait(detected + times.detection_timeout),
+    match detection_sent_at.filter(|sent_at| last_active < *sent_at) {
+        Some(sent_at) if now >= sent_at + times.detection_timeout => IdleAction::Close,
+        Some(sent_at) => IdleAction::Wait(sent_at + times.detection_timeout),
         None if now.since(last_active) >= times.idle => IdleAction::Detect,
         None => IdleAction::Alive,
     }

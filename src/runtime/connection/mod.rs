@@ -72,7 +72,7 @@ pub struct Connection {
     /// maximum after the first ack.
     first_ack_due: AtomicU64,
     /// Tick when the last unanswered detection request was sent; 0 for none.
-    detected: AtomicU64,
+    detection_sent_at: AtomicU64,
     /// The client opened a stream, so it will send a set-up.
     stream_seen: AtomicBool,
     /// The client sent an HTTP/1.1 request, so it will not send a set-up.

@@ -6,14 +6,14 @@ use hyper::http::uri::Authority;
 
 /// Guesses whether the connection from `peer` to `local` has no proxy. If a direct connection
 /// breaks, its client is taken for dead; behind a proxy, the proxy may have failed instead.
-/// `dialed` is the `:authority` of the client's stream, and `own_ip` the address that the client
-/// names as its own. A wrong `false` only delays the removal of a killed client by a quarter of a
-/// second.
+/// `dialed` is the `:authority` of the client's stream, and `reported_ip` the address that the
+/// client names as its own. A wrong `false` only delays the removal of a killed client by a quarter
+/// of a second.
 pub(super) fn is_direct(
     peer: SocketAddr,
     local: SocketAddr,
     dialed: Option<&Authority>,
-    own_ip: &str,
+    reported_ip: &str,
 ) -> bool {
     let peer_ip = peer.ip().to_canonical();
     let local_ip = local.ip().to_canonical();
@@ -26,9 +26,9 @@ pub(super) fn is_direct(
         return local_ip.is_loopback() || !peer_ip.is_loopback();
     }
 
-    // A name or a virtual address says nothing. On the node's own machine, a proxy has the same
-    // address as its clients.
-    is_ip(own_ip, peer_ip) && peer_ip != local_ip && !peer_ip.is_loopback()
+    // The client dialed a name or a virtual address. Then the connection is direct if it comes from
+    // the IP that the client reports, except on this machine, where a proxy has that IP too.
+    is_ip(reported_ip, peer_ip) && peer_ip != local_ip && !peer_ip.is_loopback()
 }
 
 /// Whether `host` names this IP address without a lookup.
@@ -47,7 +47,7 @@ mod tests {
 
     #[test]
     fn a_proxy_changes_the_destination_and_the_source() {
-        for (peer, local, dialed, own_ip, expected) in [
+        for (peer, local, dialed, reported_ip, expected) in [
             (
                 "10.0.0.7:1",
                 "10.0.0.1:9848",
@@ -108,7 +108,7 @@ mod tests {
         ] {
             let [from, to] = [peer, local].map(|address| address.parse().expect("an address"));
             assert_eq!(
-                is_direct(from, to, Some(&Authority::from_static(dialed)), own_ip),
+                is_direct(from, to, Some(&Authority::from_static(dialed)), reported_ip),
                 expected,
                 "{peer} dialed {dialed}"
             );

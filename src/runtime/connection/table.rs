@@ -41,6 +41,11 @@ use crate::{
 /// its list instead of an unknown one.
 const NEXT_SERVER: (&str, &str) = ("next.invalid", "8848");
 
+/// `Connection::first_ack_due` before the first push.
+const NO_PUSH_YET: u64 = 0;
+/// `Connection::first_ack_due` after the first ack.
+const NEVER_DUE: u64 = u64::MAX;
+
 /// Limits for the number of connections. `None` for no limit.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Limits {
@@ -209,9 +214,9 @@ impl Connections {
             local,
             accepted: now.tick,
             activity: ClientActivity::new(now.tick),
-            detected: AtomicU64::new(0),
+            detection_sent_at: AtomicU64::new(0),
             reset_until: AtomicU64::new(0),
-            first_ack_due: AtomicU64::new(0),
+            first_ack_due: AtomicU64::new(NO_PUSH_YET),
             stream_seen: AtomicBool::new(false),
             plain_http: AtomicBool::new(false),
             discovery: AtomicBool::new(false),
@@ -233,7 +238,7 @@ impl Connections {
     /// Grows the memory reservation of a request or a response to a total of `bytes`. Fails, and
     /// empties the reservation, if the connection or the `party` would exceed its budget. Short
     /// messages reserve nothing and always pass.
-    pub fn reserve(
+    pub fn reserve_memory(
         &self,
         reservation: &mut Reservation,
         connection: &Connection,
@@ -357,9 +362,9 @@ impl Connections {
             return log_push(&push, "dropped");
         };
 
-        // The first push starts the time within which the client must acknowledge one. 0 means no
-        // push so far. `fetch_max` keeps the `u64::MAX` that a concurrent ack may have stored.
-        if connection.first_ack_due.load(Ordering::Relaxed) == 0 {
+        // The first push starts the time within which the client must acknowledge one.
+        // `fetch_max` keeps the `NEVER_DUE` that a concurrent ack may have stored.
+        if connection.first_ack_due.load(Ordering::Relaxed) == NO_PUSH_YET {
             connection.first_ack_due.fetch_max(
                 (self.runtime.clock().tick() + FIRST_ACK_MILLIS).0,
                 Ordering::Relaxed,
@@ -403,7 +408,7 @@ impl Connections {
         connection.touch(now);
         if success {
             // The client has shown that it handles pushes, so its first ack is never due again.
-            connection.first_ack_due.store(u64::MAX, Ordering::Relaxed);
+            connection.first_ack_due.store(NEVER_DUE, Ordering::Relaxed);
         }
         self.acks.add(
             now,
@@ -555,17 +560,19 @@ impl Connections {
     /// if one is pending.
     fn check_idle(&self, connection: &Connection, now: Tick) -> Option<Tick> {
         let last_active = connection.activity.last_message();
-        let detected = match connection.detected.load(Ordering::Relaxed) {
+        let detection_sent_at = match connection.detection_sent_at.load(Ordering::Relaxed) {
             0 => None,
             tick => Some(Tick(tick)),
         };
 
-        match idle_action(now, last_active, detected, &self.settings.liveness) {
+        match idle_action(now, last_active, detection_sent_at, &self.settings.liveness) {
             IdleAction::Alive => None,
             IdleAction::Wait(timeout) => Some(timeout),
             IdleAction::Detect => {
                 // At least 1, because 0 means that no detection request is unanswered.
-                connection.detected.store(now.0.max(1), Ordering::Relaxed);
+                connection
+                    .detection_sent_at
+                    .store(now.0.max(1), Ordering::Relaxed);
                 self.send_detection(connection, self.next_request_id());
                 Some(now + self.settings.liveness.detection_timeout)
             }

@@ -16,7 +16,7 @@ use crate::metrics::{names, timer::Timer};
 
 /// The classes of status codes. `none` means that there was no response.
 const CLASSES: [&str; 5] = ["2xx", "3xx", "4xx", "5xx", "none"];
-const NONE: usize = CLASSES.len() - 1;
+const NO_RESPONSE: usize = CLASSES.len() - 1;
 /// Methods that are counted on their own.
 const METHODS: [&str; 7] = ["GET", "POST", "PUT", "DELETE", "PATCH", "HEAD", "OPTIONS"];
 /// The label for unknown paths and methods.
@@ -108,8 +108,8 @@ impl Drop for RequestGuard<'_> {
 
         // The classes begin with 2xx. A request without a response has the last one.
         let class = match self.status {
-            0..200 => NONE,
-            status => usize::from(status / 100 - 2).min(NONE),
+            0..200 => NO_RESPONSE,
+            status => usize::from(status / 100 - 2).min(NO_RESPONSE),
         };
         let counter = classes[class].get_or_init(|| {
             counter!(
@@ -166,7 +166,10 @@ mod tests {
                 "{status}"
             );
         }
-        assert_eq!(class(|request| drop::<RequestGuard<'_>>(request)), [NONE]);
+        assert_eq!(
+            class(|request| drop::<RequestGuard<'_>>(request)),
+            [NO_RESPONSE]
+        );
     }
 
     #[test]

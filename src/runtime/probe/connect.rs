@@ -19,25 +19,25 @@ use crate::probe::error::ProbeError;
 
 /// Parses the host of an instance as an IP address, with or without brackets. `None` if the host is
 /// a name.
-pub(super) fn ip(host: &str) -> Option<IpAddr> {
+pub(super) fn parse_ip(host: &str) -> Option<IpAddr> {
     host.trim_matches(['[', ']']).parse().ok()
 }
 
 /// Resolves the host of an instance; an IP address needs no lookup. `lookups` limits how many
 /// lookups run at once. Returns `None` if the lookup has begun but not finished by `deadline`. If
 /// it could not even begin, the error blames this node.
-pub(super) async fn addresses(
+pub(super) async fn resolve(
     host: &str,
     port: u16,
     lookups: Arc<Semaphore>,
     deadline: Instant,
 ) -> Result<Option<Vec<SocketAddr>>, ProbeError> {
-    if let Some(ip) = ip(host) {
+    if let Some(ip) = parse_ip(host) {
         return Ok(Some(vec![SocketAddr::new(ip, port)]));
     }
 
     let Ok(Ok(permit)) = timeout_at(deadline, lookups.acquire_owned()).await else {
-        return Err(ProbeError::Node(
+        return Err(ProbeError::Inconclusive(
             "too many host names are looked up".to_owned(),
         ));
     };
@@ -51,7 +51,7 @@ pub(super) async fn addresses(
     let Ok(joined) = timeout_at(deadline, lookup).await else {
         return Ok(None);
     };
-    let resolved = joined.map_err(|panic| ProbeError::Node(panic.to_string()))?;
+    let resolved = joined.map_err(|panic| ProbeError::Inconclusive(panic.to_string()))?;
     let addresses = resolved.map_err(|error| lookup_error(&error))?;
     Ok(Some(addresses))
 }
@@ -62,19 +62,22 @@ pub(super) async fn addresses(
 fn lookup_error(error: &io::Error) -> ProbeError {
     let text = error.to_string();
     if text.contains("Temporary failure") || text.contains("Try again") {
-        ProbeError::Node(text)
+        ProbeError::Inconclusive(text)
     } else {
         ProbeError::soft("lookup: the host name does not exist")
     }
 }
 
 /// Tries the addresses one after the other, and returns the first connection that succeeds, or else
-/// the error of the last address. `bare` means that nothing will be sent, as in a TCP probe; Linux
-/// then hides the connection from the instance's application.
-pub(super) async fn first(addresses: &[SocketAddr], bare: bool) -> Result<TcpStream, ProbeError> {
+/// the error of the last address. `connect_only` means that nothing will be sent, as in a TCP
+/// probe; Linux then hides the connection from the instance's application.
+pub(super) async fn first_reachable(
+    addresses: &[SocketAddr],
+    connect_only: bool,
+) -> Result<TcpStream, ProbeError> {
     let mut last = ProbeError::soft("lookup: the host name has no address");
     for address in addresses {
-        match open(*address, bare).await {
+        match open(*address, connect_only).await {
             Ok(stream) => return Ok(stream),
             Err(error) => last = ProbeError::of("connect", &error),
         }
@@ -82,16 +85,16 @@ pub(super) async fn first(addresses: &[SocketAddr], bare: bool) -> Result<TcpStr
     Err(last)
 }
 
-/// Opens a TCP connection that is closed with a reset. With `bare`, Linux hides the connection from
-/// the instance's application.
-async fn open(address: SocketAddr, bare: bool) -> io::Result<TcpStream> {
+/// Opens a TCP connection that is closed with a reset. With `connect_only`, Linux hides the
+/// connection from the instance's application.
+async fn open(address: SocketAddr, connect_only: bool) -> io::Result<TcpStream> {
     let socket = if address.is_ipv4() {
         TcpSocket::new_v4()?
     } else {
         TcpSocket::new_v6()?
     };
     socket.set_zero_linger()?;
-    if bare {
+    if connect_only {
         // The last packet of the handshake waits, and the reset replaces it. So the program of the
         // instance never sees the connection, and neither logs it nor counts it as a failed one.
         roster_platform::sockets::delay_handshake_ack(&socket)?;

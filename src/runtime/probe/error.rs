@@ -13,7 +13,7 @@ const REASON_BYTES: usize = 200;
 pub(super) enum ProbeError {
     /// This node could not make the probe.
     #[error("{0}")]
-    Node(String),
+    Inconclusive(String),
     /// The instance does not work.
     #[error("{reason}")]
     Instance {
@@ -53,7 +53,7 @@ impl ProbeError {
             ErrorKind::TimedOut => Self::soft(format_compact!("{what}: timeout")),
             // No free file descriptor, port or memory; no route to the network; forbidden by a
             // firewall of this machine.
-            _ if error.raw_os_error().is_some() => Self::Node(format!("{what}: {error}")),
+            _ if error.raw_os_error().is_some() => Self::Inconclusive(format!("{what}: {error}")),
             _ => Self::soft(format_compact!("{what}: {error}")),
         }
     }

@@ -49,7 +49,9 @@ pub(super) fn request(
         .header(CONNECTION, "close")
         .body(Empty::new())
         // The error is logged, so it must not repeat the path, whose query may hold a token.
-        .map_err(|_| ProbeError::Node("the path or the host is not valid in a URL".to_owned()))?;
+        .map_err(|_| {
+            ProbeError::Inconclusive("the path or the host is not valid in a URL".to_owned())
+        })?;
 
     // The API of Nacos takes any text. What is no header is left out.
     for (name, value) in headers.split('|').filter_map(parse_header) {

@@ -95,7 +95,7 @@ async fn run(probe: &Probe, targets: ProbeTargets, lookups: Arc<Semaphore>) -> P
     match attempt(probe, targets, lookups).await {
         Ok(()) => ProbeResult::Passed,
         Err(ProbeError::Instance { certain, reason }) => ProbeResult::Failed { certain, reason },
-        Err(ProbeError::Node(error)) => {
+        Err(ProbeError::Inconclusive(error)) => {
             tracing::debug!(
                 instance = %Quoted(&probe.ip), port = probe.port, error = %Quoted(&error),
                 "this node could not check an instance"
@@ -115,8 +115,8 @@ async fn attempt(
     let deadline = Instant::now() + Duration::from_millis(probe.timeout);
     let addresses = allowed_addresses(probe, targets, lookups, deadline).await?;
 
-    let is_bare = probe.checker == HealthChecker::Tcp;
-    let connected = timeout_at(deadline, connect::first(&addresses, is_bare)).await;
+    let connect_only = probe.checker == HealthChecker::Tcp;
+    let connected = timeout_at(deadline, connect::first_reachable(&addresses, connect_only)).await;
     let stream = connected.map_err(|_| timed_out(probe, "connect"))??;
 
     match &probe.checker {
@@ -144,7 +144,7 @@ async fn attempt(
                 password: password.as_deref().unwrap_or_default(),
                 command: command.as_deref().unwrap_or_default(),
             });
-            timeout_at(deadline, mysql::greet(stream, login))
+            timeout_at(deadline, mysql::check_server(stream, login))
                 .await
                 .map_err(|_| timed_out(probe, "MySQL"))?
         }
@@ -162,12 +162,12 @@ async fn allowed_addresses(
     const NOT_ALLOWED: &str = "the setting probe_targets does not allow this address";
     static WARNING: Once = Once::new();
 
-    let is_host_name = connect::ip(&probe.ip).is_none();
+    let is_host_name = connect::parse_ip(&probe.ip).is_none();
     if targets == ProbeTargets::Loopback && is_host_name {
-        return Err(ProbeError::Node(NOT_ALLOWED.to_owned()));
+        return Err(ProbeError::Inconclusive(NOT_ALLOWED.to_owned()));
     }
 
-    let resolved = connect::addresses(&probe.ip, probe.port, lookups, deadline).await?;
+    let resolved = connect::resolve(&probe.ip, probe.port, lookups, deadline).await?;
     let mut addresses = resolved.ok_or_else(|| timed_out(probe, "lookup"))?;
     addresses.retain(|address| targets.allows(address.ip()));
     if !addresses.is_empty() {
@@ -183,7 +183,7 @@ async fn allowed_addresses(
             );
         });
     }
-    Err(ProbeError::Node(NOT_ALLOWED.to_owned()))
+    Err(ProbeError::Inconclusive(NOT_ALLOWED.to_owned()))
 }
 
 /// The failure of a probe whose time ran out during `step`.

@@ -66,9 +66,16 @@ fn unreadable<E>(_: E) -> ProbeError {
     ProbeError::certain("MySQL: the server does not speak the MySQL protocol")
 }
 
-/// Converts an error packet of the server into a failure of the probe. `greeted` says whether the
-/// greeting came before, because that changes the format of the packet.
-fn refused(packet: &[u8], greeted: bool) -> ProbeError {
+/// When the server sent an error packet. The format of the packet depends on it.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Sent {
+    InsteadOfGreeting,
+    AfterGreeting,
+}
+
+/// Converts an error packet of the server into a failure of the probe.
+fn server_error(packet: &[u8], sent: Sent) -> ProbeError {
+    let greeted = sent == Sent::AfterGreeting;
     let form = if greeted {
         CapabilityFlags::CLIENT_PROTOCOL_41
     } else {
@@ -131,14 +138,14 @@ impl Conversation {
 /// Runs a MySQL probe: reads the greeting, logs in, and runs the login's query if it has one.
 /// Without a `login` it tries a dummy user and passes even if that is denied, because MySQL blocks
 /// hosts that keep connecting without logging in.
-pub(super) async fn greet(
+pub(super) async fn check_server(
     stream: TcpStream,
     login: Option<MysqlLogin<'_>>,
 ) -> Result<(), ProbeError> {
     let mut server = Conversation { stream, next: 0 };
     let greeting = server.read().await?;
     if greeting[0] == ERROR {
-        return Err(refused(&greeting, false));
+        return Err(server_error(&greeting, Sent::InsteadOfGreeting));
     }
     let greeting =
         HandshakePacket::deserialize((), &mut ParseBuf(&greeting)).map_err(unreadable)?;
@@ -151,9 +158,9 @@ pub(super) async fn greet(
             command: "",
         };
         return match log_in(&mut server, &greeting, &nobody).await {
-            // `ProbeError::Node` means that probes lack the login method, which is no fault of the
-            // server.
-            Ok(()) | Err(LoginError::Denied(_) | LoginError::Other(ProbeError::Node(_))) => Ok(()),
+            // `Inconclusive`: probes lack the login method, which is no fault of the server.
+            Ok(())
+            | Err(LoginError::Denied(_) | LoginError::Other(ProbeError::Inconclusive(_))) => Ok(()),
             Err(LoginError::Other(error)) => Err(error),
         };
     };
@@ -209,7 +216,7 @@ fn method(plugin: &AuthPlugin<'_>) -> Result<AuthProc, ProbeError> {
 /// this does not count against it.
 fn unsupported(plugin: &AuthPlugin<'_>) -> ProbeError {
     let name = String::from_utf8_lossy(plugin.as_bytes());
-    ProbeError::Node(format!(
+    ProbeError::Inconclusive(format!(
         "MySQL: health checks do not have the login method {name} of this user"
     ))
 }
@@ -288,6 +295,7 @@ impl<'a> Authenticator<'a> {
         let own_capabilities = CapabilityFlags::CLIENT_PROTOCOL_41
             | CapabilityFlags::CLIENT_SECURE_CONNECTION
             | CapabilityFlags::CLIENT_PLUGIN_AUTH;
+        let connect_attributes = None;
         let max_packet_bytes = 1 << 24;
         let response = HandshakeResponse::new(
             Some(proof),
@@ -296,7 +304,7 @@ impl<'a> Authenticator<'a> {
             database,
             Some(self.plugin.borrow()),
             greeting.capabilities() & own_capabilities,
-            None,
+            connect_attributes,
             max_packet_bytes,
         );
 
@@ -324,11 +332,14 @@ async fn log_in(
         let packet = server.read().await?;
         match &packet[..] {
             [OK, ..] => return Ok(()),
-            // The class 28 of SQL states is for logins.
+            // After the error code come `#` and the SQL state. Class 28 is a denied login.
             [ERROR, _, _, b'#', b'2', b'8', ..] => {
-                return Err(LoginError::Denied(refused(&packet, true)));
+                return Err(LoginError::Denied(server_error(
+                    &packet,
+                    Sent::AfterGreeting,
+                )));
             }
-            [ERROR, ..] => return Err(refused(&packet, true).into()),
+            [ERROR, ..] => return Err(server_error(&packet, Sent::AfterGreeting).into()),
             // The server asks for another plugin.
             [END, ..] => {
                 let switch = AuthSwitchRequest::deserialize((), &mut ParseBuf(&packet))
@@ -356,7 +367,7 @@ async fn query(server: &mut Conversation, command: &str) -> Result<(), ProbeErro
     let first = server.read().await?;
     match first[0] {
         OK => return Ok(()),
-        ERROR => return Err(refused(&first, true)),
+        ERROR => return Err(server_error(&first, Sent::AfterGreeting)),
         _ => {}
     }
 
@@ -366,7 +377,7 @@ async fn query(server: &mut Conversation, command: &str) -> Result<(), ProbeErro
     for _ in 0..PACKETS {
         let packet = server.read().await?;
         if packet[0] == ERROR {
-            return Err(refused(&packet, true));
+            return Err(server_error(&packet, Sent::AfterGreeting));
         }
         // A row can begin with the same byte as an end packet, but then it has at least 9 bytes.
         let is_end_packet = packet[0] == END && packet.len() < 9;

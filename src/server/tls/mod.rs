@@ -43,7 +43,7 @@ const USE_HTTPS: &str = "this port only accepts TLS; use https:// in front of th
 pub(super) struct ClientTls {
     settings: TlsSettings,
     /// How long a client may send nothing.
-    silence: Duration,
+    setup_timeout: Duration,
     /// For new connections. It is replaced when the certificate was renewed.
     current: RwLock<TlsAcceptor>,
     handshakes: FairLimit,
@@ -67,7 +67,7 @@ impl ClientTls {
         let (credentials, renewal) = tls_settings.files.load()?;
         let tls = Arc::new(Self {
             settings: tls_settings.clone(),
-            silence: settings.connection.setup_deadline,
+            setup_timeout: settings.connection.setup_deadline,
             current: RwLock::new(acceptor(tls_settings, &credentials)?),
             handshakes: FairLimit::new(MAX_HANDSHAKES),
             failures: LogLimit::default(),
@@ -93,7 +93,7 @@ impl ClientTls {
     /// a TLS-only port.
     pub(super) async fn accept(&self, stream: TcpStream, peer: SocketAddr) -> Option<ClientStream> {
         let mut first = [0];
-        match timeout(self.silence, stream.peek(&mut first)).await {
+        match timeout(self.setup_timeout, stream.peek(&mut first)).await {
             Ok(Ok(1)) => {}
             _ => return None,
         }
@@ -117,7 +117,7 @@ impl ClientTls {
     ) -> Option<Box<TlsStream<TcpStream>>> {
         let acceptor = self.current.read().clone();
         let handshake = timeout(
-            HANDSHAKE_TIMEOUT.min(self.silence),
+            HANDSHAKE_TIMEOUT.min(self.setup_timeout),
             Box::pin(acceptor.accept(stream)),
         );
 

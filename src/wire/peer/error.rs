@@ -35,7 +35,7 @@ pub enum MessageError {
 
 /// Copies a text from a peer's message. Fails if it is longer than any client could have sent;
 /// `what` names the field in the error.
-pub(super) fn text(what: &'static str, text: &str) -> Result<CompactString, MessageError> {
+pub(super) fn checked_text(what: &'static str, text: &str) -> Result<CompactString, MessageError> {
     if text.len() > limits::MESSAGE_BYTES {
         return Err(MessageError::Length(what, text.len()));
     }

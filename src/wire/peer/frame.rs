@@ -9,7 +9,7 @@ use crate::{
     peer::{
         Bucket, BucketContents, DIGEST_BUCKETS, Digest, Heartbeat, MemberGossip, MemberState,
         Message, MessageError, Phase, decode_client, decode_incarnation, encode_incarnation,
-        error::{at_most, text},
+        error::{at_most, checked_text},
         health_status::{decode_status, encode_status},
         state::{
             decode_id, decode_node, decode_state, decode_version, encode_id, encode_node,
@@ -229,7 +229,7 @@ fn decode_heartbeat(heartbeat: &proto::Heartbeat) -> Result<Heartbeat, MessageEr
         receiver_state,
         lacks: lacks
             .iter()
-            .map(|address| text("an address", address))
+            .map(|address| checked_text("an address", address))
             .collect::<Result<_, _>>()?,
         known: known.iter().map(decode_gossip).collect::<Result<_, _>>()?,
         status_digest: heartbeat.status_digest,
@@ -246,7 +246,7 @@ fn decode_gossip(gossip: &proto::MemberGossip) -> Result<MemberGossip, MessageEr
         .map(|incarnation| decode_incarnation(Some(incarnation)))
         .transpose()?;
     Ok(MemberGossip {
-        address: text("an address", &gossip.address)?,
+        address: checked_text("an address", &gossip.address)?,
         incarnation,
         is_relayed: gossip.is_relayed,
     })

@@ -5,7 +5,10 @@ use std::sync::Arc;
 use roster_model::{Address, ClientId, HealthStatus, HybridTime, InstanceHealth, PublicationId};
 
 use crate::{
-    peer::{MessageError, decode_node, decode_service, encode_node, error::text, state::encode_id},
+    peer::{
+        MessageError, decode_node, decode_service, encode_node, error::checked_text,
+        state::encode_id,
+    },
     proto::peer as proto,
 };
 
@@ -38,15 +41,15 @@ pub(super) fn decode_status(reported: proto::HealthStatus) -> Result<InstanceHea
         return Err(MessageError::Length("a client's id", 0));
     }
     // Unlike publications between nodes, this may be about a persistent instance.
-    let client = ClientId::from(text("a client's id", &id.client)?.as_str());
+    let client = ClientId::from(checked_text("a client's id", &id.client)?.as_str());
     let service = Arc::new(decode_service(id.service.as_ref())?);
 
     let port = u16::try_from(reported.port).map_err(|_| MessageError::Range("a port"))?;
-    let ip = text("an address", &reported.ip)?;
-    let cluster = text("a cluster", &reported.cluster)?;
+    let ip = checked_text("an address", &reported.ip)?;
+    let cluster = checked_text("a cluster", &reported.cluster)?;
 
     let by = decode_node(reported.by.ok_or(MessageError::Missing("a node"))?);
-    let reason = text("a reason", &reported.reason)?;
+    let reason = checked_text("a reason", &reported.reason)?;
     Ok(InstanceHealth {
         publication: PublicationId { client, service },
         address: Address { ip, port, cluster },

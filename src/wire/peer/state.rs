@@ -10,7 +10,7 @@ use roster_model::{
 use crate::{
     peer::{
         MessageError,
-        error::{decode_client, text},
+        error::{checked_text, decode_client},
     },
     proto::peer as proto,
     raft::{decode, encode},
@@ -101,7 +101,7 @@ pub fn encode_service(service: &ServiceKey) -> proto::Service {
 /// Reads the name of a service from protobuf. Fails if it is missing or illegal.
 pub fn decode_service(service: Option<&proto::Service>) -> Result<ServiceKey, MessageError> {
     let service = service.ok_or(MessageError::Missing("a service"))?;
-    text("a service's name", &service.name)?;
+    checked_text("a service's name", &service.name)?;
     Ok(ServiceKey::new(
         &service.namespace,
         &service.group,
@@ -142,7 +142,7 @@ pub fn decode_instance(instance: proto::Instance) -> Result<Instance, MessageErr
         None => InstanceId::Derived,
         Some(proto::instance::Id::Generated(_)) => InstanceId::pending(),
         Some(proto::instance::Id::Given(id)) => {
-            text("an instance's id", &id)?;
+            checked_text("an instance's id", &id)?;
             InstanceId::Given(Box::new(id.into()))
         }
     };
@@ -151,16 +151,16 @@ pub fn decode_instance(instance: proto::Instance) -> Result<Instance, MessageErr
         .metadata
         .iter()
         .map(|label| {
-            let key = text("a label", &label.key)?;
-            let value = text("a label's value", &label.value)?;
+            let key = checked_text("a label", &label.key)?;
+            let value = checked_text("a label's value", &label.value)?;
             Ok((key, value))
         })
         .collect();
 
     Ok(Instance {
-        ip: text("an address", &instance.ip)?,
+        ip: checked_text("an address", &instance.ip)?,
         port: u16::try_from(instance.port).map_err(|_| MessageError::Range("a port"))?,
-        cluster: text("a cluster", &instance.cluster)?,
+        cluster: checked_text("a cluster", &instance.cluster)?,
         weight,
         healthy: instance.healthy,
         enabled: instance.enabled,
@@ -274,9 +274,9 @@ pub fn decode_state(state: proto::PublicationState) -> Result<PublicationState, 
         owner,
         lease: state.lease,
         attributes: Attributes {
-            agent: text("an agent", &state.agent)?,
-            app: text("an application", &state.app)?,
-            host: text("a host", &state.host)?,
+            agent: checked_text("an agent", &state.agent)?,
+            app: checked_text("an application", &state.app)?,
+            host: checked_text("a host", &state.host)?,
         },
         publication,
         // A newer node may know causes that this one does not.

@@ -77,7 +77,7 @@ pub fn check(world: &mut World, views: &Views) {
 fn is_explained(end: &InstanceEnd) -> bool {
     match &end.why {
         InstanceEndReason::Ended(cause) => !matches!(
-            cause.origin().0,
+            cause.original(),
             Cause::Reported(..) | Cause::Unknown | Cause::Loaded
         ),
         InstanceEndReason::Forgotten(_) => true,

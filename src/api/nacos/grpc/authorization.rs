@@ -20,7 +20,7 @@ pub(crate) fn authorize(
     kind: RequestType,
     body: &[u8],
 ) -> Result<Authorized<Request>, RequestError> {
-    require_login(principal, kind, body).map_err(|why| refused(&why, &connection.agent()))?;
+    require_login(principal, kind, body).map_err(|why| auth_refusal(&why, &connection.agent()))?;
 
     let request = wire::decode(kind, body)?;
     // These requests share their type with their opposites. Only the body tells them apart.
@@ -53,7 +53,7 @@ pub(crate) fn authorize(
     } else {
         principal.authorize(operation, request)
     };
-    authorized.map_err(|why| refused(&why, &connection.agent()))
+    authorized.map_err(|why| auth_refusal(&why, &connection.agent()))
 }
 
 /// Fails if the sender has no login, unless the request is both public and short.
@@ -112,16 +112,16 @@ pub(crate) fn credentials(headers: Option<&HashMap<String, String>>) -> Credenti
 /// Converts an authorization error to the response from which the client's SDK recovers. Java logs
 /// in again only after a response of the type of the request. Go and Rust never repeat a
 /// registration that was refused in this way.
-fn refused(why: &AuthError, agent: &str) -> RequestError {
+fn auth_refusal(why: &AuthError, agent: &str) -> RequestError {
     if let AuthError::Node(_) | AuthError::Oidc(OidcError::Unavailable(_)) = why {
-        return RequestError::state(300, why.to_string());
+        return RequestError::retryable(RequestError::NOT_READY, why.to_string());
     }
     let sdk = Sdk::of(agent);
     let is_lasting = matches!(why, AuthError::Denied(_));
     let refusal = if sdk == Sdk::Rust || (sdk == Sdk::Go && !is_lasting) {
-        RequestError::state
+        RequestError::retryable
     } else {
-        RequestError::typed
+        RequestError::for_caller
     };
     refusal(403, why.to_string())
 }
@@ -157,7 +157,7 @@ mod tests {
                 [ResponseShape::Typed, ResponseShape::Typed],
             ),
         ] {
-            let shapes = [&login, &right].map(|why| refused(why, agent));
+            let shapes = [&login, &right].map(|why| auth_refusal(why, agent));
             assert_eq!(
                 shapes.each_ref().map(|refusal| refusal.shape),
                 expected,

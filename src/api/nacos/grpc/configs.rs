@@ -13,7 +13,7 @@ use roster_runtime::connection::Connection;
 use roster_wire as wire;
 use roster_wire::{Body, ConfigRequest, ListenContext, RequestError};
 
-use crate::nacos::grpc::request::{AGENT, UnaryService, failed};
+use crate::nacos::grpc::request::{AGENT, UnaryService, raft_refusal};
 
 impl UnaryService {
     /// Performs a request to read, change, listen to or stop listening to configs. The caller has
@@ -49,9 +49,9 @@ impl UnaryService {
         connection: &Connection,
     ) -> Result<Body, RequestError> {
         let committed = self
-            .read(|runtime| runtime.reader().committed_configs())
+            .read_when_ready(|runtime| runtime.reader().committed_configs())
             .await
-            .map_err(|rejection| refused(&rejection))?;
+            .map_err(|rejection| config_refusal(&rejection))?;
         let config = committed.query(key, &connection.recipient(), tag);
 
         // Operators can see which content a listener has. A read with a tag says nothing about
@@ -85,8 +85,8 @@ impl UnaryService {
         let proposal = Proposal::Config(operation);
         match principal.propose(&self.group, proposal, AGENT).await {
             Ok(_) => Ok(wire::done()),
-            Err(GroupError::Rejected(rejection)) => Err(refused(&rejection)),
-            Err(failure) => Err(failed(failure)),
+            Err(GroupError::Rejected(rejection)) => Err(config_refusal(&rejection)),
+            Err(failure) => Err(raft_refusal(failure)),
         }
     }
 
@@ -116,9 +116,9 @@ impl UnaryService {
         }
 
         let committed = self
-            .read(|runtime| runtime.reader().committed_configs())
+            .read_when_ready(|runtime| runtime.reader().committed_configs())
             .await
-            .map_err(|rejection| refused(&rejection))?;
+            .map_err(|rejection| config_refusal(&rejection))?;
         let recipient = connection.recipient();
         let outdated = configs
             .iter()
@@ -129,16 +129,16 @@ impl UnaryService {
 
 /// Converts an error of the engine for a config request: 503 if a retry can help, 500 for a failed
 /// compare-and-set, and 400 otherwise.
-fn refused(rejection: &NodeError) -> RequestError {
+fn config_refusal(rejection: &NodeError) -> RequestError {
     match rejection {
         // Not 300, which means that the config does not exist. SDKs try again after this type of
         // response.
         NodeError::Recovering | NodeError::Unavailable(_) | NodeError::Late => {
-            RequestError::state(503, rejection.to_string())
+            RequestError::retryable(503, rejection.to_string())
         }
         NodeError::Registry(RegistryError::Config(ConfigError::Changed(..))) => {
-            RequestError::typed(500, ConfigError::CHANGED_IN_NACOS)
+            RequestError::for_caller(500, ConfigError::CHANGED_IN_NACOS)
         }
-        _ => RequestError::typed(400, rejection.to_string()),
+        _ => RequestError::for_caller(400, rejection.to_string()),
     }
 }

@@ -47,7 +47,7 @@ impl UnaryService {
         self.runtime()
             .handle(input)
             .map_err(|rejection| match rejection {
-                NodeError::Registry(RegistryError::TooManyPatterns) => RequestError::typed(
+                NodeError::Registry(RegistryError::TooManyPatterns) => RequestError::for_caller(
                     rejection.code(),
                     RegistryError::TooManyPatterns.to_string(),
                 ),
@@ -55,7 +55,7 @@ impl UnaryService {
             })?;
 
         let mut matches = self
-            .read(|runtime| find_matches(runtime, &pattern, principal))
+            .read_when_ready(|runtime| find_matches(runtime, &pattern, principal))
             .await
             .map_err(|rejection| refusal(&rejection))?;
         let is_truncated = matches.len() > limits::MATCHES;
@@ -66,7 +66,7 @@ impl UnaryService {
         self.push_differences(client, &pattern, &differences)?;
 
         if is_truncated {
-            return Err(RequestError::typed(
+            return Err(RequestError::for_caller(
                 TOO_MANY_MATCHES,
                 "fuzzy watch pattern matched count over limit",
             ));

@@ -86,7 +86,7 @@ impl UnaryService {
 
         // A client begins with this check. If it fails, the client tries another node.
         if kind == Some(RequestType::ServerCheck) {
-            status::refused_in(self.connections.runtime().cluster().phase)?;
+            status::refuse_while_loading(self.connections.runtime().cluster().phase)?;
             Box::pin(self.catch_up())
                 .await
                 .map_err(|_| Status::unavailable("the node is catching up"))?;
@@ -121,22 +121,27 @@ impl UnaryService {
         } else if let Some(kind) = kind {
             self.answer(kind, payload, &caller).await
         } else {
-            Err(RequestError::state(302, "RequestHandler Not Found"))
+            Err(RequestError::retryable(
+                RequestError::NO_HANDLER,
+                "RequestHandler Not Found",
+            ))
         };
 
         // The permission may have ended while the request was in progress.
         if let Some(rules) = rules_at_start {
             self.authorizer
-                .review(&self.connections, connection, &rules);
+                .close_if_access_changed(&self.connections, connection, &rules);
         }
 
         // The response takes memory until the client has read it.
         let mut reservation = Reservation::default();
         let bytes = answer.as_ref().map_or(0, BodyParts::plain_bytes);
-        if let Err(error) =
-            self.connections
-                .reserve(&mut reservation, connection, || principal.party(), bytes)
-        {
+        if let Err(error) = self.connections.reserve_memory(
+            &mut reservation,
+            connection,
+            || principal.party(),
+            bytes,
+        ) {
             answer = Err(overloaded(kind, connection, error));
         }
 
@@ -240,8 +245,8 @@ impl UnaryService {
         // may send is refused. The codes and texts of the errors are those of Nacos.
         match kind {
             RequestType::ClusterOnly(name) => {
-                return Err(RequestError::state(
-                    502,
+                return Err(RequestError::retryable(
+                    RequestError::INVALID_REQUEST,
                     format!(" invoke {name} from sdk is forbidden"),
                 ));
             }
@@ -252,18 +257,21 @@ impl UnaryService {
         let settings = self.connections.settings();
         let now = self.runtime().clock().tick();
         if !connection.wait_registered(now, settings.setup_hold).await {
-            return Err(RequestError::state(301, "Connection is unregistered."));
+            return Err(RequestError::retryable(
+                RequestError::UNREGISTERED,
+                "Connection is unregistered.",
+            ));
         }
 
         let request = authorization::authorize(caller.principal, connection, kind, body)?;
         request.check_metadata(settings.metadata)?;
         connection.touch(now);
 
-        if reads(&request) {
+        if is_instance_read(&request) {
             match header_of(payload, CONSISTENCY).parse::<Consistency>() {
                 Ok(Consistency::Local) => {}
-                Ok(Consistency::Strong) => self.group.catch_up().await.map_err(failed)?,
-                Err(unknown) => return Err(RequestError::typed(400, unknown.to_string())),
+                Ok(Consistency::Strong) => self.group.catch_up().await.map_err(raft_refusal)?,
+                Err(unknown) => return Err(RequestError::for_caller(400, unknown.to_string())),
             }
         }
         self.perform(request, caller).await
@@ -291,7 +299,7 @@ impl UnaryService {
         principal
             .propose(&self.group, Proposal::Instance(change), AGENT)
             .await
-            .map_err(failed)?;
+            .map_err(raft_refusal)?;
         Ok(answer)
     }
 
@@ -375,7 +383,7 @@ impl UnaryService {
             }
             wire::Request::NotImplemented(kind) => {
                 let text = format!("{} is not supported by this server", kind.name());
-                return Err(RequestError::typed(501, text));
+                return Err(RequestError::for_caller(501, text));
             }
         };
         Ok(body.into())
@@ -391,7 +399,7 @@ impl UnaryService {
         let connection = caller.connection;
         let max_bytes = wire::room_for_hosts(service, clusters, connection.message_limit());
 
-        let subscribing = self.read(|runtime| {
+        let subscribing = self.read_when_ready(|runtime| {
             let reply = runtime.handle(Input::Subscribe {
                 client: connection.id().clone(),
                 service: service.clone(),
@@ -404,7 +412,7 @@ impl UnaryService {
         });
         let list = subscribing
             .await
-            .map_err(|rejection| unlisted(&rejection, connection, service))?;
+            .map_err(|rejection| list_refusal(&rejection, connection, service))?;
 
         let info = ServiceInfo {
             service,
@@ -425,7 +433,7 @@ impl UnaryService {
         let connection = caller.connection;
         let max_bytes = wire::room_for_hosts(service, clusters, connection.message_limit());
 
-        let unsubscribing = self.read(|runtime| {
+        let unsubscribing = self.read_when_ready(|runtime| {
             let reply = runtime.handle(Input::Unsubscribe {
                 client: connection.id().clone(),
                 service: service.clone(),
@@ -437,13 +445,14 @@ impl UnaryService {
                 ListSnapshot::default()
             };
             match runtime.list(&snapshot.with_compression(caller.compression), max_bytes) {
+                // The unsubscription has succeeded, so answer with an empty list, not an error.
                 Err(NodeError::TooLong(_)) => runtime.list(&ListSnapshot::default(), max_bytes),
                 list => list,
             }
         });
         let list = unsubscribing
             .await
-            .map_err(|rejection| unlisted(&rejection, connection, service))?;
+            .map_err(|rejection| list_refusal(&rejection, connection, service))?;
 
         let info = ServiceInfo {
             service,
@@ -464,7 +473,7 @@ impl UnaryService {
         let connection = caller.connection;
         let max_bytes = wire::room_for_hosts(service, clusters, connection.message_limit());
 
-        let reading = self.read(|runtime| {
+        let reading = self.read_when_ready(|runtime| {
             let selection = Selection {
                 filter: ClusterFilter::parse(clusters),
                 healthy_only,
@@ -477,7 +486,7 @@ impl UnaryService {
         });
         let list = reading
             .await
-            .map_err(|rejection| unlisted(&rejection, connection, service))?;
+            .map_err(|rejection| list_refusal(&rejection, connection, service))?;
 
         let info = ServiceInfo {
             service,
@@ -507,14 +516,14 @@ impl UnaryService {
     /// Waits up to [`CATCHING_UP`] if this node is still catching up with Raft after its start.
     /// Fails if the node still refuses reads then.
     async fn catch_up(&self) -> Result<(), NodeError> {
-        self.read(|runtime| runtime.reader().available().map(drop))
+        self.read_when_ready(|runtime| runtime.reader().available().map(drop))
             .await
     }
 
     /// Runs the read `ask` on the node. If it fails because the node is still catching up with
     /// Raft, this waits for up to [`CATCHING_UP`] and runs `ask` once more. Catching up usually
     /// takes less than a second, and not every program tries again after an error.
-    pub(crate) async fn read<T>(
+    pub(crate) async fn read_when_ready<T>(
         &self,
         ask: impl Fn(&Runtime) -> Result<T, NodeError>,
     ) -> Result<T, NodeError> {
@@ -584,16 +593,16 @@ fn overloaded(
 ) -> RequestError {
     let is_typed = kind.is_some() && !matches!(Sdk::of(&connection.agent()), Sdk::Go | Sdk::Rust);
     let refusal = if is_typed {
-        RequestError::typed
+        RequestError::for_caller
     } else {
-        RequestError::state
+        RequestError::retryable
     };
     refusal(503, error.to_string())
 }
 
 /// Whether a request is a query for instances or a subscription, the two that can ask for a strong
 /// read. False for an unsubscription.
-fn reads(request: &wire::Request) -> bool {
+fn is_instance_read(request: &wire::Request) -> bool {
     matches!(
         request,
         wire::Request::Query { .. }
@@ -611,12 +620,12 @@ pub(crate) fn refusal(rejection: &NodeError) -> RequestError {
         // The same error as from a Nacos server that is starting. It must not have the response
         // type of the request, because the Go SDK would take that for an empty list.
         NodeError::Recovering | NodeError::Unavailable(_) | NodeError::Late => {
-            RequestError::state(300, rejection.to_string())
+            RequestError::retryable(RequestError::NOT_READY, rejection.to_string())
         }
         // The same request would fail again, and SDKs do not retry an error with the response type
         // of the request.
         NodeError::Registry(RegistryError::NoRoom(_) | RegistryError::InstanceQuota(..)) => {
-            RequestError::typed(rejection.code(), rejection.to_string())
+            RequestError::for_caller(rejection.code(), rejection.to_string())
         }
         _ => RequestError::thrown(rejection.code(), rejection.to_string()),
     }
@@ -625,18 +634,18 @@ pub(crate) fn refusal(rejection: &NodeError) -> RequestError {
 /// Converts the failure of a Raft proposal or a strong read to a Nacos error. Unless the engine
 /// rejected the request, it has code 500 and the response type of the request, so that SDKs do not
 /// retry a change that may have been made.
-pub(super) fn failed(failure: GroupError) -> RequestError {
+pub(super) fn raft_refusal(failure: GroupError) -> RequestError {
     match failure {
         GroupError::Rejected(rejection) => refusal(&rejection),
         GroupError::Unavailable(_) | GroupError::Unknown(_) | GroupError::Busy => {
-            RequestError::typed(500, failure.to_string())
+            RequestError::for_caller(500, failure.to_string())
         }
     }
 }
 
 /// Converts the engine's error for a query or a subscription to a Nacos error. If the list of
 /// instances is too long for the client `reader`, the text also says how to shorten it.
-fn unlisted(rejection: &NodeError, reader: &Connection, service: &ServiceKey) -> RequestError {
+fn list_refusal(rejection: &NodeError, reader: &Connection, service: &ServiceKey) -> RequestError {
     match rejection {
         NodeError::TooLong(list) => {
             let advice = format!(
@@ -654,7 +663,7 @@ fn unlisted(rejection: &NodeError, reader: &Connection, service: &ServiceKey) ->
 /// retry other types at once.
 fn too_long(reader: &Connection, bytes: usize, advice: &str) -> RequestError {
     let limit = reader.message_limit();
-    RequestError::typed(
+    RequestError::for_caller(
         500,
         format!("The list takes {bytes} bytes, and this client reads {limit} at most. {advice}"),
     )

@@ -34,10 +34,12 @@ impl NacosGrpc {
         connection: &Connection,
     ) -> hyper::Result<(Bytes, Result<Reservation, BudgetError>)> {
         let mut reservation = Reservation::default();
-        // A connection with too many unfinished messages pays before anything is read.
+        // A connection with too many unfinished messages must reserve memory before reading.
         let reading = connection.begin_reading();
-        if let Err(error) = self.reserve(&mut reservation, connection, &[], reading.deposit()) {
-            return Ok((empty_message(String::new()), Err(error)));
+        if let Err(error) =
+            self.reserve_for_message(&mut reservation, connection, &[], reading.deposit())
+        {
+            return Ok((placeholder_message(String::new()), Err(error)));
         }
 
         let mut message = BytesMut::new();
@@ -50,10 +52,11 @@ impl NacosGrpc {
                 && reserved.is_ok()
             {
                 message.extend_from_slice(&data);
-                reserved = self.reserve(&mut reservation, connection, &message, message.len());
+                reserved =
+                    self.reserve_for_message(&mut reservation, connection, &message, message.len());
                 if reserved.is_err() {
                     // Keep only the request's type, which the refusal needs.
-                    message = empty_message(metadata(&message).r#type).into();
+                    message = placeholder_message(peek_metadata(&message).r#type).into();
                 }
             }
         }
@@ -62,22 +65,24 @@ impl NacosGrpc {
         let is_compressed = message.first() == Some(&1);
         if is_compressed {
             let inflated = limits::MESSAGE_BYTES.min(message.len() * INFLATION);
-            if let Err(error) = self.reserve(&mut reservation, connection, &message, inflated) {
-                return Ok((empty_message(String::new()), Err(error)));
+            if let Err(error) =
+                self.reserve_for_message(&mut reservation, connection, &message, inflated)
+            {
+                return Ok((placeholder_message(String::new()), Err(error)));
             }
         }
         Ok((message.freeze(), reserved.map(|()| reservation)))
     }
 
     /// Grows `reservation` to `bytes`, at the expense of the sender of `message`.
-    fn reserve(
+    fn reserve_for_message(
         &self,
         reservation: &mut Reservation,
         connection: &Connection,
         message: &[u8],
         bytes: usize,
     ) -> Result<(), BudgetError> {
-        self.connections.reserve(
+        self.connections.reserve_memory(
             reservation,
             connection,
             || self.party(message, connection),
@@ -88,7 +93,7 @@ impl NacosGrpc {
     /// The caller whose memory quota pays for the message that starts with these bytes. Without a
     /// valid token in them, that is the user of the connection's last session, if any.
     fn party(&self, begin: &[u8], connection: &Connection) -> Party {
-        let headers = metadata(begin).headers;
+        let headers = peek_metadata(begin).headers;
         let party = self
             .authorizer
             .authenticate_token(credentials(Some(&headers)), connection.peer().ip())
@@ -113,7 +118,7 @@ fn is_too_long(begin: &[u8]) -> bool {
 /// Decodes the Nacos metadata (request type and headers) from the first bytes of a gRPC message,
 /// before the rest has arrived. Empty if it is incomplete, or is not the first field, where all
 /// clients write it.
-fn metadata(begin: &[u8]) -> Metadata {
+fn peek_metadata(begin: &[u8]) -> Metadata {
     let read = || {
         let mut rest = begin.get(PREFIX_BYTES..)?;
         let (field, _) = encoding::decode_key(&mut rest).ok()?;
@@ -129,7 +134,7 @@ const METADATA_FIELD: u32 = 2;
 /// Encodes a gRPC message with the Nacos request type `kind` and no body. It replaces a request for
 /// which there is no memory, so that the refusal can still have the response type that the client
 /// expects.
-fn empty_message(kind: String) -> Bytes {
+fn placeholder_message(kind: String) -> Bytes {
     let payload = Payload {
         metadata: Some(Metadata {
             r#type: kind,
@@ -153,11 +158,11 @@ mod tests {
     fn a_message_is_known_by_its_beginning() {
         let message = payload("InstanceRequest", vec![b' '; 100_000]).encode_to_vec();
         let whole = [&[0], &(message.len() as u32).to_be_bytes()[..], &message].concat();
-        assert_eq!(metadata(&whole[..1_000]).r#type, "InstanceRequest");
+        assert_eq!(peek_metadata(&whole[..1_000]).r#type, "InstanceRequest");
         for cut in 0..24 {
-            assert_eq!(metadata(&whole[..cut]).r#type, "");
+            assert_eq!(peek_metadata(&whole[..cut]).r#type, "");
         }
         assert!(is_too_long(&[0, 1, 0, 0, 0]) && !is_too_long(&whole));
-        assert_eq!(metadata(&empty_message("x".into())).r#type, "x");
+        assert_eq!(peek_metadata(&placeholder_message("x".into())).r#type, "x");
     }
 }

@@ -19,7 +19,7 @@ pub(crate) fn unreadable() -> Status {
 
 /// Fails with the status `UNAVAILABLE` if `phase` says that the node is loading, so that the client
 /// tries another node.
-pub(crate) fn refused_in(phase: Phase) -> Result<(), Status> {
+pub(crate) fn refuse_while_loading(phase: Phase) -> Result<(), Status> {
     match phase {
         Phase::Loading => Err(Status::unavailable("the node is loading")),
         Phase::Serving | Phase::Leaving => Ok(()),
@@ -58,12 +58,15 @@ mod tests {
 
     #[test]
     fn only_a_node_that_loads_refuses_clients() {
-        let refused = refused_in(Phase::Loading).expect_err("refused");
+        let refused = refuse_while_loading(Phase::Loading).expect_err("refused");
         assert_eq!(
             (refused.code(), refused.message()),
             (Code::Unavailable, "the node is loading")
         );
-        assert!(refused_in(Phase::Serving).is_ok() && refused_in(Phase::Leaving).is_ok());
+        assert!(
+            refuse_while_loading(Phase::Serving).is_ok()
+                && refuse_while_loading(Phase::Leaving).is_ok()
+        );
     }
 
     #[test]

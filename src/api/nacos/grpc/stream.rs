@@ -39,7 +39,7 @@ impl bi_request_stream_server::BiRequestStream for BiStreamService {
             .cloned()
             .ok_or_else(status::unreadable)?;
 
-        status::refused_in(self.connections.runtime().cluster().phase)?;
+        status::refuse_while_loading(self.connections.runtime().cluster().phase)?;
         let reading = connection.begin_reading();
         if reading.is_excessive() {
             return Err(Status::resource_exhausted(

@@ -207,7 +207,7 @@ fn login(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
 
 /// Hashes a user's password, proposes the change that `operation` builds from it, and answers with
 /// `text`.
-fn with_password(
+fn propose_with_password(
     call: &NacosCall<'_>,
     user: &str,
     password: &str,
@@ -227,7 +227,7 @@ fn with_password(
     Ok(NextStep::Wait(Box::pin(async move {
         let account = api
             .authorizer
-            .user_with(&user, &password, &principal)
+            .user_with_hashed_password(&user, &password, &principal)
             .await?;
         let proposal = Proposal::Access(operation(account));
         Ok(NextStep::propose_for(proposal, done(version, text)))
@@ -238,7 +238,7 @@ fn with_password(
 fn create_user(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
     let user = call.name("username")?;
     let password = call.single("password", "String")?;
-    with_password(
+    propose_with_password(
         call,
         user,
         password,
@@ -251,7 +251,7 @@ fn create_user(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
 fn set_password(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
     let user = call.name("username")?;
     let password = call.single("newPassword", "String")?;
-    with_password(
+    propose_with_password(
         call,
         user,
         password,
@@ -286,7 +286,7 @@ fn create_first_admin(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
             None => Authorizer::random_password().map_err(PasswordError::from)?,
         };
         let admin = authorizer
-            .user_with(roster_model::FIRST_ADMIN, &password, &principal)
+            .user_with_hashed_password(roster_model::FIRST_ADMIN, &password, &principal)
             .await?;
         let shown_password = if is_given { MASK } else { &password };
         let created = json!({"username": admin.name, "password": shown_password});
@@ -394,7 +394,7 @@ fn list(
     mut entries: Vec<Value>,
     fields: &[&str],
 ) -> Result<NextStep, NacosError> {
-    let page = call.required_page(1)?;
+    let page = call.required_page_at_least(1)?;
     let is_blur = call.params.text("search") == "blur";
 
     for field in fields {

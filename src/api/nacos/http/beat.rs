@@ -102,6 +102,7 @@ fn beat(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
         Some(FullBeat { ip, port, .. }) => ClientId::address(ip, *port),
         None => match call.address() {
             Ok((ip, port)) => ClientId::address(ip, port),
+            // A heartbeat without an address is answered like one of an unknown instance.
             Err(NacosError::Missing { .. }) => {
                 call.authorize(service)?;
                 return Ok(beat_response(Beat::Unknown, &switches).into());

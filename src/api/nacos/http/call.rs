@@ -95,8 +95,8 @@ impl<'a> NacosCall<'a> {
             return NacosError::Missing { name, kind };
         }
         match self.params.get(name) {
-            None => NacosError::MissingSingle { name, kind },
-            Some(_) if kind == "Integer" => NacosError::EmptySingle { name, kind },
+            None => NacosError::MissingSpringParam { name, kind },
+            Some(_) if kind == "Integer" => NacosError::EmptySpringParam { name, kind },
             Some(_) => {
                 NacosError::validation(format!("Param '{name}' is illegal, {name} is blank"))
             }
@@ -121,13 +121,13 @@ impl<'a> NacosCall<'a> {
     /// The trimmed value of a parameter. Fails like [`NacosCall::required`] if it is missing or
     /// blank, but with the text that Nacos has for a missing Spring `@RequestParam` of the Java
     /// type `kind`.
-    pub(super) fn required_single(
+    pub(super) fn required_spring_param(
         &self,
         name: &'static str,
         kind: &'static str,
     ) -> Result<&str, NacosError> {
         self.given(name)
-            .ok_or(NacosError::MissingSingle { name, kind })
+            .ok_or(NacosError::MissingSpringParam { name, kind })
     }
 
     /// The untrimmed value of a required parameter, which may be empty. If it is absent, the error
@@ -139,7 +139,7 @@ impl<'a> NacosCall<'a> {
     ) -> Result<&'a str, NacosError> {
         self.params
             .get(name)
-            .ok_or(NacosError::MissingSingle { name, kind })
+            .ok_or(NacosError::MissingSpringParam { name, kind })
     }
 
     /// The untrimmed value of a required parameter, which may be empty. If it is absent, the error
@@ -147,7 +147,7 @@ impl<'a> NacosCall<'a> {
     pub(super) fn present(&self, name: &str) -> Result<&'a str, NacosError> {
         self.params
             .get(name)
-            .ok_or_else(|| NacosError::lacking(name))
+            .ok_or_else(|| NacosError::missing_named(name))
     }
 
     /// The group and the name of the request's service, not validated. A group in `serviceName`
@@ -189,7 +189,7 @@ impl<'a> NacosCall<'a> {
     /// `serviceName` differs: in v1 and v2 it has the text for a missing Spring `@RequestParam`.
     pub(super) fn single_service(&self) -> Result<ServiceKey, NacosError> {
         if self.version != ApiVersion::V3 && self.params.get("serviceName").is_none() {
-            return Err(NacosError::MissingSingle {
+            return Err(NacosError::MissingSpringParam {
                 name: "serviceName",
                 kind: "String",
             });
@@ -234,7 +234,7 @@ impl<'a> NacosCall<'a> {
 
     /// Validates and returns the optional parameters `ip` and `port`, by which lists of clients are
     /// filtered.
-    pub(super) fn any_address(&self) -> Result<(Option<&str>, Option<u16>), NacosError> {
+    pub(super) fn address_filter(&self) -> Result<(Option<&str>, Option<u16>), NacosError> {
         let ip = self.given("ip");
         check_param(ParamName::Ip, ip.unwrap_or_default())?;
         Ok((ip, self.given("port").map(port).transpose()?))
@@ -251,7 +251,7 @@ impl<'a> NacosCall<'a> {
         names
             .iter()
             .find_map(|name| self.given(name))
-            .map(|given| self.legal_clusters(given))
+            .map(|given| self.validate_clusters(given))
             .transpose()
     }
 
@@ -263,7 +263,7 @@ impl<'a> NacosCall<'a> {
 
     /// Validates cluster names that are separated by commas, and returns the text unchanged. Reads
     /// of the v2 and v3 APIs skip the check, and simply find nothing for an invalid name.
-    pub(super) fn legal_clusters<'b>(&self, given: &'b str) -> Result<&'b str, NacosError> {
+    pub(super) fn validate_clusters<'b>(&self, given: &'b str) -> Result<&'b str, NacosError> {
         if self.version == ApiVersion::V1 || !self.reads {
             given
                 .split(',')
@@ -350,7 +350,7 @@ impl<'a> NacosCall<'a> {
 
     /// Builds and validates an instance from the parameters that an operator may set: address,
     /// cluster, weight, `enabled` and metadata.
-    pub(super) fn settings(&self) -> Result<Instance, NacosError> {
+    pub(super) fn instance_settings(&self) -> Result<Instance, NacosError> {
         let (ip, port) = self.address()?;
         let enabled = if self.version == ApiVersion::V1 {
             self.flag("enable", true)?
@@ -373,7 +373,7 @@ impl<'a> NacosCall<'a> {
     /// Builds and validates the instance that a registration describes. Also returns the id of its
     /// HTTP client, which is the instance's `ip:port`.
     pub(super) fn instance(&self) -> Result<(ClientId, Box<Instance>), NacosError> {
-        let mut instance = self.settings()?;
+        let mut instance = self.instance_settings()?;
         instance.healthy = self.flag("healthy", true)?;
         // Only the v1 API supports id generators.
         if self.version == ApiVersion::V1 {

@@ -51,7 +51,7 @@ const HIDE_EMPTY: Param = Param::boolean(
     "false",
     "Leave out services without instances.",
 );
-const HIDE_EMPTY_3: Param = Param {
+const HIDE_EMPTY_V3: Param = Param {
     name: "ignoreEmptyService",
     ..HIDE_EMPTY
 };
@@ -63,7 +63,7 @@ const SERVICES: Operation = Operation::new(OperationId::ListServices, services).
     WITH_INSTANCES.reshaping().only(&[V1]),
     WITH_INSTANCES.only(&[V3]),
     HIDE_EMPTY.only(&[V1]),
-    HIDE_EMPTY_3.only(&[V3]),
+    HIDE_EMPTY_V3.only(&[V3]),
     PAGE.required().only(&[V1]),
     PAGE_SIZE.required().only(&[V1]),
     PAGE.only(&[V3]),
@@ -119,12 +119,12 @@ fn services(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
     let v1 = call.version == V1;
     // In the v1 API numbers below 1 mean 1.
     let page = if v1 {
-        call.required_page(1)?
+        call.required_page_at_least(1)?
     } else {
         call.page()?
     };
 
-    let hide_empty_param = if v1 { HIDE_EMPTY } else { HIDE_EMPTY_3 };
+    let hide_empty_param = if v1 { HIDE_EMPTY } else { HIDE_EMPTY_V3 };
     let hides_empty = call.read_flag(hide_empty_param.name)?;
     let search = NamePatterns {
         within: call.authorize(AllServices(Some(call.group()?.namespace)))?,
@@ -389,12 +389,12 @@ fn service(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
 /// Answers with a page of a service's instances: those of one cluster in v1, and filtered by health
 /// and `enabled` in v2.
 fn instances(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
-    call.required_single("serviceName", "String")?;
+    call.required_spring_param("serviceName", "String")?;
     if call.version == V1 {
-        call.required_single("clusterName", "String")?;
+        call.required_spring_param("clusterName", "String")?;
     }
-    let page = call.required_page(0)?;
-    // `required_page` has turned a negative size into 0, so look at the parameter itself.
+    let page = call.required_page_at_least(0)?;
+    // `required_page_at_least` has turned a negative size into 0, so look at the parameter itself.
     if call.integer(PAGE_SIZE.name)?.is_some_and(|size| size < 0) {
         return Err(NacosError::validation("pageSize is negative"));
     }

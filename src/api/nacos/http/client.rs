@@ -147,7 +147,7 @@ fn client(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
 
 /// The JSON entry for one service of a client, with the instance that it has registered there
 /// (`publisher`) or its subscription (`subscriber`). Before v3, the one that is null is left out.
-fn service_of(
+fn service_json(
     call: &NacosCall<'_>,
     service: &ServiceKey,
     publisher: Value,
@@ -182,7 +182,7 @@ fn published(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
     let (_, detail, _) = requested_client(call)?;
     let instances = detail.publishes.iter().flat_map(|(service, content)| {
         content.instances().iter().map(move |instance| {
-            service_of(call, service, address_json(call, instance), Value::Null)
+            service_json(call, service, address_json(call, instance), Value::Null)
         })
     });
     Ok(NacosAnswer::json(&instances.collect::<Vec<_>>()))
@@ -209,7 +209,7 @@ fn subscribed(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
         _ => json!({"app": of.app, "agent": of.agent, "addr": address}),
     };
     let services = subscribes.iter().map(|(service, attributes)| {
-        service_of(call, service, Value::Null, subscriber(attributes))
+        service_json(call, service, Value::Null, subscriber(attributes))
     });
     Ok(NacosAnswer::json(&services.collect::<Vec<_>>()))
 }
@@ -218,7 +218,7 @@ fn subscribed(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
 /// and port.
 fn publishers(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
     let service = call.service()?;
-    let (ip, port) = call.any_address()?;
+    let (ip, port) = call.address_filter()?;
     // The v3 API returns both kinds of instances.
     let ephemeral = if call.version == V2 {
         Some(call.flag("ephemeral", true)?)
@@ -245,7 +245,7 @@ fn publishers(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
 /// port.
 fn subscribers(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
     let service = call.service()?;
-    let (wanted_ip, wanted_port) = call.any_address()?;
+    let (wanted_ip, wanted_port) = call.address_filter()?;
     let Some((_, view)) = call.api.service(&call.authorize(&service)?)? else {
         return Ok(NacosAnswer::json(&json!([])));
     };
@@ -278,8 +278,8 @@ fn subscribers(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
 
 /// Answers with the node that is responsible for the HTTP client at `ip` and `port`.
 fn responsible(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
-    call.required_single("ip", "String")?;
-    call.required_single("port", "String")?;
+    call.required_spring_param("ip", "String")?;
+    call.required_spring_param("port", "String")?;
     let (ip, port) = call.address()?;
     let cluster = call.api.cluster();
     let peer = cluster.peer(cluster.responsible(&ClientId::address(ip, port)));

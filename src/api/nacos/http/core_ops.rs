@@ -175,8 +175,8 @@ fn ids(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
 fn log(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
     let body = json_body::read(call)?;
     let text = |name| json_body::text(call, body.as_ref(), name).filter(|text| !text.is_empty());
-    let logger = text("logName").ok_or_else(|| NacosError::lacking("logName"))?;
-    let level = text("logLevel").ok_or_else(|| NacosError::lacking("logLevel"))?;
+    let logger = text("logName").ok_or_else(|| NacosError::missing_named("logName"))?;
+    let level = text("logLevel").ok_or_else(|| NacosError::missing_named("logLevel"))?;
     call.api.set_log_level(logger, level);
     Ok(match call.version {
         V1 => NacosAnswer::Text("200".into()).into(),

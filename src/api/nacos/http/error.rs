@@ -28,14 +28,14 @@ pub(super) enum NacosError {
     },
     /// The same for operations that read their parameters one by one. Nacos uses another text for
     /// them.
-    MissingSingle {
+    MissingSpringParam {
         /// Name of the parameter.
         name: &'static str,
         /// Java type of the parameter.
         kind: &'static str,
     },
     /// A required number is empty, in an operation that reads its parameters one by one.
-    EmptySingle {
+    EmptySpringParam {
         /// Name of the parameter.
         name: &'static str,
         /// Java type of the parameter.
@@ -198,7 +198,7 @@ impl NacosError {
 
     /// The error with status 400 for the missing parameter `name`, with the text that Nacos uses in
     /// operations on namespaces and nodes.
-    pub(super) fn lacking(name: &str) -> Self {
+    pub(super) fn missing_named(name: &str) -> Self {
         Self::parameter_missing(format!("required parameter '{name}' is missing"))
     }
 
@@ -230,14 +230,14 @@ impl NacosError {
             NacosError::Missing { name, kind } => {
                 missing(&format!("parameter '{name}' type {kind} is not present"))
             }
-            NacosError::MissingSingle { name, .. } if v1 => text(
+            NacosError::MissingSpringParam { name, .. } if v1 => text(
                 StatusCode::BAD_REQUEST,
                 format!("Parameter '{name}' is missing"),
             ),
-            NacosError::MissingSingle { name, kind } => missing(&format!(
+            NacosError::MissingSpringParam { name, kind } => missing(&format!(
                 "request parameter '{name}' for method parameter type {kind} is not present"
             )),
-            NacosError::EmptySingle { name, kind } => missing(&format!(
+            NacosError::EmptySpringParam { name, kind } => missing(&format!(
                 "request parameter '{name}' for method parameter type {kind} is present but \
                  converted to null"
             )),

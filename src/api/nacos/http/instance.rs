@@ -261,7 +261,7 @@ fn to_json(version: ApiVersion, service: &ServiceKey, instance: &Instance) -> Va
 fn list(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
     let service = call.authorize(call.service()?)?;
     let clusters = match call.version {
-        V1 => call.legal_clusters(call.params.text("clusters"))?,
+        V1 => call.validate_clusters(call.params.text("clusters"))?,
         ApiVersion::V2 | V3 => call.params.text("clusterName"),
     };
     ClusterFilter::check_length(clusters)?;

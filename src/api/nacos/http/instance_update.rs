@@ -71,7 +71,7 @@ const AMEND: Operation = Operation::new(OperationId::AmendInstance, amend)
     .faults(&[404, 503, 504]);
 
 /// Required parameters in the v2 API, in addition to the service, with their Java types.
-const REQUIRED_2: [(&str, &str); 5] = [
+const REQUIRED_IN_V2: [(&str, &str); 5] = [
     ("ip", "String"),
     ("port", "Integer"),
     ("metadata", "String"),
@@ -114,7 +114,7 @@ const REMOVE: Operation = Operation {
 /// the request does not give are removed. `default_ephemeral` only appears in the error text.
 fn replace(call: &NacosCall<'_>, default_ephemeral: bool) -> Result<NextStep, NacosError> {
     let service = call.service()?;
-    let instance = call.settings()?;
+    let instance = call.instance_settings()?;
 
     if call.detail(&service)?.is_none() {
         let ephemeral = call
@@ -157,14 +157,14 @@ fn replace(call: &NacosCall<'_>, default_ephemeral: bool) -> Result<NextStep, Na
 fn amend(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
     let service = call.grouped_service()?;
     if call.version == V2 {
-        for (name, kind) in REQUIRED_2 {
-            call.required_single(name, kind)?;
+        for (name, kind) in REQUIRED_IN_V2 {
+            call.required_spring_param(name, kind)?;
         }
     }
 
     let (ip, port) = call.address()?;
     let cluster = match call.version {
-        V2 => call.legal_clusters(call.given("cluster").unwrap_or(DEFAULT_CLUSTER))?,
+        V2 => call.validate_clusters(call.given("cluster").unwrap_or(DEFAULT_CLUSTER))?,
         _ => call.cluster()?,
     };
     let instance = call.find(&service, (ip, port, cluster))?.instance;

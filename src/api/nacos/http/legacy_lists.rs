@@ -39,7 +39,7 @@ const NAMES: Operation = Operation::new(OperationId::ListAllServiceNames, names)
 
 /// Answers with the health of each instance of a service, as `ip:port_true` or `ip:port_false`.
 fn statuses(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
-    let key = call.required_single("key", "String")?;
+    let key = call.required_spring_param("key", "String")?;
     let (namespace, grouped) = key.split_once("##").unwrap_or(("", key));
     let (group, name) = grouped.split_once("@@").unwrap_or(("", grouped));
     let all = call

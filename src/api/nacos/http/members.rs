@@ -272,7 +272,7 @@ fn update(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
     let Some(Value::Array(nodes)) =
         json_body::value(call, NODES.name)?.filter(|nodes| *nodes != json!([]))
     else {
-        return Err(NacosError::lacking(NODES.name));
+        return Err(NacosError::missing_named(NODES.name));
     };
     let members = call.members();
     let is_member = |node: &Value| {

@@ -98,9 +98,9 @@ impl NacosCall<'_> {
 
     /// Parses `pageNo` and `pageSize`, and fails if one is missing. Values below `min` become
     /// `min`.
-    pub(super) fn required_page(&self, min: usize) -> Result<PageRange, NacosError> {
+    pub(super) fn required_page_at_least(&self, min: usize) -> Result<PageRange, NacosError> {
         let required = |name| -> Result<usize, NacosError> {
-            self.required_single(name, "int")?;
+            self.required_spring_param(name, "int")?;
             Ok(self
                 .integer(name)?
                 .map_or(min, |given| usize::try_from(given).unwrap_or(0).max(min)))

@@ -127,6 +127,7 @@ fn names(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
     let page = call.number("pageNo", default_page)?;
     let size = call.number("pageSize", default_size)?;
     let page = usize::try_from(page).unwrap_or(1).max(1);
+    // A negative size gets the text of Java's exception, as in Nacos.
     let size = usize::try_from(size)
         .map_err(|_| NacosError::validation(format!("fromIndex(0) > toIndex({size})")))?;
 
@@ -197,14 +198,14 @@ fn detail(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
             "service not found, namespace: {namespace}, serviceName: {name}"
         )));
     };
-    Ok(shown(call, &service, &detail))
+    Ok(service_response(call, &service, &detail))
 }
 
 /// Answers with the settings of a service and of its clusters. A missing service gets status 404.
 fn console_detail(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
     let service = call.service()?;
     match call.detail(&service)? {
-        Some(detail) => Ok(shown(call, &service, &detail)),
+        Some(detail) => Ok(service_response(call, &service, &detail)),
         None => Err(NacosError::absent_service(&service)),
     }
 }
@@ -284,7 +285,11 @@ impl From<SelectorError> for NacosError {
 }
 
 /// The response with the settings of a service and of its clusters, in the request's API version.
-fn shown(call: &NacosCall<'_>, service: &ServiceKey, detail: &ServiceDetail) -> NextStep {
+fn service_response(
+    call: &NacosCall<'_>,
+    service: &ServiceKey,
+    detail: &ServiceDetail,
+) -> NextStep {
     let threshold = detail.metadata.protect_threshold.unwrap_or(0.0);
     let metadata = MetadataJson(&detail.metadata.metadata);
     let selector = SelectorJson(&detail.metadata.selector);

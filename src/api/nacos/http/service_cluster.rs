@@ -80,7 +80,7 @@ const GREETING: Operation = Operation::new(OperationId::Greet, greet);
 /// Replaces the health check and the metadata of one cluster of an existing service.
 fn update(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
     let service = call.service()?;
-    let cluster = call.legal_clusters(call.required("clusterName", "String")?)?;
+    let cluster = call.validate_clusters(call.required("clusterName", "String")?)?;
     let check_port = port(call.required("checkPort", "Integer")?)?;
     call.required("useInstancePort4Check", "Boolean")?;
     let use_instance_port = call.flag("useInstancePort4Check", true)?;
@@ -130,6 +130,7 @@ fn set_health(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
     };
     let cluster = call.cluster()?;
 
+    // The health can only be set by hand while the cluster has no health check.
     let detail = call.detail(&service)?;
     let settings = detail
         .as_ref()

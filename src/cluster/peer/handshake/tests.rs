@@ -95,7 +95,7 @@ async fn a_node_that_cannot_recognize_others_refuses_them() {
     );
     let hello = credentials(1, "a", "").hello().expect("random numbers");
     assert_eq!(
-        unprotected.check(&hello).map(|_| ()),
+        unprotected.check_hello(&hello).map(|_| ()),
         Err(HandshakeError::Unprotected),
         "also when it calls"
     );
@@ -107,7 +107,7 @@ fn a_hello_of_another_version_or_without_a_life_is_refused() {
     let hello = proto::Hello::decode(hello).expect("a hello");
     let refusal = |hello: proto::Hello| {
         credentials(2, "a", "s")
-            .check(&hello.encode_to_vec().into())
+            .check_hello(&hello.encode_to_vec().into())
             .map(|_| ())
     };
     assert_eq!(

@@ -71,7 +71,7 @@ impl AppliedStore {
     /// (steps) stored since. Deletes the steps that the snapshot contains. Fails if a step is
     /// damaged, or one is missing before it.
     pub(super) fn load(&self, applied: &mut AppliedState) -> Result<(), StoreError> {
-        self.forget(applied.meta.last_log_id)?;
+        self.delete_up_to(applied.meta.last_log_id)?;
         let disk = &*self.disk;
         let mut failed = None;
         record::for_each(disk, Tree::State, &step_key(0), None, &mut |_, step| {
@@ -129,7 +129,7 @@ impl AppliedStore {
 
     /// Syncs the database, and returns when all earlier writes to it are durable, including those
     /// of the log. Changes that are still buffered in memory are not written.
-    pub(crate) async fn settle(&self) -> Result<(), StoreError> {
+    pub(crate) async fn sync_disk(&self) -> Result<(), StoreError> {
         disk::barrier(&*self.disk).await
     }
 
@@ -140,12 +140,12 @@ impl AppliedStore {
             after: last,
             ..PendingWrites::default()
         };
-        self.forget(last)
+        self.delete_up_to(last)
     }
 
     /// Deletes the stored batches of changes up to and including log entry `upto`, which a snapshot
     /// now covers. Does nothing for `None`. May block on the disk.
-    pub(crate) fn forget(&self, upto: Option<LogId>) -> Result<(), StoreError> {
+    pub(crate) fn delete_up_to(&self, upto: Option<LogId>) -> Result<(), StoreError> {
         let Some(upto) = upto else { return Ok(()) };
         while record::remove(
             &*self.disk,

@@ -160,7 +160,7 @@ pub(super) fn create_if_missing(
     }
     drop(open_sled(dir, &path, timeout)?);
     sync_all(beside, &path)?;
-    witness(beside, &[])?;
+    write_witness(beside, &[])?;
     write_format(beside, key)?;
 
     durable::move_to(beside, dir).map_err(|cause| StoreError::io(dir, cause))
@@ -216,7 +216,7 @@ fn write_format(dir: &Path, key: Option<KeyId>) -> Result<(), StoreError> {
 }
 
 /// Atomically replaces the witness file, which later reveals whether the database has lost data.
-fn witness(dir: &Path, bytes: &[u8]) -> Result<(), StoreError> {
+fn write_witness(dir: &Path, bytes: &[u8]) -> Result<(), StoreError> {
     files::replace(dir, WITNESS_NAME, |file| {
         let crc = crc32fast::hash(bytes).to_be_bytes();
         io::Write::write_all(file, &[&crc, bytes].concat())
@@ -229,7 +229,7 @@ type OpenDatabase = (sled::Db, [sled::Tree; 3]);
 /// too.
 fn open_sled(dir: &Path, path: &Path, timeout: Duration) -> Result<OpenDatabase, StoreError> {
     let path = path.to_owned();
-    supervise(dir, timeout, move |reads| {
+    run_with_watchdog(dir, timeout, move |reads| {
         let database = open_unlocked(&path)?;
         reads.fetch_add(1, Relaxed);
         let trees = [
@@ -252,7 +252,7 @@ fn open_sled(dir: &Path, path: &Path, timeout: Duration) -> Result<OpenDatabase,
 ///
 /// `work` counts its reads in its argument, and keeps that at 0 while it does something else. A
 /// single read has a shorter timeout, because sled allocates memory in its loop.
-fn supervise<T: Send + 'static>(
+fn run_with_watchdog<T: Send + 'static>(
     dir: &Path,
     timeout: Duration,
     work: impl FnOnce(&AtomicU64) -> sled::Result<T> + Send + 'static,
@@ -406,18 +406,19 @@ impl Disk for Database {
         })
     }
 
-    fn witness(&self, bytes: &[u8]) -> Result<(), StoreError> {
-        self.broken.guard(&self.dir, || witness(&self.dir, bytes))
+    fn write_witness(&self, bytes: &[u8]) -> Result<(), StoreError> {
+        self.broken
+            .guard(&self.dir, || write_witness(&self.dir, bytes))
     }
 
-    fn witnessed(&self) -> Result<Vec<u8>, StoreError> {
-        witnessed(&self.dir)
+    fn read_witness(&self) -> Result<Vec<u8>, StoreError> {
+        read_witness(&self.dir)
     }
 }
 
 /// Reads the witness file of the store in `dir`, and strips its checksum. A missing file or a wrong
 /// checksum means that the store is damaged.
-pub(super) fn witnessed(dir: &Path) -> Result<Vec<u8>, StoreError> {
+pub(super) fn read_witness(dir: &Path) -> Result<Vec<u8>, StoreError> {
     let damaged = |how| StoreError::damaged(dir, format!("the file {WITNESS_NAME} is {how}"));
     let bytes = files::read(&dir.join(WITNESS_NAME))?.ok_or_else(|| damaged("missing"))?;
     match bytes.split_first_chunk() {
@@ -435,7 +436,7 @@ mod tests {
     #[test]
     fn a_read_that_never_returns_is_an_error() {
         let (_release, released) = mpsc::sync_channel::<()>(1);
-        let result = supervise(Path::new("store"), OPEN_TIMEOUT, move |reads| {
+        let result = run_with_watchdog(Path::new("store"), OPEN_TIMEOUT, move |reads| {
             reads.fetch_add(1, Relaxed);
             Ok(released.recv())
         });

@@ -58,10 +58,10 @@ pub(super) trait Disk: Send + Sync + 'static {
 
     /// Replaces the witness: a copy of the vote and of the end of the log, kept outside the trees,
     /// by which a later start notices that the trees have lost data. Durable when this returns.
-    fn witness(&self, bytes: &[u8]) -> Result<(), StoreError>;
+    fn write_witness(&self, bytes: &[u8]) -> Result<(), StoreError>;
 
-    /// The last value of [`witness`](Self::witness). Empty if there is none.
-    fn witnessed(&self) -> Result<Vec<u8>, StoreError>;
+    /// The last value of [`Self::write_witness`]. Empty if there is none.
+    fn read_witness(&self) -> Result<Vec<u8>, StoreError>;
 }
 
 /// Requests a sync of the disk. The future completes when all earlier writes are durable, or fails

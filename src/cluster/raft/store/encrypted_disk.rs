@@ -91,11 +91,11 @@ impl<D: Disk> Disk for EncryptedDisk<D> {
         self.inner.barrier(done)
     }
 
-    fn witness(&self, bytes: &[u8]) -> Result<(), StoreError> {
-        self.inner.witness(bytes)
+    fn write_witness(&self, bytes: &[u8]) -> Result<(), StoreError> {
+        self.inner.write_witness(bytes)
     }
 
-    fn witnessed(&self) -> Result<Vec<u8>, StoreError> {
-        self.inner.witnessed()
+    fn read_witness(&self) -> Result<Vec<u8>, StoreError> {
+        self.inner.read_witness()
     }
 }

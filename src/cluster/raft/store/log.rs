@@ -63,7 +63,7 @@ struct LogInner {
     durable: watch::Sender<DurableRange>,
     grown: Notify,
     /// The number of the witness in the file. An earlier one never replaces it.
-    witnessed: Mutex<u64>,
+    written_sequence: Mutex<u64>,
 }
 
 /// The vote, the bounds of the log, and its newest entries.
@@ -76,7 +76,7 @@ struct Tail {
     /// The bytes since `LogInner::grown` was last notified.
     growth: usize,
     /// The number of the last witness that was begun.
-    witnesses: u64,
+    witness_sequence: u64,
     /// Number of truncations so far. If it changes while a reader reads, it reads again.
     truncations: u64,
 }
@@ -185,7 +185,7 @@ impl LogStore {
             meta,
             sizes,
             growth: 0,
-            witnesses: 0,
+            witness_sequence: 0,
             entries: VecDeque::new(),
             bytes: 0,
             truncations: 0,
@@ -196,7 +196,7 @@ impl LogStore {
             tail: Mutex::new(tail),
             durable,
             grown: Notify::new(),
-            witnessed: Mutex::new(0),
+            written_sequence: Mutex::new(0),
         };
         Self {
             inner: Arc::new(inner),
@@ -211,7 +211,7 @@ impl LogStore {
 
     /// Waits until the log is durable on this node up to `index`, or up to its current end if that
     /// is lower. Fails if a sync has failed.
-    pub(crate) async fn durable(&self, index: u64) -> Result<(), StoreError> {
+    pub(crate) async fn wait_durable(&self, index: u64) -> Result<(), StoreError> {
         let end = self.inner.tail.lock().meta.end().min(index + 1);
         let mut watched = self.inner.durable.subscribe();
         let reached = watched
@@ -271,24 +271,24 @@ impl LogStore {
     pub(crate) async fn update_witness(&self) -> Result<(), StoreError> {
         let (number, witness) = {
             let mut tail = self.inner.tail.lock();
-            tail.witnesses += 1;
+            tail.witness_sequence += 1;
             let witness = Witness {
                 vote: tail.meta.vote,
                 last: tail.meta.last(),
             };
-            (tail.witnesses, witness)
+            (tail.witness_sequence, witness)
         };
 
         let inner = self.inner.clone();
         // After a barrier, because the witness must not be newer than what is durable.
         barrier_then(&*self.inner.disk, move || {
-            let mut witnessed = inner.witnessed.lock();
+            let mut written_sequence = inner.written_sequence.lock();
             // A later call may have overtaken this one.
-            if *witnessed > number {
+            if *written_sequence > number {
                 return Ok(());
             }
-            *witnessed = number;
-            inner.disk.witness(&witness.encode())
+            *written_sequence = number;
+            inner.disk.write_witness(&witness.encode())
         })
         .await
     }

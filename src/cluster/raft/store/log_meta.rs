@@ -156,7 +156,7 @@ pub(super) fn check_witness(
     meta: &LogMeta,
     applied: Option<LogId>,
 ) -> Result<(), StoreError> {
-    let witness = Witness::decode(disk.dir(), &disk.witnessed()?)?;
+    let witness = Witness::decode(disk.dir(), &disk.read_witness()?)?;
 
     if let Some(witnessed) = witness.vote {
         let is_vote_kept = meta.vote.is_some_and(|stored| stored >= witnessed);

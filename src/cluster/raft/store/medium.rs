@@ -33,7 +33,7 @@ impl OnDisk {
     /// Opens or creates the store, and leaves it its key. First copies sled's file if the disk has
     /// room, because sled overwrites data behind a damaged place. If opening fails, the copy stays
     /// for `roster cluster recover`; otherwise it is deleted.
-    pub(crate) fn open_as_it_is(&self) -> Result<Store, StoreError> {
+    pub(crate) fn open_without_rewrite(&self) -> Result<Store, StoreError> {
         // A missing key must fail before any file is changed.
         if let Ok(Some(id)) = rewrite::stored_key(&self.dir) {
             self.keys.find(id, &self.dir)?;
@@ -65,7 +65,7 @@ impl OnDisk {
 impl Medium for OnDisk {
     /// Opens or creates the store. If it lacks the primary key, first rewrites it with that key.
     fn open(&self) -> Result<Store, StoreError> {
-        let store = self.open_as_it_is()?;
+        let store = self.open_without_rewrite()?;
         let stored = rewrite::stored_key(&self.dir)?;
         let Some(key) = self
             .keys
@@ -77,7 +77,7 @@ impl Medium for OnDisk {
         tracing::info!(%key, "encrypting the store with a new key");
         rewrite::rewrite(store, &self.dir, &self.keys)?;
         tracing::info!(%key, "the store is encrypted with the new key, and the old one is deleted");
-        self.open_as_it_is()
+        self.open_without_rewrite()
     }
 
     fn clear(&self) -> Result<(), StoreError> {

@@ -196,12 +196,12 @@ impl Disk for MemoryDisk {
         Box::pin(std::future::ready(()))
     }
 
-    fn witness(&self, bytes: &[u8]) -> Result<(), StoreError> {
+    fn write_witness(&self, bytes: &[u8]) -> Result<(), StoreError> {
         self.contents.lock().witness = bytes.to_vec();
         Ok(())
     }
 
-    fn witnessed(&self) -> Result<Vec<u8>, StoreError> {
+    fn read_witness(&self) -> Result<Vec<u8>, StoreError> {
         Ok(self.contents.lock().witness.clone())
     }
 }

@@ -106,7 +106,8 @@ impl Store {
             None => Arc::new(database),
         };
 
-        Self::on(disk, &dir.join(database::SNAPSHOTS_NAME), key).map_err(|error| match error {
+        Self::load_from(disk, &dir.join(database::SNAPSHOTS_NAME), key).map_err(|error| match error
+        {
             // A damaged snapshot in the node's own store means that the store is damaged.
             StoreError::Snapshot { from, what } => {
                 StoreError::damaged(dir, format!("the snapshot {from}: {what}"))
@@ -121,12 +122,12 @@ impl Store {
         disk: &memory::MemoryDisk,
         snapshots: &Path,
     ) -> Result<Self, StoreError> {
-        Self::on(Arc::new(disk.clone()), snapshots, None)
+        Self::load_from(Arc::new(disk.clone()), snapshots, None)
     }
 
     /// Loads the store from an open disk: checks the log, and rebuilds the applied state from the
     /// newest snapshot, the stored changes and the committed entries.
-    fn on(
+    fn load_from(
         disk: Arc<dyn Disk>,
         snapshots: &Path,
         key: Option<EncryptionKey>,
@@ -139,7 +140,7 @@ impl Store {
 
         let log = LogStore::new(disk.clone(), meta, sizes);
         while log.delete_some_purged()? {}
-        catch_up(&log, &applied, &mut state)?;
+        replay_committed(&log, &applied, &mut state)?;
 
         let shared = Arc::new(SharedAppliedState::new(state));
         Ok(Self {
@@ -193,7 +194,7 @@ impl Store {
 }
 
 /// Applies the committed log entries that the stored state lacks.
-fn catch_up(
+fn replay_committed(
     log: &LogStore,
     applied: &AppliedStore,
     state: &mut AppliedState,

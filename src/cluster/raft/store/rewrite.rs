@@ -88,7 +88,7 @@ pub(super) fn copy(old: &Store, dir: &Path, keys: &KeyRing) -> Result<(), StoreE
     for tree in [Tree::Log, Tree::Meta, Tree::State] {
         copy_tree(old, &new, tree)?;
     }
-    new.disk.witness(&old.disk.witnessed()?)?;
+    new.disk.write_witness(&old.disk.read_witness()?)?;
     new.snapshots.copy_newest_of(&old.snapshots)?;
 
     // Nobody else uses this disk, so its queue has room for the barrier.

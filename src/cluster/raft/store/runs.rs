@@ -106,40 +106,47 @@ pub(super) fn for_each(
 ) -> Result<(), StoreError> {
     // The first entry may be in the middle of a run.
     let first = match run_containing(disk, from)? {
-        Some((name, _)) => name,
+        Some((run_key, _)) => run_key,
         None => key(from),
     };
     let end = key(before);
 
     let mut next = from;
     let mut result = Ok(());
-    record::for_each(disk, Tree::Log, &first, Some(&end), &mut |name, value| {
-        let run = match decode_run(disk, name, value) {
-            Ok(run) => run,
-            Err(error) => {
-                result = Err(error);
-                return ControlFlow::Break(());
-            }
-        };
+    record::for_each(
+        disk,
+        Tree::Log,
+        &first,
+        Some(&end),
+        &mut |run_key, value| {
+            let run = match decode_run(disk, run_key, value) {
+                Ok(run) => run,
+                Err(error) => {
+                    result = Err(error);
+                    return ControlFlow::Break(());
+                }
+            };
 
-        for (bytes, entry) in run {
-            let index = entry.log_id.index;
-            if index < from {
-                continue;
-            }
-            if index != next {
-                let what = format!("entry {next} of the log is missing, there is entry {index}");
-                result = Err(StoreError::damaged(disk.dir(), what));
-                return ControlFlow::Break(());
-            }
+            for (bytes, entry) in run {
+                let index = entry.log_id.index;
+                if index < from {
+                    continue;
+                }
+                if index != next {
+                    let what =
+                        format!("entry {next} of the log is missing, there is entry {index}");
+                    result = Err(StoreError::damaged(disk.dir(), what));
+                    return ControlFlow::Break(());
+                }
 
-            next += 1;
-            if index >= before || visit(bytes, entry).is_break() {
-                return ControlFlow::Break(());
+                next += 1;
+                if index >= before || visit(bytes, entry).is_break() {
+                    return ControlFlow::Break(());
+                }
             }
-        }
-        ControlFlow::Continue(())
-    })?;
+            ControlFlow::Continue(())
+        },
+    )?;
     result
 }
 
@@ -153,18 +160,22 @@ pub(super) fn truncate(disk: &dyn Disk, from: u64, known: u64) -> Result<(), Sto
         record::remove(disk, Tree::Log, &key(some), Some(&key(to)), usize::MAX)?;
         to = some;
     }
-    let Some((name, mut run)) = run_containing(disk, from)? else {
+    let Some((run_key, mut run)) = run_containing(disk, from)? else {
         return Ok(());
     };
     run.entries
-        .truncate(usize::try_from(from - index_of(disk, &name)?).expect("runs are short"));
-    record::write(disk, Tree::Log, [(name, Some(run.encode_to_vec().into()))])
+        .truncate(usize::try_from(from - index_of(disk, &run_key)?).expect("runs are short"));
+    record::write(
+        disk,
+        Tree::Log,
+        [(run_key, Some(run.encode_to_vec().into()))],
+    )
 }
 
 /// Deletes up to about [`DELETED_AT_ONCE`] records whose entries are all below index `before`.
 /// Returns true if it deleted any; call it again until false to delete all.
 pub(super) fn purge(disk: &dyn Disk, before: u64) -> Result<bool, StoreError> {
-    let end = run_containing(disk, before)?.map_or_else(|| key(before), |(name, _)| name);
+    let end = run_containing(disk, before)?.map_or_else(|| key(before), |(run_key, _)| run_key);
     record::remove(disk, Tree::Log, &key(0), Some(&end), DELETED_AT_ONCE)
 }
 
@@ -178,26 +189,26 @@ fn run_containing(
         return Ok(None);
     };
     let earliest = key(index.saturating_sub(RUN_ENTRIES - 1));
-    let Some(name) = record::last_key(disk, Tree::Log, &earliest, &key(before))? else {
+    let Some(run_key) = record::last_key(disk, Tree::Log, &earliest, &key(before))? else {
         return Ok(None);
     };
     // A record with several parts is a single long entry, so it cannot contain a later one.
-    let Some(value) = record::read_short(disk, Tree::Log, &name)? else {
+    let Some(value) = record::read_short(disk, Tree::Log, &run_key)? else {
         return Ok(None);
     };
     let run = proto::Run::decode(value).map_err(|error| StoreError::damaged(disk.dir(), error))?;
-    let end = index_of(disk, &name)? + run.entries.len() as u64;
-    Ok((index < end).then_some((name, run)))
+    let end = index_of(disk, &run_key)? + run.entries.len() as u64;
+    Ok((index < end).then_some((run_key, run)))
 }
 
-/// Decodes the record with the key `name` into its log entries, each with its size in bytes. Fails
-/// as damaged unless their indexes count up from the index in the key.
+/// Decodes the record with the key `run_key` into its log entries, each with its size in bytes.
+/// Fails as damaged unless their indexes count up from the index in the key.
 fn decode_run(
     disk: &dyn Disk,
-    name: &[u8],
+    run_key: &[u8],
     value: Bytes,
 ) -> Result<Vec<(usize, Entry)>, StoreError> {
-    let first = index_of(disk, name)?;
+    let first = index_of(disk, run_key)?;
     let damaged =
         |what: String| StoreError::damaged(disk.dir(), format!("entry {first} of the log: {what}"));
     let run = proto::Run::decode(value).map_err(|error| damaged(error.to_string()))?;
@@ -217,7 +228,7 @@ fn decode_run(
 }
 
 /// Decodes the key of a run into the log index of its first entry.
-fn index_of(disk: &dyn Disk, name: &[u8]) -> Result<u64, StoreError> {
-    let index = name.try_into().map(u64::from_be_bytes);
+fn index_of(disk: &dyn Disk, run_key: &[u8]) -> Result<u64, StoreError> {
+    let index = run_key.try_into().map(u64::from_be_bytes);
     index.map_err(|_| StoreError::damaged(disk.dir(), "a key in the log is not an index"))
 }

@@ -94,7 +94,7 @@ impl SalvagedState {
 /// be opened, if `keys` lacks the key of the store, or if an entry is from a newer release.
 pub(crate) fn salvage(dir: &Path, keys: &KeyRing) -> io::Result<SalvagedState> {
     // The witness is a separate file that names the last log entry. It may be damaged too.
-    let witness = database::witnessed(dir)
+    let witness = database::read_witness(dir)
         .and_then(|bytes| Witness::decode(dir, &bytes))
         .ok();
     let last_witnessed = witness.and_then(|witness| witness.last);

@@ -233,14 +233,14 @@ impl Snapshots {
         let written = off_thread(move || {
             // Keep the lock until the file is written, even if the caller is gone.
             let _turn = turn;
-            snapshots.write_now(&state, &meta)
+            snapshots.write_blocking(&state, &meta)
         });
         Ok(written.await??)
     }
 
     /// The blocking part of [`Snapshots::write`]: writes the file unless a snapshot is as new, and
     /// deletes old snapshots.
-    fn write_now(
+    fn write_blocking(
         &self,
         state: &State,
         meta: &SnapshotMeta,

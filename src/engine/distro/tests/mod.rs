@@ -107,7 +107,7 @@ fn members(others: &[Incarnation]) -> Members {
             .peer;
         (peer.state, peer.phase) = (MemberState::Up, Phase::Serving);
     }
-    members.publish();
+    members.update_cluster_view();
     members
 }
 
@@ -174,7 +174,7 @@ impl Side {
 
     /// The publications that this node requests from member 0, after it has received these bucket
     /// contents of `owner`.
-    pub(super) fn differences(
+    pub(super) fn find_wanted(
         &mut self,
         owner: Incarnation,
         at: HybridTime,
@@ -182,7 +182,7 @@ impl Side {
     ) -> Vec<(PublicationId, Option<Version>)> {
         let member = self.members.get_mut(OTHER.node).expect("a member");
         self.distro
-            .differences(self.now, member, owner, at, buckets)
+            .find_wanted(self.now, member, owner, at, buckets)
     }
 
     pub(super) fn counts(&self) -> DistroCounts {
@@ -223,7 +223,7 @@ impl Side {
             &mut self.members,
             |before| {
                 *given = given.next().max(before.heard.next());
-                before.written(SteadyTime(given.0), *given, OWN.node)
+                before.after_write(SteadyTime(given.0), *given, OWN.node)
             },
         );
     }
@@ -397,7 +397,7 @@ impl Side {
 
 /// The next version that the node under test makes after `before`.
 pub(super) fn later(before: Version) -> Version {
-    before.written(SteadyTime(0), before.heard.next(), OWN.node)
+    before.after_write(SteadyTime(0), before.heard.next(), OWN.node)
 }
 
 pub(super) fn shown(id: &str, ports: &[u16]) -> ClientPorts {
@@ -459,7 +459,7 @@ fn only_a_newer_state_is_applied() {
 fn a_member_that_holds_something_older_is_corrected() {
     let mut side = Side::linked();
     side.learn(&state_of("a", 5, THIRD, 1));
-    side.distro.correct(
+    side.distro.send_correction(
         side.now,
         side.members.get_mut(OTHER.node).expect("a member"),
         &of("a"),

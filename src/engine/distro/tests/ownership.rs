@@ -163,7 +163,7 @@ fn a_takeover_needs_a_dead_owner_or_a_matching_digest() {
         number: 1,
         buckets: side.held(OTHER),
     };
-    side.distro.compare(
+    side.distro.compare_digest(
         side.now,
         side.members.get_mut(OTHER.node).expect("a member"),
         OTHER,

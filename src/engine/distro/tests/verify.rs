@@ -141,14 +141,14 @@ fn a_replica_that_its_owner_lacks_is_requested_and_not_removed() {
     let mut nothing = [contents(vec![])("a"), contents(vec![])(address)];
     nothing.sort_by_key(|contents| contents.bucket);
 
-    let wanted = side.differences(OTHER, HybridTime(4), &nothing);
+    let wanted = side.find_wanted(OTHER, HybridTime(4), &nothing);
     assert_eq!(wanted, [], "they are newer than the contents");
     assert_eq!(side.counts().repaired_nothing, 1);
 
-    let wanted = side.differences(THIRD, HybridTime(9), &nothing);
+    let wanted = side.find_wanted(THIRD, HybridTime(9), &nothing);
     assert_eq!(wanted, [], "they are not the sender's");
 
-    let mut wanted = side.differences(OTHER, HybridTime(5), &nothing);
+    let mut wanted = side.find_wanted(OTHER, HybridTime(5), &nothing);
     wanted.sort();
     let version = Some(state_of(address, 5, OTHER, 2).version);
     assert_eq!(
@@ -173,7 +173,7 @@ fn a_bucket_has_its_own_clients_only() {
             bucket,
             states: Vec::new(),
         }];
-        let gone = side.differences(OTHER, HybridTime(9), &nothing);
+        let gone = side.find_wanted(OTHER, HybridTime(9), &nothing);
         assert!(
             gone.iter().all(|(id, _)| digest::bucket(id) == bucket),
             "bucket {bucket}: {gone:?}"
@@ -195,7 +195,7 @@ fn a_differing_state_is_requested_unless_the_local_one_is_newer() {
     let hash = digest::fingerprint(&state_of("a", 5, OTHER, 1));
     let mut wanted = |reported: (u64, u64)| {
         let contents = contents(vec![(of("a"), version(reported.0), reported.1)])("a");
-        side.differences(OTHER, HybridTime(9), &[contents])
+        side.find_wanted(OTHER, HybridTime(9), &[contents])
     };
     assert_eq!(wanted((5, hash)), []);
     assert_eq!(
@@ -207,7 +207,7 @@ fn a_differing_state_is_requested_unless_the_local_one_is_newer() {
     assert_eq!(wanted((4, hash)), [], "this node knows better");
     assert_eq!(side.sent(0), [(1, vec![shown("a", &[1])])], "and says so");
     let unknown = contents(vec![(of("b"), version(5), 1)])("b");
-    let wanted = side.differences(OTHER, HybridTime(9), &[unknown]);
+    let wanted = side.find_wanted(OTHER, HybridTime(9), &[unknown]);
     assert_eq!(wanted, [(of("b"), None)]);
 }
 

@@ -72,7 +72,7 @@ impl Watch {
             .peer
             .listed_address
             .clone();
-        self.members.publish();
+        self.members.update_cluster_view();
         self.members
             .all
             .iter()
@@ -122,12 +122,12 @@ impl Watch {
             from,
             heartbeat,
         );
-        self.members.publish();
+        self.members.update_cluster_view();
     }
 
     fn poll(&mut self) {
         self.members.poll(self.now);
-        self.members.publish();
+        self.members.update_cluster_view();
     }
 
     /// Advances time. The members `alive` send a heartbeat every 500 ms, and report the nodes

@@ -698,7 +698,7 @@ impl Pair {
                     .scene
                     .node
                     .pause
-                    .missed(self.scene.now.tick, self.scene.node.beats.next_due())
+                    .pause_past_deadline(self.scene.now.tick, self.scene.node.beats.next_due())
                     .is_some()
                 {
                     self.model.forgive(now + millis);

@@ -410,7 +410,7 @@ fn taking_over_a_heartbeat_publication_without_instances_does_not_panic() {
         .find(|index| !nodes.owned(*index).is_empty())
         .expect("one owns it");
     let mut state = nodes.owned(owner).remove(0);
-    state.version = state.version.silent(state.version.node);
+    state.version = state.version.after_timeout(state.version.node);
     state.publication.as_mut().expect("published").content = Published::Batch([].into());
     let (to, from) = ((owner + 1) % 3, nodes.cluster(owner).this);
     let message = Message::Sync {

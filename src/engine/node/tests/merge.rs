@@ -70,7 +70,7 @@ fn expiry_at(nodes: &Nodes, index: usize, state: &PublicationState) -> Publicati
     let owner = nodes.cluster(index).this;
     PublicationState {
         owner,
-        version: state.version.silent(owner.node),
+        version: state.version.after_timeout(owner.node),
         ..removal(state, Cause::Silence(30_000))
     }
 }

@@ -286,7 +286,7 @@ fn a_newer_state_does_not_shorten_a_lease() {
     nodes.kill(OWNER);
     nodes.pass(4_000);
     let newer = PublicationState {
-        version: state.version.silent(state.owner.node),
+        version: state.version.after_timeout(state.owner.node),
         lease: Some(1_000),
         ..state
     };

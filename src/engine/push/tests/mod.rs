@@ -73,7 +73,7 @@ impl Scene {
         self.registry.advance(self.now, HybridTime::default());
         let result = change(&mut self.registry);
         for change in self.registry.take_changes().events {
-            self.engine.note(self.now, change, &self.registry);
+            self.engine.handle_change(self.now, change, &self.registry);
         }
         result
     }

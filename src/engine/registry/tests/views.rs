@@ -201,7 +201,7 @@ fn a_search_goes_on_after_any_key() {
     let others = [key("0", "0", "0"), key("z", "z", "z"), key("b", "bb", "a")];
     for after in all().map(|(n, g, s)| key(n, g, s)).chain(others) {
         let behind: Vec<_> = directory
-            .behind(&after)
+            .services_after(&after)
             .map(|service| &*service.key)
             .collect();
         let expected: Vec<_> = keys.iter().filter(|key| **key > after).collect();

@@ -45,7 +45,7 @@ impl Scene {
         assert!(
             changes
                 .iter()
-                .all(|change| self.configs.change(change).is_some()),
+                .all(|change| self.configs.apply_committed(change).is_some()),
             "changes of configs"
         );
         outcome
@@ -191,7 +191,7 @@ fn a_restored_state_keeps_the_same_versions() {
             .differences(&two)
             .into_iter()
             .chain(two.changes())
-            .all(|change| configs.change(&change).is_some())
+            .all(|change| configs.apply_committed(&change).is_some())
     );
     assert_eq!(
         configs.versions(&key("a")).len(),

@@ -53,7 +53,10 @@ pub(super) const IMPORT: Operation = Operation::new(OperationId::ImportConfigs, 
     .faults(&[503, 504]);
 
 pub(super) const CLONE: Operation = Operation::new(OperationId::CloneConfigs, |call| {
-    clone(call, call.agreed(&[NAMESPACE.name, "tenant", TARGET.name])?)
+    clone(
+        call,
+        call.unambiguous_param(&[NAMESPACE.name, "tenant", TARGET.name])?,
+    )
 })
 .params(&[
     Param {
@@ -95,7 +98,7 @@ impl From<BatchError> for NacosError {
 impl NacosCall<'_> {
     /// Parses the parameter `ids` into the serial numbers of configs, sorted and without
     /// duplicates. Empty if it is missing.
-    fn serials(&self) -> Result<Vec<u64>, NacosError> {
+    fn config_ids(&self) -> Result<Vec<u64>, NacosError> {
         let given = self
             .params
             .all(IDS.name)
@@ -111,7 +114,11 @@ impl NacosCall<'_> {
     /// Parses the parameter `policy`, which says what happens to configs that exist already. The
     /// default is to abort.
     fn policy(&self) -> Result<ConflictPolicy, NacosError> {
-        match self.agreed(&[POLICY.name])?.to_ascii_uppercase().as_str() {
+        match self
+            .unambiguous_param(&[POLICY.name])?
+            .to_ascii_uppercase()
+            .as_str()
+        {
             "" | "ABORT" => Ok(ConflictPolicy::Abort),
             "SKIP" => Ok(ConflictPolicy::Skip),
             "OVERWRITE" => Ok(ConflictPolicy::Overwrite),
@@ -124,10 +131,10 @@ impl NacosCall<'_> {
     /// The caller of an operation on several configs, whose permission must still be checked for
     /// each config. `mode` is the parameter that selects this operation in the v1 API, such as
     /// `import`. Fails if the request has another such parameter.
-    fn sender(&self, mode: &str) -> Result<BatchSender, NacosError> {
+    fn batch_sender(&self, mode: &str) -> Result<BatchSender, NacosError> {
         self.refuse_other_modes(&[mode])?;
         Ok(BatchSender {
-            principal: self.context.authorize_each(),
+            principal: self.context.defer_authorization(),
             agent: self.context.caller.agent.clone(),
             by: self.author()?,
         })
@@ -139,7 +146,7 @@ impl NacosCall<'_> {
 pub(super) fn export(call: &NacosCall<'_>, format: IndexFormat) -> Result<NextStep, NacosError> {
     call.refuse_other_modes(&["export", "exportV2"])?;
     let mut filter = ConfigFilter {
-        serials: call.serials()?,
+        serials: call.config_ids()?,
         ..read::filter(call)?
     };
     // Ids are unique in all namespaces, as for a clone or a removal.
@@ -148,7 +155,7 @@ pub(super) fn export(call: &NacosCall<'_>, format: IndexFormat) -> Result<NextSt
     }
 
     let api = call.context.api.clone();
-    let principal = call.context.authorize_each();
+    let principal = call.context.defer_authorization();
     Ok(NextStep::wait(async move {
         let (_, configs) = api.find_configs(&principal, filter, 0..usize::MAX).await?;
         if configs
@@ -171,14 +178,15 @@ pub(super) fn export(call: &NacosCall<'_>, format: IndexFormat) -> Result<NextSt
 /// Publishes the configs of an uploaded zip in a namespace, and answers with a report. The
 /// parameter `policy` decides what happens to configs that exist already.
 pub(super) fn import(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
-    let sender = call.sender("import")?;
+    let sender = call.batch_sender("import")?;
     let policy = call.policy()?;
-    let namespace = call.agreed(&["namespace", NAMESPACE.name, "tenant", TARGET.name])?;
+    let namespace =
+        call.unambiguous_param(&["namespace", NAMESPACE.name, "tenant", TARGET.name])?;
     let namespace = ConfigFilter::all_of(namespace)?.namespace;
     let zip = call
         .params
         .file()
-        .ok_or_else(|| NacosError::lacking("file"))?;
+        .ok_or_else(|| NacosError::missing_named("file"))?;
 
     let api = call.context.api.clone();
     let version = call.version;
@@ -201,14 +209,14 @@ pub(super) fn import(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
         let imported = api
             .import_configs(&sender, &namespace, archive.configs, policy)
             .await;
-        report(imported, &archive.unrecognized, "import success", version)
+        import_response(imported, &archive.unrecognized, "import success", version)
     }))
 }
 
 /// Copies the configs that the request lists into `namespace`, and answers with a report.
 fn clone(call: &NacosCall<'_>, namespace: &str) -> Result<NextStep, NacosError> {
     let api = call.context.api.clone();
-    let sender = call.sender("clone")?;
+    let sender = call.batch_sender("clone")?;
     let policy = call.policy()?;
     let version = call.version;
     let namespace = ConfigFilter::all_of(namespace)?.namespace;
@@ -222,7 +230,7 @@ fn clone(call: &NacosCall<'_>, namespace: &str) -> Result<NextStep, NacosError> 
     })?;
     Ok(NextStep::wait(async move {
         let imported = api.clone_configs(&sender, &namespace, wanted, policy).await;
-        report(imported, &[], "Clone Completed Successfully", version)
+        import_response(imported, &[], "Clone Completed Successfully", version)
     }))
 }
 
@@ -251,10 +259,10 @@ fn source(given: &Value) -> Option<(u64, CompactString, CompactString)> {
 /// Removes the configs whose serial numbers are in the parameter `ids`.
 pub(super) fn remove(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
     let api = call.context.api.clone();
-    let sender = call.sender("delType")?;
-    let serials = call.serials()?;
+    let sender = call.batch_sender("delType")?;
+    let serials = call.config_ids()?;
     let version = call.version;
-    call.required_single(IDS.name, "List")?;
+    call.required_spring_param(IDS.name, "List")?;
     Ok(NextStep::wait(async move {
         api.remove_configs(&sender, &serials).await?;
         Ok(if version == V1 {
@@ -268,7 +276,7 @@ pub(super) fn remove(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
 /// The response to an import or a clone: what was written, skipped, failed or not recognized.
 /// `done` is the message of the v1 API. As in Nacos, a missing namespace is reported with
 /// status 200.
-fn report(
+fn import_response(
     imported: Result<ImportReport, BatchError>,
     unrecognized: &[String],
     done: &str,

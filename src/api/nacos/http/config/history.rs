@@ -23,7 +23,7 @@ pub(super) const LIST: Operation = Operation::new(OperationId::ListConfigVersion
 pub(super) const ENTRY: Operation = Operation::new(OperationId::GetConfigVersion, |call| {
     answer(
         call,
-        entry(call)?.map(|entry| shown(&entry, call.version, true)),
+        entry(call)?.map(|entry| entry_json(&entry, call.version, json::Detail::WithContent)),
     )
 })
 .params(with_key![NUMBER])
@@ -52,12 +52,12 @@ pub(super) const LIST_OR_ENTRY: Operation = Operation {
 
 pub(super) const PREVIOUS: Operation = Operation::new(OperationId::GetConfigVersion, |call| {
     let all = history(call)?;
-    let serial = NacosError::parsed::<u64>(call.required_single(SERIAL.name, "Long")?)?;
+    let serial = NacosError::parsed::<u64>(call.required_spring_param(SERIAL.name, "Long")?)?;
     answer(
         call,
         all.iter()
             .find(|entry| entry.config.serial == serial)
-            .map(|entry| shown(entry, call.version, true)),
+            .map(|entry| entry_json(entry, call.version, json::Detail::WithContent)),
     )
 })
 .params(with_key![SERIAL])
@@ -77,7 +77,7 @@ fn history(call: &NacosCall<'_>) -> Result<Vec<ConfigHistoryEntry>, NacosError> 
 /// The history entry with the revision in the parameter `nid`, if there is one.
 fn entry(call: &NacosCall<'_>) -> Result<Option<ConfigHistoryEntry>, NacosError> {
     let all = history(call)?;
-    let revision = NacosError::parsed::<u64>(call.required_single(NUMBER.name, "Long")?)?;
+    let revision = NacosError::parsed::<u64>(call.required_spring_param(NUMBER.name, "Long")?)?;
     Ok(all.into_iter().find(|entry| entry.revision == revision))
 }
 
@@ -101,7 +101,7 @@ fn list(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
     let items = page
         .of(all)
         .iter()
-        .map(|entry| shown(entry, call.version, false))
+        .map(|entry| entry_json(entry, call.version, json::Detail::WithoutContent))
         .collect();
     Ok(NacosAnswer::json(&PagedList::exact(page, count, items)))
 }
@@ -123,7 +123,7 @@ fn before_and_after(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
         ChangeKind::Update | ChangeKind::Delete => Some(&entry.config),
     };
 
-    let mut body = shown(&entry, call.version, false);
+    let mut body = entry_json(&entry, call.version, json::Detail::WithoutContent);
     add_side(
         &mut body,
         ["originalContent", "originalMd5", "originalExtInfo"],
@@ -199,8 +199,8 @@ fn extra_attributes(
     Value::Object(object).to_string()
 }
 
-/// A history entry as JSON of this API version. It has the config's content only if `is_whole`.
-fn shown(
+/// A history entry as JSON of this API version.
+fn entry_json(
     ConfigHistoryEntry {
         revision,
         kind,
@@ -208,8 +208,9 @@ fn shown(
         config,
     }: &ConfigHistoryEntry,
     version: ApiVersion,
-    is_whole: bool,
+    detail: json::Detail,
 ) -> Value {
+    let has_content = detail == json::Detail::WithContent;
     let is_gray = config.audience != Audience::All;
     let operation = match kind {
         ChangeKind::Insert => "I",
@@ -222,7 +223,7 @@ fn shown(
         user = Some("");
     }
 
-    let mut entry = json::named(*revision, config, version);
+    let mut entry = json::common_members(*revision, config, version);
     entry["srcIp"] = json!(by.address);
     entry["srcUser"] = json!(user);
     entry["opType"] = json!(operation);
@@ -235,8 +236,8 @@ fn shown(
     }
 
     // Before v3, entries in a list have these members too, with null as the content.
-    if is_whole || version != V3 {
-        entry["content"] = json!(is_whole.then(|| config.content.text()));
+    if has_content || version != V3 {
+        entry["content"] = json!(has_content.then(|| config.content.text()));
         entry["encryptedDataKey"] = json!(json::data_key(config));
         entry["grayName"] = json!(config.audience.gray_name());
         entry["extInfo"] = json!(extra_attributes(config));

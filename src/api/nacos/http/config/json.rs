@@ -6,6 +6,13 @@ use serde_json::{Value, json};
 
 use super::{ApiVersion, V3};
 
+/// Whether the JSON form of a config or of a history entry has the content.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Detail {
+    WithContent,
+    WithoutContent,
+}
+
 /// Adds the members of `more` to `object`, replacing those with the same name. Changes nothing
 /// unless both are JSON objects.
 pub(super) fn merged(mut object: Value, more: Value) -> Value {
@@ -27,7 +34,7 @@ pub(super) fn namespace(id: &str, version: ApiVersion) -> &str {
 
 /// The members that all JSON forms of a config share: its names, MD5 and application. `id` is the
 /// serial number of the config, or the revision of a change.
-pub(super) fn named(id: u64, config: &Config, version: ApiVersion) -> Value {
+pub(super) fn common_members(id: u64, config: &Config, version: ApiVersion) -> Value {
     let [group_member, namespace_member] = match version {
         V3 => ["groupName", "namespaceId"],
         _ => ["group", "tenant"],
@@ -47,8 +54,9 @@ pub(super) fn data_key(config: &Config) -> &str {
     config.attributes.data_key.as_deref().unwrap_or_default()
 }
 
-/// The JSON form of a config in a list. It has the content only if `has_content`, and never in v3.
-pub(super) fn listed(config: &Config, version: ApiVersion, has_content: bool) -> Value {
+/// The JSON form of a config in a list. In v3 it never has the content.
+pub(super) fn listed(config: &Config, version: ApiVersion, detail: Detail) -> Value {
+    let has_content = detail == Detail::WithContent;
     let format = config.attributes.format.name();
     let at = config.changed.at;
     let more = match version {
@@ -61,7 +69,7 @@ pub(super) fn listed(config: &Config, version: ApiVersion, has_content: bool) ->
             })
         }
     };
-    merged(named(config.serial, config, version), more)
+    merged(common_members(config.serial, config, version), more)
 }
 
 /// The attributes of a config as JSON of this API version: format, description, tags, times and
@@ -96,7 +104,10 @@ pub(super) fn attributes(
 pub(super) fn detail(config: &Config, version: ApiVersion) -> Value {
     let content = json!({"content": config.content.text(), "encryptedDataKey": data_key(config)});
     merged(
-        merged(listed(config, version, false), attributes(config, version)),
+        merged(
+            listed(config, version, Detail::WithoutContent),
+            attributes(config, version),
+        ),
         content,
     )
 }
@@ -115,7 +126,10 @@ pub(super) fn gray_rule(audience: &Audience) -> Option<(&str, &str, i32)> {
 pub(super) fn beta(config: &Config, version: ApiVersion) -> Value {
     let (kind, addresses, priority) = gray_rule(&config.audience).unwrap_or_default();
     if version != V3 {
-        return merged(listed(config, version, true), json!({"betaIps": addresses}));
+        return merged(
+            listed(config, version, Detail::WithContent),
+            json!({"betaIps": addresses}),
+        );
     }
     let rule = json!({"type": kind, "version": "1.0.0", "expr": addresses, "priority": priority})
         .to_string();

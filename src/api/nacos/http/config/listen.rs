@@ -58,13 +58,15 @@ pub(super) const AT_ADDRESS: Operation =
 /// Answers with the configs that clients at one IP address listen to, on all nodes, and the MD5
 /// that they have of each.
 fn at_address(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
-    let address = call.required_single(ADDRESS.name, "String")?.to_owned();
+    let address = call
+        .required_spring_param(ADDRESS.name, "String")?
+        .to_owned();
     let version = call.version;
     let namespace = ConfigFilter::all_of(call.config_namespace()?)?.namespace;
     let is_everywhere = call.read_flag(EVERYWHERE.name)? && call.config_namespace()?.is_empty();
 
     let api = call.context.api.clone();
-    let principal = call.context.authorize_each();
+    let principal = call.context.defer_authorization();
     Ok(NextStep::wait(async move {
         let mut md5_by_config = BTreeMap::new();
         for listener in api.listened_configs(&principal, address).await {
@@ -104,7 +106,7 @@ struct PolledConfig {
 
 impl PolledConfig {
     /// The entry that reports this config as changed in the response to a long poll.
-    fn shown(&self) -> String {
+    fn response_entry(&self) -> String {
         let namespace = self
             .namespace
             .as_ref()
@@ -202,7 +204,7 @@ async fn wait_for_changes(
         for config in read_listening(listening, principal) {
             watch.add(ConfigKey::clone(&config.key));
             if api.is_outdated(&config.key, recipient, &config.md5)? {
-                changed.push_str(&config.shown());
+                changed.push_str(&config.response_entry());
             }
         }
         if !changed.is_empty() {

@@ -210,7 +210,7 @@ impl<'a> NacosCall<'a> {
     /// The trimmed value of a parameter that has these alternative `names`. Empty if it is missing.
     /// Fails if the request has two different values for it. The names in [`IN_HEADERS`] are also
     /// read from the headers.
-    fn agreed(&self, names: &[&str]) -> Result<&'a str, NacosError> {
+    fn unambiguous_param(&self, names: &[&str]) -> Result<&'a str, NacosError> {
         let mut agreed = "";
         for name in names {
             for value in self.params.all(name) {
@@ -249,8 +249,8 @@ impl<'a> NacosCall<'a> {
     /// ([`MODES`]). Any value counts except an empty one and `false`. For `tag`, `false` counts
     /// too.
     fn has_mode(&self, name: &str) -> bool {
-        !matches!(self.agreed(&[name]), Ok(""))
-            && (name == TAG.name || self.agreed(&[name]) != Ok("false"))
+        !matches!(self.unambiguous_param(&[name]), Ok(""))
+            && (name == TAG.name || self.unambiguous_param(&[name]) != Ok("false"))
     }
 
     /// Fails if the request sets a parameter that selects another operation ([`MODES`]), except
@@ -270,13 +270,13 @@ impl<'a> NacosCall<'a> {
     /// The parameter `namespaceId` or its old name `tenant`. Empty if both are missing. Fails if
     /// the request has two different values, because it is then unclear which namespace is meant.
     fn config_namespace(&self) -> Result<&'a str, NacosError> {
-        self.agreed(&[NAMESPACE.name, TENANT.name])
+        self.unambiguous_param(&[NAMESPACE.name, TENANT.name])
     }
 
     /// The parameter `groupName` or its old name `group`. Empty if both are missing. Fails if the
     /// request has two different values, because it is then unclear which group is meant.
     fn config_group(&self) -> Result<&'a str, NacosError> {
-        self.agreed(&[GROUP.name, OLD_GROUP.name])
+        self.unambiguous_param(&[GROUP.name, OLD_GROUP.name])
     }
 
     /// Parses and authorizes the key of the config that the request is for. Refuses all [`MODES`]
@@ -298,7 +298,7 @@ impl<'a> NacosCall<'a> {
     /// `srcUser`.
     fn author(&self) -> Result<ChangedBy, NacosError> {
         Ok(ChangedBy {
-            author: self.agreed(&["srcUser", "src_user"])?.into(),
+            author: self.unambiguous_param(&["srcUser", "src_user"])?.into(),
             ..self.principal.author()
         })
     }

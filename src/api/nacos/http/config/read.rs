@@ -73,7 +73,7 @@ pub(super) const GET_V1: Operation = Operation {
                     .into(),
             )
         }
-        (Some(_), _) => search(call, call.required_page(1)?),
+        (Some(_), _) => search(call, call.required_page_at_least(1)?),
         (None, Some("all")) => Ok(match find(call, "")? {
             Some(config) => NacosAnswer::json(&json::detail(&config, V1)),
             None => NacosAnswer::Text("".into()).into(),
@@ -168,8 +168,11 @@ fn find(call: &NacosCall<'_>, gray: &str) -> Result<Option<Config>, NacosError> 
 fn content(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
     let key = call.config_key(&[TAG.name])?;
     match (
-        call.api
-            .query_config(&key, &call.recipient(), call.agreed(&[TAG.name])?)?,
+        call.api.query_config(
+            &key,
+            &call.recipient(),
+            call.unambiguous_param(&[TAG.name])?,
+        )?,
         call.version,
     ) {
         (Some(config), V3) => Ok(NacosAnswer::json(&json::served(&config))),
@@ -187,11 +190,15 @@ fn content(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
 pub(super) fn filter(call: &NacosCall<'_>) -> Result<ConfigFilter, NacosError> {
     Ok(ConfigFilter {
         group: call.config_group()?.into(),
-        id: call.agreed(&[PATTERN.name])?.into(),
-        app: call.agreed(&[APP.name])?.into(),
-        tags: call.agreed(&["configTags", "config_tags"])?.into(),
-        formats: call.agreed(&["type", "types"])?.into(),
-        content: call.agreed(&["configDetail", "config_detail"])?.into(),
+        id: call.unambiguous_param(&[PATTERN.name])?.into(),
+        app: call.unambiguous_param(&[APP.name])?.into(),
+        tags: call
+            .unambiguous_param(&["configTags", "config_tags"])?
+            .into(),
+        formats: call.unambiguous_param(&["type", "types"])?.into(),
+        content: call
+            .unambiguous_param(&["configDetail", "config_detail"])?
+            .into(),
         ..match call.config_namespace()? {
             "*" if call.given(MODE.name) == Some("blur") => ConfigFilter {
                 namespace: "*".into(),
@@ -218,7 +225,7 @@ fn search(call: &NacosCall<'_>, page: PageRange) -> Result<NextStep, NacosError>
 
     let version = call.version;
     let api = call.context.api.clone();
-    let principal = call.context.authorize_each();
+    let principal = call.context.defer_authorization();
     Ok(NextStep::wait(async move {
         let (count, configs) = api.find_configs(&principal, filter, page.range()).await?;
         let content_bytes: usize = configs.iter().map(|config| config.content.len()).sum();
@@ -230,7 +237,7 @@ fn search(call: &NacosCall<'_>, page: PageRange) -> Result<NextStep, NacosError>
 
         let entries = configs
             .iter()
-            .map(|config| json::listed(config, version, true));
+            .map(|config| json::listed(config, version, json::Detail::WithContent));
         let list = PagedList::exact(page, count, entries.collect());
         Ok(if version == V3 {
             NacosAnswer::of(&list)
@@ -245,11 +252,11 @@ fn names(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
     let filter = ConfigFilter::all_of(call.config_namespace()?)?;
     let version = call.version;
     let api = call.context.api.clone();
-    let principal = call.context.authorize_each();
+    let principal = call.context.defer_authorization();
     let shown = move |config: &Config| match version {
-        V3 => json::listed(config, version, false),
+        V3 => json::listed(config, version, json::Detail::WithoutContent),
         _ => json::merged(
-            json::listed(config, version, false),
+            json::listed(config, version, json::Detail::WithoutContent),
             json!({"lastModified": config.changed.at}),
         ),
     };

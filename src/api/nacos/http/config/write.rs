@@ -113,7 +113,7 @@ pub(super) const REMOVE_V1: Operation = Operation {
             "With `ids`, remove the configs in the parameter `ids` instead."
         ),
     ],
-    run: |call| match call.agreed(&["delType"])? {
+    run: |call| match call.unambiguous_param(&["delType"])? {
         "ids" => batch::remove(call),
         _ if call.has_mode("beta") => stop_beta(
             call,
@@ -160,14 +160,17 @@ fn publish(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
         });
     }
 
-    let audience = Audience::new(call.agreed(&[BETA.name])?, call.agreed(&[TAG.name])?)
-        .map_err(NacosError::validation)?;
+    let audience = Audience::new(
+        call.unambiguous_param(&[BETA.name])?,
+        call.unambiguous_param(&[TAG.name])?,
+    )
+    .map_err(NacosError::validation)?;
     let config = Config {
         audience,
         ..Config::new(key, text, read_attributes(call), call.author()?)
     };
 
-    let precondition = Precondition::of_nacos(call.agreed(&[EXPECTED.name])?);
+    let precondition = Precondition::of_nacos(call.unambiguous_param(&[EXPECTED.name])?);
     let operation = ConfigOperation::publish(config).expecting(precondition);
     Ok(propose(operation))
 }
@@ -211,7 +214,7 @@ fn describe(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
 /// Removes a config, or only its gray release for the parameter `tag`.
 fn remove(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
     let key = call.config_key(&[TAG.name])?;
-    let tag = call.agreed(&[TAG.name])?;
+    let tag = call.unambiguous_param(&[TAG.name])?;
     let mut gray = Audience::new("", tag)
         .map_err(NacosError::validation)?
         .gray_name();
@@ -219,7 +222,7 @@ fn remove(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
     if tag.starts_with(Audience::TAG_PREFIX) && call.api.config(&key, &gray)?.is_none() {
         gray = tag.into();
     }
-    let expected = Precondition::of_nacos(call.agreed(&[EXPECTED.name])?);
+    let expected = Precondition::of_nacos(call.unambiguous_param(&[EXPECTED.name])?);
     Ok(propose(
         ConfigOperation::remove(ConfigKey::clone(&key), &gray, call.author()?).expecting(expected),
     ))

@@ -191,7 +191,7 @@ fn begin(machine: &mut Machine, seed: u64) -> (Arc<Group>, Arc<Peers>) {
         suffrage: machine.suffrage,
     };
     let calls = Arc::new(SimulatedCalls(peers.clone()));
-    let group = Group::with(
+    let group = Group::from_parts(
         runtime,
         peers.clone(),
         calls,

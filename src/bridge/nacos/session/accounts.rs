@@ -1,0 +1,90 @@
+//! Copies users, roles and permissions from Nacos.
+
+use std::collections::BTreeSet;
+
+use roster_model::{CommittedKey, CommittedValue, FIRST_ADMIN, User};
+
+use super::{Differences, MigrationSession, SessionMode, describe};
+use crate::{
+    blocker::{BlockerKind, Difference},
+    nacos::accounts::is_factory_password,
+};
+
+impl MigrationSession<'_> {
+    /// Whether `user` is the preset admin of Nacos with its publicly known password, and so must
+    /// not be copied. The result is cached, because bcrypt is slow.
+    async fn has_factory_password(&self, user: &User) -> bool {
+        if user.name != FIRST_ADMIN {
+            return false;
+        }
+        if self.admin_hash.lock().0 != user.password {
+            let is_factory = is_factory_password(user.password.clone()).await;
+            *self.admin_hash.lock() = (user.password.clone(), is_factory);
+        }
+        self.admin_hash.lock().1
+    }
+
+    /// Copies users, roles and permissions, and returns what was left out. Roles are copied only
+    /// for copied users, and permissions only for their roles.
+    pub(super) async fn sync_accounts(&self) -> Differences {
+        let mut users = Vec::new();
+        let mut grants = Vec::new();
+        let mut differences = Vec::new();
+        for entry in self.nacos.server.accounts().await? {
+            match entry {
+                Ok(CommittedValue::User(user)) if self.has_factory_password(&user).await => {
+                    let advice = "is not copied, because it has the factory password; set \
+                                  ROSTER_ADMIN_PASSWORD, or change it in Nacos";
+                    differences.push(Difference::note(format!("user {} {advice}", user.name)));
+                }
+                Ok(user @ CommittedValue::User(_)) => users.push(user),
+                Ok(role_or_permission) => grants.push(role_or_permission),
+                Err(fault) => differences.push(BlockerKind::Accounts.because(fault)),
+            }
+        }
+
+        differences.extend(self.copy_all(CommittedKey::User("".into()), users).await?);
+        differences.extend(self.copy_grants(grants).await?);
+        Ok(differences)
+    }
+
+    /// Of the roles and permissions in `grants`, copies those that belong to copied users.
+    async fn copy_grants(&self, grants: Vec<CommittedValue>) -> Differences {
+        // A user of Roster with the same name may be somebody else, and must not get these roles.
+        let state = self.task.group.state()?;
+        let mut roles = Vec::new();
+        let mut role_names = BTreeSet::new();
+        for grant in &grants {
+            let CommittedValue::RoleMember(member) = grant else {
+                continue;
+            };
+            let user = CommittedKey::User(member.user.clone());
+            // A preview copies nobody, so it assumes that each user would be copied.
+            if self.mode == SessionMode::Preview || state.copied(&user).is_some() {
+                role_names.insert(member.role.clone());
+                roles.push(grant.clone());
+            }
+        }
+
+        let mut permissions = Vec::new();
+        let mut differences = Vec::new();
+        for grant in grants {
+            let CommittedValue::Permission(permission) = &grant else {
+                continue;
+            };
+            if role_names.contains(&permission.role) {
+                permissions.push(grant);
+            } else {
+                let name = describe(&grant.key());
+                let why = format!("{name} is not copied, because no copied user has that role");
+                differences.push(Difference::note(why));
+            }
+        }
+
+        let first_role = CommittedKey::RoleMember(Default::default());
+        differences.extend(self.copy_all(first_role, roles).await?);
+        let first_permission = CommittedKey::Permission(Default::default());
+        differences.extend(self.copy_all(first_permission, permissions).await?);
+        Ok(differences)
+    }
+}

@@ -1,0 +1,174 @@
+//! Imports the ephemeral instances of a service from Nacos, and copies its persistent data.
+
+use std::{collections::BTreeSet, sync::Arc};
+
+use roster_engine::{
+    import::ImportedService,
+    registry::{ServiceView, address},
+};
+use roster_model::{CommittedKey, CommittedValue, Instance, Origin, ServiceKey, Tick};
+
+use super::{Differences, MigrationSession, SessionMode, describe, originates_in_roster};
+use crate::{
+    blocker::{BlockerKind, Difference},
+    nacos::catalog::SourceService,
+};
+
+/// Turns messages into differences that cause the blocker `not-copied`.
+fn not_copied(faults: Vec<String>) -> Vec<Difference> {
+    faults
+        .into_iter()
+        .map(|fault| BlockerKind::NotCopied.because(fault))
+        .collect()
+}
+
+impl MigrationSession<'_> {
+    /// Imports the ephemeral instances of a service that was read from Nacos, and copies the rest.
+    pub(super) async fn sync_service(
+        &self,
+        key: &Arc<ServiceKey>,
+        mut service: SourceService,
+        announced_at: Option<Tick>,
+    ) -> Differences {
+        let mut warnings = self.stray_mark_warnings(key, &service.ephemeral);
+        warnings.extend(self.disabled_warnings(&service.ephemeral));
+
+        let update = ImportedService {
+            key: key.clone(),
+            instances: std::mem::take(&mut service.ephemeral),
+            // This is the full list, not a delta.
+            removed: None,
+        };
+        if self.mode == SessionMode::Follow {
+            // A Nacos that has restarted lists nothing. Rule that out before instances are removed.
+            let drops_instances = !self.task.importer.lock().dropped_by(&update).is_empty();
+            if drops_instances {
+                self.nacos.ensure_not_restarted().await?;
+            }
+            self.task.import(update).await;
+        } else {
+            // The importer only counts the instances. Nobody applies its writes.
+            self.task.importer.lock().update(self.began, update);
+        }
+        if let Some(since) = announced_at {
+            self.task.status.lock().delay = Some(self.task.now().since(since));
+        }
+
+        let mut differences = self.copy_persistent_data(key, service).await?;
+        differences.extend(warnings.into_iter().map(Difference::note));
+        Ok(differences)
+    }
+
+    /// Returns a warning for each disabled instance in `listed`, except those exported by this
+    /// cluster. If an operator disabled it, which Nacos does not tell, it gets traffic again when
+    /// its application moves to Roster.
+    fn disabled_warnings(&self, listed: &[Instance]) -> Vec<String> {
+        let theirs = listed.iter().filter(|instance| {
+            !instance.enabled
+                && instance.metadata.get(Origin::LABEL) != Some(&*self.task.origin.mark)
+        });
+        let warning = "is disabled in Nacos; if an operator did that, it gets traffic as soon as \
+                       its application moves";
+        theirs
+            .map(|instance| format!("the instance {} {warning}", address(instance).host_port()))
+            .collect()
+    }
+
+    /// Returns a warning for each instance in `listed` that has the origin label of this cluster,
+    /// although Roster has no instance at its address. Such an instance is not imported. It happens
+    /// because the console of Nacos stores all metadata of an instance that somebody edits, and the
+    /// next owner of the address inherits them.
+    fn stray_mark_warnings(&self, key: &ServiceKey, listed: &[Instance]) -> Vec<String> {
+        let mark = &*self.task.origin.mark;
+        let mut marked = BTreeSet::new();
+        for instance in listed {
+            if instance.metadata.get(Origin::LABEL) == Some(mark) {
+                marked.insert(address(instance));
+            }
+        }
+
+        if !marked.is_empty()
+            && let Some(service) = self.task.views().find(key)
+        {
+            for (_, instance) in service.view().visible() {
+                marked.remove(&address(&instance));
+            }
+        }
+
+        let advice = "has Roster's mark, so it is not imported; if this stays, remove its \
+                      roster.origin in Nacos";
+        marked
+            .iter()
+            .map(|at| format!("the instance {} {advice}", at.host_port()))
+            .collect()
+    }
+
+    /// Copies the settings, clusters and persistent instances of a service from Nacos. Returns what
+    /// could not be copied, and the persistent instances that only Roster has.
+    async fn copy_persistent_data(&self, key: &ServiceKey, theirs: SourceService) -> Differences {
+        let mut differences = not_copied(theirs.faults);
+        let ours = self
+            .task
+            .views()
+            .find(key)
+            .map(|service| service.view())
+            .filter(|view| view.listed);
+
+        // Settings come first, because they say how instances are probed.
+        if let Some((is_ephemeral_in_nacos, metadata)) = theirs.settings {
+            // A service with instances keeps its kind.
+            let ephemeral = match &ours {
+                Some(view) if view.instances > 0 => view.ephemeral,
+                _ => is_ephemeral_in_nacos,
+            };
+            let value = CommittedValue::Service {
+                service: key.clone(),
+                ephemeral,
+                metadata,
+            };
+            differences.extend(self.copy(value.key(), Some(value)).await?);
+        }
+        for (cluster, metadata) in theirs.clusters {
+            let value = CommittedValue::Cluster {
+                service: key.clone(),
+                cluster,
+                metadata,
+            };
+            differences.extend(self.copy(value.key(), Some(value)).await?);
+        }
+
+        let mut instances = Vec::new();
+        for instance in theirs.persistent {
+            instances.push(CommittedValue::Instance {
+                service: key.clone(),
+                instance: Box::new(instance),
+            });
+        }
+        let first_instance = CommittedKey::Instance(key.clone(), "".into(), 0);
+        differences.extend(self.copy_all(first_instance, instances).await?);
+
+        if let Some(view) = ours
+            && !view.ephemeral
+        {
+            differences.extend(self.instances_only_in_roster(key, &view)?);
+        }
+        Ok(differences)
+    }
+
+    /// Returns a difference for each persistent instance of a service that Nacos never had.
+    fn instances_only_in_roster(&self, service: &ServiceKey, view: &ServiceView) -> Differences {
+        let state = self.task.group.state()?;
+        let seen_in_nacos = self.seen_in_nacos.lock();
+
+        let mut differences = Vec::new();
+        for (_, instance) in view.visible() {
+            let key = CommittedKey::Instance(service.clone(), instance.ip.clone(), instance.port);
+            if !seen_in_nacos.contains(&key) && originates_in_roster(&state, &key) {
+                let name = describe(&key);
+                let why = format!("{name} is only in Roster; register it in Nacos too");
+                differences.push(BlockerKind::RosterData.because(why));
+            }
+        }
+        Ok(differences)
+    }
+}
