@@ -1,18 +1,11 @@
 //! The node that a command talks to, with or without TLS.
 
-use std::{
-    fmt,
-    path::{Path, PathBuf},
-};
+use std::{fmt, path::Path};
 
-use anyhow::Context;
 use clap::Args;
 use reqwest::{Client, Method, RequestBuilder};
 use roster_auth::COMMAND_LINE_AGENT;
-use roster_net::{
-    http::client_builder,
-    tls::{self, TlsFiles},
-};
+use roster_net::{http::client_builder, tls::ClientTlsArgs};
 use roster_process::login_of_commands;
 
 use crate::login::TokenFile;
@@ -29,26 +22,8 @@ pub(super) struct NodeAddress {
         value_parser = one_address
     )]
     server: String,
-    /// With TLS: PEM file with the CA of the node's certificate [default: the CAs that this machine
-    /// trusts]
-    #[arg(long, env = "ROSTER_CA", value_name = "FILE")]
-    ca: Option<PathBuf>,
-    /// With TLS: PEM file with a certificate for this command, if the node requires one.
-    #[arg(
-        long,
-        env = "ROSTER_CLIENT_CERTIFICATE",
-        value_name = "FILE",
-        requires = "client_key"
-    )]
-    client_certificate: Option<PathBuf>,
-    /// PEM file with the private key of --client-certificate.
-    #[arg(
-        long,
-        env = "ROSTER_CLIENT_KEY",
-        value_name = "FILE",
-        requires = "client_certificate"
-    )]
-    client_key: Option<PathBuf>,
+    #[command(flatten)]
+    tls: ClientTlsArgs,
     /// Replaces all other credentials.
     #[arg(skip)]
     token: Option<String>,
@@ -69,9 +44,7 @@ impl NodeAddress {
     pub(super) fn plain(address: &str) -> Self {
         Self {
             server: address.to_owned(),
-            ca: None,
-            client_certificate: None,
-            client_key: None,
+            tls: ClientTlsArgs::default(),
             token: None,
         }
     }
@@ -96,7 +69,7 @@ impl NodeAddress {
 
     /// The file with the CA of the node's certificate, if it is given.
     pub(super) fn ca(&self) -> Option<&Path> {
-        self.ca.as_deref()
+        self.tls.ca.as_deref()
     }
 
     /// Prepares a request to a path on this node. The credentials come from the environment or else
@@ -122,29 +95,8 @@ impl NodeAddress {
     /// Builds an HTTP client that trusts `--ca` or else the CAs of the system, with the client
     /// certificate if there is one.
     fn client(&self) -> anyhow::Result<Client> {
-        let roots = match &self.ca {
-            Some(file) => tls::roots(file)?,
-            None if self.server.starts_with("https://") => tls::system_roots()
-                .context("this machine trusts no CA; name the CA of the node with --ca")?,
-            None => tls::RootCertStore::empty(),
-        };
-
-        let mut identity = None;
-        if let Some(certificate) = &self.client_certificate
-            && let Some(key) = &self.client_key
-        {
-            let files = TlsFiles {
-                certificate: certificate.clone(),
-                key: key.clone(),
-                client_ca: None,
-            };
-            let (credentials, _renewal) = files.load()?;
-            identity = Some(credentials);
-        }
-
-        Ok(client_builder(tls::client(roots, identity.as_ref())?)
-            .user_agent(COMMAND_LINE_AGENT)
-            .build()?)
+        let tls = self.tls.config_for(&self.server)?;
+        Ok(client_builder(tls).user_agent(COMMAND_LINE_AGENT).build()?)
     }
 }
 

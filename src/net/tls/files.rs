@@ -35,6 +35,9 @@ pub enum TlsError {
         /// The error of the system.
         cause: io::Error,
     },
+    /// A command has no CA to check the node's certificate with.
+    #[error("this machine trusts no CA; name the CA of the node with --ca")]
+    NoTrustedCa,
     /// A file has no certificate.
     #[error(
         "{0} has no certificate; it must be a PEM file with a line -----BEGIN CERTIFICATE-----"

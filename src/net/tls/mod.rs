@@ -2,11 +2,13 @@
 //!
 //! This module has no sockets. So every port of a node can use the same certificate.
 
+mod args;
 mod credentials;
 mod files;
 
 use std::sync::Arc;
 
+pub use args::ClientTlsArgs;
 pub use credentials::{NODE_NAME, NodeCertificateError, TlsCredentials, client, is_node};
 pub use files::{Renewal, TlsError, TlsFiles, roots, roots_in, system_roots};
 pub use tokio_rustls::rustls::RootCertStore;
