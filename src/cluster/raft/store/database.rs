@@ -12,7 +12,6 @@
 use std::{
     fs, io,
     ops::ControlFlow,
-    panic::{AssertUnwindSafe, catch_unwind},
     path::{Path, PathBuf},
     sync::{
         Arc,
@@ -30,7 +29,7 @@ use crate::encryption::KeyId;
 use crate::raft::store::{
     StoreError,
     disk::{BarrierCallback, Disk, DiskWrite, ScanCallback, Tree},
-    error::{FirstError, panicked},
+    error::{FirstError, contain_panic},
     files,
     flush::Flusher,
     record::FORMAT,
@@ -261,8 +260,11 @@ fn run_with_watchdog<T: Send + 'static>(
     let read_counter = Arc::new(AtomicU64::new(0));
     let run = {
         let read_counter = read_counter.clone();
+        let dir = dir.to_owned();
         move || {
-            let result = catch_unwind(AssertUnwindSafe(|| work(&read_counter)));
+            let result = contain_panic(&dir, || {
+                work(&read_counter).map_err(|error| failed(&dir, error))
+            });
             // The receiver is gone if the thread was abandoned.
             let _ = sender.send(result);
         }
@@ -277,9 +279,7 @@ fn run_with_watchdog<T: Send + 'static>(
     let mut stalled = Duration::ZERO;
     loop {
         if let Ok(result) = receiver.recv_timeout(PROGRESS_PERIOD) {
-            return result
-                .map_err(|panic| panicked(dir, &*panic))?
-                .map_err(|error| failed(dir, error));
+            return result;
         }
 
         let reads = read_counter.load(Relaxed);

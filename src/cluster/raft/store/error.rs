@@ -2,10 +2,11 @@
 
 use std::{
     any::Any,
+    cell::Cell,
     io,
-    panic::{AssertUnwindSafe, catch_unwind},
+    panic::{self, AssertUnwindSafe, catch_unwind},
     path::{Path, PathBuf},
-    sync::{Arc, OnceLock},
+    sync::{Arc, Once, OnceLock},
     time::Duration,
 };
 
@@ -144,20 +145,84 @@ impl FirstError {
     ) -> Result<T, StoreError> {
         self.check()?;
         // After a panic the state of the database is unknown, but the rest of the node can go on.
-        let done = catch_unwind(AssertUnwindSafe(work))
-            .unwrap_or_else(|panic| Err(panicked(dir, &*panic)));
+        let done = contain_panic(dir, work);
         done.inspect_err(|error| {
             self.0.get_or_init(|| error.to_string().into());
         })
     }
 }
 
+thread_local! {
+    /// Whether this thread is inside [`contain_panic`].
+    static IS_CONTAINING: Cell<bool> = const { Cell::new(false) };
+}
+
+/// Runs an operation of the database, and returns its panic as an error.
+///
+/// Such a panic is logged as an ordinary event. Rust's own message would look like a crash of the
+/// node, which goes on, and would put plain text into a JSON log.
+pub(super) fn contain_panic<T>(
+    dir: &Path,
+    work: impl FnOnce() -> Result<T, StoreError>,
+) -> Result<T, StoreError> {
+    install_panic_hook();
+
+    let was_containing = IS_CONTAINING.replace(true);
+    let outcome = catch_unwind(AssertUnwindSafe(work));
+    IS_CONTAINING.set(was_containing);
+
+    outcome.unwrap_or_else(|panic| Err(panicked(dir, &*panic)))
+}
+
+/// Sends the panics within [`contain_panic`] to the log. All others are printed as before.
+fn install_panic_hook() {
+    static INSTALLED: Once = Once::new();
+    INSTALLED.call_once(|| {
+        let previous_hook = panic::take_hook();
+        panic::set_hook(Box::new(move |info| {
+            if IS_CONTAINING.get() {
+                let location = info.location().map(tracing::field::display);
+                let why = info.payload_as_str();
+                tracing::error!(why, location, "the database of the raft group has failed");
+            } else {
+                previous_hook(info);
+            }
+        }));
+    });
+}
+
 /// Converts a caught panic of sled into `StoreError::Damaged`, because sled answers damaged data
 /// with a panic.
-pub(super) fn panicked(dir: &Path, panic: &(dyn Any + Send)) -> StoreError {
+fn panicked(dir: &Path, panic: &(dyn Any + Send)) -> StoreError {
     let text = panic.downcast_ref::<String>().map(String::as_str);
     let text = text
         .or_else(|| panic.downcast_ref::<&str>().copied())
         .unwrap_or("no reason given");
     StoreError::damaged(dir, format!("the database panicked: {text}"))
+}
+
+#[cfg(test)]
+mod tests {
+    use std::{env, process::Command};
+
+    use super::*;
+
+    /// The test runs itself in a child process, to read what the panics print.
+    #[test]
+    fn only_a_contained_panic_does_not_look_like_a_crash() {
+        if env::var_os("IS_PANICKING_CHILD").is_some() {
+            let error = contain_panic::<()>(Path::new("store"), || panic!("inside")).unwrap_err();
+            assert!(error.to_string().contains("inside"));
+            panic!("outside");
+        }
+
+        let output = Command::new(env::current_exe().unwrap())
+            .args(["only_a_contained_panic", "--nocapture"])
+            .env("IS_PANICKING_CHILD", "1")
+            .output()
+            .unwrap();
+        let text = String::from_utf8_lossy(&output.stderr);
+        assert_eq!(text.matches("panicked at").count(), 1, "{text}");
+        assert!(text.contains("outside"), "{text}");
+    }
 }
