@@ -28,13 +28,18 @@ pub(crate) async fn authorize(
 
     match principal.authorize(OperationId::WatchServices, AccessTarget::Server) {
         Ok(_) => Ok(principal),
-        Err(
-            why @ (AuthError::Node(_)
-            | AuthError::Group(_)
-            | AuthError::Oidc(OidcError::Unavailable(_))),
-        ) => Err(Status::unavailable(why.to_string())),
+        Err(why) if is_outage(&why) => Err(Status::unavailable(why.to_string())),
         Err(why) => Err(Status::unauthenticated(why.to_string())),
     }
+}
+
+/// Whether the credentials could not be checked, because the node, the Raft group or the provider
+/// of single sign-on is unavailable. The same credentials may work later.
+fn is_outage(error: &AuthError) -> bool {
+    matches!(
+        error,
+        AuthError::Node(_) | AuthError::Group(_) | AuthError::Oidc(OidcError::Unavailable(_))
+    )
 }
 
 /// The token in the metadata of a call: in `accesstoken`, or else as a bearer token.

@@ -249,10 +249,14 @@ impl AuditTrail {
         let mut merged = BufWriter::new(File::create(self.dir.join(MERGED))?);
         for parsed in self.lines()? {
             let (entry, line) = parsed?;
-            match sizes.get_mut(&entry.into_quota_key()) {
-                Some(size) if *size > quota => *size -= line.len() as u64,
-                _ => merged.write_all(&line)?,
+            // `size` shrinks with each skipped entry, until the newer entries fit the quota.
+            if let Some(size) = sizes.get_mut(&entry.into_quota_key())
+                && *size > quota
+            {
+                *size -= line.len() as u64;
+                continue;
             }
+            merged.write_all(&line)?;
         }
 
         merged.into_inner()?.sync_all()?;
@@ -350,32 +354,36 @@ fn end_last_line(file: &mut File) -> io::Result<()> {
 /// members, so a caller cannot hide the others by padding one. Any other oversized value becomes
 /// `"too long"`.
 fn shorten(value: &mut Value) {
-    let mut room = ENTRY_BYTES / 4;
-    let Value::Object(object) = value else {
-        if value.to_string().len() > room {
-            *value = "too long".into();
-        }
-        return;
-    };
+    let room = ENTRY_BYTES / 4;
+    if let Value::Object(object) = value {
+        *value = shortest_members(std::mem::take(object), room);
+    } else if value.to_string().len() > room {
+        *value = "too long".into();
+    }
+}
 
+/// Builds an object of the shortest members that fit into `room` bytes of JSON. A member `...`
+/// stands for those that are left out. An empty object becomes null.
+fn shortest_members(object: serde_json::Map<String, Value>, mut room: usize) -> Value {
     let mut members = Vec::new();
-    for (name, member) in std::mem::take(object) {
+    for (name, member) in object {
         // Two quotes, a colon and a comma come on top.
         let bytes = name.len() + member.to_string().len() + 4;
         members.push((bytes, name, member));
     }
     members.sort_by_key(|(bytes, ..)| *bytes);
 
-    // Build the object anew from the shortest members. The first one turns null into an object.
-    *value = Value::Null;
+    // Setting the first member turns null into an object.
+    let mut kept = Value::Null;
     for (bytes, name, member) in members {
         if bytes > room {
-            value["..."] = "too long".into();
+            kept["..."] = "too long".into();
             break;
         }
         room -= bytes;
-        value[name] = member;
+        kept[name] = member;
     }
+    kept
 }
 
 /// The number of bytes to which each of `sizes` must be capped so that their sum fits into `room`

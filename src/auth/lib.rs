@@ -349,6 +349,7 @@ impl Authorizer {
     fn verify_token(&self, token: &str) -> Result<Session, AuthError> {
         let rules = self.rules();
         let now = self.now();
+        // `self.tokens` is a cache. It checks the signature only of a token that it does not know.
         let verified = match rules.keys() {
             Some(keys) => self
                 .tokens
@@ -391,9 +392,11 @@ impl Authorizer {
         provider: &OidcProvider,
         token: &str,
     ) -> Result<(Session, Millis), AuthError> {
+        // A JWT is `header.claims.signature`.
+        let has_signature = !token.ends_with('.');
         let (session, expires) = match provider.verify(token, self.now()) {
-            // Most likely a revoked token of Roster. An unsigned JWT ends with a dot.
-            Err(OidcError::Unsigned) if !token.ends_with('.') => {
+            // Signed, but not in a way that providers sign: most likely a revoked token of Roster.
+            Err(OidcError::Unsigned) if has_signature => {
                 return Err(TokenError::Invalid.into());
             }
             verified => verified?,

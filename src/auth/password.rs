@@ -116,7 +116,7 @@ impl Passwords {
             return Ok(is_right);
         }
 
-        // Wait for the turn of this name at this address, and then for that of the address.
+        // First queue: the logins with this name from this address.
         let deadline = Instant::now() + QUEUE_TIMEOUT;
         let _name = timeout_at(deadline, self.names.lock((from, user.into())))
             .await
@@ -126,6 +126,8 @@ impl Passwords {
         if let Some(is_right) = self.remembered(&fingerprint) {
             return Ok(is_right);
         }
+
+        // Second queue: all addresses. A timeout here counts only if the result is still unknown.
         let turn = self.turn(Party::Anonymous(from.into()), deadline).await;
         if let Some(is_right) = self.remembered(&fingerprint) {
             return Ok(is_right);

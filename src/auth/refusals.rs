@@ -105,6 +105,7 @@ impl Refusals {
         let mut table = self.0.lock();
         let is_new = !table.contains_key(&key);
 
+        // A caller that fills the table with ever new refusals must not fill the log, too.
         let mut is_flooding = false;
         if is_new && table.len() >= MAX_REFUSALS {
             let heaviest_caller = make_room(&mut table);
@@ -129,7 +130,8 @@ impl Refusals {
         refusal.is_interactive &= is_interactive;
 
         let is_reminder_due = now.tick.since(refusal.logged) >= LOG_PAUSE;
-        if (is_new && !is_flooding) || is_reminder_due {
+        let is_first_report_due = is_new && !is_flooding;
+        if is_first_report_due || is_reminder_due {
             refusal.logged = now.tick;
             // Log a copy, so that other requests do not wait for the lock meanwhile.
             let copy = refusal.clone();

@@ -157,16 +157,7 @@ impl Authorizer {
     /// Ends the UDP subscriptions whose session or permission is gone, and forgets subscriptions
     /// that are no longer polled.
     fn review_udp(&self, rules: &AccessRules, now: Tick) {
-        let mut subscriptions = self.udp.lock();
-        subscriptions.retain(|_, (_, polled)| now.since(*polled) <= limits::POLLED_MILLIS);
-        let ended = subscriptions.extract_if(|(_, service), (session, _)| {
-            !rules.is_valid(session)
-                || !rules.allows(&session.user, OperationId::Subscribe, &service.target())
-        });
-        let ended: Vec<_> = ended.collect();
-        drop(subscriptions);
-
-        for ((address, service), _) in ended {
+        for (address, service) in self.take_forbidden_udp(rules, now) {
             let client = ClientId::reached_at(address);
             let clusters = CompactString::default();
             // It fails if the subscription has ended already.
@@ -176,6 +167,19 @@ impl Authorizer {
                 clusters,
             });
         }
+    }
+
+    /// Removes and returns the UDP subscriptions that `rules` no longer allow. Those that are no
+    /// longer polled are only removed, because they expire in the registry by themselves.
+    fn take_forbidden_udp(&self, rules: &AccessRules, now: Tick) -> Vec<(SocketAddr, ServiceKey)> {
+        let mut subscriptions = self.udp.lock();
+        subscriptions.retain(|_, (_, polled)| now.since(*polled) <= limits::POLLED_MILLIS);
+
+        let forbidden = subscriptions.extract_if(|(_, service), (session, _)| {
+            !rules.is_valid(session)
+                || !rules.allows(&session.user, OperationId::Subscribe, &service.target())
+        });
+        forbidden.map(|(subscription, _)| subscription).collect()
     }
 
     /// Whether the client must reconnect for the changed permissions of `user` to take effect: it
@@ -188,8 +192,9 @@ impl Authorizer {
         login: &ConnectionLogin,
         user: &Account,
     ) -> bool {
-        // SDKs have a separate connection for configs. They say what they listen to only every few
-        // minutes, or after a reconnect.
+        // Configs that the user may not read were left out when the client began to listen. SDKs
+        // repeat their list only every few minutes, or after a reconnect. They have a separate
+        // connection for configs, so closing it affects no instances.
         if login.listens {
             return true;
         }
@@ -205,7 +210,16 @@ impl Authorizer {
             return true;
         }
 
-        // A permission was withdrawn that the client uses.
+        self.uses_withdrawn_permission(rules, connection, user)
+    }
+
+    /// Whether the connection has a publication or subscription that `rules` do not allow `user`.
+    fn uses_withdrawn_permission(
+        &self,
+        rules: &AccessRules,
+        connection: &Connection,
+        user: &Account,
+    ) -> bool {
         let now = self.runtime.clock().now();
         let Ok(Some((client, _))) = self.runtime.reader().client(now, connection.id()) else {
             return false;

@@ -160,13 +160,7 @@ pub fn verify(keys: &TokenKeys, token: &str, now: Millis) -> Result<(Session, Mi
     // The time is an argument here, and `jsonwebtoken` would read the clock.
     validation.validate_exp = false;
 
-    let current_key = (&keys.current, Millis::MAX);
-    let earlier_keys = keys
-        .previous
-        .iter()
-        .filter(|(_, until)| *until > now)
-        .map(|(key, until)| (key, *until));
-    for (key, key_valid_until) in std::iter::once(current_key).chain(earlier_keys) {
+    for (key, key_valid_until) in valid_keys(keys, now) {
         let secret = DecodingKey::from_secret(key);
         let claims = match jsonwebtoken::decode::<Claims>(token, &secret, &validation) {
             Ok(verified) => verified.claims,
@@ -191,6 +185,18 @@ pub fn verify(keys: &TokenKeys, token: &str, now: Millis) -> Result<(Session, Mi
         return Ok((session, expires.min(key_valid_until)));
     }
     Err(TokenError::Invalid)
+}
+
+/// The keys whose tokens are accepted at `now`, each with the time when that ends. The current key
+/// comes first, and has no end.
+fn valid_keys(keys: &TokenKeys, now: Millis) -> impl Iterator<Item = (&[u8], Millis)> {
+    let current_key = (&*keys.current, Millis::MAX);
+    let earlier_keys = keys
+        .previous
+        .iter()
+        .filter(move |(_, until)| *until > now)
+        .map(|(key, until)| (&**key, *until));
+    std::iter::once(current_key).chain(earlier_keys)
 }
 
 #[cfg(test)]

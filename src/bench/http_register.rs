@@ -35,6 +35,7 @@ pub struct HttpRegisterWorkload {
 /// Measures registrations over HTTP in a closed loop, and then deregisters all instances.
 pub async fn run(session: &BenchSession, args: &HttpRegisterWorkload) -> Result<RunResult> {
     args.load.check()?;
+    // The instances are dealt out in turn: worker `n` has `n`, `n + step`, and so on.
     let step = args.load.connections;
     ensure!(args.services > 0, "--services must be at least 1");
     ensure!(
@@ -45,6 +46,7 @@ pub async fn run(session: &BenchSession, args: &HttpRegisterWorkload) -> Result<
     let names = session.services(args.services);
     let instances = (0..args.instances).map(|number| numbered_instance(&names, number, 0));
     let instances = Arc::new(Vec::from_iter(instances));
+    // `--same` measures registrations that change nothing, so the instances must exist before.
     if args.same {
         args.load.register_all(session, &instances).await?;
     }

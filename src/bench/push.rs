@@ -248,14 +248,7 @@ impl Participants {
         // The clients that only have to stay connected.
         let mut others = Vec::with_capacity(args.subscribers + 1);
         if args.instances > 1 {
-            // The instance that changes has its own connection, so that the change is not part of a
-            // batch.
-            let filler = session.connect().await?;
-            let rest: Vec<ClientInstance> = (1..args.instances)
-                .map(|number| ClientInstance::new(number, 8080, 0))
-                .collect();
-            filler.batch(&service, &rest).await?;
-            others.push(filler);
+            others.push(register_unchanging(session, &service, args.instances).await?);
         }
 
         // Check each node, because the subscribers are spread over them.
@@ -308,7 +301,8 @@ impl Participants {
         let replied = Instant::now();
         let deadline = replied + args.wait;
 
-        // Read the bystander before the pushes are parsed, because parsing would slow it.
+        // With `--filters`, a bystander registers another service while the pushes go out. Take its
+        // slowest call once they have all arrived, but before parsing them slows this process.
         if let Some(bystander) = &self.bystander {
             self.inbox.wait_for(args.subscribers, deadline.into()).await;
             record(&mut times.bystander, bystander.slowest(args.wait).await);
@@ -368,6 +362,21 @@ async fn subscribe_all(
     Ok(subscribed)
 }
 
+/// Registers all `instances` of `service` but the first, and returns the client that holds them.
+/// The first one changes, and has another connection so that its change is not part of a batch.
+async fn register_unchanging(
+    session: &BenchSession,
+    service: &str,
+    instances: usize,
+) -> Result<NacosClient> {
+    let filler = session.connect().await?;
+    let rest: Vec<ClientInstance> = (1..instances)
+        .map(|number| ClientInstance::new(number, 8080, 0))
+        .collect();
+    filler.batch(service, &rest).await?;
+    Ok(filler)
+}
+
 /// Registers an instance of another service again and again. It has its own thread, so that it does
 /// not wait for the subscribers.
 struct Bystander {
@@ -389,6 +398,7 @@ impl Bystander {
             _running: stop.clone().drop_guard(),
         };
 
+        // On the shared runtime, its calls would wait for the subscribers and seem slow.
         let runtime = tokio::runtime::Builder::new_current_thread()
             .enable_all()
             .build()?;

@@ -54,6 +54,7 @@ pub async fn run(session: &BenchSession, args: &RegisterWorkload) -> Result<RunR
         let client = Arc::new(client);
         for slot in 0..in_flight {
             let worker = number * in_flight + slot;
+            // With `--new-services` the name is only a prefix, which no two workers may share.
             let service_number = if args.new_services {
                 worker
             } else {

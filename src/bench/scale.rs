@@ -8,7 +8,7 @@ use std::{path::PathBuf, time::Duration};
 
 use anyhow::{Context, Result, ensure};
 use roster_harness::client::{CallError, ClientInstance, NacosClient, ignore_pushes};
-use roster_process::{ClusterSize, ProcessStats, this_program, written_bytes};
+use roster_process::{ClusterSize, ProcessStats, ResourceUsage, this_program, written_bytes};
 use tokio::time;
 
 use super::{
@@ -117,16 +117,10 @@ async fn measure_node(
 
     // What the changes cost while nothing else happens.
     session.show_phase("changing", 0);
+    // The filled services have lower numbers, so this one has only the changing instance.
     let changed = session.service(args.services);
-    let meter = session.meter()?;
-    let written_before = disk_bytes(session)?;
-    let quiet = async {
-        time::sleep(args.duration).await;
-        Ok(())
-    };
-    while_changing(&publisher, &changed, quiet).await?;
-    let usage = meter.read();
-    let written = disk_bytes(session)? - written_before;
+    let ChangeCost { usage, written } =
+        measure_changes(session, &publisher, &changed, args.duration).await?;
 
     // How long queries wait for the changes, and for the removal of all instances.
     let length = RunLength {
@@ -155,6 +149,33 @@ async fn measure_node(
     run.count_if_known("change_slowest_query_us", slowest_during_changes);
     run.count_if_known("loss_slowest_query_us", slowest_during_loss);
     Ok(run)
+}
+
+/// What a node has used while it handled only one change per second.
+struct ChangeCost {
+    usage: ResourceUsage,
+    /// The bytes written to disk.
+    written: u64,
+}
+
+/// Lets `publisher` change an instance of `service` every second for `duration`.
+async fn measure_changes(
+    session: &BenchSession,
+    publisher: &NacosClient,
+    service: &str,
+    duration: Duration,
+) -> Result<ChangeCost> {
+    let meter = session.meter()?;
+    let written_before = disk_bytes(session)?;
+    let quiet = async {
+        time::sleep(duration).await;
+        Ok(())
+    };
+    while_changing(publisher, service, quiet).await?;
+
+    let usage = meter.read();
+    let written = disk_bytes(session)? - written_before;
+    Ok(ChangeCost { usage, written })
 }
 
 /// Queries for `duration`, and disconnects all `clients` at once soon after the start. Returns the

@@ -158,6 +158,9 @@ impl ServerUrl {
             // Something follows the host, but it is no port.
             None => return None,
         };
+
+        // `Uri` gives the path `/` for both `host` and `host/`. But the first leaves the context
+        // path open, and the second says that it is empty.
         let path = if rest.contains('/') {
             Some(uri.path().trim_end_matches('/').to_owned())
         } else {

@@ -172,7 +172,8 @@ async fn follow(
     revision: &mut String,
 ) -> Result<Infallible, BridgeError> {
     let scope = parse_scope(link)?;
-    if scope.one().is_some() {
+    let is_single_service = scope.one().is_some();
+    if is_single_service {
         // Never resume the watch of a single service. A site that has restarted empty would accept
         // the revision, and say that the service is gone.
         revision.clear();
@@ -188,7 +189,8 @@ async fn follow(
         task.record_contact();
 
         // After any message but a keep-alive, the watch cannot resume from the last revision.
-        if message.event.is_some() {
+        let is_keep_alive = message.event.is_none();
+        if !is_keep_alive {
             revision.clear();
         }
         let update = message
@@ -209,6 +211,7 @@ async fn follow(
             task.confirm_full_copy().await;
             note_if_empty(task, link);
             if needs_refetch(task, link, began) {
+                // The error ends this watch, and without a revision the next one gets everything.
                 revision.clear();
                 return Err(BridgeError::Invalid(
                     "the budget has room again, so the site is copied anew".into(),
@@ -282,7 +285,8 @@ async fn import_part(
 
     // The service can continue in the next message only if this one is full.
     let is_complete = size.instances < limits::WATCHED_INSTANCES;
-    // Bound the buffer, or a site that keeps sending full messages would fill the memory.
+    // Buffer about four times the budget of the link at most, or a site that keeps sending full
+    // messages would fill the memory.
     let is_too_large = parts.cost / 4 > link.budget;
     if is_complete || is_too_large {
         task.import(parts.join()).await;

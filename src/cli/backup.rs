@@ -106,19 +106,8 @@ async fn save_scheduled(
     // Download under a name that does not count towards `keep`.
     let unconfirmed = dir.join(format!("{name}{UNCONFIRMED}"));
     let backup = download_backup(target, &unconfirmed).await?;
-    let expects_encryption = keys.primary_id().is_some();
-    if expects_encryption && snapshot_key(&unconfirmed)?.is_none() {
-        fs::remove_file(&unconfirmed)?;
-        bail!(
-            "the node at {} does not encrypt its backups, so this one is deleted",
-            target.server
-        );
-    }
-
-    // What failed runs have left must not fill the disk.
-    for suffix in [UNCONFIRMED.to_owned(), format!("{UNCONFIRMED}{UNFINISHED}")] {
-        delete(&earlier_backups(dir, &name, &suffix)?)?;
-    }
+    discard_if_unencrypted(&unconfirmed, keys, target)?;
+    delete_leftovers(dir, &name)?;
 
     // Only a good backup gets its final name.
     read_snapshot(&unconfirmed, keys)
@@ -131,16 +120,41 @@ async fn save_scheduled(
     durable::move_to(&unconfirmed, &file)?;
     print(format_args!("{} bytes in {}", backup.bytes, file.display()))?;
 
-    // The new backup takes one of the places.
-    let places_left = keep.get() - 1;
-    let newest_first = earlier_backups(dir, &name, "")?;
-    delete(newest_first.get(places_left..).unwrap_or_default())?;
+    delete_oldest(dir, &name, keep)?;
 
     target
         .call(endpoints::CONFIRM_BACKUP, &NoInput)
         .await
         .context("the backup is good, but the cluster has not recorded its time")?;
     Ok(())
+}
+
+/// Deletes the backup `file` and fails, if it is not encrypted although the operator gave keys.
+fn discard_if_unencrypted(file: &Path, keys: &KeyRing, target: &ApiArgs) -> anyhow::Result<()> {
+    let expects_encryption = keys.primary_id().is_some();
+    if expects_encryption && snapshot_key(file)?.is_none() {
+        fs::remove_file(file)?;
+        bail!(
+            "the node at {} does not encrypt its backups, so this one is deleted",
+            target.server
+        );
+    }
+    Ok(())
+}
+
+/// Deletes what failed runs before the backup `name` have left, so that it cannot fill the disk.
+fn delete_leftovers(dir: &Path, name: &str) -> anyhow::Result<()> {
+    for suffix in [UNCONFIRMED.to_owned(), format!("{UNCONFIRMED}{UNFINISHED}")] {
+        delete(&earlier_backups(dir, name, &suffix)?)?;
+    }
+    Ok(())
+}
+
+/// Deletes the oldest good backups, so that `keep` remain, including the new backup `name`.
+fn delete_oldest(dir: &Path, name: &str, keep: NonZeroUsize) -> anyhow::Result<()> {
+    let earlier_to_keep = keep.get() - 1;
+    let newest_first = earlier_backups(dir, name, "")?;
+    delete(newest_first.get(earlier_to_keep..).unwrap_or_default())
 }
 
 /// Downloads a backup to a new file.

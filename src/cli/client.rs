@@ -212,24 +212,28 @@ pub(super) async fn download(
         ));
     }
 
-    // A large file may take any time, as long as it keeps coming.
+    let length = copy_body(&mut response, &mut out).await?;
+    out.finish().await?;
+    Ok(DownloadedFile {
+        bytes: length,
+        is_current,
+    })
+}
+
+/// Writes the body of `response` to `out`, and returns its length. The timeout is for each chunk,
+/// so a large file may take any time, as long as it keeps coming.
+async fn copy_body(response: &mut reqwest::Response, out: &mut NewFile) -> anyhow::Result<u64> {
     let mut length = 0;
     loop {
         let chunk = tokio::time::timeout(TIMEOUT, response.chunk())
             .await
             .context("the node stopped sending")?;
         let Some(bytes) = chunk.context("the node stopped sending")? else {
-            break;
+            return Ok(length);
         };
         length += bytes.len() as u64;
         out.write(&bytes).await?;
     }
-
-    out.finish().await?;
-    Ok(DownloadedFile {
-        bytes: length,
-        is_current,
-    })
 }
 
 /// Calls the health probe `liveness` or `readiness` of a node, and returns whether it passes. An

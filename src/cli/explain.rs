@@ -105,9 +105,10 @@ fn describe(story: &ExplainResponse, subject: &ExplainSubject<'_>) -> String {
         .map(|sentence| printable(sentence))
         .collect();
 
+    let is_about_everything = subject.service.is_none() && subject.host.is_empty();
     if !story.events.is_empty() {
         lines.push("\nWhat happened (times are UTC):".into());
-    } else if subject.service.is_none() && subject.host.is_empty() {
+    } else if is_about_everything {
         lines.push("Nothing happened.".into());
     }
     if story.cut {

@@ -202,6 +202,7 @@ fn format_hosts(hosts: &[&ListedHost]) -> String {
             .iter()
             .map(|(key, value)| format!("{key}={value}"))
             .collect();
+        // The debug format keeps the decimal point: `1.0` instead of `1`.
         let weight = format!("{:?}", host.weight);
 
         let mut cells = row(&[

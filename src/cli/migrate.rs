@@ -227,16 +227,9 @@ async fn wait_for_first_copy(target: &ApiArgs) -> anyhow::Result<()> {
             .await?
             .context("somebody has ended it")?;
 
+        // The bridge begins to follow changes when it has read everything once.
         if status.state == OriginState::Following {
-            if status.failing > 0 {
-                let copies = format_counted_list(
-                    "copies that fail",
-                    Some(status.failing),
-                    &status.differences,
-                );
-                bail!("{copies}");
-            }
-            return Ok(());
+            return check_no_copy_fails(&status);
         }
 
         match &status.error {
@@ -257,4 +250,17 @@ async fn wait_for_first_copy(target: &ApiArgs) -> anyhow::Result<()> {
             last_printed = Instant::now();
         }
     }
+}
+
+/// Fails with the list of differences if the bridge cannot copy some items.
+fn check_no_copy_fails(status: &OriginStatus) -> anyhow::Result<()> {
+    if status.failing > 0 {
+        let copies = format_counted_list(
+            "copies that fail",
+            Some(status.failing),
+            &status.differences,
+        );
+        bail!("{copies}");
+    }
+    Ok(())
 }

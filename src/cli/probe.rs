@@ -100,6 +100,7 @@ impl CheckArgs {
         let headers = if self.header.is_empty() {
             None
         } else {
+            // The API takes all headers as one text, with `|` between them.
             Some(self.header.join("|").into())
         };
         let password = match std::env::var("ROSTER_CHECK_PASSWORD") {
@@ -160,6 +161,7 @@ async fn show(args: &CheckArgs) -> anyhow::Result<ExitCode> {
         .call(endpoints::GET_HEALTH_CHECK, &params)
         .await?;
 
+    // The detour through JSON turns the fields into a map with the names of the API.
     let mut settings: Map<String, Value> =
         serde_json::from_value(serde_json::to_value(&check.checker)?)?;
     if let Some(port) = check.port {

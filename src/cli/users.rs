@@ -259,6 +259,7 @@ async fn delete_user(name: &str, target: &ApiArgs) -> anyhow::Result<ExitCode> {
 /// stays in place.
 async fn reset_admin(name: &str, data: &Path, source: &PasswordSource) -> anyhow::Result<ExitCode> {
     const TIMEOUT: Duration = Duration::from_secs(20);
+    // In `ROSTER_LOGIN`, a colon separates the name from the password.
     anyhow::ensure!(
         (1..=limits::ACCOUNT_NAME).contains(&name.trim().len()) && !name.contains(':'),
         "`{name}` cannot be the name of a user"

@@ -50,6 +50,7 @@ fn bootstrap(place: &ServiceGroup, server: &NodeAddress) -> anyhow::Result<Value
         _ => json!({"type": "insecure"}),
     };
 
+    // The gRPC client replaces `%s` with the service in its target, such as `xds:///orders`.
     let name_template = format!("{}~{}~%s", place.namespace, place.group);
     Ok(json!({
         "xds_servers": [{"server_uri": server_uri, "channel_creds": [credentials]}],

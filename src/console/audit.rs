@@ -39,6 +39,7 @@ pub(super) async fn show(visit: &Visit) -> PageResult {
     };
     let report = visit.ask(GET_AUDIT_TRAIL, &params).await?;
 
+    // The choices for `within`: a label, and the period in milliseconds.
     let periods = [
         (visit.t("any-time"), ""),
         (visit.t("last-hour"), "3600000"),

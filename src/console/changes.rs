@@ -91,6 +91,7 @@ struct ChangesPage<'a> {
 
 /// Reads the instances that the URL names, with the totals of their whole service.
 async fn read_chosen(visit: &Visit, service: &ServiceName) -> Result<InstancePage, PageError> {
+    // A key is the address and the cluster, such as `10.0.0.1:8080/DEFAULT`.
     let keys: Vec<&str> = visit.all("instance").take(MAX_INSTANCES).collect();
     let mut addresses = Vec::new();
     for key in &keys {

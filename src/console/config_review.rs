@@ -62,6 +62,20 @@ struct ReviewDialog<'a> {
     reached: usize,
 }
 
+impl ReviewDialog<'_> {
+    /// Makes this the review of the gray release `gray`. The form then expects the MD5 of the
+    /// running release of that name, or that there is none.
+    async fn switch_to_gray(&mut self, visit: &Visit, gray: &str) -> Result<(), PageError> {
+        self.frame.title = visit.t("start-gray").into_owned();
+        self.replaced_gray = running_gray(visit, self.config, gray).await?;
+        self.md5 = match &self.replaced_gray {
+            Some((running, _)) => running.md5.clone(),
+            None => CompactString::default(),
+        };
+        Ok(())
+    }
+}
+
 /// How many listeners a new content for `audience` would reach. The clients of a gray release keep
 /// their content when the config itself changes.
 fn count_reached(list: &ConfigListenerList, audience: &Audience) -> usize {
@@ -159,12 +173,7 @@ pub(super) async fn review_draft(visit: &Visit) -> PageResult {
     // A gray release replaces the running one of its name, and not the config itself.
     let gray = audience.gray_name();
     if !gray.is_empty() {
-        dialog.frame.title = visit.t("start-gray").into_owned();
-        dialog.replaced_gray = running_gray(visit, &config, &gray).await?;
-        dialog.md5 = match &dialog.replaced_gray {
-            Some((running, _)) => running.md5.clone(),
-            None => CompactString::default(),
-        };
+        dialog.switch_to_gray(visit, &gray).await?;
     }
     Ok(dialog.render()?)
 }

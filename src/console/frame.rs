@@ -119,7 +119,7 @@ impl Visit {
     /// Builds the data for the layout around a page: title, user, switches, and links to the
     /// sections that the visitor may see, with `section` as the current one.
     pub(super) fn frame(&self, section: Section, title: impl Into<String>) -> Frame<'_> {
-        // All links keep a namespace that the URL names.
+        // All links keep a namespace that the URL names. `*`, a search in all of them, names none.
         let named = match self.param("namespace") {
             "*" => "",
             namespace => namespace,

@@ -59,6 +59,8 @@ impl UndoTracker {
     fn step_back(&mut self, event: &RecordedEvent) -> Option<ReplacedValues> {
         self.note_lifecycle(&event.event);
 
+        // `before` has the old values of what the event changed. An undo must leave out those that
+        // a newer event has changed again.
         let before = event.before.as_ref()?;
         let mut undo = before.clone();
         if self.weight_superseded {
@@ -137,14 +139,12 @@ impl EventTable {
         let mut rows = Vec::new();
         for event in events {
             let service = event_service(&event);
-            let mut undo = None;
-            if let Some(service) = &service {
+            let undo = service.as_ref().and_then(|service| {
                 let instance = (service.clone(), event.ip.clone(), event.port);
-                let values = trackers.entry(instance).or_default().step_back(&event);
-                if values.is_some() && visit.may_change(service) {
-                    undo = values;
-                }
-            }
+                let tracker = trackers.entry(instance).or_default();
+                let restorable = tracker.step_back(&event)?;
+                visit.may_change(service).then_some(restorable)
+            });
             rows.push(EventRow {
                 event,
                 service,
@@ -229,14 +229,7 @@ pub(super) async fn show(visit: &Visit) -> PageResult {
     let newest_first = history.events.drain(..).rev().collect();
     let events = EventTable::new(visit, newest_first, history.now);
 
-    // The title is the most specific thing that the URL names.
-    let title = match port.parse() {
-        Ok(port) => links::address(ip, port),
-        Err(_) if !ip.is_empty() => ip.to_owned(),
-        Err(_) if !service.name.is_empty() => service.name.to_string(),
-        Err(_) => visit.t("history").into_owned(),
-    };
-
+    let title = page_title(visit, &service, ip, port);
     let page = HistoryPage {
         frame: visit.frame(Section::Services, title),
         service,
@@ -246,6 +239,19 @@ pub(super) async fn show(visit: &Visit) -> PageResult {
         clients: clients?,
     };
     Ok(page.render()?)
+}
+
+/// The most specific thing that the URL names: an instance, a host, or a service.
+fn page_title(visit: &Visit, service: &ServiceName, ip: &str, port: &str) -> String {
+    if let Ok(port) = port.parse() {
+        links::address(ip, port)
+    } else if !ip.is_empty() {
+        ip.to_owned()
+    } else if !service.name.is_empty() {
+        service.name.to_string()
+    } else {
+        visit.t("history").into_owned()
+    }
 }
 
 /// Finds the subscribers at `ip`. `None` unless the page is about that address in all services.

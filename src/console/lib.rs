@@ -207,6 +207,7 @@ pub fn router(mut router: Router, authorizer: Arc<Authorizer>, settings: &HttpSe
         router = overview.mount(router, Get, &format!("{prefix}/"));
         router = overview.mount(router, Get, &format!("{prefix}/index.html"));
     }
+    // Without the final slash, the context path and `/console` redirect to the path with it.
     for path in [settings.context.prefix(), "/console"] {
         if !path.is_empty() {
             router = redirect_to(format!("{path}/")).mount(router, Get, path);

@@ -180,6 +180,7 @@ fn decode_attempt(headers: &HeaderMap) -> Option<(SignInAttempt, String)> {
 /// cookie, and redirects to the wanted page. Shows the login form with the error if that fails.
 pub(super) async fn finish_sign_in(console: Arc<Console>, request: Request<Body>) -> Response {
     let (head, _) = request.into_parts();
+    // A cookie has kept the attempt and the wanted page while the browser was at the provider.
     let (attempt, to) = match decode_attempt(&head.headers) {
         Some((attempt, to)) => (Some(attempt), to),
         None => (None, ROOT.to_owned()),
@@ -187,6 +188,7 @@ pub(super) async fn finish_sign_in(console: Arc<Console>, request: Request<Body>
 
     let authorizer = &console.authorizer;
     let address = ClientAddress::of(&head.extensions);
+    // The visitor has no token yet, so the sender is known only by address and agent.
     let sender = authorizer
         .authenticate_token(Credentials::None, address)
         .with_agent(agent(&head.headers));
@@ -306,15 +308,7 @@ pub(super) async fn log_out(console: Arc<Console>, request: Request<Body>) -> Re
         return StatusCode::FORBIDDEN.into_response();
     }
 
-    let mut request =
-        http_request(endpoints::LOGOUT.request(&NoInput)).expect("a request without a query");
-    request
-        .extensions_mut()
-        .insert(ClientAddress(ClientAddress::of(&head.extensions)));
-    let token = session_token(headers).unwrap_or_default();
-    let token = token.parse().expect("the token comes from a header");
-    request.headers_mut().insert("accesstoken", token);
-    let (status, _) = console.call(request).await;
+    let status = revoke_token(&console, &head).await;
 
     let expired = private_cookie(SESSION_COOKIE, "", 0, came_over_tls(headers));
     let cookie = [(header::SET_COOKIE, expired)];
@@ -324,6 +318,21 @@ pub(super) async fn log_out(console: Arc<Console>, request: Request<Body>) -> Re
         return (cookie, page.fail(status, &error)).into_response();
     }
     (cookie, Redirect::to("/console/login")).into_response()
+}
+
+/// Logs out at the API with the token in the `browser`'s session cookie, and returns the status.
+async fn revoke_token(console: &Console, browser: &Parts) -> StatusCode {
+    let mut request =
+        http_request(endpoints::LOGOUT.request(&NoInput)).expect("a request without a query");
+    request
+        .extensions_mut()
+        .insert(ClientAddress(ClientAddress::of(&browser.extensions)));
+    let token = session_token(&browser.headers).unwrap_or_default();
+    let token = token.parse().expect("the token comes from a header");
+    request.headers_mut().insert("accesstoken", token);
+
+    let (status, _) = console.call(request).await;
+    status
 }
 
 /// Whether `Origin` or `Referer` shows that the page of a form was loaded over TLS, which also

@@ -47,32 +47,53 @@ fn hears(receiver: &NodeRow, sender: &NodeRow) -> bool {
     })
 }
 
+/// The curve on which the nodes stand. Its radii are in pixels.
+#[derive(Default)]
+struct Ellipse {
+    radius_x: f64,
+    radius_y: f64,
+    /// Where the first node stands, in radians clockwise from the top.
+    first_angle: f64,
+}
+
+impl Ellipse {
+    /// A point for one node, and a horizontal line from left to right for two. For more, the
+    /// ellipse grows with their number, so that neighbours do not overlap.
+    fn for_nodes(count: usize) -> Self {
+        match count {
+            0 | 1 => Self::default(),
+            2 => Self {
+                radius_x: 220.0,
+                radius_y: 0.0,
+                first_angle: -PI / 2.0,
+            },
+            _ => Self {
+                radius_x: (50.0 * count as f64).clamp(220.0, 380.0),
+                radius_y: (22.0 * count as f64).max(110.0),
+                first_angle: 0.0,
+            },
+        }
+    }
+}
+
 /// Spreads the nodes evenly over an ellipse, clockwise from its top. Two nodes stand side by side.
 fn place_nodes(rows: &[NodeRow]) -> Vec<PlacedNode<'_>> {
-    // The ellipse grows with the cluster, so that neighbours do not overlap.
-    let count = rows.len() as f64;
-    let radius_y = if rows.len() > 2 {
-        (22.0 * count).max(110.0)
-    } else {
-        0.0
-    };
-    let radius_x = if rows.len() > 1 {
-        (50.0 * count).clamp(220.0, 380.0)
-    } else {
-        0.0
-    };
-    // Angles run clockwise from the top. Two nodes stand side by side, the first on the left.
-    let first_angle = if rows.len() == 2 { -PI / 2.0 } else { 0.0 };
+    let ellipse = Ellipse::for_nodes(rows.len());
 
     let mut nodes = Vec::new();
     for (index, node) in rows.iter().enumerate() {
-        let angle = first_angle + TAU * index as f64 / count;
-        let (sin, cos) = angle.sin_cos();
+        let angle = ellipse.first_angle + TAU * index as f64 / rows.len() as f64;
+        // The direction from the center to the node. In SVG, `y` grows downwards from the top.
+        let (rightward, upward) = angle.sin_cos();
+        let right_of_center = ellipse.radius_x * rightward;
+        let below_top = ellipse.radius_y * (1.0 - upward);
+
+        let is_in_upper_half = ellipse.radius_y > 0.0 && upward > 0.0;
         nodes.push(PlacedNode {
             node,
-            x: WIDTH / 2 + (radius_x * sin) as i32,
-            y: MARGIN + (radius_y * (1.0 - cos)) as i32,
-            is_label_above: radius_y > 0.0 && cos > 0.0,
+            x: WIDTH / 2 + right_of_center as i32,
+            y: MARGIN + below_top as i32,
+            is_label_above: is_in_upper_half,
         });
     }
     nodes

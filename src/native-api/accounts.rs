@@ -268,7 +268,8 @@ pub(crate) async fn grant(context: &Context, request: GrantRequest) -> ApiResult
         changes.push(AccessOperation::AddRole(member));
     }
 
-    // The new permission comes first, so that the role is never without one.
+    // The new permission replaces those of the role for the same resource. It is added before they
+    // are removed, so that the role is never without one.
     changes.push(AccessOperation::AddPermission(permission.clone()));
     for old in rules.permissions() {
         let has_same_scope = old.role == permission.role && old.resource == permission.resource;

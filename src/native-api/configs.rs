@@ -301,7 +301,8 @@ pub(crate) async fn restore(
         )));
     }
 
-    // A missing application or tags would keep their current values, so make them empty.
+    // Publishing keeps the current application and tags where they are `None`. If the old revision
+    // had none, empty values are needed to clear them.
     former.attributes.app.get_or_insert_default();
     former.attributes.tags.get_or_insert_default();
     former.changed = changed_by(context, request.message);

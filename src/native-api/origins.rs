@@ -21,6 +21,8 @@ use crate::authorize_service;
 
 /// The longest `user:password` for an origin.
 const MAX_LOGIN_BYTES: usize = 1_024;
+/// The longest text of CA certificates for an origin.
+const MAX_CA_BYTES: usize = 64 << 10;
 /// The longest text of a site policy.
 const MAX_POLICY_BYTES: usize = 16;
 
@@ -70,19 +72,10 @@ fn parse_remote(request: &RemoteServers) -> ApiResult<Remote> {
         .collect();
     require(urls.len() <= 32, "name 32 addresses at most")?;
 
-    let login = match request.login.split_once(':') {
-        Some((user, password)) if request.login.len() <= MAX_LOGIN_BYTES => {
-            Some((user.to_owned(), password.to_owned()))
-        }
-        _ => None,
-    };
-    require(
-        request.login.is_empty() || login.is_some(),
-        "the login must be user:password",
-    )?;
+    let login = parse_login(&request.login)?;
 
     require(
-        request.ca.len() <= 64 << 10 && !request.ca.contains("PRIVATE KEY"),
+        request.ca.len() <= MAX_CA_BYTES && !request.ca.contains("PRIVATE KEY"),
         "the CA must be 64 KiB of certificates at most",
     )?;
     let ca = if request.ca.is_empty() {
@@ -92,6 +85,19 @@ fn parse_remote(request: &RemoteServers) -> ApiResult<Remote> {
     };
 
     Ok(Remote { urls, login, ca })
+}
+
+/// Splits `user:password`. An empty text means that the other registry needs no login.
+fn parse_login(login: &str) -> ApiResult<Option<(String, String)>> {
+    if login.is_empty() {
+        return Ok(None);
+    }
+    match login.split_once(':') {
+        Some((user, password)) if login.len() <= MAX_LOGIN_BYTES => {
+            Ok(Some((user.to_owned(), password.to_owned())))
+        }
+        _ => Err(bad_request("the login must be user:password")),
+    }
 }
 
 /// Validates the parameter `holdMillis`, and fills in its default.

@@ -149,7 +149,8 @@ fn build_amendment(
         return Ok(amendment);
     }
 
-    // An undo that returns to a published value needs no override for it.
+    // An undo sends the values from before the change. If such a value is what the application
+    // has published, `amended` removes the override instead of setting it to that value.
     let published = published_instance(view, target);
     let mut restored_weight = None;
     let mut restored_enabled = None;
@@ -157,7 +158,7 @@ fn build_amendment(
         && let Some(published) = published
     {
         restored_weight = Some(published.weight);
-        // Only an explicit value ends a drain.
+        // Removing the override would not end a drain, so a drained instance gets `enabled` set.
         if view.drained(target).is_none() {
             restored_enabled = Some(published.enabled);
         }

@@ -40,6 +40,7 @@ pub(crate) async fn show(
         _ => return Err(ApiError::not_found(ErrorCode::ServiceNotFound).with("service", service)),
     };
 
+    // Roster's API shows a checker with the same JSON members as the Nacos API.
     let nacos_form = CheckerJson::new(&settings.checker, settings.pace)
         .with_secrets(context.principal.is_admin());
     let mut checker: HealthCheckSettings = transcode(&nacos_form);
@@ -94,7 +95,8 @@ fn parse_checker(settings: &HealthCheckSettings) -> ApiResult<(HealthChecker, Pr
     let json = Value::from(sent_members.clone()).to_string();
     let (checker, pace) = decode_checker(&json).map_err(bad_request)?;
 
-    // A member that is lost on the way back to JSON belongs to another type of checker.
+    // The decoder ignores the members of other types, such as `path` in a TCP check. To find them,
+    // encode the checker again and see which members are missing.
     let used_members: Map<String, Value> = transcode(&CheckerJson::new(&checker, pace));
     if let Some(name) = sent_members
         .keys()

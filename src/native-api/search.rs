@@ -32,11 +32,7 @@ pub(crate) async fn search(
     let search = context
         .api
         .with_index(&context.principal, has_words, move |index, _| {
-            for namespace in index.namespaces() {
-                if !principal.may_read_some(ResourceKind::Services, Some(namespace)) {
-                    query.skipped.insert(namespace.clone());
-                }
-            }
+            skip_unreadable_namespaces(&mut query, index, &principal);
             let page = index.find(&query, |service| principal.may_read(service))?;
             let totals = visible_totals(index, &principal, query.namespace.as_deref());
             Ok((page, totals))
@@ -50,6 +46,16 @@ pub(crate) async fn search(
         next: page.next,
         totals,
     })
+}
+
+/// Excludes the namespaces in which the user may read no service at all, so that the search need
+/// not check their services one by one.
+fn skip_unreadable_namespaces(query: &mut SearchQuery, index: &SearchIndex, principal: &Principal) {
+    for namespace in index.namespaces() {
+        if !principal.may_read_some(ResourceKind::Services, Some(namespace)) {
+            query.skipped.insert(namespace.clone());
+        }
+    }
 }
 
 /// Validates the parameters of a search, and fills in the defaults.

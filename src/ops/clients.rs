@@ -67,7 +67,8 @@ impl ClientQuery {
         views: &Views,
         rules: &AccessRules,
     ) -> Option<ClientMatch> {
-        // Some clients name their application only when they subscribe.
+        // A client that has named its application can be ruled out at once. Others name it only
+        // when they subscribe, so each subscription is matched below.
         let has_app = !client.attributes().app.is_empty();
         if has_app && !self.matches(client, client.attributes()) {
             return None;

@@ -302,6 +302,8 @@ impl Ops {
         let began = Instant::now();
         let mut after = before.clone();
         let mut progress = RebalanceProgress::default();
+        // Begin a round only if there is time for it and as much to spare, so that the report
+        // arrives before the operation times out.
         while began.elapsed() + 2 * ROUND < OPERATION_TIMEOUT {
             let is_moving = self
                 .move_surplus(&after, RebalancePolicy::MANUAL, &mut progress)

@@ -136,13 +136,17 @@ impl Ops {
         }
         let mut report = self.wait_for_all(propose, &mut drains, deadline).await?;
 
-        // A registration during the grace period begins a new drain, which needs its own grace
-        // period.
-        let mut drains_before_grace = Vec::new();
-        while report.drained && drains != drains_before_grace {
-            drains_before_grace.clone_from(&drains);
+        // Give calls that are under way their grace period. Without instances there are none.
+        while report.drained && !drains.is_empty() {
+            let drains_before_grace = drains.clone();
             tokio::time::sleep(grace).await;
             report = self.wait_for_all(propose, &mut drains, deadline).await?;
+
+            // An instance that has registered again meanwhile got a new drain from `wait_for_all`,
+            // which needs its own grace period.
+            if drains == drains_before_grace {
+                break;
+            }
         }
 
         Ok(DrainReport {
@@ -190,7 +194,7 @@ impl Ops {
 
         // Keep only the newest registration of each address, which is sorted first.
         addresses.sort_unstable_by(|a, b| b.cmp(a));
-        addresses.dedup_by(|a, b| a.0 == b.0);
+        addresses.dedup_by(|(address, _), (kept_address, _)| address == kept_address);
         Ok(addresses)
     }
 
@@ -390,6 +394,8 @@ impl Ops {
             return Ok(DrainAnswer::default());
         }
 
+        // Readers over HTTP and DNS acknowledge nothing. So `readers` is no count, but the time in
+        // milliseconds for which they may still use an old list.
         let now = self.connections.runtime().clock().tick();
         let mut progress = DrainAnswer {
             known: true,

@@ -197,6 +197,7 @@ impl Ops {
         let mut is_cut = false;
         let mut sources = Vec::new();
         for (address, (node, recorded)) in responses {
+            // The timeline is complete only from the time at which all nodes have events.
             begins = begins.max(recorded.begins);
             is_cut |= recorded.is_cut;
             sources.push(NodeEvents {
@@ -279,6 +280,8 @@ impl Ops {
         // Fail while this node does not have all data.
         self.unfiltered_views()?;
 
+        // Without a service the question is about an IP. The search index has a term `ip:port`
+        // for each instance, and the colon keeps `10.0.0.1` from matching `10.0.0.10`.
         let services = if let Some(service) = &filter.service {
             vec![Arc::new(service.clone())]
         } else {
@@ -350,8 +353,9 @@ fn instance_state(
         service: service.clone(),
     };
 
-    // The site that callers get instead of this instance.
-    let standby_site = if instance.enabled && !view.serves(&instance) {
+    // Callers that do not get an enabled instance may have failed over to a standby site.
+    let is_passed_over = instance.enabled && !view.serves(&instance);
+    let standby_site = if is_passed_over {
         view.standby_site()
     } else {
         None

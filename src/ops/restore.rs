@@ -89,9 +89,12 @@ impl Ops {
             return Ok(result);
         }
 
+        // The history of a config names who restored it, not the author in the backup.
         if let CommittedValue::Config(config) = &mut value {
             config.changed = sender.by.clone();
         }
+
+        // The proposal depends on whether it creates the value or updates it.
         let exists = match &value {
             // A service exists without settings too, and its settings may outlast it.
             CommittedValue::Service { service, .. } => self

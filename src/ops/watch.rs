@@ -246,7 +246,9 @@ impl Watches {
 
         let rules = self.authorizer.rules();
         let views = runtime.reader().views();
-        // `start` says what the client has. It gets `reset_reason` with its first reset, if any.
+        // `start` says what the client has. A reset tells it to drop that, and gives a reason. A
+        // client that has nothing always gets one. The others get one if they fall behind,
+        // or if their revision is not known any more.
         let (watcher, reset_reason) = match start {
             WatchStart::Nothing => (Watcher::new(scope), "the watch begins"),
             WatchStart::Everything => (Watcher::from_now(scope, views), TOO_SLOW),
@@ -319,6 +321,7 @@ impl Watch {
                 }
             }
 
+            // More is to be read. The pause lets changes in quick succession form one batch.
             sleep_until(self.quiet_until).await;
             self.buffer_changes();
         }
@@ -385,6 +388,7 @@ impl Watch {
     /// `None` if none is left.
     fn next_buffered(&mut self) -> Option<WatchMessage> {
         loop {
+            // A large service takes several messages. Finish it before the next event.
             if let Some(update) = self.sending.as_mut().and_then(ServiceInTransit::next) {
                 return Some(WatchMessage::Service(update));
             }

@@ -80,8 +80,8 @@ impl Encoder {
     /// Waits until [`Self::results`] has something, for ever if no task is pending. When a large
     /// task ends, starts the next; if it has panicked, aborts the process. Cancel safe.
     pub(super) async fn finished(&mut self) {
-        // Collect a finished large task even if small results are ready. A steady flow of them
-        // would starve it otherwise.
+        // Small tasks have their results at once, so there may be no need to wait. But collect
+        // a finished large task first, or a steady flow of small ones would starve it.
         let is_large_task_done = self.running.as_ref().is_some_and(JoinHandle::is_finished);
         if !self.results.is_empty() && !is_large_task_done {
             return;

@@ -177,9 +177,7 @@ impl PublicationsFile {
     ) -> Result<(), PublicationsFileError> {
         // The journal is put back only after a success, so a failure leads to a rewrite.
         let mut open = self.journal.lock();
-        let appendable = open
-            .take()
-            .filter(|journal| journal.bytes <= 2 * journal.live_bytes + TOLERATED_OUTDATED_BYTES);
+        let appendable = open.take().filter(|journal| !journal.is_mostly_outdated());
 
         let needs_all = appendable.is_none();
         let Some(first) = read(needs_all) else {
@@ -223,6 +221,12 @@ impl PublicationsFile {
 }
 
 impl JournalFile {
+    /// Whether the outdated bytes exceed the live ones by so much that a rewrite pays off.
+    fn is_mostly_outdated(&self) -> bool {
+        let outdated_bytes = self.bytes.saturating_sub(self.live_bytes);
+        outdated_bytes > self.live_bytes + TOLERATED_OUTDATED_BYTES
+    }
+
     /// Appends one record for each batch, and syncs the file.
     fn write(&mut self, mut batches: impl Iterator<Item = JournalBatch>) -> io::Result<()> {
         batches.try_for_each(|batch| self.append(&batch))?;
@@ -236,23 +240,7 @@ impl JournalFile {
         begin_states(batch.at, &mut record);
 
         for (number, state) in &batch.entries {
-            let number = *number as usize;
-            if self.lengths.len() <= number {
-                self.lengths.resize(number + 1, 0);
-            }
-            let old_length = std::mem::take(&mut self.lengths[number]);
-            // A publication that is not in the file needs no removal.
-            if state.is_none() && old_length == 0 {
-                continue;
-            }
-
-            let start = record.len();
-            append_state(number as u32, state.as_ref(), &mut record);
-            if state.is_some() {
-                self.lengths[number] = (record.len() - start) as u32;
-            }
-            self.live_bytes =
-                self.live_bytes - u64::from(old_length) + u64::from(self.lengths[number]);
+            self.add_entry(*number, state.as_ref(), &mut record);
         }
 
         // Now the header can be filled in.
@@ -263,6 +251,30 @@ impl JournalFile {
 
         self.bytes += record.len() as u64;
         self.file.write_all(&record)
+    }
+
+    /// Adds the new `state` of the publication `number` to `record`, or its removal for `None`.
+    /// Only the newest state of a publication counts as live bytes, and a removal never does.
+    fn add_entry(&mut self, number: u32, state: Option<&PublicationState>, record: &mut Vec<u8>) {
+        let index = number as usize;
+        if self.lengths.len() <= index {
+            self.lengths.resize(index + 1, 0);
+        }
+
+        let old_length = std::mem::take(&mut self.lengths[index]);
+        self.live_bytes -= u64::from(old_length);
+        // A publication that is not in the file needs no removal.
+        if state.is_none() && old_length == 0 {
+            return;
+        }
+
+        let start = record.len();
+        append_state(number, state, record);
+        if state.is_some() {
+            let length = (record.len() - start) as u32;
+            self.lengths[index] = length;
+            self.live_bytes += u64::from(length);
+        }
     }
 }
 

@@ -121,6 +121,7 @@ pub(super) fn raft_bootstrap(
         seeds.extend(cluster.join.iter().map(HostPort::to_compact_string));
     }
 
+    // After a rollback the group exists already, so this node must not found another one.
     if let Some(former_members) = prepare_rejoin(data)? {
         is_initial_member = false;
         seeds.extend(former_members);

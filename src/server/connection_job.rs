@@ -143,8 +143,8 @@ impl<F: Future> Job for ConnectionJob<'_, F> {
             self.connection.load().end_backlog();
         }
 
-        // After an error hyper does not shut the stream down. Its last message is sent if the
-        // socket takes it now.
+        // Send what hyper has written, even if it has just ended: after an error it does not shut
+        // the stream down, so this is the only chance for its last message.
         let has_failed = matches!(self.stream.poll_send(context), Poll::Ready(Err(_)));
         if served.is_ready() || has_failed {
             Poll::Ready(())

@@ -128,6 +128,16 @@ fn choose<'a>(
         return entry.ok_or_else(|| OwnEntryError::NotAPeer(own.clone()));
     }
 
+    find_by_address(cluster, listening, resolver)
+}
+
+/// Finds the only entry in `peers` that resolves to the address on which this node listens.
+fn find_by_address<'a>(
+    cluster: &'a ClusterSettings,
+    listening: SocketAddr,
+    resolver: &HostResolver<'_>,
+) -> Result<&'a HostPort, OwnEntryError> {
+    let host = listening.ip();
     let mut candidates = Vec::new();
     let mut unresolved = Vec::new();
     for peer in &cluster.peers {

@@ -211,15 +211,16 @@ impl App {
                     if closing {
                         return;
                     }
-                    if !connection.is_plain_http() {
+                    if connection.is_plain_http() {
+                        let Some(next_check) = self.next_idle_check(&shared) else {
+                            return;
+                        };
+                        deadline = Some(next_check);
+                    } else {
+                        // A gRPC connection has no further deadline here until it is closed.
                         self.close_unless_set_up(connection);
                         deadline = None;
-                        continue;
                     }
-                    let Some(next_check) = self.next_idle_check(&shared) else {
-                        return;
-                    };
-                    deadline = Some(next_check);
                 }
             }
         }

@@ -48,7 +48,7 @@ use crate::{
     cluster::check_addresses,
     dns::RawDnsSettings,
     duration_setting::{DurationSetting, POSITIVE, SHORT, SHORT_POSITIVE},
-    sources::SettingSources,
+    sources::{SettingSources, refuse_if},
     tls::RawTlsFiles,
 };
 
@@ -407,19 +407,6 @@ fn limit(value: usize) -> Option<usize> {
     (value > 0).then_some(value)
 }
 
-/// Fails with the name of the setting and its problem if `wrong` is true.
-fn refuse_if(
-    wrong: bool,
-    setting: &'static str,
-    problem: &str,
-) -> Result<(), (&'static str, String)> {
-    if wrong {
-        Err((setting, problem.to_owned()))
-    } else {
-        Ok(())
-    }
-}
-
 impl CompleteSettings {
     /// Checks all settings, and builds their final form. An error names the first wrong setting and
     /// its problem.
@@ -468,9 +455,9 @@ impl CompleteSettings {
 
         let leases = self.leases();
         // Each SDK has its own leases. Capping changes them only if one of them is too long.
-        let capped = leases.reconnect.at_most(&leases.node);
+        let exceeds_node_lease = leases.reconnect.at_most(&leases.node) != leases.reconnect;
         refuse_if(
-            capped != leases.reconnect,
+            exceeds_node_lease,
             "reconnect_lease",
             "must not be longer than node_lease of the same SDK",
         )?;

@@ -31,6 +31,19 @@ pub struct SettingsError {
     problem: String,
 }
 
+/// Fails with the name of the setting and its problem if `wrong` is true.
+pub(crate) fn refuse_if(
+    wrong: bool,
+    setting: &'static str,
+    problem: &str,
+) -> Result<(), (&'static str, String)> {
+    if wrong {
+        Err((setting, problem.to_owned()))
+    } else {
+        Ok(())
+    }
+}
+
 /// The settings from the file and the environment, by name: the value, and its origin for error
 /// messages. [`SettingSources::read`] takes the value out.
 #[derive(Default)]
@@ -48,35 +61,44 @@ impl GivenValue {
     /// Converts the value to the type of its setting. The text of an environment variable is tried
     /// as TOML first, and then as a plain string.
     fn parse<T: DeserializeOwned>(self) -> Result<T, toml::de::Error> {
-        let text = match self {
-            Self::Typed(value) => return T::deserialize(value),
-            Self::Text(text) => text,
-        };
-
-        // Rust reads integers first, because TOML refuses those with leading zeros.
-        let as_toml = match text.parse::<i64>() {
-            Ok(integer) => Ok(Value::Integer(integer)),
-            Err(_) => text.parse::<Value>(),
-        };
-
-        // Numbers, `true`, `false`, and values in quotes or brackets are TOML, if the setting has
-        // such a type.
-        let typed = match as_toml {
-            Ok(quoted @ Value::String(_)) => return T::deserialize(quoted),
-            Ok(Value::Datetime(_)) | Err(_) => return T::deserialize(Value::String(text)),
-            Ok(typed) => typed,
-        };
-        let typed_error = match T::deserialize(typed) {
-            Ok(value) => return Ok(value),
-            Err(error) => error,
-        };
-
-        // The setting may be a string that only looks like TOML, such as a password of digits.
-        match T::deserialize(Value::String(text)) {
-            // The error that matters is the one about the value, not the one about its type.
-            Err(error) if error.message().starts_with("invalid type") => Err(typed_error),
-            result => result,
+        match self {
+            Self::Typed(value) => T::deserialize(value),
+            Self::Text(text) => parse_variable(text),
         }
+    }
+}
+
+/// Converts the text of an environment variable to the type of its setting.
+fn parse_variable<T: DeserializeOwned>(text: String) -> Result<T, toml::de::Error> {
+    // Rust reads integers first, because TOML refuses those with leading zeros.
+    let as_toml = match text.parse::<i64>() {
+        Ok(integer) => Ok(Value::Integer(integer)),
+        Err(_) => text.parse::<Value>(),
+    };
+
+    match as_toml {
+        Ok(quoted @ Value::String(_)) => T::deserialize(quoted),
+        // No setting is a date, so what looks like one is plain text too.
+        Ok(Value::Datetime(_)) | Err(_) => T::deserialize(Value::String(text)),
+        Ok(typed) => parse_typed_or_text(typed, text),
+    }
+}
+
+/// Converts a `text` that TOML reads as `typed`: a number, a boolean, a list or a table. If that
+/// does not fit the setting, the text itself may, as `1234` does for a password.
+fn parse_typed_or_text<T: DeserializeOwned>(
+    typed: Value,
+    text: String,
+) -> Result<T, toml::de::Error> {
+    let typed_error = match T::deserialize(typed) {
+        Ok(value) => return Ok(value),
+        Err(error) => error,
+    };
+
+    match T::deserialize(Value::String(text)) {
+        // The setting takes no text. For the port `70000`, the first error is the helpful one.
+        Err(error) if error.message().starts_with("invalid type") => Err(typed_error),
+        result => result,
     }
 }
 

@@ -5,6 +5,8 @@ use std::{path::PathBuf, str::FromStr};
 use roster_net::tls::TlsFiles;
 use thiserror::Error;
 
+use crate::sources::refuse_if;
+
 /// TLS on the ports for clients.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TlsSettings {
@@ -62,48 +64,13 @@ impl TlsSettings {
         mode: Option<TlsMode>,
         requires_certificate: bool,
     ) -> Result<Option<Self>, (&'static str, String)> {
-        let refused = |setting, problem: &str| Err((setting, problem.to_owned()));
-        if requires_certificate && files.client_ca.is_none() {
-            return refused(
-                "tls_client_certificate_required",
-                "needs tls_client_ca, the CAs for certificates of clients",
-            );
+        if requires_certificate {
+            check_client_certificates(&files, mode)?;
         }
-        if requires_certificate && mode != Some(TlsMode::Only) {
-            return refused(
-                "tls_client_certificate_required",
-                "needs tls = \"only\"; otherwise clients without TLS are accepted, and they have \
-                 no certificate",
-            );
-        }
+        check_complete(&files, mode)?;
 
-        let (certificate, key) = match (files.certificate, files.key) {
-            (Some(certificate), Some(key)) => (certificate, key),
-            (Some(_), None) => {
-                return refused(
-                    "tls_certificate",
-                    "needs tls_key, the file with its private key",
-                );
-            }
-            (None, Some(_)) => {
-                return refused(
-                    "tls_key",
-                    "needs tls_certificate, the file with the certificate",
-                );
-            }
-            (None, None) if files.client_ca.is_some() => {
-                return refused(
-                    "tls_client_ca",
-                    "needs tls_certificate and tls_key, because it is for TLS",
-                );
-            }
-            (None, None) if matches!(mode, None | Some(TlsMode::Off)) => return Ok(None),
-            (None, None) => {
-                return refused(
-                    "tls",
-                    "needs tls_certificate and tls_key; `roster cert` creates both files",
-                );
-            }
+        let (Some(certificate), Some(key)) = (files.certificate, files.key) else {
+            return Ok(None);
         };
 
         let mode = mode.unwrap_or(TlsMode::Both);
@@ -120,6 +87,54 @@ impl TlsSettings {
             requires_certificate,
         }))
     }
+}
+
+/// Checks that the other settings let the node demand a certificate from each client.
+fn check_client_certificates(
+    files: &RawTlsFiles,
+    mode: Option<TlsMode>,
+) -> Result<(), (&'static str, String)> {
+    refuse_if(
+        files.client_ca.is_none(),
+        "tls_client_certificate_required",
+        "needs tls_client_ca, the CAs for certificates of clients",
+    )?;
+    refuse_if(
+        mode != Some(TlsMode::Only),
+        "tls_client_certificate_required",
+        "needs tls = \"only\"; otherwise clients without TLS are accepted, and they have \
+         no certificate",
+    )
+}
+
+/// Checks that the certificate and its key come together, and are there if a setting needs them.
+fn check_complete(
+    files: &RawTlsFiles,
+    mode: Option<TlsMode>,
+) -> Result<(), (&'static str, String)> {
+    let has_certificate = files.certificate.is_some();
+    let has_key = files.key.is_some();
+    refuse_if(
+        has_certificate && !has_key,
+        "tls_certificate",
+        "needs tls_key, the file with its private key",
+    )?;
+    refuse_if(
+        has_key && !has_certificate,
+        "tls_key",
+        "needs tls_certificate, the file with the certificate",
+    )?;
+
+    refuse_if(
+        files.client_ca.is_some() && !has_certificate,
+        "tls_client_ca",
+        "needs tls_certificate and tls_key, because it is for TLS",
+    )?;
+    refuse_if(
+        matches!(mode, Some(TlsMode::Both | TlsMode::Only)) && !has_certificate,
+        "tls",
+        "needs tls_certificate and tls_key; `roster cert` creates both files",
+    )
 }
 
 #[cfg(test)]

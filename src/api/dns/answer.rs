@@ -59,6 +59,16 @@ pub(super) struct EncodedAnswer {
     pub(super) is_cut: bool,
 }
 
+/// The part of an [`EncodedAnswer`] that fits into one response.
+struct FittingRecords {
+    /// Their total length.
+    bytes: usize,
+    /// How many of them are in the answer section.
+    answers: usize,
+    /// How many of them are in the additional section.
+    additional: u16,
+}
+
 impl EncodedAnswer {
     /// An answer that has only the response code `rcode`, and no records. The other constructors
     /// start from it.
@@ -157,16 +167,15 @@ impl EncodedAnswer {
 
         // The additional section has the address of each target.
         let answers_end = self.records.len();
-        let mut record_start = 0;
-        for (endpoint, record_end) in endpoints.iter().zip(&self.answer_ends) {
-            let target_offset = query.records_offset() + record_start + SRV_TARGET_OFFSET;
-            record_start = usize::from(*record_end);
+        for (index, endpoint) in endpoints.iter().enumerate().take(self.answer_ends.len()) {
             let Some(ip) = endpoint.host.ip() else {
                 continue;
             };
 
-            // The name of the address is a pointer to the target of its SRV record, if one reaches
-            // it.
+            // The SRV record already spells out the target's name. To save space, point to it
+            // there, unless it lies too far into the message for a compression pointer.
+            let srv_offset = query.records_offset() + self.length_of(index);
+            let target_offset = srv_offset + SRV_TARGET_OFFSET;
             let owner = if target_offset < POINTER_REACH {
                 pointer(target_offset).to_vec()
             } else {
@@ -199,30 +208,20 @@ impl EncodedAnswer {
     /// cut.
     pub(super) fn write(&self, query: &DnsQuery<'_>, rng: &mut Rng, out: &mut Vec<u8>) -> bool {
         let room = query.max_bytes.saturating_sub(query.records_offset());
-        let mut answers = self.answer_ends.len();
-        let mut end = self.records.len();
-        let mut additional = self.additional;
-
-        // If the response is too long, drop the additional section first, and then answers.
-        if end > room && additional > 0 {
-            end = self.length_of(answers);
-            additional = 0;
-        }
-        if end > room {
-            answers = self
-                .answer_ends
-                .partition_point(|end| usize::from(*end) <= room);
-            end = self.length_of(answers);
-        }
-        let is_cut = answers < self.answer_ends.len();
+        let fitting = self.fit_into(room);
+        let is_cut = fitting.answers < self.answer_ends.len();
 
         let mut header = query.reply();
-        header.set_aa(self.rcode == Rcode::NOERROR || self.rcode == Rcode::NXDOMAIN);
+        let is_authoritative = self.rcode == Rcode::NOERROR || self.rcode == Rcode::NXDOMAIN;
+        header.set_aa(is_authoritative);
         header.set_tc(is_cut);
         header.set_rcode(self.rcode);
+
+        // The sizes of the four sections. The OPT record of EDNS counts as an additional one.
         let questions = u16::from(!query.question_bytes.is_empty());
-        let with_opt = additional + u16::from(query.edns != Edns::None);
-        let counts = [questions, answers as u16, self.authority, with_opt];
+        let answers = fitting.answers;
+        let additional = fitting.additional + u16::from(query.edns != Edns::None);
+        let counts = [questions, answers as u16, self.authority, additional];
 
         out.clear();
         out.extend_from_slice(header.as_slice());
@@ -230,7 +229,7 @@ impl EncodedAnswer {
             out.extend_from_slice(&count.to_be_bytes());
         }
         out.extend_from_slice(query.question_bytes);
-        out.extend_from_slice(&self.records[..end]);
+        out.extend_from_slice(&self.records[..fitting.bytes]);
 
         // Only the order changes. If the answer is cut, the same addresses remain each time.
         let answered = &mut out[query.records_offset()..];
@@ -242,6 +241,28 @@ impl EncodedAnswer {
 
         push_opt(query, out);
         is_cut
+    }
+
+    /// Selects the records that fit into `room` bytes. The additional section is dropped first, as
+    /// a whole, and then answers from the end.
+    fn fit_into(&self, room: usize) -> FittingRecords {
+        let mut fitting = FittingRecords {
+            bytes: self.records.len(),
+            answers: self.answer_ends.len(),
+            additional: self.additional,
+        };
+
+        if fitting.bytes > room && fitting.additional > 0 {
+            fitting.additional = 0;
+            fitting.bytes = self.length_of(fitting.answers);
+        }
+        if fitting.bytes > room {
+            fitting.answers = self
+                .answer_ends
+                .partition_point(|end| usize::from(*end) <= room);
+            fitting.bytes = self.length_of(fitting.answers);
+        }
+        fitting
     }
 
     /// The bytes that the first `answers` records take.

@@ -148,11 +148,14 @@ fn long_form(labels: &[&str]) -> Option<QueryTarget> {
     let (rest, group) = take_group(rest)?;
     let (rest, cluster) = take_keyed_label(rest, CLUSTER);
 
+    // What is left is `orders.service`, `orders.any` or `_orders._tcp`.
     let name = match rest {
         [name @ .., SERVICE | ANY] => service_name(name),
         [.., protocol] if PROTOCOLS.contains(protocol) => service_name(rest),
         _ => return None,
     };
+
+    // A name such as `service.dev.ns` or `_tcp.service` is only the parent of services' names.
     let lacks_service = name.is_empty() || PROTOCOLS.contains(&name.as_str());
     if lacks_service {
         // A keyword alone may be the short name of a service.

@@ -83,8 +83,9 @@ impl<'a> DnsQuery<'a> {
         };
         // The name is followed by two bytes each for the type and the class.
         let end = HEADER_BYTES + usize::from(asked.qname().compose_len()) + 4;
-        // The answer repeats the bytes of the name. In domain 0.12.3 a name that is only a pointer
-        // does not count as compressed.
+        // The answer copies the question's bytes, so the name must be spelled out right after the
+        // header. `as_flat_slice` alone does not prove that: in version 0.12.3 of the crate
+        // `domain` it also accepts a name that is only a compression pointer.
         let is_in_place = asked
             .qname()
             .as_flat_slice()

@@ -406,6 +406,7 @@ impl Resolver {
         service.note_read(self.expiry(now));
         let view = service.view();
 
+        // An entry for the same, unchanged service is renewed, which keeps its encoded answers.
         if let Some(entry) = self.cache.lock().get(name.as_bytes(), CachedService::bytes)
             && Arc::ptr_eq(&entry.service, &service)
             && entry.is_current(&view)

@@ -115,8 +115,8 @@ impl AuditedChange {
         let target = &self.target;
         match proposal {
             Proposal::Access(operation) => {
-                // Of the several changes of a grant, the longest subject has both the role and the
-                // user.
+                // One request can make several proposals: a grant creates a user, assigns a role
+                // and adds a permission. Keep the longest subject, which names role and user.
                 let subjects = [self.subject.clone(), operation.subject()];
                 subjects.into_iter().flatten().max_by_key(String::len)
             }

@@ -60,10 +60,10 @@ impl BrowserRules {
         }
 
         let host = host(uri, headers);
-        if self.is_loopback
+        let may_be_dns_rebinding = self.is_loopback
             && !is_private(host)
-            && !self.origins.iter().any(|origin| origin.host() == host)
-        {
+            && !self.origins.iter().any(|origin| origin.host() == host);
+        if may_be_dns_rebinding {
             return Err(CrossSiteError::OtherHost(host.to_owned()));
         }
 
@@ -77,6 +77,7 @@ impl BrowserRules {
     /// Whether a browser has sent the request for a page that is neither at `host` nor of an
     /// allowed origin.
     fn is_from_foreign_page(&self, host: &str, headers: &HeaderMap) -> bool {
+        // The browser says `none` if no page is behind the request, as for a typed address.
         let site = headers.get(SITE).and_then(|value| value.to_str().ok());
         if let Some("same-origin" | "none") = site {
             return false;

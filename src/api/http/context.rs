@@ -124,6 +124,9 @@ impl Context {
     /// Authenticates a request and reads its parameters and body. `Err` is the refusal for a
     /// request that is cross-site, unreadable or unauthenticated, or whose sender may never perform
     /// this operation. The handler checks permissions for single services and configs.
+    ///
+    /// Credentials are usually in the head, so most strangers are refused before their body is
+    /// read. Nacos clients may also send them in a form, and then the body has to be read first.
     pub(crate) async fn open(
         api: Arc<Api>,
         route: &Route,
@@ -162,10 +165,8 @@ impl Context {
             return Err(unreadable_response(route, error, context.language()));
         }
 
-        // An operation that needs no login reads JSON only if its route declares a request body.
-        let takes_json = operation.need() != Need::Nothing || route.request.is_some();
         if let Some(format) = format
-            && (has_form || takes_json)
+            && (has_form || Self::takes_json(route))
         {
             // Boxed, because most requests have no body, and the future for reading one is large.
             let read = Box::pin(context.read_body(body, format, route.body_bytes)).await;
@@ -182,6 +183,12 @@ impl Context {
             .authorize_without_target()
             .map_err(|why| context.refusal(why))?;
         Ok(context)
+    }
+
+    /// Whether a JSON body is read for this route. Anybody can call a route that needs no login,
+    /// so such a route reads JSON only if it declares a request body.
+    fn takes_json(route: &Route) -> bool {
+        route.operation.need() != Need::Nothing || route.request.is_some()
     }
 
     /// Checks as much of the sender's permission as is possible without knowing the target.

@@ -81,7 +81,8 @@ fn normalize_origin(text: &str) -> Option<String> {
         _ => format!("{scheme}://{host}"),
     };
 
-    // The text must have nothing beyond these parts.
+    // `origin` has lost any path, query or user of the text. Refuse such a text: it may differ only
+    // in case, by a final slash, or by naming the default port.
     let written = text.to_lowercase();
     let written = written.strip_suffix('/').unwrap_or(&written);
     let is_exact = written == origin || written == format!("{scheme}://{host}:{default_port}");

@@ -172,8 +172,8 @@ impl Api {
                     Some(state) => runtime.handle(Input::Learn(Arc::new(state))).is_err(),
                     None => false,
                 };
-                // A registration that lost against an earlier one is done again here, or the caller
-                // would not read it.
+                // If the state here outranks the registration, the caller would not find its
+                // instance on this node. So the registration is repeated below.
                 let must_repeat = is_outranked && write.what.is_registration();
                 if !must_repeat {
                     return result;
@@ -182,7 +182,8 @@ impl Api {
             Err(error) => tracing::debug!(client = %Quoted(&write.client), %error, "not forwarded"),
         }
 
-        // This node makes the change itself, and becomes the owner.
+        // This node makes the change itself, and becomes the owner. As `Forwarded`, the write is
+        // ordered by when it arrived, so it cannot undo a write that came during the wait.
         let received = runtime.steady_time(began);
         runtime.handle(Input::Forwarded {
             valid: received..received + limits::CLIENT_TIMEOUT_MILLIS,

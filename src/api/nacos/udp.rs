@@ -65,12 +65,13 @@ impl UdpPusher {
         metrics: Arc<Metrics>,
     ) -> io::Result<Arc<Self>> {
         let socket = if host.is_unspecified() {
-            // The machine may have no IPv6.
+            // One IPv6 socket reaches clients of both families, but the machine may have no IPv6.
             bind(Ipv6Addr::UNSPECIFIED.into()).or_else(|_| bind(host))?
         } else {
             bind(host)?
         };
 
+        // A socket for both families needs IPv4 addresses in their mapped form, `::ffff:a.b.c.d`.
         let mapped = socket.local_addr()?.ip() == Ipv6Addr::UNSPECIFIED;
         Ok(Arc::new(Self {
             runtime,

@@ -155,8 +155,8 @@ async fn serve(api: Arc<Api>, route: &'static Route, request: Request) -> Respon
     if let Need::Read(Scope::Config | Scope::Configs) = route.operation.need()
         && context.api.group.has_leader()
     {
-        // Behind a load balancer, tools read at another node what they have just written. Without a
-        // leader, this node answers alone.
+        // Behind a load balancer, a tool may read here a config that it has just written at another
+        // node, so catch up with the leader first. If that fails, answer with what this node has.
         let _ = Box::pin(timeout(LEADER_WAIT, context.api.group.catch_up())).await;
     }
 

@@ -170,17 +170,7 @@ impl XdsClient {
                 continue;
             }
 
-            let mut resources = Vec::new();
-            let mut bytes = 0;
-            while bytes < RESPONSE_BYTES
-                && let Some((name, client_version)) = self.subscription(kind).take_due()
-            {
-                if let Some(resource) = self.take_if_changed(kind, name, client_version) {
-                    bytes += resource.content.value.len();
-                    resources.push(resource);
-                }
-            }
-
+            let resources = self.take_changed_resources(kind);
             let must_answer = std::mem::take(&mut self.subscription(kind).needs_response);
             if must_answer || !resources.is_empty() {
                 self.last_nonce += 1;
@@ -197,6 +187,22 @@ impl XdsClient {
         None
     }
 
+    /// Takes the due resources of one type whose versions the client lacks, until they fill a
+    /// response. The others stay due for the next response.
+    fn take_changed_resources(&mut self, kind: ResourceType) -> Vec<VersionedResource> {
+        let mut resources = Vec::new();
+        let mut bytes = 0;
+        while bytes < RESPONSE_BYTES
+            && let Some((name, client_version)) = self.subscription(kind).take_due()
+        {
+            if let Some(resource) = self.take_if_changed(kind, name, client_version) {
+                bytes += resource.content.value.len();
+                resources.push(resource);
+            }
+        }
+        resources
+    }
+
     /// Builds a resource for the next response, and records it as sent. `None` if the client has
     /// this version already.
     fn take_if_changed(
@@ -205,8 +211,9 @@ impl XdsClient {
         name: CompactString,
         client_version: Option<u64>,
     ) -> Option<VersionedResource> {
-        // Drains wait until the client has a revision of a service, so `reader` is told of it.
-        // First the revision and then the endpoints, so that the endpoints are never older.
+        // A drain waits until each client has a certain revision of the service, which
+        // `self.reader` tracks. Read the revision before the endpoints: if the service changes in
+        // between, the client is not credited with a revision that it lacks.
         let revision = match kind {
             ResourceType::Endpoints => self.revision(&name),
             _ => None,
@@ -228,11 +235,12 @@ impl XdsClient {
 
         // The version of endpoints is the hash of their encoding, which is empty if there are none.
         let has_no_endpoints = kind == ResourceType::Endpoints && version == xxh3_64(&[]);
+        let replaces_earlier_version = client_version.is_some();
         Some(VersionedResource {
             name,
             version,
             content,
-            is_emptied: has_no_endpoints && client_version.is_some(),
+            is_emptied: has_no_endpoints && replaces_earlier_version,
         })
     }
 

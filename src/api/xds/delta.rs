@@ -27,13 +27,15 @@ impl XdsVariant for DeltaState {
         );
         let Some(kind) = kind else { return Ok(()) };
         let subscription = self.0.subscription(kind);
+        // Clients ask for endpoints by the names of their clusters, never for all of them.
+        let allows_wildcard = kind != ResourceType::Endpoints;
 
         // A first request without names is a wildcard subscription.
         let is_first = subscription.last_nonce == 0 && request.response_nonce.is_empty();
         let names_nothing = request.resource_names_subscribe.is_empty()
             && request.resource_names_unsubscribe.is_empty();
         if is_first {
-            let is_wildcard = names_nothing && kind != ResourceType::Endpoints;
+            let is_wildcard = names_nothing && allows_wildcard;
             subscription.is_wildcard |= is_wildcard;
             // An empty response tells the client that there is nothing else.
             subscription.needs_response = is_wildcard;
@@ -47,7 +49,7 @@ impl XdsVariant for DeltaState {
 
         for name in request.resource_names_subscribe {
             if name == "*" {
-                subscription.is_wildcard = kind != ResourceType::Endpoints;
+                subscription.is_wildcard = allows_wildcard;
                 subscription.needs_response = true;
             } else {
                 // A name that the client asks for is sent, even if it was subscribed already.

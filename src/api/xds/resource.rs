@@ -29,6 +29,11 @@ use crate::xds::name;
 
 /// The value of `V3` in Envoy's enum `ApiVersion`.
 const API_VERSION_V3: i32 = 2;
+/// The largest weight of an endpoint, in hundredths.
+const MAX_WEIGHT: f64 = 1e6;
+
+/// The addresses of endpoints, grouped by their weight in hundredths.
+type EndpointsByWeight = BTreeMap<u32, Vec<(IpAddr, u16)>>;
 
 /// The types of resources.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -172,33 +177,8 @@ pub fn cluster(asked: &str) -> Any {
 /// each weight. Leaves out host names and repeated addresses, which clients refuse, and all beyond
 /// `limits::XDS_ENDPOINTS`.
 pub(super) fn endpoints<'a>(instances: impl Iterator<Item = &'a Instance>) -> Bytes {
-    let mut addresses = BTreeSet::new();
-    let mut by_weight: BTreeMap<u32, Vec<(IpAddr, u16)>> = BTreeMap::new();
-    for instance in instances {
-        // gRPC clients and Envoy refuse host names and repeated addresses. Envoy then refuses all
-        // other services, too.
-        let Ok(ip) = instance.ip.parse::<IpAddr>() else {
-            continue;
-        };
-        if addresses.len() >= limits::XDS_ENDPOINTS {
-            break;
-        }
-        if addresses.insert((ip, instance.port)) {
-            // xDS takes whole numbers above 0, so weights are given in hundredths.
-            let weight = (instance.weight * 100.0).ceil().clamp(1.0, 1e6) as u32;
-            by_weight
-                .entry(weight)
-                .or_default()
-                .push((ip, instance.port));
-        }
-    }
-
-    // The sum of all weights must fit into 32 bits.
-    let total: u64 = by_weight
-        .iter()
-        .map(|(weight, endpoints)| u64::from(*weight) * endpoints.len() as u64)
-        .sum();
-    let divisor = u32::try_from(total / u64::from(u32::MAX / 2) + 1).unwrap_or(u32::MAX);
+    let by_weight = group_by_weight(instances);
+    let divisor = weight_divisor(&by_weight);
 
     let localities = by_weight.into_iter().map(|(weight, endpoints)| {
         // The locality is named after the original weight, because scaled ones may coincide.
@@ -211,6 +191,42 @@ pub(super) fn endpoints<'a>(instances: impl Iterator<Item = &'a Instance>) -> By
     }
     .encode_to_vec()
     .into()
+}
+
+/// Groups the addresses of the instances that xDS clients accept by their weight.
+fn group_by_weight<'a>(instances: impl Iterator<Item = &'a Instance>) -> EndpointsByWeight {
+    let mut addresses = BTreeSet::new();
+    let mut by_weight = EndpointsByWeight::new();
+    for instance in instances {
+        // gRPC clients and Envoy refuse host names and repeated addresses. Envoy then refuses all
+        // other services, too.
+        let Ok(ip) = instance.ip.parse::<IpAddr>() else {
+            continue;
+        };
+        if addresses.len() >= limits::XDS_ENDPOINTS {
+            break;
+        }
+        if addresses.insert((ip, instance.port)) {
+            // xDS takes whole numbers above 0, so weights are given in hundredths.
+            let weight = (instance.weight * 100.0).ceil().clamp(1.0, MAX_WEIGHT) as u32;
+            by_weight
+                .entry(weight)
+                .or_default()
+                .push((ip, instance.port));
+        }
+    }
+    by_weight
+}
+
+/// What to divide each weight by, so that their sum fits into 32 bits. Usually 1. It aims at half
+/// of the range, which leaves room for the weights that are rounded up to 1.
+fn weight_divisor(by_weight: &EndpointsByWeight) -> u32 {
+    let total: u64 = by_weight
+        .iter()
+        .map(|(weight, endpoints)| u64::from(*weight) * endpoints.len() as u64)
+        .sum();
+    let max_total = u64::from(u32::MAX / 2);
+    u32::try_from(total / max_total + 1).unwrap_or(u32::MAX)
 }
 
 /// Builds the xDS locality `weight-{name}` for endpoints that each have `weight`. Its own weight is

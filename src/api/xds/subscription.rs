@@ -55,7 +55,8 @@ impl XdsSubscription {
         names: Vec<String>,
     ) -> Result<(), TooManyNamesError> {
         let is_first = nonce.is_empty();
-        if !is_first && nonce != self.last_nonce.to_string() {
+        let is_stale = !is_first && nonce != self.last_nonce.to_string();
+        if is_stale {
             // The request crossed a newer response, which the client will answer too.
             return Ok(());
         }
@@ -73,10 +74,7 @@ impl XdsSubscription {
         // The node has added the names of a wildcard subscription, so the client does not repeat
         // them.
         if !self.is_wildcard {
-            let dropped = self.names.keys().filter(|name| !requested.contains(*name));
-            for name in dropped.cloned().collect::<Vec<_>>() {
-                self.remove(&name);
-            }
+            self.remove_all_except(&requested);
         }
 
         // A first request is always answered, with all its names. Later ones get only new names.
@@ -89,6 +87,14 @@ impl XdsSubscription {
         }
         self.needs_response |= is_first;
         Ok(())
+    }
+
+    /// Unsubscribes from each name that is not in `requested`.
+    fn remove_all_except(&mut self, requested: &BTreeSet<CompactString>) {
+        let dropped = self.names.keys().filter(|name| !requested.contains(*name));
+        for name in dropped.cloned().collect::<Vec<_>>() {
+            self.remove(&name);
+        }
     }
 
     /// Subscribes to a resource that the client does not have, unless it is subscribed already.

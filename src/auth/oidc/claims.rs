@@ -147,6 +147,7 @@ impl OidcProvider {
         };
         let name = format_compact!("{}#{subject}", self.settings.issuer.text);
 
+        // The claim has one value or a list of them. The settings map values to Roster's roles.
         let values = match self.roles_claim(claims) {
             Some(Value::Array(values)) => values.as_slice(),
             Some(value) => std::slice::from_ref(value),
@@ -154,10 +155,10 @@ impl OidcProvider {
         };
         let mut roles = Vec::new();
         for mapping in &self.settings.roles {
-            if values
+            let is_claimed = values
                 .iter()
-                .any(|value| value.as_str() == Some(&mapping.value))
-            {
+                .any(|value| value.as_str() == Some(&mapping.value));
+            if is_claimed {
                 roles.push(mapping.role.clone());
             }
         }

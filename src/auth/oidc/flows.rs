@@ -146,6 +146,7 @@ impl OidcProvider {
         }
         let metadata = self.metadata()?;
 
+        // By the standard, a provider that lists no methods takes the secret as HTTP Basic.
         let methods = &metadata.endpoints.token_endpoint_auth_methods_supported;
         let has_basic =
             methods.is_empty() || methods.iter().any(|method| method == "client_secret_basic");
@@ -395,8 +396,9 @@ impl Authorizer {
                 outage: SetOnce::new(),
             };
 
-            // The library polls in a loop. Its first pause ends this call, because the caller does
-            // the waiting.
+            // The `oauth2` crate offers only a loop that polls and sleeps until the person has
+            // confirmed. To poll just once, give it a sleep function that reports its first call
+            // and never returns. `select!` then drops the loop, and the caller polls again later.
             let first_pause = SetOnce::new();
             let sleep_for_ever = |length| {
                 let _ = first_pause.set(length);

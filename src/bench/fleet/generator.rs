@@ -191,6 +191,8 @@ impl<'a> Generator<'a> {
         }
     }
 
+    /// Carries out one step. `Start` and `Stop` only note which instances the lists must have;
+    /// `Register` and `Disconnect` open and close the connections.
     async fn perform(&mut self, step: Step) -> Result<()> {
         match step {
             Step::Start(clients) => {

@@ -39,7 +39,8 @@ fn spring_metadata(
         .map(|_| random.alphanumeric().to_ascii_lowercase())
         .collect();
     // As in Kubernetes: ten digits that the pods of a release share, and a random suffix.
-    let pod = format!("service-{service}-{:010x}-{suffix}", release >> 24);
+    let top_40_bits = release >> 24;
+    let pod = format!("service-{service}-{top_40_bits:010x}-{suffix}");
 
     let id = format!("{:032x}", random.u128(..));
     let uuid = [&id[..8], &id[8..12], &id[12..16], &id[16..20], &id[20..]].join("-");

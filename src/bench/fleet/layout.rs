@@ -33,6 +33,7 @@ pub(super) fn roles(clients: usize, services: usize, subscriptions: usize) -> Ve
         });
     }
 
+    // So far the publishers of each service are next to each other.
     random.shuffle(&mut roles);
     roles
 }

@@ -51,10 +51,30 @@ impl RunningClients {
     }
 }
 
+/// The sorted numbers of the clients whose instances are in `list`.
+fn client_numbers(list: &ListedService) -> Vec<u32> {
+    // An instance carries the number of its client as its version.
+    let mut numbers: Vec<u32> = list
+        .hosts
+        .iter()
+        .map(|host| host.metadata.version.parse().unwrap_or(u32::MAX))
+        .collect();
+    numbers.sort_unstable();
+    numbers
+}
+
+/// The newest list of one service that a client has received.
+#[derive(Default)]
+struct HeldList {
+    last_ref_time: i64,
+    /// See [`client_numbers`].
+    numbers: Vec<u32>,
+}
+
 /// The lists of one client. They stay when it reconnects.
 pub(super) struct HeldLists {
-    /// The stamp and the sorted instances, by service.
-    lists: Mutex<BTreeMap<CompactString, (i64, Vec<u32>)>>,
+    /// By service.
+    lists: Mutex<BTreeMap<CompactString, HeldList>>,
     running: Arc<RunningClients>,
     tally: Arc<CallCounters>,
 }
@@ -69,31 +89,27 @@ impl HeldLists {
     }
 
     /// Stores a received list if it is newer than the held one, as SDKs do. Counts a wrong answer
-    /// if it lacks the instance of a running client that the held list has, or that all lists had
-    /// when they were last right.
+    /// if the instance of a running client has vanished from it.
     pub(super) fn offer(&self, offered: &ListedService) {
-        // An instance carries the number of its client as its version.
-        let mut numbers: Vec<u32> = offered
-            .hosts
-            .iter()
-            .map(|host| host.metadata.version.parse().unwrap_or(u32::MAX))
-            .collect();
-        numbers.sort_unstable();
+        let numbers = client_numbers(offered);
 
         let mut lists = self.lists.lock();
-        let (stamp, held) = lists.entry(offered.name.clone()).or_default();
-        if offered.last_ref_time <= *stamp {
+        let held = lists.entry(offered.name.clone()).or_default();
+        if offered.last_ref_time <= held.last_ref_time {
             return;
         }
 
-        if let Some(missing) = self.running.find_vanished(&offered.name, held, &numbers) {
+        let vanished = self
+            .running
+            .find_vanished(&offered.name, &held.numbers, &numbers);
+        if let Some(missing) = vanished {
             self.tally.wrong(&format!(
                 "{}: the instance of the running client {missing} vanished",
                 offered.name
             ));
         }
-        *stamp = offered.last_ref_time;
-        *held = numbers;
+        held.last_ref_time = offered.last_ref_time;
+        held.numbers = numbers;
     }
 
     /// The first service whose held list does not have exactly the instances of the running
@@ -104,7 +120,7 @@ impl HeldLists {
         let differs = |name, held: &Vec<u32>| !running.get(name).into_iter().flatten().eq(held);
         lists
             .iter()
-            .find(|(name, (_, held))| differs(*name, held))
+            .find(|(name, held)| differs(*name, &held.numbers))
             .map(|(name, _)| name.clone())
     }
 }

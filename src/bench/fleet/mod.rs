@@ -164,8 +164,8 @@ async fn run_phases(
     fleet.reconnect_clients_of(leader).await?;
     fleet.end(&phase).await?;
 
-    // Until now the leases of the killed node would have hidden a new registration that did not
-    // reach all nodes.
+    // The instances of the killed node stay listed until their leases end. Only then does it show
+    // whether the new registrations of its clients have reached all nodes.
     let phase = fleet.begin("end_of_leases").await?;
     time::sleep(args.leases).await;
     fleet.end(&phase).await?;
@@ -376,11 +376,7 @@ impl<'a> Fleet<'a> {
 
         let usage = phase.meter.read();
         let totals = self.totals().await;
-        let mut peak = 0;
-        for pid in self.pids() {
-            let stats = ProcessStats::take(pid).context("a node has ended")?;
-            peak = peak.max(stats.peak_resident_bytes);
-        }
+        let peak = self.peak_resident_bytes()?;
         say(format_args!(
             "{}: {:.1} s",
             phase.name,
@@ -408,5 +404,15 @@ impl<'a> Fleet<'a> {
             self.figures.push((format!("{}_{name}", phase.name), value));
         }
         Ok(())
+    }
+
+    /// The most memory that any of the measured nodes has had.
+    fn peak_resident_bytes(&self) -> Result<u64> {
+        let mut peak = 0;
+        for pid in self.pids() {
+            let stats = ProcessStats::take(pid).context("a node has ended")?;
+            peak = peak.max(stats.peak_resident_bytes);
+        }
+        Ok(peak)
     }
 }

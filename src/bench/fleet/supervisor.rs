@@ -82,8 +82,16 @@ impl NodeWatch {
 
     /// Counts each new suspicion and each new election that the kill does not explain.
     fn check(&mut self, status: RaftStatus, is_victim_killed: bool) {
+        self.check_suspects(status.not_up, is_victim_killed);
+        // An election may need several terms, so only those with a leader count.
+        if status.knows_leader {
+            self.check_term(status.term, is_victim_killed);
+        }
+    }
+
+    /// Counts each living node among `suspects` that was not yet suspected at the last poll.
+    fn check_suspects(&mut self, mut suspects: Vec<String>, is_victim_killed: bool) {
         let name = &self.name;
-        let mut suspects = status.not_up;
         if is_victim_killed {
             suspects.retain(|suspect| *suspect != self.victim);
         }
@@ -93,12 +101,12 @@ impl NodeWatch {
             }
         }
         self.suspects = suspects;
+    }
 
-        // An election may need several terms, so only those with a leader count.
-        if !status.knows_leader {
-            return;
-        }
-        let is_new_term = self.terms.insert(status.term);
+    /// Counts a new `term` as a needless election, unless the kill explains it.
+    fn check_term(&mut self, term: Option<u64>, is_victim_killed: bool) {
+        let name = &self.name;
+        let is_new_term = self.terms.insert(term);
         // The victim is the leader, so its death causes one election.
         let expected_terms = if is_victim_killed { 2 } else { 1 };
         if is_new_term && self.terms.len() > expected_terms {

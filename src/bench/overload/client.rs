@@ -22,6 +22,11 @@ const ATTEMPTS: usize = 4;
 const REDO_PERIOD: Duration = Duration::from_secs(3);
 const RECONNECT_PAUSE: Duration = Duration::from_millis(100);
 
+/// Whether the node answered with an `ErrorResponse`, after which the SDK sends a request again.
+fn is_retried_by_sdk(error: &CallError) -> bool {
+    error.to_string().contains("ErrorResponse")
+}
+
 /// A provider of one instance, which also subscribes to one service.
 pub(super) struct JavaClient {
     number: usize,
@@ -75,6 +80,7 @@ impl JavaClient {
             self.is_at_first_node.store(index == 0, Relaxed);
             self.connection.send_replace(Some(client.clone()));
 
+            // `redo` never completes, so this runs it until the connection has to be given up.
             tokio::select! {
                 () = self.redo(&client, subscribed) => {}
                 () = self.until_unhealthy(&client) => {}
@@ -163,12 +169,13 @@ impl JavaClient {
                 }
             };
 
-            // Only an `ErrorResponse` or a change of the connection leads to another attempt.
             tokio::select! {
                 result = request(client) => match result {
-                    Err(error) if error.to_string().contains("ErrorResponse") => {}
-                    result => return result.is_ok(),
+                    Ok(()) => return true,
+                    Err(error) if is_retried_by_sdk(&error) => {}
+                    Err(_) => return false,
                 },
+                // The client has left the node, so the next attempt uses another connection.
                 _ = connection.changed() => {}
             }
         }

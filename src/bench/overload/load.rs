@@ -54,6 +54,11 @@ impl LoadSample {
         self.sent_late * 50 > self.sent
     }
 
+    /// The highest latency, or the timeout if no request has ended.
+    pub(super) fn max_latency(&mut self) -> Duration {
+        self.latency(1.0)
+    }
+
     /// The latency at a quantile, such as 0.99, or 1 for the maximum. If no request has ended, it
     /// is the timeout.
     pub(super) fn latency(&mut self, quantile: f64) -> Duration {
@@ -103,10 +108,12 @@ async fn generate(
             ticks.tick().await;
         }
 
-        // Shift the mix with each round. Otherwise the same clients would always register.
+        // Each tenth place in the usual mix is a registration. With 100 clients, those would always
+        // fall to the same ten, so the mix shifts by one with each round through the clients.
         let round = number / clients.len() as u64;
+        let place_in_mix = number + round;
         sample.lock().sent += 1;
-        let request = send_and_record(client.clone(), mix, number + round, due, sample.clone());
+        let request = send_and_record(client.clone(), mix, place_in_mix, due, sample.clone());
         tokio::spawn(request);
 
         // A generator that is behind never waits above, and must let other tasks run.
@@ -129,10 +136,12 @@ async fn send_and_record(
     let has_succeeded = mix.send(&client, number).await;
     let mut latency = due.elapsed();
     if !has_succeeded {
+        // A quick failure must not look like a quick answer.
         latency = latency.max(TIMEOUT);
     }
 
     let mut sample = sample.lock();
+    // Goodput is that of the overloaded node, so a client that has left it does not count.
     if latency < TIMEOUT && client.is_at_first_node() {
         sample.in_time += 1;
     }

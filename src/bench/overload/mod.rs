@@ -227,6 +227,8 @@ impl OverloadScenario {
             self.busy[number % NODES].push(client);
         }
 
+        // The quiet client and the other user know only the first node, so they cannot escape
+        // from its overload.
         let quiet_client = self.spawn_client(0, WATCHED.into(), &endpoints[..1]);
         self.watched.push(quiet_client);
         for number in 1..WATCHED_CLIENTS {
@@ -320,9 +322,11 @@ impl OverloadScenario {
         if cause == OverloadCause::Surge {
             in_time += extra.in_time;
         }
+        let in_time_per_second = in_time as f64 / args.duration.as_secs_f64();
 
         let recovery_seconds = wait_for_recovery(&base.busy, base.normal_latency).await;
         let observed = self.observer.take();
+        // The tasks run forever, unless the program of a witness exits.
         ensure!(self.tasks.try_join_next().is_none(), "a witness has ended");
 
         let providers = self.watched.len() + args.witness.len();
@@ -331,9 +335,10 @@ impl OverloadScenario {
             cause,
             missing_instances: providers.saturating_sub(fewest_listed),
             nodes_down: observed.down.len(),
+            // Each term after the first one means an election.
             elections: observed.terms.len().saturating_sub(1),
-            slowest_quiet_seconds: base.quiet.take().latency(1.0).as_secs_f64(),
-            goodput: in_time as f64 / args.duration.as_secs_f64() / base.capacity,
+            slowest_quiet_seconds: base.quiet.take().max_latency().as_secs_f64(),
+            goodput: in_time_per_second / base.capacity,
             recovery_seconds,
             generator_late: usual.is_late() || extra.is_late(),
         })
@@ -439,15 +444,16 @@ struct BaseLoad {
 impl BaseLoad {
     /// Measures the capacity, and starts to use [`BASE_LOAD`] of it. Fails if that is too much.
     async fn start(scenario: &OverloadScenario) -> Result<Self> {
-        let capacity =
-            load::capacity(&scenario.busy.concat(), CALIBRATION_TIME).await / NODES as f64;
+        let cluster_capacity = load::capacity(&scenario.busy.concat(), CALIBRATION_TIME).await;
+        let capacity = cluster_capacity / NODES as f64;
         ensure!(capacity > 0.0, "the nodes answer no request; raise --cpu");
 
         let busy = scenario
             .busy
             .each_ref()
             .map(|clients| OpenLoop::start(clients, RequestMix::Usual, BASE_LOAD * capacity));
-        let quiet = OpenLoop::start(&scenario.watched[..1], RequestMix::Queries, QUIET_RATE);
+        let quiet_client = &scenario.watched[..1];
+        let quiet = OpenLoop::start(quiet_client, RequestMix::Queries, QUIET_RATE);
 
         let normal_latency = measure_latency(&busy, CALIBRATION_TIME).await;
         say(format_args!(

@@ -101,15 +101,7 @@ async fn measure_writers(
         .await
         .context("measuring the disk")??;
 
-    let nodes = select_nodes(&raft_status::read_all(session).await?, load.at)?;
-    let names = session.services(load.services);
-    let mut workers = Vec::new();
-    for number in 0..writers {
-        workers.push(WriteWorker {
-            caller: HttpCaller::new(session, nodes[number % nodes.len()]),
-            cycle: InstanceCycle::new(&names, number, writers, load.instances),
-        });
-    }
+    let workers = create_writers(session, load, writers).await?;
 
     // A task counts the snapshots while the writers run.
     let counted = CancellationToken::new();
@@ -140,6 +132,24 @@ async fn measure_writers(
 
     let plural = if writers == 1 { "writer" } else { "writers" };
     Ok(run.with_heading(format!("{writers} {plural}")))
+}
+
+/// Creates the writers, spread over the nodes that `--at` selects. Each has its own instances.
+async fn create_writers(
+    session: &BenchSession,
+    load: &PersistLoad,
+    writers: usize,
+) -> Result<Vec<WriteWorker>> {
+    let nodes = select_nodes(&raft_status::read_all(session).await?, load.at)?;
+    let names = session.services(load.services);
+    let mut workers = Vec::new();
+    for number in 0..writers {
+        workers.push(WriteWorker {
+            caller: HttpCaller::new(session, nodes[number % nodes.len()]),
+            cycle: InstanceCycle::new(&names, number, writers, load.instances),
+        });
+    }
+    Ok(workers)
 }
 
 /// The indices of the nodes that get the writes, as `--at` selects them by their Raft role. Fails

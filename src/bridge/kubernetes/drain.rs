@@ -182,11 +182,12 @@ impl KubernetesSession<'_> {
     /// before the pods exit. Undoes a drain when a new pod serves at the same address. Never
     /// completes.
     pub(super) async fn drain(&self, drains: &mut PodDrains) -> Result<Infallible, BridgeError> {
-        let mut pods_changed = true;
+        // An undrain becomes due only when pods change, a drain also when the registry does.
+        let mut should_check_undrains = true;
         loop {
             let is_behind = drains.follow(self.task.views());
             let mut changes = self.due_drains(drains);
-            if pods_changed {
+            if should_check_undrains {
                 changes.extend(self.due_undrains(drains));
             }
             let fault = self.propose_changes(drains, changes).await;
@@ -196,9 +197,9 @@ impl KubernetesSession<'_> {
             } else {
                 CHECK_INTERVAL / 10
             };
-            let notified = timeout(pause, self.pods_changed.notified()).await;
-            // After a failure, the undrains must be looked for again too.
-            pods_changed = notified.is_ok() || fault.is_some();
+            let pods_changed = timeout(pause, self.pods_changed.notified()).await.is_ok();
+            // The proposal that failed may have been an undrain, which must be retried.
+            should_check_undrains = pods_changed || fault.is_some();
 
             self.task
                 .set_notes("terminating pods", fault.into_iter().collect());

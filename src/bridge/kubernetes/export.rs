@@ -108,11 +108,7 @@ pub(super) fn slices<'a>(
     // includes the number of parts, so a new split creates new slices and leaves the old intact.
     let mut slices = BTreeMap::new();
     for ((family, port), ips) in groups {
-        // Hashes spread unevenly, so slices are at most three quarters full on average.
-        let parts = ips
-            .len()
-            .div_ceil(MAX_SLICE_ENDPOINTS * 3 / 4)
-            .next_power_of_two() as u64;
+        let parts = slice_count(ips.len());
         for ip in ips {
             let part = xxh3_64(ip.as_bytes()) % parts + 1;
             let name = format!("{}-{mark}-v{family}-{port}-{part}of{parts}", service.name);
@@ -126,6 +122,14 @@ pub(super) fn slices<'a>(
         }
     }
     (slices, faults)
+}
+
+/// The number of slices over which so many endpoints are spread. It is a power of two, so that it
+/// seldom changes while a service grows.
+fn slice_count(endpoints: usize) -> u64 {
+    // Hashes spread unevenly, so slices are at most three quarters full on average.
+    let average_limit = MAX_SLICE_ENDPOINTS * 3 / 4;
+    endpoints.div_ceil(average_limit).next_power_of_two() as u64
 }
 
 /// The metadata of the slice `name`, which belongs to `service` and is managed by this cluster.
@@ -301,11 +305,12 @@ impl KubernetesSession<'_> {
 
         for slice in service.slices.values() {
             let slice_name = slice.name_any();
-            if slice.labels().get(MANAGED_BY).is_some_and(|by| by == mark) {
+            let is_ours = slice.labels().get(MANAGED_BY).is_some_and(|by| by == mark);
+            if is_ours {
                 plan.existing.insert(slice_name, slice.clone());
             } else if binding.is_some() && !slice.endpoints.is_empty() {
-                // Such as a leftover from when the Service had a selector. Its endpoints stay ready
-                // for ever.
+                // A foreign slice competes with the exported ones. It may be a leftover from when
+                // the Service had a selector, and then its endpoints stay ready for ever.
                 let warning = format!("{slice_name} is not from this cluster, and gets calls too");
                 plan.faults.push(warning);
             }
@@ -335,7 +340,8 @@ impl KubernetesSession<'_> {
             }
         }
 
-        // The remaining slices go only when their addresses are in new ones.
+        // What is left in `existing` is not wanted any more. Its addresses may have moved to the
+        // slices above, so it is deleted only if all those were written.
         if failures.is_empty() {
             for (name, slice) in existing {
                 let if_unchanged = DeleteParams::default().preconditions(Preconditions {

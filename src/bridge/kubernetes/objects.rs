@@ -139,6 +139,9 @@ impl ServiceBinding {
     fn pods_in<'a>(&self, slice: &'a EndpointSlice) -> Vec<PodPort<'a>> {
         let ports = slice.ports.as_deref().unwrap_or_default();
         let chosen_port = self.choose_port(ports);
+
+        // A dual-stack Service lists each pod once per IP family. Only the first family is chosen,
+        // so that a pod becomes one instance.
         let is_first_family = match &self.family {
             Some(family) => *family == slice.address_type,
             // The Service names no IP family, so each slice counts.

@@ -285,10 +285,9 @@ impl NacosServer {
         // another request is made only for an empty service with settings to copy.
         let settings = service.read_settings(&detail.service);
         let mut ephemeral = detail.service.ephemeral;
-        if ephemeral.is_none()
-            && service.clusters.is_empty()
-            && settings != ServiceMetadata::default()
-        {
+        let is_empty_with_settings =
+            service.clusters.is_empty() && settings != ServiceMetadata::default();
+        if ephemeral.is_none() && is_empty_with_settings {
             ephemeral = self.ask_if_ephemeral(key).await;
         }
         let is_ephemeral = ephemeral.unwrap_or(service.persistent.is_empty());
@@ -406,6 +405,7 @@ impl NacosServer {
                 let is_ephemeral = service.persistent.is_empty();
                 service.settings = Some((is_ephemeral, service.read_settings(&detail)));
             }
+            // The instances are imported even if r-nacos refuses to show the settings.
             Err(BridgeError::Refused { .. }) => {}
             Err(error) => return Err(error),
         }
@@ -424,7 +424,8 @@ impl NacosServer {
             .iter_mut()
             .chain(&mut service.persistent)
             .collect();
-        if instances.iter().any(|instance| !instance.healthy) {
+        let catalog_shows_true_health = instances.iter().any(|instance| !instance.healthy);
+        if catalog_shows_true_health {
             return Ok(());
         }
 

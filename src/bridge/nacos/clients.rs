@@ -132,6 +132,7 @@ async fn open_members(mark: &str, migration: &Migration) -> Result<Vec<NacosServ
     }
 
     let members = first.members().await?;
+    // A standalone Nacos has no other member, so the operator's URLs reach all of it.
     if members.len() <= 1 {
         return open_all(mark, migration, &migration.remote.urls).await;
     }

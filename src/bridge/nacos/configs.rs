@@ -193,6 +193,7 @@ impl NacosServer {
         faults: &mut Vec<Difference>,
     ) -> Result<BTreeMap<ConfigKey, CompactString>, BridgeError> {
         let mut configs = BTreeMap::new();
+        // Counted against the total of Nacos below, to notice entries that paging has skipped.
         let mut distinct_names = BTreeSet::new();
         let count = self
             .visit_configs(namespace, &mut |entry| {
@@ -263,7 +264,8 @@ impl NacosServer {
         let mut entries = page.page_items;
         entries.retain(|entry| !entry.is_gray());
 
-        // The newest entry comes first. An update or a deletion has the version that it *ended*.
+        // The newest entry comes first. An update or a deletion has the version that it *ended*:
+        // after "insert A, update to B, delete", the update has A and the deletion has B.
         let endings: Vec<_> = entries
             .iter()
             .enumerate()

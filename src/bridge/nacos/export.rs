@@ -100,14 +100,17 @@ async fn run_session(
         never = export(task, &nacos, previous_connection) => match never {},
     };
 
-    // If this member of Nacos has ended, the others keep what the connection had registered.
+    // If this member of Nacos has ended, the others keep what the connection had registered. Those
+    // instances are frozen: Roster cannot change them until Nacos lets them expire.
     let mut status = task.status.lock();
-    if end.is_err() && !is_standalone && status.exported > 0 {
+    let may_leave_frozen_instances = end.is_err() && !is_standalone && status.exported > 0;
+    if may_leave_frozen_instances {
         frozen_ids.extend(nacos.stream.connection_id.clone());
         status.frozen_until = Some(task.runtime().clock().now().wall + FROZEN_MILLIS);
     }
 
-    // An older connection is still there if this one did not get to register everything.
+    // Keep one connection open until the next has registered everything. If an older one is still
+    // there, this one did not get that far, so the older one stays.
     if previous_connection.is_none() {
         *previous_connection = Some(nacos);
     }
@@ -231,7 +234,8 @@ impl ExportState {
             keys.extend(self.unsent.pop_first());
         }
 
-        // Each update owns its service while it runs.
+        // The updates run concurrently, so each takes its service out of `services` and out of the
+        // count. The second loop puts it back.
         let mut updates = Vec::new();
         for key in keys {
             let mut service = self.services.remove(&key).unwrap_or_default();
@@ -335,15 +339,8 @@ impl ExportedService {
             return sent;
         }
 
-        // Fall back to the instances that Nacos has accepted before. If it refuses even these, the
-        // fault is with the service, and a search for a bad instance is futile.
-        let mut staying = self.registered.clone();
-        staying.retain(|address, _| wanted.contains_key(address));
-        let has_removals = staying != self.registered;
-        let probes_with_empty_batch = staying.is_empty() && wanted.len() > 1;
-        if has_removals || probes_with_empty_batch {
-            self.send(task, nacos, key, staying).await?;
-        }
+        self.fall_back_to_accepted(task, nacos, key, &wanted)
+            .await?;
         self.bisect(task, nacos, key, &wanted).await?;
 
         // Nacos may still have the old version of an instance whose change it has refused.
@@ -353,6 +350,29 @@ impl ExportedService {
         } else {
             self.send(task, nacos, key, wanted).await
         }
+    }
+
+    /// After a refusal, registers only the wanted instances that Nacos has accepted before. Fails
+    /// if Nacos refuses even these: then the fault is with the service, and a search for a bad
+    /// instance is futile.
+    async fn fall_back_to_accepted(
+        &mut self,
+        task: &BridgeTask,
+        nacos: &NacosConnection,
+        key: &ServiceKey,
+        wanted: &ExportBatch,
+    ) -> Result<(), BridgeError> {
+        let mut staying = self.registered.clone();
+        staying.retain(|address, _| wanted.contains_key(address));
+        let has_removals = staying != self.registered;
+
+        // Without an accepted instance, an empty batch tests the service itself. That is worth a
+        // request only if it can save a search among several instances.
+        let probes_with_empty_batch = staying.is_empty() && wanted.len() > 1;
+        if has_removals || probes_with_empty_batch {
+            self.send(task, nacos, key, staying).await?;
+        }
+        Ok(())
     }
 
     /// Registers as many of the new and changed instances in `wanted` as Nacos accepts, and records
@@ -372,6 +392,7 @@ impl ExportedService {
             return Ok(());
         }
 
+        // Try each part. A refused part is halved, until the bad instance is alone in it.
         let mut parts = vec![suspects.as_slice()];
         while let Some(part) = parts.pop() {
             // A batch replaces the previous batch, so it includes all accepted instances.

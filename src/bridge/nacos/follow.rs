@@ -162,9 +162,11 @@ pub(crate) async fn run(task: &BridgeTask, migration: &Migration) {
 
 /// Connects to one server, and runs all loops of the mirror until one of them fails.
 async fn follow(task: &BridgeTask, migration: &Migration, url: &str) -> SessionEnd {
-    // Each of the two exports has a tenth of the rate.
-    let rate = migration.rate - migration.rate / 5;
+    // Each of the two exporting nodes has a tenth of the rate. The import has the rest.
+    let rate_of_exports = migration.rate / 5;
+    let rate = migration.rate - rate_of_exports;
     let server = NacosServer::open(&task.origin.mark, migration, url, rate).await?;
+    // Only with Nacos 3 does the first copy wait for `scan_clients`.
     let needs_scan = server.dialect == Dialect::Nacos3;
 
     let shared = Arc::new(SharedQueue::default());
@@ -261,6 +263,7 @@ impl NacosMirror<'_> {
             self.set_subscription(&item, &summary.md5, is_wanted).await
         };
 
+        // For a service, `synchronize` sets the digest, with which the queue compares pushes.
         let mut digest = None;
         let read = self
             .session
@@ -280,6 +283,7 @@ impl NacosMirror<'_> {
         };
         self.shared.queue.lock().finish_read(&item, outcome);
 
+        // An obsolete item reports no differences, which also clears its earlier ones.
         let mut differences = Vec::new();
         if is_wanted {
             differences =
@@ -455,7 +459,7 @@ impl NacosMirror<'_> {
     /// Nacos. Queues all configs whenever the direction is switched. Never completes.
     async fn watch_configs(&self) -> SessionEnd {
         let task = self.session.task;
-        let mut roster_owned_configs = self.session.roster_owns_configs();
+        let mut was_exporting = self.session.roster_owns_configs();
         let mut configs = task.connections.config_watches().begin();
         configs.add_everything();
 
@@ -463,23 +467,28 @@ impl NacosMirror<'_> {
             let changed = tokio::time::timeout(CHECK_INTERVAL / 5, configs.changed())
                 .await
                 .unwrap_or_default();
-            let roster_owns_configs = self.session.roster_owns_configs();
-            if roster_owns_configs {
+            let is_exporting = self.session.roster_owns_configs();
+            if is_exporting {
                 for key in changed {
                     let item = SourceItem::Config(ConfigKey::clone(&key));
                     self.shared.add(&item, Some(task.now()));
                 }
             }
 
-            // The direction of the copy has changed, so all configs go to the backlog.
-            if roster_owns_configs != roster_owned_configs {
-                roster_owned_configs = roster_owns_configs;
-                let items = self.shared.queue.lock().items();
-                for item in &items {
-                    if let SourceItem::Config(_) = item {
-                        self.shared.add(item, None);
-                    }
-                }
+            let has_direction_changed = is_exporting != was_exporting;
+            if has_direction_changed {
+                was_exporting = is_exporting;
+                self.queue_all_configs();
+            }
+        }
+    }
+
+    /// Puts all known configs into the backlog, so that they are compared again.
+    fn queue_all_configs(&self) {
+        let items = self.shared.queue.lock().items();
+        for item in &items {
+            if let SourceItem::Config(_) = item {
+                self.shared.add(item, None);
             }
         }
     }

@@ -68,6 +68,46 @@ pub(super) struct ItemState {
     failures: u32,
 }
 
+impl ItemState {
+    /// Records a push, and returns whether the service must be queued for it now. Only the first
+    /// push can be ignored, because it answers the subscription and need not mean a change.
+    fn note_push(&mut self, digest: Option<PushDigest>, now: Tick) -> bool {
+        let is_first = !self.was_pushed;
+        self.was_pushed = true;
+
+        match digest {
+            Some(pushed) if is_first && self.is_being_read => {
+                // `note_read` compares the push when the read ends.
+                self.push_during_read = Some((pushed, now));
+                false
+            }
+            Some(pushed) if is_first => self.digest != Some(pushed),
+            _ => true,
+        }
+    }
+
+    /// Records the end of a read, and counts the failures in a row.
+    fn note_read(&mut self, outcome: ReadOutcome) {
+        self.is_being_read = false;
+        self.is_subscribed = outcome.is_subscribed;
+        self.digest = outcome.digest;
+
+        // A push during the read is a change, unless the read has found the same instances.
+        if let Some((pushed, at)) = self.push_during_read.take()
+            && Some(pushed) != outcome.digest
+        {
+            self.is_due = true;
+            self.announced_at = Some(at);
+        }
+
+        self.failures = if outcome.has_failed {
+            self.failures.saturating_add(1)
+        } else {
+            0
+        };
+    }
+}
+
 /// How the read of an item has ended.
 #[derive(Clone, Copy)]
 pub(super) struct ReadOutcome {
@@ -136,6 +176,7 @@ impl ReadQueue {
             }
         };
 
+        // A notice promotes an item from the backlog, but an urgent item keeps its place.
         let is_already_urgent = state.announced_at.is_some();
         if !state.is_being_read && !is_already_urgent {
             if announced_at.is_some() {
@@ -165,20 +206,10 @@ impl ReadQueue {
             let Some(state) = self.items.get_mut(&item) else {
                 continue;
             };
-            let is_first = !state.was_pushed;
-            state.was_pushed = true;
-
-            if is_first && let Some(digest) = digest {
-                if state.is_being_read {
-                    // The push is compared when the read ends.
-                    state.push_during_read = Some((digest, now));
-                    continue;
-                }
-                if state.digest == Some(digest) {
-                    continue;
-                }
+            let needs_read = state.note_push(digest, now);
+            if needs_read {
+                self.add(&item, Some(now));
             }
-            self.add(&item, Some(now));
         }
     }
 
@@ -237,24 +268,8 @@ impl ReadQueue {
         let Some(state) = self.items.get_mut(item) else {
             return;
         };
-        state.is_being_read = false;
-        state.is_subscribed = outcome.is_subscribed;
-        state.digest = outcome.digest;
+        state.note_read(outcome);
 
-        // A push during the read is a change, unless the read has found the same instances.
-        let push_during_read = state.push_during_read.take();
-        if let Some((pushed, at)) = push_during_read
-            && Some(pushed) != outcome.digest
-        {
-            state.is_due = true;
-            state.announced_at = Some(at);
-        }
-
-        state.failures = if outcome.has_failed {
-            state.failures.saturating_add(1)
-        } else {
-            0
-        };
         // An item that keeps failing counts as read, or the first copy would never be complete.
         let keeps_failing = state.failures >= ATTEMPTS;
         if !outcome.has_failed || keeps_failing {
@@ -267,7 +282,9 @@ impl ReadQueue {
         }
 
         // The first retry does not wait for the next list, which may be a minute away.
-        if state.is_due || state.failures == 1 {
+        let is_first_failure = state.failures == 1;
+        if state.is_due || is_first_failure {
+            // Take the time out, or `add` would assume that the item is in `urgent` already.
             let announced_at = state.announced_at.take();
             self.add(item, announced_at);
         } else if state.is_obsolete && !state.is_subscribed {

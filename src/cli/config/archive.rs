@@ -288,6 +288,7 @@ impl ImportArgs {
         let mut skipped = Vec::new();
         for part in split_into_requests(&content.configs) {
             let request = ImportRequest {
+                // All configs of a part are in one namespace.
                 namespace: part[0].key.namespace.clone(),
                 content: BASE64_STANDARD.encode(archive::write(part, IndexFormat::Yaml)?),
                 overwrite: self.existing == ExistingConfigs::Overwrite,

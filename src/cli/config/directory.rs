@@ -52,6 +52,18 @@ struct DirectoryContents {
     configs: BTreeMap<ConfigKey, Option<String>>,
 }
 
+impl DirectoryContents {
+    /// For `--prune`: asks for the removal of a stored config, if its group has a subdirectory
+    /// without a file for it.
+    fn remove_if_without_file(&mut self, key: &ConfigKey) {
+        // Hidden files are not read, so their configs only seem to have none.
+        let is_hidden = key.id.starts_with('.');
+        if self.groups.contains(key.group.as_str()) && !is_hidden {
+            self.configs.entry(key.clone()).or_insert(None);
+        }
+    }
+}
+
 /// How the cluster differs from the directory.
 #[derive(Default)]
 struct DirectoryPlan {
@@ -268,12 +280,7 @@ impl DirectoryArgs {
 
         if self.prune {
             for key in stored.keys() {
-                // Hidden files are not read, so their configs only seem to have none.
-                let is_hidden = key.id.starts_with('.');
-                if wanted.groups.contains(key.group.as_str()) && !is_hidden {
-                    // A config without a file gets no content, which means that it is removed.
-                    wanted.configs.entry(key.clone()).or_insert(None);
-                }
+                wanted.remove_if_without_file(key);
             }
         }
 

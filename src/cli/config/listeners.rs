@@ -26,10 +26,18 @@ pub(super) struct WaitOption {
     timeout: Duration,
 }
 
-/// Tracks long-polling clients that were notified of a change. For each address: one of its
-/// listeners, and the highest number of listeners that the address has had.
+/// Tracks long-polling clients that were notified of a change, by address. Clients at one address
+/// cannot be told apart, so only a drop in their number shows that one has not polled again.
 #[derive(Default)]
-struct PollingClients(BTreeMap<String, (ConfigListenerEntry, usize)>);
+struct PollingClients(BTreeMap<String, NotifiedAddress>);
+
+/// An address at which a long poll was answered with a change.
+struct NotifiedAddress {
+    /// The listener that stands for the address in messages.
+    example: ConfigListenerEntry,
+    /// The most listeners that the address had while one of them was being notified.
+    expected_count: usize,
+}
 
 impl PollingClients {
     /// Records the current listeners, and returns one listener for each address where a notified
@@ -43,21 +51,30 @@ impl PollingClients {
 
         // Note how many listeners an address has while one of them is being notified.
         for listener in listeners {
-            if listener.answered && !listener.current {
-                let entry = self.0.entry(listener.address.clone());
-                let (_, max_count) = entry.or_insert_with(|| (listener.clone(), 0));
-                *max_count = counts[listener.address.as_str()].max(*max_count);
+            let is_being_notified = listener.answered && !listener.current;
+            if is_being_notified {
+                self.expect_listeners(listener, counts[listener.address.as_str()]);
             }
         }
 
         let mut vanished = Vec::new();
-        for (address, (listener, max_count)) in &self.0 {
+        for (address, notified) in &self.0 {
             let count = counts.get(address.as_str()).copied().unwrap_or(0);
-            if count < *max_count {
-                vanished.push(listener.clone());
+            if count < notified.expected_count {
+                vanished.push(notified.example.clone());
             }
         }
         vanished
+    }
+
+    /// From now on expects at least `count` listeners at the address of `listener`.
+    fn expect_listeners(&mut self, listener: &ConfigListenerEntry, count: usize) {
+        let entry = self.0.entry(listener.address.clone());
+        let notified = entry.or_insert_with(|| NotifiedAddress {
+            example: listener.clone(),
+            expected_count: count,
+        });
+        notified.expected_count = notified.expected_count.max(count);
     }
 }
 

@@ -472,14 +472,7 @@ fn version_cells(version: &ConfigVersion) -> Vec<String> {
 /// Formats a diff so that it is safe to print. Each hunk begins with its header, and each line with
 /// its numbers in both contents.
 fn format_diff(diff: &ContentDiff) -> String {
-    let highest_number = diff
-        .hunks
-        .iter()
-        .flat_map(|hunk| &hunk.lines)
-        .flat_map(|line| [line.before, line.after])
-        .flatten()
-        .max();
-    let width = highest_number.unwrap_or_default().to_string().len();
+    let width = line_number_width(diff);
 
     let mut lines = Vec::new();
     for hunk in &diff.hunks {
@@ -492,6 +485,18 @@ fn format_diff(diff: &ContentDiff) -> String {
         }
     }
     lines.join("\n")
+}
+
+/// The number of digits of the highest line number in a diff.
+fn line_number_width(diff: &ContentDiff) -> usize {
+    let highest_number = diff
+        .hunks
+        .iter()
+        .flat_map(|hunk| &hunk.lines)
+        .flat_map(|line| [line.before, line.after])
+        .flatten()
+        .max();
+    highest_number.unwrap_or_default().to_string().len()
 }
 
 /// Fills a column of line numbers. It is blank if that content lacks the line.

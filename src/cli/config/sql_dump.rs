@@ -102,14 +102,29 @@ impl InsertColumns {
     }
 }
 
+/// How a row names its namespace. The default namespace is the empty tenant in Nacos 2 and `public`
+/// in Nacos 3, so a dump can have one config under both. The preferred form sorts first.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+enum TenantForm {
+    Named,
+    Empty,
+}
+
+impl TenantForm {
+    fn of(tenant: &str) -> Self {
+        match tenant {
+            "" => Self::Empty,
+            _ => Self::Named,
+        }
+    }
+}
+
 /// What the statements so far have done.
 #[derive(Default)]
 struct DumpTables {
     /// The columns of each table that the dump has created.
     columns: BTreeMap<String, Vec<String>>,
-    /// Each with whether its tenant is empty. The default namespace has that tenant in Nacos 2, and
-    /// `public` in Nacos 3.
-    configs: BTreeMap<(ConfigKey, bool), Config>,
+    configs: BTreeMap<(ConfigKey, TenantForm), Config>,
     namespaces: BTreeMap<String, Namespace>,
     ignored: Vec<String>,
     /// Those of [`IGNORED_TABLES`] that `ignored` names already. Some tools write a statement for
@@ -130,8 +145,14 @@ pub(super) fn read(bytes: &[u8], default_namespace: &str) -> Result<ImportConten
         }
     }
 
-    // MySQL needs no semicolon after the last statement, but nothing else tells a whole dump from
-    // one cut after a row.
+    check_not_truncated(&tokens)?;
+
+    Ok(tables.into_content(default_namespace))
+}
+
+/// Fails if the dump ends in an insert without a semicolon. MySQL would accept that, but only the
+/// semicolon tells a whole dump from one that was cut after a row.
+fn check_not_truncated(tokens: Tokens<'_>) -> Result<()> {
     let unfinished = tokens.rsplit(is_semicolon).next().unwrap_or_default();
     let may_be_cut = (0..unfinished.len()).any(|start| is_insert(&unfinished[start..]));
     ensure!(
@@ -140,8 +161,7 @@ pub(super) fn read(bytes: &[u8], default_namespace: &str) -> Result<ImportConten
          one",
         line_of(&tokens[tokens.len() - 1..])
     );
-
-    Ok(tables.into_content(default_namespace))
+    Ok(())
 }
 
 /// Splits a dump into tokens, without white space and comments.
@@ -211,6 +231,11 @@ fn first_word(tokens: Tokens<'_>) -> String {
 /// Whether the tokens begin with `INSERT` or `REPLACE`.
 fn is_insert(tokens: Tokens<'_>) -> bool {
     ["insert", "replace"].contains(&first_word(tokens).as_str())
+}
+
+/// Whether an insert begins like `INSERT IGNORE` or `INSERT LOW_PRIORITY IGNORE`.
+fn has_ignore_modifier(insert: Tokens<'_>) -> bool {
+    first_word(&insert[1..]) == "ignore" || first_word(&insert[2..]) == "ignore"
 }
 
 /// Removes the first of `tokens` if it is `expected`, and returns whether it did.
@@ -354,18 +379,19 @@ impl DumpTables {
     /// rows. Skips statements for other tables, notes updates and gray releases as ignored, and
     /// fails where configs could be misread.
     fn apply(&mut self, mut statement: Tokens<'_>, default_namespace: &str) -> Result<()> {
-        // What is left of a comment that consists of dashes.
+        // The tokenizer leaves minus signs of a ruler such as `------` before the statement.
         while skip(&mut statement, &Token::Minus) {}
         let verb = first_word(statement);
         let first_line = line_of(statement);
         check_no_inner_insert(statement)?;
         self.note_ignored_rows(statement);
 
-        let Some((table, mut rest)) = find_table(statement, &[CONFIGS, NAMESPACES]) else {
+        let Some((table, rest)) = find_table(statement, &[CONFIGS, NAMESPACES]) else {
             return Ok(());
         };
 
-        // Other databases put the name of the table in double quotes.
+        // The table's name is the last token before `rest`. Other databases put it in double
+        // quotes, which makes it a string instead of a word.
         let table_token = &statement[statement.len() - rest.len() - 1].token;
         ensure!(
             matches!(table_token, Token::Word(_)),
@@ -373,15 +399,9 @@ impl DumpTables {
         );
 
         match verb.as_str() {
-            "create" => {
-                let items = take_list(&mut rest).with_context(|| {
-                    format!("line {first_line}: {table} has no list of columns")
-                })?;
-                let mut columns: Vec<String> = items.into_iter().map(first_word).collect();
-                columns.retain(|name| !CONSTRAINTS.contains(&name.as_str()));
-                self.columns.insert(table, columns);
-            }
+            "create" => self.create_table(table, rest, first_line)?,
             "insert" | "replace" => self.insert(statement, &table, rest, default_namespace)?,
+            // With no `WHERE` in `rest`, these empty the table. Dumps do that before they fill it.
             "drop" | "truncate" | "delete" if table == CONFIGS && rest.is_empty() => {
                 ensure!(
                     self.configs.is_empty(),
@@ -394,9 +414,21 @@ impl DumpTables {
                     "line {first_line}: this {verb} of {table} is not applied"
                 ));
             }
+            // These have no effect on the import.
             "drop" | "truncate" | "alter" | "lock" | "analyze" | "optimize" | "describe" => {}
             _ => bail!("line {first_line}: this is no statement for {table}"),
         }
+        Ok(())
+    }
+
+    /// Notes the columns of a `CREATE TABLE`, for later inserts that name none. `rest` is what
+    /// follows the name of the table.
+    fn create_table(&mut self, table: String, mut rest: Tokens<'_>, line: u64) -> Result<()> {
+        let items = take_list(&mut rest)
+            .with_context(|| format!("line {line}: {table} has no list of columns"))?;
+        let mut columns: Vec<String> = items.into_iter().map(first_word).collect();
+        columns.retain(|name| !CONSTRAINTS.contains(&name.as_str()));
+        self.columns.insert(table, columns);
         Ok(())
     }
 
@@ -444,11 +476,9 @@ impl DumpTables {
             _ => bail!("line {current_line}: VALUES is missing"),
         }
 
-        // `INSERT IGNORE`, perhaps with a priority between the two words.
-        let keeps_first =
-            first_word(&statement[1..]) == "ignore" || first_word(&statement[2..]) == "ignore";
+        let keeps_first = has_ignore_modifier(statement);
         loop {
-            // At the end of the statement there is no token to tell the line.
+            // `line_of` is 0 if the statement ends too early. Then the previous line is reported.
             current_line = current_line.max(line_of(rest));
             let row = columns.take_row(&mut rest, current_line)?;
             let added = if table == CONFIGS {
@@ -505,7 +535,7 @@ impl DumpTables {
         check(&config)?;
 
         // A config may be there under both the empty and a named tenant. `into_content` picks one.
-        let slot = (key.clone(), tenant.is_empty());
+        let slot = (key.clone(), TenantForm::of(&tenant));
         if let Some(earlier) = self.configs.get(&slot) {
             if keeps_first || earlier.md5 == config.md5 {
                 return Ok(());
@@ -574,21 +604,7 @@ impl DumpTables {
         let mut ignored = self.ignored;
         let mut namespaces = self.namespaces;
 
-        // The map has a config of the empty tenant right after its twin of the named tenant.
-        let mut configs: Vec<Config> = Vec::new();
-        for config in self.configs.into_values() {
-            match configs.last() {
-                Some(twin) if twin.key == config.key => {
-                    if twin.md5 != config.md5 {
-                        ignored.push(format!(
-                            "the other content that {} has under the empty tenant",
-                            twin.key
-                        ));
-                    }
-                }
-                _ => configs.push(config),
-            }
-        }
+        let configs = merge_tenant_forms(self.configs, &mut ignored);
 
         // Nacos also stores configs in namespaces that nobody created.
         for id in configs.iter().map(|config| &config.key.namespace) {
@@ -608,4 +624,26 @@ impl DumpTables {
             ignored,
         }
     }
+}
+
+/// Returns each config once, preferring [`TenantForm::Named`]. Adds a note to `ignored` for each
+/// different content that this drops.
+fn merge_tenant_forms(
+    rows: BTreeMap<(ConfigKey, TenantForm), Config>,
+    ignored: &mut Vec<String>,
+) -> Vec<Config> {
+    let mut configs = BTreeMap::<ConfigKey, Config>::new();
+    // The preferred form of a config comes first.
+    for ((key, _), config) in rows {
+        let Some(preferred) = configs.get(&key) else {
+            configs.insert(key, config);
+            continue;
+        };
+        if preferred.md5 != config.md5 {
+            ignored.push(format!(
+                "the other content that {key} has under the empty tenant"
+            ));
+        }
+    }
+    configs.into_values().collect()
 }

@@ -13,7 +13,7 @@ use roster_platform::process::use_own_process_group;
 use roster_process::{NodeLauncher, terminal::say, this_program};
 use tokio::{
     io::{AsyncBufReadExt, AsyncRead, BufReader},
-    process::{ChildStdin, Command},
+    process::{Child, ChildStdin, Command},
     time::Instant,
 };
 
@@ -84,25 +84,10 @@ impl DevNode {
         let mut child = command
             .spawn()
             .with_context(|| format!("node {number} cannot be started"))?;
+        // The node runs as long as this pipe is open, and `Child::wait` would close it.
         let input = child.stdin.take();
         let pid = child.id();
-
-        let mut forwarders = Vec::new();
-        if let Some(stdout) = child.stdout.take() {
-            forwarders.push(tokio::spawn(forward_output(number, Box::new(stdout))));
-        }
-        if let Some(stderr) = child.stderr.take() {
-            forwarders.push(tokio::spawn(forward_output(number, Box::new(stderr))));
-        }
-
-        let end = async move {
-            let status = child.wait().await;
-            for forwarder in forwarders {
-                // Output that comes later is lost.
-                let _ = tokio::time::timeout(OUTPUT_TIMEOUT, forwarder).await;
-            }
-            status
-        };
+        let end = supervise(number, child);
 
         let node = Self {
             number,
@@ -119,6 +104,27 @@ impl DevNode {
     /// that.
     pub(super) fn ask_to_stop(&mut self) {
         self.input = None;
+    }
+}
+
+/// Starts to forward the output of the node `number`. The returned future waits for the end of the
+/// process, and then briefly for its last lines, which may say why it ended.
+fn supervise(number: usize, mut child: Child) -> impl Future<Output = io::Result<ExitStatus>> {
+    let mut forwarders = Vec::new();
+    if let Some(stdout) = child.stdout.take() {
+        forwarders.push(tokio::spawn(forward_output(number, Box::new(stdout))));
+    }
+    if let Some(stderr) = child.stderr.take() {
+        forwarders.push(tokio::spawn(forward_output(number, Box::new(stderr))));
+    }
+
+    async move {
+        let status = child.wait().await;
+        for forwarder in forwarders {
+            // Output that comes later is lost.
+            let _ = tokio::time::timeout(OUTPUT_TIMEOUT, forwarder).await;
+        }
+        status
     }
 }
 

@@ -89,7 +89,12 @@ impl KeyRing {
 
             // The id is derived from the secret, so it reveals a mistyped secret.
             let key = EncryptionKey::new(&bytes);
-            if !id.is_empty() && *id != [key.id.to_string()] {
+            let is_id_right = match id {
+                [] => true,
+                [written] => *written == key.id.to_string(),
+                _ => false,
+            };
+            if !is_id_right {
                 return Err(KeyFileError::Damaged(path.to_owned(), number));
             }
             keys.push(key);

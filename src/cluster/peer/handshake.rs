@@ -274,7 +274,8 @@ impl NodeCredentials {
             .first()
             .is_some_and(|byte| TLS_RECORDS.contains(&u16::from(*byte)));
 
-        // Without a matching method the handshake fails, and says why.
+        // If this node does not allow the caller's choice, it goes on with its preferred method.
+        // The handshake then fails with an error that explains the mismatch.
         let method = self
             .methods
             .iter()
@@ -314,16 +315,16 @@ impl NodeCredentials {
         let hellos = Hellos { caller, listener };
         let proof = receive_proof(socket).await?;
         let is_tls = matches!(socket, Either::Right(_));
-        let mut methods = self
-            .methods
-            .iter()
-            .filter(|method| method.tls.is_some() == is_tls);
-        let method = methods.find(|method| {
+        let is_proven = |method: &AuthenticationMethod| {
             method
                 .verify(HandshakeSide::Caller, &hellos, &proof)
                 .is_ok()
-        });
-        let method = method.ok_or(HandshakeError::Secret)?;
+        };
+        let method = self
+            .methods
+            .iter()
+            .find(|method| method.tls.is_some() == is_tls && is_proven(method))
+            .ok_or(HandshakeError::Secret)?;
 
         let own_proof = method.prove(HandshakeSide::Listener, &hellos);
         send(socket, Step::Proof(own_proof)).await?;

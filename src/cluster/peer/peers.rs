@@ -65,7 +65,8 @@ type PeerLinks = Arc<[Arc<PeerLink>]>;
 impl Peers {
     /// Creates links to the members in the settings. Does not connect yet.
     pub fn new(core: Arc<dyn Core>, settings: &PeerSettings) -> Result<Arc<Self>, AddressError> {
-        // A route names its node either by id or by main address.
+        // A route names its node either by id or by main address. An id also lands in `by_address`,
+        // where it matches no address.
         let mut by_id = BTreeMap::new();
         let mut by_address = BTreeMap::new();
         for (node, target) in &settings.routes {
@@ -239,7 +240,8 @@ impl Peers {
         let kind = message.kind();
         let has_states = matches!(message, Message::Sync { .. });
 
-        // The first link with an open stream to the node takes the message.
+        // The first link with an open stream to the node takes the message. The `Option` lets the
+        // closure move it out, without a clone.
         let mut message = Some(message);
         let offered = self.links().iter().find_map(|link| {
             link.with_queue(to, |queue| {
@@ -297,8 +299,8 @@ impl Peers {
         let client = self.links().iter().find_map(|link| link.client(to));
         let mut client = client.ok_or(ForwardError::NotLinked(to))?;
 
-        // After the deadline this node does the write itself, and the client goes on. The last
-        // third is for the skew of clocks.
+        // After the deadline this node does the write itself, so the other node must not apply it
+        // any more. The write expires a third earlier, in case the other clock is behind.
         let now = self.core.steady_time();
         let expires = now + deadline.as_millis() as u64 * 2 / 3;
         let mut request = Request::new(encode_write(write, now..expires));
@@ -363,7 +365,8 @@ impl Peers {
         let mut client = PeerClient::new(channel).max_decoding_message_size(MESSAGE_BYTES);
         client.authorize(AuthorizeRequest {}).await?;
 
-        // With two streams each would replace the other, again and again.
+        // Two addresses may lead to the same node. It keeps only the newest stream of this node, so
+        // two links would end each other's stream again and again.
         for other in self.links().iter() {
             if other.peer().is_some_and(|linked| linked.node == peer.node) {
                 return Err(LinkError::SameNode(other.address.clone()));

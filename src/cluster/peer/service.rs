@@ -318,6 +318,7 @@ impl IncomingStreams {
     /// incarnation of that node is connected.
     fn begin(&self, incarnation: Incarnation) -> Result<IncomingGuard<'_>, HandshakeError> {
         let mut streams = self.0.lock();
+        // By the number, the guard of a replaced stream knows not to unregister its successor.
         let mut number = 0;
         if let Some(previous) = streams.get(&incarnation.node) {
             if previous.incarnation.since > incarnation.since {

@@ -70,6 +70,8 @@ pub(crate) mod simulated {
     pub(super) async fn run<T: Send + 'static>(
         work: impl FnOnce() -> T + Send + 'static,
     ) -> io::Result<T> {
+        // The thread and the simulation take turns: the thread reports on `pause` that it waits
+        // for the disk, and the simulation answers on `go_on`.
         let (pause, pauses) = sync_channel(1);
         let (go_on, goes_on) = sync_channel(1);
         let runtime = tokio::runtime::Handle::current();
@@ -79,6 +81,7 @@ pub(crate) mod simulated {
             SLOW_SYNC.set(slow_sync);
             PAUSE.set(Some((pause, goes_on)));
             let done = work();
+            // This drops the sender, which ends the loop below.
             PAUSE.set(None);
             done
         });

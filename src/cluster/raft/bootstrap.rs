@@ -160,6 +160,7 @@ impl Group {
     async fn next_step(&self, running: Option<&RunningRaft>) -> BootstrapStep {
         let (answers, silent) = self.ask_seeds().await;
 
+        // If a group exists, join it. Of several, prefer the largest, and then one with a leader.
         let with_data = answers.iter().filter(|other| other.has_data);
         let in_largest_group =
             with_data.max_by_key(|other| (other.members.len(), !other.is_leaderless));
@@ -464,19 +465,15 @@ fn plan_join(
     answers: &[NodeStatus],
     running: Option<&RunningRaft>,
 ) -> BootstrapStep {
-    // A seed may be a stray node with a group of its own. It is ignored if the group of `member`
-    // is larger and has a leader. Otherwise only the operator knows which data counts.
-    for other in answers {
-        let has_other_group =
-            other.has_data && other.group().is_some() && other.group() != member.group();
-        let is_as_large = other.members.len() == member.members.len();
-        if has_other_group && (member.is_leaderless || is_as_large) {
-            return BootstrapStep::Wait(format!(
-                "{} and {} belong to different clusters; stop the nodes of the one that you do \
-                 not keep",
-                member.address, other.address
-            ));
-        }
+    if let Some(rival) = answers
+        .iter()
+        .find(|other| is_in_rival_group(other, member))
+    {
+        return BootstrapStep::Wait(format!(
+            "{} and {} belong to different clusters; stop the nodes of the one that you do \
+             not keep",
+            member.address, rival.address
+        ));
     }
 
     if let Some(running) = running
@@ -487,30 +484,46 @@ fn plan_join(
         );
     }
 
-    // A node reports its version only while Raft runs there.
-    if member.group().is_some()
-        && let Err(error) = DataTooOld::check(member.version)
-    {
-        return BootstrapStep::Wait(format!("cannot join {}: {error}", member.address));
+    if let Err(why) = check_not_too_old(member) {
+        return BootstrapStep::Wait(format!("cannot join {}: {why}", member.address));
     }
 
-    // The check above passes a group whose version was never raised, however old its binaries are.
-    if member.newest_version < ClusterVersion::OLDEST {
-        return BootstrapStep::Wait(format!(
-            "cannot join {}: it understands only cluster versions up to {}, and this node needs \
-             at least {} (docs/reference/compatibility.md)",
-            member.address,
-            member.newest_version,
-            ClusterVersion::OLDEST
-        ));
-    }
-
-    // A single member may have stored an address that only its own machine reaches.
+    // Ask the leader if one is known. But a single member may have stored an address that only its
+    // own machine reaches, so it is asked at the address where it has just answered.
     if member.leader.is_empty() || member.members.len() == 1 {
         BootstrapStep::Join(member.address.clone())
     } else {
         BootstrapStep::Join(member.leader.as_str().into())
     }
+}
+
+/// Whether `other` is in a second group with as good a claim as that of `member`, the largest. Only
+/// the operator knows then which data counts. A smaller group is ignored as a stray, provided that
+/// the group of `member` has a leader.
+fn is_in_rival_group(other: &NodeStatus, member: &NodeStatus) -> bool {
+    let has_other_group =
+        other.has_data && other.group().is_some() && other.group() != member.group();
+    let is_as_large = other.members.len() == member.members.len();
+    has_other_group && (member.is_leaderless || is_as_large)
+}
+
+/// Fails with the reason if the data or the binary of `member` is too old for this node.
+fn check_not_too_old(member: &NodeStatus) -> Result<(), String> {
+    // A node reports its version only while Raft runs there.
+    if member.group().is_some() {
+        DataTooOld::check(member.version).map_err(|error| error.to_string())?;
+    }
+
+    // The check above passes a group whose version was never raised, however old its binaries are.
+    if member.newest_version < ClusterVersion::OLDEST {
+        return Err(format!(
+            "it understands only cluster versions up to {}, and this node needs at least {} \
+             (docs/reference/compatibility.md)",
+            member.newest_version,
+            ClusterVersion::OLDEST
+        ));
+    }
+    Ok(())
 }
 
 fn decode_status(

@@ -43,18 +43,27 @@ impl RunningRaft {
                     .await;
             }
 
-            // Purge what the snapshot covers, except for the newest entries.
-            if let Some(snapshot) = self.metrics().snapshot {
-                let first_kept = self.log.first_within(KEPT_BYTES).min(snapshot.index + 1);
-                let kept_so_far = self.signals.first_kept.fetch_max(first_kept, Relaxed);
-                if first_kept > kept_so_far {
-                    self.raft.trigger().purge_log(first_kept - 1).await?;
-                }
-            }
+            self.purge_covered_entries().await?;
 
+            // After a snapshot, check again at once: it may have timed out, or the next may be due.
             if !is_due {
                 self.log.grown().await;
             }
         }
+    }
+
+    /// Purges the entries that the snapshot covers, except for the newest [`KEPT_BYTES`].
+    async fn purge_covered_entries(&self) -> Result<(), Fatal<TypeConfig>> {
+        let Some(snapshot) = self.metrics().snapshot else {
+            return Ok(());
+        };
+        let first_kept = self.log.first_within(KEPT_BYTES).min(snapshot.index + 1);
+
+        // The signal stops the replication of older entries, which would delay the purge.
+        let kept_so_far = self.signals.first_kept.fetch_max(first_kept, Relaxed);
+        if first_kept > kept_so_far {
+            self.raft.trigger().purge_log(first_kept - 1).await?;
+        }
+        Ok(())
     }
 }

@@ -4,7 +4,7 @@
 //! These checks find where that is false. A node only ever takes itself out of service, so a stray
 //! node cannot stop a healthy cluster.
 
-use std::time::Duration;
+use std::{collections::BTreeSet, time::Duration};
 
 use compact_str::CompactString;
 use tokio::time::sleep;
@@ -108,17 +108,14 @@ impl Group {
         // The other members stop sending anything to a removed node, so it learns of its removal
         // only here.
         let was_member = committed.get_node(&own.id).is_some();
-        for other in &answers {
+        let has_dropped_this_node = |other: &NodeStatus| {
             let has_newer_members =
                 other.group() == Some(own.group) && other.members_at > own_members_at;
-            if was_member && has_newer_members && !other.members.contains(&own.id) {
-                // If a later member has this address, this directory is from before that member.
-                let reason = if other.addresses.contains(&self.address().into()) {
-                    StopReason::RolledBack
-                } else {
-                    StopReason::Removed
-                };
-                running.signals.stop(reason);
+            has_newer_members && !other.members.contains(&own.id)
+        };
+        for other in &answers {
+            if was_member && has_dropped_this_node(other) {
+                running.signals.stop(self.why_no_member(other));
                 return;
             }
         }
@@ -136,6 +133,16 @@ impl Group {
         self.set_problems(problems.into_iter().flatten().collect());
     }
 
+    /// Why this node is missing from the newer members that `other` reports. If one of them has the
+    /// address of this node, this node was replaced, and now runs on a directory from before that.
+    fn why_no_member(&self, other: &NodeStatus) -> StopReason {
+        if other.addresses.contains(&self.address().into()) {
+            StopReason::RolledBack
+        } else {
+            StopReason::Removed
+        }
+    }
+
     /// Tracks which configured nodes belong to another Raft group, and returns a problem if any do.
     /// That problem takes this node out of service unless its own group has most of the configured
     /// nodes. Non-voters do not count: they can neither keep a group working, nor stop one.
@@ -145,21 +152,8 @@ impl Group {
         members: &RaftMembership,
         answers: &[NodeStatus],
     ) -> Option<GroupProblem> {
-        // The last answer of a node counts while it is silent. Otherwise its restart would make
-        // this node ready.
         let mut foreign = running.foreign_nodes.lock();
-        for other in answers {
-            match other.group() {
-                Some(group) if group != running.identity.group && other.has_data => {
-                    foreign.insert(other.address.clone());
-                }
-                // Raft does not run there, so the node cannot say whose data it has.
-                None if other.has_data => {}
-                _ => {
-                    foreign.remove(&other.address);
-                }
-            }
-        }
+        update_foreign(&mut foreign, running.identity.group, answers);
 
         // A node that was removed from the members is not asked again, unless it is a seed.
         foreign.retain(|address| {
@@ -187,6 +181,25 @@ impl Group {
             Some(GroupProblem::ForeignNodes(addresses))
         } else {
             Some(GroupProblem::SeparateCluster(addresses))
+        }
+    }
+}
+
+/// Updates `foreign`, the addresses of the nodes with data of another group than `own_group`.
+///
+/// A silent node keeps its last verdict. Otherwise this node would become ready whenever a foreign
+/// node restarts.
+fn update_foreign(foreign: &mut BTreeSet<CompactString>, own_group: u128, answers: &[NodeStatus]) {
+    for other in answers {
+        match other.group() {
+            Some(group) if group != own_group && other.has_data => {
+                foreign.insert(other.address.clone());
+            }
+            // Raft does not run there, so the node cannot say whose data it has.
+            None if other.has_data => {}
+            _ => {
+                foreign.remove(&other.address);
+            }
         }
     }
 }
@@ -233,7 +246,22 @@ fn compare_states(
         running.signals.stop(StopReason::Diverged);
     }
 
-    // A member that differed in the previous check, and does not answer now, still differs.
+    // Old findings are added only now, so that they never stop Raft.
+    differing.extend(silent_since_differing(previous, members, answers));
+    if differing.len() <= agreeing {
+        return None;
+    }
+    Some(GroupProblem::StatesDiffer(differing))
+}
+
+/// The addresses of the members whose state differed in the `previous` check, and that have not
+/// answered this one.
+fn silent_since_differing(
+    previous: &[GroupProblem],
+    members: &RaftMembership,
+    answers: &[NodeStatus],
+) -> Vec<CompactString> {
+    let mut differing = Vec::new();
     for problem in previous {
         let GroupProblem::StatesDiffer(addresses) = problem else {
             continue;
@@ -245,11 +273,7 @@ fn compare_states(
             }
         }
     }
-
-    if differing.len() <= agreeing {
-        return None;
-    }
-    Some(GroupProblem::StatesDiffer(differing))
+    differing
 }
 
 /// Returns a problem if too few voters answer to form a quorum. It names the voters that came back

@@ -194,6 +194,7 @@ impl Group {
                     return Ok(());
                 }
                 StopReason::Broken(why) => return Err(why),
+                // The next round starts Raft with the new identity. Data is never cleared for that.
                 StopReason::IdentityChanged if had_data => {}
                 StopReason::IdentityChanged => {
                     // The store has no data, but it names the old identity.
@@ -389,16 +390,17 @@ impl Group {
         let file = self.identity_file();
         // The store and the identity file each get a marker at the first start. If only the file
         // has it, the store was emptied since.
-        let is_owned = store.value(OWNED)?.is_some();
-        if file.is_used()? {
-            if !is_owned {
-                return Err(emptied(&self.bootstrap.dir).into());
-            }
+        let is_store_marked = store.value(OWNED)?.is_some();
+        let is_file_marked = file.is_used()?;
+        if is_file_marked && !is_store_marked {
+            return Err(emptied(&self.bootstrap.dir).into());
+        }
+        if is_file_marked {
             return Ok(());
         }
 
-        // The store comes first. Otherwise a crash in between would make it look emptied.
-        if !is_owned {
+        // First start. The store comes first, or a crash in between would make it look emptied.
+        if !is_store_marked {
             store
                 .put_value(OWNED, bytes::Bytes::from_static(b"1"))
                 .await?;
@@ -476,7 +478,9 @@ impl Group {
             let members = metrics.membership_config.membership();
             let committed = metrics.committed_membership_config.membership();
             let is_member = members.get_node(&running.identity.id).is_some();
-            if was_member && !is_member && committed.get_node(&running.identity.id).is_none() {
+            // A removal counts only once it is committed, because a new leader may undo it before.
+            let is_committed_member = committed.get_node(&running.identity.id).is_some();
+            if was_member && !is_member && !is_committed_member {
                 return StopReason::Removed;
             }
             was_member |= is_member;
@@ -484,7 +488,8 @@ impl Group {
             // A leader without followers needs no heartbeats and no elections. They would be half
             // of what an idle node does.
             let member_count = members.nodes().count();
-            let needs_ticks = member_count != 1 || metrics.state != ServerState::Leader;
+            let leads_alone = member_count == 1 && metrics.state == ServerState::Leader;
+            let needs_ticks = !leads_alone;
             if ticks != needs_ticks {
                 ticks = needs_ticks;
                 running.raft.runtime_config().tick(ticks);
@@ -495,7 +500,8 @@ impl Group {
                 connected = members.clone();
             }
 
-            // The metrics change with each log entry, so they are compared in place.
+            // Wait for the next change that matters here. The metrics change with each log entry,
+            // so they are compared without a clone.
             while !role_or_members_changed(&metrics, &changes.borrow_watched()) {
                 if changes.changed().await.is_err() {
                     // Any call now returns why openraft has stopped.
@@ -600,9 +606,9 @@ pub(super) fn feed_node(runtime: &Runtime, input: Input) {
 /// Translates Roster's Raft settings into the configuration of openraft for this member.
 fn openraft_config(settings: &RaftSettings, identity: MemberIdentity) -> Config {
     // Writing a snapshot takes a core for a while, so not all members write theirs at the same log
-    // entry.
-    let snapshot_entries =
-        settings.snapshot_entries + settings.snapshot_entries / 8 * (identity.id % 4);
+    // entry: by its id, a member waits for 0 to 3 eighths more entries.
+    let stagger = settings.snapshot_entries / 8 * (identity.id % 4);
+    let snapshot_entries = settings.snapshot_entries + stagger;
 
     Config {
         cluster_name: "roster".into(),

@@ -283,6 +283,7 @@ impl Group {
                 );
                 running.replace_non_voter(old, member).await?
             }
+            // A voter is replaced in two steps, so the group must work without it in between.
             Some((old, _)) => {
                 self.check_quorum_without(running, old).await?;
                 tracing::info!(
@@ -436,6 +437,7 @@ impl Group {
         let mut alive = BTreeSet::from([own.id]);
         while !is_quorum(&alive, &voters) || !is_quorum(&alive, &remaining) {
             let Some(answer) = answers.next().await else {
+                // All requests have ended, and too few members are alive.
                 let dead: Vec<String> = voters
                     .difference(&alive)
                     .filter_map(|id| members.get_node(id))
@@ -498,6 +500,29 @@ impl Group {
             })?;
         }
 
+        Self::ask_to_take_over(running, to).await?;
+
+        match running.leader() {
+            Some((id, _)) if id == to => Ok(id),
+            Some((id, _)) if id == own => Err(MemberChangeError::Refused(
+                "no other member took over the leadership".into(),
+            )),
+            Some((id, _)) if to_any => Ok(id),
+            // A third member was elected, or the election is not over.
+            leader => {
+                let leads = leader.map_or("nobody".into(), |(_, leader)| leader.address);
+                let asked = if to_any { "another member" } else { address };
+                Err(MemberChangeError::Unknown(format!(
+                    "{asked} was asked to lead and did not take over in time; {leads} leads now"
+                )))
+            }
+        }
+    }
+
+    /// Asks the member `to` to take over, until this node no longer leads or [`TRANSFER_TIMEOUT`]
+    /// is over. Returns `Ok` in both cases, so the caller must check who leads.
+    async fn ask_to_take_over(running: &RunningRaft, to: u64) -> Result<(), MemberChangeError> {
+        let own = running.identity.id;
         let deadline = Instant::now() + TRANSFER_TIMEOUT;
         // A member that lacks the newest log entries does not take over. Writes go on meanwhile, so
         // this may take several attempts.
@@ -519,21 +544,7 @@ impl Group {
                 )
                 .await;
         }
-
-        match running.leader() {
-            Some((id, _)) if id == to || (to_any && id != own) => Ok(id),
-            Some((id, _)) if id == own => Err(MemberChangeError::Refused(
-                "no other member took over the leadership".into(),
-            )),
-            // Another member was elected, or is about to be.
-            leader => {
-                let leads = leader.map_or("nobody".into(), |(_, leader)| leader.address);
-                let asked = if to_any { "another member" } else { address };
-                Err(MemberChangeError::Unknown(format!(
-                    "{asked} was asked to lead and did not take over in time; {leads} leads now"
-                )))
-            }
-        }
+        Ok(())
     }
 
     /// The id of the voter at `address`, or of the most up-to-date other voter if that is empty.

@@ -225,25 +225,26 @@ impl RaftNetworkV2<TypeConfig> for MemberConnection {
             acknowledged,
         };
 
-        let answer = match rpc.entries.first() {
-            // A heartbeat does not open a connection for entries.
-            None if self.bulk.is_none() => {
-                let message = &message;
-                let append =
-                    |mut client: MemberClient| async move { client.append(message.clone()).await };
-                Box::pin(self.control.hedged(&self.member.address, append)).await
-            }
-            // Openraft purges nothing that a follower still reads. After an error it sends a
-            // snapshot instead.
-            Some(first) if first.log_id.index < self.signals.first_kept.load(Relaxed) => {
-                Err(Status::aborted("the member is too far behind"))
-            }
-            _ => {
-                self.send_bulk(message.encoded_len() as u64, |mut client| async move {
-                    client.append(message).await
-                })
-                .await
-            }
+        let first_index = rpc.entries.first().map(|first| first.log_id.index);
+        let is_heartbeat = first_index.is_none();
+        let is_about_to_be_purged =
+            first_index.is_some_and(|index| index < self.signals.first_kept.load(Relaxed));
+
+        let answer = if is_about_to_be_purged {
+            // Openraft would delay the purge for as long as this member reads these entries. The
+            // error makes it send a snapshot instead.
+            Err(Status::aborted("the member is too far behind"))
+        } else if is_heartbeat && self.bulk.is_none() {
+            // A heartbeat is not worth opening the bulk connection, which carries the entries.
+            let message = &message;
+            let append =
+                |mut client: MemberClient| async move { client.append(message.clone()).await };
+            Box::pin(self.control.hedged(&self.member.address, append)).await
+        } else {
+            self.send_bulk(message.encoded_len() as u64, |mut client| async move {
+                client.append(message).await
+            })
+            .await
         };
         let answer = self.handle_answer(answer).await?;
 

@@ -181,8 +181,9 @@ pub fn recover<'a>(
         let directory = DataDir::open(data)?;
         let dir = directory.raft();
         let beside = durable::beside(&dir);
+        // An earlier run may have been interrupted after it set the damaged directory aside, and
+        // before it moved the replacement in. A replacement with an identity is complete.
         if !dry_run && !dir.exists() && IdentityFile::new(&beside).load()?.is_some() {
-            // An earlier run was interrupted between its last two steps.
             durable::move_to(&beside, &dir)?;
         }
 

@@ -118,6 +118,7 @@ impl OutboxState {
     /// way. Discards proposals whose caller is gone. None if nothing waits, or the request should
     /// wait for more proposals or for earlier requests.
     fn take_batch(&mut self, now: Instant) -> Option<Vec<QueuedProposal>> {
+        // The linger, a brief wait for more proposals, ends on time or when enough have come.
         if let Some(linger) = &self.linger
             && (now >= linger.until || self.waiting.len() >= linger.proposals)
         {
@@ -132,6 +133,17 @@ impl OutboxState {
             return None;
         }
 
+        let batch = self.pop_batch();
+        if batch.is_empty() {
+            return None;
+        }
+
+        self.under_way += 1;
+        Some(batch)
+    }
+
+    /// Removes the oldest proposals from the queue, as many as fit into one request.
+    fn pop_batch(&mut self) -> Vec<QueuedProposal> {
         let mut batch = Vec::new();
         let mut bytes = 0;
         while batch.len() < MAX_BATCH && bytes < BATCH_BYTES {
@@ -144,12 +156,7 @@ impl OutboxState {
                 batch.push(proposal);
             }
         }
-        if batch.is_empty() {
-            return None;
-        }
-
-        self.under_way += 1;
-        Some(batch)
+        batch
     }
 }
 
@@ -418,6 +425,7 @@ impl Group {
             return Err(Attempt::Busy);
         };
 
+        // A deliberate bug, with which tests prove that they would notice it.
         #[cfg(feature = "failpoints")]
         if roster_engine::failpoints::Bug::AcknowledgeBeforeCommit.is_planted() {
             let commands = commands.into_iter().map(RaftCommand);
@@ -431,7 +439,8 @@ impl Group {
             ]);
         }
 
-        // The results so far also count after a timeout.
+        // `write_commands` adds each result as it arrives, so a timeout keeps the earlier ones.
+        // The commands that are left without a result get `Unknown`.
         let mut attempts = Vec::with_capacity(count);
         let writing = write_commands(running, commands, &mut attempts);
         let why_unanswered = match timeout(time_limit, writing).await {

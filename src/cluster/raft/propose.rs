@@ -365,11 +365,12 @@ impl Group {
                         .await?;
                     return Ok(outcome);
                 }
+                // Retrying is safe: the state machine recognizes a proposal that it has applied.
                 Attempt::Unknown(why) => {
                     why_unknown = Some(why.clone());
                     why
                 }
-                other => other.to_string(),
+                not_applied => not_applied.to_string(),
             };
 
             // After one attempt with an unknown outcome, no later refusal proves that nothing

@@ -106,6 +106,7 @@ impl Group {
                     .any(|member| member.peer.listed_address == asked && member.linked),
             };
             if !is_own_group {
+                // Without its own group id, this node cannot tell that the other one is foreign.
                 if group.is_some() && other.has_data {
                     foreign.insert(CompactString::from(asked));
                 }
@@ -114,7 +115,9 @@ impl Group {
 
             // Raft may have failed here on an entry of a newer release. Then this check tells the
             // server to stop this node.
-            self.check_binary(other.version).ok()?;
+            if self.check_binary(other.version).is_err() {
+                return None;
+            }
 
             let leads_with_quorum = other.leader == other.address && !other.is_leaderless;
             if leads_with_quorum {
@@ -173,8 +176,9 @@ impl Group {
                 self.set_cluster_members(members.membership());
             }
 
-            // Only the leader's current membership says whether this node was removed.
-            if applied.index() >= answer.applied {
+            // An older membership may lack this node only because it had not joined yet.
+            let has_caught_up = applied.index() >= answer.applied;
+            if has_caught_up {
                 let is_member = members.nodes().any(|(_, member)| {
                     member.node == self.disk_id || member.address == self.address()
                 });
@@ -266,6 +270,7 @@ impl RunningRaft {
             .limited_get_log_entries(next, applied + 1)
             .await?;
 
+        // The log silently leaves out purged entries, so they show as a gap at the start.
         let first_index = entries.first().map(|first| first.log_id.index);
         let is_purged = next <= applied && first_index != Some(next);
         let needs_download =

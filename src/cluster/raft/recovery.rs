@@ -178,7 +178,9 @@ impl Group {
                 self.recovery.restart_leader_timeout();
             }
 
-            if timeout(PAUSE, reach_target(&mut target)).await.is_ok() {
+            // This wait is also the pause before the leader is asked again.
+            let has_caught_up = timeout(PAUSE, reach_target(&mut target)).await.is_ok();
+            if has_caught_up {
                 break;
             }
             self.check_recovery_timeout(last_leader_contact);
@@ -197,16 +199,9 @@ impl Group {
     fn check_recovery_timeout(&self, last_leader_contact: Instant) {
         let keeps_waiting =
             self.recovery.leader_timeout_start.lock().elapsed() < self.settings.recovery;
-        if !keeps_waiting && self.recovery.availability.borrow().is_catching_up {
-            tracing::warn!(
-                "no leader found: persistent instances are shown as they were when this node \
-                 stopped"
-            );
-            if let Ok(running) = self.running()
-                && let Some(problem) = self.find_address_change(&running)
-            {
-                tracing::warn!("{problem}");
-            }
+        let gives_up_now = !keeps_waiting && self.recovery.availability.borrow().is_catching_up;
+        if gives_up_now {
+            self.warn_of_stale_data();
         }
 
         // A joining node restarts its timeout even without a leader, so only `last_leader_contact`
@@ -218,6 +213,20 @@ impl Group {
             now.is_catching_up = keeps_waiting;
             now.is_stalled = is_stalled;
         });
+    }
+
+    /// Logs that this node serves its stored data for lack of a leader. Also logs if its address
+    /// has changed, which may be why no leader reaches it.
+    fn warn_of_stale_data(&self) {
+        tracing::warn!(
+            "no leader found: persistent instances are shown as they were when this node \
+             stopped"
+        );
+        if let Ok(running) = self.running()
+            && let Some(problem) = self.find_address_change(&running)
+        {
+            tracing::warn!("{problem}");
+        }
     }
 
     /// Whether a group exists that this node has not joined yet. With or without a leader, it must

@@ -100,6 +100,37 @@ fn describe_member(running: &RunningRaft, answer: &mut proto::StatusAnswer) {
     }
 }
 
+/// Writes the `pieces` that follow the head of a snapshot to a file. Fails with `DataLoss` if the
+/// result is incomplete or damaged.
+async fn receive_snapshot(
+    running: &RunningRaft,
+    pieces: &mut Streaming<proto::SnapshotPiece>,
+) -> Result<SnapshotData, Status> {
+    let snapshots = running.snapshots.clone();
+    let mut receiving = off_thread(move || snapshots.receive())
+        .await
+        .map_err(internal)?
+        .map_err(internal)?;
+
+    while let Some(piece) = pieces.message().await? {
+        let Some(Piece::Bytes(bytes)) = piece.piece else {
+            return Err(invalid_message(MessageError::Missing(
+                "the bytes of a snapshot",
+            )));
+        };
+        // Writing blocks, so another thread takes the file and gives it back.
+        let written = off_thread(move || receiving.write(&bytes).map(|()| receiving)).await;
+        receiving = written.map_err(internal)?.map_err(internal)?;
+    }
+
+    // Openraft stops if it cannot install a snapshot. The sender's fault must not do that to
+    // this node.
+    let snapshot = off_thread(move || receiving.finish().ok().filter(SnapshotData::is_intact))
+        .await
+        .map_err(internal)?;
+    snapshot.ok_or_else(|| Status::data_loss("the snapshot is incomplete or damaged"))
+}
+
 #[tonic::async_trait]
 impl Raft for RaftService {
     /// Describes this node's identity, members and applied state, for nodes that bootstrap, join or
@@ -124,7 +155,8 @@ impl Raft for RaftService {
 
         match group.participation() {
             Participation::Starting => return Err(Status::unavailable(STARTING)),
-            // A node that is stopping, or is about to read its data again.
+            // The node is new, is stopping, or is about to read its data again. In doubt it claims
+            // to have data, so that nobody treats it as empty.
             Participation::Waiting(_) => {
                 answer.has_data = group.identity_file().is_used().unwrap_or(true);
             }
@@ -192,7 +224,8 @@ impl Raft for RaftService {
         }
 
         let result = running.raft.append_entries(rpc).await.map_err(internal)?;
-        if !matches!(result, Err(AppendError::HigherVote(_))) {
+        let is_from_former_leader = matches!(result, Err(AppendError::HigherVote(_)));
+        if !is_from_former_leader {
             *running.last_append_at.lock() = Some(Instant::now());
         }
 
@@ -257,28 +290,7 @@ impl Raft for RaftService {
             return Err(stopping());
         }
 
-        let snapshots = running.snapshots.clone();
-        let mut receiving = off_thread(move || snapshots.receive())
-            .await
-            .map_err(internal)?
-            .map_err(internal)?;
-        while let Some(piece) = pieces.message().await? {
-            let Some(Piece::Bytes(bytes)) = piece.piece else {
-                return Err(invalid_message(MessageError::Missing(
-                    "the bytes of a snapshot",
-                )));
-            };
-            let written = off_thread(move || receiving.write(&bytes).map(|()| receiving)).await;
-            receiving = written.map_err(internal)?.map_err(internal)?;
-        }
-
-        // Openraft stops if it cannot install a snapshot. The sender's fault must not do that to
-        // this node.
-        let snapshot = off_thread(move || receiving.finish().ok().filter(SnapshotData::is_intact))
-            .await
-            .map_err(internal)?;
-        let snapshot =
-            snapshot.ok_or_else(|| Status::data_loss("the snapshot is incomplete or damaged"))?;
+        let snapshot = receive_snapshot(&running, &mut pieces).await?;
 
         let answer = running
             .raft

@@ -58,6 +58,16 @@ pub struct StateMachine {
     pub(super) listener: Arc<dyn ChangeListener>,
 }
 
+/// The error for a snapshot, described by `loaded`, that is not the one that the leader announced.
+fn not_as_announced(loaded: &SnapshotMeta) -> StoreError {
+    StoreError::Snapshot {
+        from: "the snapshot of the leader".into(),
+        what: format!(
+            "its last entry or its members differ from what the leader announced: {loaded}"
+        ),
+    }
+}
+
 impl StateMachine {
     /// Waits until committed entries are durable on this node, applies them, and answers their
     /// proposers. The changed state is written to disk later.
@@ -162,24 +172,17 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
         let (state, loaded_meta) =
             off_thread(move || snapshot.load("the snapshot of the leader")).await??;
 
-        // Only the announced snapshot is stored. It must then be the newest one in the store.
-        let mut is_as_announced = loaded_meta == *meta;
-        if is_as_announced {
-            let (newest, _) = self
-                .snapshots
-                .write(state.clone(), loaded_meta.clone())
-                .await?;
-            is_as_announced = newest == *meta;
+        if loaded_meta != *meta {
+            return Err(not_as_announced(&loaded_meta).into());
         }
-        if !is_as_announced {
-            let what = format!(
-                "its last entry or its members differ from what the leader announced: {loaded_meta}"
-            );
-            return Err(StoreError::Snapshot {
-                from: "the snapshot of the leader".into(),
-                what,
-            }
-            .into());
+
+        // `write` keeps a stored snapshot that is at least as new, and returns that one instead.
+        let (newest, _) = self
+            .snapshots
+            .write(state.clone(), loaded_meta.clone())
+            .await?;
+        if newest != *meta {
+            return Err(not_as_announced(&loaded_meta).into());
         }
 
         let applied = self.applied.clone();

@@ -141,6 +141,20 @@ impl Group {
             });
         }
 
+        problems.extend(self.disk_problems());
+
+        Status {
+            part,
+            why,
+            member,
+            problems,
+            backup_age: self.backup_age(),
+        }
+    }
+
+    /// Checks whether the disk is nearly full, and whether data is in quarantine.
+    fn disk_problems(&self) -> Vec<GroupProblem> {
+        let mut problems = Vec::new();
         if let Some(disk) = roster_platform::files::disk_space(&self.bootstrap.dir)
             && let Some(problem) = nearly_full(disk.free, disk.total)
         {
@@ -150,14 +164,7 @@ impl Group {
         if quarantined.exists() {
             problems.push(GroupProblem::Quarantine(quarantined));
         }
-
-        Status {
-            part,
-            why,
-            member,
-            problems,
-            backup_age: self.backup_age(),
-        }
+        problems
     }
 
     /// The time since the last scheduled backup. `None` if there was none.
@@ -229,6 +236,7 @@ impl RunningRaft {
         let metrics = self.metrics();
         let applied = self.shared.current();
 
+        // While the voters change there are two sets, old and new. `votes` means being in both.
         let voter_sets = metrics.membership_config.get_joint_config();
         let mut members = Vec::new();
         for (id, member) in metrics.membership_config.nodes() {

@@ -111,16 +111,9 @@ impl Group {
             // start, nor the first raise of a new cluster, nor the log that a new member receives.
             let is_upgrade = version > applied_before_wait && had_data && running.has_joined();
 
-            // The version is noted even if it is too new, so that this binary does not start again.
-            let dir = self.bootstrap.dir.clone();
-            let noted = off_thread(move || note_version(&dir, version)).await;
-            if let Err(error) = self.check_binary(version) {
-                return error.to_string();
-            }
-            let is_newly_noted = match noted {
-                Ok(Ok(has_changed)) => has_changed,
-                Ok(Err(error)) => return error.to_string(),
-                Err(panic) => return panic.to_string(),
+            let is_newly_noted = match self.note_and_check_version(version).await {
+                Ok(has_changed) => has_changed,
+                Err(why) => return why,
             };
 
             if is_upgrade && is_newly_noted {
@@ -129,6 +122,21 @@ impl Group {
                     "the cluster version was raised; older releases cannot join any more"
                 );
             }
+        }
+    }
+
+    /// Writes `version` to the file, and returns whether that has changed the file. Fails if the
+    /// version is too new for this binary, or else if the file cannot be written.
+    async fn note_and_check_version(&self, version: ClusterVersion) -> Result<bool, String> {
+        // The version is noted even if it is too new, so that this binary does not start again.
+        let dir = self.bootstrap.dir.clone();
+        let noted = off_thread(move || note_version(&dir, version)).await;
+        self.check_binary(version)
+            .map_err(|error| error.to_string())?;
+
+        match noted {
+            Ok(result) => result.map_err(|error| error.to_string()),
+            Err(panic) => Err(panic.to_string()),
         }
     }
 
@@ -161,6 +169,8 @@ impl Group {
             }
             sleep(PAUSE).await;
         }
+
+        // Nothing is left to do, but returning would stop Raft, see `run_member`.
         std::future::pending::<()>().await;
     }
 
@@ -213,7 +223,11 @@ impl Group {
         let mut blockers = Vec::new();
         for other in answers {
             allowed = allowed.min(other.allowed_version);
-            if other.allowed_version <= current || other.allowed_version < ClusterVersion::OLDEST {
+            // A new cluster is at `FIRST`, below `OLDEST`. So a member may allow more than the
+            // current version, and still only one that this binary no longer supports.
+            let allows_raise = other.allowed_version > current;
+            let allows_supported_version = other.allowed_version >= ClusterVersion::OLDEST;
+            if !allows_raise || !allows_supported_version {
                 blockers.push(other.address);
             }
         }

@@ -106,7 +106,8 @@ impl Distro {
 
             // After a pause that was longer than the lease, the others may have forgotten it, and
             // must not list it again. This node keeps it only until it has caught up with them.
-            if hold.until > now || hold.closed.is_some() {
+            let expired_during_pause = hold.closed.is_none() && hold.until <= now;
+            if !expired_during_pause {
                 members.schedule_sync(now, number);
             }
         }
@@ -151,18 +152,7 @@ impl Distro {
             return;
         }
 
-        // The successor is the newest later publisher of the same instances. Equal attributes
-        // suggest that it is the same program.
-        let others = registry.overlapping(service, &ended.client.id, ended.instances());
-        let newest_of_program = others
-            .iter()
-            .filter(|other| other.client.attributes() == ended.client.attributes())
-            .max_by_key(|other| other.order());
-        if let Some(newest) = newest_of_program
-            && newest.order() > ended.order()
-        {
-            tombstone.successor = Some(newest.client.id.clone());
-        }
+        tombstone.successor = Self::find_successor(service, ended, registry);
 
         if let Some(successor) = self.successor(number)
             && self.records.get(successor).owner() == self.this
@@ -177,6 +167,21 @@ impl Distro {
             }
             members.schedule_sync(now, number);
         }
+    }
+
+    /// The newest client that published one of the instances of `ended` after it. It must have
+    /// equal attributes, which suggest that it is the same program.
+    fn find_successor(
+        service: ServiceNo,
+        ended: &Publisher,
+        registry: &Registry,
+    ) -> Option<ClientId> {
+        let others = registry.overlapping(service, &ended.client.id, ended.instances());
+        let newest = others
+            .iter()
+            .filter(|other| other.client.attributes() == ended.client.attributes())
+            .max_by_key(|other| other.order())?;
+        (newest.order() > ended.order()).then(|| newest.client.id.clone())
     }
 
     /// The publication that replaced a removed one when its client reconnected. Follows the chain
@@ -229,6 +234,7 @@ impl Distro {
         registry: &Registry,
         members: &Members,
     ) -> Vec<RecordNo> {
+        // Usually no publication has lost its owner.
         if self.orphans.is_empty() && members.are_all_current() {
             return Vec::new();
         }
@@ -242,17 +248,7 @@ impl Distro {
                 continue;
             };
             let owner = self.records.get(number).owner();
-
-            let is_orphan =
-                self.orphans.get(number).is_some() && !members.cluster().is_alive(owner);
-            // Without a majority the death of the owner is not confirmed. If it returns, it
-            // corrects this.
-            let is_unreachable = !other.client.id.is_address()
-                && members
-                    .contact(owner)
-                    .is_some_and(|contact| contact != Contact::Current);
-            let has_lost_owner = is_orphan || is_unreachable;
-            if !has_lost_owner {
+            if !self.has_lost_owner(number, owner, &other.client.id, members) {
                 continue;
             }
 
@@ -272,5 +268,23 @@ impl Distro {
         }
 
         by_owner.into_values().flatten().collect()
+    }
+
+    /// Whether the `owner` of a record of `client` is dead or, for a gRPC client, unreachable.
+    fn has_lost_owner(
+        &self,
+        number: RecordNo,
+        owner: Incarnation,
+        client: &ClientId,
+        members: &Members,
+    ) -> bool {
+        let is_orphan = self.orphans.get(number).is_some() && !members.cluster().is_alive(owner);
+        // Without a majority the death of the owner is not confirmed. If it returns, it
+        // corrects this.
+        let is_unreachable = !client.is_address()
+            && members
+                .contact(owner)
+                .is_some_and(|contact| contact != Contact::Current);
+        is_orphan || is_unreachable
     }
 }

@@ -93,14 +93,7 @@ impl Distro {
             self.records.dirty = DirtyRecords::default();
         }
 
-        // Replicas that are no longer new must leave the journal.
-        let dirty = &mut self.records.dirty;
-        for _ in 0..limits::JOURNAL_BATCH {
-            let Some((number, ())) = dirty.recent_replicas.pop_due(now) else {
-                break;
-            };
-            dirty.mark(number);
-        }
+        self.mark_aged_replicas(now);
 
         let time = JournalTime {
             hybrid: at,
@@ -113,6 +106,7 @@ impl Distro {
         while entries.len() < limits::JOURNAL_BATCH && size_units < limits::SYNC_INSTANCES {
             let end = self.records.end();
             let Some(number) = self.records.dirty.pop(end) else {
+                // No record is dirty, but more replicas may have aged than one batch could mark.
                 let next_expiry = self.records.dirty.recent_replicas.next_due();
                 more = next_expiry.is_some_and(|due| due <= now);
                 break;
@@ -136,6 +130,17 @@ impl Distro {
             at: time,
             entries,
             more,
+        }
+    }
+
+    /// Marks a batch of the replicas that are no longer new as dirty, so they leave the journal.
+    fn mark_aged_replicas(&mut self, now: Tick) {
+        let dirty = &mut self.records.dirty;
+        for _ in 0..limits::JOURNAL_BATCH {
+            let Some((number, ())) = dirty.recent_replicas.pop_due(now) else {
+                break;
+            };
+            dirty.mark(number);
         }
     }
 

@@ -379,6 +379,21 @@ impl Distro {
         );
         self.tombstones.remove(number);
 
+        self.reconcile_received(now, number, state, members);
+
+        // A change that was still waiting to be sent from here is superseded.
+        members.cancel_sync(number);
+    }
+
+    /// Sets the timers of a replica that has just arrived. If its owner is dead, it gets the lease
+    /// that `state` has left.
+    fn reconcile_received(
+        &mut self,
+        now: Tick,
+        number: RecordNo,
+        state: &PublicationState,
+        members: &Members,
+    ) {
         // Later news of a client never shorten its lease.
         let mut lease_end = now + self.remaining_lease(state);
         if let Some(current_end) = self.orphans.due(number) {
@@ -386,13 +401,13 @@ impl Distro {
             self.orphans.remove(number);
         }
         self.reconcile(now, number, members.cluster(), |_, _| Some(lease_end));
+
+        // While a lease runs, `ended` has the cause to report when it is over.
         if let Some(Cause::ReconnectLeaseOver(reason)) = state.ended
             && let Some(lease) = self.orphans.get_mut(number)
         {
             lease.closed = Some(reason);
         }
-
-        members.cancel_sync(number);
     }
 
     /// The state of a publication as it is sent to other nodes. Also enters its hash into the

@@ -337,7 +337,8 @@ impl Distro {
                 continue;
             }
 
-            // Wait longer if the client may have moved to a member that is unreachable from here.
+            // Wait longer if the client may have moved to a member that is unreachable from here,
+            // but at most for a second lease.
             let leases = if lease.closed.is_some() {
                 &self.leases.reconnect
             } else {
@@ -349,6 +350,8 @@ impl Distro {
                 self.orphans.add(number, lease, now + limits::REPAIR_MILLIS);
                 continue;
             }
+
+            // Self-preservation may delay the removal.
             if !may_remove((service, client)) {
                 self.orphans
                     .add(number, lease, now + limits::SELF_PRESERVATION_RETRY_MILLIS);
@@ -374,10 +377,6 @@ impl Distro {
     }
 
     /// Forgets a batch of expired tombstones. A tombstone that a member may still lack is kept.
-    ///
-    /// A member that is long gone keeps only the tombstones of HTTP clients from expiring. That
-    /// member may have owned such a client, and would publish the client again after a pause. Of a
-    /// gRPC client, the member has only a replica, which anti-entropy removes.
     fn forget_expired(&mut self, now: Tick, members: &mut Members) {
         if !members.is_fully_connected(now) {
             self.last_disruption = now;
@@ -393,17 +392,25 @@ impl Distro {
                 break;
             };
 
-            let is_http = self.records.get(number).id.client.is_address();
-            let is_needed = members.all.iter().any(|member| {
-                member.progress.may_lack(number) && (is_http || !member.is_long_gone(now))
-            });
-            if is_needed {
+            if self.is_tombstone_needed(now, number, members) {
                 self.tombstones
                     .add(number, tombstone, now + limits::TOMBSTONE_MILLIS);
             } else {
                 self.forget(number, members);
             }
         }
+    }
+
+    /// Whether a tombstone must stay for a member that may not have received it.
+    ///
+    /// A member that is long gone keeps only the tombstones of HTTP clients from expiring. That
+    /// member may have owned such a client, and would publish the client again after a pause. Of a
+    /// gRPC client, the member has only a replica, which anti-entropy removes.
+    fn is_tombstone_needed(&self, now: Tick, number: RecordNo, members: &Members) -> bool {
+        let is_http = self.records.get(number).id.client.is_address();
+        members.all.iter().any(|member| {
+            member.progress.may_lack(number) && (is_http || !member.is_long_gone(now))
+        })
     }
 
     /// Takes over a replica of an HTTP client if this node is responsible for the client. If

@@ -376,9 +376,10 @@ impl Progress {
     ) -> u64 {
         // The time for the bytes doubles with each timeout, so a message of any size gets over a
         // link of any speed.
-        let seconds =
-            ((size_units / limits::SYNC_WEIGHT_PER_SECOND) as u64) << self.failures.min(8);
-        let due = now + limits::SYNC_ACK_MILLIS + seconds * 1_000;
+        let transfer_seconds = (size_units / limits::SYNC_WEIGHT_PER_SECOND) as u64;
+        let backoff_factor: u64 = 1 << self.failures.min(8);
+        let due = now + limits::SYNC_ACK_MILLIS + transfer_seconds * backoff_factor * 1_000;
+
         self.last_number += 1;
         self.last_sent = Some(now);
         self.in_flight.insert(

@@ -85,12 +85,7 @@ impl Distro {
                 Some(owner) => record.owner().node == owner && record.version().heard >= scan.since,
                 // The initial sync.
                 None if record.location.is_some() => !reachable.contains(&record.owner()),
-                // A recent tombstone is needed, because the member's journal may still hold the
-                // publication. Its timer is due `TOMBSTONE_MILLIS` after the removal, so this asks
-                // whether the removal lies within the journal's horizon.
-                None => self.tombstones.due(number).is_some_and(|due| {
-                    due + self.journal_horizon() > now + limits::TOMBSTONE_MILLIS
-                }),
+                None => self.may_be_in_journal(now, number),
             };
             if is_lacked {
                 progress.schedule_at_once(now, number);
@@ -101,6 +96,16 @@ impl Distro {
             scan.next = next;
             progress.scans.insert(owner, scan);
         }
+    }
+
+    /// Whether a publication was removed so recently that the journal of a starting member may
+    /// still hold it. Then the member needs the tombstone.
+    fn may_be_in_journal(&self, now: Tick, number: RecordNo) -> bool {
+        let Some(due) = self.tombstones.due(number) else {
+            return false;
+        };
+        let removed_at = Tick(due.0 - limits::TOMBSTONE_MILLIS);
+        now < removed_at + self.journal_horizon()
     }
 
     /// Builds one message from the due sync tasks of a member. None if none is due. `built` caches

@@ -207,15 +207,12 @@ impl Beats {
             let silence = now.since(last);
             let (unhealthy_after, removed_after) = timeouts(instance);
 
-            // The heartbeat may be waiting at a silent member.
-            let (member_silent_at, lease) = self.hold;
-            let is_held = last <= member_silent_at
-                && (unhealthy_after..lease).contains(&silence)
-                && instance.healthy
-                && !instance.has_own_timeouts();
+            let (_, lease) = self.hold;
+            let is_held = (unhealthy_after..lease).contains(&silence)
+                && self.may_wait_at_silent_member(instance, last);
 
-            // Or it may be queued at this node. It waits twice: once for its connection, and once
-            // for the request itself.
+            // The heartbeat may also be queued at this node. It waits twice: once for its
+            // connection, and once for the request itself.
             let timeout = deadline(instance, last);
             let queued_until = timeout + 2 * self.queue_delay;
             let may_be_queued = (timeout..queued_until).contains(&now);
@@ -228,6 +225,7 @@ impl Beats {
                 // Not later than the timeout of a heartbeat that arrives now.
                 (last + lease).min(now + unhealthy_after)
             } else if may_be_queued {
+                // Wait for the queue, but again not beyond the timeout of a new heartbeat.
                 queued_until.min(now + unhealthy_after.min(removed_after))
             } else if silence >= removed_after {
                 if may_remove(service) {
@@ -241,11 +239,19 @@ impl Beats {
                 silent.push((service, client, silence, Silence::Unhealthy));
                 last + removed_after
             } else {
+                // No timeout has passed, usually because a heartbeat came after the timer was set.
                 timeout
             };
             self.beating.add((service, client), beating, next_check);
         }
         silent
+    }
+
+    /// Whether the heartbeat after `last` may be waiting at a silent member, so that the lease of
+    /// [`Beats::hold`] applies to the instance.
+    fn may_wait_at_silent_member(&self, instance: &Instance, last: Tick) -> bool {
+        let (member_silent_at, _) = self.hold;
+        last <= member_silent_at && instance.healthy && !instance.has_own_timeouts()
     }
 
     /// Panics when an instance is watched that is not published, or would be found silent too late.

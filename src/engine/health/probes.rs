@@ -110,6 +110,40 @@ struct OwnProbes {
     running: Option<(u64, Tick)>,
 }
 
+impl OwnProbes {
+    /// By how many milliseconds the due probe is late, or `None` if no probe is due.
+    ///
+    /// The first probe after a takeover has its own time, which this call clears once it has come.
+    /// All others follow the slots: `behind_slot` is the time since a slot that is not handled yet.
+    fn take_due(
+        &mut self,
+        now: Tick,
+        interval: Millis,
+        behind_slot: Option<Millis>,
+    ) -> Option<Millis> {
+        let Some(first_due) = self.first_due.take() else {
+            return behind_slot;
+        };
+
+        // A shorter interval may have been set meanwhile.
+        let first_due = first_due.min(now + interval);
+        if first_due <= now {
+            return Some(0);
+        }
+        self.first_due = Some(first_due);
+        None
+    }
+
+    /// Extends the streak of equal results, or begins a new one.
+    fn count_result(&mut self, passed: bool) {
+        if self.last_passed != passed {
+            self.last_passed = passed;
+            self.streak = 0;
+        }
+        self.streak = self.streak.saturating_add(1);
+    }
+}
+
 /// An instance whose time for a probe has come.
 struct DueProbe {
     instance: ProbeKey,
@@ -299,17 +333,10 @@ impl ProbeScheduler {
             let (service, client, index) = key;
             let (probe, pace, _) = registry.probe(service, client, index as usize);
             let slot = last_slot(time, probed.hash, pace.interval());
+            let behind_slot = (slot > probed.handled_until).then(|| time - slot);
             let mut own = probed.own.as_deref().cloned().unwrap_or_default();
 
-            // The first probe after a takeover has its own time, and all others follow the slots. A
-            // shorter interval may have been set meanwhile.
-            own.first_due = own.first_due.map(|first| first.min(now + pace.interval()));
-            let (is_due, late) = match own.first_due {
-                Some(first) => (first <= now, 0),
-                None => (slot > probed.handled_until, time - slot),
-            };
-            if is_due {
-                own.first_due = None;
+            if let Some(late) = own.take_due(now, pace.interval(), behind_slot) {
                 let due = DueProbe {
                     instance: key,
                     probe: probe.filter(|probe| may_probe && is_responsible(cluster, probe)),
@@ -346,6 +373,7 @@ impl ProbeScheduler {
             interval,
             late,
         } = due;
+        // The previous probe has not returned a result.
         if own.running.take().is_some() {
             self.counts.lost += 1;
         }
@@ -363,21 +391,13 @@ impl ProbeScheduler {
             own.responsible_since = Some(now);
         }
 
-        // Another node may have probed the instance just before this node became responsible.
         let is_takeover = own.responsible_since == Some(now) && !cluster.peers.is_empty();
-        let takeover_delay = interval.saturating_sub(self.unprobed_before_reassignment);
-        if is_takeover && now.since(self.last_reassignment) < takeover_delay {
-            own.first_due = Some(now + takeover_delay);
+        if is_takeover && let Some(delay) = self.takeover_delay(now, interval) {
+            own.first_due = Some(now + delay);
             return None;
         }
 
-        // Slots follow each other faster if the clock jumps. Probes that were due while this node
-        // did not run are left out, or they would all come at once.
-        let is_early = own
-            .begun
-            .is_some_and(|last| now.since(last) < interval * 9 / 10);
-        let is_late = late > now.since(self.pause_ended).min(interval / 2);
-        if is_early || is_late {
+        if self.is_off_schedule(now, own, interval, late) {
             self.counts.skipped += 1;
             return None;
         }
@@ -394,6 +414,25 @@ impl ProbeScheduler {
             probe,
             late,
         })
+    }
+
+    /// How long the first probe after a recent takeover must wait. Another node may have probed the
+    /// instance just before, so the rest of that interval must pass. `None` if it has passed.
+    fn takeover_delay(&self, now: Tick, interval: Millis) -> Option<Millis> {
+        let delay = interval.saturating_sub(self.unprobed_before_reassignment);
+        (now.since(self.last_reassignment) < delay).then_some(delay)
+    }
+
+    /// Whether a probe that is `late` milliseconds behind its slot must be skipped.
+    fn is_off_schedule(&self, now: Tick, own: &OwnProbes, interval: Millis, late: Millis) -> bool {
+        // Slots follow each other faster if the clock jumps.
+        let is_early = own
+            .begun
+            .is_some_and(|last| now.since(last) < interval * 9 / 10);
+        // The probes that were due while this node did not run would all come at once.
+        let was_due_in_pause = late > now.since(self.pause_ended);
+        let is_nearer_to_next_slot = late > interval / 2;
+        is_early || was_due_in_pause || is_nearer_to_next_slot
     }
 
     /// Counts the result of a probe. Returns the health change for the caller to apply, once enough
@@ -430,11 +469,7 @@ impl ProbeScheduler {
             }
         };
 
-        if own.last_passed != passed {
-            own.last_passed = passed;
-            own.streak = 0;
-        }
-        own.streak = own.streak.saturating_add(1);
+        own.count_result(passed);
 
         // By default one certain failure is enough. Other results must repeat.
         let (service, client, index) = id.instance;

@@ -105,18 +105,8 @@ pub fn plan_copy(
         return Ok(Some(copy));
     }
 
-    let changes_admin = match key {
-        CommittedKey::User(user) => {
-            let membership = RoleMember {
-                role: ADMIN_ROLE.into(),
-                user: user.clone(),
-            };
-            state.get(&CommittedKey::RoleMember(membership)).is_some()
-        }
-        CommittedKey::RoleMember(member) => member.role == ADMIN_ROLE && their_digest.is_none(),
-        _ => false,
-    };
-    if changes_admin {
+    let is_removal = their_digest.is_none();
+    if changes_admin(state, key, is_removal) {
         return Err(CopyConflict::Admin);
     }
 
@@ -140,6 +130,21 @@ pub fn plan_copy(
         return Ok(None);
     }
     Ok(Some(copy))
+}
+
+/// Whether a copy to `key` would change the account of an admin, or take the role from one.
+fn changes_admin(state: &State, key: &CommittedKey, is_removal: bool) -> bool {
+    match key {
+        CommittedKey::User(user) => {
+            let membership = RoleMember {
+                role: ADMIN_ROLE.into(),
+                user: user.clone(),
+            };
+            state.get(&CommittedKey::RoleMember(membership)).is_some()
+        }
+        CommittedKey::RoleMember(member) => member.role == ADMIN_ROLE && is_removal,
+        _ => false,
+    }
 }
 
 /// The proposal that stores a value, for a migration or for restoring a namespace from a backup.

@@ -434,7 +434,7 @@ impl Importer {
                 let is_new = views.import_equals(&self.origin, &key, &address, None);
                 if is_new {
                     // The registry may grow by twice the budget until it matches the origin again.
-                    if self.growth / 2 >= self.rules.budget {
+                    if self.growth >= self.rules.budget.saturating_mul(2) {
                         self.counts.refused += 1;
                         self.set_listed(&key, &address, None);
                         continue;
@@ -443,6 +443,7 @@ impl Importer {
                 }
                 WriteOperation::Register(Published::One(instance))
             } else {
+                // The size of the removed instance is not known here, so count the least weight.
                 self.growth = self.growth.saturating_sub(1);
                 WriteOperation::Deregister
             };

@@ -393,14 +393,13 @@ impl Members {
     /// tombstones be forgotten early. Members that are long gone here, and that no other member
     /// hears, do not count.
     pub(crate) fn is_fully_connected(&self, now: Tick) -> bool {
-        // The id of a member that nobody hears may be unknown here, although others remember it.
+        // The ids of the members that are long gone. `None` for one that this node never heard.
         let gone: Vec<Option<NodeId>> = self
             .all
             .iter()
             .filter(|member| member.is_long_gone(now))
             .map(|member| member.peer.id())
             .collect();
-        let has_gone_without_id = gone.contains(&None);
 
         for member in &self.all {
             if member.is_long_gone(now) {
@@ -413,19 +412,26 @@ impl Members {
                 return false;
             }
 
-            // The member must miss exactly the nodes that are long gone here.
-            let misses_only_gone = member.reports_silent.iter().all(|node| {
-                gone.contains(&Some(*node)) || (has_gone_without_id && self.is_unknown(*node))
-            });
-            let misses_all_gone = gone
-                .iter()
-                .flatten()
-                .all(|node| member.needs_relay_of(*node));
-            if !misses_only_gone || !misses_all_gone {
+            if !self.misses_exactly(member, &gone) {
                 return false;
             }
         }
         true
+    }
+
+    /// Whether `member` misses all the nodes in `gone`, and no others.
+    fn misses_exactly(&self, member: &Member, gone: &[Option<NodeId>]) -> bool {
+        // The member may remember an id that this node never learned. So any unknown id passes for
+        // that of a gone node without one.
+        let has_gone_without_id = gone.contains(&None);
+        let misses_only_gone = member.reports_silent.iter().all(|node| {
+            gone.contains(&Some(*node)) || (has_gone_without_id && self.is_unknown(*node))
+        });
+        let misses_all_gone = gone
+            .iter()
+            .flatten()
+            .all(|node| member.needs_relay_of(*node));
+        misses_only_gone && misses_all_gone
     }
 
     /// Whether a client that subscribed at `subscribed` may have come from a member that is still
@@ -571,7 +577,16 @@ impl Members {
             self.record_reports(now, time, index, heartbeat);
         }
 
-        // Any message ends a silence, but the replicas stay stale from when that silence began.
+        self.end_silence(now, index, heartbeat);
+
+        if let Some(heartbeat) = heartbeat {
+            self.learn_incarnations_from_gossip(now.tick, &heartbeat.known);
+        }
+    }
+
+    /// Updates the state and the phase of the member at `index`, from which a message has arrived.
+    fn end_silence(&mut self, now: Now, index: usize, heartbeat: Option<&Heartbeat>) {
+        // The replicas stay stale from when the silence began.
         let member = &mut self.all[index];
         member.stale_since = member.stale_since.or(member.silent_since);
         member.heard = Some(now.tick);
@@ -594,10 +609,6 @@ impl Members {
         if phase == Phase::Leaving && previous_phase != Phase::Leaving {
             self.transitions
                 .extend(member.peer.incarnation.map(Transition::Leaving));
-        }
-
-        if let Some(heartbeat) = heartbeat {
-            self.learn_incarnations_from_gossip(now.tick, &heartbeat.known);
         }
     }
 

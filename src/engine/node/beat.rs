@@ -40,24 +40,18 @@ impl Node {
             .as_ref()
             .and_then(|publisher| publisher.instances().first());
         let (Some((service_no, client_no)), Some(registered)) = (numbers, registered) else {
-            // A heartbeat that crossed the deregistration must not bring the instance back.
-            if let Some(instance) = &instance
-                && self.was_just_deregistered(now, client, service)
-            {
-                let interval = self.beat_interval(instance);
-                return Ok(Reply::Beat(Beat::Alive { interval }));
-            }
-            return self.register_from_beat(now, client, service, instance);
+            return self.beat_of_unregistered(now, client, service, instance);
         };
         let healthy = registered.healthy;
         let interval = self.beat_interval(registered);
 
-        let beating = self.beats.beat(now.tick, service_no, client_no);
+        let expects_heartbeats = self.beats.beat(now.tick, service_no, client_no);
         if !healthy {
             self.change(now, Cause::Heard, |registry| {
                 registry.set_healthy(service_no, client_no, true);
             });
-            if beating {
+            // A healthy instance has an earlier deadline, so its timer must be set again.
+            if expects_heartbeats {
                 self.beats
                     .watch(now.tick, service_no, client_no, &self.registry);
             }
@@ -68,6 +62,24 @@ impl Node {
             return self.register_from_beat(now, client, service, instance);
         }
         Ok(Reply::Beat(Beat::Alive { interval }))
+    }
+
+    /// Handles the heartbeat of an instance that the registry lacks.
+    fn beat_of_unregistered(
+        &mut self,
+        now: Now,
+        client: &ClientId,
+        service: &ServiceKey,
+        instance: Option<Box<Instance>>,
+    ) -> Result<Reply, NodeError> {
+        // A heartbeat that crossed the deregistration must not bring the instance back.
+        if let Some(instance) = &instance
+            && self.was_just_deregistered(now, client, service)
+        {
+            let interval = self.beat_interval(instance);
+            return Ok(Reply::Beat(Beat::Alive { interval }));
+        }
+        self.register_from_beat(now, client, service, instance)
     }
 
     /// Whether the client deregistered from the service within the last [`LATE`] milliseconds.

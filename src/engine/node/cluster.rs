@@ -259,14 +259,7 @@ impl Node {
             service: Arc::new(write.service.clone()),
         };
 
-        // Look for a write that happened while this one travelled. The clocks of two nodes differ a
-        // little, so only a clearly later version counts.
-        let travel_start = valid.start + limits::STEADY_SKEW_MILLIS;
-        let travel_end = steady + limits::STEADY_SKEW_MILLIS;
-        let is_overtaken = self
-            .distro
-            .version(&id)
-            .is_some_and(|version| (travel_start..travel_end).contains(&version.time));
+        let is_overtaken = self.was_written_during(&id, valid.start..steady);
         let is_heartbeat = matches!(write.what, WriteOperation::Beat(_));
         if steady > valid.end || (is_overtaken && !is_heartbeat) {
             return Err(NodeError::Late);
@@ -277,6 +270,16 @@ impl Node {
         let reply = self.write(now, write);
         self.forwarded_write_time = None;
         reply
+    }
+
+    /// Whether a publication was last written while a forwarded write travelled. The clocks of two
+    /// nodes differ a little, so the period is shifted: only a clearly later version counts.
+    fn was_written_during(&self, id: &PublicationId, travel: Range<SteadyTime>) -> bool {
+        let start = travel.start + limits::STEADY_SKEW_MILLIS;
+        let end = travel.end + limits::STEADY_SKEW_MILLIS;
+        self.distro
+            .version(id)
+            .is_some_and(|version| (start..end).contains(&version.time))
     }
 
     /// Applies the state with which the responsible node answered a forwarded write, so that the
@@ -333,6 +336,7 @@ impl Node {
         let clock = &self.clock;
         let preservation = &mut self.preservation;
         let registry = &self.registry;
+        // Self-preservation delays a removal if too much of its service has just expired.
         let may_remove = |(service, client)| {
             let count = registry
                 .publisher(service, client)

@@ -99,11 +99,12 @@ impl Node {
         let leases = &self.distro.leases;
         let client = self.registry.client(client);
         let sdk = client.attributes().sdk();
-        // SDKs open their next connection before they close the last one, and a silent client may
-        // have left long ago.
+        // The client may have connected elsewhere well before now: SDKs open their next connection
+        // before they close the last one, and a silent client may have left long ago.
         let one_lease_ago = Tick(now.0.saturating_sub(leases.node.of(sdk)));
+        let earliest_move = client.since.max(one_lease_ago);
         Some(ClientHold {
-            since: self.steady_time(client.since.max(one_lease_ago)),
+            since: self.steady_time(earliest_move),
             until: now + leases.reconnect.of(sdk),
             closed: Some(reason),
         })

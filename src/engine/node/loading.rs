@@ -121,15 +121,10 @@ impl Node {
         let was_connected = state.owner.node == self.cluster().this.node && state.lease.is_none();
 
         if let Some(downtime) = downtime {
-            let full_lease = self.distro.node_lease(&state.attributes);
-            // A connected client may have stayed for one more period after the journal was written.
-            let lease = state
-                .lease
-                .unwrap_or(full_lease + limits::JOURNAL_PERIOD_MILLIS);
-            if downtime >= lease {
+            state.lease = self.lease_after_downtime(&state, downtime);
+            if state.lease.is_none() {
                 return;
             }
-            state.lease = Some(full_lease.min(lease - downtime));
         }
 
         // A journal is not the owner. So it does not bring back what a member has removed after its
@@ -147,6 +142,19 @@ impl Node {
         // Send it even if a member had it too: that member may not reach another node that is
         // starting now.
         self.send_state(now.tick, &state.id, |_| true);
+    }
+
+    /// What `downtime` has left of the lease of a state from the journal. `None` if it is over.
+    fn lease_after_downtime(&self, state: &PublicationState, downtime: Millis) -> Option<Millis> {
+        let full_lease = self.distro.node_lease(&state.attributes);
+        // A connected client may have stayed for one more period after the journal was written.
+        let lease = state
+            .lease
+            .unwrap_or(full_lease + limits::JOURNAL_PERIOD_MILLIS);
+        if downtime >= lease {
+            return None;
+        }
+        Some(full_lease.min(lease - downtime))
     }
 
     /// Whether this node may still lack instances, because it is loading them from the members or
@@ -227,30 +235,33 @@ impl Node {
             return true;
         }
 
-        // A silent member may be starting too. While no other node serves, wait for it during the
-        // first half of the time limit.
-        let is_first_half = match loading.until {
-            Some(until) => now + self.loading_limit / 2 < until,
-            // The time limit begins only when the cluster has admitted this node.
-            None => true,
-        };
-        let awaits_silent = is_first_half && !self.others_serve();
+        let awaits_silent = self.is_in_first_half(now, loading) && !self.others_serve();
         let is_grace_over = now >= loading.grace_until;
 
         self.members.all.iter().all(|member| {
-            let serves = member.peer.phase == Phase::Serving;
-            let has_answered = if serves {
+            if member.peer.phase == Phase::Serving {
+                // Its data must have arrived, directly or relayed by the others.
                 member.replicas_verified.is_some()
+                    || (is_grace_over && self.members.can_serve_without(member))
+            } else if member.contact() != Contact::Unknown {
+                // It was reached, and does not serve.
+                true
+            } else if awaits_silent {
+                // It was never heard, and may be serving. Silence alone does not rule that out.
+                is_grace_over && self.members.can_serve_without(member)
             } else {
-                member.contact() != Contact::Unknown
-            };
-            let can_be_skipped = if serves || awaits_silent {
-                self.members.can_serve_without(member)
-            } else {
-                member.is_unreachable()
-            };
-            has_answered || (is_grace_over && can_be_skipped)
+                is_grace_over && member.is_unreachable()
+            }
         })
+    }
+
+    /// Whether more than half of the time limit for loading is left.
+    fn is_in_first_half(&self, now: Tick, loading: &Loading) -> bool {
+        match loading.until {
+            Some(until) => now + self.loading_limit / 2 < until,
+            // The time limit begins only when the cluster has admitted this node.
+            None => true,
+        }
     }
 
     /// Restores the next batch of publications from the journal of the previous run. After the last

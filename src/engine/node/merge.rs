@@ -34,7 +34,9 @@ impl Node {
                 }
             }
             StateComparison::Known => {
-                if state.owner.node == from.node && state.lease.is_some() {
+                // The content is the same, but the state may still extend or end a lease.
+                let is_lease_from_owner = state.owner.node == from.node && state.lease.is_some();
+                if is_lease_from_owner {
                     self.distro.renew_lease(now.tick, state);
                 } else if self.is_replaced_elsewhere(state) {
                     self.apply_replica(now, state);

@@ -564,6 +564,7 @@ impl Node {
             if is_local {
                 self.replicate_change(now, change, &cause);
             }
+            // A health status may have arrived before the publication that it is about.
             if let Change::ClientChanged { service, client } = change
                 && !self.status_sync.early.is_empty()
             {

@@ -56,6 +56,11 @@ impl PauseDetector {
         let delay = now.since(deadline?.max(self.last_run));
         (delay > limits::MIN_PAUSE_MILLIS).then_some(delay)
     }
+
+    /// Whether a pause has made the node miss `deadline`.
+    fn has_missed(&self, now: Tick, deadline: Option<Tick>) -> bool {
+        self.pause_past_deadline(now, deadline).is_some()
+    }
 }
 
 impl Node {
@@ -77,13 +82,11 @@ impl Node {
     /// Call this before starting or judging a timeout, so that the pause counts neither for nor
     /// against it.
     pub(super) fn detect_pause(&mut self, now: Now) {
-        // Every deadline is missed by at most this much.
-        let Some(gap) = self
-            .pause
-            .pause_past_deadline(now.tick, Some(self.pause.last_run))
-        else {
+        // A short gap since the last run cannot have been a pause.
+        let gap = now.tick.since(self.pause.last_run);
+        if gap <= limits::MIN_PAUSE_MILLIS {
             return;
-        };
+        }
 
         // An idle node has gaps too. A gap was a pause only for the parts that had work in it.
         let mut was_paused = false;
@@ -91,24 +94,29 @@ impl Node {
             loading.until = loading.until.map(|until| until + gap);
             was_paused = true;
         }
-        if self
-            .pause
-            .pause_past_deadline(now.tick, self.beats.next_due())
-            .is_some()
-        {
+        if self.pause.has_missed(now.tick, self.beats.next_due()) {
             self.beats.restart_timeouts(now.tick);
             was_paused = true;
         }
-        let next_probe = self.probes.next_due();
-        if self
-            .pause
-            .pause_past_deadline(now.tick, next_probe)
-            .is_some()
-        {
+        if self.pause.has_missed(now.tick, self.probes.next_due()) {
             self.probes.resume_after_pause(now.tick);
             was_paused = true;
         }
 
+        let deadline = self.next_replication_deadline();
+        if let Some(length) = self.pause.pause_past_deadline(now.tick, deadline) {
+            self.resume_replication(now, length);
+            was_paused = true;
+        }
+
+        // The next call must not correct the same pause again.
+        if was_paused {
+            self.pause.record_run(now.tick);
+        }
+    }
+
+    /// The earliest of the timers whose delay shows that replication was paused.
+    fn next_replication_deadline(&self) -> Option<Tick> {
         let own_check = if self.serves_in_cluster() {
             self.next_pause_check()
         } else {
@@ -119,15 +127,7 @@ impl Node {
             self.members.next_heartbeat(),
             self.distro.next_lease_end(),
         ];
-        let earliest = deadlines.into_iter().flatten().min();
-        if let Some(length) = self.pause.pause_past_deadline(now.tick, earliest) {
-            self.resume_replication(now, length);
-            was_paused = true;
-        }
-
-        if was_paused {
-            self.pause.record_run(now.tick);
-        }
+        deadlines.into_iter().flatten().min()
     }
 
     /// Recovers from a pause of `length` milliseconds: restarts the timeouts of members and probes,

@@ -29,19 +29,8 @@ impl Node {
             self.registry.advance(now.tick, state.version.heard);
         }
 
-        // An operator's override ends when the client removes the instance, but not when the
-        // instance is lost. Keep the overridden publication, to see below what was removed.
-        let is_by_client = state.publication.is_some()
-            || matches!(
-                state.ended,
-                Some(Cause::Client | Cause::Request(_) | Cause::Origin(_))
-            );
-        let overridden = if is_by_client {
-            self.registry.publication_with_overrides(service, client)
-        } else {
-            None
-        };
-
+        // Keep the old publication, to see below which overridden instances the client removed.
+        let overridden = self.publication_losing_overrides(state);
         let cause = self.replica_cause(state);
         let location = match &state.publication {
             Some(publication) => Some(self.change(now, cause, |registry| {
@@ -63,6 +52,22 @@ impl Node {
                 registry.end_overrides(service, &overridden, at);
             });
         }
+    }
+
+    /// The publication that `state` is about to replace, if that may end some of its overrides. An
+    /// operator's override ends when the client removes the instance, but not when the instance is
+    /// lost.
+    fn publication_losing_overrides(&self, state: &PublicationState) -> Option<SharedPublisher> {
+        let PublicationId { client, service } = &state.id;
+        let is_by_client = state.publication.is_some()
+            || matches!(
+                state.ended,
+                Some(Cause::Client | Cause::Request(_) | Cause::Origin(_))
+            );
+        if !is_by_client {
+            return None;
+        }
+        self.registry.publication_with_overrides(service, client)
     }
 
     /// The cause that the flight recorder shows for a state from another node or the journal.
@@ -97,6 +102,8 @@ impl Node {
             .registry
             .overlapping(service, &state.id.client, instances)
         {
+            // At a shared address, lists show the publication with the highest rank. That should be
+            // the one whose client connected last.
             let connected_at = self.steady_time(own.client.since);
             let has_connection = !own.client.id.is_address();
             let is_hidden = own.publication.rank <= theirs.rank;

@@ -28,15 +28,17 @@ struct Window {
     initial_instances: usize,
     /// Instances that expired since.
     expired_instances: usize,
-    /// When self-preservation held something back for the first time and for the last time.
-    held: Option<(Tick, Tick)>,
+    /// When self-preservation first held a removal back.
+    first_held: Option<Tick>,
+    /// When an expiry last exceeded the share.
+    last_held: Option<Tick>,
 }
 
 impl Window {
     /// When the window closes. Each delayed removal extends it, so that the same instances cannot
     /// just expire in the next window.
     fn end(&self) -> Tick {
-        self.held.map_or(self.since, |(_, last)| last) + limits::SELF_PRESERVATION_WINDOW_MILLIS
+        self.last_held.unwrap_or(self.since) + limits::SELF_PRESERVATION_WINDOW_MILLIS
     }
 }
 
@@ -74,7 +76,8 @@ impl SelfPreservation {
                 since: now,
                 initial_instances: total,
                 expired_instances: 0,
-                held: None,
+                first_held: None,
+                last_held: None,
             };
             self.windows.add(service, window, window.end());
         }
@@ -83,11 +86,9 @@ impl SelfPreservation {
         let exceeds_share = (window.expired_instances + count) * 100
             > window.initial_instances * usize::from(share);
         if exceeds_share {
-            let first_held = match window.held {
-                Some((first_held, _)) => first_held,
-                None => now,
-            };
-            window.held = Some((first_held, now));
+            // Removals are only delayed, because the instances may really be dead.
+            let first_held = *window.first_held.get_or_insert(now);
+            window.last_held = Some(now);
             if now.since(first_held) < limits::SELF_PRESERVATION_MILLIS {
                 self.held += 1;
                 return false;

@@ -329,10 +329,7 @@ impl PushEngine {
         warning: &mut Option<LargeList>,
     ) -> Option<Push> {
         let FinishedTask {
-            pushes,
-            registry,
-            service,
-            ..
+            pushes, service, ..
         } = *task;
         let (client, subscription) = &pushes.subscribers[index];
         let client = *client;
@@ -351,11 +348,7 @@ impl PushEngine {
         // Without a list, or while pushes are turned off, the subscriber gets another task.
         let list = if self.enabled { task.list(index) } else { None };
         let Some(list) = list else {
-            self.schedule(PushTask::Subscriber(topic, client), pushes.burst, now.tick);
-            let by_udp = registry.client(client).id.is_address();
-            if !by_udp {
-                self.acks.set_receipt(service, client, Receipt::Awaited);
-            }
+            self.reschedule_subscriber(now.tick, task, client);
             return None;
         };
 
@@ -373,11 +366,25 @@ impl PushEngine {
             });
         }
 
-        // Record the stamp even without a push, so that the lists of an older task are not sent.
-        // A subscriber whose ack is still awaited has this list already.
+        // The list is too long, or was sent before. Record the stamp even without a push, so that
+        // the lists of an older task are not sent. A subscriber whose ack is still awaited has this
+        // list already.
         self.record_stamp(service, client, pushes.source.stamp);
         self.acks.settle(topic, client, Receipt::Confirmed);
         None
+    }
+
+    /// Schedules a separate push for a subscriber that `task` could not serve. Its ack is awaited
+    /// from now on, so that the change does not count as delivered meanwhile.
+    fn reschedule_subscriber(&mut self, now: Tick, task: &FinishedTask<'_>, client: ClientNo) {
+        let topic = Topic::Service(task.service);
+        self.schedule(PushTask::Subscriber(topic, client), task.pushes.burst, now);
+
+        let by_udp = task.registry.client(client).id.is_address();
+        if !by_udp {
+            self.acks
+                .set_receipt(task.service, client, Receipt::Awaited);
+        }
     }
 
     /// Returns the list, unless it exceeds the subscriber's message limit. Then the push is counted
@@ -398,6 +405,8 @@ impl PushEngine {
             Ok(list) => list.hosts.len(),
             Err(too_long) => too_long.bytes,
         };
+
+        // The next fan-out estimates its cost from the longest list.
         let mut fits = list.is_ok();
         if fits && let Some(pace) = self.paces.get_mut(&Topic::Service(service)) {
             pace.longest = pace.longest.max(bytes);

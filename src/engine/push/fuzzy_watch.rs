@@ -30,18 +30,27 @@ pub(crate) struct FuzzyWatches {
     settings: PushSettings,
     /// Who watches each pattern.
     watches: BTreeSet<(Arc<NamePattern>, ClientNo)>,
-    /// Who watched each pattern first, and how many patterns each of them has added in this way.
-    owners: BTreeMap<Arc<NamePattern>, Visibility>,
-    owned: BTreeMap<Visibility, usize>,
+    /// The user who watched each pattern first, and whose quota it counts against.
+    charged_to: BTreeMap<Arc<NamePattern>, Visibility>,
+    /// How many patterns are charged to each user.
+    quota_used: BTreeMap<Visibility, usize>,
     watchers: BTreeMap<ClientNo, FuzzyWatcher>,
     /// Names that appeared or disappeared.
     log: NameLog,
     /// The last change in the log for which all clients were woken.
     woken_until: u64,
-    /// The scan of the watches that is in progress: the newest change at its start, and its cursor.
-    wake_scan: Option<(u64, (Arc<NamePattern>, ClientNo))>,
+    wake_scan: Option<WakeScan>,
     /// Clients with a message to send or an ack timeout to check.
     due: DelayedTasks<ClientNo, ()>,
+}
+
+/// A scan in progress that looks for the watches that match a changed name.
+#[derive(Debug)]
+struct WakeScan {
+    /// The newest change in the log when the scan began.
+    until: u64,
+    /// The last watch that the scan has passed.
+    cursor: (Arc<NamePattern>, ClientNo),
 }
 
 /// Names that are compared with a pattern in the time of one push.
@@ -99,18 +108,7 @@ impl FuzzyWatches {
         {
             return Err(RegistryError::TooManyPatterns);
         }
-
-        // A pattern counts against the quota of the user who watches it first. A user gets three
-        // quarters of what the others leave, so it stops at three times what is still free.
-        if !self.owners.contains_key(pattern) {
-            let owned = self.owned.get(&visibility).copied().unwrap_or_default();
-            let free = limits::PATTERNS - self.owners.len();
-            if owned >= 3 * free {
-                return Err(RegistryError::TooManyPatterns);
-            }
-            self.owned.insert(visibility.clone(), owned + 1);
-            self.owners.insert(pattern.clone(), visibility.clone());
-        }
+        self.charge_pattern(pattern, &visibility)?;
 
         self.watches.insert((pattern.clone(), client));
         let watcher = self
@@ -120,6 +118,41 @@ impl FuzzyWatches {
         watcher.visibility = visibility;
         watcher.ask(pattern, initial, &self.log);
         Ok(())
+    }
+
+    /// Counts a pattern against the quota of `user`, unless somebody watches it already. Users are
+    /// told apart by their [`Visibility`], which names their account.
+    fn charge_pattern(
+        &mut self,
+        pattern: &Arc<NamePattern>,
+        user: &Visibility,
+    ) -> Result<(), RegistryError> {
+        if self.charged_to.contains_key(pattern) {
+            return Ok(());
+        }
+
+        // A user gets three quarters of what the others leave, so that room stays for the next one.
+        let used = self.quota_used.get(user).copied().unwrap_or_default();
+        let used_by_others = self.charged_to.len() - used;
+        let left_by_others = limits::PATTERNS - used_by_others;
+        let quota = (left_by_others * 3).div_ceil(4);
+        if used >= quota {
+            return Err(RegistryError::TooManyPatterns);
+        }
+
+        self.quota_used.insert(user.clone(), used + 1);
+        self.charged_to.insert(pattern.clone(), user.clone());
+        Ok(())
+    }
+
+    /// Takes a pattern off the quota of the user to whom it was charged.
+    fn refund_pattern(&mut self, pattern: &Arc<NamePattern>) {
+        let user = self.charged_to.remove(pattern).expect("it was charged");
+        if let Some(used) = self.quota_used.remove(&user)
+            && used > 1
+        {
+            self.quota_used.insert(user, used - 1);
+        }
     }
 
     /// Queues names about which the client and this node disagree, to be sent after one window.
@@ -161,12 +194,7 @@ impl FuzzyWatches {
             .next();
         let is_still_watched = next_watch.is_some_and(|(watched, _)| watched == pattern);
         if !is_still_watched {
-            let owner = self.owners.remove(pattern).expect("a pattern has an owner");
-            if let Some(owned) = self.owned.remove(&owner)
-                && owned > 1
-            {
-                self.owned.insert(owner, owned - 1);
-            }
+            self.refund_pattern(pattern);
         }
 
         // Nobody reads the log of names any more, so free it.
@@ -285,7 +313,7 @@ impl FuzzyWatches {
     fn wake_next_watchers(&mut self, now: Tick, cost: &mut usize) {
         // Continue the scan in progress, or begin one for the changes that the log has until now.
         let (until, start) = match self.wake_scan.take() {
-            Some((until, cursor)) => (until, Bound::Excluded(cursor)),
+            Some(WakeScan { until, cursor }) => (until, Bound::Excluded(cursor)),
             None => (self.log.last(), Bound::Unbounded),
         };
         let rest = self.watches.range((start, Bound::Unbounded));
@@ -319,7 +347,8 @@ impl FuzzyWatches {
         }
 
         *cost += 1 + compared / COMPARISONS_PER_PUSH;
-        self.wake_scan = Some((until, (pattern.clone(), last_client)));
+        let cursor = (pattern.clone(), last_client);
+        self.wake_scan = Some(WakeScan { until, cursor });
     }
 
     /// Panics if the index of patterns, the watchers and the timers disagree.

@@ -162,11 +162,7 @@ impl FuzzyWatcher {
             // it asks again every 3 minutes.
             if let Some((number, name)) = log.after(self.read).next() {
                 self.read = *number;
-                // Changes from before the request for a pattern are part of its synchronization.
-                let is_watched = self.patterns.iter().any(|(pattern, sync)| {
-                    sync.requested_at_change < *number && pattern.matches(name)
-                });
-                if !is_watched {
+                if !self.watches_change(*number, name) {
                     continue;
                 }
                 let exists = match knowledge_of(name) {
@@ -206,6 +202,14 @@ impl FuzzyWatcher {
             .iter()
             .find(|(pattern, sync)| self.needs_completion(pattern, sync));
         ended.map(|(pattern, _)| FuzzyUpdate::Complete(pattern.clone()))
+    }
+
+    /// Whether the change of `name` with this `number` in the log needs its own notification.
+    /// Changes from before the request for a pattern are part of its synchronization instead.
+    fn watches_change(&self, number: u64, name: &WatchedName) -> bool {
+        self.patterns
+            .iter()
+            .any(|(pattern, sync)| sync.requested_at_change < number && pattern.matches(name))
     }
 
     /// Handles the client's answer to a message. A refused message is queued again; an ack of the

@@ -442,14 +442,7 @@ impl PushEngine {
     ) where
         O: From<EncodeTask> + From<Push>,
     {
-        // Retry the pushes whose ack is overdue.
-        for _ in 0..limits::PUSHES_PER_POLL {
-            let Some(((client, _), topic)) = self.flights.pop_due(now.tick) else {
-                break;
-            };
-            self.counts.timed_out += 1;
-            self.retry(now.tick, topic, client, PushFailure::TimedOut);
-        }
+        self.retry_overdue(now.tick);
 
         // Start the pushes that are due, until the budget of this poll is used up.
         let mut cost = 0;
@@ -474,7 +467,8 @@ impl PushEngine {
             clients.retain(|client| self.admit_or_defer(topic, *client, burst));
 
             match topic {
-                // A fan-out needs its task even without clients, because the result continues it.
+                // A single subscriber that must wait needs no task. But a fan-out needs one even
+                // without clients, because the result continues it.
                 Topic::Service(_) if clients.is_empty() && recipients == Recipients::One => {}
                 Topic::Service(service) => {
                     let source =
@@ -495,6 +489,17 @@ impl PushEngine {
                     self.finish_batch(now.tick, topic, burst, recipients);
                 }
             }
+        }
+    }
+
+    /// Retries a batch of the pushes whose ack is overdue.
+    fn retry_overdue(&mut self, now: Tick) {
+        for _ in 0..limits::PUSHES_PER_POLL {
+            let Some(((client, _), topic)) = self.flights.pop_due(now) else {
+                break;
+            };
+            self.counts.timed_out += 1;
+            self.retry(now, topic, client, PushFailure::TimedOut);
         }
     }
 

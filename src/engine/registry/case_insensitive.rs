@@ -81,6 +81,9 @@ fn spellings<'a, V>(
 }
 
 /// Among all upper- and lower-case spellings of `key`, the first that sorts after `before`.
+///
+/// The spellings of `ab` sort as `AB`, `Ab`, `aB`, `ab`. So the first one after `Ax` is `aB`: no
+/// spelling has a second byte above `x`, and the first byte must grow instead.
 fn spelling_after(key: &str, before: &str) -> Option<String> {
     let key = key.as_bytes();
     let before = before.as_bytes();

@@ -384,10 +384,7 @@ impl EncodedService {
         let protected = is_protected(self.threshold, count - unhealthy.len(), count);
         let shown_as_healthy = if protected { unhealthy } else { Vec::new() };
 
-        let host_bytes: usize = runs.iter().map(Range::len).sum();
-        let commas = runs.len().saturating_sub(1);
-        let saved_bytes = shown_as_healthy.len() * ("false".len() - "true".len());
-        let bytes = "[]".len() + host_bytes + commas - saved_bytes;
+        let bytes = Self::joined_len(&runs, shown_as_healthy.len());
 
         SelectedHosts {
             json: &self.json,
@@ -398,6 +395,15 @@ impl EncodedService {
             bytes,
             fingerprint: hash ^ u64::from(protected),
         }
+    }
+
+    /// The length of the JSON array that joins `runs`, once `"healthy":false` has become
+    /// `"healthy":true` in `shown_as_healthy` hosts.
+    fn joined_len(runs: &[Range<usize>], shown_as_healthy: usize) -> usize {
+        let host_bytes: usize = runs.iter().map(Range::len).sum();
+        let commas = runs.len().saturating_sub(1);
+        let saved_bytes = shown_as_healthy * ("false".len() - "true".len());
+        "[]".len() + host_bytes + commas - saved_bytes
     }
 
     /// Panics unless following the history gave the same as encoding everything.

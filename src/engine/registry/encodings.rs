@@ -236,8 +236,13 @@ impl CacheEntry {
         for entry @ (selection, _) in &self.lists {
             bytes += size_of_val(entry) + selection.bytes();
         }
+        bytes + self.built_list_bytes() + self.last_compressed_bytes()
+    }
 
-        // Lists with the same content share their buffers, perhaps with the full list too.
+    /// The memory of the buffers of the cached lists. Lists with the same content share their
+    /// buffers, perhaps with the full list too.
+    fn built_list_bytes(&self) -> usize {
+        let mut bytes = 0;
         for (index, list) in self.built_lists().enumerate() {
             let mut earlier = self.built_lists().take(index);
             if earlier.any(|other| other.fingerprint == list.fingerprint) {
@@ -251,8 +256,13 @@ impl CacheEntry {
                 bytes += compressed.blocks().len();
             }
         }
+        bytes
+    }
 
-        // A compressed list has buffers of its own once the service has changed.
+    /// The memory of the lists that are kept for the next compression. Such a list has buffers of
+    /// its own only when no cached list uses it any more.
+    fn last_compressed_bytes(&self) -> usize {
+        let mut bytes = 0;
         for entry @ (selection, last) in &self.last_compressed {
             bytes += size_of_val(entry) + selection.bytes();
             let mut current = self

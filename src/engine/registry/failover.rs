@@ -230,16 +230,7 @@ impl ServiceSites {
         current: Option<&str>,
     ) -> (&'a str, Option<Tick>) {
         let previous_candidate = self.failback_candidate.take();
-
-        let mut best = OWN;
-        let mut best_supply = self.count(OWN).min(min_instances);
-        for site in sites {
-            let supply = self.supply(site, min_instances);
-            if supply > best_supply {
-                best = &site.name;
-                best_supply = supply;
-            }
-        }
+        let (best, best_supply) = self.best_site(sites, min_instances);
 
         // Callers that use no standby site go to the best site at once.
         let Some(current_site) = sites.iter().find(|site| current == Some(&site.name)) else {
@@ -265,6 +256,20 @@ impl ServiceSites {
         self.failback_candidate = Some((best.into(), best_since));
         (&current_site.name, Some(failback))
     }
+
+    /// The first site with the highest [`Self::supply`], and that supply. The own site comes first.
+    fn best_site<'a>(&self, sites: &'a [LinkedSite], min_instances: usize) -> (&'a str, usize) {
+        let mut best = OWN;
+        let mut best_supply = self.count(OWN).min(min_instances);
+        for site in sites {
+            let supply = self.supply(site, min_instances);
+            if supply > best_supply {
+                best = &site.name;
+                best_supply = supply;
+            }
+        }
+        (best, best_supply)
+    }
 }
 
 impl Failover {
@@ -278,6 +283,7 @@ impl Failover {
         commit: &mut ServiceCommit<'_>,
         last_change: u64,
     ) {
+        // Most services have no instances of linked sites, and had none before this commit.
         if commit.view.site_imports == 0 && !self.services.contains_key(&number) {
             return;
         }
@@ -294,6 +300,7 @@ impl Failover {
 
         self.due.remove(number);
         if view.site_imports == 0 {
+            // The last instance of a linked site has gone, so there is nothing left to choose.
             self.services.remove(&number);
             return commit.serve_sites(ServedSites::Own);
         }

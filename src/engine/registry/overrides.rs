@@ -63,14 +63,7 @@ impl Registry {
             };
             let Some(value) = &entry.value else { continue };
 
-            // If very many clients share the address, keep the override instead of checking each of
-            // them.
-            let publishers = view.at(address.parts());
-            let is_used = publishers.enumerate().any(|(checked, (publisher, _))| {
-                let is_same_client = publisher.client.id == before.client.id;
-                let was_there_when_set = publisher.publication.rank <= value.at;
-                is_same_client || was_there_when_set || checked == limits::OVERLAPPING
-            });
+            let is_used = Self::is_override_used(view.at(address.parts()), before, value.at);
             let was_set_later = deregistered_at.is_some_and(|at| value.at > at);
 
             if !is_used && !was_set_later {
@@ -79,6 +72,21 @@ impl Registry {
                 self.ended_overrides.insert(key, value.at);
             }
         }
+    }
+
+    /// Whether one of the `publishers` of an address keeps its override alive: the client of
+    /// `before` itself, or one that was already there at `set_at`.
+    fn is_override_used<'a>(
+        publishers: impl Iterator<Item = (&'a Publisher, &'a Instance)>,
+        before: &Publisher,
+        set_at: SteadyTime,
+    ) -> bool {
+        publishers.enumerate().any(|(checked, (publisher, _))| {
+            let is_same_client = publisher.client.id == before.client.id;
+            let was_there_when_set = publisher.publication.rank <= set_at;
+            // If very many clients share the address, keep the override without checking the rest.
+            is_same_client || was_there_when_set || checked == limits::OVERLAPPING
+        })
     }
 
     /// The overrides that a deregistration has ended on this node, but whose removal Raft has not

@@ -83,23 +83,7 @@ impl Edit<'_> {
         let gray = config.audience.gray_name();
         let previous = self.check_precondition(&config.key, &gray, expected)?;
 
-        // Complete the new version from the one that it replaces.
-        config.revision = self.next_revision();
-        config.serial = match &previous {
-            Some(previous) => previous.serial,
-            None => config.revision,
-        };
-        let previous_attributes = previous.as_ref().map(|previous| &previous.attributes);
-        config.attributes.inherit(previous_attributes);
-
-        // Unchanged content keeps its data key: an exported config comes back without the key, and
-        // could not be decrypted.
-        if let Some(previous) = &previous
-            && previous.md5 == config.md5
-            && config.attributes.data_key.is_none()
-        {
-            config.attributes.data_key = previous.attributes.data_key.clone();
-        }
+        self.complete_version(&mut config, previous.as_ref());
 
         // Check the data key against all gray releases, and the config itself (the empty name).
         let gray_names = self.gray_names(&config.key);
@@ -123,6 +107,23 @@ impl Edit<'_> {
 
         self.put(CommittedValue::Config(config));
         Ok(())
+    }
+
+    /// Gives a new version of a config its revision, and what it inherits from the previous one.
+    fn complete_version(&self, config: &mut Config, previous: Option<&Config>) {
+        config.revision = self.next_revision();
+        config.serial = previous.map_or(config.revision, |previous| previous.serial);
+        let previous_attributes = previous.map(|previous| &previous.attributes);
+        config.attributes.inherit(previous_attributes);
+
+        // Unchanged content keeps its data key: an exported config comes back without the key, and
+        // could not be decrypted.
+        if let Some(previous) = previous
+            && previous.md5 == config.md5
+            && config.attributes.data_key.is_none()
+        {
+            config.attributes.data_key = previous.attributes.data_key.clone();
+        }
     }
 
     /// Removes the gray release `gray` or, if that name is empty, the config with all its gray
@@ -240,8 +241,13 @@ impl Edit<'_> {
             config,
         })));
 
-        // Gray releases are counted apart, so that trying them never removes the version to go back
-        // to.
+        self.trim_history_of(key, is_gray);
+        self.trim_total_history();
+    }
+
+    /// Drops the oldest former version of a config if it has one too many. Gray releases are
+    /// counted apart, so that trying them never removes the version to go back to.
+    fn trim_history_of(&mut self, key: ConfigKey, is_gray: bool) {
         let by_age = &self.state.former.by_age;
         let same_kind = self.state.former_configs(&key).filter(|revision| {
             by_age
@@ -252,8 +258,10 @@ impl Edit<'_> {
         if let Some(oldest) = beyond_limit {
             self.remove(CommittedKey::FormerConfig(key, oldest));
         }
+    }
 
-        // The history of all configs together is limited too. The oldest versions go first.
+    /// Drops the oldest former versions of any config until all of them fit the size limit.
+    fn trim_total_history(&mut self) {
         while self.state.former.bytes > limits::FORMER_CONFIG_BYTES {
             let Some((revision, FormerEntry { key, .. })) =
                 self.state.former.by_age.get_min().cloned()

@@ -106,14 +106,7 @@ impl Edit<'_> {
         let pair = self.state.set_applied((id.origin, id.number), Some(done));
         self.pairs.extend(pair);
 
-        // The proposer never repeats a proposal that nobody waits for.
-        let oldest = self.state.oldest_accepted_number(id.origin);
-        let settled = self
-            .state
-            .applied_proposals(id.origin)
-            .map(|(number, _)| number)
-            .take_while(|number| *number < oldest);
-        self.forget_proposals(id.origin, settled.take(FORGOTTEN_AT_ONCE).collect());
+        self.forget_settled(id.origin);
 
         // Each start of a node adds an origin, so the origins of earlier runs must make room.
         if is_new_origin && self.state.origins().count() > self.state.max_origins() {
@@ -124,6 +117,17 @@ impl Edit<'_> {
                 .map(|(number, _)| number);
             self.forget_proposals(idlest, numbers.collect());
         }
+    }
+
+    /// Forgets a few outcomes that nobody waits for. The proposer never repeats such proposals.
+    fn forget_settled(&mut self, origin: u128) {
+        let oldest = self.state.oldest_accepted_number(origin);
+        let settled = self
+            .state
+            .applied_proposals(origin)
+            .map(|(number, _)| number)
+            .take_while(|number| *number < oldest);
+        self.forget_proposals(origin, settled.take(FORGOTTEN_AT_ONCE).collect());
     }
 
     /// Removes the remembered outcomes of these proposals of an origin, also from the disk.

@@ -111,6 +111,8 @@ impl RegistrationReplay {
         let published = *published;
         let instance = (service.clone(), address.clone());
         let key = (instance.clone(), client.clone());
+
+        // A node that lags behind may record a registration that has already ended.
         if let Some(ended) = self.ended.get(&key)
             && ended.supersedes(&moment.kind, published)
         {
@@ -127,6 +129,7 @@ impl RegistrationReplay {
 
         let at = moment.clock();
         if let EventKind::Ended { cause, .. } = &moment.kind {
+            // Only the client's own node knows for certain that the registration is over.
             let is_final = !cause.original().is_replicated();
             let ended = EndedRegistration {
                 published,

@@ -149,7 +149,7 @@ impl Timeline {
     /// keeps the better known cause. `by_identity` has the index of the last event of each
     /// identity.
     fn add(&mut self, node: CompactString, event: Event, by_identity: &mut BTreeMap<u64, usize>) {
-        let (identity, is_unique) = identity_hash(&event);
+        let identity = identity_hash(&event);
         let home = home(&event.kind, &node, &self.names);
 
         if let Some(identity) = identity
@@ -158,7 +158,7 @@ impl Timeline {
             let moment = &mut self.moments[*index];
             let is_near = event.at.millis().abs_diff(moment.at.millis()) <= SAME_EVENT_MILLIS;
             let is_other_node = moment.seen.iter().all(|(other, _)| *other != node);
-            if is_other_node && (is_unique || is_near) {
+            if is_other_node && (has_unique_identity(&event.kind) || is_near) {
                 if certainty(&event.kind) > certainty(&moment.kind) {
                     moment.home = home.or(moment.home.take());
                     moment.kind = event.kind;
@@ -217,9 +217,8 @@ fn is_before_its_cause(event: &Event) -> bool {
 }
 
 /// A hash by which the records of one event on different nodes are matched; `None` if only one node
-/// records it. Also returns whether the hash is unique to the event. If not, the records must also
-/// be close in time.
-fn identity_hash(event: &Event) -> (Option<u64>, bool) {
+/// records it.
+fn identity_hash(event: &Event) -> Option<u64> {
     let mut hash = Fingerprint::default();
     if let Some(service) = &event.service {
         hash.service(service);
@@ -232,13 +231,13 @@ fn identity_hash(event: &Event) -> (Option<u64>, bool) {
 
     // `kind` is an arbitrary tag that keeps the hashes of different kinds of events apart. A text
     // and a number tell the events of one kind apart.
-    let (kind, text, number, is_unique) = match &event.kind {
+    let (kind, text, number) = match &event.kind {
         EventKind::Registered {
             client, published, ..
-        } => (1, client.as_str(), published.0, true),
+        } => (1, client.as_str(), published.0),
         EventKind::Changed {
             client, published, ..
-        } => (2, client.as_str(), published.0, true),
+        } => (2, client.as_str(), published.0),
         // The other nodes may end the lease of a registration before its client ends it.
         EventKind::Ended {
             client,
@@ -246,40 +245,52 @@ fn identity_hash(event: &Event) -> (Option<u64>, bool) {
             cause,
             ..
         } => match cause.original() {
-            Cause::LeaseOver(_) | Cause::Replaced => (12, client.as_str(), published.0, true),
-            _ => (3, client.as_str(), published.0, true),
+            Cause::LeaseOver(_) | Cause::Replaced => (12, client.as_str(), published.0),
+            _ => (3, client.as_str(), published.0),
         },
         EventKind::Health {
             client, healthy, ..
-        } => (4, client.as_str(), u64::from(*healthy), false),
-        EventKind::Checked { since, .. } => (5, "", since.0, true),
-        EventKind::Drained { at: Some(at), .. } => (6, "", at.0, true),
-        EventKind::Set { value, .. } => (
-            7,
-            "",
-            value.as_ref().map_or(0, |value| value.at.next().0),
-            false,
-        ),
-        EventKind::Drained { at: None, .. } => (8, "", 0, false),
-        EventKind::Listed(listed) => (9, "", u64::from(*listed), false),
-        EventKind::Configured(_) => (10, "", 0, false),
-        EventKind::Member(address, change) => (11, address.as_str(), *change as u64, false),
-        EventKind::Failover(site) => (13, site.as_deref().unwrap_or_default(), 0, false),
-        EventKind::Held { client, .. } => (14, client.as_str(), 0, false),
+        } => (4, client.as_str(), u64::from(*healthy)),
+        EventKind::Checked { since, .. } => (5, "", since.0),
+        EventKind::Drained { at: Some(at), .. } => (6, "", at.0),
+        EventKind::Set { value, .. } => {
+            // Zero stands for a removed override, so the times begin at one.
+            let set_at = value.as_ref().map_or(0, |value| value.at.next().0);
+            (7, "", set_at)
+        }
+        EventKind::Drained { at: None, .. } => (8, "", 0),
+        EventKind::Listed(listed) => (9, "", u64::from(*listed)),
+        EventKind::Configured(_) => (10, "", 0),
+        EventKind::Member(address, change) => (11, address.as_str(), *change as u64),
+        EventKind::Failover(site) => (13, site.as_deref().unwrap_or_default(), 0),
+        EventKind::Held { client, .. } => (14, client.as_str(), 0),
         EventKind::Inherited(_)
         | EventKind::Pushed { .. }
         | EventKind::Acknowledged { .. }
         | EventKind::Started
         | EventKind::Stopping
         | EventKind::Lost(_) => {
-            return (None, false);
+            return None;
         }
     };
 
     hash.text(text);
     hash.number(kind);
     hash.number(number);
-    (Some(hash.finish()), is_unique)
+    Some(hash.finish())
+}
+
+/// Whether an equal [`identity_hash`] proves that two records are of the same event. Other kinds
+/// can repeat with the same hash, so their records must also be close in time.
+fn has_unique_identity(kind: &EventKind) -> bool {
+    matches!(
+        kind,
+        EventKind::Registered { .. }
+            | EventKind::Changed { .. }
+            | EventKind::Ended { .. }
+            | EventKind::Checked { .. }
+            | EventKind::Drained { at: Some(_), .. }
+    )
 }
 
 /// Ranks how well a node's record explains an event. The record with the highest rank is shown: the

@@ -258,15 +258,8 @@ fn unpack(bytes: &[u8], limits: ArchiveLimits) -> Result<Vec<(String, Vec<u8>)>,
     }
 
     // The reader silently skips a repeated name, and all records after the number that the zip
-    // states. So count the records of the central directory by their signature.
-    let directory = bytes
-        .get(zip.central_directory_start() as usize..)
-        .unwrap_or_default();
-    let record_count = directory
-        .windows(4)
-        .filter(|signature| signature == b"PK\x01\x02")
-        .count();
-    if record_count != zip.len() {
+    // states. A count of the raw records reveals both.
+    if count_directory_records(bytes, zip.central_directory_start() as usize) != zip.len() {
         return Err(ArchiveError::Directory);
     }
 
@@ -295,6 +288,17 @@ fn unpack(bytes: &[u8], limits: ArchiveLimits) -> Result<Vec<(String, Vec<u8>)>,
     Ok(files)
 }
 
+/// Counts the records in the central directory of a zip, which begins at the offset `start`.
+fn count_directory_records(zip: &[u8], start: usize) -> usize {
+    const RECORD_SIGNATURE: &[u8] = b"PK\x01\x02";
+
+    let directory = zip.get(start..).unwrap_or_default();
+    directory
+        .windows(RECORD_SIGNATURE.len())
+        .filter(|window| *window == RECORD_SIGNATURE)
+        .count()
+}
+
 /// Reads the configs in a zip of Nacos, with an index in either format or with none, and gives them
 /// `namespace` and the author `by`. Files that are empty, misplaced or missing from a YAML index
 /// are reported as unrecognized. An illegal name, or a content that is not UTF-8, fails the whole
@@ -314,6 +318,9 @@ pub fn read(
             archive.unrecognized.push(name);
             continue;
         };
+
+        // An index inside a folder would pass for a config, with the folder as its group. A YAML
+        // index at the top rules that mistake out, because it names all configs.
         let is_index = id == IndexFormat::Lines.file_name() || id == IndexFormat::Yaml.file_name();
         if is_index && !index.has_yaml {
             return Err(invalid(
@@ -343,6 +350,7 @@ pub fn read(
             .push(Config::new(key, &text, attributes, by.clone()));
     }
 
+    // Each file has taken its entry out of the index, so the remaining entries have no file.
     for name in index.entries.keys() {
         archive
             .unrecognized

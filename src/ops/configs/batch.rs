@@ -92,18 +92,7 @@ impl Ops {
         configs: Vec<Config>,
         policy: ConflictPolicy,
     ) -> Result<ImportReport, BatchError> {
-        let mut keys = BTreeSet::new();
-        for config in &configs {
-            sender
-                .principal
-                .authorize(OperationId::PublishConfig, &config.key)?;
-            if !keys.insert(&config.key) {
-                return Err(BatchError::Invalid(format!(
-                    "{} is there twice",
-                    config.key
-                )));
-            }
-        }
+        Self::authorize_distinct(&sender.principal, &configs)?;
 
         self.group.catch_up().await?;
         self.require_namespace(namespace)?;
@@ -117,6 +106,7 @@ impl Ops {
                 .check([&config])
                 .map_err(|error| BatchError::Invalid(format!("{}: {error}", config.key)))?;
 
+            // A conflict goes to `failed` only under the policy `Abort`, which skips all the rest.
             let is_aborted = !report.failed.is_empty();
             if is_aborted {
                 report.skipped.push(config.key);
@@ -143,6 +133,21 @@ impl Ops {
         Ok(report)
     }
 
+    /// Fails unless the principal may publish all these configs, and no two have the same name.
+    fn authorize_distinct(principal: &Principal, configs: &[Config]) -> Result<(), BatchError> {
+        let mut keys = BTreeSet::new();
+        for config in configs {
+            principal.authorize(OperationId::PublishConfig, &config.key)?;
+            if !keys.insert(&config.key) {
+                return Err(BatchError::Invalid(format!(
+                    "{} is there twice",
+                    config.key
+                )));
+            }
+        }
+        Ok(())
+    }
+
     /// What [`Ops::import_configs`] would do with each config. Fails if the sender may not write
     /// one of them, if the namespace does not exist, or if the import would be refused for one of
     /// its writes.
@@ -159,7 +164,8 @@ impl Ops {
             let key = &config.key;
             principal.authorize(OperationId::PublishConfig, key)?;
 
-            // Somebody who may only write must not learn whether a guess is the content.
+            // Somebody who may only write must not learn whether a guess is the content. "hidden"
+            // equals no MD5, so for that caller an existing config always seems to differ.
             let may_read = principal.filter(OperationId::GetConfig, key).is_some();
             let stored_md5 = match stored.get(key, "") {
                 Some(existing) if may_read => Some(existing.md5.as_str()),

@@ -15,6 +15,7 @@ pub fn compare(before: &str, after: &str) -> ContentDiff {
     let mut diff = Diff::compute(Algorithm::Myers, &input);
     diff.postprocess_lines(&input);
 
+    // Changes share a hunk if the context after one touches the context before the next.
     let changes: Vec<Hunk> = diff.hunks().collect();
     let groups =
         changes.chunk_by(|change, next| next.before.start - change.before.end <= 2 * CONTEXT_LINES);

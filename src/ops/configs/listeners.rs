@@ -56,21 +56,17 @@ fn without_superseded_polls(
     let mut answered = BTreeMap::<_, Vec<(_, ConfigListener)>>::new();
     let mut waiting = Vec::new();
     for (node, listener) in listeners {
-        // Long polls have no client id, so these attributes stand for the client.
-        let client = [
-            &listener.address,
-            &listener.tag,
-            &listener.app,
-            &listener.agent,
-        ]
-        .map(String::clone);
-        let earlier_polls = answered.entry(client).or_default();
-        if listener.arrived
-            && let Some(moved) = earlier_polls
+        let earlier_polls = answered.entry(client_identity(&listener)).or_default();
+
+        // A poll has `arrived` if it follows no answered poll at its own node. It supersedes only
+        // one earlier poll, because several clients can have the same identity.
+        let may_come_from_other_node = listener.arrived;
+        if may_come_from_other_node
+            && let Some(superseded) = earlier_polls
                 .iter()
                 .position(|(_, earlier)| is_successor(&listener, earlier))
         {
-            earlier_polls.swap_remove(moved);
+            earlier_polls.swap_remove(superseded);
         }
 
         if listener.answered {
@@ -84,6 +80,17 @@ fn without_superseded_polls(
         .into_iter()
         .chain(answered.into_values().flatten())
         .collect()
+}
+
+/// The attributes that stand for the client of a long poll, which has no client id.
+fn client_identity(listener: &ConfigListener) -> [String; 4] {
+    [
+        &listener.address,
+        &listener.tag,
+        &listener.app,
+        &listener.agent,
+    ]
+    .map(String::clone)
 }
 
 impl Ops {
@@ -104,6 +111,7 @@ impl Ops {
         let configs = self.all_configs()?;
         let mut listeners = Vec::new();
         for (node, listener) in without_superseded_polls(gathered.entries) {
+            // Each listener is compared with the release that it should get, which may be gray.
             let recipient = Recipient {
                 address: (&listener.address).into(),
                 tag: (&listener.tag).into(),
@@ -112,6 +120,7 @@ impl Ops {
             let gray = served.map(|config| config.audience.gray_name());
             let current = match served {
                 Some(config) => listener.md5 == config.md5,
+                // The config does not exist, so a listener is up to date if it has no content.
                 None => listener.md5.is_empty(),
             };
 

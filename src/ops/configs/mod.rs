@@ -100,6 +100,8 @@ impl Ops {
         &self,
         key: &Authorized<ConfigKey>,
     ) -> Result<Vec<ConfigHistoryEntry>, NodeError> {
+        // A version yields up to two entries: the update or deletion that ended it, and the insert
+        // if it was the first version. So the entry of an update has the content *before* it.
         let mut history = Vec::new();
         for (config, end) in self.versions(key)? {
             if let Some(end) = end {
@@ -117,7 +119,8 @@ impl Ops {
             }
 
             // The serial number of a config is the revision that created it.
-            if config.serial == config.revision {
+            let is_first_version = config.serial == config.revision;
+            if is_first_version {
                 history.push(ConfigHistoryEntry {
                     revision: config.revision,
                     kind: ChangeKind::Insert,

@@ -123,20 +123,29 @@ fn check_properties(text: &str) -> Result<(), Mistake> {
             continue;
         }
 
-        let mut rest = line;
-        while let Some((_, escape)) = rest.split_once('\\') {
-            if escape.starts_with('u') && !escape.get(1..5).is_some_and(is_hex) {
-                return Err(Mistake {
-                    line: index + 1,
-                    column: line[..line.len() - escape.len()].chars().count(),
-                    problem: r"\u needs four hexadecimal digits; write a backslash as \\".into(),
-                });
-            }
-            // An escaped backslash begins no further escape.
-            rest = escape.strip_prefix('\\').unwrap_or(escape);
+        if let Some(column) = find_bad_unicode_escape(line) {
+            return Err(Mistake {
+                line: index + 1,
+                column,
+                problem: r"\u needs four hexadecimal digits; write a backslash as \\".into(),
+            });
         }
     }
     Ok(())
+}
+
+/// The column, counted from 1, of the first `\u` that lacks its four digits, as in `C:\users`.
+fn find_bad_unicode_escape(line: &str) -> Option<usize> {
+    let mut rest = line;
+    while let Some((_, escape)) = rest.split_once('\\') {
+        if escape.starts_with('u') && !escape.get(1..5).is_some_and(is_hex) {
+            let through_backslash = &line[..line.len() - escape.len()];
+            return Some(through_backslash.chars().count());
+        }
+        // An escaped backslash begins no further escape.
+        rest = escape.strip_prefix('\\').unwrap_or(escape);
+    }
+    None
 }
 
 fn is_hex(digits: &str) -> bool {

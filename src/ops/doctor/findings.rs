@@ -268,6 +268,7 @@ fn check_unregistered_services(
     search: &SearchIndex,
     views: &Views,
 ) -> Vec<Finding> {
+    // Clients may wait for a service that does not exist, or for one that exists but is empty.
     let mut services = views.awaited();
     for key in search.empty_services().take(limits::FOUND) {
         if let Some(service) = views.find(key)

@@ -142,8 +142,12 @@ fn failed_node(departure: &Departure) -> Option<CommonCause> {
     }
 }
 
-/// The cause of the last departure of a loss, with the number of instances that it explains, if the
-/// other departures share it.
+/// The cause of the last departure of a loss, with the number of instances that it explains. `None`
+/// if another departure speaks against that cause.
+///
+/// For example, one instance crashed ten minutes ago, and now a host dies with three more. The host
+/// explains three instances if the service has healthy ones left. It does not explain a total loss,
+/// which needed the earlier crash too.
 fn shared_cause(
     tracker: &LossTracker,
     loss: &Loss,
@@ -179,25 +183,44 @@ fn is_zone_failure(services: &[&ServiceLoss]) -> bool {
         && services.iter().any(|service| service.loss.left > 0)
 }
 
-/// Groups losses that have a common cause and happened at about the same time. Each other loss is a
-/// group of its own. The worst group comes first.
-fn incidents(losses: Vec<ServiceLoss>) -> Vec<LossGroup> {
-    // For each cause, the time and the index of each loss that it may explain.
-    let mut by_cause = BTreeMap::<CommonCause, Vec<(Millis, usize)>>::new();
+/// A loss that may belong to an incident. Candidates are sorted by time.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+struct IncidentCandidate {
+    at: Millis,
+    /// The position of the loss in the list of all losses.
+    index: usize,
+}
+
+/// For each cause, the losses that it may explain, the oldest first. A loss can be a candidate for
+/// its node, its zone and its host at once.
+fn candidates_by_cause(losses: &[ServiceLoss]) -> BTreeMap<CommonCause, Vec<IncidentCandidate>> {
+    let mut by_cause = BTreeMap::<CommonCause, Vec<IncidentCandidate>>::new();
     for (index, service) in losses.iter().enumerate() {
+        let at = service.loss.at;
         for (cause, _) in &service.causes {
             let candidates = by_cause.entry(cause.clone()).or_default();
-            candidates.push((service.loss.at, index));
+            candidates.push(IncidentCandidate { at, index });
         }
     }
 
-    // The widest cause comes first, and takes its losses out of `ungrouped`.
+    for candidates in by_cause.values_mut() {
+        candidates.sort_unstable();
+    }
+    by_cause
+}
+
+/// Groups losses that have a common cause and happened at about the same time. Each other loss is a
+/// group of its own. The worst group comes first.
+fn incidents(losses: Vec<ServiceLoss>) -> Vec<LossGroup> {
+    let by_cause = candidates_by_cause(&losses);
+
+    // Each loss joins one group only, and leaves `None` in its place in `ungrouped`. The widest
+    // causes choose first: nodes, then zones, then hosts.
     let mut ungrouped: Vec<_> = losses.into_iter().map(Some).collect();
     let mut incidents = Vec::new();
     for (cause, mut candidates) in by_cause {
-        candidates.retain(|(_, index)| ungrouped[*index].is_some());
-        candidates.sort_unstable();
-        for close_in_time in candidates.chunk_by(|(at, _), (next, _)| next - at <= SAME_INCIDENT) {
+        candidates.retain(|candidate| ungrouped[candidate.index].is_some());
+        for close_in_time in candidates.chunk_by(|one, next| next.at - one.at <= SAME_INCIDENT) {
             incidents.extend(take_group(&cause, close_in_time, &mut ungrouped));
         }
     }
@@ -212,20 +235,22 @@ fn incidents(losses: Vec<ServiceLoss>) -> Vec<LossGroup> {
     incidents
 }
 
-/// Moves the `candidates`, each a time and an index, from `ungrouped` into one group. `None` if
-/// there is only one, or if `cause` does not explain them.
+/// Moves the `candidates` from `ungrouped` into one group, the worst loss first. `None` if there is
+/// only one, or if `cause` does not explain them.
 fn take_group(
     cause: &CommonCause,
-    candidates: &[(Millis, usize)],
+    candidates: &[IncidentCandidate],
     ungrouped: &mut [Option<ServiceLoss>],
 ) -> Option<LossGroup> {
     if candidates.len() < 2 {
         return None;
     }
+
+    // Unrelated losses often share a zone, so a zone needs more evidence than a node or a host.
     if let CommonCause::Zone(_) = cause {
         let services: Vec<_> = candidates
             .iter()
-            .filter_map(|(_, index)| ungrouped[*index].as_ref())
+            .filter_map(|candidate| ungrouped[candidate.index].as_ref())
             .collect();
         if !is_zone_failure(&services) {
             return None;
@@ -234,7 +259,7 @@ fn take_group(
 
     let mut services: Vec<_> = candidates
         .iter()
-        .filter_map(|(_, index)| ungrouped[*index].take())
+        .filter_map(|candidate| ungrouped[candidate.index].take())
         .collect();
     services.sort_by_cached_key(|service| Reverse(severity(std::slice::from_ref(service))));
     Some(LossGroup {
@@ -258,8 +283,9 @@ fn readable_losses(
     // The most important first. Subscribers at other nodes are not known yet.
     losses.sort_by_cached_key(|loss| {
         let subscribed_first = Reverse(loss.is_subscribed(views));
+        let expired_last = loss.is_expired;
         let newest_first = Reverse(loss.at);
-        (subscribed_first, loss.is_expired, newest_first)
+        (subscribed_first, expired_last, newest_first)
     });
 
     losses
@@ -432,6 +458,8 @@ impl Ops {
             for (entry, dependencies) in losses.iter_mut().zip(dependencies) {
                 entry.dependencies = dependencies;
             }
+
+            // An old loss matters only while a client at some node still waits for the service.
             losses.retain(|entry| !entry.loss.is_expired || entry.dependencies.subscribers > 0);
 
             for entry in &mut losses {

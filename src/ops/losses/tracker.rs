@@ -160,6 +160,36 @@ fn sort_by_importance(departures: &mut [Departure]) {
     departures.sort_by_key(|departure| (departure.is_orderly, Reverse(departure.at)));
 }
 
+/// How much the loss of a tracked service matters. The most important comes first.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
+enum LossImportance {
+    SubscribedOutage,
+    SubscribedPartialLoss,
+    Outage,
+    PartialLoss,
+    NoLoss,
+}
+
+impl LossImportance {
+    fn of(loss: &Loss, views: &Views) -> Self {
+        match (loss.is_subscribed(views), loss.is_outage) {
+            (true, true) => Self::SubscribedOutage,
+            (true, false) => Self::SubscribedPartialLoss,
+            (false, true) => Self::Outage,
+            (false, false) => Self::PartialLoss,
+        }
+    }
+}
+
+/// The sort key of an eviction: the lowest stays longest. The fields are compared in their order.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+struct EvictionRank {
+    importance: LossImportance,
+    /// The place of the service among the equally important ones of its namespace. So the
+    /// namespaces take turns, and one cannot displace the others.
+    turn: usize,
+}
+
 impl Departure {
     /// The departure that an event describes. `None` unless an instance ended or became unhealthy.
     fn from_event(event: &Event) -> Option<Self> {
@@ -187,6 +217,27 @@ impl Departure {
             is_orderly: event.kind.cause().is_some_and(is_orderly),
             was_healthy: !ended_unhealthy,
         })
+    }
+
+    /// Keeps the newest departure of each address, completed from `view`.
+    fn newest_by_address(
+        mut departures: Vec<Self>,
+        view: Option<&ServiceView>,
+    ) -> BTreeMap<Address, Self> {
+        departures.sort_by_key(|departure| departure.at);
+
+        let mut newest = BTreeMap::<Address, Self>::new();
+        for mut departure in departures {
+            // An instance that became unhealthy and then ended was healthy before the two events.
+            if let Some(earlier) = newest.get(&departure.address) {
+                departure.was_healthy |= earlier.was_healthy;
+            }
+            if let Some(view) = view {
+                departure.complete_from(view);
+            }
+            newest.insert(departure.address.clone(), departure);
+        }
+        newest
     }
 
     /// Adds what the event did not say, but the registry still knows about the address.
@@ -239,6 +290,8 @@ impl TrackedService {
         self.missing
             .retain(|departure| !healthy.contains_key(&departure.address.parts()));
 
+        // A new departure shows how large the service was, even if its instance is back already.
+        // Only those that are not back can be missing.
         let mut unjudged = self.take_unjudged(view);
         self.raise_expected(&healthy, &unjudged);
         unjudged.retain(|departure| !healthy.contains_key(&departure.address.parts()));
@@ -369,19 +422,7 @@ impl TrackedService {
     /// was healthy before. The departure of an address that is missing already only updates that
     /// entry.
     fn take_unjudged(&mut self, view: Option<&ServiceView>) -> Vec<Departure> {
-        let mut unjudged = take(&mut self.unjudged);
-        unjudged.sort_by_key(|departure| departure.at);
-
-        let mut newest = BTreeMap::<Address, Departure>::new();
-        for mut departure in unjudged {
-            if let Some(earlier) = newest.get(&departure.address) {
-                departure.was_healthy |= earlier.was_healthy;
-            }
-            if let Some(view) = view {
-                departure.complete_from(view);
-            }
-            newest.insert(departure.address.clone(), departure);
-        }
+        let mut newest = Departure::newest_by_address(take(&mut self.unjudged), view);
 
         // An address has one departure at most.
         self.maybe_replaced
@@ -543,36 +584,53 @@ impl LossTracker {
 
     /// Drops the details of large losses, and then the least important services.
     fn evict_services(&mut self, views: &Views) {
+        // Half of the capacity is for departures, in equal shares.
+        let departures_per_service = (CAPACITY / 2 / self.services.len()).max(1);
         let mut services = Vec::from_iter(take(&mut self.services));
-        let departures_per_service = (CAPACITY / 2 / services.len()).max(1);
-        services.sort_unstable_by_key(|(_, tracked)| Reverse(tracked.last_departure));
-
-        // Services with a loss and subscribers stay longest. Among equals the namespaces take
-        // turns, so that one namespace cannot displace the others.
-        let mut turns = HashMap::<_, usize>::new();
-        let mut ranked = Vec::new();
-        for (key, mut tracked) in services {
+        for (_, tracked) in &mut services {
             tracked.trim(departures_per_service);
-            let loss = tracked.loss(&key, self.now);
-            // `None`, for a service without a loss, is the lowest importance.
-            let importance = loss.map(|loss| (loss.is_subscribed(views), loss.is_outage));
-            let turn = turns
-                .entry((importance, key.namespace.clone()))
-                .or_default();
-            *turn += 1;
-            let rank = (Reverse(importance), *turn);
-            ranked.push((rank, key, tracked));
         }
-        ranked.sort_by_key(|(rank, ..)| *rank);
 
         // Put back as many as fit.
         self.size = 0;
-        for (_, key, tracked) in ranked {
+        for (_, key, tracked) in self.rank_for_eviction(services, views) {
             if self.size + tracked.size() <= SIZE_AFTER_EVICTION {
                 self.size += tracked.size();
                 self.services.insert(key, tracked);
             }
         }
+    }
+
+    /// Sorts services so that those which should stay longest come first.
+    fn rank_for_eviction(
+        &self,
+        mut services: Vec<(Arc<ServiceKey>, TrackedService)>,
+        views: &Views,
+    ) -> Vec<(EvictionRank, Arc<ServiceKey>, TrackedService)> {
+        // Within a namespace, the service with the newest departure gets the first turn.
+        services.sort_unstable_by_key(|(_, tracked)| Reverse(tracked.last_departure));
+
+        let mut turns_taken = HashMap::<_, usize>::new();
+        let mut ranked = Vec::new();
+        for (key, tracked) in services {
+            let importance = match tracked.loss(&key, self.now) {
+                Some(loss) => LossImportance::of(&loss, views),
+                None => LossImportance::NoLoss,
+            };
+            let turn = turns_taken
+                .entry((importance, key.namespace.clone()))
+                .or_default();
+            *turn += 1;
+
+            let rank = EvictionRank {
+                importance,
+                turn: *turn,
+            };
+            ranked.push((rank, key, tracked));
+        }
+
+        ranked.sort_by_key(|(rank, ..)| *rank);
+        ranked
     }
 
     /// The loss of each service that has one, in no order, including losses whose departures have

@@ -447,6 +447,7 @@ impl Ops {
         let mut blockers = Vec::new();
         blockers.extend(match status.client_count {
             Some(count) => Blocker::new(BlockerKind::Clients, count, status.clients.clone()),
+            // The clients could not be listed.
             None => Blocker::new(BlockerKind::UncheckedClients, 1, status.clients.clone()),
         });
 
@@ -460,12 +461,7 @@ impl Ops {
         };
         blockers.extend(report.blockers);
 
-        // A bridge that has just reconnected has not counted its held instances yet, so ask the
-        // registry too whether there is at least one.
-        let at_least = usize::from(self.bridges.has_imports(Origin::NACOS));
-        let imported = (status.imported + status.held)
-            .max(report.imported)
-            .max(at_least);
+        let imported = self.count_imported(status).max(report.imported);
         let exported = status.exported.max(report.exported);
         blockers.extend(Blocker::new(BlockerKind::Instances, imported, []));
         blockers.extend(Blocker::new(BlockerKind::Exported, exported, []));
@@ -480,6 +476,14 @@ impl Ops {
             }
         }
         blockers
+    }
+
+    /// The number of instances that Roster has from Nacos, including those that it only holds.
+    fn count_imported(&self, status: &OriginStatus) -> usize {
+        // A bridge that has just reconnected has not counted its held instances yet, so ask the
+        // registry too whether there is at least one.
+        let at_least = usize::from(self.bridges.has_imports(Origin::NACOS));
+        (status.imported + status.held).max(at_least)
     }
 
     /// Checks the origin anew, and fails if a blocker that is not waived prevents `step`, such as
@@ -509,6 +513,7 @@ impl Ops {
         waiver: &'a Waiver,
     ) -> BoxFuture<'a, Result<(), BridgeError>> {
         Box::pin(async move {
+            // The only other waiver, `All`, accepts every blocker, so nothing needs checking.
             let Waiver::Kinds(waived) = waiver else {
                 return Ok(());
             };
@@ -600,6 +605,7 @@ impl Ops {
             OriginSettings::Nacos(migration.clone()),
         )?;
 
+        // A server in common shows that these are new settings for the same Nacos.
         if let Ok((_, settings)) = self.migration().await
             && !share_a_server(&settings.remote, &migration.remote)
         {
@@ -686,12 +692,14 @@ impl Ops {
     ) -> Result<OriginOperation, BridgeError> {
         let origin = self.new_origin(name, &link.remote, OriginSettings::Site(link.clone()))?;
 
+        // Replacing a link by a narrower one can take instances from callers, as an unlink does.
         if let Some(running) = self.bridges.origin(name)
             && !running.link().is_some_and(|old| imports_as_much(link, old))
         {
             let change = "a link with fewer services, a smaller budget, another user or only \
                           other addresses";
-            self.ensure_not_blocked(running, change, &|_| true, waiver)
+            let every_blocker_applies = |_: &Blocker| true;
+            self.ensure_not_blocked(running, change, &every_blocker_applies, waiver)
                 .await?;
         }
 

@@ -48,26 +48,18 @@ impl SegmentSnapshot {
     /// Scans the files for up to `limit` instances with at least [`FLAPPING_THRESHOLD`] absences
     /// since a hybrid time.
     fn flapping(&self, since: Millis, limit: usize) -> io::Result<Vec<FlappingInstance>> {
-        // Decoding is costly. So first count the records by their hashes, to skip the instances
-        // with few events.
-        let mut record_counts = HashMap::<(u32, u32), u32>::new();
-        self.for_each_since(since, |record| {
-            if let Some(instance) = record.instance_hashes() {
-                *record_counts.entry(instance).or_default() += 1;
-            }
-        })?;
-        record_counts.retain(|_, count| *count >= FLAPPING_THRESHOLD);
-        if record_counts.is_empty() {
+        let candidates = self.flapping_candidates(since)?;
+        if candidates.is_empty() {
             return Ok(Vec::new());
         }
 
-        // Decode the records of the remaining instances, and count their absences.
+        // Decode the records of the candidates, and count their absences.
         let mut absences = HashMap::<(Arc<ServiceKey>, Address), u32>::new();
         let mut flapping = Vec::new();
         self.for_each_since(since, |record| {
             let is_candidate = record
                 .instance_hashes()
-                .is_some_and(|instance| record_counts.contains_key(&instance));
+                .is_some_and(|instance| candidates.contains_key(&instance));
             if !is_candidate {
                 return;
             }
@@ -89,11 +81,25 @@ impl SegmentSnapshot {
                 .entry((service.clone(), address.clone()))
                 .or_default();
             *count += 1;
+            // Report each instance once, at the moment when it reaches the threshold.
             if *count == FLAPPING_THRESHOLD && flapping.len() < limit {
                 flapping.push(FlappingInstance { service, address });
             }
         })?;
         Ok(flapping)
+    }
+
+    /// The hashes of the instances that have enough records to be flapping, each with its number of
+    /// records. This rules out most instances without decoding, which is costly.
+    fn flapping_candidates(&self, since: Millis) -> io::Result<HashMap<(u32, u32), u32>> {
+        let mut record_counts = HashMap::<(u32, u32), u32>::new();
+        self.for_each_since(since, |record| {
+            if let Some(instance) = record.instance_hashes() {
+                *record_counts.entry(instance).or_default() += 1;
+            }
+        })?;
+        record_counts.retain(|_, count| *count >= FLAPPING_THRESHOLD);
+        Ok(record_counts)
     }
 }
 

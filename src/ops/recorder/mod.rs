@@ -159,16 +159,16 @@ impl FlightRecorder {
 
         // A vanished service is remembered for as long as its events are kept.
         files.for_each_since(0, |record| {
-            if record.instance_hashes().is_none()
-                && let Some(event) = record.decode()
-            {
+            let is_about_instance = record.instance_hashes().is_some();
+            if !is_about_instance && let Some(event) = record.decode() {
                 self.replay_event(&event);
             }
         })?;
 
         // An instance counts as missing only for a while.
         files.for_each_since(since, |record| {
-            if record.instance_hashes().is_some()
+            let is_about_instance = record.instance_hashes().is_some();
+            if is_about_instance
                 && let Some(event) = record.decode()
                 && event.at.millis() >= since
             {
@@ -233,10 +233,12 @@ impl FlightRecorder {
     /// Takes the engine's pending events, passes them to the loss tracker, and appends them and
     /// `events` to the newest file. If events were dropped, it records their number, so that
     /// readers know of the gap. Blocks.
-    fn write(&self, mut events: Vec<EventKind>) {
+    fn write(&self, events: Vec<EventKind>) {
         let mut writer = self.writer.lock();
         let mut trace_buffer = std::mem::take(&mut writer.trace_buffer);
         writer.dropped_events += self.runtime.take_trace(&mut trace_buffer);
+
+        // Each event records how far the hybrid clock is ahead, so that readers get its wall time.
         let now = self.runtime.time();
         let ahead = now.saturating_sub(self.runtime.clock().now().wall);
 
@@ -260,13 +262,20 @@ impl FlightRecorder {
         trace_buffer.shrink_to(JOURNAL_ENTRIES);
         writer.trace_buffer = trace_buffer;
 
-        // The events about nodes, and one that marks the gap if events were dropped.
-        let dropped_events = std::mem::take(&mut writer.dropped_events);
+        writer.finish_write(events, now, ahead);
+    }
+}
+
+impl EventWriter {
+    /// Writes what is left in the block, followed by `events`, which are about nodes, and by an
+    /// event that marks the gap if any were dropped.
+    fn finish_write(&mut self, mut events: Vec<EventKind>, now: Millis, ahead: Millis) {
+        let dropped_events = std::mem::take(&mut self.dropped_events);
         if dropped_events > 0 {
             events.push(EventKind::Lost(dropped_events));
         }
         for kind in events {
-            writer.block.add(&Event {
+            self.block.add(&Event {
                 at: HybridTime::at(now),
                 ahead,
                 service: None,
@@ -275,17 +284,15 @@ impl FlightRecorder {
             });
         }
 
-        if writer.block.len() > 0 {
-            let is_written = writer.append(now);
+        if self.block.len() > 0 {
+            let is_written = self.append(now);
             if !is_written {
                 // The record of the gap was dropped too, so the next write must repeat it.
-                writer.dropped_events += dropped_events;
+                self.dropped_events += dropped_events;
             }
         }
     }
-}
 
-impl EventWriter {
     /// Writes the buffered block of events to disk, and clears it. If that fails, the events are
     /// dropped and counted as lost, and the result is false.
     fn append(&mut self, now: Millis) -> bool {

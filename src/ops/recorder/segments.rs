@@ -106,22 +106,29 @@ impl Segments {
         };
 
         let last = self.all.back_mut().expect("the open file is the newest");
-        // The next block overwrites what a failed write left.
-        let written = FileCursor::new(self.open_file.insert(file), last.bytes).write_all(&bytes);
+        let file = self.open_file.insert(file);
+        // The length grows only on success, so the next block overwrites what a failed write left.
+        let written = FileCursor::new(file, last.bytes).write_all(&bytes);
         if written.is_ok() {
             last.bytes += bytes.len() as u64;
         }
 
-        // Readers search the tail of the file first. Move its start forward as soon as that leaves
-        // it at least `TAIL_BYTES` long.
-        if last.bytes >= self.next_tail_offset + TAIL_BYTES {
-            self.tail_offset = self.next_tail_offset;
-            self.next_tail_offset = last.bytes;
-        }
+        let file_bytes = last.bytes;
+        self.advance_tail(file_bytes);
 
         // Remove old files also after a failed write, because the disk may be full.
         let removed = self.remove_old(now);
         written.and(removed)
+    }
+
+    /// Moves the start of the tail, which readers search first, as soon as that leaves the tail at
+    /// least [`TAIL_BYTES`] long. A tail must begin with a block, so the present end of the file is
+    /// remembered as its next start.
+    fn advance_tail(&mut self, file_bytes: u64) {
+        if file_bytes >= self.next_tail_offset + TAIL_BYTES {
+            self.tail_offset = self.next_tail_offset;
+            self.next_tail_offset = file_bytes;
+        }
     }
 
     /// Creates the next segment file, named by `now`, or by a later time if needed to keep the
@@ -237,9 +244,11 @@ impl SegmentSnapshot {
             };
 
             // The tail of the newest file is read on its own, because it is often enough.
-            let tail_offset = if index == 0 { self.tail_offset } else { 0 };
-            let length = file.metadata()?.len();
-            for (start, end) in [(tail_offset, length), (0, tail_offset)] {
+            let is_newest_file = index == 0;
+            let tail_offset = if is_newest_file { self.tail_offset } else { 0 };
+            let tail = (tail_offset, file.metadata()?.len());
+            let before_tail = (0, tail_offset);
+            for (start, end) in [tail, before_tail] {
                 let mut bytes = vec![0; end.saturating_sub(start) as usize];
                 FileCursor::new(&file, start).read_exact(&mut bytes)?;
                 for block in blocks(&bytes) {
@@ -249,6 +258,7 @@ impl SegmentSnapshot {
                 }
             }
 
+            // The remaining files end before this one begins, so their events are too old.
             if *begins < since {
                 break;
             }

@@ -309,9 +309,11 @@ impl TermIndex {
             .expect("a known service")
             .terms;
 
-        // Add first, so that a term which stays is never removed from the postings.
+        // `terms` counts the uses of each term in this service. The first use adds a posting, and
+        // the last one removes it. Add first, so that a term which stays keeps its posting.
         let mut shared_terms = Vec::with_capacity(new_terms.len());
         for term in new_terms {
+            // Instances with the same term share one allocation.
             let term = match terms.get_key_value(term.as_str()) {
                 Some((shared, _)) => shared.clone(),
                 None => term.into(),
@@ -358,6 +360,7 @@ impl TermIndex {
             CompactString::default()
         };
 
+        // The keys of `totals` are all namespaces, in order.
         self.totals
             .range(first_namespace..)
             .map(|(namespace, _)| namespace)
@@ -378,6 +381,7 @@ impl TermIndex {
         after: Option<IndexEntry>,
     ) -> impl Iterator<Item = IndexEntry> {
         let prefix = word.map(String::as_str).unwrap_or_default();
+        // The cursor applies only to its own namespace. Later ones are read from their start.
         let start = match after {
             Some(cursor) if cursor.service.namespace == namespace => Bound::Excluded(cursor),
             _ => Bound::Included(IndexEntry::first(namespace, prefix)),

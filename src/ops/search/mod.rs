@@ -244,7 +244,10 @@ impl SearchIndex {
                 page.found.push(self.build_hit(&entry, query));
             }
 
-            if page.found.len() == size || scanned + 1 == limits::SEARCHED {
+            // A query with few matches gets a short page, so that the work per request is bounded.
+            let is_page_full = page.found.len() == size;
+            let is_scan_limit_reached = scanned + 1 == limits::SEARCHED;
+            if is_page_full || is_scan_limit_reached {
                 page.next = Some(entry.to_string());
                 break;
             }

@@ -104,7 +104,8 @@ impl Ops {
             Some(last) if last.at / RESOLUTION == at / RESOLUTION => append(last, &sample),
             _ => samples.push_back(sample),
         }
-        if samples.len() as Millis > LONGEST_PERIOD / RESOLUTION {
+        let max_samples = LONGEST_PERIOD / RESOLUTION;
+        if samples.len() as Millis > max_samples {
             samples.pop_front();
         }
     }

@@ -248,14 +248,18 @@ impl Ops {
         let recorded = self.local_events(filter).await?;
         let mut events = recorded.events;
 
-        // The trend begins where the events are complete, converted to the wall clock.
+        // The trend begins where the events are complete. If the limit cut off the older events,
+        // that is at the first one that is left.
         let complete_since = match events.first() {
             Some(first) if recorded.is_cut => first.at.millis(),
             _ => recorded.begins.max(since),
         };
-        let begins = now.saturating_sub(hybrid_now.saturating_sub(complete_since));
+        // Events have hybrid times and the graph has wall times, but an age is the same in both.
+        let age = hybrid_now.saturating_sub(complete_since);
+        let begins = now.saturating_sub(age);
 
-        // Later events are not in the view, so they must not be undone.
+        // `graph_points` works backwards from the view by undoing events. Events after the view
+        // are not part of it, so they must not be undone.
         if let Some(view) = &view {
             events.retain(|event| event.at <= view.revision);
         }

@@ -218,6 +218,7 @@ impl Admission {
     /// Polls a job once for each permit, and charges the CPU time to its party. Returns `None` if
     /// the saturation ends before the job does.
     async fn run_in_turns<J: Job>(&self, job: &mut J) -> Option<J::Output> {
+        // The job gets a waker of its own, so that a wake-up makes it queue instead of run.
         let woken = Arc::new(JobWaker::default());
         let waker = Waker::from(woken.clone());
         while self.is_saturated() {
@@ -227,13 +228,7 @@ impl Admission {
 
             let before = thread_cpu_time();
             job.begin_turn(class);
-            // Forget earlier wake-ups, because this poll serves them.
-            woken.0.notified().now_or_never();
-            let mut result = job.poll(&mut Context::from_waker(&waker));
-            // A connection wakes itself to send its responses. That must not take another turn.
-            if result.is_pending() && woken.0.notified().now_or_never().is_some() {
-                result = job.poll(&mut Context::from_waker(&waker));
-            }
+            let result = Self::poll_in_turn(job, &woken, &waker);
             let cost = thread_cpu_time().saturating_sub(before);
             job.end_turn(cost);
 
@@ -250,6 +245,21 @@ impl Admission {
             woken.0.notified().await;
         }
         None
+    }
+
+    /// Polls `job` with `waker`, which notifies `woken`. Polls once more if the job has woken
+    /// itself: a connection does that to send its responses, which must not take another turn.
+    fn poll_in_turn<J: Job>(job: &mut J, woken: &JobWaker, waker: &Waker) -> Poll<J::Output> {
+        let take_wake_up = || woken.0.notified().now_or_never().is_some();
+        let mut context = Context::from_waker(waker);
+
+        // Forget earlier wake-ups, because this poll serves them.
+        take_wake_up();
+        let result = job.poll(&mut context);
+        if result.is_pending() && take_wake_up() {
+            return job.poll(&mut context);
+        }
+        result
     }
 
     /// Returns whether the node is saturated. If a sample is due, first checks whether all workers

@@ -102,20 +102,11 @@ impl Scheduler {
     /// Ends a measuring period, and updates the statistics for overload reports. Returns the
     /// longest wait for a permit since the last call, including waits that have not ended yet.
     pub(super) fn review(&self) -> Duration {
-        let state = &mut *self.0.lock();
-
-        // The longest wait of each class of traffic.
-        let mut waits = std::mem::take(&mut state.longest_waits);
-        for (wait, queue) in waits.iter_mut().zip(&mut state.parties) {
-            if let Some(oldest) = queue.prune().map(|waiter| waiter.since).min() {
-                *wait = oldest.elapsed().max(*wait);
-            }
-        }
-        let bulk_delay = std::mem::take(&mut waits[TrafficClass::Bulk as usize]);
-        state.small_request_delay = waits.into_iter().max().unwrap_or_default();
-        state.delay = state.small_request_delay.max(bulk_delay);
+        let mut state = self.0.lock();
+        state.measure_delays();
 
         // Long waits count towards an overload, moderate ones against it, and short ones end it.
+        // The count is capped, so that the report of a long overload does not outlast it for long.
         if state.delay >= NOTICEABLE_DELAY {
             state.overloaded_reviews = (state.overloaded_reviews + 1).min(2 * OVERLOADED_REVIEWS);
         } else if state.delay >= SHORT_DELAY {
@@ -158,6 +149,22 @@ impl Scheduler {
 }
 
 impl SchedulerState {
+    /// Sets `delay` and `small_request_delay` from the waits since the last review.
+    fn measure_delays(&mut self) {
+        // `longest_waits` has only waits that have ended. Add those that still go on.
+        let mut waits = std::mem::take(&mut self.longest_waits);
+        for (wait, queue) in waits.iter_mut().zip(&mut self.parties) {
+            if let Some(oldest) = queue.prune().map(|waiter| waiter.since).min() {
+                *wait = oldest.elapsed().max(*wait);
+            }
+        }
+
+        // With the bulk class set to zero, the classes of small requests remain.
+        let bulk_delay = std::mem::take(&mut waits[TrafficClass::Bulk as usize]);
+        self.small_request_delay = waits.into_iter().max().unwrap_or_default();
+        self.delay = self.small_request_delay.max(bulk_delay);
+    }
+
     /// Takes a free permit and returns `None`. If all permits are in use, queues the caller and
     /// returns a channel that signals the grant.
     fn enqueue(

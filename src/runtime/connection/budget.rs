@@ -122,6 +122,7 @@ impl Budget {
             None => self.begin(connection, party()),
         };
 
+        // Charge the connection for the growth. One message counts as at most the whole limit.
         let connection_limit = self.connection;
         let added = bytes.min(connection_limit).saturating_sub(reserved.bytes);
         reserved.bytes += added;
@@ -131,6 +132,7 @@ impl Budget {
             return Err(BudgetError::Connection(connection_limit));
         }
 
+        // Then charge the party's share of the node's memory, capped in the same way.
         if !reserved.share.resize(bytes.min(reserved.limit)) {
             Self::count_refusal("node");
             return Err(BudgetError::Node(self.node));

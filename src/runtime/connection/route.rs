@@ -22,13 +22,16 @@ pub(super) fn is_direct(
         && dialed.port_u16() == Some(local.port())
         && is_host_of(dialed.host(), local_ip)
     {
-        // The sidecar of a service mesh connects from a loopback address.
-        return local_ip.is_loopback() || !peer_ip.is_loopback();
+        // The client dialed this very socket, so only the sidecar of a service mesh can be in
+        // between. A sidecar connects from loopback, although the dialed address is not loopback.
+        let is_sidecar = peer_ip.is_loopback() && !local_ip.is_loopback();
+        return !is_sidecar;
     }
 
     // The client dialed a name or a virtual address. Then the connection is direct if it comes from
     // the IP that the client reports, except on this machine, where a proxy has that IP too.
-    is_ip(reported_ip, peer_ip) && peer_ip != local_ip && !peer_ip.is_loopback()
+    let is_from_this_machine = peer_ip == local_ip || peer_ip.is_loopback();
+    is_ip(reported_ip, peer_ip) && !is_from_this_machine
 }
 
 /// Whether `host` names this IP address without a lookup.

@@ -322,9 +322,10 @@ impl Connections {
         };
         tracing::debug!(connection = %connection.id, reason = reason.name(), "connection closed");
 
-        // Plain HTTP connections are not counted.
+        // Plain HTTP connections are not counted. They are never set up, and simply end.
         let was_set_up = matches!(before, ConnectionPhase::Registered { .. });
-        if was_set_up || reason != CloseReason::TransportEnded {
+        let looks_like_plain_http = !was_set_up && reason == CloseReason::TransportEnded;
+        if !looks_like_plain_http {
             ::metrics::counter!(names::DISCONNECTIONS, "reason" => reason.name()).increment(1);
         }
 

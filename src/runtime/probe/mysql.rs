@@ -150,19 +150,8 @@ pub(super) async fn check_server(
     let greeting =
         HandshakePacket::deserialize((), &mut ParseBuf(&greeting)).map_err(unreadable)?;
 
-    // Without a configured user, a server that denies the login has shown that it works.
     let Some(login) = login else {
-        let nobody = MysqlLogin {
-            user: NOBODY,
-            password: "",
-            command: "",
-        };
-        return match log_in(&mut server, &greeting, &nobody).await {
-            // `Inconclusive`: probes lack the login method, which is no fault of the server.
-            Ok(())
-            | Err(LoginError::Denied(_) | LoginError::Other(ProbeError::Inconclusive(_))) => Ok(()),
-            Err(LoginError::Other(error)) => Err(error),
-        };
+        return log_in_as_nobody(&mut server, &greeting).await;
     };
 
     log_in(&mut server, &greeting, &login).await?;
@@ -173,6 +162,25 @@ pub(super) async fn check_server(
     // Whether the server reads this does not matter any more.
     let _ = server.command(QUIT, "").await;
     Ok(())
+}
+
+/// Tries to log in as a dummy user, for a probe without a configured one.
+async fn log_in_as_nobody(
+    server: &mut Conversation,
+    greeting: &HandshakePacket<'_>,
+) -> Result<(), ProbeError> {
+    let nobody = MysqlLogin {
+        user: NOBODY,
+        password: "",
+        command: "",
+    };
+    match log_in(server, greeting, &nobody).await {
+        // A server that denies the login has shown that it works.
+        Ok(()) | Err(LoginError::Denied(_)) => Ok(()),
+        // Probes lack the login method, which is no fault of the server.
+        Err(LoginError::Other(ProbeError::Inconclusive(_))) => Ok(()),
+        Err(LoginError::Other(error)) => Err(error),
+    }
 }
 
 /// What a login method needs to know.

@@ -65,8 +65,8 @@ impl UnaryService {
         wire::config(config.as_ref())
     }
 
-    /// Proposes publishing or removing a config to Raft, and records the authenticated sender as
-    /// its author.
+    /// Proposes publishing or removing a config to Raft. The change records the authenticated user,
+    /// address and time, and next to them the author that the request claims (`src_user`).
     async fn change(
         &self,
         principal: &Principal,
@@ -76,9 +76,10 @@ impl UnaryService {
             ConfigOperation::Publish { config, .. } => &mut config.changed,
             ConfigOperation::Remove { by, .. } => &mut **by,
         };
-        // Keep only the name that the request gives. The node sets the user, address and time.
+        // Nobody verifies the claimed author. All other fields come from this node.
+        let claimed_author = by.author.clone();
         *by = ChangedBy {
-            author: by.author.clone(),
+            author: claimed_author,
             ..principal.author()
         };
 

@@ -46,18 +46,13 @@ impl UnaryService {
         };
         self.runtime()
             .handle(input)
-            .map_err(|rejection| match rejection {
-                NodeError::Registry(RegistryError::TooManyPatterns) => RequestError::for_caller(
-                    rejection.code(),
-                    RegistryError::TooManyPatterns.to_string(),
-                ),
-                _ => refusal(&rejection),
-            })?;
+            .map_err(|rejection| watch_refusal(&rejection))?;
 
         let mut matches = self
             .read_when_ready(|runtime| find_matches(runtime, &pattern, principal))
             .await
             .map_err(|rejection| refusal(&rejection))?;
+        // `find_matches` returns one name beyond the limit, to show that there are more.
         let is_truncated = matches.len() > limits::MATCHES;
         if is_truncated {
             matches.pop_last();
@@ -95,6 +90,16 @@ impl UnaryService {
             }
             names = rest;
         }
+    }
+}
+
+/// The response to a watch that the engine has refused.
+fn watch_refusal(rejection: &NodeError) -> RequestError {
+    match rejection {
+        NodeError::Registry(error @ RegistryError::TooManyPatterns) => {
+            RequestError::for_caller(rejection.code(), error.to_string())
+        }
+        _ => refusal(rejection),
     }
 }
 

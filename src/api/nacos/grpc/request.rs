@@ -6,6 +6,7 @@ use compact_str::CompactString;
 use roster_auth::{Authorized, Authorizer, Principal};
 use roster_cluster::raft::{Consensus, GroupError};
 use roster_engine::{
+    acl::AccessRules,
     node::{Input, ListSnapshot, NodeError, Reply, WriteOperation},
     registry::Selection,
 };
@@ -97,18 +98,7 @@ impl UnaryService {
             .authorizer
             .authenticate(credentials, connection.peer().ip())
             .await;
-
-        // Remember the access rules, to notice later changes. The connection keeps those of its
-        // first login.
-        let mut rules_at_start = None;
-        if principal.session().is_some() {
-            let rules = self.authorizer.rules();
-            connection
-                .login()
-                .rules
-                .get_or_insert_with(|| rules.clone());
-            rules_at_start = Some(rules);
-        }
+        let rules_at_start = self.remember_rules(&principal, connection);
 
         let caller = GrpcCaller {
             connection,
@@ -152,6 +142,24 @@ impl UnaryService {
             reservation,
             party: principal.party(),
         })
+    }
+
+    /// Returns the current access rules, so that a change during the request can be noticed. The
+    /// connection also stores them, unless it has some already. `None` for a sender without a
+    /// session, who has no permission to lose.
+    fn remember_rules(
+        &self,
+        principal: &Principal,
+        connection: &Connection,
+    ) -> Option<Arc<AccessRules>> {
+        principal.session()?;
+
+        let rules = self.authorizer.rules();
+        connection
+            .login()
+            .rules
+            .get_or_insert_with(|| rules.clone());
+        Some(rules)
     }
 
     /// Load shedding: whether the node is saturated, and this is a query or registration that has
@@ -208,6 +216,7 @@ impl UnaryService {
             Err(refusal) => refusal,
         };
 
+        // A refusal is either a generic `ErrorResponse`, or has the class of a successful response.
         let code = refusal.code;
         if let ResponseShape::Error = refusal.shape {
             self.metrics
@@ -333,8 +342,8 @@ impl UnaryService {
                 let reply = self
                     .write(connection, service.clone(), WriteOperation::Deregister)
                     .await?;
-                // This connection had nothing, but a lease may hold the instance for an earlier
-                // one.
+                // This connection had not registered the instance. The client may have done so
+                // before it reconnected, and then a lease still holds the instance.
                 if let Reply::Deregistered(false) = reply
                     && let Some(instance) = instance
                 {

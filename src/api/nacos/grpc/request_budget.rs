@@ -34,11 +34,14 @@ impl NacosGrpc {
         connection: &Connection,
     ) -> hyper::Result<(Bytes, Result<Reservation, BudgetError>)> {
         let mut reservation = Reservation::default();
+        // Grows the reservation to `bytes`. What has arrived of the message tells who pays.
+        let mut reserve = |arrived: &[u8], bytes: usize| {
+            self.reserve_for_message(&mut reservation, connection, arrived, bytes)
+        };
+
         // A connection with too many unfinished messages must reserve memory before reading.
         let reading = connection.begin_reading();
-        if let Err(error) =
-            self.reserve_for_message(&mut reservation, connection, &[], reading.deposit())
-        {
+        if let Err(error) = reserve(&[], reading.deposit()) {
             return Ok((placeholder_message(String::new()), Err(error)));
         }
 
@@ -52,8 +55,7 @@ impl NacosGrpc {
                 && reserved.is_ok()
             {
                 message.extend_from_slice(&data);
-                reserved =
-                    self.reserve_for_message(&mut reservation, connection, &message, message.len());
+                reserved = reserve(&message, message.len());
                 if reserved.is_err() {
                     // Keep only the request's type, which the refusal needs.
                     message = placeholder_message(peek_metadata(&message).r#type).into();
@@ -65,9 +67,7 @@ impl NacosGrpc {
         let is_compressed = message.first() == Some(&1);
         if is_compressed {
             let inflated = limits::MESSAGE_BYTES.min(message.len() * INFLATION);
-            if let Err(error) =
-                self.reserve_for_message(&mut reservation, connection, &message, inflated)
-            {
+            if let Err(error) = reserve(&message, inflated) {
                 return Ok((placeholder_message(String::new()), Err(error)));
             }
         }

@@ -61,6 +61,8 @@ impl bi_request_stream_server::BiRequestStream for BiStreamService {
         // The response must start before the client sends a message: some SDKs wait for its
         // headers.
         tokio::spawn(reader.run(request.into_inner()));
+
+        // The messages come from `outbound`. The empty stream only satisfies tonic's signature.
         let mut response = Response::new(stream::empty());
         response.extensions_mut().insert(outbound);
         Ok(response)
@@ -87,8 +89,8 @@ impl InboundStream {
             match inbound.message().await {
                 Ok(Some(payload)) => self.handle_message(&payload),
                 Ok(None) => break (CloseReason::StreamEnded, None),
-                // A client that stops cancels its streams. The system only closes the connections
-                // of a killed process.
+                // A client that shuts down cancels its streams, which is an orderly end. A killed
+                // process cannot do that, so its connection just breaks.
                 Err(error) if error.code() == Code::Cancelled => {
                     break (CloseReason::StreamEnded, Some(status::unreadable()));
                 }
@@ -156,6 +158,7 @@ impl InboundStream {
                 .close(&self.connection, CloseReason::Refused);
             return;
         }
+        // A connection may have several streams. Pushes use the one that has set it up first.
         self.carries_pushes |= is_first_set_up;
 
         if setup.negotiates {

@@ -288,6 +288,7 @@ fn create_first_admin(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
         let admin = authorizer
             .user_with_hashed_password(roster_model::FIRST_ADMIN, &password, &principal)
             .await?;
+        // Only a generated password is sent back, because the caller has no other way to learn it.
         let shown_password = if is_given { MASK } else { &password };
         let created = json!({"username": admin.name, "password": shown_password});
 
@@ -296,10 +297,12 @@ fn create_first_admin(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
         match group.propose(proposal).await {
             Ok(_) => Ok(NacosAnswer::of(&created)),
             Err(GroupError::Rejected(NodeError::Registry(why))) if why == admin_exists => {
-                Ok(NacosAnswer::bare(&match version {
+                // The HTTP status is 200, and only the body tells of the conflict.
+                let body = match version {
                     V1 => json!({"code": 409, "message": null, "data": why.to_string()}),
                     _ => json!({"code": 409, "message": format!("{why}."), "data": null}),
-                }))
+                };
+                Ok(NacosAnswer::bare(&body))
             }
             Err(error) => Err(error.into()),
         }

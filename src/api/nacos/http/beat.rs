@@ -111,14 +111,12 @@ fn beat(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
         },
     };
 
-    let mut instance = None;
-    let mut instance_error = None;
-    if let Some(full_beat) = full_beat {
-        match full_beat.instance {
-            Ok(valid) => instance = Some(Box::new(valid)),
-            Err(error) => instance_error = Some(error),
-        }
-    }
+    // A known instance needs only its address, so an error in the rest is kept for later.
+    let (instance, instance_error) = match full_beat.map(|beat| beat.instance) {
+        Some(Ok(instance)) => (Some(Box::new(instance)), None),
+        Some(Err(error)) => (None, Some(error)),
+        None => (None, None),
+    };
 
     let input = Input::write(client, service, WriteOperation::Beat(instance));
     Ok(NextStep::Write(

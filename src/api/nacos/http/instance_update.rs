@@ -120,16 +120,7 @@ fn replace(call: &NacosCall<'_>, default_ephemeral: bool) -> Result<NextStep, Na
         let ephemeral = call
             .flag("ephemeral", default_ephemeral)
             .unwrap_or(default_ephemeral);
-        let ServiceKey {
-            namespace,
-            group,
-            name,
-        } = &service;
-        return Err(NacosError::instance(format!(
-            "service not found, namespace: {namespace}, service: \
-             Service{{namespace='{namespace}', group='{group}', name='{name}', \
-             ephemeral={ephemeral}, revision=0}}"
-        )));
+        return Err(service_not_found(&service, ephemeral));
     }
 
     let mut amendment = Amendment {
@@ -150,6 +141,20 @@ fn replace(call: &NacosCall<'_>, default_ephemeral: bool) -> Result<NextStep, Na
         service,
         amendments: vec![(address(&instance), amendment)],
     }))
+}
+
+/// The error for an update in an unknown service, in the words of Nacos.
+fn service_not_found(service: &ServiceKey, ephemeral: bool) -> NacosError {
+    let ServiceKey {
+        namespace,
+        group,
+        name,
+    } = service;
+    NacosError::instance(format!(
+        "service not found, namespace: {namespace}, service: \
+         Service{{namespace='{namespace}', group='{group}', name='{name}', \
+         ephemeral={ephemeral}, revision=0}}"
+    ))
 }
 
 /// Overrides those of weight, `enabled` and metadata of an existing instance that the request

@@ -75,8 +75,10 @@ fn metrics(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
         "persistentIpPortClientCount": size.persistent_clients,
     });
 
-    // In a cluster, the number of clients that this node is responsible for is not counted.
-    if copies == 0 {
+    // The node does not count its own clients separately. It knows their number only if it has no
+    // copies from other nodes.
+    let owns_all_clients = copies == 0;
+    if owns_all_clients {
         body["responsibleClientCount"] = size.clients.into();
         if call.version == V1 {
             body["responsibleInstanceCount"] = size.instances.into();

@@ -104,7 +104,8 @@ impl MigrationSession<'_> {
         let is_exported = self.roster_owns_configs()
             && (state.copied(&beta_key).is_some() || state.get(&beta_key).is_some());
 
-        // Nacos keeps the beta of a deleted config, but serves it to nobody.
+        // Nacos keeps the beta of a deleted config, but serves it to nobody. So that beta counts as
+        // absent, unless Roster exports it and must know what Nacos really stores.
         let mut theirs = None;
         if nacos_has_config || is_exported {
             match self.nacos.beta(key, self.wall_time()).await {
@@ -153,8 +154,9 @@ impl MigrationSession<'_> {
             return Ok(());
         }
 
-        // A beta waits while its config differs. It needs a blocker of its own, because that of the
-        // config does not block `finish` if only Roster changed it.
+        // Only a beta can find differences here: those of its normal release. It is not copied
+        // until they are gone. Meanwhile it needs a blocker of its own, because a normal release
+        // that only Roster has changed does not block `finish`.
         let normal_release_differs = !differences.is_empty();
         if normal_release_differs {
             let digests = ValueDigests::new(state, &key, their_digest);
@@ -195,6 +197,8 @@ impl MigrationSession<'_> {
             if has_read_beta && name == Audience::BETA {
                 continue;
             }
+
+            // Only the content of a release by tag is compared. For others the name is enough.
             let is_repeated = match configs.get(key, name) {
                 Some(Config {
                     audience: Audience::Tag(tag),
@@ -246,6 +250,7 @@ impl MigrationSession<'_> {
         let digests = ValueDigests::new(&state, &key, theirs);
 
         if digests.ours != digests.theirs {
+            // Ask again who owns the configs, because catching up may have brought a switch back.
             let may_write = self.roster_owns_configs()
                 && !self.migration.read_only
                 && self.mode == SessionMode::Follow;
@@ -263,18 +268,26 @@ impl MigrationSession<'_> {
             self.task.exports.increment(1);
         }
 
-        // Both sides are equal now. Record that as the base of the next comparison.
-        if digests.is_changed_in_roster() && self.mode == SessionMode::Follow {
-            let record = ValueCopy {
-                key,
-                expected: None,
-                change: None,
-                digest: digests.ours,
-            };
-            self.task
-                .propose(OriginOperation::Copy(Box::new(record)))
-                .await?;
+        // Both sides are equal now, but the base may still be an older version.
+        let is_base_outdated = digests.ours != digests.base;
+        if is_base_outdated && self.mode == SessionMode::Follow {
+            self.record_base(key, digests.ours).await?;
         }
         Ok(Vec::new())
+    }
+
+    /// Records the digest that both sides have now as the base of the next comparison. The value
+    /// itself does not change.
+    async fn record_base(&self, key: CommittedKey, base: Option<u64>) -> Result<(), BridgeError> {
+        let record = ValueCopy {
+            key,
+            expected: None,
+            change: None,
+            digest: base,
+        };
+        self.task
+            .propose(OriginOperation::Copy(Box::new(record)))
+            .await?;
+        Ok(())
     }
 }

@@ -79,11 +79,14 @@ impl MigrationSession<'_> {
         first: CommittedKey,
         values: Vec<CommittedValue>,
     ) -> Differences {
-        // An earlier copy keeps `None` if Nacos no longer has the value.
+        // Begin with each earlier copy as `None`, which means removal. The values that Nacos still
+        // has then replace their `None`.
         let state = self.task.group.state()?;
         let mut theirs = BTreeMap::new();
         for key in state.copied_keys(Some(first.clone())) {
-            if discriminant(key) != discriminant(&first) || key.service() != first.service() {
+            let is_same_kind = discriminant(key) == discriminant(&first);
+            if !is_same_kind || key.service() != first.service() {
+                // The keys are sorted, so no later one belongs to this kind and service.
                 break;
             }
             theirs.insert(key.clone(), None);
@@ -92,7 +95,7 @@ impl MigrationSession<'_> {
             theirs.insert(value.key(), Some(value));
         }
 
-        // New instances come before old ones go.
+        // Write before removing, so that a service whose instances are replaced is never empty.
         let (present, absent): (Vec<_>, Vec<_>) =
             theirs.into_iter().partition(|(_, value)| value.is_some());
         let mut differences = Vec::new();
@@ -131,6 +134,7 @@ impl MigrationSession<'_> {
             }
         };
 
+        // A copy has no `digest` if Nacos lacks the value, and no `change` if Roster agrees.
         let removes_value = copy.digest.is_none() && copy.change.is_some();
         if removes_value {
             if !self.was_deleted_on_purpose(&state, &key) {
@@ -175,9 +179,10 @@ impl MigrationSession<'_> {
         copy: ValueCopy,
     ) -> Result<Option<Difference>, BridgeError> {
         // The first copy of a config brings its history along.
+        let is_new_in_roster = copy.expected.is_none();
         if let CommittedKey::Config(config, gray) = key
             && gray.is_empty()
-            && copy.expected.is_none()
+            && is_new_in_roster
             && state.copied(key).is_none()
         {
             for former in self.nacos.server.history(config).await? {
@@ -198,6 +203,7 @@ impl MigrationSession<'_> {
         }
 
         self.task.imports.increment(1);
+        // Having seen a value justifies only one removal: see `was_deleted_on_purpose`.
         if is_removal {
             self.seen_in_nacos.lock().remove(key);
         }

@@ -175,6 +175,7 @@ impl<'a> MigrationSession<'a> {
 
         // Configs that were copied once, even if Roster has removed them since.
         if let Ok(state) = task.group.state() {
+            // Keys are sorted by kind, so the configs end at the first key of another kind.
             let first_config = CommittedKey::Config(ConfigKey::default(), "".into());
             for key in state.copied_keys(Some(first_config)) {
                 let CommittedKey::Config(config, _) = key else {

@@ -87,6 +87,7 @@ impl MigrationSession<'_> {
             }
         }
 
+        // A marked instance that Roster has too is one of its own exports. The others are strays.
         if !marked.is_empty()
             && let Some(service) = self.task.views().find(key)
         {

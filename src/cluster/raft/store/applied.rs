@@ -114,6 +114,7 @@ impl AppliedStore {
         let Some(last) = meta.last_log_id else {
             return Ok(());
         };
+        // The next step begins where this one ends, so that loading notices a missing step.
         unwritten.after = Some(last);
 
         let after = after.as_ref().map(encode_log_id);

@@ -582,7 +582,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
 
         // With the old witness, the deleted entries would look like a loss after a crash.
         self.update_witness().await?;
-        // A log without entries gives an empty range.
+        // Delete from `end` on, but not before the first entry. Without entries, delete nothing.
         let first = before.entries.map_or(u64::MAX, |(first, _)| first);
         runs::truncate(&*self.inner.disk, end.max(first), before.end())?;
 

@@ -29,6 +29,14 @@ pub(super) fn part_key(key: &[u8], part: u32) -> Vec<u8> {
     [&length.to_be_bytes(), key, &part.to_be_bytes()].concat()
 }
 
+/// Reverses [`part_key`]: returns the key of the record and the number of the part. `None` if `key`
+/// is too short.
+fn split_part_key(key: &[u8]) -> Option<(&[u8], u32)> {
+    let (_length, rest) = key.split_first_chunk::<4>()?;
+    let (record_key, part) = rest.split_last_chunk::<4>()?;
+    Some((record_key, u32::from_be_bytes(*part)))
+}
+
 /// The CRC-32 of a part's database key followed by `rest`. It covers the key so that a value under
 /// a wrong key is detected.
 pub(super) fn checksum(key: &[u8], rest: &[u8]) -> u32 {
@@ -231,12 +239,16 @@ impl PartialRecord {
     ) -> Result<Option<(&'a [u8], Bytes)>, StoreError> {
         let (total_parts, content) = unseal(disk, key, sealed)?;
 
-        // The record's key lies between its length and the number of the part, see `part_key`.
-        let (prefixed_key, part) = key.split_at(key.len().saturating_sub(4));
-        let is_same_record = self.next_part == 0 || total_parts == self.total_parts;
-        if !is_same_record || part != self.next_part.to_be_bytes() || prefixed_key.len() < 4 {
+        let missing = || {
             let what = format!("a part of a value is missing (key {})", hex(key));
-            return Err(StoreError::damaged(disk.dir(), what));
+            StoreError::damaged(disk.dir(), what)
+        };
+        let (record_key, part) = split_part_key(key).ok_or_else(missing)?;
+
+        // The parts of a record come in order, and all state the same total.
+        let has_other_total = self.next_part > 0 && total_parts != self.total_parts;
+        if part != self.next_part || has_other_total {
+            return Err(missing());
         }
 
         self.value.extend_from_slice(content);
@@ -247,7 +259,7 @@ impl PartialRecord {
         }
 
         self.next_part = 0;
-        Ok(Some((&prefixed_key[4..], self.value.split().freeze())))
+        Ok(Some((record_key, self.value.split().freeze())))
     }
 }
 
@@ -265,7 +277,7 @@ pub(super) fn remove(
 
     let mut changes = Vec::new();
     disk.scan(tree, &from, before.as_deref(), &mut |key, _| {
-        // Never delete only some parts of a record.
+        // Stop only before a part number 0, so that no record loses just some of its parts.
         let begins_record = key.ends_with(&[0; 4]);
         if changes.len() >= max_parts && begins_record {
             return ControlFlow::Break(());

@@ -90,15 +90,7 @@ pub(super) fn copy(old: &Store, dir: &Path, keys: &KeyRing) -> Result<(), StoreE
     }
     new.disk.write_witness(&old.disk.read_witness()?)?;
     new.snapshots.copy_newest_of(&old.snapshots)?;
-
-    // Nobody else uses this disk, so its queue has room for the barrier.
-    let (sender, synced) = mpsc::sync_channel(1);
-    new.disk
-        .barrier(Box::new(move |result| drop(sender.send(result))))
-        .now_or_never();
-    synced
-        .recv()
-        .unwrap_or_else(|_| Err(StoreError::no_flusher()))?;
+    sync_blocking(&new)?;
     drop(new);
 
     // The old store is about to be deleted, so read the copy back first.
@@ -109,6 +101,19 @@ pub(super) fn copy(old: &Store, dir: &Path, keys: &KeyRing) -> Result<(), StoreE
         ));
     }
     files::sync_tree(dir)
+}
+
+/// Blocks until all writes to `store` are durable. Nobody else may use the store.
+fn sync_blocking(store: &Store) -> Result<(), StoreError> {
+    // `barrier` waits only for room in the queue of the disk. That is empty, so one poll is enough.
+    let (sender, synced) = mpsc::sync_channel(1);
+    store
+        .disk
+        .barrier(Box::new(move |result| drop(sender.send(result))))
+        .now_or_never();
+    synced
+        .recv()
+        .unwrap_or_else(|_| Err(StoreError::no_flusher()))
 }
 
 /// Copies all values of one tree of the database, without a sync.

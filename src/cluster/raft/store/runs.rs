@@ -112,41 +112,42 @@ pub(super) fn for_each(
     let end = key(before);
 
     let mut next = from;
-    let mut result = Ok(());
-    record::for_each(
-        disk,
-        Tree::Log,
-        &first,
-        Some(&end),
-        &mut |run_key, value| {
-            let run = match decode_run(disk, run_key, value) {
-                Ok(run) => run,
-                Err(error) => {
-                    result = Err(error);
-                    return ControlFlow::Break(());
-                }
-            };
-
-            for (bytes, entry) in run {
-                let index = entry.log_id.index;
-                if index < from {
-                    continue;
-                }
-                if index != next {
-                    let what =
-                        format!("entry {next} of the log is missing, there is entry {index}");
-                    result = Err(StoreError::damaged(disk.dir(), what));
-                    return ControlFlow::Break(());
-                }
-
-                next += 1;
-                if index >= before || visit(bytes, entry).is_break() {
-                    return ControlFlow::Break(());
-                }
+    for_each_run(disk, &first, &end, |run| {
+        for (bytes, entry) in run {
+            let index = entry.log_id.index;
+            if index < from {
+                continue;
             }
-            ControlFlow::Continue(())
-        },
-    )?;
+            if index != next {
+                let what = format!("entry {next} of the log is missing, there is entry {index}");
+                return Err(StoreError::damaged(disk.dir(), what));
+            }
+
+            next += 1;
+            if index >= before || visit(bytes, entry).is_break() {
+                return Ok(ControlFlow::Break(()));
+            }
+        }
+        Ok(ControlFlow::Continue(()))
+    })
+}
+
+/// Visits the decoded runs with the keys `first..end`, until `visit` breaks or fails.
+fn for_each_run(
+    disk: &dyn Disk,
+    first: &[u8],
+    end: &[u8],
+    mut visit: impl FnMut(Vec<(usize, Entry)>) -> Result<ControlFlow<()>, StoreError>,
+) -> Result<(), StoreError> {
+    // The callback of a scan cannot return an error, so it leaves it here.
+    let mut result = Ok(());
+    record::for_each(disk, Tree::Log, first, Some(end), &mut |run_key, value| {
+        let visited = decode_run(disk, run_key, value).and_then(&mut visit);
+        visited.unwrap_or_else(|error| {
+            result = Err(error);
+            ControlFlow::Break(())
+        })
+    })?;
     result
 }
 

@@ -160,26 +160,10 @@ fn salvage_log(dir: &Path, snapshot_files: &[PathBuf], keys: &KeyRing) -> io::Re
         .filter_map(|value| keys.keys().find_map(|key| key.decrypt_value(value)))
         .collect();
 
-    // Each file that names the key may be the damaged one, so all of them are asked.
-    let mut named_keys = Vec::new();
-    if let Ok(Some(id)) = stored_key(dir) {
-        named_keys.push(id);
-    }
-    for file in snapshot_files {
-        if let Ok(Some(id)) = snapshot_key(file) {
-            named_keys.push(id);
-        }
-    }
-    let has_key = !decrypted.is_empty() || named_keys.iter().any(|id| keys.find(*id, dir).is_ok());
-    if !has_key
-        && let Some(id) = named_keys.first()
-        && let Err(missing) = keys.find(*id, dir)
-    {
-        return Err(io::Error::other(missing));
-    }
+    let is_encrypted = !decrypted.is_empty() || names_known_key(dir, snapshot_files, keys)?;
 
     // In an encrypted store, only what a key authenticates counts.
-    if has_key {
+    if is_encrypted {
         let key_bytes = log_key(0, 0).len();
         let mut values = decrypted
             .iter()
@@ -201,6 +185,33 @@ fn salvage_log(dir: &Path, snapshot_files: &[PathBuf], keys: &KeyRing) -> io::Re
         entries,
         is_encrypted: false,
     })
+}
+
+/// Whether the files of the store name an encryption key that `keys` has. False if they name none,
+/// and an error if they name only keys that `keys` lacks.
+fn names_known_key(dir: &Path, snapshot_files: &[PathBuf], keys: &KeyRing) -> io::Result<bool> {
+    // Each file that names the key may be the damaged one, so all of them are asked.
+    let mut named_keys = Vec::new();
+    if let Ok(Some(id)) = stored_key(dir) {
+        named_keys.push(id);
+    }
+    for file in snapshot_files {
+        if let Ok(Some(id)) = snapshot_key(file) {
+            named_keys.push(id);
+        }
+    }
+
+    let mut first_missing = None;
+    for id in named_keys {
+        match keys.find(id, dir) {
+            Ok(_) => return Ok(true),
+            Err(missing) => first_missing = first_missing.or(Some(missing)),
+        }
+    }
+    match first_missing {
+        Some(missing) => Err(io::Error::other(missing)),
+        None => Ok(false),
+    }
 }
 
 /// The readable content of all files of sled in the store `dir`, one after the other.
@@ -345,6 +356,8 @@ fn find_entries(values: &mut dyn Iterator<Item = &[u8]>) -> Vec<Entry> {
                 content,
             });
         } else {
+            // Only a first part tells its log index. File the others under what `assemble_run` can
+            // compute from the first part of their record.
             let key = (part.parts, content.len(), part.key_residue());
             later_parts.entry(key).or_default().insert(content);
         }

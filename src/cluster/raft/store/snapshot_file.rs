@@ -54,18 +54,24 @@ pub fn write(out: &mut dyn Write, state: &State, meta: &SnapshotMeta) -> io::Res
     };
     out.write_all(&head.encode_length_delimited_to_vec())?;
 
+    write_pairs(&mut out, state)?;
+
+    let ChecksumWriter { inner, crc } = out.into_inner()?;
+    inner.write_all(&crc.finalize().to_be_bytes())
+}
+
+/// Writes all pairs of `state` in compressed blocks of about [`BLOCK_BYTES`].
+fn write_pairs(out: &mut impl Write, state: &State) -> io::Result<()> {
     let mut pairs = state.pairs().peekable();
     let mut block = Vec::new();
     while let Some((key, value)) = pairs.next() {
         proto::Pair { key, value }.encode_length_delimited(&mut block)?;
         if block.len() >= BLOCK_BYTES || pairs.peek().is_none() {
-            write_block(&mut out, &block)?;
+            write_block(out, &block)?;
             block.clear();
         }
     }
-
-    let ChecksumWriter { inner, crc } = out.into_inner()?;
-    inner.write_all(&crc.finalize().to_be_bytes())
+    Ok(())
 }
 
 /// Compresses a block of pairs, and writes it after its length.
@@ -112,6 +118,7 @@ fn decode(input: &mut dyn Read, size: u64) -> Result<(State, SnapshotMeta), Box<
     BinaryTooOld::check(ClusterVersion(head.version), ClusterVersion::NEWEST)?;
     let meta = decode_meta(head.meta)?;
 
+    // Decoding a pair removes it from the front of `block`. No pair spans two blocks.
     let mut state = State::default();
     let mut block = Bytes::new();
     for _ in 0..head.pairs {

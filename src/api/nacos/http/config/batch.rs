@@ -149,7 +149,7 @@ pub(super) fn export(call: &NacosCall<'_>, format: IndexFormat) -> Result<NextSt
         serials: call.config_ids()?,
         ..read::filter(call)?
     };
-    // Ids are unique in all namespaces, as for a clone or a removal.
+    // An id identifies a config across namespaces. So ids without a namespace are sought in all.
     if !filter.serials.is_empty() && call.config_namespace()?.is_empty() {
         filter.namespace = "*".into();
     }
@@ -158,10 +158,10 @@ pub(super) fn export(call: &NacosCall<'_>, format: IndexFormat) -> Result<NextSt
     let principal = call.context.defer_authorization();
     Ok(NextStep::wait(async move {
         let (_, configs) = api.find_configs(&principal, filter, 0..usize::MAX).await?;
-        if configs
+        let spans_namespaces = configs
             .iter()
-            .any(|config| config.key.namespace != configs[0].key.namespace)
-        {
+            .any(|config| config.key.namespace != configs[0].key.namespace);
+        if spans_namespaces {
             return Err(NacosError::validation(
                 "a zip has one namespace, but these ids are of several",
             ));

@@ -163,13 +163,7 @@ fn extra_attributes(
         ..
     }: &Config,
 ) -> String {
-    let rule = json::gray_rule(audience).map(|(kind, expression, priority)| {
-        format!(
-            r#"{{"type":"{kind}","expr":{},"version":"1.0.0","priority":"{priority}"}}"#,
-            json!(expression)
-        )
-    });
-
+    let rule = gray_rule_json(audience);
     let name = audience.gray_name();
     let members = match &rule {
         Some(rule) => vec![
@@ -197,6 +191,15 @@ fn extra_attributes(
         }
     }
     Value::Object(object).to_string()
+}
+
+/// The rule of a gray release as JSON in a string. `None` for a config that all clients get.
+fn gray_rule_json(audience: &Audience) -> Option<String> {
+    let (kind, expression, priority) = json::gray_rule(audience)?;
+    Some(format!(
+        r#"{{"type":"{kind}","expr":{},"version":"1.0.0","priority":"{priority}"}}"#,
+        json!(expression)
+    ))
 }
 
 /// A history entry as JSON of this API version.

@@ -165,6 +165,7 @@ fn poll(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
     Ok(NextStep::wait(async move {
         let changed = wait_for_changes(&api, &listening, &principal, &recipient, until).await?;
         if !changed.is_empty() {
+            // Operators should see that this client does not have the new content yet.
             listener.keep_until_next_poll(api.connections.runtime().clock().tick());
         }
 

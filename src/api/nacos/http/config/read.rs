@@ -199,13 +199,18 @@ pub(super) fn filter(call: &NacosCall<'_>) -> Result<ConfigFilter, NacosError> {
         content: call
             .unambiguous_param(&["configDetail", "config_detail"])?
             .into(),
-        ..match call.config_namespace()? {
-            "*" if call.given(MODE.name) == Some("blur") => ConfigFilter {
-                namespace: "*".into(),
-                ..ConfigFilter::default()
-            },
-            namespace => ConfigFilter::all_of(namespace)?,
-        }
+        ..namespace_filter(call)?
+    })
+}
+
+/// The filter for all configs of the requested namespace, or of all namespaces.
+fn namespace_filter(call: &NacosCall<'_>) -> Result<ConfigFilter, NacosError> {
+    Ok(match call.config_namespace()? {
+        "*" if call.given(MODE.name) == Some("blur") => ConfigFilter {
+            namespace: "*".into(),
+            ..ConfigFilter::default()
+        },
+        namespace => ConfigFilter::all_of(namespace)?,
     })
 }
 
