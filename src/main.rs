@@ -36,10 +36,9 @@ enum Subcommands {
     Operator(Box<OperatorCommand>),
     /// Load-test a Nacos-compatible server. Needs a build with `--features load`.
     Bench(Box<BenchArgs>),
-    /// Run a cluster on this machine, inject faults while clients use it, and check that nothing is
-    /// lost.
+    /// Kill nodes while clients use a cluster, and check that nothing is lost or late.
     #[cfg(unix)]
-    Chaos(roster_chaos::ChaosArgs),
+    Chaos(Box<roster_chaos::ChaosArgs>),
     /// Print a script that completes commands in a shell.
     Completions {
         /// The shell.
@@ -70,7 +69,7 @@ fn run(cli: Cli) -> anyhow::Result<ExitCode> {
         Subcommands::Operator(command) => runtime.block_on(roster_cli::run(*command)),
         Subcommands::Bench(args) => runtime.block_on(bench::run(*args)),
         #[cfg(unix)]
-        Subcommands::Chaos(args) => runtime.block_on(roster_chaos::run(args)),
+        Subcommands::Chaos(args) => runtime.block_on(roster_chaos::run(*args)),
         Subcommands::Completions { shell } => manual::completions(shell),
         Subcommands::Manual { directory } => manual::pages(&directory),
     }

@@ -119,12 +119,7 @@ impl BenchNode {
         };
         ensure!(!host.is_empty(), "--server {server}: the host is missing");
 
-        let address = ServerEndpoint {
-            uri: format!("http://{host}:{grpc_port}"),
-            timeout,
-            token: None,
-            accepts_gzip: true,
-        };
+        let address = ServerEndpoint::new(format!("http://{host}:{grpc_port}"), timeout);
         Ok(Self {
             name: format!("{host}:{port}"),
             address,
@@ -219,7 +214,7 @@ impl BenchSession {
             .context("cannot log in")?;
         let token = message::token(&answer)?;
         for node in &mut self.target.nodes {
-            node.address.token = Some(token.clone());
+            node.address.token.set(token.clone());
         }
         Ok(())
     }

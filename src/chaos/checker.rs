@@ -1,27 +1,19 @@
-//! The checks after all faults are repaired, and the result for each promise.
+//! The checks after all faults are repaired.
 
-use std::{
-    collections::BTreeSet,
-    fs,
-    sync::{Arc, atomic::Ordering},
-    time::Duration,
-};
+use std::{collections::BTreeMap, fs, time::Duration};
 
-use anyhow::Result;
-use clap::ValueEnum;
+use futures_util::future::join_all;
 use roster_harness::client::{ListedInstance, ListedService};
-use serde::Serialize;
 use serde_json::Value;
 use tokio::time::{Instant, sleep};
 
-use super::{
+use crate::{
     fault::{FaultKind, name},
-    incident::Incident,
-    journal::{InjectedFault, Promise, RunJournal},
+    journal::{InjectedFault, RunJournal},
     nodes::ChaosCluster,
-    persistent::{PersistentWorkload, service},
-    push_checker::CheckedSubscriber,
-    workload::ExpectedLists,
+    promise::Promise,
+    target::Target,
+    workload::{ChaosWorkload, DYING_PORT, ExpectedLists, PushChecker, SUBSCRIBERS_A_NODE},
 };
 
 /// Longest wait until all nodes agree: the lease of lost connections, and half as much again.
@@ -30,41 +22,39 @@ const CONVERGENCE_TIMEOUT: Duration = Duration::from_secs(60);
 const RAFT_TARGETS: [&str; 2] = ["openraft", "roster_cluster::raft"];
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
-/// Whether a promise was kept.
-#[derive(Serialize)]
-pub(crate) struct PromiseResult {
-    pub promise: Promise,
-    pub kept: bool,
-    /// The summary of each incident.
-    pub says: Vec<String>,
-}
-
-/// Waits until all nodes and subscribers have the expected lists, and all nodes have the same Raft
-/// state. Returns how long that took. After a timeout it records the differences as violations, and
-/// returns None.
-pub(crate) async fn converge(
-    nodes: &ChaosCluster,
-    watches: &[Arc<CheckedSubscriber>],
-    expected: &ExpectedLists,
-    journal: &RunJournal,
-) -> Option<Duration> {
-    let began = Instant::now();
+/// Waits until all nodes and subscribers have the expected lists. After the timeout, which counts
+/// from the last repair, it records the differences as violations.
+pub(crate) async fn converge_lists(target: &Target, load: &ChaosWorkload, repaired: Instant) {
+    let journal = &load.checker.journal;
     loop {
-        let mut node_errors = compare_lists(nodes, expected).await;
-        let subscriber_errors = compare_pushes(watches, expected);
-        node_errors.extend(compare_raft_states(nodes).await);
+        let expected = load.expected_lists();
+        let node_errors = compare_lists(target, &expected).await;
+        let subscriber_errors = compare_pushes(target, &load.checker, &expected);
         if node_errors.is_empty() && subscriber_errors.is_empty() {
-            return Some(began.elapsed());
+            return;
         }
 
-        if began.elapsed() > CONVERGENCE_TIMEOUT {
+        if repaired.elapsed() > CONVERGENCE_TIMEOUT {
             for error in node_errors {
                 journal.violated(Promise::OneView, error);
             }
             for error in subscriber_errors {
                 journal.violated(Promise::FinalPush, error);
             }
-            return None;
+            return;
+        }
+        sleep(POLL_INTERVAL).await;
+    }
+}
+
+/// Waits until all nodes have the same Raft state, and records a violation after a timeout.
+pub(crate) async fn converge_raft(target: &Target, journal: &RunJournal) {
+    let began = Instant::now();
+    let mut goal = None;
+    while let Some(difference) = compare_raft_states(target, &mut goal).await {
+        if began.elapsed() > CONVERGENCE_TIMEOUT {
+            journal.violated(Promise::OneView, difference);
+            return;
         }
         sleep(POLL_INTERVAL).await;
     }
@@ -72,118 +62,109 @@ pub(crate) async fn converge(
 
 /// Queries each expected service at each node. Returns a description of each list that differs from
 /// `expected` or cannot be read.
-async fn compare_lists(nodes: &ChaosCluster, expected: &ExpectedLists) -> Vec<String> {
+async fn compare_lists(target: &Target, expected: &ExpectedLists) -> Vec<String> {
     let mut errors = Vec::new();
-    for node in &nodes.all {
+    for node in 0..target.nodes.len() {
+        let who = format!("node {}", node + 1);
         for (service, hosts) in expected {
-            let target = format!("/nacos/v1/ns/instance/list?serviceName={service}");
-            let who = format!("node {}", node.number + 1);
-            let response = nodes.http.get(&node.main, &target).await;
-            let Some(Ok(view)) = response.map(serde_json::from_value::<ListedService>) else {
+            let Ok(list) = target.list(node, service).await else {
                 errors.push(format!("{who} does not list {service}"));
-                continue;
+                break;
             };
-
-            let listed = view.sorted_hosts();
-            if listed != *hosts {
-                errors.push(describe_difference(&who, service, &listed, hosts));
-            }
+            errors.extend(describe_difference(&who, service, &list, hosts));
         }
     }
     errors
 }
 
-/// Returns a description of each list that a subscriber holds and that differs from `expected`. The
-/// lists of a subscriber without a connection count as empty.
-fn compare_pushes(watches: &[Arc<CheckedSubscriber>], expected: &ExpectedLists) -> Vec<String> {
+/// Returns a description of each list that a subscriber lacks, or that differs from `expected`.
+fn compare_pushes(target: &Target, checker: &PushChecker, expected: &ExpectedLists) -> Vec<String> {
     let mut errors = Vec::new();
-    for watch in watches {
-        for (service, hosts) in expected {
-            let shown = watch.hosts(service).unwrap_or_default();
-            if shown != *hosts {
-                errors.push(describe_difference(
-                    &watch.describe(),
-                    service,
-                    &shown,
-                    hosts,
-                ));
-            }
+    for (service, hosts) in expected {
+        let lists = checker.held_lists(service);
+        if lists.len() < SUBSCRIBERS_A_NODE * target.nodes.len() {
+            errors.push("a subscriber has no connection".to_owned());
+        }
+        for (node, list) in lists {
+            let who = format!("a subscriber at node {}", node + 1);
+            errors.extend(describe_difference(&who, service, &list, hosts));
         }
     }
     errors
 }
 
-/// Describes a wrong list of the node or subscriber `who`: its unexpected instances, and its
-/// missing instances.
+/// Describes a list of the node or subscriber `who` if it is wrong.
 fn describe_difference(
     who: &str,
     service: &str,
-    shown: &[ListedInstance],
+    list: &ListedService,
     expected: &[ListedInstance],
-) -> String {
-    let only = |these: &[ListedInstance], those: &[ListedInstance]| {
-        let only = these.iter().filter(|host| !those.contains(host));
-        only.map(|host| format!("{}:{}@{}", host.ip, host.port, host.metadata.version))
-            .collect::<Vec<_>>()
-            .join(" ")
-    };
-    format!(
+) -> Option<String> {
+    // Dying providers have deadlines of their own.
+    let mut listed = list.sorted_hosts();
+    listed.retain(|host| host.port != DYING_PORT);
+    if listed == expected {
+        return None;
+    }
+
+    Some(format!(
         "{who} lists {service} with the wrong instances [{}] and without [{}]",
-        only(shown, expected),
-        only(expected, shown)
-    )
+        name_extra_instances(&listed, expected),
+        name_extra_instances(expected, &listed)
+    ))
 }
 
-/// Compares the applied Raft index and the state hash of all nodes. `None` if they agree. Otherwise
-/// describes the difference, or names a node that reports no state.
-async fn compare_raft_states(nodes: &ChaosCluster) -> Option<String> {
-    let mut seen = BTreeSet::new();
-    for number in 0..nodes.all.len() {
-        let cluster = nodes.cluster(number).await;
-        let group = cluster.map(|cluster| cluster.raft).unwrap_or_default();
+/// Names the instances of `list` that `other` lacks.
+fn name_extra_instances(list: &[ListedInstance], other: &[ListedInstance]) -> String {
+    let mut names = Vec::new();
+    for host in list.iter().filter(|host| !other.contains(host)) {
+        let health = if host.healthy { "" } else { " (unhealthy)" };
+        names.push(format!(
+            "{}:{}@{}{health}",
+            host.ip, host.port, host.metadata.version
+        ));
+    }
+    names.join(" ")
+}
+
+/// Describes a node that is behind, or whose state hash differs from another's at the same index.
+///
+/// Other applications may go on writing. So the nodes need only reach `goal`, which the first call
+/// sets to the highest applied index.
+async fn compare_raft_states(target: &Target, goal: &mut Option<u64>) -> Option<String> {
+    let statuses = join_all((0..target.nodes.len()).map(|node| target.cluster(node))).await;
+
+    let mut hash_by_index = BTreeMap::new();
+    for (node, status) in statuses.into_iter().enumerate() {
+        let group = status.map(|status| status.raft).unwrap_or_default();
         let Some(member) = group.member else {
-            let why = Value::from(group.why);
-            return Some(format!("node {} is not a member: {why}", number + 1));
+            return Some(format!(
+                "node {} is not a member: {}",
+                node + 1,
+                Value::from(group.why)
+            ));
         };
-        seen.insert((member.applied, member.hash));
-    }
-    (seen.len() > 1).then(|| format!("nodes hold different states: {seen:?}"))
-}
-
-/// Reads the final persistent instances and configs of the open eras at every node, and records a
-/// violation for each history that is not linearizable. Also checks at the first node that, in
-/// these eras, each acknowledged compare-and-set took effect exactly once, and no refused one did.
-/// Returns the approximate number of operations of both checks.
-pub(crate) async fn check_histories(
-    callers: Arc<PersistentWorkload>,
-    nodes: &ChaosCluster,
-    journal: &RunJournal,
-) -> Result<usize> {
-    // These final reads become part of the histories, so their results are checked below.
-    let first_open = callers.first_open.load(Ordering::Acquire);
-    for node in &nodes.all {
-        callers.read_eras(&node.main, first_open..).await?;
+        let index = member.applied.unwrap_or(0);
+        if *hash_by_index
+            .entry(index)
+            .or_insert_with(|| member.hash.clone())
+            != member.hash
+        {
+            return Some(format!(
+                "node {} has another state than the others at index {index}",
+                node + 1
+            ));
+        }
     }
 
-    callers
-        .check_appends(&nodes.all[0].main, first_open..)
-        .await?;
-    let appends = callers.appends.count();
-
-    let (counts, broken) = tokio::task::spawn_blocking(move || callers.histories.check()).await?;
-    for ((kind, era, number), _) in broken {
-        let what = format!(
-            "the history of {kind:?} {number} of {} in era {era} is not linearizable",
-            service(era)
-        );
-        journal.violated(Promise::Linearizable, what);
-    }
-    Ok(counts.values().sum::<usize>() + appends)
+    let lowest = *hash_by_index.keys().min()?;
+    let goal = *goal.get_or_insert(*hash_by_index.keys().max()?);
+    (lowest < goal).then(|| format!("a node has applied only {lowest} of {goal} entries"))
 }
 
 /// Records a violation for each panic and each unexpected error in the logs of the nodes.
 pub(crate) fn check_logs(nodes: &ChaosCluster, journal: &RunJournal) {
-    let injected = journal.read().injected;
+    let injected = journal.records().injected.clone();
     for node in &nodes.all {
         let name = format!("node {}", node.number + 1);
         let is_broken = |injection: &InjectedFault| {
@@ -212,7 +193,7 @@ fn is_alarming(line: &str, disk_broke: bool) -> bool {
 /// Records a violation for each requested kind of fault that has no injection with evidence. So a
 /// run cannot pass because its faults had no effect.
 pub(crate) fn check_coverage(asked: &[FaultKind], journal: &RunJournal) {
-    let injected = journal.read().injected;
+    let injected = journal.records().injected.clone();
     for kind in asked {
         if !injected
             .iter()
@@ -221,23 +202,4 @@ pub(crate) fn check_coverage(asked: &[FaultKind], journal: &RunJournal) {
             journal.violated(Promise::Covered, format!("{} did not happen", name(kind)));
         }
     }
-}
-
-/// Returns the verdict on each promise for the report. A promise is kept if none of the `incidents`
-/// is about it.
-pub(crate) fn verdicts(incidents: &[Incident]) -> Vec<PromiseResult> {
-    let mut verdicts = Vec::new();
-    for &promise in Promise::value_variants() {
-        let says: Vec<String> = incidents
-            .iter()
-            .filter(|incident| incident.promise == promise)
-            .map(Incident::summary)
-            .collect();
-        verdicts.push(PromiseResult {
-            promise,
-            kept: says.is_empty(),
-            says,
-        });
-    }
-    verdicts
 }

@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 use tokio::{task::JoinSet, time::sleep};
 use tokio_util::sync::CancellationToken;
 
-use super::{incident::Sighting, journal::RunJournal, nodes::ChaosCluster};
+use super::{incident::Sighting, journal::RunJournal, target::Target};
 
 /// The pause between two looks for new incidents, and before each attempt to ask.
 const PAUSE: Duration = Duration::from_millis(500);
@@ -89,11 +89,7 @@ impl IncidentExplanation {
 /// Watches the journal until `end`. For each new incident about an instance, asks the nodes what
 /// happened to that instance, and stores their explanation in the journal. Returns when all these
 /// requests have ended.
-pub(crate) async fn collect(
-    nodes: Arc<ChaosCluster>,
-    journal: Arc<RunJournal>,
-    end: CancellationToken,
-) {
+pub(crate) async fn collect(target: Arc<Target>, journal: Arc<RunJournal>, end: CancellationToken) {
     let mut asking = JoinSet::new();
     let mut next = 0;
     let mut goes_on = true;
@@ -101,7 +97,7 @@ pub(crate) async fn collect(
         goes_on = end.run_until_cancelled(sleep(PAUSE)).await.is_some();
         while let Some(incident) = journal.incident(next) {
             if let Some(sighting) = incident.sighting {
-                asking.spawn(explain(nodes.clone(), journal.clone(), next, sighting));
+                asking.spawn(explain(target.clone(), journal.clone(), next, sighting));
             }
             next += 1;
         }
@@ -112,7 +108,7 @@ pub(crate) async fn collect(
 /// Asks the nodes in turn to explain the instance of an incident, until a response covers all nodes
 /// or the attempts are used up. Stores the most complete response in the journal.
 async fn explain(
-    nodes: Arc<ChaosCluster>,
+    target: Arc<Target>,
     journal: Arc<RunJournal>,
     incident: usize,
     sighting: Sighting,
@@ -121,6 +117,7 @@ async fn explain(
     let params = ExplainParams {
         service: ServiceReference {
             service,
+            namespace: target.nodes[0].grpc.namespace.clone(),
             ..Default::default()
         },
         ip: ip.as_str().into(),
@@ -130,10 +127,10 @@ async fn explain(
     };
 
     // Begin at the node that has sent the wrong list, and keep the most complete explanation.
-    let mut fewest_silent = nodes.all.len();
-    for node in nodes.all.iter().cycle().skip(sighting.node).take(TRIES) {
+    let mut fewest_silent = target.nodes.len();
+    for node in target.nodes.iter().cycle().skip(sighting.node).take(TRIES) {
         sleep(PAUSE).await;
-        if let Some(explanation) = ask(&nodes, &journal, &node.main, &params).await
+        if let Some(explanation) = ask(&target, &journal, &node.main, &params).await
             && explanation.silent_nodes.len() < fewest_silent
         {
             fewest_silent = explanation.silent_nodes.len();
@@ -148,46 +145,46 @@ async fn explain(
 /// Requests an explanation from the node at `main`, and converts addresses to `node N` and times to
 /// seconds since the start, as in the rest of the report. None if the request fails.
 async fn ask(
-    nodes: &ChaosCluster,
+    target: &Target,
     journal: &RunJournal,
     main: &str,
     params: &ExplainParams,
 ) -> Option<IncidentExplanation> {
-    let response = nodes.http.ask(main, endpoints::EXPLAIN, params).await?;
+    let response = target.http.ask(main, endpoints::EXPLAIN, params).await?;
 
     let mut events = Vec::new();
     for event in response.events {
-        let mut noted_by = name_nodes_in_each(nodes, &event.nodes);
+        let mut noted_by = replace_addresses_in_each(target, &event.nodes);
         noted_by.sort_unstable();
         events.push(ExplainedEvent {
             at: journal.seconds_at(event.at as f64),
             ip: event.ip.map(String::from),
             event: event.event.into(),
-            text: name_nodes(nodes, &event.text),
+            text: replace_addresses(target, &event.text),
             nodes: noted_by,
         });
     }
 
     Some(IncidentExplanation {
-        answer: name_nodes_in_each(nodes, &response.answer),
+        answer: replace_addresses_in_each(target, &response.answer),
         events,
-        silent_nodes: name_nodes_in_each(nodes, &response.silent_nodes),
+        silent_nodes: replace_addresses_in_each(target, &response.silent_nodes),
     })
 }
 
 /// Replaces the address of each node in `text` by `node N`.
-fn name_nodes(nodes: &ChaosCluster, text: &str) -> String {
+fn replace_addresses(target: &Target, text: &str) -> String {
     let mut text = text.to_owned();
-    for node in &nodes.all {
-        text = text.replace(&node.advertised, &format!("node {}", node.number + 1));
+    for (index, node) in target.nodes.iter().enumerate() {
+        text = text.replace(&node.advertised, &format!("node {}", index + 1));
     }
     text
 }
 
-fn name_nodes_in_each(nodes: &ChaosCluster, texts: &[impl AsRef<str>]) -> Vec<String> {
+fn replace_addresses_in_each(target: &Target, texts: &[impl AsRef<str>]) -> Vec<String> {
     texts
         .iter()
-        .map(|text| name_nodes(nodes, text.as_ref()))
+        .map(|text| replace_addresses(target, text.as_ref()))
         .collect()
 }
 

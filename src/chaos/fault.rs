@@ -3,9 +3,15 @@
 //! Faults of one group happen one after the other. The groups run at the same time, so a node may
 //! be killed while the network is cut.
 
+use std::time::Duration;
+
 use clap::ValueEnum;
 use serde::Serialize;
 
+/// The length of the long faults. It outlasts every default lease.
+pub(crate) const LONG_FAULT: Duration = Duration::from_secs(75);
+/// Runs of this `--duration` or more get long faults without asking for them.
+pub(crate) const LONG_RUN: Duration = Duration::from_secs(5 * 60);
 /// The largest jump of a clock, in seconds.
 pub(crate) const LARGEST_JUMP: usize = 600;
 
@@ -36,6 +42,8 @@ pub(crate) enum FaultKind {
     /// Kill all non-voters and one voter, check that writes go on, and start them again. Needs
     /// --non-voters.
     KillNonVoters,
+    /// Stop and start one node after the other. Needs --server.
+    RollingRestart,
     /// Stop a node with SIGTERM, and start it again.
     Terminate,
     /// Pause a node with SIGSTOP for some seconds.
@@ -50,6 +58,12 @@ pub(crate) enum FaultKind {
     MoveClients,
     /// Kill a node, and start it again much later.
     SlowRestart,
+    /// Kill a node, and start it again when every lease has ended.
+    LongOutage,
+    /// Pause a node until every lease has ended.
+    LongFreeze,
+    /// Cut a node off from all others until every lease has ended.
+    LongCutOff,
     /// Kill a node, remove its data, and start it again. It must come back as a new member.
     EmptiedDisk,
     /// Set the clock of a node up to ten minutes forward or back.
@@ -96,7 +110,7 @@ pub(crate) enum FaultKind {
 /// Faults of one group happen one after the other. The groups run at the same time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum FaultGroup {
-    /// Faults of processes, clocks and disks.
+    /// Faults of processes, clocks and disks, and the long faults, which nodes cannot wait out.
     Processes,
     /// Faults of the network between nodes.
     Network,
@@ -124,6 +138,10 @@ impl FaultKind {
             | Self::ProxyReset
             | Self::MoveClients
             | Self::Pause
+            | Self::RollingRestart
+            | Self::LongOutage
+            | Self::LongFreeze
+            | Self::LongCutOff
             | Self::SlowRestart
             | Self::EmptiedDisk
             | Self::ClockJump
@@ -169,12 +187,48 @@ impl FaultKind {
         !matches!(
             self,
             Self::KillAll
+                | Self::RollingRestart
                 | Self::ProxyReset
                 | Self::MoveClients
                 | Self::Delay
                 | Self::Loss
                 | Self::BandwidthLimit
         )
+    }
+
+    /// Whether the fault outlasts every lease.
+    pub(crate) fn is_long(self) -> bool {
+        matches!(self, Self::LongOutage | Self::LongFreeze | Self::LongCutOff)
+    }
+
+    /// Whether the fault must not overlap with a fault of the network:
+    ///
+    /// - No quorum survives a disk that lies while other voters are away.
+    /// - A node that is cut off cannot tell the reset of its only proxied connection from a dead
+    ///   client.
+    /// - The last two voters need each other to commit a write.
+    /// - A second fault would start the leases anew that a long fault is meant to outlast.
+    pub(crate) fn takes_network_turn(self) -> bool {
+        self.group() == FaultGroup::Network
+            || self.changes_files()
+            || matches!(self, Self::ProxyReset | Self::KillNonVoters)
+            || self.is_long()
+    }
+
+    /// About how long the fault and its repair take, to announce the length of a run.
+    pub(crate) fn typical_length(self) -> Duration {
+        let seconds = match self {
+            _ if self.is_long() => LONG_FAULT.as_secs(),
+            Self::Freeze => 22,
+            Self::SlowRestart => 14,
+            Self::ProxyReset => 10,
+            Self::CpuLimit | Self::Flood | Self::SlowSubscriber | Self::RolledBackDisk => 8,
+            _ if self.group() == FaultGroup::Network => 8,
+            Self::Pause | Self::ClockJump | Self::FullDisk | Self::FailingSync => 6,
+            Self::EmptiedDisk | Self::MoveClients | Self::Upgrade | Self::Rollback => 5,
+            _ => 3,
+        };
+        Duration::from_secs(seconds)
     }
 
     /// Whether the fault makes a disk lose or change what it has acknowledged.
@@ -208,4 +262,10 @@ impl FaultKind {
 pub(crate) fn name(of: &impl ValueEnum) -> String {
     of.to_possible_value()
         .map_or_else(String::new, |value| value.get_name().to_owned())
+}
+
+/// The sentence in the doc comment of a value, for reports.
+pub(crate) fn describe(of: &impl ValueEnum) -> String {
+    let value = of.to_possible_value().unwrap_or_default();
+    value.get_help().cloned().unwrap_or_default().to_string()
 }

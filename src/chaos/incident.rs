@@ -2,15 +2,13 @@
 //!
 //! One wrong list reaches many subscribers, so one cause makes many violations.
 
-use std::{collections::BTreeSet, time::Duration};
+use std::{collections::BTreeSet, fmt, time::Duration};
 
 use serde::Serialize;
 
 use super::{
-    explanation::IncidentExplanation,
-    journal::{InjectedFault, Promise},
-    push_checker::ServiceAndAddress,
-    schedule::ScheduledFault,
+    explanation::IncidentExplanation, journal::InjectedFault, promise::Promise,
+    schedule::ScheduledFault, workload::ServiceAndAddress,
 };
 
 /// A violation after so many seconds without one begins a new incident.
@@ -27,6 +25,13 @@ pub(crate) struct Sighting {
     /// Counts from 0.
     pub node: usize,
     pub instance: ServiceAndAddress,
+}
+
+impl fmt::Display for Sighting {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let (service, ip, port) = &self.instance;
+        write!(out, "{ip}:{port} of {service} at node {}", self.node + 1)
+    }
 }
 
 /// A violation of a promise.
@@ -59,7 +64,8 @@ pub(crate) struct Incident {
 /// incident is less than `GAP` seconds old. Otherwise begins a new incident.
 pub(crate) fn record(incidents: &mut Vec<Incident>, violation: Violation) {
     let ongoing = incidents.iter_mut().rfind(|incident| {
-        incident.promise == violation.promise && violation.at - incident.until < GAP
+        incident.promise == violation.promise
+            && (incident.from - GAP..incident.until + GAP).contains(&violation.at)
     });
     match ongoing {
         Some(incident) => incident.add(violation),
@@ -121,7 +127,14 @@ impl Incident {
     pub(crate) fn window<'a>(&self, injected: &'a [InjectedFault]) -> Vec<&'a InjectedFault> {
         let time_hints_at_cause = matches!(
             self.promise,
-            Promise::NothingVanishes | Promise::NeverBack | Promise::Bounded | Promise::Recovers
+            Promise::Available
+                | Promise::Fresh
+                | Promise::NoGhosts
+                | Promise::Honest
+                | Promise::Callable
+                | Promise::NeverBack
+                | Promise::Bounded
+                | Promise::Recovers
         );
         if !time_hints_at_cause {
             return Vec::new();
@@ -181,7 +194,7 @@ mod tests {
     #[test]
     fn many_violations_are_one_line_and_hide_no_later_incident() {
         let later = [
-            (Promise::NothingVanishes, 10.1),
+            (Promise::Callable, 10.1),
             (Promise::NeverBack, 10.2),
             (Promise::NeverBack, 13.0),
         ];

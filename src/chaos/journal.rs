@@ -1,43 +1,26 @@
 //! The records of a run: faults, broken promises and measurements, each with its time.
 
-use std::time::{Duration, UNIX_EPOCH};
+use std::{
+    collections::{BTreeMap, VecDeque},
+    fmt,
+    sync::Arc,
+    time::{Duration, UNIX_EPOCH},
+};
 
-use clap::ValueEnum;
-use parking_lot::Mutex;
+use parking_lot::{Mutex, MutexGuard};
 use serde::Serialize;
 use tokio::time::Instant;
 
-use super::{
+use crate::{
     explanation::IncidentExplanation,
     fault::{TargetedFault, name},
     incident::{self, Incident, Sighting, Violation},
+    judge::{Effect, FaultHistory, Judge, Observation, Outage, Period},
     progress::ProgressDisplay,
+    promise::Promise,
+    target::{Target, TargetKind},
+    workload::ServiceAndAddress,
 };
-
-/// The promises that a cluster must keep. The report prints their descriptions.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, ValueEnum)]
-#[serde(rename_all = "kebab-case")]
-pub(crate) enum Promise {
-    /// No acknowledged persistent write or compare-and-set is lost; writes and strong reads are
-    /// linearizable.
-    Linearizable,
-    /// In the end all nodes list exactly the registered instances, and have one Raft state.
-    OneView,
-    /// No list ever lacks an instance whose client keeps it registered.
-    NothingVanishes,
-    /// A connection never gets an older version of an instance after a newer one.
-    NeverBack,
-    /// Each subscriber has the right lists in the end.
-    FinalPush,
-    /// The memory, the disk and the open files of the nodes stay below a limit.
-    Bounded,
-    /// No node exits by itself, panics, or logs an error that no fault explains.
-    Healthy,
-    /// After each fault the nodes become ready, and have a leader.
-    Recovers,
-    /// Each requested fault really happened.
-    Covered,
-}
 
 /// An injected fault. Times are in seconds since the start.
 #[derive(Clone, Debug, Serialize)]
@@ -59,15 +42,10 @@ pub(crate) struct RunSample {
     pub at: f64,
     /// Number of nodes that are ready.
     pub ready: usize,
-    /// Persistent writes and reads since the last sample: how many were answered, and how many
-    /// failed.
-    pub answered: u64,
-    pub failed: u64,
-    /// Age in milliseconds of the oldest acknowledged change that a connected subscriber does not
-    /// have.
-    pub lag: u64,
-    /// The slowest push since the last sample, in milliseconds.
-    pub push: u64,
+    /// Age in seconds of the oldest acknowledged change that a connected subscriber does not have.
+    pub lag: f64,
+    /// The writes of the ledger that were acknowledged in the last second.
+    pub write_rate: f64,
     /// Resident memory in bytes, and open files, of the node with the most.
     pub resident: u64,
     pub descriptors: usize,
@@ -75,30 +53,189 @@ pub(crate) struct RunSample {
     pub disk: u64,
 }
 
-/// All records.
-#[derive(Clone, Default)]
+/// A persistent write of the ledger that a node has acknowledged.
+#[derive(Clone, Copy)]
+pub(crate) struct AcknowledgedWrite {
+    pub at: f64,
+    pub node: usize,
+}
+
+/// An acknowledged write that was read back.
+#[derive(Clone, Copy)]
+pub(crate) struct VerifiedWrite {
+    /// From the acknowledgement to the read.
+    pub stored: Period,
+    pub is_lost: bool,
+}
+
+/// All records. Times are in seconds since the start.
+#[derive(Clone)]
 pub(crate) struct RunRecords {
     /// Sorted by their start.
     pub injected: Vec<InjectedFault>,
     pub incidents: Vec<Incident>,
     pub samples: Vec<RunSample>,
+    pub history: FaultHistory,
+    /// When a sequence had each node stopped.
+    pub requested: Vec<Outage>,
+    pub judge: Judge,
+    pub writes: Vec<AcknowledgedWrite>,
+    pub verified: Vec<VerifiedWrite>,
+    /// When a client lost its connection.
+    pub moves: Vec<f64>,
+    /// When each living provider was seen missing or unhealthy, with or without an excuse.
+    pub absences: BTreeMap<ServiceAndAddress, Vec<f64>>,
+}
+
+impl RunRecords {
+    /// Whether a sequence had this node stopped at some time in `period`.
+    pub(crate) fn was_stopped(&self, node: usize, period: Period) -> bool {
+        self.requested
+            .iter()
+            .any(|stop| stop.node == node && stop.period.overlaps(period))
+    }
+
+    /// The outages of a deployed cluster that this command did not cause.
+    pub(crate) fn unrequested_outages(&self) -> Vec<Outage> {
+        let mut outages = self.history.outages.clone();
+        outages.retain(|outage| !self.was_stopped(outage.node, outage.period));
+        outages
+    }
+
+    /// The writes that were acknowledged after this time, the newest first.
+    pub(crate) fn writes_since(&self, since: f64) -> impl Iterator<Item = &AcknowledgedWrite> {
+        self.writes
+            .iter()
+            .rev()
+            .take_while(move |write| write.at > since)
+    }
+
+    /// Empty records. `votes` says of each node whether it is a voter.
+    pub(crate) fn new(votes: &[bool]) -> Self {
+        Self {
+            injected: Vec::new(),
+            incidents: Vec::new(),
+            samples: Vec::new(),
+            history: FaultHistory::new(votes),
+            requested: Vec::new(),
+            judge: Judge::default(),
+            writes: Vec::new(),
+            verified: Vec::new(),
+            moves: Vec::new(),
+            absences: BTreeMap::new(),
+        }
+    }
+}
+
+/// An outage that lasts until this is dropped, so that no error can leave an excuse open.
+#[must_use]
+pub(crate) struct OutageGuard {
+    journal: Arc<RunJournal>,
+    index: usize,
+    pub effect: Effect,
+}
+
+impl Drop for OutageGuard {
+    fn drop(&mut self) {
+        self.journal.records().history.outages[self.index]
+            .period
+            .until = self.journal.seconds();
+    }
 }
 
 /// The clock and the records of a run, shared by all its tasks.
 pub(crate) struct RunJournal {
     began: Instant,
     records: Mutex<RunRecords>,
+    /// The observations that wait for the judge, each with the time at which it was made.
+    observations: Mutex<VecDeque<(f64, Observation)>>,
     pub progress: ProgressDisplay,
 }
 
 impl RunJournal {
     /// Creates an empty journal, and starts the clock of the run: all recorded times count from
     /// now.
-    pub(crate) fn begin(progress: ProgressDisplay) -> Self {
+    pub(crate) fn begin(target: &Target, planned: Duration) -> Self {
+        let votes: Vec<bool> = target.nodes.iter().map(|node| node.votes).collect();
+        let mut records = RunRecords::new(&votes);
+        records.history.is_local = target.kind == TargetKind::Local;
+
         Self {
             began: Instant::now(),
-            records: Mutex::default(),
-            progress,
+            records: Mutex::new(records),
+            observations: Mutex::default(),
+            progress: ProgressDisplay::new(planned),
+        }
+    }
+
+    /// Locks the records.
+    pub(crate) fn records(&self) -> MutexGuard<'_, RunRecords> {
+        self.records.lock()
+    }
+
+    /// Prints a line with the current time.
+    pub(crate) fn say(&self, text: fmt::Arguments<'_>) {
+        self.progress.line(self.seconds(), text);
+    }
+
+    /// Records that a fault affects a node from now on.
+    pub(crate) fn outage(self: &Arc<Self>, node: usize, effect: Effect) -> OutageGuard {
+        self.outage_since(node, effect, self.seconds())
+    }
+
+    /// Records an outage that has begun earlier.
+    pub(crate) fn outage_since(
+        self: &Arc<Self>,
+        node: usize,
+        effect: Effect,
+        from: f64,
+    ) -> OutageGuard {
+        let outages = &mut self.records().history.outages;
+        let period = Period::new(from, f64::INFINITY);
+        outages.push(Outage {
+            node,
+            effect,
+            period,
+        });
+        OutageGuard {
+            journal: self.clone(),
+            index: outages.len() - 1,
+            effect,
+        }
+    }
+
+    /// Keeps an observation for [`Self::judge_until`].
+    pub(crate) fn observe(&self, observation: Observation) {
+        if let Observation::Absence(absence) = &observation {
+            let instance = absence.sighting.instance.clone();
+            self.records()
+                .absences
+                .entry(instance)
+                .or_default()
+                .push(absence.at);
+        }
+        self.observations
+            .lock()
+            .push_back((self.seconds(), observation));
+    }
+
+    /// Judges the observations up to a time whose faults and stalls are all known.
+    pub(crate) fn judge_until(&self, until: f64) {
+        loop {
+            let Some((_, observation)) = self
+                .observations
+                .lock()
+                .pop_front_if(|(at, _)| *at <= until)
+            else {
+                return;
+            };
+            let violations = {
+                let records = &mut *self.records();
+                records.judge.judge(&records.history, observation)
+            };
+            for violation in violations {
+                self.record(violation);
+            }
         }
     }
 
@@ -137,30 +274,51 @@ impl RunJournal {
             injected.target
         );
         self.progress.line(injected.until, line);
-        self.records.lock().injected.push(injected);
+
+        let faults = &mut self.records().injected;
+        faults.insert(
+            faults.partition_point(|other| other.from <= injected.from),
+            injected,
+        );
     }
 
     /// Records that `promise` was broken just now, which makes the run fail. `what` describes the
     /// violation for the report.
     pub(crate) fn violated(&self, promise: Promise, what: String) {
-        self.record(promise, what, None);
+        self.record(Violation {
+            promise,
+            at: self.seconds(),
+            what,
+            sighting: None,
+        });
     }
 
     /// Records that a list which a subscriber got breaks `promise`. `sighting` names the wrong
     /// instance and the node that sent the list, so that the nodes can be asked for an explanation.
     pub(crate) fn sighted(&self, promise: Promise, what: String, sighting: Sighting) {
-        self.record(promise, what, Some(sighting));
-    }
-
-    /// Adds a violation with the current time to its incident.
-    fn record(&self, promise: Promise, what: String, sighting: Option<Sighting>) {
-        let violation = Violation {
+        self.record(Violation {
             promise,
             at: self.seconds(),
             what,
-            sighting,
-        };
-        incident::record(&mut self.records.lock().incidents, violation);
+            sighting: Some(sighting),
+        });
+    }
+
+    /// Adds a violation to its incident. The first one of each promise is also printed.
+    fn record(&self, violation: Violation) {
+        let is_known = self
+            .records()
+            .incidents
+            .iter()
+            .any(|incident| incident.promise == violation.promise);
+        if !is_known {
+            self.say(format_args!(
+                "BROKEN {}: {}",
+                name(&violation.promise),
+                violation.what
+            ));
+        }
+        incident::record(&mut self.records().incidents, violation);
     }
 
     /// Returns a copy of the incident with the index `number`. `None` if there are not so many
@@ -177,14 +335,7 @@ impl RunJournal {
 
     /// Records a measurement, and updates the progress bar.
     pub(crate) fn sample(&self, sample: RunSample) {
-        self.progress.bar(&sample);
+        self.progress.update(&sample);
         self.records.lock().samples.push(sample);
-    }
-
-    /// Returns a copy of all records.
-    pub(crate) fn read(&self) -> RunRecords {
-        let mut records = self.records.lock().clone();
-        records.injected.sort_by(|a, b| a.from.total_cmp(&b.from));
-        records
     }
 }

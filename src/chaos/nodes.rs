@@ -10,22 +10,26 @@ use std::{
     time::Duration,
 };
 
-use anyhow::{Context, Result, bail, ensure};
+use anyhow::{Context, Result, bail};
 use parking_lot::Mutex;
 use roster_harness::proxy::ProxyLinks;
-use roster_model::{PEER_OFFSET, RaftRole};
+use roster_model::PEER_OFFSET;
+use roster_net::http::plaintext_client_builder;
 use roster_process::{ChildProcess, ClusterSize, NodeLauncher, free_ports, this_program};
-use roster_schema::{ClusterStatus, NoInput, RaftMemberStatus, TransferRequest, endpoints};
+use roster_schema::{TransferRequest, endpoints};
 use rustix::process::{Pid, Signal, WaitId, WaitIdOptions, waitid};
 use tokio::{
     sync::Semaphore,
     time::{Instant, sleep, timeout},
 };
 
-use super::{http_client::HttpClient, platform::Platform, shim::Shim};
+use super::{
+    http_client::HttpClient,
+    platform::Platform,
+    shim::Shim,
+    target::{Target, TargetKind, TargetNode},
+};
 
-/// Longest wait for a node to be ready. Nodes may wait 30 s for the data of other nodes.
-pub(crate) const READY: Duration = Duration::from_secs(60);
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// Longest wait for a node to stop after SIGTERM.
 const STOPPING: Duration = Duration::from_secs(30);
@@ -45,10 +49,7 @@ pub(crate) enum Release {
 pub(crate) struct ChaosNode {
     /// Counts from 0.
     pub number: usize,
-    /// Host and main port for clients.
-    pub main: String,
-    /// The address by which the other nodes know it.
-    pub advertised: String,
+
     pub log: PathBuf,
     pub data: PathBuf,
     port: u16,
@@ -64,7 +65,7 @@ pub(crate) struct ChaosCluster {
     pub all: Vec<ChaosNode>,
     pub size: ClusterSize,
     pub links: Arc<ProxyLinks>,
-    pub http: HttpClient,
+    pub target: Arc<Target>,
     /// Taken by faults of the network, and by faults that need a healthy network.
     pub network_turn: Semaphore,
     /// The advertised addresses of the voters, separated by commas.
@@ -83,18 +84,27 @@ impl ChaosCluster {
         let links = ProxyLinks::new(count);
 
         let mut all = Vec::new();
+        let mut target = Target {
+            kind: TargetKind::Local,
+            nodes: Vec::new(),
+            http: HttpClient::new(plaintext_client_builder())?,
+        };
         for (number, port) in ports.into_iter().enumerate() {
+            let mut node = TargetNode::new("127.0.0.1", port);
+            node.votes = number < size.voters;
             if platform.proxy.is_ok() {
+                node.advertised = format!("{}:{port}", ProxyLinks::host(number));
                 let real = SocketAddr::from((Ipv4Addr::LOCALHOST, port + PEER_OFFSET));
                 links
                     .serve(number, real.port(), real)
                     .await
                     .context("cannot listen for connections between nodes")?;
             }
+            target.nodes.push(node);
             all.push(ChaosNode::new(number, port, platform)?);
         }
 
-        let voters = &all[..size.voters];
+        let voters = &target.nodes[..size.voters];
         let addresses: Vec<&str> = voters.iter().map(|node| node.advertised.as_str()).collect();
         let peers = addresses.join(",");
         let mut nodes = Self {
@@ -102,7 +112,7 @@ impl ChaosCluster {
             size,
             links,
             peers,
-            http: HttpClient::new()?,
+            target: Arc::new(target),
             network_turn: Semaphore::new(1),
             previous: platform.previous.clone(),
             first_version: 0,
@@ -111,10 +121,10 @@ impl ChaosCluster {
         for number in 0..count {
             nodes.launch(number)?;
         }
-        nodes.all_ready().await?;
+        nodes.target.all_ready().await?;
 
         // Upgraded nodes are held back at this version, so that they can be rolled back.
-        let status = nodes.cluster(nodes.leader().await?).await;
+        let status = nodes.target.cluster(nodes.target.leader().await?).await;
         let newest = status.and_then(|status| status.node.newest_version);
         nodes.first_version = newest.context("the nodes name no cluster version")?;
         Ok(nodes)
@@ -124,6 +134,7 @@ impl ChaosCluster {
     /// is ready.
     pub(crate) fn launch(&self, number: usize) -> Result<()> {
         let node = &self.all[number];
+        let advertised = &self.target.nodes[number].advertised;
         let release = *node.release.lock();
         let program = match &self.previous {
             Some(previous) if release == Release::Previous => previous.clone(),
@@ -138,9 +149,9 @@ impl ChaosCluster {
         let launcher =
             NodeLauncher::new(Command::new(program), node.port, &node.data).log_to(&node.log)?;
         let mut launcher = if number < self.size.voters {
-            launcher.member_of(&self.peers, &node.advertised)
+            launcher.member_of(&self.peers, advertised)
         } else {
-            launcher.non_voter_of(&self.peers, &node.advertised)
+            launcher.non_voter_of(&self.peers, advertised)
         };
         let command = &mut launcher.command;
         command.args(["--context-path", "/nacos", "--log-format", "json"]);
@@ -153,59 +164,19 @@ impl ChaosCluster {
         Ok(())
     }
 
-    /// Waits until a node is ready. Fails after [`READY`].
-    pub(crate) async fn ready(&self, number: usize) -> Result<()> {
-        let until = Instant::now() + READY;
-        while !self.is_ready(number).await {
-            ensure!(
-                Instant::now() < until,
-                "node {} is not ready in {READY:?}",
-                number + 1
-            );
-            sleep(POLL_INTERVAL).await;
-        }
-        Ok(())
-    }
-
-    /// Waits for one node after the other until it is ready. Fails if a node is not ready within
-    /// `READY`.
-    pub(crate) async fn all_ready(&self) -> Result<()> {
-        for number in 0..self.all.len() {
-            self.ready(number).await?;
-        }
-        Ok(())
-    }
-
-    pub(crate) async fn is_ready(&self, number: usize) -> bool {
-        self.http
-            .get(&self.all[number].main, "/v2/console/health/readiness")
-            .await
-            .is_some()
-    }
-
-    /// The cluster as one node sees it. `None` if the request fails.
-    pub(crate) async fn cluster(&self, number: usize) -> Option<ClusterStatus> {
-        let main = &self.all[number].main;
-        self.http.ask(main, endpoints::GET_CLUSTER, &NoInput).await
-    }
-
-    /// What a node knows as a member of the Raft group. `None` if it is none, or does not answer.
-    pub(crate) async fn raft(&self, number: usize) -> Option<RaftMemberStatus> {
-        self.cluster(number).await?.raft.member
-    }
-
     /// Transfers the leadership to a node. Returns whether that worked within `wait`.
     pub(crate) async fn make_leader(&self, number: usize, wait: Duration) -> bool {
-        let ChaosNode {
+        let TargetNode {
             main, advertised, ..
-        } = &self.all[number];
+        } = &self.target.nodes[number];
         let transfer = async {
-            while !self.is_leader(number).await {
+            while !self.target.is_leader(number).await {
                 let request = TransferRequest {
                     address: Some(advertised.into()),
                 };
                 // The role shows whether it worked.
-                self.http
+                self.target
+                    .http
                     .ask(main, endpoints::TRANSFER_LEADERSHIP, &request)
                     .await;
                 sleep(POLL_INTERVAL).await;
@@ -213,36 +184,11 @@ impl ChaosCluster {
         };
         timeout(wait, transfer).await.is_ok()
     }
-
-    async fn is_leader(&self, number: usize) -> bool {
-        self.raft(number)
-            .await
-            .is_some_and(|raft| raft.role == RaftRole::Leader)
-    }
-
-    /// Waits until a node calls itself the Raft leader, and returns its index. Fails after
-    /// [`READY`].
-    pub(crate) async fn leader(&self) -> Result<usize> {
-        let until = Instant::now() + READY;
-        while Instant::now() < until {
-            for number in 0..self.all.len() {
-                if self.is_leader(number).await {
-                    return Ok(number);
-                }
-            }
-            sleep(POLL_INTERVAL).await;
-        }
-        bail!("there is no leader after {READY:?}")
-    }
 }
 
 impl ChaosNode {
-    /// Chooses the addresses and the files of a node, without starting it.
+    /// Chooses the files of a node, without starting it.
     fn new(number: usize, port: u16, platform: &Platform) -> Result<Self> {
-        let advertised_host = match platform.proxy {
-            Ok(()) => ProxyLinks::host(number),
-            Err(_) => Ipv4Addr::LOCALHOST.into(),
-        };
         let release = match platform.previous {
             Some(_) => Release::Previous,
             None => Release::This,
@@ -257,8 +203,6 @@ impl ChaosNode {
 
         Ok(Self {
             number,
-            main: format!("127.0.0.1:{port}"),
-            advertised: format!("{advertised_host}:{port}"),
             log: data.with_extension("log"),
             shim,
             port,

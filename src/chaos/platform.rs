@@ -8,6 +8,7 @@ use std::{
     net::TcpListener,
     path::{Path, PathBuf},
     process::{self, Command, Stdio},
+    time::Duration,
 };
 
 use anyhow::{Context, Result, bail, ensure};
@@ -17,7 +18,7 @@ use roster_process::ProcessStats;
 use rustix::process::{Resource, getrlimit, setrlimit};
 
 use super::{
-    fault::{FaultGroup, FaultKind, name},
+    fault::{FaultGroup, FaultKind, LONG_RUN, name},
     shim::{self, Shim, ShimFault},
 };
 
@@ -44,7 +45,7 @@ pub(crate) struct Platform {
 /// The faults of a run.
 pub(crate) struct FaultSelection {
     pub kinds: Vec<FaultKind>,
-    /// The faults and checks that are left out, each with the reason.
+    /// The faults that are left out, each with the reason.
     pub skipped: Vec<String>,
 }
 
@@ -76,29 +77,14 @@ impl Platform {
         }
     }
 
-    /// Returns the faults to inject, and what is skipped with the reason. Without a request these
-    /// are all faults that work here. A requested fault that does not work is an error.
-    pub(crate) fn select(&self, requested: Vec<FaultKind>) -> Result<FaultSelection> {
-        let mut selection = if requested.is_empty() {
-            self.select_all()
-        } else {
-            self.check_requested(&requested)?;
-            FaultSelection {
-                kinds: requested,
-                skipped: Vec::new(),
-            }
-        };
-
-        if !self.measures_processes {
-            let check = "the check of memory and open files: it needs /proc";
-            selection.skipped.push(check.to_owned());
-        }
-        Ok(selection)
-    }
-
-    /// Selects all faults that apply to this cluster and work here.
-    fn select_all(&self) -> FaultSelection {
+    /// Selects all faults that apply to this cluster, fit into a run of this `duration`, and work
+    /// here.
+    pub(crate) fn select_all(&self, duration: Duration) -> FaultSelection {
         let mut kinds = FaultKind::value_variants().to_vec();
+        kinds.retain(|kind| *kind != FaultKind::RollingRestart);
+        if duration < LONG_RUN {
+            kinds.retain(|kind| !kind.is_long());
+        }
         if self.previous.is_none() {
             kinds.retain(|kind| !kind.needs_previous());
         }
@@ -124,7 +110,10 @@ impl Platform {
     }
 
     /// Fails if one of these faults cannot be injected.
-    fn check_requested(&self, kinds: &[FaultKind]) -> Result<()> {
+    pub(crate) fn check_requested(&self, kinds: &[FaultKind]) -> Result<()> {
+        if kinds.contains(&FaultKind::RollingRestart) {
+            bail!("rolling-restart needs --server; use terminate for a local cluster");
+        }
         if self.previous.is_none() && kinds.iter().any(|kind| kind.needs_previous()) {
             bail!("upgrade and rollback need --previous");
         }
@@ -151,7 +140,9 @@ impl Platform {
         if let Err(error) = &self.proxy {
             obstacles.push(Obstacle {
                 reason: format!("{error:#}"),
-                prevents: |kind| kind.group() == FaultGroup::Network,
+                prevents: |kind| {
+                    kind.group() == FaultGroup::Network || kind == FaultKind::LongCutOff
+                },
             });
         }
         if !self.measures_processes {
@@ -223,19 +214,22 @@ mod tests {
             previous: Some(PathBuf::new()),
             has_non_voters: true,
         };
-        let FaultSelection { kinds, skipped } = platform.select(Vec::new()).unwrap();
+        let FaultSelection { kinds, skipped } = platform.select_all(LONG_RUN);
         assert!(kinds.contains(&FaultKind::KillLeader));
         assert_eq!(
             skipped[0],
             "clock-jump, full-disk, failing-sync: no library"
         );
         for kind in FaultKind::value_variants() {
+            if *kind == FaultKind::RollingRestart {
+                continue;
+            }
             let is_named = skipped
                 .iter()
                 .any(|line| line.split([',', ':', ' ']).any(|word| word == name(kind)));
             assert_ne!(kinds.contains(kind), is_named, "{kind:?}");
             assert_eq!(
-                platform.select(vec![*kind]).is_err(),
+                platform.check_requested(&[*kind]).is_err(),
                 is_named && !kind.tests_leases() && *kind != FaultKind::Flood,
                 "{kind:?}"
             );

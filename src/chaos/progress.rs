@@ -1,62 +1,46 @@
-//! Shows a run while it lasts, on standard error: a line for each fault, and on a terminal a bar
+//! Shows a run while it lasts, on standard error: a line for each event, and on a terminal a bar
 //! below the lines.
 
-use std::{
-    fmt,
-    io::{self, IsTerminal, Write},
-    time::Duration,
-};
+use std::{fmt, time::Duration};
 
+use indicatif::{ProgressBar, ProgressStyle};
 use roster_process::terminal::say;
 
-use super::journal::RunSample;
+use crate::journal::RunSample;
 
-const WIDTH: usize = 30;
-/// Moves to the start of the line and erases it.
-const ERASE: &str = "\r\x1b[K";
-
-pub(crate) struct ProgressDisplay {
-    planned: Duration,
-    /// [`ERASE`] on a terminal. None elsewhere.
-    erase: Option<&'static str>,
-}
+pub(crate) struct ProgressDisplay(ProgressBar);
 
 impl ProgressDisplay {
     pub(crate) fn new(planned: Duration) -> Self {
-        Self {
-            planned,
-            erase: io::stderr().is_terminal().then_some(ERASE),
-        }
+        let style = ProgressStyle::with_template("{pos:>5} s  [{bar:30}] of about {len} s, {msg}")
+            .expect("the template is valid")
+            .progress_chars("## ");
+        Self(ProgressBar::new(planned.as_secs()).with_style(style))
     }
 
-    /// Prints a permanent line with its time, in place of the progress bar.
+    /// Prints a permanent line with its time, above the bar.
     pub(crate) fn line(&self, seconds: f64, text: fmt::Arguments<'_>) {
-        say(format_args!(
-            "{}{seconds:>5.0} s  {text}",
-            self.erase.unwrap_or_default()
-        ));
+        self.0
+            .suspend(|| say(format_args!("{seconds:>5.0} s  {text}")));
     }
 
-    /// Redraws the progress bar with the time and the number of ready nodes.
-    pub(crate) fn bar(&self, RunSample { at, ready, .. }: &RunSample) {
-        // The last repairs and the checks come after the planned time.
-        let done = ((at / self.planned.as_secs_f64() * WIDTH as f64) as usize).min(WIDTH - 1);
-        self.replace_bar(format_args!(
-            "{at:>5.0} s  [{:<WIDTH$}] {ready} nodes ready",
-            "#".repeat(done)
-        ));
-    }
-
-    /// Erases the progress bar, so that other output can follow.
-    pub(crate) fn clear(&self) {
-        self.replace_bar(format_args!(""));
-    }
-
-    /// Overwrites the current line of the terminal. Does nothing if standard error is no terminal.
-    fn replace_bar(&self, text: fmt::Arguments<'_>) {
-        if let Some(erase) = self.erase {
-            // The run goes on if nobody watches.
-            let _ = write!(io::stderr(), "{erase}{text}");
+    /// Redraws the bar. It is never full while the run goes on.
+    pub(crate) fn update(&self, sample: &RunSample) {
+        let seconds = sample.at as u64;
+        if self.0.length().is_some_and(|planned| planned <= seconds) {
+            self.0.set_length(seconds + 5);
         }
+        self.0.set_position(seconds);
+        self.0.set_message(format!("{} nodes ready", sample.ready));
+    }
+
+    /// Corrects the planned time, once it is known how much remains.
+    pub(crate) fn set_remaining(&self, remaining: Duration) {
+        self.0.set_length(self.0.position() + remaining.as_secs());
+    }
+
+    /// Erases the bar, so that other output can follow.
+    pub(crate) fn clear(&self) {
+        self.0.finish_and_clear();
     }
 }

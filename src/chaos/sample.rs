@@ -1,24 +1,22 @@
-//! Takes measurements twice a second, for the timeline, and checks the limits of memory, disk and
-//! open files.
+//! The periodic work of a run: measurements for the timeline, the checks that depend on time, and
+//! the limits of memory, disk and open files.
 
-use std::{
-    sync::{Arc, atomic::Ordering::Relaxed},
-    time::Duration,
-};
+use std::{sync::Arc, time::Duration};
 
-use futures_util::future::join_all;
 use roster_process::{ProcessStats, open_files};
-use tokio::time::{MissedTickBehavior, interval, timeout};
-use tokio_util::sync::CancellationToken;
+use tokio::time::sleep;
 
-use super::{
-    journal::{Promise, RunJournal, RunSample},
-    nodes::ChaosCluster,
-    persistent::PersistentWorkload,
-    push_checker::{CheckedSubscriber, SharedChecks},
+use crate::{
+    file_bytes,
+    journal::{RunJournal, RunSample},
+    monitor::Monitor,
+    nodes::{ChaosCluster, ChaosNode},
+    promise::Promise,
+    workload::PushChecker,
 };
-use crate::file_bytes;
 
+/// Observations wait so many seconds for the judge, because a fault may be noticed after its effect.
+const JUDGE_DELAY: f64 = 5.0;
 const EVERY: Duration = Duration::from_millis(500);
 /// The limit of a node's resident memory in bytes.
 const RESIDENT: u64 = 512 << 20;
@@ -30,50 +28,37 @@ const DESCRIPTORS: usize = 1_500;
 
 /// What the sampler reads.
 pub(crate) struct Sampler {
-    pub nodes: Arc<ChaosCluster>,
+    /// `None` for a deployed cluster, whose processes cannot be measured.
+    pub local: Option<Arc<ChaosCluster>>,
     pub journal: Arc<RunJournal>,
-    pub shared: Arc<SharedChecks>,
-    pub watches: Vec<Arc<CheckedSubscriber>>,
-    pub callers: Arc<PersistentWorkload>,
+    pub checker: Arc<PushChecker>,
+    pub monitor: Arc<Monitor>,
 }
 
 impl Sampler {
-    /// Twice a second until `end`, records a sample of resources, calls, push delays and ready
-    /// nodes in the journal. Also records a violation if a node exceeds a resource limit or has
-    /// exited by itself.
-    pub(crate) async fn run(self, end: CancellationToken) {
-        let mut ticks = interval(EVERY);
-        ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
-        let mut answered_before = 0;
-        let mut failed_before = 0;
-
-        while end.run_until_cancelled(ticks.tick()).await.is_some() {
+    /// Takes a sample twice a second. Never completes.
+    pub(crate) async fn run(self) {
+        loop {
             let mut sample = self.measure_resources();
-
-            // A sample has the calls since the previous sample.
-            sample.answered = self.callers.answered.load(Relaxed) - answered_before;
-            sample.failed = self.callers.failed.load(Relaxed) - failed_before;
-            answered_before += sample.answered;
-            failed_before += sample.failed;
-
-            let now = self.journal.millis();
-            let lags = self.watches.iter().filter_map(|watch| watch.lag(now));
-            sample.lag = lags.max().unwrap_or(0);
-            sample.push = std::mem::take(&mut *self.shared.slowest.lock());
-            sample.ready = self.count_ready_nodes().await;
-
+            sample.lag = self.checker.lag();
+            sample.write_rate = self.journal.records().writes_since(sample.at - 1.0).count() as f64;
+            sample.ready = self.monitor.ready_count();
             self.journal.sample(sample);
+
             self.check_limits(&sample);
+            self.checker.check_held_lists();
+
+            // The sleep comes between, so that a stall before `sample.at` has been recorded.
+            sleep(EVERY).await;
+            self.journal.judge_until(sample.at - JUDGE_DELAY);
         }
     }
 
-    /// Asks all nodes at the same time and with a short timeout, because paused nodes do not
-    /// answer.
-    async fn count_ready_nodes(&self) -> usize {
-        let requests =
-            (0..self.nodes.all.len()).map(|node| timeout(EVERY, self.nodes.is_ready(node)));
-        let answers = join_all(requests).await;
-        answers.iter().filter(|answer| **answer == Ok(true)).count()
+    fn local_nodes(&self) -> &[ChaosNode] {
+        match &self.local {
+            Some(cluster) => &cluster.all,
+            None => &[],
+        }
     }
 
     /// Records a violation for each resource limit that the sample exceeds, and for each node that
@@ -98,7 +83,7 @@ impl Sampler {
             );
         }
 
-        for node in &self.nodes.all {
+        for node in self.local_nodes() {
             if let Some(status) = node.ended() {
                 self.journal.violated(
                     Promise::Healthy,
@@ -116,7 +101,7 @@ impl Sampler {
             ..RunSample::default()
         };
 
-        for node in &self.nodes.all {
+        for node in self.local_nodes() {
             if let Some(pid) = node.pid() {
                 if let Ok(stats) = ProcessStats::take(pid) {
                     sample.resident = sample.resident.max(stats.resident_bytes);

@@ -101,7 +101,7 @@ impl HttpCaller {
             address: session.target.node(number).name.clone(),
             context: session.target.context.clone(),
             timeout: session.target.timeout,
-            token: session.target.node(number).address.token.clone(),
+            token: session.target.node(number).address.token.get(),
             tally: Arc::clone(&session.tally),
             sender: None,
         }

@@ -104,12 +104,12 @@ impl AdminClient {
         let mut endpoints = Vec::new();
         for node in self.nodes.iter() {
             let HostPort { host, port } = node.parse()?;
-            endpoints.push(ServerEndpoint {
-                uri: format!("http://{host}:{}", port + GRPC_OFFSET),
-                timeout: TIMEOUT,
-                token: token.clone(),
-                accepts_gzip: true,
-            });
+            let uri = format!("http://{host}:{}", port + GRPC_OFFSET);
+            let endpoint = ServerEndpoint::new(uri, TIMEOUT);
+            if let Some(token) = &token {
+                endpoint.token.set(token.clone());
+            }
+            endpoints.push(endpoint);
         }
         Ok(endpoints)
     }

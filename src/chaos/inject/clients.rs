@@ -1,6 +1,6 @@
 //! Clients that behave badly, and faults of their connections.
 
-use std::{future::pending, io, sync::Arc, time::Duration};
+use std::{io, sync::Arc, time::Duration};
 
 use anyhow::{Context, Result};
 use bytes::Bytes;
@@ -9,15 +9,15 @@ use roster_harness::client::{ClientInstance, NacosClient, ServerEndpoint, flood,
 use roster_model::{GRPC_OFFSET, PEER_OFFSET, limits};
 use roster_net::nacos::NacosChannel;
 use tokio::{
-    io::{AsyncReadExt, AsyncWriteExt, copy},
-    net::{TcpListener, TcpStream},
+    io::{AsyncReadExt, AsyncWriteExt},
+    net::TcpStream,
     task::JoinSet,
     time::{sleep, timeout},
 };
-use tokio_util::sync::CancellationToken;
 use tonic::transport::Endpoint;
 
 use super::{Injection, Injector, name};
+use crate::{judge::Effect, workload::Relay};
 
 /// The time in which all clients register again, and nodes connect to each other again.
 const RECONNECTED: Duration = Duration::from_secs(5);
@@ -39,7 +39,7 @@ impl Injector {
     pub(super) async fn any_ready(&mut self) -> usize {
         for _ in 0..TRIES {
             let node = self.any();
-            if self.nodes.is_ready(node).await {
+            if self.target.is_ready(node).await {
                 return node;
             }
             sleep(RETRY_PAUSE).await;
@@ -62,10 +62,10 @@ impl Injector {
     /// Has every node ask all its clients to reconnect, and waits until they can have registered
     /// again.
     pub(super) async fn move_clients(&self) -> Injection {
-        let http = &self.nodes.http;
-        let target = "/nacos/v2/core/loader/reloadCurrent?count=0";
+        let http = &self.target.http;
+        let target = "/v2/core/loader/reloadCurrent?count=0";
         let mut asked = 0;
-        for node in &self.nodes.all {
+        for node in &self.target.nodes {
             let response = http.call(Method::GET, &node.main, target, Bytes::new());
             if let Ok((200, _)) = response.await {
                 asked += 1;
@@ -82,7 +82,8 @@ impl Injector {
 
     /// Overloads a node with concurrent registrations for a while.
     pub(super) async fn flood(&self, node: usize) -> Result<Injection> {
-        let answered = flood(&self.servers[node], FLOOD).await?;
+        let _outage = self.journal.outage(node, Effect::Slow);
+        let answered = flood(&self.target.nodes[node].grpc, FLOOD).await?;
         Ok(Injection {
             target: name(node),
             evidence: (answered > 0)
@@ -95,7 +96,10 @@ impl Injector {
     pub(super) async fn raise_storm(&mut self, node: usize) -> Result<Injection> {
         let mut connecting = JoinSet::new();
         for number in 0..STORM {
-            connecting.spawn(connect_storm_client(self.servers[node].clone(), number));
+            connecting.spawn(connect_storm_client(
+                self.target.nodes[node].grpc.clone(),
+                number,
+            ));
         }
         let clients = connecting.join_all().await;
         sleep(STAY).await;
@@ -112,11 +116,12 @@ impl Injector {
     /// reads nothing for `SLOW`. So the pushes pile up at the node. The result has no evidence if
     /// the client could not subscribe.
     pub(super) async fn stall_subscriber(&mut self, node: usize) -> Result<Injection> {
-        let frozen = CancellationToken::new();
-        let Ok(relay) = start_relay(&self.servers[node], frozen.clone()).await else {
+        let Ok(relay) = Relay::start(&self.target.nodes[node].grpc).await else {
             return Ok(Injection::without_effect(name(node)));
         };
-        let Ok(client) = NacosClient::connect(&relay, Arc::default(), ignore_pushes()).await else {
+        let Ok(client) =
+            NacosClient::connect(&relay.endpoint, Arc::default(), ignore_pushes()).await
+        else {
             return Ok(Injection::without_effect(name(node)));
         };
 
@@ -129,7 +134,7 @@ impl Injector {
         }
 
         // From now on the relay reads nothing from the node.
-        frozen.cancel();
+        relay.responses.cancel();
         sleep(SLOW).await;
 
         if subscribed == 0 {
@@ -142,7 +147,7 @@ impl Injector {
     /// Sends random bytes to all three ports of a node, then oversized HTTP requests, and then
     /// invalid gRPC messages.
     pub(super) async fn send_garbage(&mut self, node: usize) -> Result<Injection> {
-        let main = &self.nodes.all[node].main;
+        let main = &self.target.nodes[node].main;
         let (host, port) = main.rsplit_once(':').context("host:port")?;
         let port: u16 = port.parse()?;
 
@@ -180,7 +185,7 @@ impl Injector {
     /// Sends Nacos gRPC requests with random bodies to a node. Returns how many got a response,
     /// each of which is taken as a refusal.
     async fn send_invalid_messages(&mut self, node: usize) -> usize {
-        let Ok(endpoint) = Endpoint::from_shared(self.servers[node].uri.clone()) else {
+        let Ok(endpoint) = Endpoint::from_shared(self.target.nodes[node].grpc.uri.clone()) else {
             return 0;
         };
         let endpoint = endpoint.connect_timeout(CALL_TIMEOUT).timeout(CALL_TIMEOUT);
@@ -228,44 +233,4 @@ async fn send_raw(address: &str, bytes: &[u8]) -> io::Result<()> {
     let mut heard = [0; 1_024];
     let _ = timeout(Duration::from_millis(300), socket.read(&mut heard)).await;
     Ok(())
-}
-
-/// Starts a TCP relay for one connection to a node, and returns the endpoint for the client. Once
-/// `frozen` is cancelled, the relay stops reading from the node, which then sees a stalled client.
-async fn start_relay(
-    node: &ServerEndpoint,
-    frozen: CancellationToken,
-) -> io::Result<ServerEndpoint> {
-    let upstream = TcpStream::connect(node.uri.trim_start_matches("http://")).await?;
-    let listener = TcpListener::bind("127.0.0.1:0").await?;
-    let uri = format!("http://{}", listener.local_addr()?);
-    tokio::spawn(relay_connection(listener, upstream, frozen));
-
-    Ok(ServerEndpoint {
-        uri,
-        timeout: CALL_TIMEOUT,
-        token: None,
-        accepts_gzip: true,
-    })
-}
-
-/// Accepts one client, and copies data between it and `node` until one of them closes.
-async fn relay_connection(listener: TcpListener, node: TcpStream, frozen: CancellationToken) {
-    let Ok((client, _)) = listener.accept().await else {
-        return;
-    };
-    let (mut from_node, mut to_node) = node.into_split();
-    let (mut from_client, mut to_client) = client.into_split();
-
-    let responses = async {
-        let copying = copy(&mut from_node, &mut to_client);
-        if frozen.run_until_cancelled(copying).await.is_none() {
-            // A frozen relay keeps the connection open.
-            pending::<()>().await;
-        }
-    };
-    tokio::select! {
-        _ = copy(&mut from_client, &mut to_node) => {}
-        () = responses => {}
-    }
 }

@@ -9,7 +9,8 @@ use tokio::time::{sleep, timeout};
 use crate::{
     data_files::{copy_directory, files_below, flip_bit},
     inject::{Injection, Injector, name, processes::POLL_INTERVAL},
-    nodes::READY,
+    judge::Effect,
+    target::READY,
 };
 
 /// How long a node acknowledges entries that its rollback takes away.
@@ -27,6 +28,7 @@ impl Injector {
             .await
             .context("the node is not a member")?;
 
+        let _outage = self.journal.outage(node, Effect::DataLost);
         let process = &self.nodes.all[node];
         process.terminate().await?;
         let files = files_below(&process.data.join("raft/store"));
@@ -39,8 +41,8 @@ impl Injector {
 
         // With a damaged store the node becomes a read replica, and the callers check its answers.
         self.nodes.launch(node)?;
-        self.nodes.ready(node).await?;
-        let cluster = self.nodes.cluster(node).await;
+        self.target.ready(node).await?;
+        let cluster = self.target.cluster(node).await;
         if cluster.is_some_and(|cluster| cluster.raft.part == "member") {
             let evidence = format!("{damage} was not in use");
             return Ok(Injection::proven(name(node), evidence));
@@ -52,7 +54,7 @@ impl Injector {
         process.empty()?;
         self.nodes.launch(node)?;
         let rejoined = self.wait_for_rejoin(node, old_id).await?;
-        self.nodes.ready(node).await?;
+        self.target.ready(node).await?;
 
         let evidence = format!("it noticed {damage}, and {rejoined}");
         Ok(Injection::proven(name(node), evidence))
@@ -84,10 +86,11 @@ impl Injector {
         let quarantine = process.data.join("raft.quarantine");
 
         // Take a copy, and let the node acknowledge entries that the copy lacks.
+        let _outage = self.journal.outage(node, Effect::DataLost);
         process.terminate().await?;
         copy_directory(&process.data, &copy)?;
         self.nodes.launch(node)?;
-        self.nodes.ready(node).await?;
+        self.target.ready(node).await?;
         sleep(LOST_WORK).await;
         // This only waits until all nodes have applied those entries.
         self.healthy_follower(node).await?;
@@ -98,14 +101,14 @@ impl Injector {
         process.empty()?;
         fs::rename(&copy, &process.data)?;
         self.nodes.launch(node)?;
-        self.nodes.ready(node).await?;
+        self.target.ready(node).await?;
         let is_noticed = quarantine.exists();
         if !is_noticed && self.term(node).await != term_before {
             return Ok(None);
         }
 
         let evidence = self.wait_for_rejoin(node, old_id).await?;
-        self.nodes.ready(node).await?;
+        self.target.ready(node).await?;
         fs::remove_dir_all(&quarantine).context("the node has not kept its rolled-back data")?;
         Ok(Some(evidence))
     }
@@ -115,14 +118,14 @@ impl Injector {
     /// committed so far. Fails if that takes longer than `READY`.
     async fn healthy_follower(&self, wanted: usize) -> Result<usize> {
         let count = self.nodes.all.len();
-        let leader = self.nodes.leader().await?;
-        let committed = self.nodes.raft(leader).await.unwrap_or_default().committed;
+        let leader = self.target.leader().await?;
+        let committed = self.target.raft(leader).await.unwrap_or_default().committed;
 
         let all_current = async {
             for node in 0..count {
                 // A node that reports no applied index is behind, because `None` sorts first.
                 while self.member_id(node).await.is_none()
-                    || self.nodes.raft(node).await.unwrap_or_default().applied < committed
+                    || self.target.raft(node).await.unwrap_or_default().applied < committed
                 {
                     sleep(POLL_INTERVAL).await;
                 }
@@ -132,7 +135,7 @@ impl Injector {
             .await
             .context("not all nodes catch up, although the network is healthy")?;
 
-        if self.nodes.leader().await? == wanted {
+        if self.target.leader().await? == wanted {
             return Ok((wanted + 1) % count);
         }
         Ok(wanted)
@@ -140,6 +143,6 @@ impl Injector {
 
     /// The Raft term of a node. `None` if it is no member, or does not answer.
     async fn term(&self, node: usize) -> Option<u64> {
-        Some(self.nodes.raft(node).await?.term)
+        Some(self.target.raft(node).await?.term)
     }
 }

@@ -8,12 +8,13 @@ mod files;
 mod network;
 mod processes;
 mod releases;
+pub(crate) mod storm;
 
 use std::{sync::Arc, time::Duration};
 
-use anyhow::Result;
+use anyhow::{Result, bail};
 use fastrand::Rng;
-use roster_harness::{client::ServerEndpoint, proxy::LinkCondition};
+use roster_harness::proxy::LinkCondition;
 
 use super::{
     fault::{FaultKind, LARGEST_JUMP, TargetedFault},
@@ -22,14 +23,18 @@ use super::{
     shim::ShimFault,
 };
 use crate::{
-    fault::FaultGroup, load_balancer::LoadBalancer, random::seeded_rng, workload::ChaosWorkload,
+    fault::LONG_FAULT,
+    random::seeded_rng,
+    run::ChaosRun,
+    target::{Target, name_nodes},
+    workload::LoadBalancer,
 };
 
 /// Injects one fault after the other.
 pub(crate) struct Injector {
     pub nodes: Arc<ChaosCluster>,
     pub journal: Arc<RunJournal>,
-    pub servers: Arc<Vec<ServerEndpoint>>,
+    pub target: Arc<Target>,
     pub load_balancer: Arc<LoadBalancer>,
     pub rng: Rng,
 }
@@ -61,18 +66,12 @@ impl Injection {
 impl Injector {
     /// Creates the injector for the group of faults with the index `group`. Each group has random
     /// numbers of its own.
-    pub(crate) fn new(
-        nodes: &Arc<ChaosCluster>,
-        journal: &Arc<RunJournal>,
-        load: &ChaosWorkload,
-        seed: u64,
-        group: usize,
-    ) -> Self {
+    pub(crate) fn new(nodes: &Arc<ChaosCluster>, run: &ChaosRun, seed: u64, group: usize) -> Self {
         Self {
             nodes: nodes.clone(),
-            journal: journal.clone(),
-            servers: load.servers.clone(),
-            load_balancer: load.load_balancer.clone(),
+            journal: run.journal.clone(),
+            target: run.target.clone(),
+            load_balancer: run.load.load_balancer.clone(),
             rng: seeded_rng(seed, 2_000 + group as u64),
         }
     }
@@ -85,7 +84,7 @@ impl Injector {
             | FaultKind::DamagedFile
             | FaultKind::RolledBackDisk
             | FaultKind::SlowRestart => self.any_follower().await?,
-            FaultKind::KillLeader | FaultKind::CutOffLeader => self.nodes.leader().await?,
+            FaultKind::KillLeader | FaultKind::CutOffLeader => self.target.leader().await?,
             FaultKind::KillMajority
             | FaultKind::KillAll
             | FaultKind::Terminate
@@ -93,6 +92,9 @@ impl Injector {
             | FaultKind::Rollback
             | FaultKind::Pause
             | FaultKind::Freeze
+            | FaultKind::LongOutage
+            | FaultKind::LongFreeze
+            | FaultKind::LongCutOff
             | FaultKind::CpuLimit
             | FaultKind::EmptiedDisk
             | FaultKind::FullDisk
@@ -107,6 +109,7 @@ impl Injector {
             | FaultKind::BandwidthLimit
             | FaultKind::ProxyReset
             | FaultKind::MoveClients
+            | FaultKind::RollingRestart
             | FaultKind::Loss => 0,
             FaultKind::ConnectionStorm
             | FaultKind::SlowSubscriber
@@ -125,7 +128,7 @@ impl Injector {
     async fn draw_jump(&mut self) -> Result<TargetedFault> {
         // Half of the jumps go to the leader, and the other half to a random node.
         let node = if self.rng.bool() {
-            self.nodes.leader().await?
+            self.target.leader().await?
         } else {
             self.any()
         };
@@ -141,16 +144,8 @@ impl Injector {
     /// Injects and repairs one fault, and records its times and evidence in the journal, also if it
     /// fails. First waits for faults that must not overlap with this one.
     pub(crate) async fn inject(&mut self, fault: TargetedFault) -> Result<()> {
-        // Faults of the network take turns with the faults that need a healthy network:
-        // - No quorum survives a disk that lies while other voters are away.
-        // - A node that is cut off cannot tell the reset of its only proxied connection from a
-        //   dead client.
-        // - The last two voters need each other to commit a write.
         let nodes = self.nodes.clone();
-        let takes_turn = fault.kind.group() == FaultGroup::Network
-            || fault.kind.changes_files()
-            || matches!(fault.kind, FaultKind::ProxyReset | FaultKind::KillNonVoters);
-        let _turn = if takes_turn {
+        let _turn = if fault.kind.takes_network_turn() {
             Some(nodes.network_turn.acquire().await?)
         } else {
             None
@@ -199,6 +194,9 @@ impl Injector {
             }
             FaultKind::Pause => self.pause(node, processes::PAUSED).await,
             FaultKind::Freeze => self.pause(node, processes::FROZEN).await,
+            FaultKind::LongOutage => self.kill(&[node], LONG_FAULT).await,
+            FaultKind::LongFreeze => self.pause(node, LONG_FAULT).await,
+            FaultKind::RollingRestart => bail!("rolling-restart needs --server"),
             FaultKind::CpuLimit => self.limit_cpu(node).await,
 
             // Clocks and disks
@@ -210,10 +208,13 @@ impl Injector {
             FaultKind::RolledBackDisk => self.roll_back_disk(node).await,
 
             // The network
-            FaultKind::CutOff | FaultKind::CutOffLeader => {
-                Ok(self.degrade_around(node, network::CUT).await)
-            }
-            FaultKind::SlowLink => Ok(self.degrade_around(node, network::SLOW).await),
+            FaultKind::CutOff | FaultKind::CutOffLeader => Ok(self
+                .degrade_around(node, network::CUT, network::LENGTH)
+                .await),
+            FaultKind::SlowLink => Ok(self
+                .degrade_around(node, network::SLOW, network::LENGTH)
+                .await),
+            FaultKind::LongCutOff => Ok(self.degrade_around(node, network::CUT, LONG_FAULT).await),
             FaultKind::Halves => Ok(self.split_in_halves(node).await),
             FaultKind::OneWay => Ok(self.cut_outgoing(node).await),
             FaultKind::BandwidthLimit => Ok(self.degrade_all(LinkCondition::NARROW).await),
@@ -249,7 +250,7 @@ impl Injector {
 
     /// Waits for a leader, and returns a random other node.
     async fn any_follower(&mut self) -> Result<usize> {
-        let leader = self.nodes.leader().await?;
+        let leader = self.target.leader().await?;
         let count = self.nodes.all.len();
         Ok((leader + self.rng.usize(1..count)) % count)
     }
@@ -257,5 +258,5 @@ impl Injector {
 
 /// The name of a node in reports, where nodes count from 1.
 fn name(node: usize) -> String {
-    format!("node {}", node + 1)
+    name_nodes(&[node])
 }

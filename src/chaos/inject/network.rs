@@ -6,9 +6,10 @@ use roster_harness::proxy::LinkCondition;
 use tokio::time::sleep;
 
 use super::{Injection, Injector, name};
+use crate::{journal::OutageGuard, judge::Effect, target::name_nodes};
 
 /// How long a cut lasts: longer than an election, and shorter than a lease.
-const LENGTH: Duration = Duration::from_secs(8);
+pub(super) const LENGTH: Duration = Duration::from_secs(8);
 
 const HEALTHY: LinkCondition = LinkCondition {
     cut: false,
@@ -38,48 +39,74 @@ impl Injector {
     /// the other nodes.
     pub(super) async fn split_in_halves(&self, first: usize) -> Injection {
         let count = self.nodes.all.len();
-        let is_small = |node: usize| (node + count - first) % count < count / 2;
-        let small: Vec<String> = (0..count)
-            .filter(|node| is_small(*node))
-            .map(name)
-            .collect();
-        let between = |from, to| is_small(from) != is_small(to);
+        let minority: Vec<usize> = (0..count / 2).map(|step| (first + step) % count).collect();
+        let _outages = self.begin_outages(&minority, CUT);
+        let between = |from, to| minority.contains(&from) != minority.contains(&to);
         self.degrade(
-            format!("{} and the others", small.join(", ")),
+            format!("{} and the others", name_nodes(&minority)),
             &between,
             CUT,
+            LENGTH,
         )
         .await
     }
 
     /// For a while, gives `condition` to all links.
     pub(super) async fn degrade_all(&self, condition: LinkCondition) -> Injection {
-        self.degrade("all".into(), &|_, _| true, condition).await
+        let nodes: Vec<usize> = (0..self.nodes.all.len()).collect();
+        let _outages = self.begin_outages(&nodes, condition);
+        self.degrade("all".into(), &|_, _| true, condition, LENGTH)
+            .await
     }
 
     /// For a while, gives `condition` to the links from and to `node`.
-    pub(super) async fn degrade_around(&self, node: usize, condition: LinkCondition) -> Injection {
+    pub(super) async fn degrade_around(
+        &self,
+        node: usize,
+        condition: LinkCondition,
+        length: Duration,
+    ) -> Injection {
+        let _outages = self.begin_outages(&[node], condition);
         self.degrade(
             name(node),
             &|from, to| from == node || to == node,
             condition,
+            length,
         )
         .await
     }
 
     /// For a while, cuts the links from `node`. The node still receives.
     pub(super) async fn cut_outgoing(&self, node: usize) -> Injection {
-        self.degrade(name(node), &|from, _| from == node, CUT).await
+        let _outages = self.begin_outages(&[node], CUT);
+        self.degrade(name(node), &|from, _| from == node, CUT, LENGTH)
+            .await
+    }
+
+    /// Records what `condition` does to these nodes. Mere delay and loss excuse nothing.
+    fn begin_outages(&self, nodes: &[usize], condition: LinkCondition) -> Vec<OutageGuard> {
+        let effect = if condition.cut {
+            Effect::CutOff
+        } else if condition.rate.is_some() {
+            Effect::Slow
+        } else {
+            return Vec::new();
+        };
+        nodes
+            .iter()
+            .map(|node| self.journal.outage(*node, effect))
+            .collect()
     }
 
     /// Gives `condition` to the links that `is_hit` selects by sender and receiver, and repairs
-    /// them after [`LENGTH`]. `target` names them in the report. The result has no evidence if no
+    /// them after `length`. `target` names them in the report. The result has no evidence if no
     /// data was affected.
     async fn degrade(
         &self,
         target: String,
         is_hit: &(dyn Fn(usize, usize) -> bool + Sync),
         condition: LinkCondition,
+        length: Duration,
     ) -> Injection {
         let links = &self.nodes.links;
         let mut hit_links = links.all();
@@ -87,7 +114,7 @@ impl Injector {
 
         let held_before = links.held(&hit_links);
         links.set(&hit_links, condition);
-        sleep(LENGTH).await;
+        sleep(length).await;
         let held = links.held(&hit_links) - held_before;
         links.set(&hit_links, HEALTHY);
 

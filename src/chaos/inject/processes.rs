@@ -4,6 +4,7 @@ use std::{os::unix::process::ExitStatusExt, time::Duration};
 
 use anyhow::{Context, Result, ensure};
 use bytes::Bytes;
+use futures_util::future::try_join_all;
 use reqwest::Method;
 use roster_process::CpuLimit;
 use rustix::process::Signal;
@@ -11,8 +12,9 @@ use tokio::time::{Instant, sleep, timeout};
 
 use super::{Injection, Injector, name};
 use crate::{
-    nodes::READY,
+    judge::Effect,
     shim::{Shim, ShimFault},
+    target::{READY, name_nodes},
 };
 
 pub(super) const PAUSED: Duration = Duration::from_secs(6);
@@ -55,7 +57,7 @@ impl Injector {
         let nodes: Vec<usize> = (0..size.nodes())
             .filter(|node| *node == voter || *node >= size.voters)
             .collect();
-        let survivor = &self.nodes.all[(voter + 1) % size.voters].main;
+        let survivor = &self.target.nodes[(voter + 1) % size.voters].main;
 
         let mut is_written = false;
         let meanwhile = async {
@@ -77,9 +79,9 @@ impl Injector {
 
     /// Publishes a config with a new content at the node `main`, and retries until that succeeds.
     async fn write_config(&self, main: &str) {
-        let http = &self.nodes.http;
+        let http = &self.target.http;
         let content = self.journal.seconds();
-        let target = format!("/nacos/v1/cs/configs?dataId=quorum&group=chaos&content={content}");
+        let target = format!("/v1/cs/configs?dataId=quorum&group=chaos&content={content}");
         loop {
             match http.call(Method::POST, main, &target, Bytes::new()).await {
                 Ok((200, _)) => return,
@@ -96,7 +98,9 @@ impl Injector {
         meanwhile: impl Future<Output = ()>,
     ) -> Result<Injection> {
         let mut were_killed = true;
+        let mut outages = Vec::new();
         for node in nodes {
+            outages.push(self.journal.outage(*node, Effect::Down));
             let status = self.nodes.all[*node].kill()?;
             were_killed &= status.signal() == Some(Signal::KILL.as_raw());
         }
@@ -107,23 +111,26 @@ impl Injector {
         for node in nodes {
             self.nodes.launch(*node)?;
         }
-        for node in nodes {
-            self.nodes.ready(*node).await?;
-        }
+        let returns = nodes.iter().zip(outages).map(|(node, outage)| async move {
+            let _outage = outage;
+            self.target.ready(*node).await
+        });
+        try_join_all(returns).await?;
 
         if !were_killed {
-            return Ok(Injection::without_effect(names(nodes)));
+            return Ok(Injection::without_effect(name_nodes(nodes)));
         }
         let evidence = "killed with SIGKILL, and ready again".to_owned();
-        Ok(Injection::proven(names(nodes), evidence))
+        Ok(Injection::proven(name_nodes(nodes), evidence))
     }
 
     /// Stops a node with SIGTERM, restarts it, and waits until it is ready. Fails if it did not
     /// exit cleanly.
     pub(super) async fn terminate(&mut self, node: usize) -> Result<Injection> {
+        let _outage = self.journal.outage(node, Effect::Down);
         let status = self.nodes.all[node].terminate().await?;
         self.nodes.launch(node)?;
-        self.nodes.ready(node).await?;
+        self.target.ready(node).await?;
         ensure!(status.success(), "{} exited with {status}", name(node));
         Ok(Injection {
             target: name(node),
@@ -149,11 +156,12 @@ impl Injector {
     /// Suspends a node with SIGSTOP for `length`, resumes it, and waits until it is ready.
     pub(super) async fn pause(&mut self, node: usize, length: Duration) -> Result<Injection> {
         let process = &self.nodes.all[node];
+        let _outage = self.journal.outage(node, Effect::Frozen);
         process.signal(Signal::STOP)?;
         sleep(length).await;
         let was_paused = process.is_paused();
         process.signal(Signal::CONT)?;
-        self.nodes.ready(node).await?;
+        self.target.ready(node).await?;
         Ok(Injection {
             target: name(node),
             evidence: was_paused.then(|| "SIGSTOP stopped it".into()),
@@ -167,10 +175,12 @@ impl Injector {
             .member_id(node)
             .await
             .context("the node is not a member yet")?;
+
+        let _outage = self.journal.outage(node, Effect::DataLost);
         self.nodes.all[node].kill()?;
         self.nodes.all[node].empty()?;
         self.nodes.launch(node)?;
-        self.nodes.ready(node).await?;
+        self.target.ready(node).await?;
         Ok(Injection {
             target: name(node),
             evidence: Some(self.wait_for_rejoin(node, before).await?),
@@ -214,13 +224,14 @@ impl Injector {
     /// failed, and a little longer. Then repairs the disk and restarts the node. The result has no
     /// evidence if the node reported nothing within `NOTICED`.
     pub(super) async fn break_disk(&mut self, node: usize, fault: ShimFault) -> Result<Injection> {
+        let _outage = self.journal.outage(node, Effect::NoVote);
         self.shim(node)?.set(fault)?;
 
         let until = Instant::now() + NOTICED;
         let mut evidence = None;
         while evidence.is_none() && Instant::now() < until {
             sleep(POLL_INTERVAL).await;
-            if let Some(cluster) = self.nodes.cluster(node).await
+            if let Some(cluster) = self.target.cluster(node).await
                 && cluster.raft.part == "broken"
             {
                 let why = cluster.raft.why.unwrap_or_default();
@@ -250,7 +261,7 @@ impl Injector {
     /// Asks a node for its Raft id. `None` if the node does not answer, or is not the voter or
     /// non-voter that it should be.
     pub(super) async fn member_id(&self, node: usize) -> Option<u64> {
-        let raft = self.nodes.raft(node).await?;
+        let raft = self.target.raft(node).await?;
         let own = raft.voters.iter().find(|member| member.id == raft.id)?;
         let is_as_expected = if node < self.nodes.size.voters {
             own.votes
@@ -259,12 +270,4 @@ impl Injector {
         };
         is_as_expected.then_some(raft.id)
     }
-}
-
-fn names(nodes: &[usize]) -> String {
-    nodes
-        .iter()
-        .map(|node| name(*node))
-        .collect::<Vec<_>>()
-        .join(", ")
 }

@@ -7,7 +7,7 @@ use roster_model::ClusterVersion;
 use tokio::time::{Instant, sleep};
 
 use super::{Injection, Injector, name};
-use crate::nodes::{READY, Release};
+use crate::{nodes::Release, target::READY};
 
 /// How long a node leads after it got another release. Only a leader sends its log and its
 /// snapshots to the others.
@@ -78,7 +78,7 @@ impl Injector {
 
     /// Whether a node reports the newest cluster version. False if it does not answer.
     async fn has_newest_version(&self, node: usize) -> bool {
-        let raft = self.nodes.raft(node).await;
+        let raft = self.target.raft(node).await;
         raft.is_some_and(|raft| raft.version == Some(ClusterVersion::NEWEST.0))
     }
 }

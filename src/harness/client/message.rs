@@ -4,9 +4,9 @@
 use std::collections::BTreeMap;
 
 use compact_str::CompactString;
-use serde::{Deserialize, Serialize};
+use serde::{Deserialize, Serialize, de::IgnoredAny};
 
-/// The namespace of all services of a workload.
+/// The namespace of a workload, unless its endpoints name another one.
 pub const NAMESPACE: &str = "public";
 /// The group of all services of a workload.
 pub const GROUP: &str = "DEFAULT_GROUP";
@@ -67,6 +67,7 @@ impl ClientInstance {
         ListedInstance {
             ip: self.ip.clone(),
             port: self.port,
+            healthy: self.healthy,
             metadata: ListedMetadata {
                 version: self.metadata.version.clone(),
             },
@@ -92,7 +93,7 @@ struct EmptyHeaders {}
 #[serde(rename_all = "camelCase")]
 struct ClientRequestBody<'a> {
     headers: EmptyHeaders,
-    namespace: &'static str,
+    namespace: &'a str,
     service_name: &'a str,
     group_name: &'static str,
     #[serde(flatten)]
@@ -136,7 +137,7 @@ impl ClientAction<'_> {
     }
 
     /// Encodes the JSON body of the request. `service` is the name without the group.
-    pub(crate) fn body(self, service: &str) -> serde_json::Result<Vec<u8>> {
+    pub(crate) fn body(self, namespace: &str, service: &str) -> serde_json::Result<Vec<u8>> {
         let fields = match self {
             ClientAction::Register(instance) => ClientRequestFields::One {
                 r#type: "registerInstance",
@@ -163,7 +164,7 @@ impl ClientAction<'_> {
 
         serde_json::to_vec(&ClientRequestBody {
             headers: EmptyHeaders {},
-            namespace: NAMESPACE,
+            namespace,
             service_name: service,
             group_name: GROUP,
             fields,
@@ -172,7 +173,7 @@ impl ClientAction<'_> {
     }
 }
 
-/// The fields that all responses have, and the service that some of them have.
+/// The fields that all responses have, and the service or config that some of them have.
 #[derive(Debug, Default, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub(crate) struct ServerResponse {
@@ -180,6 +181,8 @@ pub(crate) struct ServerResponse {
     pub error_code: i64,
     pub message: Option<String>,
     pub service_info: Option<ListedService>,
+    pub content: Option<String>,
+    pub changed_configs: Option<Vec<IgnoredAny>>,
 }
 
 #[derive(Debug, Deserialize)]
@@ -219,6 +222,8 @@ pub struct ListedInstance {
     pub ip: CompactString,
     /// The port of the instance.
     pub port: u16,
+    /// Whether callers may use the instance.
+    pub healthy: bool,
     /// The metadata, with the version.
     pub metadata: ListedMetadata,
 }
@@ -238,7 +243,9 @@ mod tests {
     #[test]
     fn a_registration_has_the_shape_of_the_java_client() {
         let instance = ClientInstance::new(258, 8080, 7);
-        let body = ClientAction::Register(&instance).body("orders").unwrap();
+        let body = ClientAction::Register(&instance)
+            .body(NAMESPACE, "orders")
+            .unwrap();
         let json: serde_json::Value = serde_json::from_slice(&body).unwrap();
         assert_eq!(json["type"], "registerInstance");
         assert_eq!(json["serviceName"], "orders");
@@ -250,7 +257,9 @@ mod tests {
 
     #[test]
     fn each_action_fills_its_own_fields() {
-        let text = |action: ClientAction<'_>| String::from_utf8(action.body("s").unwrap()).unwrap();
+        let text = |action: ClientAction<'_>| {
+            String::from_utf8(action.body(NAMESPACE, "s").unwrap()).unwrap()
+        };
         assert!(text(ClientAction::Query).contains(r#""healthyOnly":false"#));
         assert!(text(ClientAction::Subscribe("")).contains(r#""subscribe":true,"clusters":"""#));
         assert!(

@@ -5,6 +5,7 @@
 //! as the SDKs. It never reconnects, because a new connection is another client for the server. It
 //! never retries, because that would hide errors.
 
+mod endpoint;
 mod flood;
 pub mod message;
 mod stream;
@@ -20,18 +21,23 @@ use std::{
 };
 
 use bytes::Bytes;
+use compact_str::CompactString;
+use futures_util::TryFutureExt;
 use hyper_util::rt::TokioIo;
 use roster_model::limits;
 use roster_net::{
-    channel::Connector,
+    channel::{Connector, Socket},
     nacos::{HandshakeOptions, NacosChannel, NacosClientError, PushStream, ServerRequest},
 };
-use tokio::{net::TcpStream, task::JoinHandle, time};
+use serde_json::json;
+use tokio::{net::TcpStream, sync::Notify, task::JoinHandle, time};
+use tokio_rustls::TlsConnector;
 use tokio_util::io::InspectReader;
 use tonic::transport::{Endpoint, Uri};
 
 use self::message::{ClientAction, ServerResponse};
 pub use self::{
+    endpoint::{AccessToken, EndpointTls, ServerEndpoint},
     flood::flood,
     message::{ClientInstance, ListedInstance, ListedService},
     stream::{PushCallback, ReceivedPush, ignore_pushes},
@@ -46,33 +52,28 @@ const HEALTH_CHECK_PERIOD: Duration = Duration::from_secs(5);
 const REGISTRATION_POLL: Duration = Duration::from_millis(10);
 const COMMON_BODY: &[u8] = br#"{"headers":{},"module":"internal"}"#;
 
-/// The address of a server, and the longest wait for a connection or a response.
-#[derive(Clone, Debug)]
-pub struct ServerEndpoint {
-    /// The URL of the gRPC port, such as `http://127.0.0.1:9848`.
-    pub uri: String,
-    /// The longest wait for a connection or a response.
-    pub timeout: Duration,
-    /// The token of a login, which all requests carry.
-    pub token: Option<String>,
-    /// Whether clients announce that they can decode gzip.
-    pub accepts_gzip: bool,
-}
-
 /// A client that is connected and set up. The server removes its instances and subscriptions when
 /// it is dropped.
 pub struct NacosClient {
     calls: Arc<UnaryCalls>,
     stream: PushStream,
     health_checks: JoinHandle<()>,
+    signals: Arc<ServerSignals>,
+    namespace: CompactString,
+}
+
+/// What the server has asked of a client on the push stream, apart from lists.
+#[derive(Default)]
+struct ServerSignals {
     /// Whether the server has sent a `ConnectResetRequest`.
-    is_reset: Arc<AtomicBool>,
+    is_reset: AtomicBool,
+    config_changed: Notify,
 }
 
 /// The request side of a connection, shared between the client and its task for health checks.
 struct UnaryCalls {
     channel: NacosChannel,
-    token: Option<String>,
+    token: AccessToken,
     tally: Arc<CallCounters>,
     born: Instant,
     /// In milliseconds since `born`.
@@ -111,11 +112,11 @@ impl NacosClient {
 
         let options = HandshakeOptions {
             client_version: agent.to_owned(),
-            token: address.token.clone(),
+            token: address.token.get(),
             poll_interval: REGISTRATION_POLL,
         };
-        let is_reset = Arc::new(AtomicBool::new(false));
-        let on_request = request_handler(Arc::clone(&tally), on_push, Arc::clone(&is_reset));
+        let signals = Arc::<ServerSignals>::default();
+        let on_request = request_handler(Arc::clone(&tally), on_push, Arc::clone(&signals));
         let on_end = Box::new(move |error: NacosClientError| tally.error(&error.to_string()));
         let stream = channel
             .handshake(options, Box::new(on_request), on_end)
@@ -129,14 +130,20 @@ impl NacosClient {
             calls,
             stream,
             health_checks,
-            is_reset,
+            signals,
+            namespace: address.namespace.clone(),
         })
     }
 
     /// Whether the push stream is open, and the client was not asked to move. If the network is
     /// cut, this stays true until a call fails.
     pub fn is_connected(&self) -> bool {
-        self.stream.is_open() && !self.is_reset.load(Relaxed)
+        self.stream.is_open() && !self.is_asked_to_move()
+    }
+
+    /// Whether the server has asked the client to connect to another node.
+    pub fn is_asked_to_move(&self) -> bool {
+        self.signals.is_reset.load(Relaxed)
     }
 
     /// Asks whether the server still knows this connection.
@@ -216,6 +223,60 @@ impl NacosClient {
         view(reply, service)
     }
 
+    /// Reads the content of a config. Fails if the config does not exist.
+    pub async fn query_config(&self, group: &str, id: &str) -> Result<String, CallError> {
+        let request = json!({
+            "headers": {},
+            "dataId": id,
+            "group": group,
+            "tenant": self.namespace,
+            "module": "config",
+        });
+        let reply = self
+            .calls
+            .call(
+                "ConfigQueryRequest",
+                "ConfigQueryResponse",
+                request.to_string(),
+            )
+            .await?;
+        Ok(reply.content.unwrap_or_default())
+    }
+
+    /// Listens to a config whose content has this MD5 at the client. If the server has another
+    /// content, now or later, [`Self::config_changed`] completes.
+    pub async fn listen(&self, group: &str, id: &str, md5: &str) -> Result<(), CallError> {
+        let config = json!({"dataId": id, "group": group, "tenant": self.namespace, "md5": md5});
+        let request = json!({
+            "headers": {},
+            "listen": true,
+            "configListenContexts": [config],
+            "module": "config",
+        });
+        let reply = self
+            .calls
+            .call(
+                "ConfigBatchListenRequest",
+                "ConfigChangeBatchListenResponse",
+                request.to_string(),
+            )
+            .await?;
+
+        if reply
+            .changed_configs
+            .is_some_and(|configs| !configs.is_empty())
+        {
+            self.signals.config_changed.notify_one();
+        }
+        Ok(())
+    }
+
+    /// Waits until the server reports a change of a config that this client listens to. A report
+    /// that arrives while nobody waits is kept for the next call.
+    pub async fn config_changed(&self) {
+        self.signals.config_changed.notified().await;
+    }
+
     /// Encodes and sends a request about a service, and returns the checked response.
     async fn send(
         &self,
@@ -224,7 +285,7 @@ impl NacosClient {
     ) -> Result<ServerResponse, CallError> {
         let (kind, reply_kind) = action.types();
         let body = action
-            .body(service)
+            .body(&self.namespace, service)
             .map_err(|error| CallError::Failed(format!("{kind} cannot be written: {error}")))?;
         self.calls.call(kind, reply_kind, body).await
     }
@@ -246,10 +307,7 @@ impl UnaryCalls {
         body: impl Into<Bytes>,
     ) -> Result<ServerResponse, CallError> {
         self.last_call.store(elapsed_ms(self.born), Relaxed);
-        let response = self
-            .channel
-            .send(kind, body.into(), self.token.clone())
-            .await;
+        let response = self.channel.send(kind, body.into(), self.token.get()).await;
         let (actual_kind, body) =
             response.map_err(|error| CallError::Failed(format!("{kind}: {error}")))?;
         self.tally.reply(body.len());
@@ -291,7 +349,12 @@ async fn open_channel(
     let endpoint = Endpoint::from_shared(uri.clone())
         .map_err(|error| CallError::Failed(format!("{uri}: {error}")))?;
 
-    let connector = Connector::new(move |uri| connect_counted(uri, Arc::clone(&tally)));
+    let connector = match address.tls.clone() {
+        Some(tls) => Connector::new(move |uri| connect_tls(uri, tls.clone(), Arc::clone(&tally))),
+        None => {
+            Connector::new(move |uri| connect_counted(uri, Arc::clone(&tally)).map_ok(TokioIo::new))
+        }
+    };
     let channel = connector
         .connect(endpoint.connect_timeout(address.timeout))
         .await
@@ -305,12 +368,12 @@ async fn open_channel(
     })
 }
 
-/// Creates the handler of the server's requests. It counts and passes on each push, and sets
-/// `is_reset` when the server asks the client to move.
+/// Creates the handler of the server's requests. It counts and passes on each push, and notes
+/// the other requests in `signals`.
 fn request_handler(
     tally: Arc<CallCounters>,
     on_push: PushCallback,
-    is_reset: Arc<AtomicBool>,
+    signals: Arc<ServerSignals>,
 ) -> impl Fn(ServerRequest) {
     move |request| {
         if request.kind == "NotifySubscriberRequest" {
@@ -320,7 +383,9 @@ fn request_handler(
                 body: request.body,
             });
         } else if request.kind == "ConnectResetRequest" {
-            is_reset.store(true, Relaxed);
+            signals.is_reset.store(true, Relaxed);
+        } else if request.kind == "ConfigChangeNotifyRequest" {
+            signals.config_changed.notify_one();
         }
     }
 }
@@ -330,14 +395,26 @@ fn request_handler(
 async fn connect_counted(
     uri: Uri,
     tally: Arc<CallCounters>,
-) -> io::Result<TokioIo<InspectReader<TcpStream, impl FnMut(&[u8])>>> {
+) -> io::Result<InspectReader<TcpStream, impl FnMut(&[u8])>> {
     let socket =
         TcpStream::connect(uri.authority().map_or("", |authority| authority.as_str())).await?;
     socket.set_nodelay(true)?;
-    Ok(TokioIo::new(InspectReader::new(
-        socket,
-        move |bytes: &[u8]| tally.received(bytes.len()),
-    )))
+    Ok(InspectReader::new(socket, move |bytes: &[u8]| {
+        tally.received(bytes.len());
+    }))
+}
+
+/// Opens the socket of a client, and does the TLS handshake on it.
+async fn connect_tls(
+    uri: Uri,
+    tls: EndpointTls,
+    tally: Arc<CallCounters>,
+) -> io::Result<impl Socket> {
+    let socket = connect_counted(uri, tally).await?;
+    let stream = TlsConnector::from(tls.config)
+        .connect(tls.name, socket)
+        .await?;
+    Ok(TokioIo::new(stream))
 }
 
 /// Parses a response. A refusal is a failed call, and a response of another type is a wrong answer.

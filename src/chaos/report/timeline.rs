@@ -1,12 +1,9 @@
 //! Draws the timeline of a run as an SVG: the faults as bars, and below them the measurements.
 
-use std::fmt::Write;
+use std::{fmt::Write, ops::Range};
 
-use super::{
-    fault::{FaultGroup, FaultKind, name},
-    journal::{InjectedFault, RunSample},
-    report::ChaosReport,
-};
+use super::{ChaosReport, cost::FaultCost};
+use crate::{fault::FaultGroup, journal::RunSample, judge::Period};
 
 const WIDTH: f64 = 880.0;
 const LEFT: f64 = 190.0;
@@ -23,29 +20,21 @@ struct Curve {
     value: fn(&RunSample) -> f64,
 }
 
-const CURVES: [Curve; 4] = [
+const CURVES: [Curve; 3] = [
     Curve {
         title: "ready nodes",
         colour: "#2a7",
         value: |sample| sample.ready as f64,
     },
     Curve {
-        title: "persistent calls answered, %",
+        title: "acknowledged writes per s",
         colour: "#27a",
-        value: |sample| match sample.answered + sample.failed {
-            0 => 0.0,
-            all => 100.0 * sample.answered as f64 / all as f64,
-        },
+        value: |sample| sample.write_rate,
     },
     Curve {
-        title: "lag of subscribers, ms",
+        title: "lag of subscribers, s",
         colour: "#a52",
-        value: |sample| sample.lag as f64,
-    },
-    Curve {
-        title: "slowest push, ms",
-        colour: "#a27",
-        value: |sample| sample.push as f64,
+        value: |sample| sample.lag,
     },
 ];
 
@@ -58,7 +47,7 @@ struct TimeAxis {
 impl TimeAxis {
     /// Converts seconds to pixels.
     fn x(self, at: f64) -> f64 {
-        LEFT + (RIGHT - LEFT) * at / self.end
+        LEFT + (RIGHT - LEFT) * (at / self.end).clamp(0.0, 1.0)
     }
 }
 
@@ -68,13 +57,12 @@ pub(crate) fn draw(report: &ChaosReport) -> String {
     let axis = TimeAxis {
         end: report.samples.last().map_or(1.0, |last| last.at.max(1.0)),
     };
-    let mut kinds: Vec<FaultKind> = report
-        .injected
-        .iter()
-        .map(|injection| injection.fault.kind)
-        .collect();
-    kinds.sort_unstable();
-    kinds.dedup();
+    let mut kinds = Vec::new();
+    for cost in &report.faults {
+        if !kinds.contains(&&cost.fault) {
+            kinds.push(&cost.fault);
+        }
+    }
 
     let curves_top = TOP + kinds.len() as f64 * BAR + GAP;
     let bottom = curves_top + CURVES.len() as f64 * (CURVE + GAP) - GAP;
@@ -82,9 +70,12 @@ pub(crate) fn draw(report: &ChaosReport) -> String {
 
     let mut body = String::new();
     draw_grid(&mut body, bottom, axis);
+    for stall in &report.stalls {
+        draw_period(&mut body, *stall, TOP..bottom, "#ddd", axis);
+    }
     for (row, kind) in kinds.iter().enumerate() {
         let y = TOP + row as f64 * BAR;
-        draw_bars(&mut body, y, *kind, &report.injected, axis);
+        draw_bars(&mut body, y, kind, &report.faults, axis);
     }
     for (row, curve) in CURVES.iter().enumerate() {
         let y = curves_top + row as f64 * (CURVE + GAP);
@@ -117,51 +108,43 @@ fn draw_grid(out: &mut String, bottom: f64, axis: TimeAxis) {
 
 /// Draws the headline with the result of the run.
 fn draw_title(out: &mut String, report: &ChaosReport) {
-    let kept = report.checks.iter().filter(|check| check.kept).count();
-    let faults = report.faults.values().sum::<usize>();
-    let all = report.checks.len();
-    let title = format!(
-        "roster chaos {}: {} nodes, seed {}, {faults} faults, {kept} of {all} promises kept",
-        report.result, report.nodes, report.seed
-    );
+    let title = format!("roster chaos {}", report.summary());
     let _ = writeln!(
         out,
-        r#"<text x="{LEFT}" y="26" font-size="14" font-weight="bold">{title}</text>"#
+        r#"<text x="24" y="26" font-size="14" font-weight="bold">{title}</text>"#
     );
 }
 
-/// Draws the row of one kind of fault at height `y`: a bar for each injection, gray if it had no
-/// effect.
-fn draw_bars(
-    out: &mut String,
-    y: f64,
-    kind: FaultKind,
-    injected: &[InjectedFault],
-    axis: TimeAxis,
-) {
-    draw_text(out, LEFT - 8.0, y + BAR - 4.0, "end", &name(&kind));
+/// Draws the row of one kind of fault at height `y`: a bar for each time that it happened.
+fn draw_bars(out: &mut String, y: f64, kind: &str, faults: &[FaultCost], axis: TimeAxis) {
+    draw_text(out, LEFT - 8.0, y + BAR - 4.0, "end", kind);
 
-    for injection in injected
-        .iter()
-        .filter(|injection| injection.fault.kind == kind)
-    {
-        let from = axis.x(injection.from);
-        let until = axis.x(injection.until);
-        let colour = match kind.group() {
-            // A fault without a proven effect is gray.
-            _ if injection.evidence.is_none() => "#bbb",
+    for cost in faults.iter().filter(|cost| cost.fault == kind) {
+        let colour = match cost.group {
             FaultGroup::Processes => "#c44",
             FaultGroup::Network => "#e92",
             FaultGroup::Clients => "#86b",
         };
-        let _ = writeln!(
-            out,
-            r#"<rect x="{from:.1}" y="{:.1}" width="{:.1}" height="{:.1}" fill="{colour}"/>"#,
-            y + 2.0,
-            (until - from).max(1.5),
-            BAR - 4.0
-        );
+        draw_period(out, cost.period, y + 2.0..y + BAR - 2.0, colour, axis);
     }
+}
+
+/// Draws a period as a rectangle that covers these heights.
+fn draw_period(
+    out: &mut String,
+    period: Period,
+    heights: Range<f64>,
+    colour: &str,
+    axis: TimeAxis,
+) {
+    let x = axis.x(period.from);
+    let width = (axis.x(period.until) - x).max(1.5);
+    let y = heights.start;
+    let height = heights.end - y;
+    let _ = writeln!(
+        out,
+        r#"<rect x="{x:.1}" y="{y:.1}" width="{width:.1}" height="{height:.1}" fill="{colour}"/>"#
+    );
 }
 
 /// Draws one measurement as a line scaled to its maximum, with its top at `y`.

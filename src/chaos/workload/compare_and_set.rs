@@ -5,7 +5,6 @@ use std::{
     collections::BTreeMap,
     ops::RangeBounds,
     sync::{Arc, atomic::Ordering::Relaxed},
-    time::Duration,
 };
 
 use anyhow::Result;
@@ -16,13 +15,8 @@ use roster_model::md5_of;
 use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 
-use super::{
-    journal::Promise,
-    persistent::{NAMES, PersistentWorkload, retry_read},
-    random::jitter,
-};
-
-const PAUSE: Duration = Duration::from_millis(40);
+use super::persistent::{NAMES, PersistentWorkload, retry_read};
+use crate::{promise::Promise, random::jitter};
 
 /// By the era of its config and by its number: whether a change was made. Changes with an unknown
 /// outcome are not here.
@@ -56,10 +50,7 @@ impl Appends {
 
 /// The path and query of the config that callers append to during an era.
 fn target(era: usize) -> String {
-    format!(
-        "/nacos/v2/cs/config?group=chaos-appends&dataId={}",
-        era % NAMES
-    )
+    format!("/v2/cs/config?group=chaos-appends&dataId={}", era % NAMES)
 }
 
 impl PersistentWorkload {
@@ -71,7 +62,7 @@ impl PersistentWorkload {
             let read_node = &self.nodes[rng.usize(..self.nodes.len())];
             let write_node = &self.nodes[rng.usize(..self.nodes.len())];
             self.append_once(read_node, write_node).await;
-            sleep(jitter(&mut rng, PAUSE)).await;
+            sleep(jitter(&mut rng, 2 * self.pause)).await;
         }
     }
 

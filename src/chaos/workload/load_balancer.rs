@@ -1,8 +1,9 @@
 //! A TCP proxy between clients and nodes. It has a port for each node, so clients still choose
 //! their node.
 
-use std::{io, sync::Arc};
+use std::io;
 
+use parking_lot::Mutex;
 use roster_harness::client::ServerEndpoint;
 use tokio::{
     io::copy_bidirectional,
@@ -12,42 +13,27 @@ use tokio::{
 };
 
 /// Forwards connections until it is dropped.
+#[derive(Default)]
 pub(crate) struct LoadBalancer {
-    /// Its ports, in the order of the nodes.
-    pub endpoints: Arc<Vec<ServerEndpoint>>,
     /// Each connection has a receiver, and ends with the next change.
     resets: watch::Sender<()>,
-    _listeners: JoinSet<()>,
+    listeners: Mutex<JoinSet<()>>,
 }
 
 impl LoadBalancer {
-    /// Listens on a free local port for each node, and forwards its connections to that node.
-    pub(crate) async fn start(nodes: impl Iterator<Item = ServerEndpoint>) -> io::Result<Self> {
-        let resets = watch::Sender::new(());
-        let mut endpoints = Vec::new();
-        let mut listeners = JoinSet::new();
+    /// Forwards a free local port to `node`, and returns the endpoint of that port.
+    pub(super) async fn listen_for(&self, node: ServerEndpoint) -> io::Result<ServerEndpoint> {
+        let listener = TcpListener::bind("127.0.0.1:0").await?;
+        let uri = format!("http://{}", listener.local_addr()?);
 
-        for node in nodes {
-            let listener = TcpListener::bind("127.0.0.1:0").await?;
-            let address = node.uri.trim_start_matches("http://").to_owned();
-            endpoints.push(ServerEndpoint {
-                uri: format!("http://{}", listener.local_addr()?),
-                ..node
-            });
-
-            let resets = resets.clone();
-            listeners.spawn(async move {
-                while let Ok((client, _)) = listener.accept().await {
-                    tokio::spawn(forward(client, address.clone(), resets.subscribe()));
-                }
-            });
-        }
-
-        Ok(Self {
-            endpoints: Arc::new(endpoints),
-            resets,
-            _listeners: listeners,
-        })
+        let address = node.uri.trim_start_matches("http://").to_owned();
+        let resets = self.resets.clone();
+        self.listeners.lock().spawn(async move {
+            while let Ok((client, _)) = listener.accept().await {
+                tokio::spawn(forward(client, address.clone(), resets.subscribe()));
+            }
+        });
+        Ok(ServerEndpoint { uri, ..node })
     }
 
     /// Ends all connections between clients and nodes, as a restart of the proxy would, and returns

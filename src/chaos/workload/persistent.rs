@@ -20,17 +20,21 @@ use std::{
 use anyhow::{Context, Result, bail, ensure};
 use bytes::Bytes;
 use fastrand::Rng;
+use futures_util::future::try_join_all;
 use reqwest::Method;
 use roster_harness::client::ListedService;
 use roster_net::is_refused;
 use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
-use super::{compare_and_set::Appends, http_client::HttpClient, journal::RunJournal};
+use super::compare_and_set::Appends;
 use crate::{
-    journal::Promise,
+    http_client::HttpClient,
+    journal::RunJournal,
     linearizability::{Histories, RegisterOperation},
+    promise::Promise,
     random::{jitter, seeded_rng},
+    target::{Target, TargetKind},
 };
 
 /// Number of instances in one service. With many instances, each has few calls with an unknown
@@ -41,8 +45,10 @@ const ERA: Duration = Duration::from_secs(10);
 /// Number of eras with different names. An era is closed after half of them, when none of its calls
 /// can be on its way any more.
 pub(super) const NAMES: usize = 12;
-const PAUSE: Duration = Duration::from_millis(20);
-/// One of so many versions of configs is large, up to this size.
+/// The mean pause between two calls of a caller, in a local and in a deployed cluster.
+const LOCAL_PAUSE: Duration = Duration::from_millis(20);
+const DEPLOYED_PAUSE: Duration = Duration::from_millis(500);
+/// In a local cluster, one of so many versions of configs is large, up to this size.
 const LARGE_ONE_IN: usize = 50;
 const LARGEST_BYTES: usize = 1_000_000;
 /// How often a list is read at the end until it succeeds, and the pause between attempts.
@@ -80,11 +86,57 @@ pub(crate) struct PersistentWorkload {
     /// The first era that is not closed.
     pub first_open: AtomicUsize,
     pub versions: AtomicU64,
-    pub answered: AtomicU64,
-    pub failed: AtomicU64,
+    pub pause: Duration,
+    has_large_configs: bool,
 }
 
 impl PersistentWorkload {
+    pub(super) fn new(target: &Target, journal: &Arc<RunJournal>) -> Self {
+        let is_local = target.kind == TargetKind::Local;
+        Self {
+            nodes: target.nodes.iter().map(|node| node.main.clone()).collect(),
+            http: target.http.clone(),
+            journal: journal.clone(),
+            histories: Histories::default(),
+            appends: Appends::default(),
+            first_open: 0.into(),
+            versions: 1.into(),
+            pause: if is_local {
+                LOCAL_PAUSE
+            } else {
+                DEPLOYED_PAUSE
+            },
+            has_large_configs: is_local,
+        }
+    }
+
+    /// Reads the final values of the open eras at every node, and records a violation for each
+    /// history that is not linearizable. Also checks that each acknowledged compare-and-set took
+    /// effect exactly once, and no refused one did. Returns the approximate number of operations.
+    pub(super) async fn check_histories(self: Arc<Self>) -> Result<usize> {
+        // These final reads become part of the histories, so their results are checked below.
+        let first_open = self.first_open.load(Acquire);
+        try_join_all(
+            self.nodes
+                .iter()
+                .map(|node| self.read_eras(node, first_open..)),
+        )
+        .await?;
+        self.check_appends(&self.nodes[0], first_open..).await?;
+
+        let workload = self.clone();
+        let (counts, broken) =
+            tokio::task::spawn_blocking(move || workload.histories.check()).await?;
+        for ((kind, era, number), _) in broken {
+            let what = format!(
+                "the history of {kind:?} {number} of {} in era {era} is not linearizable",
+                service(era)
+            );
+            self.journal.violated(Promise::Linearizable, what);
+        }
+        Ok(counts.values().sum::<usize>() + self.appends.count())
+    }
+
     /// Runs one caller until `quiet` is cancelled: writes, deletes and reads random persistent
     /// instances and configs at random nodes, and records the calls for the check of
     /// linearizability.
@@ -113,15 +165,11 @@ impl PersistentWorkload {
                 _ => self.read(node, key, caller).await,
             };
 
-            match outcome {
-                CallOutcome::Done => self.answered.fetch_add(1, Relaxed),
-                CallOutcome::NotDone | CallOutcome::Unknown => self.failed.fetch_add(1, Relaxed),
-            };
             // The call stays open in the history, and a caller can have only one open call.
             if matches!(outcome, CallOutcome::Unknown) {
                 caller = self.histories.caller();
             }
-            sleep(jitter(&mut rng, PAUSE)).await;
+            sleep(jitter(&mut rng, self.pause)).await;
         }
     }
 
@@ -185,7 +233,7 @@ impl PersistentWorkload {
         let (kind, ..) = key;
         let body = match operation {
             RegisterOperation::Put(version) if kind == RegisterKind::Config => {
-                format!("content={}", Self::content_of(version)).into()
+                format!("content={}", self.content_of(version)).into()
             }
             _ => Bytes::new(),
         };
@@ -193,7 +241,7 @@ impl PersistentWorkload {
         self.histories.called(key, caller, operation);
         let outcome = match self.http.call(method, node, &target, body).await {
             Ok((200, _)) => CallOutcome::Done,
-            Ok((503, _)) => CallOutcome::NotDone,
+            Ok((400 | 403 | 503, _)) => CallOutcome::NotDone,
             Ok(_) => CallOutcome::Unknown,
             Err(error) if is_refused(error.as_ref()) => CallOutcome::NotDone,
             Err(_) => CallOutcome::Unknown,
@@ -242,7 +290,7 @@ impl PersistentWorkload {
             return Ok(None);
         };
         let version = content.split('.').next().unwrap_or_default().parse()?;
-        if content != Self::content_of(version) {
+        if content != self.content_of(version) {
             self.journal.violated(
                 Promise::Linearizable,
                 format!("{node} has a content for version {version} that nobody wrote"),
@@ -254,9 +302,9 @@ impl PersistentWorkload {
     /// The content that callers write for this version of a config: its number, and sometimes many
     /// random letters, which compress badly. A version always gives the same content, so readers
     /// can check what they get.
-    fn content_of(version: u64) -> String {
+    fn content_of(&self, version: u64) -> String {
         let mut rng = seeded_rng(version, 0);
-        let length = if rng.usize(..LARGE_ONE_IN) == 0 {
+        let length = if self.has_large_configs && rng.usize(..LARGE_ONE_IN) == 0 {
             rng.usize(..LARGEST_BYTES)
         } else {
             0
@@ -287,7 +335,7 @@ impl PersistentWorkload {
     /// shows all writes that were acknowledged before the call.
     async fn list(&self, node: &str, number: usize) -> Result<ListedService> {
         let target = format!(
-            "/nacos/v1/ns/instance/list?serviceName={}&consistency=strong",
+            "/v1/ns/instance/list?serviceName={}&consistency=strong",
             service(number)
         );
         let (status, body) = self
@@ -390,12 +438,12 @@ fn target((kind, era, number): RegisterKey, operation: RegisterOperation) -> Str
             if let RegisterOperation::Put(version) = operation {
                 query.append_pair("metadata", &format!(r#"{{"version":"{version}"}}"#));
             }
-            "/nacos/v2/ns/instance"
+            "/v2/ns/instance"
         }
         RegisterKind::Config => {
             query.append_pair("group", &service(era));
             query.append_pair("dataId", &number.to_string());
-            "/nacos/v2/cs/config"
+            "/v2/cs/config"
         }
     };
 

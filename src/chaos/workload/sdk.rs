@@ -8,13 +8,11 @@ use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use fastrand::Rng;
 use roster_harness::client::{
-    AGENT, CallCounters, CallError, ClientInstance, JAVA_AGENT, NacosClient, ServerEndpoint,
-    ignore_pushes,
+    AGENT, CallError, ClientInstance, JAVA_AGENT, NacosClient, ServerEndpoint, ignore_pushes,
 };
 use tokio::time::sleep;
-use tokio_util::sync::CancellationToken;
 
-use super::push_checker::{CheckedSubscriber, ConnectionChecker};
+use super::push_checker::{ConnectionChecker, PushChecker};
 use crate::random::{jitter, seeded_rng};
 
 /// Pauses between attempts to connect. They double from the first to the longest.
@@ -35,6 +33,8 @@ pub(crate) enum ReconnectBehavior {
     /// It is as slow as the Java SDK, and has its name. That finds leases that are missing or too
     /// short.
     Java,
+    /// It waits for its own node. Otherwise nobody would check the lists of a restarted node.
+    Pinned,
 }
 
 /// The instances and subscriptions of a client.
@@ -45,38 +45,41 @@ pub(crate) struct SdkState {
 }
 
 pub(crate) struct ReconnectingClient {
-    servers: Arc<Vec<ServerEndpoint>>,
+    pub servers: Vec<ServerEndpoint>,
     next: usize,
     pub rng: Rng,
-    tally: Arc<CallCounters>,
-    watch: Option<Arc<CheckedSubscriber>>,
+    checker: Arc<PushChecker>,
     client: Option<(NacosClient, Option<ConnectionChecker>)>,
     pub holds: SdkState,
-    pub connects: u64,
+    /// Whether the next connection replaces one that the client did not end on purpose.
+    is_forced_to_move: bool,
     pub behavior: ReconnectBehavior,
 }
 
 impl ReconnectingClient {
     /// Creates a client that is not connected yet. `number` selects its first node and, with
-    /// `seed`, its random numbers. `watch` checks the lists that the client gets, if it is a
-    /// subscriber.
+    /// `seed`, its random numbers. `checker` checks the lists that the client subscribes to.
     pub(crate) fn new(
-        servers: Arc<Vec<ServerEndpoint>>,
+        servers: Vec<ServerEndpoint>,
         number: usize,
         seed: u64,
-        watch: Option<Arc<CheckedSubscriber>>,
+        checker: Arc<PushChecker>,
     ) -> Self {
         Self {
             servers,
             next: number,
             rng: seeded_rng(seed, number as u64),
-            tally: Arc::default(),
-            watch,
+            checker,
             client: None,
             holds: SdkState::default(),
-            connects: 0,
+            is_forced_to_move: false,
             behavior: ReconnectBehavior::Eager,
         }
+    }
+
+    /// The node of the current connection, or of the last attempt.
+    pub(crate) fn node(&self) -> usize {
+        self.next % self.servers.len()
     }
 
     /// Whether the connection is open, as far as the client knows.
@@ -87,47 +90,48 @@ impl ReconnectingClient {
     }
 
     /// Makes sure that the client is connected. If it is not, tries one node after the other until
-    /// it has restored its instances and subscriptions at one of them. Returns false if `stop` is
-    /// cancelled before that.
-    pub(crate) async fn connected(&mut self, stop: &CancellationToken) -> bool {
+    /// it has restored its instances and subscriptions at one of them.
+    pub(crate) async fn reconnect(&mut self) {
+        if self.is_connected() {
+            return;
+        }
+        self.client = None;
+        if self.is_forced_to_move {
+            let journal = &self.checker.journal;
+            journal.records().moves.push(journal.seconds());
+        }
+
         let mut pause = FIRST_PAUSE;
-        while !self.is_connected() {
-            self.disconnect();
-            if stop.is_cancelled() {
-                return false;
-            }
-            if self.connect().await.is_ok() {
-                self.connects += 1;
-                return true;
-            }
-            self.disconnect();
+        while self.connect().await.is_err() {
             sleep(jitter(&mut self.rng, pause)).await;
             pause = LONGEST_PAUSE.min(pause * 2);
         }
-        true
+        self.is_forced_to_move = self.behavior != ReconnectBehavior::Pinned;
     }
 
     /// Makes one attempt to connect to the next node, and to restore all instances and
     /// subscriptions there.
     async fn connect(&mut self) -> Result<(), CallError> {
-        self.next += 1;
-        let node = self.next % self.servers.len();
+        if self.behavior != ReconnectBehavior::Pinned {
+            self.next += 1;
+        }
+        let node = self.node();
 
-        let checker = self.watch.as_ref().map(|watch| watch.open(node));
+        let is_subscriber = !self.holds.watched.is_empty();
+        let checker = is_subscriber.then(|| self.checker.open(node));
         let on_push = match &checker {
             Some(checker) => checker.on_push(),
             None => ignore_pushes(),
         };
         let agent = match self.behavior {
-            ReconnectBehavior::Eager => AGENT,
+            ReconnectBehavior::Eager | ReconnectBehavior::Pinned => AGENT,
             ReconnectBehavior::Java => JAVA_AGENT,
         };
         let client =
-            NacosClient::connect_as(agent, &self.servers[node], self.tally.clone(), on_push)
-                .await?;
+            NacosClient::connect_as(agent, &self.servers[node], Arc::default(), on_push).await?;
 
         // The Java SDK registers again only at the next tick of its redo timer.
-        if self.behavior == ReconnectBehavior::Java && self.connects > 0 {
+        if self.behavior == ReconnectBehavior::Java && self.is_forced_to_move {
             sleep(JAVA_REDO.mul_f64(self.rng.f64())).await;
         }
         for (service, instances) in &self.holds.published {
@@ -136,7 +140,7 @@ impl ReconnectingClient {
         for service in &self.holds.watched {
             let view = client.subscribe(service).await?;
             if let Some(checker) = &checker {
-                checker.seen(&view);
+                checker.receive(&view);
             }
         }
 
@@ -146,8 +150,9 @@ impl ReconnectingClient {
 
     /// Closes the connection without deregistering, as a process that dies. The client remembers
     /// its instances and subscriptions, and restores them with its next connection.
-    pub(crate) fn disconnect(&mut self) {
+    pub(crate) fn leave(&mut self) {
         self.client = None;
+        self.is_forced_to_move = false;
     }
 
     /// Publishes instances, and remembers them even if the call fails. Returns whether the server
@@ -191,7 +196,7 @@ impl ReconnectingClient {
     /// reconnecting restores a known state.
     fn settled(&mut self, done: bool) -> bool {
         if !done {
-            self.disconnect();
+            self.client = None;
         }
         done
     }

@@ -1,0 +1,215 @@
+//! The limits of `docs/concepts/guarantees.md` as rules: which fault excuses what, and for how
+//! long. All times are in seconds.
+
+use super::{Absence, Delay, Effect, FaultHistory, Ghost, Outage, Period};
+use crate::promise::{Excuse, GHOST_MARGIN, HEARTBEAT_LEASE, NODE_LEASE, WRITE_DEADLINE};
+
+/// How long nodes may need to connect to each other again after a repair.
+const RECONNECT: f64 = 3.0;
+/// A node saves its instances this often. So a restart may bring back what was removed so long
+/// before, and may lengthen a lease by as much.
+const JOURNAL_INTERVAL: f64 = 5.0;
+/// Clients give up their connection after 3 s. Stalls that add up to less cannot be the reason.
+const DISCONNECTING_STALL: f64 = 2.0;
+/// A node that was paused for so long starts its timeouts again.
+const NODE_PAUSE: f64 = 1.0;
+/// A node returns late if it is ready this much later than another node.
+const LATE_RETURN: f64 = 0.25;
+
+/// A period after which a deadline begins anew.
+pub(super) struct ExcusedPeriod {
+    pub period: Period,
+    pub excuse: Excuse,
+    /// For the report, as in `node 2 was down`.
+    pub cause: String,
+}
+
+/// The faults that lay on the path of a write or a push, the most direct ones first.
+pub(super) fn excuse_delay(history: &FaultHistory, delay: &Delay) -> Vec<ExcusedPeriod> {
+    let needs_quorum = delay.deadline.needs_quorum();
+    // After a repair, Raft has the deadline of a write to elect a leader and to catch up.
+    let mut recovery = WRITE_DEADLINE - delay.deadline.seconds();
+    if !needs_quorum {
+        recovery = recovery.min(RECONNECT);
+    }
+
+    let mut excused = Vec::new();
+    for outage in &history.outages {
+        let mut period = outage.period.extend(recovery);
+        if !period.overlaps(delay.period) || (outage.effect == Effect::NoVote && !needs_quorum) {
+            continue;
+        }
+
+        let excuse = if outage.node == delay.source || outage.node == delay.node {
+            Excuse::FaultOnPath
+        } else if needs_quorum && history.may_hit_leader(outage) {
+            // The other voters must replace a failed leader, and not wait for its repair.
+            if outage.effect != Effect::Slow {
+                period.until = period.from + recovery;
+            }
+            Excuse::LeaderFault
+        } else {
+            continue;
+        };
+        let cause = format!("node {} was {}", outage.node + 1, outage.effect);
+        excused.push(ExcusedPeriod {
+            period,
+            excuse,
+            cause,
+        });
+    }
+
+    if needs_quorum {
+        let relevant = Period::new(delay.period.from - recovery, delay.period.until);
+        for period in history.without_quorum(relevant) {
+            excused.push(ExcusedPeriod {
+                period: period.extend(recovery),
+                excuse: Excuse::NoQuorum,
+                cause: "there was no quorum".to_owned(),
+            });
+        }
+    }
+
+    excused.retain(|excused| excused.period.overlaps(delay.period));
+    excused.sort_by_key(|excused| excused.excuse);
+    excused
+}
+
+/// Why a dead provider may be offered after its deadline. Each fault on its path begins a lease,
+/// but only if the provider could still be listed when that fault began.
+pub(super) fn excuse_ghost(history: &FaultHistory, ghost: &Ghost) -> Option<Excuse> {
+    let deadline = ghost.death.deadline.seconds();
+
+    if history.observed_seconds(Period::new(ghost.death.at, ghost.at)) <= deadline {
+        return Some(Excuse::MachineStalled);
+    }
+
+    let mut leases = Vec::new();
+    for stall in &history.stalls {
+        if history.is_local && stall.length() >= NODE_PAUSE && stall.until >= ghost.death.at {
+            leases.push((
+                stall.from,
+                stall.extend(lease_of(ghost)),
+                Excuse::MachineStalled,
+            ));
+        }
+    }
+    for outage in &history.outages {
+        for period in leases_from(history, outage, ghost) {
+            leases.push((outage.period.from, period, Excuse::NodeLease));
+        }
+    }
+    leases.sort_unstable_by(|a, b| a.0.total_cmp(&b.0));
+
+    let mut listed_until = ghost.death.at + deadline;
+    for (fault_began, lease, excuse) in leases {
+        if fault_began > listed_until + JOURNAL_INTERVAL {
+            break;
+        }
+        // A stall also stops the clock of a lease.
+        let overdue = history.observed_seconds(Period::new(lease.from, ghost.at)) - lease.length();
+        if ghost.at >= lease.from && overdue <= 0.0 {
+            return Some(excuse);
+        }
+        listed_until = listed_until.max(lease.until);
+    }
+    None
+}
+
+/// How long a dead provider may stay once a node begins to count anew.
+fn lease_of(ghost: &Ghost) -> f64 {
+    let deadline = ghost.death.deadline.seconds();
+    match ghost.death.owner {
+        Some(_) => deadline.max(NODE_LEASE + JOURNAL_INTERVAL + GHOST_MARGIN),
+        None => deadline + JOURNAL_INTERVAL,
+    }
+}
+
+/// The periods in which one outage allows a dead provider to be offered.
+fn leases_from(history: &FaultHistory, outage: &Outage, ghost: &Ghost) -> Vec<Period> {
+    let Period { from, until } = outage.period;
+    let hits_subscriber = outage.node == ghost.sighting.node;
+    let hits_owner = ghost.death.may_belong_to(outage.node);
+    let is_over = until + RECONNECT < ghost.death.at;
+    if is_over || outage.effect == Effect::NoVote || !(hits_subscriber || hits_owner) {
+        return Vec::new();
+    }
+
+    // A node that cannot confirm the owner's death starts the lease only after the repair.
+    let lease = lease_of(ghost);
+    if hits_subscriber || !history.without_quorum(outage.period).is_empty() {
+        return vec![outage.period.extend(lease)];
+    }
+
+    // All other nodes count from the fault, and the owner counts again when it returns.
+    let mut first_lease = lease;
+    if ghost.death.owner.is_none() && outage.effect != Effect::Down {
+        first_lease = HEARTBEAT_LEASE + GHOST_MARGIN;
+    }
+    let first_end = from.max(ghost.death.at) + first_lease;
+    vec![
+        Period::new(from, first_end.min(until)),
+        Period::new(until, until + lease),
+    ]
+}
+
+/// Why a living provider may be missing or unhealthy.
+pub(super) fn excuse_absence(history: &FaultHistory, absence: &Absence) -> Option<Excuse> {
+    let lease = match absence.owner {
+        Some(_) => NODE_LEASE,
+        None => HEARTBEAT_LEASE,
+    };
+    if absence.at - absence.last_contact >= lease {
+        return Some(Excuse::LeaseRanOut);
+    }
+
+    for outage in &history.outages {
+        let hits_owner = absence.owner.is_none_or(|owner| owner == outage.node);
+        let is_on_path = hits_owner || outage.node == absence.sighting.node;
+        if !is_on_path || !outage.period.extend(WRITE_DEADLINE).contains(absence.at) {
+            continue;
+        }
+
+        // The lease counts from the last heartbeat, which may be 5 s older than the cut.
+        let cut_seconds = absence.at.min(outage.period.until + RECONNECT) - outage.period.from;
+        if outage.effect == Effect::CutOff && cut_seconds >= lease - GHOST_MARGIN {
+            return Some(Excuse::LeaseRanOut);
+        }
+        if hits_owner && returns_late(history, outage, absence) {
+            return Some(Excuse::LateReturn);
+        }
+    }
+
+    let recent = Period::new(absence.at - WRITE_DEADLINE, absence.at);
+    let stalled = recent.length() - history.observed_seconds(recent);
+    (stalled >= DISCONNECTING_STALL).then_some(Excuse::MachineStalled)
+}
+
+/// Whether all nodes were down during the `owner`'s outage, the subscriber's node came back first,
+/// and the provider has not had the time to register there.
+fn returns_late(history: &FaultHistory, owner: &Outage, absence: &Absence) -> bool {
+    for early in &history.outages {
+        let returned = early.period.until;
+        if early.node != absence.sighting.node
+            || !owner.period.contains(returned + LATE_RETURN)
+            || !early.period.extend(WRITE_DEADLINE).contains(absence.at)
+        {
+            continue;
+        }
+
+        // All nodes are down for the first time at a moment when one of them goes down.
+        let mut moments = history.outages.iter().map(|outage| outage.period.from);
+        if moments.any(|at| early.period.contains(at) && are_all_down(history, at)) {
+            return true;
+        }
+    }
+    false
+}
+
+fn are_all_down(history: &FaultHistory, at: f64) -> bool {
+    (0..history.nodes.len()).all(|node| {
+        let mut outages = history.outages_at(node, at);
+        // A machine without power looks frozen.
+        outages.any(|outage| matches!(outage.effect, Effect::Down | Effect::Frozen))
+    })
+}

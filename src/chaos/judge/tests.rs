@@ -1,0 +1,309 @@
+//! Each excuse is tested with a case that it covers, and with a near case that it must not cover.
+
+use super::*;
+
+/// Three voters, of which node 2 leads, with outages as (node, effect, from, until).
+fn history(outages: &[(usize, Effect, f64, f64)]) -> FaultHistory {
+    let mut history = FaultHistory::new(&[true; 3]);
+    history.nodes[2]
+        .leading
+        .periods
+        .push(Period::new(0.0, 1_000.0));
+    for &(node, effect, from, until) in outages {
+        let period = Period::new(from, until);
+        history.outages.push(Outage {
+            node,
+            effect,
+            period,
+        });
+    }
+    history
+}
+
+/// A write or a push at node 0 that began at 100 s.
+fn delay(deadline: Deadline, until: f64) -> Observation {
+    Observation::Delay(Delay {
+        deadline,
+        period: Period::new(100.0, until),
+        source: 0,
+        node: 0,
+        is_done: true,
+        what: String::new(),
+    })
+}
+
+fn sighting() -> Sighting {
+    Sighting {
+        node: 0,
+        instance: ServiceAndAddress::default(),
+    }
+}
+
+/// Node 0 offers a provider that died at 100 s. Over gRPC, its node was node 1.
+fn ghost(deadline: Deadline, at: f64) -> Observation {
+    let owner = (deadline != Deadline::HeartbeatsStopped).then_some(1);
+    Observation::Ghost(Ghost {
+        death: Death {
+            deadline,
+            at: 100.0,
+            owner,
+        },
+        at,
+        sighting: sighting(),
+    })
+}
+
+/// Node 0 lacks a provider of node 1.
+fn absence(at: f64) -> Observation {
+    Observation::Absence(Absence {
+        at,
+        sighting: sighting(),
+        is_listed: false,
+        owner: Some(1),
+        last_contact: at,
+    })
+}
+
+#[track_caller]
+fn assert_excused(history: &FaultHistory, observation: Observation, excuse: Excuse) {
+    let mut judge = Judge::default();
+    assert!(judge.judge(history, observation).is_empty());
+    assert_eq!(judge.excuses, [(excuse, 1)].into());
+}
+
+#[track_caller]
+fn assert_broken(history: &FaultHistory, observation: Observation, promise: Promise) {
+    let violations = Judge::default().judge(history, observation);
+    let broken: Vec<Promise> = violations
+        .iter()
+        .map(|violation| violation.promise)
+        .collect();
+    assert_eq!(broken, [promise]);
+}
+
+#[test]
+fn only_a_fault_on_its_path_excuses_a_late_push() {
+    let on_path = history(&[(0, Effect::CutOff, 99.0, 108.0)]);
+    assert_excused(
+        &on_path,
+        delay(Deadline::EphemeralPush, 112.0),
+        Excuse::FaultOnPath,
+    );
+    assert_broken(
+        &on_path,
+        delay(Deadline::EphemeralPush, 114.0),
+        Promise::Fresh,
+    );
+
+    let elsewhere = history(&[(1, Effect::CutOff, 99.0, 108.0)]);
+    assert_broken(
+        &elsewhere,
+        delay(Deadline::EphemeralPush, 102.5),
+        Promise::Fresh,
+    );
+    assert_broken(
+        &elsewhere,
+        delay(Deadline::ConfigPush, 102.5),
+        Promise::Fresh,
+    );
+}
+
+#[test]
+fn writes_must_not_wait_for_the_return_of_the_leader() {
+    let history = history(&[(2, Effect::Down, 101.0, 160.0)]);
+    assert_excused(
+        &history,
+        delay(Deadline::ConfigWrite, 110.5),
+        Excuse::LeaderFault,
+    );
+    assert_broken(
+        &history,
+        delay(Deadline::ConfigWrite, 111.5),
+        Promise::Available,
+    );
+}
+
+#[test]
+fn only_persistent_writes_may_wait_for_a_quorum() {
+    let mut history = history(&[
+        (1, Effect::Down, 90.0, 130.0),
+        (2, Effect::Down, 99.0, f64::INFINITY),
+    ]);
+    assert_excused(
+        &history,
+        delay(Deadline::ConfigWrite, 139.0),
+        Excuse::NoQuorum,
+    );
+    assert_broken(
+        &history,
+        delay(Deadline::ConfigWrite, 141.0),
+        Promise::Available,
+    );
+    assert_broken(
+        &history,
+        delay(Deadline::GrpcWrite, 111.0),
+        Promise::Available,
+    );
+
+    history.nodes[1].votes = false;
+    history.nodes[2].votes = false;
+    assert_broken(
+        &history,
+        delay(Deadline::ConfigWrite, 111.0),
+        Promise::Available,
+    );
+}
+
+#[test]
+fn a_stall_stops_the_clock_but_does_not_reset_it() {
+    let mut history = history(&[]);
+    history.stalls.push(Period::new(101.5, 105.0));
+    assert_excused(
+        &history,
+        delay(Deadline::ConfigPush, 105.4),
+        Excuse::MachineStalled,
+    );
+    assert_broken(&history, delay(Deadline::ConfigPush, 105.6), Promise::Fresh);
+}
+
+#[test]
+fn the_lease_of_a_ghost_ends_while_its_node_is_still_down() {
+    let history = history(&[(1, Effect::Down, 101.0, 200.0)]);
+    assert_excused(&history, ghost(Deadline::Killed, 140.0), Excuse::NodeLease);
+    assert_broken(&history, ghost(Deadline::Killed, 142.0), Promise::NoGhosts);
+}
+
+#[test]
+fn a_ghost_gets_no_lease_from_a_fault_at_another_time_or_node() {
+    for outage in [
+        (1, Effect::Down, 80.0, 90.0),
+        (1, Effect::Down, 112.0, 114.0),
+        (2, Effect::Down, 99.0, 114.0),
+    ] {
+        assert_broken(
+            &history(&[outage]),
+            ghost(Deadline::Killed, 115.0),
+            Promise::NoGhosts,
+        );
+    }
+}
+
+#[test]
+fn only_a_silent_node_gives_the_heartbeat_lease() {
+    let frozen = history(&[(1, Effect::Frozen, 99.0, 200.0)]);
+    assert_excused(
+        &frozen,
+        ghost(Deadline::HeartbeatsStopped, 169.0),
+        Excuse::NodeLease,
+    );
+    assert_broken(
+        &frozen,
+        ghost(Deadline::HeartbeatsStopped, 171.0),
+        Promise::NoGhosts,
+    );
+
+    let down = history(&[(1, Effect::Down, 99.0, 200.0)]);
+    assert_broken(
+        &down,
+        ghost(Deadline::HeartbeatsStopped, 126.0),
+        Promise::NoGhosts,
+    );
+}
+
+#[test]
+fn a_living_provider_may_be_missing_only_after_a_cut_has_outlasted_its_lease() {
+    let cut = history(&[(1, Effect::CutOff, 100.0, 175.0)]);
+    assert_broken(&cut, absence(120.0), Promise::Callable);
+    assert_excused(&cut, absence(135.0), Excuse::LeaseRanOut);
+    assert_broken(&cut, absence(190.0), Promise::Callable);
+
+    let down = history(&[(1, Effect::Down, 100.0, 175.0)]);
+    assert_broken(&down, absence(135.0), Promise::Callable);
+}
+
+#[test]
+fn a_late_node_is_an_excuse_only_if_all_nodes_had_stopped() {
+    let outages = [
+        (0, Effect::Down, 100.0, 103.0),
+        (1, Effect::Down, 100.1, 150.0),
+        (2, Effect::Down, 100.2, 103.0),
+    ];
+    assert_excused(&history(&outages), absence(104.0), Excuse::LateReturn);
+    assert_broken(&history(&outages), absence(120.0), Promise::Callable);
+    assert_broken(&history(&outages[..2]), absence(104.0), Promise::Callable);
+}
+
+#[test]
+fn a_node_that_takes_no_writes_must_say_so() {
+    let mut silent = history(&[(0, Effect::CutOff, 100.0, 130.0)]);
+    let mut truthful = silent.clone();
+    for second in 90..130 {
+        silent.nodes[0].claims_health.report(second.into(), true);
+        truthful.nodes[0]
+            .claims_health
+            .report(second.into(), second < 110);
+    }
+    assert_broken(
+        &silent,
+        delay(Deadline::ConfigWrite, 131.0),
+        Promise::Honest,
+    );
+    assert_excused(
+        &truthful,
+        delay(Deadline::ConfigWrite, 131.0),
+        Excuse::FaultOnPath,
+    );
+}
+
+#[test]
+fn a_restart_is_no_cause_to_discard_data() {
+    let period = Period::new(100.0, 105.0);
+    let history = history(&[
+        (0, Effect::DataLost, 100.1, 104.0),
+        (1, Effect::Down, 100.1, 104.0),
+    ]);
+    assert_excused(
+        &history,
+        Observation::Rejoin { node: 0, period },
+        Excuse::DataLost,
+    );
+    assert_broken(
+        &history,
+        Observation::Rejoin { node: 1, period },
+        Promise::Honest,
+    );
+}
+
+#[test]
+fn a_stall_gives_a_ghost_a_lease_only_if_its_node_stalled_too() {
+    let mut history = history(&[]);
+    history.stalls.push(Period::new(101.0, 103.0));
+    assert_excused(
+        &history,
+        ghost(Deadline::Killed, 106.0),
+        Excuse::MachineStalled,
+    );
+    assert_broken(&history, ghost(Deadline::Killed, 108.0), Promise::NoGhosts);
+
+    history.is_local = true;
+    assert_excused(
+        &history,
+        ghost(Deadline::Killed, 108.0),
+        Excuse::MachineStalled,
+    );
+}
+
+#[test]
+fn a_ghost_that_left_with_its_node_proves_nothing() {
+    let history = history(&[(1, Effect::Down, 101.0, 103.0)]);
+    for (owner, is_evidence) in [(0, true), (1, false)] {
+        let mut judge = Judge::default();
+        let death = Death {
+            deadline: Deadline::Frozen,
+            at: 100.0,
+            owner: Some(owner),
+        };
+        judge.count_departure(&history, death, 135.0);
+        assert_eq!(judge.has_seen(Deadline::Frozen), is_evidence);
+    }
+}

@@ -1,0 +1,146 @@
+//! The promises of a cluster, and their deadlines (`docs/concepts/guarantees.md`).
+//!
+//! All times are in seconds. They repeat the documented defaults on purpose: if they came from the
+//! nodes' settings or code, a slower node would move its own deadline.
+
+use clap::ValueEnum;
+use serde::Serialize;
+
+/// Until a change has reached a subscriber or a config listener.
+pub(crate) const PUSH_DEADLINE: f64 = 2.0;
+/// Until a write succeeds, once there is a quorum.
+pub(crate) const WRITE_DEADLINE: f64 = 10.0;
+/// What a ghost's deadline adds to the detection time and the lease.
+pub(crate) const GHOST_MARGIN: f64 = 5.0;
+/// `node_lease` and `reconnect_lease` of the Java SDK, whose name the dying providers have.
+pub(crate) const NODE_LEASE: f64 = 30.0;
+const RECONNECT_LEASE: f64 = 10.0;
+/// `connection_idle`, `connection_scan` and `connection_detection_timeout`.
+const SILENCE_DETECTION: f64 = 20.0 + 3.0 + 5.0;
+/// Until an instance without heartbeats is unhealthy, and the same while a node is silent.
+const HEARTBEAT_TIMEOUT: f64 = 15.0;
+pub(crate) const HEARTBEAT_LEASE: f64 = 65.0;
+
+/// The promises that a cluster must keep. The report prints their descriptions.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, ValueEnum)]
+#[serde(rename_all = "kebab-case")]
+pub(crate) enum Promise {
+    /// Writes of each kind succeed soon after there is a quorum.
+    Available,
+    /// Changes reach subscribers and config listeners in time.
+    Fresh,
+    /// Dead providers stop being offered in time.
+    NoGhosts,
+    /// Living providers are listed and healthy.
+    Callable,
+    /// A node that reports no problem works, and none discards its data.
+    Honest,
+    /// No acknowledged config or persistent instance is lost.
+    Durable,
+    /// Writes, compare-and-set and strong reads are linearizable.
+    Linearizable,
+    /// In the end all nodes have the same, right data.
+    OneView,
+    /// No subscriber gets an older version of an instance after a newer one.
+    NeverBack,
+    /// Each subscriber has the right lists in the end.
+    FinalPush,
+    /// Memory, disk and open files of the nodes stay below a limit.
+    Bounded,
+    /// No node exits, panics, or logs an error that no fault explains.
+    Healthy,
+    /// After each fault the nodes become ready again.
+    Recovers,
+    /// Each requested fault really happened.
+    Covered,
+}
+
+/// Something that must happen within a deadline. The report prints the descriptions.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, ValueEnum)]
+#[serde(rename_all = "kebab-case")]
+pub(crate) enum Deadline {
+    /// A config is written.
+    ConfigWrite,
+    /// A persistent instance is written.
+    PersistentWrite,
+    /// An instance is registered over gRPC.
+    GrpcWrite,
+    /// An instance is registered over HTTP.
+    HttpWrite,
+    /// A changed instance is pushed.
+    EphemeralPush,
+    /// A changed persistent instance is pushed.
+    PersistentPush,
+    /// A changed config reaches a listener.
+    ConfigPush,
+    /// A deregistered instance is gone.
+    Deregistered,
+    /// A killed provider is gone.
+    Killed,
+    /// A provider without heartbeats is gone.
+    HeartbeatsStopped,
+    /// A frozen provider is gone.
+    Frozen,
+}
+
+impl Deadline {
+    /// The length of the deadline.
+    pub(crate) fn seconds(self) -> f64 {
+        match self {
+            Self::ConfigWrite | Self::PersistentWrite | Self::GrpcWrite | Self::HttpWrite => {
+                WRITE_DEADLINE
+            }
+            Self::EphemeralPush | Self::PersistentPush | Self::ConfigPush | Self::Deregistered => {
+                PUSH_DEADLINE
+            }
+            // The node sees the end of the connection at once, and gives no lease.
+            Self::Killed => GHOST_MARGIN,
+            Self::HeartbeatsStopped => HEARTBEAT_TIMEOUT + GHOST_MARGIN,
+            Self::Frozen => SILENCE_DETECTION + RECONNECT_LEASE + GHOST_MARGIN,
+        }
+    }
+
+    /// The promise that a missed deadline breaks.
+    pub(crate) fn promise(self) -> Promise {
+        match self {
+            Self::ConfigWrite | Self::PersistentWrite | Self::GrpcWrite | Self::HttpWrite => {
+                Promise::Available
+            }
+            Self::EphemeralPush | Self::PersistentPush | Self::ConfigPush | Self::Deregistered => {
+                Promise::Fresh
+            }
+            Self::Killed | Self::HeartbeatsStopped | Self::Frozen => Promise::NoGhosts,
+        }
+    }
+
+    /// Whether the change goes through Raft, and so depends on a leader and a quorum.
+    pub(crate) fn needs_quorum(self) -> bool {
+        matches!(
+            self,
+            Self::ConfigWrite | Self::PersistentWrite | Self::PersistentPush | Self::ConfigPush
+        )
+    }
+}
+
+/// A documented reason why something late or missing breaks no promise. The report prints the
+/// descriptions.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, ValueEnum)]
+#[serde(rename_all = "kebab-case")]
+pub(crate) enum Excuse {
+    /// A write or a push waited for a node with a fault.
+    FaultOnPath,
+    /// A persistent change waited for a quorum.
+    NoQuorum,
+    /// A persistent change waited for a leader with a fault, or for its successor.
+    LeaderFault,
+    /// A dead provider got a lease, because a node had a fault.
+    NodeLease,
+    /// A living provider was out of reach for longer than its lease.
+    LeaseRanOut,
+    /// All nodes had stopped, and the node of a living provider returned late.
+    LateReturn,
+    /// A node joined as a new member, because its data was removed or damaged.
+    DataLost,
+    /// The machine that runs this command stalled.
+    MachineStalled,
+}

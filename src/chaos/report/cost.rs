@@ -1,0 +1,186 @@
+//! What each fault cost the clients.
+
+use std::{collections::BTreeSet, fmt};
+
+use serde::Serialize;
+
+use crate::{
+    fault::{FaultGroup, name},
+    journal::RunRecords,
+    judge::{Effect, Outage, Period},
+    target::{TargetKind, name_nodes},
+    workload::WRITE_INTERVAL,
+};
+
+/// A fault that was injected or noticed, and what clients saw from its start to the next fault.
+#[derive(Serialize)]
+pub(super) struct FaultCost {
+    /// Its name in `--faults`, or what was noticed.
+    pub fault: String,
+    pub target: String,
+    #[serde(flatten)]
+    pub period: Period,
+    #[serde(skip)]
+    pub group: FaultGroup,
+    /// The longest time in seconds in which no node acknowledged a persistent write. 0 if that was
+    /// too short to measure.
+    pub write_pause: f64,
+    /// The writes that were acknowledged before the repair, and read back after the fault began.
+    pub verified_writes: usize,
+    pub lost_writes: usize,
+    /// Living instances that a subscriber lacked, or had as unhealthy.
+    pub missing_instances: usize,
+    /// How often a provider or a subscriber had to connect again.
+    pub moved_clients: usize,
+}
+
+/// The faults of a run by their start, each with its cost. The load has ended at `end`.
+pub(super) fn measure_faults(records: &RunRecords, kind: TargetKind, end: f64) -> Vec<FaultCost> {
+    let mut faults = Vec::new();
+    for injected in records
+        .injected
+        .iter()
+        .filter(|fault| fault.evidence.is_some())
+    {
+        let fault = injected.fault.kind;
+        let period = Period::new(injected.from, injected.until);
+        faults.push(FaultCost::new(
+            name(&fault),
+            injected.target.clone(),
+            period,
+            fault.group(),
+        ));
+    }
+    if kind != TargetKind::Local {
+        faults.extend(find_noticed_faults(records));
+    }
+    faults.sort_unstable_by(|a, b| a.period.from.total_cmp(&b.period.from));
+
+    let starts: Vec<f64> = faults.iter().map(|fault| fault.period.from).collect();
+    for fault in &mut faults {
+        let next_start = starts.iter().find(|start| **start > fault.period.until);
+        let window = Period::new(fault.period.from, next_start.copied().unwrap_or(end));
+        fault.measure(records, window, end);
+    }
+    faults
+}
+
+/// The outages that no injected fault explains. Those that overlap are one fault.
+fn find_noticed_faults(records: &RunRecords) -> Vec<FaultCost> {
+    let mut outages = records.unrequested_outages();
+    outages.sort_unstable_by(|a, b| a.period.from.total_cmp(&b.period.from));
+
+    let mut faults: Vec<FaultCost> = Vec::new();
+    let mut nodes = BTreeSet::new();
+    for Outage {
+        node,
+        effect,
+        period,
+    } in outages
+    {
+        if !faults
+            .last()
+            .is_some_and(|fault| fault.period.overlaps(period))
+        {
+            let group = if effect == Effect::CutOff {
+                FaultGroup::Network
+            } else {
+                FaultGroup::Processes
+            };
+            faults.push(FaultCost::new(
+                format!("noticed: {effect}"),
+                String::new(),
+                period,
+                group,
+            ));
+            nodes.clear();
+        }
+
+        nodes.insert(node);
+        let fault = faults
+            .last_mut()
+            .expect("a fault was just added if there was none");
+        fault.period.until = fault.period.until.max(period.until);
+        fault.target = name_nodes(&Vec::from_iter(nodes.clone()));
+    }
+    faults
+}
+
+impl FaultCost {
+    fn new(fault: String, target: String, period: Period, group: FaultGroup) -> Self {
+        Self {
+            fault,
+            target,
+            period,
+            group,
+            write_pause: 0.0,
+            verified_writes: 0,
+            lost_writes: 0,
+            missing_instances: 0,
+            moved_clients: 0,
+        }
+    }
+
+    /// Counts what happened in `window`, which lasts until the next fault.
+    fn measure(&mut self, records: &RunRecords, window: Period, end: f64) {
+        // Writers pause by themselves, so only a clearly longer gap is a pause of the cluster. It
+        // must touch the fault, or the gap before the next fault would count.
+        let shortest_pause = 1.5 * WRITE_INTERVAL.as_secs_f64();
+        let mut last_write = 0.0;
+        for at in records.writes.iter().map(|write| write.at).chain([end]) {
+            let gap = Period::new(last_write, at);
+            if gap.length() > shortest_pause && gap.overlaps(self.period.extend(shortest_pause)) {
+                self.write_pause = self.write_pause.max(gap.length());
+            }
+            last_write = at;
+        }
+
+        for write in records
+            .verified
+            .iter()
+            .filter(|write| write.stored.overlaps(self.period))
+        {
+            self.verified_writes += 1;
+            self.lost_writes += usize::from(write.is_lost);
+        }
+
+        let absences = records.absences.values();
+        self.missing_instances = absences
+            .filter(|times| times.iter().any(|at| window.contains(*at)))
+            .count();
+        self.moved_clients = records
+            .moves
+            .iter()
+            .filter(|at| window.contains(**at))
+            .count();
+    }
+}
+
+impl fmt::Display for FaultCost {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        if self.write_pause > 0.0 {
+            write!(out, "writes paused {:.1} s, ", self.write_pause)?;
+        } else {
+            write!(out, "writes went on, ")?;
+        }
+        match self.verified_writes {
+            0 => write!(out, "none read back, ")?,
+            verified => write!(out, "{} of {verified} lost, ", self.lost_writes)?,
+        }
+        write!(
+            out,
+            "{} missing, {} moved",
+            count(self.missing_instances, "instance"),
+            count(self.moved_clients, "client")
+        )
+    }
+}
+
+/// A number with its noun: `no client`, `1 client`, `2 clients`.
+pub(super) fn count(number: usize, noun: &str) -> String {
+    match number {
+        0 => format!("no {noun}"),
+        1 => format!("1 {noun}"),
+        _ => format!("{number} {noun}s"),
+    }
+}

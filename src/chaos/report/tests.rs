@@ -1,0 +1,117 @@
+use roster_net::http::plaintext_client_builder;
+
+use super::*;
+use crate::{
+    http_client::HttpClient,
+    journal::{AcknowledgedWrite, VerifiedWrite},
+    judge::{Effect, Outage},
+    target::TargetNode,
+};
+
+/// Records in which each deadline was met once.
+fn records() -> RunRecords {
+    let mut records = RunRecords::new(&[true; 3]);
+    for deadline in Deadline::value_variants() {
+        records.judge.count(*deadline);
+    }
+    records
+}
+
+fn report(records: RunRecords, seconds: f64) -> ChaosReport {
+    let target = Target {
+        kind: TargetKind::Deployed,
+        nodes: (1..=3)
+            .map(|port| TargetNode::new("127.0.0.1", port))
+            .collect(),
+        http: HttpClient::new(plaintext_client_builder()).unwrap(),
+    };
+    ChaosReport::new(&target, 1, seconds, records, RunCoverage::default())
+}
+
+fn result_of(report: &ChaosReport, promise: Promise) -> PromiseResult {
+    report
+        .checks
+        .iter()
+        .find(|check| check.promise == promise)
+        .unwrap()
+        .result
+}
+
+#[test]
+fn a_promise_is_kept_only_with_evidence_and_enough_time() {
+    assert_eq!(
+        result_of(&report(records(), 60.0), Promise::NoGhosts),
+        PromiseResult::Kept
+    );
+    assert_eq!(
+        result_of(&report(records(), 30.0), Promise::NoGhosts),
+        PromiseResult::NotChecked
+    );
+
+    let empty = report(RunRecords::new(&[true; 3]), 60.0);
+    for promise in [
+        Promise::Available,
+        Promise::Fresh,
+        Promise::NoGhosts,
+        Promise::Callable,
+        Promise::Honest,
+        Promise::Durable,
+    ] {
+        assert_eq!(
+            result_of(&empty, promise),
+            PromiseResult::NotChecked,
+            "{promise:?}"
+        );
+    }
+}
+
+#[test]
+fn a_run_that_mostly_stalled_is_inconclusive() {
+    let mut records = records();
+    // CPU and disk stall together, and that time counts once.
+    records.history.stalls = vec![Period::new(0.0, 20.0); 2];
+    assert_eq!(report(records.clone(), 60.0).result, Verdict::Passed);
+    assert_eq!(report(records, 35.0).result, Verdict::Inconclusive);
+}
+
+#[test]
+fn each_noticed_fault_gets_its_own_cost() {
+    let mut records = records();
+    for (node, from, until) in [(0, 10.0, 13.0), (2, 30.0, 35.0), (1, 31.0, 34.0)] {
+        let period = Period::new(from, until);
+        records.history.outages.push(Outage {
+            node,
+            effect: Effect::Down,
+            period,
+        });
+    }
+    for tenth in (0..=310).chain(345..600) {
+        records.writes.push(AcknowledgedWrite {
+            at: f64::from(tenth) / 10.0,
+            node: 0,
+        });
+    }
+    for (from, is_lost) in [(1.0, false), (20.0, true), (21.0, false), (36.0, false)] {
+        records.verified.push(VerifiedWrite {
+            stored: Period::new(from, from + 20.0),
+            is_lost,
+        });
+    }
+    records.moves = vec![10.5, 30.5, 31.5];
+    records
+        .absences
+        .insert(Default::default(), vec![36.0, 36.5]);
+
+    let faults = report(records, 60.0).faults;
+    let lines: Vec<String> = faults
+        .iter()
+        .map(|cost| format!("{}: {cost}", cost.target))
+        .collect();
+    assert_eq!(
+        lines,
+        [
+            "node 1: writes went on, 0 of 1 lost, no instance missing, 1 client moved",
+            "nodes 2, 3: writes paused 3.5 s, 1 of 2 lost, 1 instance missing, 2 clients moved",
+        ]
+    );
+}

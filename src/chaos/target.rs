@@ -1,0 +1,217 @@
+//! The cluster under test, as clients see it. It may be a local or a deployed one.
+
+use std::time::Duration;
+
+use anyhow::{Context, Result, bail, ensure};
+use reqwest::Method;
+use roster_harness::client::{ListedService, ServerEndpoint};
+use roster_model::{GRPC_OFFSET, RaftRole};
+use roster_schema::{ClusterStatus, NoInput, PeerState, RaftMemberStatus, endpoints};
+use tokio::time::{Instant, sleep};
+
+use crate::http_client::{HttpClient, encode};
+
+/// Longest wait for a node to be ready. Nodes may wait 30 s for the data of other nodes.
+pub(crate) const READY: Duration = Duration::from_secs(60);
+pub(crate) const READINESS_PATH: &str = "/v1/console/health/readiness";
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
+/// Timeout of a gRPC call.
+const CALL_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// Whose cluster is tested. That decides the load, and what can be checked.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum TargetKind {
+    /// Nodes that this command has started.
+    Local,
+    /// A Roster that runs already.
+    Deployed,
+    /// Another registry that speaks the Nacos protocol.
+    Foreign,
+}
+
+pub(crate) struct TargetNode {
+    /// Host and main port for clients.
+    pub main: String,
+    /// The address by which the other nodes know it.
+    pub advertised: String,
+    pub votes: bool,
+    pub grpc: ServerEndpoint,
+}
+
+impl TargetNode {
+    /// A voter without TLS, which clients and other nodes know by the same address.
+    pub(crate) fn new(host: &str, port: u16) -> Self {
+        let uri = format!("http://{host}:{}", port + GRPC_OFFSET);
+        Self {
+            main: format!("{host}:{port}"),
+            advertised: format!("{host}:{port}"),
+            votes: true,
+            grpc: ServerEndpoint::new(uri, CALL_TIMEOUT),
+        }
+    }
+}
+
+pub(crate) struct Target {
+    pub kind: TargetKind,
+    pub nodes: Vec<TargetNode>,
+    pub http: HttpClient,
+}
+
+impl Target {
+    /// The indices of the voters.
+    pub(crate) fn voters(&self) -> Vec<usize> {
+        (0..self.nodes.len())
+            .filter(|node| self.nodes[*node].votes)
+            .collect()
+    }
+
+    /// Waits until a node is ready. Fails after [`READY`].
+    pub(crate) async fn ready(&self, node: usize) -> Result<()> {
+        let until = Instant::now() + READY;
+        while !self.is_ready(node).await {
+            ensure!(
+                Instant::now() < until,
+                "node {} is not ready in {READY:?}",
+                node + 1
+            );
+            sleep(POLL_INTERVAL).await;
+        }
+        Ok(())
+    }
+
+    /// Waits for one node after the other until it is ready.
+    pub(crate) async fn all_ready(&self) -> Result<()> {
+        for node in 0..self.nodes.len() {
+            self.ready(node).await?;
+        }
+        Ok(())
+    }
+
+    pub(crate) async fn is_ready(&self, node: usize) -> bool {
+        let main = &self.nodes[node].main;
+        self.http
+            .require(Method::GET, main, READINESS_PATH, "")
+            .await
+            .is_ok()
+    }
+
+    /// The cluster as one node sees it. `None` if the request fails, or the registry is no Roster.
+    pub(crate) async fn cluster(&self, node: usize) -> Option<ClusterStatus> {
+        if self.kind == TargetKind::Foreign {
+            return None;
+        }
+        self.http
+            .ask(&self.nodes[node].main, endpoints::GET_CLUSTER, &NoInput)
+            .await
+    }
+
+    /// What a node knows as a member of the Raft group. `None` if it is none, or does not answer.
+    pub(crate) async fn raft(&self, node: usize) -> Option<RaftMemberStatus> {
+        self.cluster(node).await?.raft.member
+    }
+
+    pub(crate) async fn is_leader(&self, node: usize) -> bool {
+        self.raft(node)
+            .await
+            .is_some_and(|raft| raft.role == RaftRole::Leader)
+    }
+
+    /// Waits until a node calls itself the Raft leader, and returns its index. Fails after
+    /// [`READY`].
+    pub(crate) async fn leader(&self) -> Result<usize> {
+        let until = Instant::now() + READY;
+        while Instant::now() < until {
+            for node in 0..self.nodes.len() {
+                if self.is_leader(node).await {
+                    return Ok(node);
+                }
+            }
+            sleep(POLL_INTERVAL).await;
+        }
+        bail!("there is no leader after {READY:?}")
+    }
+
+    /// Waits until the cluster is whole. Fails after [`READY`].
+    pub(crate) async fn healthy(&self) -> Result<()> {
+        let until = Instant::now() + READY;
+        while let Err(error) = self.check_health().await {
+            if Instant::now() > until {
+                return Err(error);
+            }
+            sleep(POLL_INTERVAL).await;
+        }
+        Ok(())
+    }
+
+    /// Fails with the first reason why the cluster is not whole. Of a foreign registry, only the
+    /// readiness is known.
+    pub(crate) async fn check_health(&self) -> Result<()> {
+        for (node, TargetNode { main, .. }) in self.nodes.iter().enumerate() {
+            ensure!(self.is_ready(node).await, "{main} is not ready");
+            if self.kind == TargetKind::Foreign {
+                continue;
+            }
+
+            let status = self
+                .cluster(node)
+                .await
+                .with_context(|| format!("{main} reports no status"))?;
+            for peer in &status.members {
+                ensure!(
+                    peer.state == PeerState::Up,
+                    "{main} cannot reach {}",
+                    peer.address
+                );
+            }
+
+            let Some(raft) = status.raft.member else {
+                bail!(
+                    "{main} takes no part in Raft: {}",
+                    status.raft.why.unwrap_or_default()
+                );
+            };
+            ensure!(raft.leader.is_some(), "{main} knows no leader");
+            for member in &raft.voters {
+                ensure!(
+                    member.votes || member.non_voter,
+                    "{} does not vote yet",
+                    member.address
+                );
+            }
+        }
+        Ok(())
+    }
+
+    /// Reads the instances of a service at one node.
+    pub(crate) async fn list(&self, node: usize, service: &str) -> Result<ListedService> {
+        let target = format!("/v1/ns/instance/list?serviceName={service}");
+        let list = self.http.get(&self.nodes[node].main, &target).await?;
+        serde_json::from_value(list).context("cannot parse the list")
+    }
+
+    /// Creates a service for persistent instances to which no node will connect.
+    pub(crate) async fn create_unprobed_service(&self, service: &str) -> Result<()> {
+        let main = &self.nodes[0].main;
+        let target = format!("/v1/ns/service?serviceName={service}");
+        self.http.require(Method::POST, main, &target, "").await?;
+
+        let query = encode(&[
+            ("serviceName", service),
+            ("clusterName", "DEFAULT"),
+            ("checkPort", "80"),
+            ("useInstancePort4Check", "true"),
+            ("healthChecker", r#"{"type":"NONE"}"#),
+        ]);
+        self.http
+            .require(Method::PUT, main, &format!("/v1/ns/cluster?{query}"), "")
+            .await?;
+        Ok(())
+    }
+}
+
+/// Names nodes for reports, where they count from 1: `node 2` or `nodes 2, 3`.
+pub(crate) fn name_nodes(nodes: &[usize]) -> String {
+    let numbers: Vec<String> = nodes.iter().map(|node| (node + 1).to_string()).collect();
+    let noun = if nodes.len() == 1 { "node" } else { "nodes" };
+    format!("{noun} {}", numbers.join(", "))
+}
