@@ -39,7 +39,7 @@ impl service_watch_server::ServiceWatch for ServiceWatch {
             return Err(Status::internal("no principal"));
         };
         if let Some(connection) = request.extensions().get::<Arc<Connection>>() {
-            // The client needs no other stream on this connection.
+            // A watcher sends no Nacos set-up. This keeps its connection from being closed for it.
             connection.set_discovery();
         }
 

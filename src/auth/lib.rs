@@ -392,7 +392,8 @@ impl Authorizer {
         provider: &OidcProvider,
         token: &str,
     ) -> Result<(Session, Millis), AuthError> {
-        // A JWT is `header.claims.signature`.
+        // A JWT is `header.claims.signature`. `OidcError::Unsigned` covers both a missing signature
+        // and an algorithm that is not accepted from providers.
         let has_signature = !token.ends_with('.');
         let (session, expires) = match provider.verify(token, self.now()) {
             // Signed, but not in a way that providers sign: most likely a revoked token of Roster.
@@ -402,14 +403,15 @@ impl Authorizer {
             verified => verified?,
         };
 
-        // The id of the token leaves out the signature, because several signatures can be valid for
-        // the same claims.
+        // Roster's own tokens are identified by a random nonce. Here a hash of the token takes its
+        // place. It leaves out the signature, because several can be valid for the same claims.
         let (signed_part, _signature) = token.rsplit_once('.').unwrap_or_default();
         let nonce = Session::fingerprint(signed_part);
         let rules = self.rules();
         // Tie the session to Roster's current key, so that it ends when that key is dropped.
         let key_fingerprint = match rules.keys() {
             Some(keys) => Session::fingerprint(&keys.current),
+            // A placeholder: Roster has not created its first key yet.
             None => 0,
         };
         let session = Session {

@@ -264,7 +264,7 @@ impl Principal {
     /// Reserves slots in the quota for proposals in progress, until the result is dropped. Fails
     /// with `Busy` if the sender's party has too many. A large config takes several slots, so that
     /// one party cannot use up the bytes that the leader accepts.
-    pub fn begin_proposal(&self, proposal: &Proposal) -> Result<Share, GroupError> {
+    pub fn reserve_proposal_slots(&self, proposal: &Proposal) -> Result<Share, GroupError> {
         let slots = (config_bytes(proposal) / (UNCOMMITTED_BYTES as usize / PROPOSALS))
             .clamp(1, PROPOSALS / 4);
         self.authorizer
@@ -284,16 +284,18 @@ impl Principal {
         proposal: Proposal,
         agent: &str,
     ) -> Result<Reply, GroupError> {
-        // Large configs of one party wait for each other. Otherwise an import could run out of
-        // slots.
+        // Each party (a user or an address) has a quota of slots for proposals in progress, and a
+        // large config takes several. So large configs wait for each other. Otherwise an import of
+        // many configs could exhaust the quota.
         let _turn = if config_bytes(&proposal) > LARGE_CONFIG_BYTES {
             Some(self.authorizer.large_configs.lock(self.party()).await)
         } else {
             None
         };
-        let slots = self.begin_proposal(&proposal)?;
+        let slots = self.reserve_proposal_slots(&proposal)?;
 
         let Some(entry) = self.proposal_audit_entry(&proposal, agent) else {
+            // This kind of proposal is not audited here.
             return group.propose(proposal).await;
         };
         let audited = self.spawn_audited(group.clone(), proposal, entry, slots);

@@ -33,9 +33,9 @@ pub struct Refusal {
     /// Wall clock time of the last one, in milliseconds since 1970.
     pub last: Millis,
     last_tick: Tick,
-    logged: Tick,
+    logged_at: Tick,
     /// How many of them are in the audit trail.
-    audited: u64,
+    audited_count: u64,
 }
 
 impl Refusal {
@@ -60,7 +60,7 @@ pub(super) struct Refusals(Mutex<BTreeMap<RefusalKey, Refusal>>);
 
 /// The user who was denied. `None` if the request was refused for another reason than a missing
 /// permission.
-fn user(why: &AuthError) -> Option<CompactString> {
+fn denied_user(why: &AuthError) -> Option<CompactString> {
     if let AuthError::Denied(user) = why {
         Some(user.clone())
     } else {
@@ -76,7 +76,7 @@ fn make_room(table: &mut BTreeMap<RefusalKey, Refusal>) -> Option<(IpAddr, Optio
     for (kind, refusal) in &*table {
         let age = Reverse((refusal.last_tick, kind));
         let (count, oldest) = callers
-            .entry((refusal.from, user(&refusal.why)))
+            .entry((refusal.from, denied_user(&refusal.why)))
             .or_insert((0, age));
         *count += 1;
         *oldest = age.max(*oldest);
@@ -109,7 +109,7 @@ impl Refusals {
         let mut is_flooding = false;
         if is_new && table.len() >= MAX_REFUSALS {
             let heaviest_caller = make_room(&mut table);
-            is_flooding = heaviest_caller == Some((from, user(why)));
+            is_flooding = heaviest_caller == Some((from, denied_user(why)));
         }
 
         let refusal = table.entry(key).or_insert_with(|| Refusal {
@@ -121,18 +121,19 @@ impl Refusals {
             count: 0,
             last: now.wall,
             last_tick: now.tick,
-            logged: now.tick,
-            audited: 0,
+            logged_at: now.tick,
+            audited_count: 0,
         });
         refusal.count += 1;
         refusal.last = now.wall;
         refusal.last_tick = now.tick;
+        // It counts as interactive only if a person sent every one of these requests.
         refusal.is_interactive &= is_interactive;
 
-        let is_reminder_due = now.tick.since(refusal.logged) >= LOG_PAUSE;
+        let is_reminder_due = now.tick.since(refusal.logged_at) >= LOG_PAUSE;
         let is_first_report_due = is_new && !is_flooding;
         if is_first_report_due || is_reminder_due {
-            refusal.logged = now.tick;
+            refusal.logged_at = now.tick;
             // Log a copy, so that other requests do not wait for the lock meanwhile.
             let copy = refusal.clone();
             drop(table);
@@ -145,9 +146,9 @@ impl Refusals {
     pub(super) fn take_unaudited(&self) -> Vec<Refusal> {
         let mut unaudited = Vec::new();
         for refusal in self.0.lock().values_mut() {
-            if refusal.count > refusal.audited {
-                let count = refusal.count - refusal.audited;
-                refusal.audited = refusal.count;
+            if refusal.count > refusal.audited_count {
+                let count = refusal.count - refusal.audited_count;
+                refusal.audited_count = refusal.count;
                 unaudited.push(Refusal {
                     count,
                     ..refusal.clone()
@@ -169,7 +170,7 @@ impl From<&Refusal> for AuditEntry {
     fn from(refusal: &Refusal) -> Self {
         Self {
             at: refusal.last,
-            user: user(&refusal.why),
+            user: denied_user(&refusal.why),
             from: refusal.from,
             agent: CompactString::default(),
             operation: refusal.operation.name().into(),

@@ -109,8 +109,8 @@ impl Authorizer {
             if !rules.is_valid(session) {
                 return true;
             }
-            let has_other_permissions = !rules.has_same(old_rules, &session.user);
-            has_other_permissions && self.needs_reconnect(&rules, connection, &login, &session.user)
+            let permissions_changed = !rules.has_same_permissions(old_rules, &session.user);
+            permissions_changed && self.needs_reconnect(&rules, connection, &login, &session.user)
         });
         let Some(Session { user, .. }) = affected else {
             return;
@@ -121,6 +121,7 @@ impl Authorizer {
             "disconnected a client whose login or permissions changed"
         );
 
+        // The reason decides whether the instances stay while the client reconnects.
         let keeps_instances = login
             .sessions
             .iter()

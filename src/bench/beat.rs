@@ -79,6 +79,7 @@ pub async fn run(session: &BenchSession, args: &BeatWorkload) -> Result<RunResul
     } else {
         HttpInstance::light_beat
     };
+    // The instances are dealt out in turn: worker `n` beats for `n`, `n + step`, and so on.
     let mut workers = Vec::new();
     for number in 0..args.load.connections {
         workers.push(BeatWorker {
@@ -90,7 +91,7 @@ pub async fn run(session: &BenchSession, args: &BeatWorkload) -> Result<RunResul
         });
     }
     let run = if args.hold {
-        hold(session, args, workers).await?
+        measure_at_client_pace(session, args, workers).await?
     } else {
         closed_loop::measure(session, &args.load.length, workers).await?
     };
@@ -101,7 +102,7 @@ pub async fn run(session: &BenchSession, args: &BeatWorkload) -> Result<RunResul
 
 /// Measures `--hold`: each instance beats once per interval, as with real clients. Afterwards all
 /// instances must be healthy.
-async fn hold(
+async fn measure_at_client_pace(
     session: &BenchSession,
     args: &BeatWorkload,
     workers: Vec<BeatWorker>,

@@ -9,7 +9,7 @@ use std::{collections::BTreeMap, sync::Arc, time::Duration};
 use anyhow::{Context, Result, ensure};
 use futures_util::{StreamExt, stream};
 use roster_harness::client::{CallError, ClientInstance, NacosClient, ignore_pushes};
-use roster_process::{ProcessStats, ResourceMeter, ResourceUsage};
+use roster_process::{ProcessStats, ResourceUsage};
 use tokio::time;
 
 use super::{
@@ -93,17 +93,18 @@ pub async fn run(session: &BenchSession, args: &HoldWorkload) -> Result<RunResul
         memory.read = resident_bytes(session)?;
     }
 
-    let idle_usage = hold(session, args).await?.read();
+    let idle_usage = measure_idle(session, args).await?;
     memory.held = idle_usage.resident_after;
 
+    // Idle connections perform no operations. The latencies are those of the registrations.
     let mut run = session.result(0, &idle_usage).with_latencies(&latencies);
     report_memory(&mut run, args, &memory);
     report_loading_cost(&mut run, args, &load_usage);
     report_idle_cost(&mut run, args, &idle_usage);
-    let longest_hold = session.metric(0, "roster_lock_hold_seconds_max").await;
+    let longest_lock_hold = session.metric(0, "roster_lock_hold_seconds_max").await;
     run.count_if_known(
         "longest_lock_hold_us",
-        longest_hold.map(|seconds| (seconds * 1e6) as u64),
+        longest_lock_hold.map(|seconds| (seconds * 1e6) as u64),
     );
 
     // Keep the connections open until here, because they are what is measured.
@@ -205,8 +206,8 @@ fn report_loading_cost(run: &mut RunResult, args: &HoldWorkload, load: &Resource
     }
 }
 
-/// Idles for `--duration`, and returns a meter that has run since the start of that time.
-async fn hold(session: &BenchSession, args: &HoldWorkload) -> Result<ResourceMeter> {
+/// Idles for `--duration`, and returns the resources used in that time.
+async fn measure_idle(session: &BenchSession, args: &HoldWorkload) -> Result<ResourceUsage> {
     session.show_phase("holding", args.duration.as_secs());
     let meter = session.meter()?;
     let until = time::Instant::now() + args.duration;
@@ -214,7 +215,7 @@ async fn hold(session: &BenchSession, args: &HoldWorkload) -> Result<ResourceMet
         time::sleep_until(until.min(time::Instant::now() + Duration::from_secs(1))).await;
         session.progress.inc(1);
     }
-    Ok(meter)
+    Ok(meter.read())
 }
 
 /// Has each client register `per_connection` instances, spread over `services` services, with

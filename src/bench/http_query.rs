@@ -52,7 +52,8 @@ pub async fn run(session: &BenchSession, args: &HttpQueryWorkload) -> Result<Run
         });
     }
 
-    // The first workers are each at another node.
+    // Wait until every node lists the instances. Workers are assigned to the nodes in turn, so with
+    // `n` nodes the first `n` workers cover them all.
     for worker in workers.iter_mut().take(session.target.size()) {
         worker.wait_for_list(session).await?;
     }

@@ -219,11 +219,13 @@ async fn execute(mut args: BenchArgs) -> Result<ExitCode> {
 impl CommonBenchArgs {
     /// What to measure: one cluster for `--servers`, or else a separate target for each `--server`.
     fn targets(&self) -> Result<Vec<BenchTarget>> {
-        let is_cluster = !self.servers.is_empty();
+        let cluster_nodes = &self.servers;
+        let separate_servers = &self.server;
+        let is_cluster = !cluster_nodes.is_empty();
         let server_count = if is_cluster {
-            self.servers.len()
+            cluster_nodes.len()
         } else {
-            self.server.len()
+            separate_servers.len()
         };
         let pid_count = self.server_pid.len();
         ensure!(
@@ -233,11 +235,11 @@ impl CommonBenchArgs {
         );
 
         if is_cluster {
-            return Ok(vec![self.target(&self.servers, self.server_pid.clone())?]);
+            return Ok(vec![self.target(cluster_nodes, self.server_pid.clone())?]);
         }
 
         let mut targets = Vec::new();
-        for (index, server) in self.server.iter().enumerate() {
+        for (index, server) in separate_servers.iter().enumerate() {
             let pids = Vec::from_iter(self.server_pid.get(index).copied());
             targets.push(self.target(std::slice::from_ref(server), pids)?);
         }

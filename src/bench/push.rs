@@ -146,7 +146,7 @@ struct Participants {
     inbox: Arc<Inbox>,
     bystander: Option<Bystander>,
     // Keeps their connections open.
-    _others: Vec<NacosClient>,
+    _kept_connected: Vec<NacosClient>,
 }
 
 /// Pushes that have arrived and are not parsed yet, each with its subscriber.
@@ -245,13 +245,14 @@ impl Participants {
             )
             .await?;
 
-        // The clients that only have to stay connected.
-        let mut others = Vec::with_capacity(args.subscribers + 1);
+        // Instances and subscriptions end with their connections, so these clients must be kept.
+        let mut kept_connected = Vec::with_capacity(args.subscribers + 1);
         if args.instances > 1 {
-            others.push(register_unchanging(session, &service, args.instances).await?);
+            kept_connected.push(register_unchanging(session, &service, args.instances).await?);
         }
 
-        // Check each node, because the subscribers are spread over them.
+        // Wait until each node in use lists all instances. Subscribers are placed round-robin, so
+        // the first few cover their nodes. The publisher's node may have no subscriber.
         for client in subscribers.iter().take(target.size()) {
             session
                 .wait_for_list(client, &service, args.instances)
@@ -261,7 +262,7 @@ impl Participants {
             .wait_for_list(&publisher, &service, args.instances)
             .await?;
 
-        others.extend(subscribe_all(subscribers, &service, args).await?);
+        kept_connected.extend(subscribe_all(subscribers, &service, args).await?);
         wait_for_quiet(session).await?;
 
         let bystander = if args.filters {
@@ -274,7 +275,7 @@ impl Participants {
             publisher,
             inbox,
             bystander,
-            _others: others,
+            _kept_connected: kept_connected,
         })
     }
 

@@ -36,7 +36,8 @@ pub async fn run(session: &BenchSession, args: &QueryWorkload) -> Result<RunResu
     let clients = session
         .connect_all(args.load.connections, |_| ignore_pushes())
         .await?;
-    // Check each node, because the readers are spread over them.
+    // Wait until each node in use lists all instances. Clients are placed round-robin, so the
+    // first few cover their nodes.
     for client in clients.iter().take(session.target.size()) {
         session
             .wait_for_list(client, &service, args.instances)

@@ -50,21 +50,21 @@ pub async fn run(session: &BenchSession, args: &RegisterWorkload) -> Result<RunR
         .connect_all(connections, |_| ignore_pushes())
         .await?;
     let mut workers = Vec::with_capacity(connections * in_flight);
-    for (number, client) in clients.into_iter().enumerate() {
+    for (client_number, client) in clients.into_iter().enumerate() {
         let client = Arc::new(client);
         for slot in 0..in_flight {
-            let worker = number * in_flight + slot;
+            let worker_number = client_number * in_flight + slot;
             // With `--new-services` the name is only a prefix, which no two workers may share.
             let service_number = if args.new_services {
-                worker
+                worker_number
             } else {
-                worker % services
+                worker_number % services
             };
             workers.push(GrpcRegisterWorker {
                 client: Arc::clone(&client),
                 service: session.service(service_number),
                 new_services: args.new_services,
-                number,
+                client_number,
                 version: 0,
             });
         }
@@ -78,7 +78,7 @@ struct GrpcRegisterWorker {
     service: String,
     /// Whether each call has a service of its own, whose name begins with `service`.
     new_services: bool,
-    number: usize,
+    client_number: usize,
     version: u64,
 }
 
@@ -88,7 +88,7 @@ impl LoopWorker for GrpcRegisterWorker {
     async fn step(&mut self) -> Result<(), CallError> {
         self.version += 1;
         // All versions have seven digits, so that all requests have the same size.
-        let instance = ClientInstance::new(self.number, 8080, 1_000_000 + self.version);
+        let instance = ClientInstance::new(self.client_number, 8080, 1_000_000 + self.version);
         if self.new_services {
             return self
                 .client

@@ -32,6 +32,10 @@ pub(crate) const GOALS: &[(&str, f64)] = &[
 ];
 /// Pause between two changes.
 const PAUSE: Duration = Duration::from_secs(1);
+/// The number of the query run during the changes. It becomes part of the name of its service.
+const RUN_DURING_CHANGES: usize = 1;
+/// The number of the query run during which all publishers disconnect.
+const RUN_DURING_LOSS: usize = 2;
 
 #[derive(clap::Args)]
 pub struct ScaleWorkload {
@@ -106,7 +110,7 @@ async fn measure_node(
     let clients = session
         .connect_all(args.connections, |_| ignore_pushes())
         .await?;
-    let (clients, registering) = hold::publish(
+    let (clients, registration_latencies) = hold::publish(
         session,
         args.instances_per_connection,
         args.services,
@@ -127,16 +131,17 @@ async fn measure_node(
         duration: args.duration,
         count: Some(args.queries),
     };
-    let queries = slowest_query(session, 1, length);
+    let queries = slowest_query(session, RUN_DURING_CHANGES, length);
     let slowest_during_changes = while_changing(&publisher, &changed, queries).await?;
     let slowest_during_loss = slowest_query_during_loss(session, clients, args.duration).await?;
 
     let instances = args.connections * args.instances_per_connection;
     let seconds = usage.elapsed.as_secs_f64();
+    // This workload measures no throughput, so it reports 0 operations.
     let mut run = session.result(0, &usage);
     run.count("instances", instances as u64);
     run.count("idle_rss_bytes", idle);
-    run.count("load_slowest_registration_us", registering.max());
+    run.count("load_slowest_registration_us", registration_latencies.max());
     run.figure(
         "rss_bytes_per_instance",
         (full as f64 - idle as f64) / instances as f64,
@@ -195,7 +200,7 @@ async fn slowest_query_during_loss(
         duration,
         count: None,
     };
-    let (slowest, ()) = tokio::join!(slowest_query(session, 2, length), disconnect);
+    let (slowest, ()) = tokio::join!(slowest_query(session, RUN_DURING_LOSS, length), disconnect);
     slowest
 }
 
@@ -244,13 +249,13 @@ async fn while_changing<T>(
 }
 
 /// Runs the query workload for `length`, and returns its highest latency in microseconds, or `None`
-/// if no query succeeded. Each call needs another `part`, so that it gets a service of its own.
+/// if no query succeeded. Each call needs another `run`, so that it gets a service of its own.
 async fn slowest_query(
     session: &BenchSession,
-    part: usize,
+    run: usize,
     length: RunLength,
 ) -> Result<Option<u64>> {
-    let mut own = session.next_run(part);
+    let mut own = session.next_run(run);
     own.tally = session.tally.clone();
     let args = query::QueryWorkload {
         load: GrpcLoad {

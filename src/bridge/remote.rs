@@ -198,7 +198,8 @@ struct TokenGrant {
 /// The result of a login.
 struct RemoteToken {
     text: String,
-    since: Instant,
+    /// When the latest login began, even if it has failed or is still running.
+    last_login_attempt: Instant,
     renew_at: Instant,
 }
 
@@ -354,7 +355,7 @@ impl RemoteServer {
                 return Ok(Some(token.text.clone()));
             }
             // This caller renews the token. Let the others use the old one meanwhile.
-            token.since = now;
+            token.last_login_attempt = now;
             token.renew_at = now + MIN_TOKEN_AGE;
         }
 
@@ -363,7 +364,7 @@ impl RemoteServer {
         let lifetime = Duration::from_secs(seconds.clamp(MIN_TOKEN_SECONDS, MAX_TOKEN_SECONDS));
         *self.token.lock() = Some(RemoteToken {
             text: grant.access_token.clone(),
-            since: now,
+            last_login_attempt: now,
             renew_at: now + lifetime / 2,
         });
         Ok(Some(grant.access_token))
@@ -394,7 +395,8 @@ impl RemoteServer {
         let mut token = self.token.lock();
         if matches!(code, 401 | 403) {
             if let Some(token) = token.as_mut() {
-                token.renew_at = token.renew_at.min(token.since + MIN_TOKEN_AGE);
+                let earliest_renewal = token.last_login_attempt + MIN_TOKEN_AGE;
+                token.renew_at = token.renew_at.min(earliest_renewal);
             }
             return BridgeError::Denied(format!("{request} at {}", self.url.root()));
         }

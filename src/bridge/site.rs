@@ -318,6 +318,8 @@ fn needs_refetch(task: &BridgeTask, link: &SiteLink, began: Tick) -> bool {
 
 /// Converts a watch event into an update for the importer, without illegal instances. A deleted
 /// service becomes an empty list. None if the event is not about a service, or the name is illegal.
+///
+/// An update whose `removed` is None is a full list, which replaces all instances of the service.
 fn decode(event: &Event) -> Option<ImportedService> {
     match event {
         Event::Gone(name) => Some(ImportedService {

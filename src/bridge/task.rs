@@ -39,7 +39,7 @@ pub(super) const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// every 10 s.
 pub(super) const STALE_MILLIS: Millis = 15_000;
 /// The most differences that a report names.
-pub const NAMED: usize = 100;
+pub const MAX_REPORTED_ITEMS: usize = 100;
 /// After this many logins in a row that get the status 500, the password counts as wrong and
 /// retries slow down.
 const QUICK_LOGINS: u32 = 60;
@@ -86,7 +86,7 @@ pub struct BridgeReport {
     pub held: usize,
     /// The number of Roster's instances that are registered in the origin.
     pub exported: usize,
-    /// The first [`NAMED`] differences between the origin and Roster, as sentences.
+    /// The first [`MAX_REPORTED_ITEMS`] differences between the origin and Roster, as sentences.
     pub differences: Vec<String>,
     /// The number of all differences, including those that are not named.
     pub difference_count: usize,
@@ -126,7 +126,9 @@ impl Drop for OriginGauge {
     }
 }
 
-/// How many instances are imported from an origin, and how long they outlast its list.
+/// How many instances are imported from an origin, and how long they outlast its list: `hold` if
+/// a new full listing lacks them (the origin may have restarted), and `linger` if the origin drops
+/// them. An origin without settings imports nothing.
 fn import_rules(origin: &Origin) -> ImportRules {
     match &origin.settings {
         Some(OriginSettings::Nacos(migration)) => ImportRules {
@@ -139,8 +141,8 @@ fn import_rules(origin: &Origin) -> ImportRules {
             linger: 0,
             budget: link.budget,
         },
-        // After a change of ports, pods are in no slice for a moment. A deleted slice is back
-        // after 1.1 s.
+        // After a change of ports, pods are in no EndpointSlice for a moment, and Kubernetes takes
+        // 1.1 s to recreate a deleted slice. Instances must outlast both gaps.
         Some(OriginSettings::Kubernetes) => ImportRules {
             hold: 3_000,
             linger: 3_000,
@@ -416,7 +418,7 @@ impl BridgeTask {
         self.set_notes("budget", budget_notes);
 
         let age = self.age();
-        let (differences, difference_count) = self.differences(NAMED);
+        let (differences, difference_count) = self.differences(MAX_REPORTED_ITEMS);
         let status = self.status.lock().clone();
         BridgeReport {
             age,

@@ -266,6 +266,7 @@ async fn remove(target: &ApiArgs, address: &str) -> anyhow::Result<MemberRespons
 /// asked, a table of the members, and any problems. If that node is no member, it gives only the
 /// reason.
 fn format_raft_status(group: &RaftGroupStatus) -> String {
+    // `part` is the state of the node in the group: `waiting`, `member`, `broken` or `removed`.
     let raft = match &group.member {
         Some(raft) if group.part == "member" => raft,
         _ => {
@@ -338,6 +339,9 @@ fn format_members(ClusterStatus { node, members, .. }: &ClusterStatus) -> String
     ]));
 
     for member in members {
+        // How long ago each side last confirmed that it has all publications of the other.
+        let has_ours = ago(member.verified);
+        let we_have_theirs = ago(member.has_all);
         table.add_row(row(&[
             &member.address,
             &variant_name(&member.state),
@@ -347,8 +351,8 @@ fn format_members(ClusterStatus { node, members, .. }: &ClusterStatus) -> String
             &ago(member.heard),
             &member.owns,
             &member.behind,
-            &ago(member.verified),
-            &ago(member.has_all),
+            &has_ours,
+            &we_have_theirs,
             &if member.skewed { "differs" } else { "ok" },
         ]));
     }

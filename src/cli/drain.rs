@@ -70,6 +70,7 @@ pub(super) async fn run(args: DrainArgs) -> anyhow::Result<ExitCode> {
 
 /// Formats the outcome of the drain of `instance`, or of its undo.
 fn describe(instance: &str, result: &DrainResponse) -> String {
+    // Only the response to an undo has no progress.
     let Some(progress) = &result.progress else {
         return format!("{instance} is in lists again");
     };
@@ -77,6 +78,7 @@ fn describe(instance: &str, result: &DrainResponse) -> String {
     let mut lines = describe_unseen_clients(progress);
     if result.drained {
         let seconds = progress.millis as f64 / 1_000.0;
+        // Other registries (origins) may list the instance too, and their clients are unknown here.
         let nobody = if progress.unseen_origins.is_empty() {
             "no client"
         } else {

@@ -106,7 +106,8 @@ pub(super) async fn log_in(LoginArgs { user, server }: LoginArgs) -> anyhow::Res
         target.server,
         printable(&login.user)
     ))?;
-    if login_of_commands().is_some() {
+    let has_login_variable = login_of_commands().is_some();
+    if has_login_variable {
         say(format_args!(
             "warning: commands use this token only without ROSTER_LOGIN and ROSTER_ADMIN_PASSWORD"
         ));

@@ -160,7 +160,8 @@ async fn start(args: &MigrationArgs, waiver: &WaiverArgs) -> anyhow::Result<Exit
 
 /// Runs `roster migrate check`: prints how much data Nacos has, and what cannot be copied.
 async fn check(args: &MigrationArgs) -> anyhow::Result<ExitCode> {
-    let request = args.request(String::new())?;
+    let waived_blockers = String::new();
+    let request = args.request(waived_blockers)?;
     let inventory = args
         .target
         .call_within(FULL_READ_TIMEOUT, CHECK_MIGRATION, &request)

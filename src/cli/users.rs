@@ -266,7 +266,7 @@ async fn reset_admin(name: &str, data: &Path, source: &PasswordSource) -> anyhow
     );
 
     let password = source.read()?;
-    let request = request_admin_reset(data, name, &password).with_context(|| {
+    let request_file = request_admin_reset(data, name, &password).with_context(|| {
         format!(
             "cannot leave the request in the data directory {}",
             data.display()
@@ -275,7 +275,7 @@ async fn reset_admin(name: &str, data: &Path, source: &PasswordSource) -> anyhow
 
     // The node removes the file when it has applied the request.
     let applied = async {
-        while request.exists() {
+        while request_file.exists() {
             sleep(Duration::from_millis(100)).await;
         }
     };
@@ -284,7 +284,7 @@ async fn reset_admin(name: &str, data: &Path, source: &PasswordSource) -> anyhow
         print(format_args!(
             "not done yet: {name} gets {password_text} when the node runs and has a leader. To \
              withdraw this, remove {}",
-            request.display()
+            request_file.display()
         ))?;
         return Ok(ExitCode::FAILURE);
     }

@@ -126,20 +126,20 @@ pub(super) async fn show(visit: &Visit) -> PageResult {
     let params = ServiceParams {
         service: service.reference(),
     };
-    let (chosen, readers, dependencies) = tokio::join!(
+    let (chosen, subscribers, dependencies) = tokio::join!(
         read_chosen(visit, &service),
         visit.ask(endpoints::LIST_SUBSCRIBERS, &params),
         visit.ask(endpoints::LIST_DEPENDENCIES, &params),
     );
     let chosen = chosen?;
-    let readers = readers?;
+    let subscribers = subscribers?;
 
     let callable = chosen.totals.callable;
     let callable_after = change.callable_after(callable, &chosen.instances);
     let mut figures = vec![
         KeyFigure::new(
             visit.t("get-new-list"),
-            readers.count as usize,
+            subscribers.count as usize,
             "#subscribers",
         ),
         KeyFigure::new(visit.t("ready-before"), callable, ""),
@@ -153,7 +153,7 @@ pub(super) async fn show(visit: &Visit) -> PageResult {
         service: &service,
         change,
         chosen: chosen.instances,
-        readers,
+        readers: subscribers,
         callers: dependencies?.callers,
         figures,
         leaves_none: callable_after == Some(0),

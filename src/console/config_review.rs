@@ -139,27 +139,29 @@ async fn running_gray(
 /// `/roster/v1/configs/compare`: the review of a draft that began with the revision `base`.
 pub(super) async fn review_draft(visit: &Visit) -> PageResult {
     let config = visit.config();
-    let draft = visit.forward(endpoints::COMPARE_CONFIG).await?;
+    // The API compares the draft with the stored config, whose revision and MD5 it also returns.
+    let comparison = visit.forward(endpoints::COMPARE_CONFIG).await?;
     let listeners = read_listeners(visit, &config).await?;
 
     let mut dialog = ReviewDialog {
         frame: visit.frame(Section::Configs, visit.t("review")),
         config: &config,
         change: ReviewedChange::Publish {
-            is_new: draft.revision.is_none(),
+            is_new: comparison.revision.is_none(),
         },
-        md5: draft.md5,
-        diff: &draft.diff,
-        syntax_error: draft.syntax_error.as_ref(),
+        md5: comparison.md5,
+        diff: &comparison.diff,
+        syntax_error: comparison.syntax_error.as_ref(),
         concurrent: None,
         replaced_gray: None,
         reached: 0,
         listeners: &listeners,
     };
 
-    // Somebody else may have changed the config since the editor was opened.
+    // Somebody else may have changed the config since the editor was opened. Revision 0 stands for
+    // a config that does not exist.
     let opened_revision = visit.param("base").parse().unwrap_or_default();
-    let current_revision = draft.revision.unwrap_or_default();
+    let current_revision = comparison.revision.unwrap_or_default();
     if current_revision != opened_revision {
         dialog.concurrent = Some(concurrent_change(visit, &config, opened_revision).await?);
     }

@@ -71,6 +71,7 @@ pub(super) async fn list(visit: &Visit) -> PageResult {
         is_filtered: filters.iter().any(|(.., value)| !value.is_empty()),
         filters,
         may_write: visit.may_write_in(ResourceKind::Configs, frame.namespace),
+        // The target of a clone may be any namespace, hence `None`.
         may_clone: visit
             .principal
             .may_some(Action::Write, ResourceKind::Configs, None),

@@ -57,7 +57,8 @@ struct UndoTracker {
 impl UndoTracker {
     /// Takes the next older event, and returns the values that its undo would restore.
     fn step_back(&mut self, event: &RecordedEvent) -> Option<ReplacedValues> {
-        self.note_lifecycle(&event.event);
+        let kind = &event.event;
+        self.note_ended_overrides(kind);
 
         // `before` has the old values of what the event changed. An undo must leave out those that
         // a newer event has changed again.
@@ -85,7 +86,7 @@ impl UndoTracker {
     }
 
     /// Notes which overrides an event of this `kind` has ended.
-    fn note_lifecycle(&mut self, kind: &str) {
+    fn note_ended_overrides(&mut self, kind: &str) {
         match kind {
             "inherited" => self.is_inherited = true,
             "registered" | "undrained" => self.drain_superseded = true,

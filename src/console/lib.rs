@@ -216,6 +216,7 @@ pub fn router(mut router: Router, authorizer: Arc<Authorizer>, settings: &HttpSe
 
     let assets = BoxHandler::new(|request| Box::pin(ready(assets::serve(&request))));
     router = assets.mount(router, Get, "/console/assets/{name}");
+    // This makes axum turn the handlers into services once, and not for each request.
     router.with_state(())
 }
 

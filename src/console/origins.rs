@@ -45,7 +45,9 @@ impl OriginsPage<'_> {
     /// The steps of a migration in the order of the guide, and which of them are done.
     fn stages(&self, nacos: &OriginStatus) -> [MigrationStage; 4] {
         let is_copied = nacos.state != OriginState::Copying;
-        let is_nacos_empty = nacos.client_count == Some(0) && nacos.imported + nacos.held == 0;
+        // `held` counts the instances that stay here for a while after Nacos stopped listing them.
+        let instances_from_nacos = nacos.imported + nacos.held;
+        let is_nacos_empty = nacos.client_count == Some(0) && instances_from_nacos == 0;
 
         [
             MigrationStage {

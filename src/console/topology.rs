@@ -88,6 +88,7 @@ fn place_nodes(rows: &[NodeRow]) -> Vec<PlacedNode<'_>> {
         let right_of_center = ellipse.radius_x * rightward;
         let below_top = ellipse.radius_y * (1.0 - upward);
 
+        // With one or two nodes the ellipse is flat, and has no upper half.
         let is_in_upper_half = ellipse.radius_y > 0.0 && upward > 0.0;
         nodes.push(PlacedNode {
             node,

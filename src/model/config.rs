@@ -113,7 +113,7 @@ impl ChangedBy {
 
     /// Fails if the author or the message is too long.
     pub fn check(&self) -> Result<(), ConfigError> {
-        ConfigError::check_length("src_user", &self.author, limits::CONFIG_WORDS)?;
+        ConfigError::check_length("src_user", &self.author, limits::CONFIG_ATTRIBUTE_CHARS)?;
         ConfigError::check_length("message", &self.message, limits::CONFIG_MESSAGE)
     }
 }
@@ -158,6 +158,7 @@ impl Audience {
         }
 
         if !tag.is_empty() {
+            // A tag follows the same rules as the name of a group.
             if check_param(ParamName::Group, tag).is_err() {
                 let why = format!("a tag has up to {} letters, digits and _-.:", limits::GROUP);
                 return Err(ConfigError::Invalid(why));
@@ -257,7 +258,7 @@ impl Config {
         self.attributes.check().and_then(|()| self.changed.check())
     }
 
-    /// Fails if this version has no data key, although a plug-in of the clients has encrypted one
+    /// Fails if this config has no data key, although a plug-in of the clients has encrypted one
     /// of `stored`, which are the current config and its gray releases. The secret would be stored
     /// in the clear, and clients would fail to decrypt it. An unchanged ciphertext passes, because
     /// it keeps its key. So does everything before the first raise of the cluster's `version`: the
@@ -267,9 +268,11 @@ impl Config {
         stored: impl IntoIterator<Item = impl Borrow<Self>>,
         version: ClusterVersion,
     ) -> Result<(), ConfigError> {
-        let key = &self.key;
-        let lacks_data_key = key.is_cipher() && self.attributes.data_key.is_none();
-        let needs_check = lacks_data_key && version >= ClusterVersion::OLDEST;
+        let name = &self.key;
+        let lacks_data_key = name.is_cipher() && self.attributes.data_key.is_none();
+        // A log begins at version `FIRST`, and the first raise is to `OLDEST` or higher.
+        let was_version_raised = version >= ClusterVersion::OLDEST;
+        let needs_check = lacks_data_key && was_version_raised;
         if !needs_check {
             return Ok(());
         }
@@ -290,7 +293,7 @@ impl Config {
 
         if is_encrypted {
             return Err(ConfigError::Invalid(format!(
-                "{key} is encrypted by a plug-in of its clients, and the new content has no \
+                "{name} is encrypted by a plug-in of its clients, and the new content has no \
                  encryptedDataKey. Publish it with a client that has the plug-in. To store it in \
                  the clear, remove the config first"
             )));

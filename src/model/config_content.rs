@@ -231,12 +231,12 @@ impl ConfigAttributes {
         }
 
         let texts = [
-            ("desc", &self.description, limits::CONFIG_WORDS),
-            ("appName", &self.app, limits::CONFIG_WORDS),
+            ("desc", &self.description, limits::CONFIG_ATTRIBUTE_CHARS),
+            ("appName", &self.app, limits::CONFIG_ATTRIBUTE_CHARS),
             ("config_tags", &self.tags, limits::CONFIG_MESSAGE),
             ("encryptedDataKey", &self.data_key, limits::CONFIG_MESSAGE),
-            ("use", &self.usage, limits::CONFIG_WORDS),
-            ("effect", &self.effect, limits::CONFIG_WORDS),
+            ("use", &self.usage, limits::CONFIG_ATTRIBUTE_CHARS),
+            ("effect", &self.effect, limits::CONFIG_ATTRIBUTE_CHARS),
             ("schema", &self.schema, limits::CONFIG_SCHEMA),
         ];
         for (name, text, limit) in texts {

@@ -30,7 +30,7 @@ pub const GROUP: usize = 128;
 /// Longest name of a config (Nacos `ParamCheckRule`).
 pub const CONFIG: usize = 256;
 /// Characters of the description, the application and the author of a config (Nacos `ParamUtils`).
-pub const CONFIG_WORDS: usize = 128;
+pub const CONFIG_ATTRIBUTE_CHARS: usize = 128;
 /// Characters of the message of a change, of all tags of a config, and of its encrypted key.
 pub(crate) const CONFIG_MESSAGE: usize = 1_024;
 /// Characters of the attribute `schema` (Nacos `ParamUtils`).

@@ -57,12 +57,14 @@ pub(crate) async fn clone(context: &Context, request: CloneRequest) -> ApiResult
         &request.to_namespace
     };
     let sender = batch_sender(context, &format!("cloned from {key}"));
+    // A batch of one copy. An empty group or `dataId` means that of the source.
     let copies = vec![(source.serial, request.to_group, request.to_data_id)];
     let report = context
         .api
         .clone_configs(&sender, namespace, copies, policy(request.overwrite))
         .await?;
 
+    // Without `overwrite`, the copy is skipped if its target already exists.
     match report.skipped.first() {
         Some(existing) => Err(ApiError::conflict(ErrorCode::ConfigExists).with("config", existing)),
         None => Ok(CHANGED),

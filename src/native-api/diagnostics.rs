@@ -20,14 +20,17 @@ use crate::authorize_service;
 /// By default, `explain` covers this time until now.
 const DAY: Millis = 24 * 3_600_000;
 
+/// `explain` lists at most this many instances, the same limit as for events.
+const MAX_INSTANCES: usize = MAX_EVENTS;
+
 /// `GET /roster/v1/doctor?here=&recorded=`: what is wrong with the cluster, or with `here` only
-/// with this node, and what to do.
+/// with this node, and what to do. With `recorded`, also looks at the events of the last hour.
 pub(crate) async fn doctor(context: &Context, params: DoctorParams) -> ApiResult<DoctorReport> {
-    let recorded = params.recorded.parse_or(true)?;
-    let here = params.here.parse_or(false)?;
+    let with_recent_events = params.recorded.parse_or(true)?;
+    let only_this_node = params.here.parse_or(false)?;
     let Diagnosis { findings, nodes } = context
         .api
-        .diagnose(context.language(), here, recorded)
+        .diagnose(context.language(), only_this_node, with_recent_events)
         .await?;
 
     let findings = findings
@@ -67,7 +70,7 @@ pub(crate) async fn explain(
     let explanation = context.api.explain(&context.principal, query).await?;
 
     let mut instances = Vec::new();
-    for ((service, address), instance) in explanation.instances.iter().take(MAX_EVENTS) {
+    for ((service, address), instance) in explanation.instances.iter().take(MAX_INSTANCES) {
         instances.push(RegisteredInstance {
             namespace: service.namespace.clone(),
             group: service.group.clone(),
@@ -125,10 +128,7 @@ fn replaced_values(kind: &EventKind) -> Option<ReplacedValues> {
 fn recorded_event(timeline: &Timeline, moment: &TimelineEvent) -> RecordedEvent {
     let service = moment.service.as_deref();
     let address = moment.address.as_ref();
-    let cause = moment.kind.cause().map(|cause| {
-        let (original, _reporting_node) = cause.origin();
-        original.name()
-    });
+    let cause = moment.kind.cause().map(|cause| cause.original().name());
 
     RecordedEvent {
         at: moment.clock(),

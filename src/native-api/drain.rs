@@ -75,8 +75,12 @@ fn check_durations(timeout: Duration, grace: Duration) -> ApiResult<()> {
 
 /// Says who may still use a drained instance, in this cluster and in other registries.
 async fn describe_progress(context: &Context, report: DrainReport) -> DrainProgress {
+    // During a migration, Nacos keeps outdated ("frozen") copies of our instances for a while after
+    // one of its nodes has ended. The operator gets a warning about that.
     let statuses = context.api.origin_statuses(StatusDepth::Progress).await;
     let frozen_until = statuses.iter().find_map(|status| status.frozen_until);
+
+    // Other registries may list the instance too, and this cluster cannot see their subscribers.
     let origins = context.api.bridges.origins();
 
     let mut waiting = Vec::new();

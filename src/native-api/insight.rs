@@ -36,7 +36,7 @@ pub(crate) async fn losses(context: &Context, _: NoInput) -> ApiResult<IncidentL
         .api
         .losses(&context.principal, context.language())
         .await?;
-    let now = context.api.connections.runtime().clock().now().wall;
+    let wall_now = context.api.connections.runtime().clock().now().wall;
 
     let mut incidents = Vec::new();
     for incident in &report.incidents {
@@ -45,12 +45,13 @@ pub(crate) async fn losses(context: &Context, _: NoInput) -> ApiResult<IncidentL
             loss, dependencies, ..
         } in &incident.services
         {
+            let wall_time_of_loss = report.clock(loss, wall_now);
             services.push(AffectedService {
                 service: (&*loss.service).into(),
                 lost: loss.lost,
                 left: loss.left,
                 outage: loss.is_outage,
-                at: report.clock(loss, now),
+                at: wall_time_of_loss,
                 subscribers: dependencies.subscribers,
                 callers: dependency_entries(&dependencies.callers),
             });

@@ -3,7 +3,7 @@
 use roster_api::http::{ApiError, ApiResult, context::Context};
 use roster_model::{
     DEFAULT_NAMESPACE, Namespace, NamespaceOperation, ParamError, ParamName, Proposal, check_param,
-    is_namespace, limits,
+    limits,
 };
 use roster_schema::{
     CHANGED, ChangeResponse, CreateNamespaceRequest, DeleteNamespaceParams, ErrorCode,
@@ -17,14 +17,15 @@ use crate::not_blank;
 /// default one first.
 pub(crate) async fn list(context: &Context, _: NoInput) -> ApiResult<Vec<NamespaceEntry>> {
     let mut entries = Vec::new();
-    for (id, created) in context.api.visible_namespaces(&context.principal)? {
-        let entry = match created {
+    for (id, details) in context.api.visible_namespaces(&context.principal)? {
+        let entry = match details {
             Some(namespace) => NamespaceEntry {
                 id,
                 name: namespace.name,
                 description: namespace.description,
                 created: true,
             },
+            // Nobody created it: it is the default one, used by clients, or named in a permission.
             None => NamespaceEntry {
                 name: id.clone(),
                 id,
@@ -59,9 +60,6 @@ pub(crate) async fn create(
     };
 
     check_param(ParamName::Namespace, &id)?;
-    if !is_namespace(&id) {
-        return Err(ParamError::Characters("id").into());
-    }
     check_param(ParamName::NamespaceName, not_blank("name", &name)?)?;
     if description.chars().count() > limits::NAMESPACE_DESCRIPTION {
         return Err(ParamError::Length("description", limits::NAMESPACE_DESCRIPTION).into());

@@ -68,7 +68,9 @@ pub(crate) async fn instances(
         healthy_only,
         ..Selection::default()
     };
-    let list = api.query(&service, None, selection)?;
+    // Without a consumer, the service's selector does not filter the list.
+    let consumer = None;
+    let list = api.query(&service, consumer, selection)?;
     let encoded = ServiceInfo {
         service: &service,
         clusters,
@@ -76,7 +78,7 @@ pub(crate) async fn instances(
     }
     .to_json();
 
-    // Most services have no probes, so the list that Nacos clients get is complete.
+    // `encoded` is what Nacos clients get. It lacks only the health statuses from probes, if any.
     match api.service(&service)? {
         Some((_, view)) if view.has_statuses() => Ok(add_health_statuses(&encoded, &view)),
         _ => Ok(EncodedJson(encoded, PhantomData)),
@@ -129,7 +131,8 @@ pub(crate) async fn register(
         let input = service.map(|service| Input::write(client, service, operation));
         context.api.write(input).await?;
     } else {
-        // Applications register over the Nacos API, so this comes from a person or a tool.
+        // Registrations are not audited by default, because applications make them all the time.
+        // But those use the Nacos API: this lasting change comes from a person or a tool.
         context.audit(&*service);
         let instance = Box::new(instance);
         let proposal = service

@@ -174,20 +174,21 @@ fn base_operation(route: &Route, tag: &str, params: &[Value], responses: &Value)
 }
 
 /// The OpenAPI operation object of a Nacos route. A file parameter becomes a multipart body.
-fn nacos_operation(route: &Route, version: ApiVersion, faults: &[u16]) -> Value {
+fn nacos_operation(route: &Route, version: ApiVersion, error_statuses: &[u16]) -> Value {
     let (files, others): (Vec<&Param>, Vec<&Param>) =
         params(route, version).partition(|param| param.kind == ParamKind::File);
-    let params: Vec<Value> = others
+    let parameter_objects: Vec<Value> = others
         .into_iter()
         .map(|param| parameter(route.path, param))
         .collect();
     let mut operation = base_operation(
         route,
         &tag(route, version),
-        &params,
-        &responses(route, version, faults),
+        &parameter_objects,
+        &responses(route, version, error_statuses),
     );
 
+    // A route has at most one file: the zip of a config import.
     for Param { name, about, .. } in files {
         let file =
             json!({"type": "string", "contentMediaType": "application/zip", "description": about});

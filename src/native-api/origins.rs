@@ -293,16 +293,16 @@ pub(crate) async fn set_policy(
 
     // The update replaces all settings of the service, so it must start from the newest ones.
     context.api.group.catch_up().await?;
-    let mut metadata = context
+    let mut settings = context
         .api
         .service(&service)?
         .map(|(_, view)| view.detail().metadata)
         .unwrap_or_default();
-    metadata.metadata = metadata.metadata.with(SitePolicy::LABEL, &policy);
+    settings.metadata = settings.metadata.with(SitePolicy::LABEL, &policy);
 
     let update = MetadataOperation::Update {
         service: service.into_inner(),
-        metadata,
+        metadata: settings,
     };
     context
         .propose(context.authorize(Proposal::Metadata(update))?)

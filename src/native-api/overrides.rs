@@ -152,19 +152,19 @@ fn build_amendment(
     // An undo sends the values from before the change. If such a value is what the application
     // has published, `amended` removes the override instead of setting it to that value.
     let published = published_instance(view, target);
-    let mut restored_weight = None;
-    let mut restored_enabled = None;
+    let mut weight_that_unsets = None;
+    let mut enabled_that_unsets = None;
     if request.undo
         && let Some(published) = published
     {
-        restored_weight = Some(published.weight);
+        weight_that_unsets = Some(published.weight);
         // Removing the override would not end a drain, so a drained instance gets `enabled` set.
         if view.drained(target).is_none() {
-            restored_enabled = Some(published.enabled);
+            enabled_that_unsets = Some(published.enabled);
         }
     }
-    amendment.weight = amended(request.weight, restored_weight);
-    amendment.enabled = amended(request.enabled, restored_enabled);
+    amendment.weight = amended(request.weight, weight_that_unsets);
+    amendment.enabled = amended(request.enabled, enabled_that_unsets);
 
     if let Some(wanted) = request.metadata {
         let published = published.ok_or_else(|| instance_not_found(target))?;

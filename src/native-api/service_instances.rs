@@ -194,7 +194,7 @@ fn instance_detail(
     } = paged;
     let is_ephemeral = !client.is_persistent();
     let status = view.status_at(address);
-    let published = view
+    let published_at = view
         .publisher_at(address)
         .map(|publisher| publisher.publication.published)
         .unwrap_or_default();
@@ -205,7 +205,7 @@ fn instance_detail(
         health_since: status.map(|status| status.since.millis()),
         drained: view.is_drained(address),
         client: client.as_str().into(),
-        registered_at: is_ephemeral.then_some(published.millis()),
+        registered_at: is_ephemeral.then_some(published_at.millis()),
         node: owners
             .get(client)
             .and_then(|owner| main_address(cluster, *owner))

@@ -186,6 +186,7 @@ impl NacosChannel {
 
         let client = self.clone();
         let reader = tokio::spawn(async move {
+            // This sends the `ConnectionSetupRequest`, and then reads. It ends only with an error.
             let Err(error) = client
                 .read_stream(&options.client_version, &on_request)
                 .await;
@@ -196,7 +197,8 @@ impl NacosChannel {
             reader,
         };
 
-        // The server does not answer the set-up. It has arrived when a health check passes.
+        // The server does not answer the `ConnectionSetupRequest`, but it refuses health checks
+        // until that request has arrived.
         let deadline = Instant::now() + self.timeout;
         loop {
             match self

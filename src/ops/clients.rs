@@ -135,12 +135,14 @@ impl Ops {
 
         let others = self.other_nodes();
         let local = async {
+            // A scan of all clients is costly, so callers take turns.
             let _turn = self.scan_queue.turn(principal.party()).await;
             self.local_clients(query.clone()).await
         };
         let remote = async {
             match query.to_request() {
                 Some(request) => others.gather_with(request, decode_clients).await,
+                // The principal may see nothing, so there is no need to ask the other nodes.
                 None => Vec::new(),
             }
         };

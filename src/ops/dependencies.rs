@@ -53,6 +53,16 @@ impl DependencyCounts {
         *self.0.entry((service, app.into())).or_default() += clients;
     }
 
+    /// Counts one connection for `service`.
+    fn count_service(&mut self, service: Arc<ServiceKey>) {
+        self.add(Some(service), "", 1);
+    }
+
+    /// Counts one connection for `app`, a caller that registers no service.
+    fn count_app(&mut self, app: &str) {
+        self.add(None, app, 1);
+    }
+
     /// Adds the counts that one node reported, except those of services that the principal may not
     /// read.
     fn merge(&mut self, counts: &[proto::Dependency], principal: &Principal) {
@@ -144,20 +154,20 @@ fn count_dependencies(
         let published = views.published_by(&subscription.client);
         if published.is_empty() {
             // A subscriber that registers no service is counted under its own name.
-            callers.add(None, caller_name(subscription), 1);
+            callers.count_app(caller_name(subscription));
         }
         for service in published.iter().filter(|service| *service.key != *key) {
-            callers.add(Some(service.key.clone()), "", 1);
+            callers.count_service(service.key.clone());
         }
     }
 
-    // The callees are the services that the providers subscribe to.
+    // The callees are the services that the publishers of this service subscribe to.
     let mut callees = DependencyCounts::default();
     if with_callees {
         for publisher in view.publications.values() {
             let subscribed = views.subscribed_by(&publisher.client);
             for service in subscribed.iter().filter(|service| *service.key != *key) {
-                callees.add(Some(service.key.clone()), "", 1);
+                callees.count_service(service.key.clone());
             }
         }
     }
@@ -202,6 +212,7 @@ impl Ops {
             callees: with_callees,
         };
         let others = self.other_nodes();
+        // `merge` takes a list of entries from each node. Here the whole answer is the one entry.
         let remote = others.gather_with(request.clone(), |answer| Some(vec![answer]));
         let local = async {
             let _turn = self.scan_queue.turn(principal.party()).await;

@@ -294,7 +294,8 @@ impl Ops {
                 return Ok(report);
             }
 
-            // Nodes that have nothing to wait for answer at once, so the loop could spin.
+            // A node delays its answer while it waits for clients, which paces this loop. If only
+            // silent nodes hold up the drain, a round may end at once, so pause to avoid spinning.
             if !report.silent_nodes.is_empty() {
                 tokio::time::sleep(MAX_PAUSE).await;
             }
@@ -322,6 +323,7 @@ impl Ops {
                 .iter()
                 .any(|(node, progress)| node == peer && progress.known)
         });
+        // So does one that just went down: its clients may use an old list until they reconnect.
         silent_nodes.extend(self.recently_down());
 
         // Name each node once, also if it went down while it was asked.
@@ -403,11 +405,14 @@ impl Ops {
             ..DrainAnswer::default()
         };
 
+        // A client may use the instance until it acknowledges a list newer than this revision.
+        let revision_before_drain = drained.before;
+
         // Clients over xDS.
         let xds_clients = self
             .connections
             .discovery_readers()
-            .unacked(&service.key, drained.before);
+            .unacked(&service.key, revision_before_drain);
         progress.count = xds_clients.len() as u64;
         for client in xds_clients.iter().take(MAX_LISTED) {
             progress.waiting.push(Waiting {
@@ -420,7 +425,7 @@ impl Ops {
         // Subscribers over the Nacos protocol.
         self.for_each_unacked(
             &drain.service,
-            drained.before,
+            revision_before_drain,
             &mut |subscription, millis| {
                 progress.count += 1;
                 if progress.waiting.len() < MAX_LISTED {

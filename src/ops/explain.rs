@@ -110,7 +110,8 @@ impl Ops {
             let runtime = self.connections.runtime();
             let hybrid_now = runtime.time();
             let now = runtime.clock().now().wall;
-            // After a restart the time of events is ahead of the clock for a while.
+            // Events are timed by the hybrid clock, which is ahead of the wall clock for a while
+            // after a restart. Subtracting this lead converts their times to wall time.
             let clock_lead = hybrid_now.saturating_sub(now);
 
             let filter = EventFilter {
@@ -133,7 +134,7 @@ impl Ops {
             let mut instances = BTreeMap::new();
             let mut summary = Vec::new();
             if filter.service.is_some() || filter.ip.is_some() {
-                timeline.begin_with_services();
+                timeline.drop_leading_node_events();
                 let leased = self.still_leased(&timeline);
                 instances = self
                     .registered_instances(principal, &filter, &leased, clock_lead)
@@ -353,7 +354,8 @@ fn instance_state(
         service: service.clone(),
     };
 
-    // Callers that do not get an enabled instance may have failed over to a standby site.
+    // An enabled instance is left out of callers' lists only during a failover, when they get the
+    // instances of a standby site instead. Name that site as the reason.
     let is_passed_over = instance.enabled && !view.serves(&instance);
     let standby_site = if is_passed_over {
         view.standby_site()

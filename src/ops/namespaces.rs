@@ -17,6 +17,7 @@ impl Ops {
         principal: &Principal,
     ) -> Result<BTreeMap<CompactString, Option<Namespace>>, OpsError> {
         // Namespaces that clients use or may use, whether or not somebody created them.
+        // Clients can invent any number of them, so the registry returns only the first ones.
         let mut ids = self.unfiltered_views()?.first_namespaces();
         ids.extend(self.all_configs()?.namespaces().cloned());
         ids.push(DEFAULT_NAMESPACE.into());

@@ -71,11 +71,10 @@ impl Ops {
     async fn restore_value(
         &self,
         sender: &BatchSender,
-        mut value: CommittedValue,
+        value: CommittedValue,
         apply: bool,
     ) -> Result<RestoredValue, GroupError> {
-        let key = value.key();
-        let action = match self.group.state()?.get(&key) {
+        let action = match self.group.state()?.get(&value.key()) {
             None => RestoreAction::Create,
             Some(stored) if is_same(&stored, &value) => RestoreAction::Keep,
             Some(_) => RestoreAction::Replace,
@@ -85,9 +84,21 @@ impl Ops {
             action,
             error: None,
         };
-        if !apply || action == RestoreAction::Keep {
-            return Ok(result);
+        if apply && action != RestoreAction::Keep {
+            self.propose_restored(sender, value, &mut result).await?;
         }
+        Ok(result)
+    }
+
+    /// Proposes a value of a backup, to carry out `result.action`. If the value is not stored,
+    /// sets `result.error` to the reason.
+    async fn propose_restored(
+        &self,
+        sender: &BatchSender,
+        mut value: CommittedValue,
+        result: &mut RestoredValue,
+    ) -> Result<(), GroupError> {
+        let key = value.key();
 
         // The history of a config names who restored it, not the author in the backup.
         if let CommittedValue::Config(config) = &mut value {
@@ -101,7 +112,7 @@ impl Ops {
                 .unfiltered_views()?
                 .find(service)
                 .is_some_and(|service| service.view().listed),
-            _ => action == RestoreAction::Replace,
+            _ => result.action == RestoreAction::Replace,
         };
         let proposal =
             proposal_for(value, exists).expect("each value of a namespace has a proposal");
@@ -119,7 +130,7 @@ impl Ops {
             Err(GroupError::Rejected(refusal)) => Some(refusal.to_string()),
             Err(error) => return Err(error),
         };
-        Ok(result)
+        Ok(())
     }
 }
 
@@ -168,6 +179,7 @@ fn name_of(value: &CommittedValue) -> String {
             };
             format!("instance {address} of {}", service.grouped())
         }
+        // Of the values that belong to a namespace, only the namespace itself is left.
         other => format!("namespace {}", other.namespace().unwrap_or_default()),
     }
 }

@@ -275,23 +275,24 @@ impl Ops {
         let now = runtime.clock().tick();
 
         // The engine answers in batches, so that its lock is held only briefly.
-        let mut after = None;
+        let mut cursor = None;
         loop {
             let input = Input::FindUnacked {
                 service: ServiceKey::clone(service),
                 before,
-                after,
+                after: cursor,
             };
             let Reply::Unacked(batch, next) = runtime.handle(input)? else {
                 unreachable!("the reply to `FindUnacked`")
             };
-            for (subscription, since) in &batch {
-                let waited = now.since(since.unwrap_or(now));
+            for (subscription, changed_at) in &batch {
+                // `None` means that no push is in flight to the subscriber: it counts as 0 ms.
+                let waited = now.since(changed_at.unwrap_or(now));
                 visit(subscription, waited);
             }
 
-            after = next;
-            if after.is_none() {
+            cursor = next;
+            if cursor.is_none() {
                 return Ok(());
             }
         }

@@ -227,7 +227,8 @@ impl Watches {
             .take(principal.party(), 1)
             .ok_or(WatchError::TooMany)?;
 
-        // A snapshot of incomplete data would tell the client that services are gone.
+        // A snapshot of incomplete data would tell the client that services are gone. So wait for
+        // the ephemeral instances, and then for the persistent data of the Raft group.
         let runtime = self.connections.runtime().clone();
         let mut cluster = runtime.cluster_changes();
         cluster
@@ -246,13 +247,13 @@ impl Watches {
 
         let rules = self.authorizer.rules();
         let views = runtime.reader().views();
-        // `start` says what the client has. A reset tells it to drop that, and gives a reason. A
-        // client that has nothing always gets one. The others get one if they fall behind,
-        // or if their revision is not known any more.
+        // `start` says what the client already has. The reason is only kept for later: it is sent
+        // if the watcher tells the client to start over with a snapshot (a reset).
         let (watcher, reset_reason) = match start {
             WatchStart::Nothing => (Watcher::new(scope), "the watch begins"),
             WatchStart::Everything => (Watcher::from_now(scope, views), TOO_SLOW),
             WatchStart::State(revision) => {
+                // A revision is a state masked with the permissions. Masking again undoes that.
                 let state = revision.masked(permissions_mask(&rules, &principal));
                 (Watcher::resume(scope, state, views), FORGOTTEN)
             }
@@ -305,8 +306,7 @@ impl Watch {
             let is_caught_up = self.caught_up_state.is_some();
             if is_caught_up {
                 // A batch of changes ends with its revision.
-                let is_revision_due = self.sent_state.is_none();
-                if is_revision_due {
+                if self.is_revision_due() {
                     return self.revision_message();
                 }
 
@@ -335,6 +335,16 @@ impl Watch {
         } else {
             self.revision_message()
         }
+    }
+
+    /// Notes that a message changes what the client has, so a new revision must follow it.
+    fn mark_revision_due(&mut self) {
+        self.sent_state = None;
+    }
+
+    /// Whether the client has not been sent the revision of what it has now.
+    fn is_revision_due(&self) -> bool {
+        self.sent_state.is_none()
     }
 
     /// Builds the message with the revision that the client has reached, and records it as sent.
@@ -368,7 +378,7 @@ impl Watch {
     fn buffer_changes(&mut self) {
         let rules = self.authorizer.rules();
         if let Visibility::User(user) = self.principal.visibility()
-            && !rules.has_same(&self.rules, &user)
+            && !rules.has_same_permissions(&self.rules, &user)
         {
             // The user may now read other services than before.
             self.watcher = Watcher::new(self.watcher.scope().clone());
@@ -395,7 +405,7 @@ impl Watch {
 
             match self.events.pop_front()? {
                 WatchEvent::Reset => {
-                    self.sent_state = None;
+                    self.mark_revision_due();
                     // Later resets mean that the client fell behind, unless `buffer_changes` says
                     // otherwise.
                     let reset_reason = std::mem::replace(&mut self.reset_reason, TOO_SLOW);
@@ -403,7 +413,7 @@ impl Watch {
                 }
                 WatchEvent::Gone(service) => {
                     if self.principal.may_read(&service) {
-                        self.sent_state = None;
+                        self.mark_revision_due();
                         return Some(WatchMessage::Gone(service));
                     }
                 }
@@ -429,7 +439,7 @@ impl Watch {
     /// Makes a service the next to be sent, if the user may read it.
     fn begin_sending(&mut self, update: ServiceInTransit) {
         if self.principal.may_read(&update.service.key) {
-            self.sent_state = None;
+            self.mark_revision_due();
             self.sending = Some(update);
         }
     }

@@ -54,13 +54,13 @@ impl CpuLimit {
 }
 
 /// Lets a process use `quota` in each period, counted from the reading `before`, until it ends or
-/// `stopped` gets a message. Returns how often it was stopped. Errors of signals are ignored: they
+/// `cancel` gets a message. Returns how often it was stopped. Errors of signals are ignored: they
 /// only say that the process has ended.
 fn throttle(
     process: Pid,
     mut before: ProcessStats,
     quota: Duration,
-    stopped: &mpsc::Receiver<()>,
+    cancel: &mpsc::Receiver<()>,
 ) -> u64 {
     #[expect(clippy::disallowed_methods, reason = "the process runs in real time")]
     let start = std::time::Instant::now();
@@ -70,11 +70,11 @@ fn throttle(
     let mut pause = STEP;
     let mut throttled = 0;
 
-    while stopped.recv_timeout(pause) == Err(Timeout)
-        && let Ok(now) = ProcessStats::take(pid)
+    while cancel.recv_timeout(pause) == Err(Timeout)
+        && let Ok(after) = ProcessStats::take(pid)
     {
-        used += now.cpu_since(&before);
-        before = now;
+        used += after.cpu_since(&before);
+        before = after;
 
         // Each period that has ended pays off one quota.
         while start.elapsed() >= period_end {

@@ -12,14 +12,21 @@ use tokio::net::TcpSocket;
 /// of a stopped node might be taken.
 const PORTS: Range<u16> = 10_000..28_000;
 
+/// Where in [`PORTS`] this process begins to search. Processes begin at different ports, so that
+/// they rarely compete for one.
+fn offset_of_this_process() -> u16 {
+    const STARTING_POINTS: u32 = 997;
+    const PORTS_APART: u16 = 20;
+    (std::process::id() % STARTING_POINTS) as u16 * PORTS_APART
+}
+
 /// Finds free main ports for `count` nodes, whose gRPC and cluster ports are free too. Two calls in
 /// one process return different ports. The ports are not reserved, so another program may still
 /// take one. Fails if there are too few.
 pub fn free_ports(count: usize) -> Result<Vec<u16>> {
-    static NEXT: Mutex<u16> = Mutex::new(0);
-    let mut next = NEXT.lock();
-    // Processes begin at different ports, so that they rarely compete for one.
-    let first = (std::process::id() % 997) as u16 * 20;
+    static LAST_OFFSET: Mutex<u16> = Mutex::new(0);
+    let mut offset = LAST_OFFSET.lock();
+    let process_offset = offset_of_this_process();
 
     let mut ports = Vec::new();
     for _ in 0..PORTS.len() {
@@ -28,8 +35,8 @@ pub fn free_ports(count: usize) -> Result<Vec<u16>> {
         }
 
         // Leave gaps, so that the gRPC port of one node is not the main port of another.
-        *next = next.wrapping_add(3);
-        let port = PORTS.start + first.wrapping_add(*next) % PORTS.len() as u16;
+        *offset = offset.wrapping_add(3);
+        let port = PORTS.start + process_offset.wrapping_add(*offset) % PORTS.len() as u16;
         let node_ports = [port, port + GRPC_OFFSET, port + PEER_OFFSET];
         if node_ports.into_iter().all(is_free_port) {
             ports.push(port);

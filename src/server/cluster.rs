@@ -183,6 +183,7 @@ impl OutputDelivery {
     fn deliver(&self, output: Output) {
         match output {
             Output::Encode(_) => unreachable!("the runtime encodes"),
+            // A client over HTTP is only an address, and has no connection for pushes.
             Output::Push(push) if push.client.is_address() => self.udp.deliver(push),
             Output::Push(push) => self.connections.deliver(push),
             Output::ServiceChanged(key) => self.connections.service_watches().changed(&key),
@@ -190,6 +191,8 @@ impl OutputDelivery {
             Output::LargeList(list) => {
                 let service = &list.service;
                 let bytes = list.bytes;
+                // This counts all subscribers. `%list` shows, by SDK, those near or over their
+                // message limit.
                 let (subscribers, _) = list.outgrown();
                 tracing::warn!(
                     %service, bytes, subscribers, outgrows = %list,
@@ -200,12 +203,14 @@ impl OutputDelivery {
             Output::Probe(probe) => self.prober.begin(*probe),
             Output::HealthChanged(health) => log_health(&health),
             Output::Peer { to, message } => self.peers.deliver(to, message),
+            // The hybrid clock cannot pass the limit that is stored on disk, so have it raised.
             Output::Ceiling(ceiling) => self.connections.runtime().ask_ceiling(ceiling),
             Output::Resumed(millis) => {
                 tracing::warn!(
                     millis,
                     "this node did not run for a while; clients may have moved to other nodes"
                 );
+                // Ask each client whether it is still there.
                 self.connections.detect_all();
             }
             Output::Loaded => {

@@ -124,6 +124,9 @@ impl ClusterLog {
     /// Compares the members with their previous state, remembers the new state, and returns the
     /// differences as events. Restarts and changes of state count only for a member that has been
     /// up before, so that a cluster's start is quiet.
+    ///
+    /// A member is identified by its `listed_address`, which never changes. Events show the
+    /// `address` that it reports itself.
     fn update_members(&mut self, cluster: Arc<Cluster>) -> Vec<ClusterEvent> {
         let mut events = Vec::new();
         for before in &self.cluster.peers {
@@ -159,7 +162,7 @@ impl ClusterLog {
 
     /// Returns an event if self-preservation has begun or ceased to delay expiries since the last
     /// call. `all` is the total count of delayed attempts so far.
-    fn update_held_back(&mut self, all: u64) -> Option<ClusterEvent> {
+    fn update_delayed_expiries(&mut self, all: u64) -> Option<ClusterEvent> {
         let tries = all - std::mem::replace(&mut self.held_back, all);
         let was = std::mem::replace(&mut self.holding, tries > 0);
         match (was, self.holding) {
@@ -198,20 +201,21 @@ fn state_change(before: &Peer, now: &Peer) -> Option<ClusterEvent> {
 /// flight recorder also gets the changes of the members. Never completes.
 pub(super) async fn log_changes(runtime: Arc<Runtime>, recorder: Option<Arc<FlightRecorder>>) {
     let mut changes = runtime.cluster_changes();
-    // In its own statement, so that the borrow ends here. Whoever changes the value holds the
-    // node's lock, which `stats` needs too.
+    // Release the channel's lock before `stats` takes the node's lock. The sender takes them in
+    // the opposite order, so holding both could deadlock.
     let cluster = changes.borrow_and_update().clone();
-    let mut log = ClusterLog::new(cluster, runtime.stats().held_back);
+    let delayed_expiries = || runtime.stats().held_back;
+    let mut last_seen = ClusterLog::new(cluster, delayed_expiries());
 
     let mut checks = interval(CHECK_INTERVAL);
     checks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
         tokio::select! {
             changed = changes.changed() => {
-                // This task holds the runtime, so the sender still exists.
+                // This task holds the runtime, so the sender still exists and this never fails.
                 let Ok(()) = changed else { return };
                 let cluster = changes.borrow_and_update().clone();
-                let events = log.update_members(cluster);
+                let events = last_seen.update_members(cluster);
 
                 for event in &events {
                     event.log();
@@ -221,7 +225,7 @@ pub(super) async fn log_changes(runtime: Arc<Runtime>, recorder: Option<Arc<Flig
                 }
             }
             _ = checks.tick() => {
-                if let Some(event) = log.update_held_back(runtime.stats().held_back) {
+                if let Some(event) = last_seen.update_delayed_expiries(delayed_expiries()) {
                     event.log();
                 }
             }
@@ -351,7 +355,7 @@ mod tests {
     #[test]
     fn delayed_expiries_are_logged_at_the_start_and_at_the_end() {
         let mut log = ClusterLog::new(cluster(None, MemberState::Down, false), 3);
-        let told = [3, 3, 7, 9, 12, 12, 12, 13].map(|all| log.update_held_back(all));
+        let told = [3, 3, 7, 9, 12, 12, 12, 13].map(|all| log.update_delayed_expiries(all));
         let expected = [
             None,
             None,

@@ -297,9 +297,10 @@ impl Server {
         };
 
         // Nothing has run so far. Start the background work, but let no client in yet.
+        // `stop` fires when the shutdown begins, and `ended` as its last step.
         let Signals { stop, ended, .. } = &signals;
         let mut tasks = BackgroundTasks::default();
-        let dns = start_dns(&mut tasks, stop, settings, &parts.runtime)?;
+        let waiting_dns = start_dns(&mut tasks, stop, settings, &parts.runtime)?;
         delivery.spawn(&mut tasks);
         parts.spawn_runtime_tasks(&mut tasks, &signals);
         parts.spawn_client_tasks(&mut tasks, &signals);
@@ -324,8 +325,8 @@ impl Server {
             return Err(StartError::Removed(settings.data.clone()));
         }
 
-        // Only now does the node know all members. With those from its settings, it could finish
-        // loading without the others.
+        // Only now does the node know all members. If it had dialed only those from its settings,
+        // it could have finished loading without the publications of the rest.
         cluster::set_dialing(&parts.runtime, true);
         tasks.spawn_until(ended, "dial-peers", peers.dial());
 
@@ -337,7 +338,7 @@ impl Server {
             listen::accept(ports.main, app.clone(), tls.clone()),
         );
         tasks.spawn_until(stop, "grpc-port", listen::accept(ports.grpc, app, tls));
-        let dns = dns.map(|dns| dns.begin());
+        let dns = waiting_dns.map(|dns| dns.begin());
 
         Ok(Self {
             addresses,
@@ -416,6 +417,7 @@ impl Server {
             tracing::warn!("not all members know that this node leaves; they will find out");
         }
 
+        // Close the connections in groups, so that the clients do not all reconnect at once.
         let pause = self.grace / RESET_SLICES as u32;
         self.connections()
             .reset_gradually(RESET_SLICES, pause)

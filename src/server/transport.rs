@@ -185,8 +185,8 @@ impl App {
         });
 
         let app = self.clone();
-        let context = shared.clone();
-        let service = service_fn(move |request| app.clone().respond(request, context.clone()));
+        let for_requests = shared.clone();
+        let service = service_fn(move |request| app.clone().respond(request, for_requests.clone()));
         let stream = CoalescingStream::new(stream);
         let serving = pin!(
             self.builder
@@ -213,6 +213,7 @@ impl App {
                     }
                     if connection.is_plain_http() {
                         let Some(next_check) = self.next_idle_check(&shared) else {
+                            // The connection has been idle for too long.
                             return;
                         };
                         deadline = Some(next_check);
@@ -247,18 +248,20 @@ impl App {
 
         // Boxed, because hyper moves the future several times.
         let responding = Box::pin(async move {
-            let received = request_log::received();
+            // `None` if requests are not logged.
+            let received_at = request_log::received();
             let is_http2 = request.version() == Version::HTTP_2;
             let answer = pin!(self.answer(request, &shared));
-            // Only HTTP/2 can move a request into a task of its own.
+            // Only HTTP/2 can move a request into a task of its own. Its CPU time there is not part
+            // of the connection's turn, so admission control must charge it separately.
             let response = if is_http2 {
                 charge_after_turn(self.connections.runtime(), &shared.connection, answer).await
             } else {
                 answer.await
             };
 
-            if let Some(received) = received {
-                request_log::answered(&response, received);
+            if let Some(received_at) = received_at {
+                request_log::answered(&response, received_at);
             }
             Ok(self.account_response(response, &shared))
         });
@@ -307,9 +310,10 @@ impl App {
     ) -> Response<Body> {
         let is_http1 = request.version() < Version::HTTP_2;
         if is_http1 {
+            // Only HTTP/1 rules out that the same connection also carries gRPC.
             shared.connection.set_plain_http();
         }
-        // The idle timeout rests during the request, because the route has its own timeout.
+        // The idle timeout is suspended during the request, because the route has its own timeout.
         shared.open_until.store(u64::MAX, Relaxed);
 
         let address = ClientAddress::resolve(
@@ -321,6 +325,8 @@ impl App {
         request.extensions_mut().insert(shared.connection.clone());
         let must_close = is_http1 && must_not_reuse_connection(request.headers());
         let request = if is_http1 {
+            // Read the body even if the route does not: most HTTP/1 clients send all of it before
+            // they read the response.
             ReadToEnd::wrap(request).map(Body::new)
         } else {
             request.map(Body::new)

@@ -807,6 +807,7 @@ impl CompleteSettings {
             },
             trusted_proxies: self.trusted_proxies.0,
             http_idle: self.http_idle.0,
+            // Placeholders: `validate` sets these three.
             dns: None,
             oidc: None,
             encryption_keys: KeyRing::default(),

@@ -135,12 +135,14 @@ pub(super) fn decode(request: RequestType, body: &[u8]) -> Result<ConfigRequest,
             ConfigRequest::Change(publish.expecting(Precondition::of_nacos(&form.cas_md5)))
         }
         RequestType::ConfigRemove => {
-            let gray = Audience::new("", &form.tag)
+            // A tag selects a gray release. Without one the name is empty: the config itself.
+            let no_beta_ips = "";
+            let gray_name = Audience::new(no_beta_ips, &form.tag)
                 .map_err(RequestError::param)?
                 .gray_name();
             ConfigRequest::Change(ConfigOperation::remove(
                 form.key()?,
-                &gray,
+                &gray_name,
                 ChangedBy::default(),
             ))
         }
@@ -151,7 +153,7 @@ pub(super) fn decode(request: RequestType, body: &[u8]) -> Result<ConfigRequest,
                 .into_iter()
                 .flatten()
                 .filter_map(|nullable| nullable.0)
-                .filter_map(|context| context.into_listening())
+                .filter_map(|context| context.into_listen_context())
                 .collect();
             if form.listen.unwrap_or(true) {
                 ConfigRequest::Listen(contexts)
@@ -159,8 +161,8 @@ pub(super) fn decode(request: RequestType, body: &[u8]) -> Result<ConfigRequest,
                 ConfigRequest::Unlisten(contexts)
             }
         }
-        // The Python SDK crashes after an error with code 400. A config with an illegal name does
-        // not exist.
+        // Only `ConfigQuery` is left. An illegal name is answered with "does not exist", because
+        // the Python SDK crashes after an error with code 400.
         _ => ConfigRequest::Query {
             key: form.key().map_err(|_| absent())?,
             tag: form.tag,
@@ -212,7 +214,7 @@ impl AdditionForm {
 impl ListeningForm {
     /// Validates one entry of a listen request. `None` if the name is illegal: such a config never
     /// exists, and must not fail the other entries.
-    fn into_listening(self) -> Option<ListenContext> {
+    fn into_listen_context(self) -> Option<ListenContext> {
         let key = ConfigKey::new(&self.tenant, &self.group, &self.data_id).ok()?;
         Some(ListenContext {
             key,

@@ -51,28 +51,28 @@ pub(super) fn decode(
     let form: FuzzyWatchForm = json::read(body)
         .map_err(|_| RequestError::malformed())?
         .ok_or(RequestError::null_body())?;
-    let kind = form
+    let watch_type = form
         .watch_type
         .ok_or(RequestError::thrown(500, "The request has no watchType"))?;
 
-    let text = form.group_key_pattern.ok_or(RequestError::thrown(
+    let pattern = form.group_key_pattern.ok_or(RequestError::thrown(
         500,
         "The request has no groupKeyPattern",
     ))?;
-    if text.len() > limits::PATTERN {
+    if pattern.len() > limits::PATTERN {
         return Err(RequestError::param(format_args!(
             "the pattern has more than {} bytes",
             limits::PATTERN
         )));
     }
 
-    let watch = match kind.as_str() {
+    let watch = match watch_type.as_str() {
         "CANCEL_WATCH" => None,
         "WATCH" => {
             let known = form
                 .received_group_keys
                 .iter()
-                .filter_map(|text| read_name(resources, text))
+                .filter_map(|group_key| read_name(resources, group_key))
                 .collect();
             Some(FuzzyWatchParams {
                 known,
@@ -83,7 +83,7 @@ pub(super) fn decode(
     };
 
     Ok(FuzzyWatchRequest {
-        pattern: Arc::new(NamePattern::new(resources, &text)),
+        pattern: Arc::new(NamePattern::new(resources, &pattern)),
         watch,
     })
 }

@@ -142,7 +142,7 @@ impl CompressedList {
         let mut new = next;
 
         // Strip the segments with which both lists begin.
-        let mut front = 0;
+        let mut front_end = 0;
         for segment in &self.segments {
             let (part, rest) = old.split_at(segment.plain);
             let Some(after) = new.strip_prefix(part) else {
@@ -150,31 +150,31 @@ impl CompressedList {
             };
             old = rest;
             new = after;
-            front += 1;
+            front_end += 1;
         }
 
         // Of the rest, strip the segments with which both end.
-        let mut back = self.segments.len();
-        for segment in self.segments[front..].iter().rev() {
+        let mut back_start = self.segments.len();
+        for segment in self.segments[front_end..].iter().rev() {
             let (rest, part) = old.split_at(old.len() - segment.plain);
             let Some(before) = new.strip_suffix(part) else {
                 break;
             };
             old = rest;
             new = before;
-            back -= 1;
+            back_start -= 1;
         }
 
-        // A short remainder is compressed together with a neighbour. Otherwise the segments would
-        // shrink over time.
+        // What is left of `new` must be compressed. If it is short, give up a neighbouring segment,
+        // so that both are compressed together. Otherwise the segments would shrink over time.
         if (1..SEGMENT_BYTES / 2).contains(&new.len()) {
-            if front > 0 {
-                front -= 1;
-            } else if back < self.segments.len() {
-                back += 1;
+            if front_end > 0 {
+                front_end -= 1;
+            } else if back_start < self.segments.len() {
+                back_start += 1;
             }
         }
-        (&self.segments[..front], &self.segments[back..])
+        (&self.segments[..front_end], &self.segments[back_start..])
     }
 
     /// The parts of a gzip member that come before and after [`Self::blocks`]. The member

@@ -179,13 +179,14 @@ impl RequestForm {
     }
 
     /// Validates the registration or deregistration of one ephemeral instance. A deregistration is
-    /// accepted even if its instance is illegal.
+    /// accepted even if its instance is illegal. A missing instance fails both, with the code that
+    /// Nacos uses for each.
     fn instance_request(self) -> Result<Request, RequestError> {
         let service = self.service()?;
         if !self.deregisters() {
-            self.check_instances()?;
+            self.check_instance_params()?;
         }
-        refuse_blank(&service)?;
+        refuse_blank_name(&service)?;
 
         let operation = match self.operation()? {
             "registerInstance" => {
@@ -218,9 +219,9 @@ impl RequestForm {
     fn persistent_request(self) -> Result<Request, RequestError> {
         let service = self.service()?;
         if !self.deregisters() {
-            self.check_instances()?;
+            self.check_instance_params()?;
         }
-        refuse_blank(&service)?;
+        refuse_blank_name(&service)?;
 
         let registers = match self.operation()? {
             "registerInstance" => true,
@@ -247,7 +248,7 @@ impl RequestForm {
 
     /// Checks cluster, IP and port of each instance in the request, and in a batch also its service
     /// name. Fails for a null member of a batch, but not for a request without instances.
-    fn check_instances(&self) -> Result<(), RequestError> {
+    fn check_instance_params(&self) -> Result<(), RequestError> {
         if let Some(form) = &self.instance.0 {
             form.check_params()?;
         }
@@ -265,8 +266,8 @@ impl RequestForm {
     /// Validates the registration of a batch of ephemeral instances.
     fn batch_request(self) -> Result<Request, RequestError> {
         let service = self.service()?;
-        self.check_instances()?;
-        refuse_blank(&service)?;
+        self.check_instance_params()?;
+        refuse_blank_name(&service)?;
         match self.operation()? {
             "batchRegisterInstance" => {}
             other => return Err(unsupported(other)),
@@ -288,7 +289,7 @@ impl RequestForm {
     fn subscribe_request(self) -> Result<Request, RequestError> {
         let service = self.service()?;
         check_clusters(&self.clusters)?;
-        refuse_blank(&service)?;
+        refuse_blank_name(&service)?;
         Ok(Request::Subscribe {
             service,
             clusters: self.clusters,
@@ -324,7 +325,7 @@ impl RequestForm {
 }
 
 /// Fails, with the error of Nacos, if the service name is blank.
-fn refuse_blank(service: &ServiceKey) -> Result<(), RequestError> {
+fn refuse_blank_name(service: &ServiceKey) -> Result<(), RequestError> {
     if service.name.trim().is_empty() {
         return Err(RequestError::thrown(
             500,

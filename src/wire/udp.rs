@@ -51,8 +51,10 @@ pub fn udp_push(number: u64, info: &ServiceInfo<'_>) -> Result<Bytes, DatagramTo
     let data = std::str::from_utf8(&data).expect("JSON is UTF-8");
     let mut plain = Vec::with_capacity(64 + data.len() + data.len() / 8);
     let packet = Packet {
+        // "Domain" is the old Nacos word for a service.
         r#type: "dom",
         data,
+        // Despite its name, this field identifies the push: the client repeats it in its ack.
         last_ref_time: number,
     };
     serde_json::to_writer(&mut plain, &packet)

@@ -83,6 +83,11 @@ impl EncodedAnswer {
         }
     }
 
+    /// A successful answer that has no records yet.
+    fn empty() -> Self {
+        Self::error(Rcode::NOERROR)
+    }
+
     /// An answer without records of the wanted type. Its SOA record tells caches how long they may
     /// keep it.
     pub(super) fn negative(query: &DnsQuery<'_>, zone: &Zone, rcode: Rcode) -> Self {
@@ -96,7 +101,7 @@ impl EncodedAnswer {
 
     /// The answer to a query for the SOA record of the zone itself.
     pub(super) fn soa(query: &DnsQuery<'_>, zone: &Zone) -> Self {
-        let mut answer = Self::error(Rcode::NOERROR);
+        let mut answer = Self::empty();
         answer.push_soa(query, zone);
         answer.answer_ends.push(answer.records.len() as u16);
         answer
@@ -106,7 +111,7 @@ impl EncodedAnswer {
     /// SRV records, as the query asks. If that gives no records, the answer is negative with the
     /// code NOERROR, because the name exists.
     pub(super) fn of(query: &DnsQuery<'_>, zone: &Zone, endpoints: &[DnsEndpoint]) -> Self {
-        let mut answer = Self::error(Rcode::NOERROR);
+        let mut answer = Self::empty();
         if query.rtype == Rtype::SRV {
             answer.push_srv(query, zone, endpoints);
         } else {
@@ -165,16 +170,27 @@ impl EncodedAnswer {
             push(records, &QUERY_NAME, zone.ttl, &data);
         });
 
-        // The additional section has the address of each target.
-        let answers_end = self.records.len();
-        for (index, endpoint) in endpoints.iter().enumerate().take(self.answer_ends.len()) {
+        let written = self.answer_ends.len();
+        self.push_target_addresses(query, zone, endpoints.iter().take(written));
+    }
+
+    /// Fills the additional section with the address of each SRV target that is no host name.
+    /// `endpoints` are those of the SRV records in the answer section, in the same order.
+    fn push_target_addresses<'a>(
+        &mut self,
+        query: &DnsQuery<'_>,
+        zone: &Zone,
+        endpoints: impl Iterator<Item = &'a DnsEndpoint>,
+    ) {
+        let section_start = self.records.len();
+        for (index, endpoint) in endpoints.enumerate() {
             let Some(ip) = endpoint.host.ip() else {
                 continue;
             };
 
             // The SRV record already spells out the target's name. To save space, point to it
             // there, unless it lies too far into the message for a compression pointer.
-            let srv_offset = query.records_offset() + self.length_of(index);
+            let srv_offset = query.records_offset() + self.bytes_of_first_answers(index);
             let target_offset = srv_offset + SRV_TARGET_OFFSET;
             let owner = if target_offset < POINTER_REACH {
                 pointer(target_offset).to_vec()
@@ -186,7 +202,7 @@ impl EncodedAnswer {
 
             // If one address does not fit, all are left out.
             if query.records_offset() + self.records.len() + OPT_BYTES > TCP_BYTES {
-                self.records.truncate(answers_end);
+                self.records.truncate(section_start);
                 self.additional = 0;
                 return;
             }
@@ -254,19 +270,19 @@ impl EncodedAnswer {
 
         if fitting.bytes > room && fitting.additional > 0 {
             fitting.additional = 0;
-            fitting.bytes = self.length_of(fitting.answers);
+            fitting.bytes = self.bytes_of_first_answers(fitting.answers);
         }
         if fitting.bytes > room {
             fitting.answers = self
                 .answer_ends
                 .partition_point(|end| usize::from(*end) <= room);
-            fitting.bytes = self.length_of(fitting.answers);
+            fitting.bytes = self.bytes_of_first_answers(fitting.answers);
         }
         fitting
     }
 
     /// The bytes that the first `answers` records take.
-    fn length_of(&self, answers: usize) -> usize {
+    fn bytes_of_first_answers(&self, answers: usize) -> usize {
         match answers {
             0 => 0,
             _ => self.answer_ends[answers - 1].into(),

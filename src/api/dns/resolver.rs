@@ -209,7 +209,8 @@ impl Resolver {
             return Some(write(query, outcome, &answer, rng, out));
         }
         if query.edns == Edns::Newer {
-            // The OPT record of the answer has the error code.
+            // This version of EDNS is not supported. The error code for that, BADVERS, is in the
+            // OPT record of the answer, so the header says NOERROR.
             let answer = EncodedAnswer::error(Rcode::NOERROR);
             return Some(write(query, QueryOutcome::Invalid, &answer, rng, out));
         }
@@ -373,6 +374,7 @@ impl Resolver {
         let CaseInsensitiveMatch::Service(service, hidden) = matched else {
             return Ok(None);
         };
+        // `hidden` is a second match, whose name differs only in case. DNS cannot show it.
         if let Some(hidden) = hidden {
             self.warn_hidden(&service, &hidden);
         }

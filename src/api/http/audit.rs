@@ -79,6 +79,7 @@ impl AuditedChange {
             Proposal::Metadata(MetadataOperation::Drain {
                 service, address, ..
             }) => {
+                // This makes `read_state` also report whether the instance is drained.
                 self.drain = Some((service.clone(), address.clone()));
                 self.select_instance(address);
             }
@@ -97,6 +98,7 @@ impl AuditedChange {
             Proposal::Namespace(NamespaceOperation::Delete(id)) => {
                 self.params.add("namespaceId".into(), id.clone());
             }
+            // No parameter is added, so there is nothing new to read.
             _ => return,
         }
 

@@ -214,12 +214,13 @@ impl Context {
         let mut bytes = BytesMut::new();
         // A request that is made inside the process has no connection, and so no budget.
         let connection = self.head.extensions.get::<Arc<Connection>>();
-        let reading = connection.map(|connection| (connection, connection.begin_reading()));
+        let unfinished = connection.map(|connection| (connection, connection.begin_reading()));
 
         loop {
-            // Reserve memory for what has arrived so far, before waiting for more.
-            if let Some((connection, reading)) = &reading {
-                let needed = bytes.len().max(reading.deposit());
+            // Reserve memory for what has arrived so far, before waiting for more. The deposit is a
+            // minimum, which is 0 unless the connection has too many unfinished messages.
+            if let Some((connection, read_guard)) = &unfinished {
+                let needed = bytes.len().max(read_guard.deposit());
                 self.api.connections.reserve_memory(
                     &mut self.reservation,
                     connection,
@@ -231,6 +232,7 @@ impl Context {
             let Some(frame) = body.frame().await else {
                 break;
             };
+            // A frame of trailers has no data, and adds nothing.
             bytes.extend_from_slice(&frame?.into_data().unwrap_or_default());
             if bytes.len() > limit {
                 return Err(ParamsError::TooLong(limit));
@@ -307,7 +309,7 @@ impl Context {
                 proposal = Proposal::Requested(self.principal.requester(), Box::new(proposal));
             }
         }
-        let _place = self.principal.begin_proposal(&proposal)?;
+        let _place = self.principal.reserve_proposal_slots(&proposal)?;
         Ok(self.api.group.propose(proposal).await?)
     }
 

@@ -93,8 +93,6 @@ impl Route {
         operation: OperationId,
         handler: RouteHandler,
     ) -> Self {
-        let timeout = Duration::ZERO;
-        let content_type = "application/json";
         Self {
             method,
             path,
@@ -103,9 +101,10 @@ impl Route {
             request: None,
             response: |_| Schema::default(),
             handler,
-            timeout,
+            // The longer of this and the usual timeout applies.
+            timeout: Duration::ZERO,
             body_bytes: BODY_BYTES,
-            content_type,
+            content_type: "application/json",
             while_loading: false,
         }
     }

@@ -122,6 +122,7 @@ impl UdpPusher {
     /// Sends one push as a datagram, and returns the label for the metric: `sent`, `failed`,
     /// `too_large` or `no_room`. `warned` has the services whose oversized list was logged already.
     async fn send_one(&self, push: &Push, warned: &mut BTreeSet<ServiceKey>) -> &'static str {
+        // UDP needs a client with an IP address and port, and carries only lists of instances.
         let Some((address, info)) = push.client.udp_address().zip(push.info()) else {
             return "failed";
         };
@@ -149,7 +150,8 @@ impl UdpPusher {
                 tracing::debug!(%address, %error, "a datagram cannot be sent");
                 "failed"
             }
-            Err(_) => "no_room",
+            // The send buffer of the socket stayed full.
+            Err(_timed_out) => "no_room",
         }
     }
 

@@ -29,7 +29,7 @@ use crate::{
 };
 
 /// Metrics label for paths that do not belong to a version of the Nacos API.
-const NO_GENERATION: &str = "none";
+const NO_API_VERSION: &str = "none";
 
 /// How long a read of configs waits for changes that other nodes have acknowledged.
 const LEADER_WAIT: Duration = Duration::from_millis(500);
@@ -93,14 +93,14 @@ fn full_paths(route: &Route, context: &ContextPath) -> Vec<String> {
 /// Wraps [`serve`] for one route with the guard of the Nacos API, the timeout and the request
 /// metrics.
 fn handler(api: &Arc<Api>, route: &'static Route) -> BoxHandler {
-    let (name, version) = match route.handler {
+    let (operation_label, version_label) = match route.handler {
         RouteHandler::Nacos(version, _) => (route.operation.name(), version.name()),
-        RouteHandler::Native(_) => ("native", NO_GENERATION),
-        RouteHandler::Public(_) if route.path == pages::METRICS => ("metrics", NO_GENERATION),
-        RouteHandler::Public(_) => ("page", NO_GENERATION),
+        RouteHandler::Native(_) => ("native", NO_API_VERSION),
+        RouteHandler::Public(_) if route.path == pages::METRICS => ("metrics", NO_API_VERSION),
+        RouteHandler::Public(_) => ("page", NO_API_VERSION),
     };
-    let counter = api.metrics.http(name, version, route.path);
-    let limit = api.settings.timeout.max(route.timeout);
+    let counter = api.metrics.http(operation_label, version_label, route.path);
+    let time_limit = api.settings.timeout.max(route.timeout);
 
     let api = api.clone();
     BoxHandler::new(move |request| {
@@ -113,12 +113,13 @@ fn handler(api: &Arc<Api>, route: &'static Route) -> BoxHandler {
                 return refusal;
             }
 
-            let counting = counter.begin(request.method().as_str());
+            let in_flight = counter.begin(request.method().as_str());
+            // For the response to a timeout. It is read now, because `serve` takes the request.
             let native_language = route.is_native().then(|| language(request.headers()));
-            let response = timeout(limit, serve(api, route, request))
+            let response = timeout(time_limit, serve(api, route, request))
                 .await
                 .unwrap_or_else(|_| timeout_response(native_language));
-            counting.answered(response.status().as_u16());
+            in_flight.answered(response.status().as_u16());
             response
         })
     })
@@ -185,7 +186,7 @@ fn refuse_while_loading(api: &Api, route: &Route) -> ApiResult<()> {
 /// The handler for requests with an unknown path or method. It answers with `respond` unless the
 /// guard of the Nacos API refuses first, and counts the request.
 fn fallback(api: &Arc<Api>, respond: fn(&Api, &Method, &Uri) -> Response) -> BoxHandler {
-    let counter = api.metrics.http("unknown", NO_GENERATION, UNKNOWN);
+    let counter = api.metrics.http("unknown", NO_API_VERSION, UNKNOWN);
     let api = api.clone();
     BoxHandler::new(move |request| {
         let response = nacos::refusal(&api, &request).unwrap_or_else(|| {

@@ -205,6 +205,9 @@ impl XdsClient {
 
     /// Builds a resource for the next response, and records it as sent. `None` if the client has
     /// this version already.
+    ///
+    /// A *version* identifies the content of a resource for the xDS client. A *revision* is the
+    /// registry's number for a state of the service, and only endpoints have one.
     fn take_if_changed(
         &mut self,
         kind: ResourceType,

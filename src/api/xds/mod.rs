@@ -149,6 +149,18 @@ impl Xds {
         })
     }
 
+    /// Waits until this node has loaded the ephemeral instances and recovered the persistent data
+    /// of the Raft group. Fails if the node stops while it loads.
+    async fn wait_until_loaded(&self) -> Result<(), Status> {
+        let mut changes = self.source.connections.runtime().cluster_changes();
+        changes
+            .wait_for(|cluster| cluster.phase != Phase::Loading)
+            .await
+            .map_err(|_| Status::unavailable("this node stops"))?;
+        self.group.recovered().await;
+        Ok(())
+    }
+
     /// Admits a new xDS stream: waits until this node has loaded all data, authorizes the client,
     /// and counts the stream against its quota until the guard is dropped. During the wait, clients
     /// go on with the endpoints that they have.
@@ -158,13 +170,7 @@ impl Xds {
             .get::<Arc<Connection>>()
             .ok_or_else(|| Status::internal("no connection"))?;
 
-        let runtime = self.source.connections.runtime();
-        let mut cluster = runtime.cluster_changes();
-        let served = cluster
-            .wait_for(|cluster| cluster.phase != Phase::Loading)
-            .await;
-        served.map_err(|_| Status::unavailable("this node stops"))?;
-        self.group.recovered().await;
+        self.wait_until_loaded().await?;
 
         let principal = watcher::authorize(
             &self.source.authorizer,
@@ -176,15 +182,19 @@ impl Xds {
         let permit = permit.ok_or_else(|| {
             Status::resource_exhausted("this caller has too many streams for xDS")
         })?;
-        let open = StreamGuard::new(names::XDS_STREAMS, permit, runtime);
+        let runtime = self.source.connections.runtime();
+        let guard = StreamGuard::new(names::XDS_STREAMS, permit, runtime);
 
+        // An xDS client sends no Nacos set-up. This keeps its connection from being closed for it.
         connection.set_discovery();
+        // Tracks which revision of each service the client has, so that drains can wait for it.
         let reader = self
             .source
             .connections
             .discovery_readers()
             .begin(connection.id().as_str());
-        Ok((XdsClient::new(self.source.clone(), principal, reader), open))
+        let client = XdsClient::new(self.source.clone(), principal, reader);
+        Ok((client, guard))
     }
 }
 

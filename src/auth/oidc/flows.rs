@@ -91,7 +91,7 @@ struct PollingClient {
 
 impl PollingClient {
     /// Says why the library wants to pause for this long before its next poll.
-    fn explain_pause(&self, length: Duration) -> Result<DevicePoll, AuthError> {
+    fn status_from_pause(&self, length: Duration) -> Result<DevicePoll, AuthError> {
         match self.outage.get() {
             Some(error) => Err(error.clone().into()),
             None if length > DEFAULT_INTERVAL => Ok(DevicePoll::SlowDown),
@@ -121,7 +121,8 @@ fn endpoint(url: Option<&String>) -> Result<Url, OidcError> {
         .url)
 }
 
-fn failure<T: ErrorResponse>(error: RequestTokenError<OidcError, T>) -> OidcError {
+/// Converts the error of a request that the `oauth2` crate has sent to the provider.
+fn to_oidc_error<T: ErrorResponse>(error: RequestTokenError<OidcError, T>) -> OidcError {
     match error {
         RequestTokenError::ServerResponse(refusal) => {
             OidcError::Refused(format!("{:.200}", refusal.to_string()))
@@ -188,7 +189,7 @@ impl OidcProvider {
     /// Counts a request to the provider, and fails if there are too many. Anybody can cause these,
     /// and a provider may block a client that floods it. So their rate is limited, and callers get
     /// fair shares.
-    fn admit_exchange(&self, sender: &Principal) -> Result<(), OidcError> {
+    fn check_rate_limit(&self, sender: &Principal) -> Result<(), OidcError> {
         let share = self.exchanges.take(sender.party(), 1);
         let share =
             share.ok_or_else(|| OidcError::Unavailable("too many sign-ins at once".into()))?;
@@ -339,10 +340,11 @@ impl Authorizer {
         }
         let Some(code) = param(callback, "code") else {
             let why = param(callback, "error").unwrap_or("no code");
+            // Anybody can send this text, so keep only its first 64 characters.
             return Err(OidcError::Refused(format!("{why:.64}")));
         };
 
-        provider.admit_exchange(sender)?;
+        provider.check_rate_limit(sender)?;
         let (_, client) = provider.client().await?;
         let client = client.set_redirect_uri(provider.redirect_url()?);
         let tokens = client
@@ -350,7 +352,7 @@ impl Authorizer {
             .set_pkce_verifier(attempt.verifier)
             .request_async(&provider.http)
             .await
-            .map_err(failure)?;
+            .map_err(to_oidc_error)?;
 
         provider
             .identify(&tokens, Some(&attempt.nonce), self.now())
@@ -365,7 +367,7 @@ impl Authorizer {
     ) -> BoxFuture<'a, Result<DeviceAuthorization, AuthError>> {
         Box::pin(async move {
             let provider = self.provider()?;
-            provider.admit_exchange(sender)?;
+            provider.check_rate_limit(sender)?;
 
             let (metadata, client) = provider.client().await?;
             let url = endpoint(metadata.endpoints.device_authorization_endpoint.as_ref())?;
@@ -375,7 +377,7 @@ impl Authorizer {
             request
                 .request_async(&provider.http)
                 .await
-                .map_err(|error| self.refuse_sign_in(failure(error), sender))
+                .map_err(|error| self.refuse_sign_in(to_oidc_error(error), sender))
         })
     }
 
@@ -388,7 +390,7 @@ impl Authorizer {
     ) -> BoxFuture<'a, Result<DevicePoll, AuthError>> {
         Box::pin(async move {
             let provider = self.provider()?;
-            provider.admit_exchange(sender)?;
+            provider.check_rate_limit(sender)?;
             let (_, client) = provider.client().await?;
             let authorization = provider.device_authorization(device_code);
             let http = PollingClient {
@@ -404,16 +406,20 @@ impl Authorizer {
                 let _ = first_pause.set(length);
                 pending()
             };
+            let timeout = None;
             let polling = client
                 .exchange_device_access_token(&authorization)
-                .request_async(&http, sleep_for_ever, None);
-            let tokens = tokio::select! {
-                tokens = polling => tokens,
-                length = first_pause.wait() => return http.explain_pause(*length),
+                .request_async(&http, sleep_for_ever, timeout);
+            let response = tokio::select! {
+                response = polling => response,
+                length = first_pause.wait() => return http.status_from_pause(*length),
             };
 
-            let tokens = tokens.map_err(|error| self.refuse_sign_in(failure(error), sender))?;
-            let session = provider.identify(&tokens, None, self.now()).await;
+            let tokens =
+                response.map_err(|error| self.refuse_sign_in(to_oidc_error(error), sender))?;
+            // The device flow sends no nonce that the ID token would have to repeat.
+            let nonce = None;
+            let session = provider.identify(&tokens, nonce, self.now()).await;
             Ok(DevicePoll::Done(
                 self.conclude_sign_in(session, sender).await?,
             ))

@@ -81,7 +81,7 @@ pub(super) struct ProviderMetadata {
 #[derive(Default)]
 struct FetchState {
     /// The number of the last fetch that has ended.
-    number: u64,
+    fetch_number: u64,
     /// Why it has failed.
     error: Option<String>,
     /// From the last fetch that has succeeded.
@@ -90,8 +90,8 @@ struct FetchState {
 
 impl FetchState {
     /// Stores the result of a fetch. Logs only the beginning and the end of an outage.
-    fn record(&mut self, number: u64, fetched: Result<ProviderMetadata, String>) {
-        self.number = number;
+    fn record(&mut self, fetch_number: u64, fetched: Result<ProviderMetadata, String>) {
+        self.fetch_number = fetch_number;
         match fetched {
             Ok(metadata) => {
                 if self.error.is_some() {
@@ -227,7 +227,7 @@ impl OidcProvider {
         let mut states = self.fetched.subscribe();
         let error = match timeout(
             REFRESH_TIMEOUT,
-            states.wait_for(|state| state.number > begun),
+            states.wait_for(|state| state.fetch_number > begun),
         )
         .await
         {

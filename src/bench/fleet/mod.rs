@@ -93,10 +93,10 @@ pub async fn run(session: &BenchSession, args: &FleetWorkload) -> Result<Vec<Run
 
     let mut runs = Vec::new();
     for binary in binaries {
-        let mut nodes = TemporaryCluster::start(&binary, size, &std::env::temp_dir(), &[])?;
+        let mut cluster = TemporaryCluster::start(&binary, size, &std::env::temp_dir(), &[])?;
         let mut run_session = session.next_run(runs.len());
-        run_session.target = session.target.for_cluster(&nodes)?;
-        let run = run_phases(&run_session, args, &mut nodes).await?;
+        run_session.target = session.target.for_cluster(&cluster)?;
+        let run = run_phases(&run_session, args, &mut cluster).await?;
         runs.push(run.with_heading(binary.display().to_string()));
     }
     Ok(runs)
@@ -130,7 +130,7 @@ fn allow_open_files(clients: usize) -> Result<()> {
 async fn run_phases(
     session: &BenchSession,
     args: &FleetWorkload,
-    nodes: &mut TemporaryCluster,
+    cluster: &mut TemporaryCluster,
 ) -> Result<RunResult> {
     raft_status::wait_until_settled(session).await?;
     let statuses = raft_status::read_all(session).await?;
@@ -138,8 +138,9 @@ async fn run_phases(
         .iter()
         .position(|status| status.leads)
         .context("the cluster lost its leader")?;
+    // In the background, it counts needless elections and live nodes suspected of being down.
     let supervisor = Supervisor::start(session, leader, statuses[leader].term);
-    let whole = session.meter()?;
+    let run_meter = session.meter()?;
     let mut fleet = Fleet::new(session, args)?;
 
     let phase = fleet.begin("cold_start").await?;
@@ -156,11 +157,11 @@ async fn run_phases(
     fleet.end(&phase).await?;
 
     // The leader is killed in the next phase, so only the other nodes are measured from here on.
-    fleet.nodes.retain(|node| *node != leader);
+    fleet.live_nodes.retain(|node| *node != leader);
     let phase = fleet.begin("kill").await?;
     supervisor.expect_kill();
     fleet.perform(&Step::ExpectKill { node: leader }).await?;
-    nodes.kill(leader)?;
+    cluster.kill(leader)?;
     fleet.reconnect_clients_of(leader).await?;
     fleet.end(&phase).await?;
 
@@ -170,7 +171,8 @@ async fn run_phases(
     time::sleep(args.leases).await;
     fleet.end(&phase).await?;
 
-    let mut run = session.result(0, &whole.read());
+    // The result consists of the figures of the phases, so it counts no operations.
+    let mut run = session.result(0, &run_meter.read());
     for report in &fleet.reports {
         run.add_failures(report.failures, &report.notes);
     }
@@ -187,7 +189,7 @@ struct Fleet<'a> {
     session: &'a BenchSession,
     wait: Duration,
     /// The numbers of the nodes that live.
-    nodes: Vec<usize>,
+    live_nodes: Vec<usize>,
     /// The running clients, by their numbers.
     clients: BTreeMap<u32, FleetClient>,
     generators: Vec<GeneratorProcess>,
@@ -221,7 +223,7 @@ impl<'a> Fleet<'a> {
         Ok(Self {
             session,
             wait: args.wait,
-            nodes: (0..session.target.size()).collect(),
+            live_nodes: (0..session.target.size()).collect(),
             clients: BTreeMap::new(),
             generators: (0..count)
                 .map(|_| GeneratorProcess::start(&session.target))
@@ -296,7 +298,7 @@ impl<'a> Fleet<'a> {
     async fn connect(&mut self, roles: Vec<(u32, ClientRole)>) -> Result<()> {
         let mut by_generator = vec![Vec::new(); self.generators.len()];
         for (index, (number, role)) in roles.into_iter().enumerate() {
-            let node = self.nodes[index % self.nodes.len()];
+            let node = self.live_nodes[index % self.live_nodes.len()];
             let client = FleetClient { number, role, node };
             // A client stays in its process when it reconnects, because it keeps its lists.
             by_generator[number as usize % self.generators.len()].push(client.clone());
@@ -332,7 +334,7 @@ impl<'a> Fleet<'a> {
 
     /// The process ids of the nodes that have not been killed.
     fn pids(&self) -> Vec<u32> {
-        self.nodes
+        self.live_nodes
             .iter()
             .map(|node| self.session.target.pids[*node])
             .collect()
@@ -342,7 +344,7 @@ impl<'a> Fleet<'a> {
     /// held their locks.
     async fn totals(&self) -> Totals {
         let mut lock_seconds = 0.0;
-        for node in &self.nodes {
+        for node in &self.live_nodes {
             lock_seconds += self
                 .session
                 .metric(*node, "roster_lock_held_seconds")

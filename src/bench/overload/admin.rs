@@ -99,16 +99,14 @@ impl AdminClient {
             self.call(0, Method::POST, &format!("/nacos/v1/auth/{path}"))
                 .await?;
         }
-        let token = Some(self.log_in(0, user).await?);
+        let token = self.log_in(0, user).await?;
 
         let mut endpoints = Vec::new();
         for node in self.nodes.iter() {
             let HostPort { host, port } = node.parse()?;
             let uri = format!("http://{host}:{}", port + GRPC_OFFSET);
             let endpoint = ServerEndpoint::new(uri, TIMEOUT);
-            if let Some(token) = &token {
-                endpoint.token.set(token.clone());
-            }
+            endpoint.token.set(token.clone());
             endpoints.push(endpoint);
         }
         Ok(endpoints)

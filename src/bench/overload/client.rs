@@ -80,7 +80,8 @@ impl JavaClient {
             self.is_at_first_node.store(index == 0, Relaxed);
             self.connection.send_replace(Some(client.clone()));
 
-            // `redo` never completes, so this runs it until the connection has to be given up.
+            // `redo` registers and subscribes again, like the SDK, and then waits forever. So this
+            // ends only when the connection has to be given up.
             tokio::select! {
                 () = self.redo(&client, subscribed) => {}
                 () = self.until_unhealthy(&client) => {}

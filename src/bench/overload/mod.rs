@@ -61,6 +61,8 @@ const BASE_LOAD: f64 = 0.6;
 const RECOVERY_LIMIT: Duration = Duration::from_secs(30);
 /// The time over which the capacity and the normal latency are measured.
 const CALIBRATION_TIME: Duration = Duration::from_secs(5);
+/// How long the nodes still run at full speed after the watched providers have registered.
+const WARM_UP_TIME: Duration = Duration::from_secs(5);
 
 #[derive(clap::Args)]
 pub(crate) struct OverloadWorkload {
@@ -207,7 +209,8 @@ impl OverloadScenario {
         scenario.spawn_clients(&other_user_endpoints);
         scenario.spawn_observers(&args.witness)?;
         retry(async || scenario.check_providers(args.witness.len()).await).await?;
-        sleep(CALIBRATION_TIME).await;
+        // The check covers only the watched service. Other clients may still be connecting.
+        sleep(WARM_UP_TIME).await;
 
         for pid in scenario.cluster.pids() {
             scenario.limits.push(CpuLimit::start(pid, args.cores())?);
@@ -267,7 +270,8 @@ impl OverloadScenario {
         client
     }
 
-    /// Starts each witness as a provider and as a subscriber, and polls each node.
+    /// Starts each witness (a program that uses a real SDK) twice: as a provider of the watched
+    /// service, and as a subscriber. Also polls each node.
     fn spawn_observers(&mut self, witnesses: &[String]) -> Result<()> {
         let nodes = &self.admin.nodes;
         for (port, command) in (8_000..).zip(witnesses) {
@@ -277,6 +281,8 @@ impl OverloadScenario {
                 .observer
                 .start_witness(command, &nodes[0], Some(&instance))?;
             self.tasks.spawn(provider);
+
+            // The subscriber knows all nodes, and has no instance to register.
             let subscriber = self
                 .observer
                 .start_witness(command, &nodes.join(","), None)?;
@@ -317,7 +323,8 @@ impl OverloadScenario {
         let extra = self.apply(cause, args, base.capacity).await?;
         // Goodput is measured at the first node, which is the one that is overloaded.
         let usual = base.busy[0].take();
-        // Only in a surge do the extra requests come from the busy clients.
+        // It counts the requests of the busy clients that were answered in time. Only in a surge
+        // do these clients send the extra requests too.
         let mut in_time = usual.in_time;
         if cause == OverloadCause::Surge {
             in_time += extra.in_time;
@@ -330,6 +337,7 @@ impl OverloadScenario {
         ensure!(self.tasks.try_join_next().is_none(), "a witness has ended");
 
         let providers = self.watched.len() + args.witness.len();
+        // If no list of the watched service was seen, no provider was seen missing.
         let fewest_listed = observed.shortest_list.unwrap_or(providers);
         Ok(OverloadResult {
             cause,

@@ -48,6 +48,8 @@ impl RaftStatus {
             }
         }
 
+        // `raft.member` is the Raft state of this node. A node outside the Raft group has none,
+        // and is reported without a term and without a leader.
         let term = cluster.raft.member.as_ref().map(|raft| raft.term);
         let raft = cluster.raft.member.unwrap_or_default();
         Ok(Self {

@@ -29,15 +29,15 @@ impl TemporaryCluster {
         fs::create_dir(&dir).with_context(|| format!("cannot create {}", dir.display()))?;
 
         let voters: Vec<String> = ports[..size.voters].iter().copied().map(address).collect();
-        let voters = voters.join(",");
+        let peers = voters.join(",");
         let mut launchers = Vec::new();
         for (number, port) in ports.into_iter().enumerate() {
             let data = dir.join(port.to_string());
             let launcher = NodeLauncher::new(Command::new(binary), port, &data);
             let mut launcher = if number < size.voters {
-                launcher.member_of(&voters, &address(port))
+                launcher.member_of(&peers, &address(port))
             } else {
-                launcher.non_voter_of(&voters, &address(port))
+                launcher.non_voter_of(&peers, &address(port))
             };
             launcher.command.args(["--log", "error"]).args(more);
             launchers.push((port, launcher));
@@ -48,6 +48,7 @@ impl TemporaryCluster {
             dir,
             nodes: Vec::new(),
         };
+        // No node runs yet, so this only starts them.
         cluster.restart()?;
         Ok(cluster)
     }

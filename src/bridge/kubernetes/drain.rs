@@ -42,6 +42,13 @@ struct DrainChange {
     at: Option<HybridTime>,
 }
 
+impl DrainChange {
+    /// True for a drain, false for a change that undoes one.
+    fn is_drain(&self) -> bool {
+        self.at.is_some()
+    }
+}
+
 /// An index of the registry by IP and port, to find the instances of a terminating pod in any
 /// service.
 pub(super) struct PodDrains {
@@ -78,7 +85,7 @@ fn registered_at(view: &ServiceView, address: &Address) -> Option<HybridTime> {
 impl PodDrains {
     /// Updates the index with the next batch of changes in the registry. Returns true if more
     /// changes are waiting.
-    fn follow(&mut self, views: &Views) -> bool {
+    fn update_index(&mut self, views: &Views) -> bool {
         let update = self.watcher.next(views);
         for event in update.events {
             match event {
@@ -97,7 +104,8 @@ impl PodDrains {
             }
         }
 
-        // Only a complete index tells which drained instances are gone.
+        // An update has a state hash only if the watcher now has a consistent copy of the registry.
+        // Until then, a drained instance that is missing from the index may still exist.
         let is_caught_up = update.state.is_some();
         if is_caught_up {
             self.drained
@@ -120,8 +128,10 @@ impl PodDrains {
         view: &ServiceView,
         addresses: BTreeSet<Address>,
     ) {
+        // The entry is put back at the end, unless it has become empty.
         let mut indexed = self.by_service.remove(service).unwrap_or_default();
         for address in addresses {
+            // Pods are matched by IP, so an instance with a host name is not indexed.
             let Some(ip) = parse_ip(&address.ip) else {
                 continue;
             };
@@ -131,7 +141,8 @@ impl PodDrains {
                 address: address.clone(),
             };
 
-            if registered_at(view, &address).is_some() {
+            let can_be_drained = registered_at(view, &address).is_some();
+            if can_be_drained {
                 indexed.insert(address);
                 self.instances.insert(instance);
             } else {
@@ -185,7 +196,7 @@ impl KubernetesSession<'_> {
         // An undrain becomes due only when pods change, a drain also when the registry does.
         let mut should_check_undrains = true;
         loop {
-            let is_behind = drains.follow(self.task.views());
+            let is_behind = drains.update_index(self.task.views());
             let mut changes = self.due_drains(drains);
             if should_check_undrains {
                 changes.extend(self.due_undrains(drains));
@@ -203,6 +214,7 @@ impl KubernetesSession<'_> {
 
             self.task
                 .set_notes("terminating pods", fault.into_iter().collect());
+            // The wait above returns at once if pods keep changing, so let the other loops run.
             yield_now().await;
         }
     }
@@ -260,12 +272,13 @@ impl KubernetesSession<'_> {
         let mut fault = None;
         while let Some(result) = results.next().await {
             match result {
-                Ok(drain) if drain.at.is_some() => {
+                Ok(drain) if drain.is_drain() => {
                     drains.drained.insert(drain.instance);
                 }
                 Ok(undrain) => {
                     drains.drained.remove(&undrain.instance);
                 }
+                // The message is shown after its subject, "terminating pods".
                 Err(error) => fault = Some(format!("are not drained: {error}")),
             }
         }

@@ -199,13 +199,15 @@ impl KubernetesSession<'_> {
         let task = self.task;
         // The engine reports changed services only while such a guard exists.
         let _watch_guard = task.runtime().reader().watch_services();
-        let mut changes = task.connections.service_watches().begin();
-        changes.add_everything();
+        let mut registry_watch = task.connections.service_watches().begin();
+        registry_watch.add_everything();
 
         let mut due = DelayedTasks::default();
         let mut endpoint_counts = BTreeMap::new();
         loop {
-            let changed = timeout(CHECK_INTERVAL / 5, changes.changed())
+            // Changes in Kubernetes and due retries do not wake the watch. So the wait times out,
+            // and the loop then goes on with no changed services of Roster.
+            let changed = timeout(CHECK_INTERVAL / 5, registry_watch.changed())
                 .await
                 .unwrap_or_default();
             let now = task.now();
@@ -298,6 +300,7 @@ impl KubernetesSession<'_> {
             let instances = callable
                 .iter()
                 .map(|instance| &**instance)
+                // Instances that were imported from Kubernetes are not sent back.
                 .filter(|instance| may_export(instance, Origin::KUBERNETES));
             (plan.wanted, plan.faults) =
                 slices(name, binding, mark, instances, &objects.cluster_ips);

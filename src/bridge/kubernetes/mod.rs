@@ -172,6 +172,7 @@ async fn follow(
         }
     }
 
+    // Each session imports from scratch: all objects that were just listed count as changed.
     task.begin_full_copy();
     let session = KubernetesSession {
         task,

@@ -281,19 +281,29 @@ impl NacosServer {
                 .await?;
         }
 
-        // The v1 API does not say whether a service is ephemeral. Usually its instances tell, so
-        // another request is made only for an empty service with settings to copy.
         let settings = service.read_settings(&detail.service);
-        let mut ephemeral = detail.service.ephemeral;
-        let is_empty_with_settings =
-            service.clusters.is_empty() && settings != ServiceMetadata::default();
-        if ephemeral.is_none() && is_empty_with_settings {
-            ephemeral = self.ask_if_ephemeral(key).await;
-        }
-        let is_ephemeral = ephemeral.unwrap_or(service.persistent.is_empty());
-
+        let is_ephemeral = match detail.service.ephemeral {
+            Some(is_ephemeral) => is_ephemeral,
+            None => self.infer_ephemeral(key, &service, &settings).await,
+        };
         service.settings = Some((is_ephemeral, settings));
         Ok(service)
+    }
+
+    /// Finds out whether a service is ephemeral, which the v1 API does not say. Usually its
+    /// instances tell, so another request is made only for an empty service with settings to copy.
+    async fn infer_ephemeral(
+        &self,
+        key: &ServiceKey,
+        service: &SourceService,
+        settings: &ServiceMetadata,
+    ) -> bool {
+        let is_empty_with_settings =
+            service.clusters.is_empty() && *settings != ServiceMetadata::default();
+        if is_empty_with_settings && let Some(is_ephemeral) = self.ask_if_ephemeral(key).await {
+            return is_ephemeral;
+        }
+        service.persistent.is_empty()
     }
 
     /// Reads the settings and the clusters of a service. None if it does not exist.

@@ -17,8 +17,11 @@ use crate::{
         session::{MigrationSession, PARALLEL},
     },
     remote::BridgeError,
-    task::{BridgeReport, BridgeTask, NAMED},
+    task::{BridgeReport, BridgeTask, MAX_REPORTED_ITEMS},
 };
+
+/// The most differences that an inventory lists. Further ones are only counted.
+const MAX_DIFFERENCES: usize = 100 * MAX_REPORTED_ITEMS;
 
 /// What a Nacos has.
 #[derive(Debug, Default, Serialize, Deserialize, JsonSchema)]
@@ -136,7 +139,7 @@ pub fn inventory<'a>(
             }
         }
 
-        (inventory.differences, inventory.difference_count) = task.differences(100 * NAMED);
+        (inventory.differences, inventory.difference_count) = task.differences(MAX_DIFFERENCES);
         inventory.namespaces = namespaces.len();
         inventory.ephemeral_instances = task.importer.lock().counts().instances;
         Ok(inventory)
@@ -153,6 +156,7 @@ pub fn compare<'a>(
     Box::pin(async move {
         let session = open(task, migration, SessionMode::Compare).await?;
         let mut listing = list_all(&session).await?;
+        // Also read Roster's items from Nacos, because the lists of Nacos may lack them.
         for item in session.items_in_roster() {
             listing.entry(item).or_default();
         }

@@ -55,12 +55,14 @@ impl NacosServer {
         } else {
             BTreeSet::new()
         };
-        // A client over HTTP has an id such as `10.0.0.1:80#true`.
+        // Keep only the clients over HTTP. Their ids look like `10.0.0.1:80#true`, where `true`
+        // means ephemeral.
         clients.retain(|id| id.ends_with("#true"));
 
         let path = self.by_version("/v2/core/loader/current", "/v3/admin/core/loader/current");
         let connections: BTreeMap<String, ConnectionEntry> = self.remote.get(path, &[]).await?;
         for (id, connection) in &connections {
+            // Nacos nests the details in `meta_info`. Roster, which serves the same API, does not.
             let about = connection.meta_info.as_deref().unwrap_or(connection);
             let agent = about.version.as_deref().unwrap_or_default();
             let app = about.app_name.as_deref().unwrap_or_default();

@@ -72,7 +72,7 @@ fn changed_by(change: &SourceChange, otherwise: Millis) -> ChangedBy {
         text.as_deref()
             .unwrap_or_default()
             .chars()
-            .take(limits::CONFIG_WORDS)
+            .take(limits::CONFIG_ATTRIBUTE_CHARS)
             .collect()
     };
     let at = change
@@ -197,7 +197,8 @@ impl NacosServer {
         let mut distinct_names = BTreeSet::new();
         let count = self
             .visit_configs(namespace, &mut |entry| {
-                // Without content and MD5, only a notice or the resync finds a change.
+                // If the entry has neither content nor MD5, `md5` stays empty. A change is then
+                // found only by a push from Nacos, or by the periodic read of all items.
                 let md5 = match &entry.content {
                     Some(content) => md5_of(content),
                     None => entry.md5.unwrap_or_default(),
@@ -279,6 +280,7 @@ impl NacosServer {
                 continue;
             };
             let end = VersionEnd {
+                // A placeholder: the state machine assigns the revision when it stores the version.
                 revision: 0,
                 by: changed_by(&entry.change, UNKNOWN_TIME),
                 is_removal: entry.is_removal(),
@@ -287,6 +289,7 @@ impl NacosServer {
             // The next older entry has created this version.
             let created = match entries.get(index + 1) {
                 Some(older) => changed_by(&older.change, UNKNOWN_TIME),
+                // Its creation is not among the entries, so use the time of its end.
                 None => changed_by_migration(end.by.at),
             };
             let config = convert_config(key, &version, created);

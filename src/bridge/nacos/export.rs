@@ -169,14 +169,15 @@ async fn export(
     let mut changes = task.connections.service_watches().begin();
     changes.add_everything();
 
+    // A first pass sends each service once. Changes and retries have their own queue, `due`.
     let mut state = ExportState::default();
     for service in task.views().services(None) {
-        state.unsent.insert(service.key.clone());
+        state.first_pass.insert(service.key.clone());
     }
 
     loop {
         // Wait for changes only if there is nothing else to send.
-        let changed = if state.due.is_empty() && state.unsent.is_empty() {
+        let changed = if state.due.is_empty() && state.first_pass.is_empty() {
             timeout(CHECK_INTERVAL / 5, changes.changed()).await.ok()
         } else {
             changes.changed().now_or_never()
@@ -190,7 +191,7 @@ async fn export(
         state.send_next(task, nacos, now).await;
 
         task.status.lock().exported = state.registered_count;
-        if state.unsent.is_empty() {
+        if state.first_pass.is_empty() {
             // Each service was sent over this connection, so the previous one can close.
             *previous_connection = None;
             task.status.lock().is_complete = true;
@@ -207,7 +208,7 @@ struct ExportState {
     /// The number of instances that all services have in Nacos.
     registered_count: usize,
     /// The services that the first pass has not reached yet.
-    unsent: BTreeSet<Arc<ServiceKey>>,
+    first_pass: BTreeSet<Arc<ServiceKey>>,
     /// The services that have changed.
     due: DelayedTasks<Arc<ServiceKey>, ()>,
     /// The services that back off after a failure.
@@ -231,7 +232,7 @@ impl ExportState {
         let mut keys = BTreeSet::new();
         for _ in 0..PARALLEL {
             keys.extend(self.due.pop_due(now).map(|(key, ())| key));
-            keys.extend(self.unsent.pop_first());
+            keys.extend(self.first_pass.pop_first());
         }
 
         // The updates run concurrently, so each takes its service out of `services` and out of the

@@ -136,9 +136,9 @@ struct NacosMirror<'a> {
     session: MigrationSession<'a>,
     shared: Arc<SharedQueue>,
     /// Whether all namespaces are known.
-    is_scanned: AtomicBool,
+    knows_all_namespaces: AtomicBool,
     /// Whether the queue has had the items of all namespaces.
-    is_listed: AtomicBool,
+    has_full_listing: AtomicBool,
     /// Whether the last attempt to read the lists has succeeded.
     last_listing_succeeded: AtomicBool,
 }
@@ -166,8 +166,9 @@ async fn follow(task: &BridgeTask, migration: &Migration, url: &str) -> SessionE
     let rate_of_exports = migration.rate / 5;
     let rate = migration.rate - rate_of_exports;
     let server = NacosServer::open(&task.origin.mark, migration, url, rate).await?;
-    // Only with Nacos 3 does the first copy wait for `scan_clients`.
-    let needs_scan = server.dialect == Dialect::Nacos3;
+    // Clients of Nacos 3 may use namespaces that it does not list. The first copy is not complete
+    // until `scan_clients` has looked for them.
+    let needs_namespace_scan = server.dialect == Dialect::Nacos3;
 
     let shared = Arc::new(SharedQueue::default());
     let runtime = task.connections.runtime().clone();
@@ -179,8 +180,8 @@ async fn follow(task: &BridgeTask, migration: &Migration, url: &str) -> SessionE
     let mirror = NacosMirror {
         session: MigrationSession::new(task, migration, nacos, SessionMode::Follow),
         shared,
-        is_scanned: AtomicBool::new(!needs_scan),
-        is_listed: AtomicBool::new(false),
+        knows_all_namespaces: AtomicBool::new(!needs_namespace_scan),
+        has_full_listing: AtomicBool::new(false),
         last_listing_succeeded: AtomicBool::new(false),
     };
     let loops = [
@@ -224,7 +225,7 @@ impl NacosMirror<'_> {
         let mut status = self.session.task.status.lock();
         status.progress = (read, all);
         status.failing = queue.failing.len();
-        status.is_complete |= read == all && self.is_listed.load(Relaxed);
+        status.is_complete |= read == all && self.has_full_listing.load(Relaxed);
         status.is_complete
     }
 
@@ -347,12 +348,13 @@ impl NacosMirror<'_> {
             self.last_listing_succeeded.store(failures == 0, Relaxed);
 
             // Listing is urgent after a failure, and until the first full copy is complete.
-            let is_routine = failures == 0 && self.note_progress();
-            let pause_factor = if is_routine {
-                PAUSE_FACTOR
-            } else {
-                URGENT_PAUSE_FACTOR
-            };
+            let mut pause_factor = URGENT_PAUSE_FACTOR;
+            if failures == 0 {
+                let is_first_copy_complete = self.note_progress();
+                if is_first_copy_complete {
+                    pause_factor = PAUSE_FACTOR;
+                }
+            }
             sleep(list_pause(
                 began.elapsed(),
                 &mut last_duration,
@@ -365,7 +367,7 @@ impl NacosMirror<'_> {
     /// Lists the items of both sides, and gives them to the queue.
     async fn list_once(&self) -> Result<(), BridgeError> {
         // The listing is complete only if all namespaces were known before it began.
-        let is_complete = self.is_scanned.load(Relaxed);
+        let is_complete = self.knows_all_namespaces.load(Relaxed);
         let mut listing = self.session.list().await?;
         for item in self.session.items_in_roster() {
             listing.entry(item).or_default();
@@ -373,7 +375,7 @@ impl NacosMirror<'_> {
 
         self.shared.queue.lock().on_listing(listing);
         self.shared.wake.notify_one();
-        self.is_listed.fetch_or(is_complete, Relaxed);
+        self.has_full_listing.fetch_or(is_complete, Relaxed);
         Ok(())
     }
 
@@ -428,7 +430,8 @@ impl NacosMirror<'_> {
             }
             self.session.task.set_differences("clients", faults);
 
-            self.is_scanned.store(true, Relaxed);
+            // Let the first copy complete even after a failed scan, which was reported above.
+            self.knows_all_namespaces.store(true, Relaxed);
             sleep(pause).await;
         }
     }

@@ -165,6 +165,7 @@ impl ReadQueue {
             Entry::Occupied(entry) => entry.into_mut(),
             Entry::Vacant(entry) => {
                 if let SourceItem::Service(key) = item {
+                    // Index the service by group and name, because a push has no namespace.
                     let names = (key.group.clone(), key.name.clone());
                     self.namesakes
                         .entry(names)
@@ -222,6 +223,7 @@ impl ReadQueue {
             .filter(|item| !listing.contains_key(item))
             .cloned()
             .collect();
+        // An item that is gone gets one last read, which also ends its subscription.
         for item in gone {
             self.add(&item, None).is_obsolete = true;
         }
@@ -283,7 +285,8 @@ impl ReadQueue {
 
         // The first retry does not wait for the next list, which may be a minute away.
         let is_first_failure = state.failures == 1;
-        if state.is_due || is_first_failure {
+        let was_queued_during_read = state.is_due;
+        if was_queued_during_read || is_first_failure {
             // Take the time out, or `add` would assume that the item is in `urgent` already.
             let announced_at = state.announced_at.take();
             self.add(item, announced_at);

@@ -41,7 +41,7 @@ pub(crate) struct DirectoryArgs {
 }
 
 /// The MD5 of each config by `GROUP/dataId`. Empty if there was none.
-type SeenContents = BTreeMap<String, String>;
+type Md5ByPath = BTreeMap<String, String>;
 
 /// What the directory asks for.
 #[derive(Default)]
@@ -55,7 +55,7 @@ struct DirectoryContents {
 impl DirectoryContents {
     /// For `--prune`: asks for the removal of a stored config, if its group has a subdirectory
     /// without a file for it.
-    fn remove_if_without_file(&mut self, key: &ConfigKey) {
+    fn mark_for_removal_if_no_file(&mut self, key: &ConfigKey) {
         // Hidden files are not read, so their configs only seem to have none.
         let is_hidden = key.id.starts_with('.');
         if self.groups.contains(key.group.as_str()) && !is_hidden {
@@ -69,7 +69,7 @@ impl DirectoryContents {
 struct DirectoryPlan {
     changes: Vec<PlannedChange>,
     /// What the cluster has now, also for the configs that do not differ.
-    md5s: SeenContents,
+    stored_md5s: Md5ByPath,
 }
 
 /// A config that differs from its file.
@@ -178,7 +178,7 @@ fn entries(dir: &Path) -> anyhow::Result<Vec<(String, PathBuf)>> {
 }
 
 /// Reads what [`save_seen`] has saved. `None` if there is no such file.
-fn load_seen(file: &Path) -> anyhow::Result<Option<SeenContents>> {
+fn load_seen(file: &Path) -> anyhow::Result<Option<Md5ByPath>> {
     let Ok(bytes) = fs::read(file) else {
         return Ok(None);
     };
@@ -190,7 +190,7 @@ fn load_seen(file: &Path) -> anyhow::Result<Option<SeenContents>> {
 /// Fails if a file is invalid, or if a config that would change is not as it was last `seen`.
 fn check_changes(
     changes: &[PlannedChange],
-    seen: Option<&SeenContents>,
+    seen: Option<&Md5ByPath>,
     skip_syntax: bool,
 ) -> anyhow::Result<()> {
     for change in changes {
@@ -200,6 +200,7 @@ fn check_changes(
             .with_context(|| format!("nothing was changed: {path}"))?;
 
         if let Some(seen) = seen {
+            // An empty MD5 means "does not exist", so a config that was never seen must be new.
             let seen_md5 = seen.get(&path).map(String::as_str).unwrap_or_default();
             ensure!(
                 seen_md5 == change.stored_md5,
@@ -213,7 +214,7 @@ fn check_changes(
 
 /// Saves the MD5 of each config in `file`, so that the next `apply` notices changes by others. Adds
 /// a `.gitignore` beside it. A failure is only a warning.
-fn save_seen(file: &Path, seen: &SeenContents) {
+fn save_seen(file: &Path, seen: &Md5ByPath) {
     let written = fs::create_dir_all(file.with_file_name(""))
         .and_then(|()| fs::write(file.with_file_name(".gitignore"), "*\n"))
         .and_then(|()| fs::write(file, json!(seen).to_string()));
@@ -266,6 +267,7 @@ impl DirectoryArgs {
         let mut by_key = BTreeMap::new();
         for version in versions {
             let names = &version.config;
+            // Skip a config with an invalid name: `read_files` accepts no file for it.
             if let Ok(key) = ConfigKey::new(&self.namespace, &names.group, &names.data_id) {
                 by_key.insert(key, version);
             }
@@ -280,7 +282,7 @@ impl DirectoryArgs {
 
         if self.prune {
             for key in stored.keys() {
-                wanted.remove_if_without_file(key);
+                wanted.mark_for_removal_if_no_file(key);
             }
         }
 
@@ -288,7 +290,8 @@ impl DirectoryArgs {
         for (key, content) in wanted.configs {
             let version = stored.get(&key);
             let change = PlannedChange::new(key, content, version);
-            plan.md5s.insert(change.path(), change.stored_md5.clone());
+            plan.stored_md5s
+                .insert(change.path(), change.stored_md5.clone());
             if change.new_md5() != change.stored_md5 {
                 plan.changes.push(change);
             }
@@ -354,7 +357,7 @@ impl DirectoryArgs {
             sections.push("no differences".into());
         }
 
-        save_seen(&self.seen_file().await?, &plan.md5s);
+        save_seen(&self.seen_file().await?, &plan.stored_md5s);
         self.target.report(&json, &sections.join("\n\n"))?;
         Ok(success_if(plan.changes.is_empty()))
     }
@@ -367,7 +370,10 @@ impl DirectoryArgs {
         skip_check: bool,
         options: &ChangeOptions,
     ) -> anyhow::Result<ExitCode> {
-        let DirectoryPlan { changes, mut md5s } = self.plan().await?;
+        let DirectoryPlan {
+            changes,
+            mut stored_md5s,
+        } = self.plan().await?;
         let seen_file = self.seen_file().await?;
         check_changes(&changes, load_seen(&seen_file)?.as_ref(), skip_check)?;
 
@@ -375,7 +381,7 @@ impl DirectoryArgs {
         for change in &changes {
             if let Err(error) = self.send(change, &options.message).await {
                 // The next `apply` must not take the changes so far for somebody else's.
-                save_seen(&seen_file, &md5s);
+                save_seen(&seen_file, &stored_md5s);
                 return Err(error.context(format!(
                     "{} of {} changes were made, but not {}",
                     done.len(),
@@ -383,11 +389,11 @@ impl DirectoryArgs {
                     change.path()
                 )));
             }
-            md5s.insert(change.path(), change.new_md5());
+            stored_md5s.insert(change.path(), change.new_md5());
             // The `d` makes the past tense: created, changed, removed.
             done.push(format!("{}d {}", change.action(), change.path()));
         }
-        save_seen(&seen_file, &md5s);
+        save_seen(&seen_file, &stored_md5s);
 
         let text = if done.is_empty() {
             "nothing to do".into()

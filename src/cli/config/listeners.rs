@@ -49,7 +49,8 @@ impl PollingClients {
             *counts.entry(&listener.address).or_default() += 1;
         }
 
-        // Note how many listeners an address has while one of them is being notified.
+        // Note how many listeners an address has while one of them is being notified: its long
+        // poll was answered with the change, but it does not have the current content yet.
         for listener in listeners {
             let is_being_notified = listener.answered && !listener.current;
             if is_being_notified {

@@ -273,7 +273,10 @@ pub(super) async fn run(command: ConfigCommand) -> anyhow::Result<ExitCode> {
         ConfigCommand::Set(args) => set(*args).await,
         ConfigCommand::Promote(args) => promote(&args).await,
         ConfigCommand::Stop(args) => args.config.remove(&args.name(), &args.change).await,
-        ConfigCommand::Remove { config, change } => config.remove("", &change).await,
+        ConfigCommand::Remove { config, change } => {
+            let no_gray_release = "";
+            config.remove(no_gray_release, &change).await
+        }
         ConfigCommand::List(args) => list(args).await,
         ConfigCommand::History(config) => history(&config).await,
         ConfigCommand::Compare { config, from, to } => compare_versions(&config, from, to).await,

@@ -13,14 +13,14 @@ use anyhow::{Context, Result, anyhow, bail, ensure};
 use compact_str::CompactString;
 use roster_model::{
     ChangedBy, Config, ConfigAttributes, ConfigFormat, ConfigKey, DEFAULT_NAMESPACE, Namespace,
-    ParamName, check_param, limits::CONFIG_WORDS,
+    ParamName, check_param, limits::CONFIG_ATTRIBUTE_CHARS,
 };
 use sqlparser::{
     dialect::MySqlDialect,
     tokenizer::{Token, TokenWithSpan, Tokenizer},
 };
 
-use super::archive::{ImportContent, check};
+use super::archive::{self, ImportContent};
 
 const CONFIGS: &str = "config_info";
 const NAMESPACES: &str = "tenant_info";
@@ -365,7 +365,7 @@ impl DumpRow<'_> {
 
 impl DumpTables {
     /// Notes an insert into one of [`IGNORED_TABLES`], once for each table.
-    fn note_ignored_rows(&mut self, statement: Tokens<'_>) {
+    fn note_insert_into_ignored_table(&mut self, statement: Tokens<'_>) {
         if is_insert(statement)
             && let Some((table, _)) = find_table(statement, &IGNORED_TABLES)
             && self.ignored_tables.insert(table.clone())
@@ -383,8 +383,9 @@ impl DumpTables {
         while skip(&mut statement, &Token::Minus) {}
         let verb = first_word(statement);
         let first_line = line_of(statement);
+        // After a missing semicolon, the next insert would be skipped as part of this statement.
         check_no_inner_insert(statement)?;
-        self.note_ignored_rows(statement);
+        self.note_insert_into_ignored_table(statement);
 
         let Some((table, rest)) = find_table(statement, &[CONFIGS, NAMESPACES]) else {
             return Ok(());
@@ -532,9 +533,11 @@ impl DumpTables {
 
         let attributes = self.read_attributes(row, &key)?;
         let config = Config::new(key.clone(), &content, attributes, ChangedBy::default());
-        check(&config)?;
+        // Refuse a config that exceeds the limits now, before the import has changed anything.
+        archive::check(&config)?;
 
-        // A config may be there under both the empty and a named tenant. `into_content` picks one.
+        // The default namespace is the empty tenant in Nacos 2 and `public` in Nacos 3, so a dump
+        // may have a config under both. Keep both for now: `into_content` picks one.
         let slot = (key.clone(), TenantForm::of(&tenant));
         if let Some(earlier) = self.configs.get(&slot) {
             if keeps_first || earlier.md5 == config.md5 {
@@ -554,11 +557,11 @@ impl DumpTables {
 
         let mut description = row.optional_text("c_desc")?;
         if let Some(text) = &mut description
-            && text.chars().count() > CONFIG_WORDS
+            && text.chars().count() > CONFIG_ATTRIBUTE_CHARS
         {
-            *text = text.chars().take(CONFIG_WORDS).collect();
+            *text = text.chars().take(CONFIG_ATTRIBUTE_CHARS).collect();
             self.ignored.push(format!(
-                "line {}: the description of {key} after {CONFIG_WORDS} characters",
+                "line {}: the description of {key} after {CONFIG_ATTRIBUTE_CHARS} characters",
                 row.line
             ));
         }

@@ -48,9 +48,9 @@ pub(super) struct DevArgs {
 struct DevCluster {
     nodes: Vec<DevNode>,
     /// Completes for each process that ended, with the position of its node.
-    ends: JoinSet<(usize, io::Result<ExitStatus>)>,
+    exits: JoinSet<(usize, io::Result<ExitStatus>)>,
     /// Completes for each node that became ready or did not in time, with its position.
-    starts: JoinSet<(usize, bool)>,
+    readiness_checks: JoinSet<(usize, bool)>,
 }
 
 /// Runs `roster dev`: starts the nodes, and stops them on SIGINT or SIGTERM. Fails if all nodes
@@ -102,17 +102,18 @@ impl DevCluster {
 
         let mut cluster = Self {
             nodes: Vec::new(),
-            ends: JoinSet::new(),
-            starts: JoinSet::new(),
+            exits: JoinSet::new(),
+            readiness_checks: JoinSet::new(),
         };
         for (position, (address, port)) in addresses.into_iter().zip(ports).enumerate() {
-            let data = args.data.join(format!("node{}", position + 1));
-            let (node, end) = DevNode::start(position + 1, &address, *port, &peers, data)?;
+            let number = position + 1;
+            let data = args.data.join(format!("node{number}"));
+            let (node, exit) = DevNode::start(number, &address, *port, &peers, data)?;
 
             cluster
-                .starts
+                .readiness_checks
                 .spawn(async move { (position, node::becomes_ready(&address).await) });
-            cluster.ends.spawn(async move { (position, end.await) });
+            cluster.exits.spawn(async move { (position, exit.await) });
             cluster.nodes.push(node);
         }
         Ok(cluster)
@@ -122,10 +123,10 @@ impl DevCluster {
     async fn watch(&mut self) {
         loop {
             tokio::select! {
-                Some(Ok((position, ready))) = self.starts.join_next() => {
+                Some(Ok((position, ready))) = self.readiness_checks.join_next() => {
                     self.started(position, ready);
                 }
-                ended = self.ends.join_next() => match ended {
+                ended = self.exits.join_next() => match ended {
                     Some(Ok((position, status))) => self.ended(position, status),
                     // `join_next` fails only if the task panicked or was aborted, and neither
                     // happens here.
@@ -144,7 +145,7 @@ impl DevCluster {
             node.state = if ready {
                 DevNodeState::Ready
             } else {
-                DevNodeState::Late
+                DevNodeState::SlowToStart
             };
             self.announce();
         }
@@ -168,7 +169,7 @@ impl DevCluster {
         for node in &self.nodes {
             match node.state {
                 DevNodeState::Starting => return,
-                DevNodeState::Ready | DevNodeState::Late => is_any_running = true,
+                DevNodeState::Ready | DevNodeState::SlowToStart => is_any_running = true,
                 DevNodeState::Ended(_) => {}
             }
         }
@@ -203,17 +204,17 @@ impl DevCluster {
     /// Asks all nodes to stop, and kills the nodes that still run after [`STOP_TIMEOUT`].
     async fn stop(mut self) {
         say(format_args!("stopping"));
-        self.starts.abort_all();
+        self.readiness_checks.abort_all();
         for node in &mut self.nodes {
             node.ask_to_stop();
         }
-        let all = async { while self.ends.join_next().await.is_some() {} };
+        let all = async { while self.exits.join_next().await.is_some() {} };
         if tokio::time::timeout(STOP_TIMEOUT, all).await.is_err() {
             // Aborting the tasks kills their processes.
             say(format_args!(
                 "killing the nodes that did not stop within {STOP_TIMEOUT:?}"
             ));
-            self.ends.shutdown().await;
+            self.exits.shutdown().await;
         }
     }
 }

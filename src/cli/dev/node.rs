@@ -31,7 +31,7 @@ pub(super) enum DevNodeState {
     Starting,
     Ready,
     /// Not ready within [`READY_TIMEOUT`].
-    Late,
+    SlowToStart,
     /// Its process ended, with this status.
     Ended(String),
 }
@@ -41,7 +41,7 @@ impl fmt::Display for DevNodeState {
         match self {
             DevNodeState::Starting => out.write_str("starting"),
             DevNodeState::Ready => out.write_str("ready"),
-            DevNodeState::Late => write!(out, "not ready in {READY_TIMEOUT:?}"),
+            DevNodeState::SlowToStart => write!(out, "not ready in {READY_TIMEOUT:?}"),
             DevNodeState::Ended(how) => write!(out, "ended: {how}"),
         }
     }
@@ -71,8 +71,8 @@ impl DevNode {
         let launcher = NodeLauncher::new(std::process::Command::new(this_program()?), port, &data)
             .member_of(peers, address);
         let mut command = Command::from(launcher.command);
-        if let Some(port) = dns_port(number) {
-            command.args(["--dns", &port.to_string()]);
+        if let Some(dns) = dns_port(number) {
+            command.args(["--dns", &dns.to_string()]);
         }
         // Ctrl-C must reach only this process. It then stops all nodes.
         use_own_process_group(command.as_std_mut());

@@ -71,27 +71,28 @@ impl KeyRing {
         }
     }
 
+    /// Parses the text of a key file, which has one key per line. `path` is only for errors.
     fn parse(path: &Path, text: &str) -> Result<Self, KeyFileError> {
         let mut keys = Vec::new();
         for (line, number) in text.lines().zip(1..) {
             // A line is `[id] secret [# comment]`.
             let without_comment = line.split('#').next().unwrap_or_default();
             let words: Vec<&str> = without_comment.split_whitespace().collect();
-            let Some((secret, id)) = words.split_last() else {
+            let Some((secret, words_before_secret)) = words.split_last() else {
                 continue;
             };
 
             // Invalid Base64 gives no bytes, and so fails like any secret of the wrong length.
-            let bytes = BASE64_STANDARD.decode(secret).unwrap_or_default();
-            let Ok(bytes) = bytes.try_into() else {
+            let decoded = BASE64_STANDARD.decode(secret).unwrap_or_default();
+            let Ok(bytes) = decoded.try_into() else {
                 return Err(KeyFileError::Damaged(path.to_owned(), number));
             };
 
             // The id is derived from the secret, so it reveals a mistyped secret.
             let key = EncryptionKey::new(&bytes);
-            let is_id_right = match id {
+            let is_id_right = match words_before_secret {
                 [] => true,
-                [written] => *written == key.id.to_string(),
+                [written_id] => *written_id == key.id.to_string(),
                 _ => false,
             };
             if !is_id_right {

@@ -136,12 +136,13 @@ pub(super) fn encode_answer(
 ) -> Option<proto::ForwardAnswer> {
     let outcome = match result {
         Ok(Reply::Done) => Outcome::Done(proto::Done {}),
-        Ok(Reply::Deregistered(any)) => Outcome::Deregistered(any),
+        Ok(Reply::Deregistered(has_removed)) => Outcome::Deregistered(has_removed),
         Ok(Reply::Beat(Beat::Unknown)) => Outcome::BeatUnknown(proto::BeatUnknown {}),
         Ok(Reply::Beat(Beat::Alive { interval })) => Outcome::Alive(interval),
         Err(NodeError::Registry(RegistryError::ClientGone(client))) => {
             Outcome::ClientGone(client.as_str().into())
         }
+        // Both errors mean that the service is persistent: the second is the answer to a batch.
         Err(NodeError::Registry(
             RegistryError::IsPersistent(service) | RegistryError::TakesNoBatch(service),
         )) => Outcome::IsPersistent(encode_service(&service)),
@@ -159,7 +160,7 @@ pub(super) fn encode_answer(
 pub(super) fn decode_answer(answer: proto::ForwardAnswer) -> Result<ForwardedReply, MessageError> {
     let result = match answer.result.ok_or(MessageError::Missing("a result"))? {
         Outcome::Done(_) => Ok(Reply::Done),
-        Outcome::Deregistered(any) => Ok(Reply::Deregistered(any)),
+        Outcome::Deregistered(has_removed) => Ok(Reply::Deregistered(has_removed)),
         Outcome::BeatUnknown(_) => Ok(Reply::Beat(Beat::Unknown)),
         Outcome::Alive(interval) => Ok(Reply::Beat(Beat::Alive { interval })),
         Outcome::ClientGone(client) => {

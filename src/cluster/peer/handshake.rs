@@ -347,7 +347,7 @@ impl NodeCredentials {
 
     /// Decodes another node's `Hello`, and returns who it claims to be; its proof is checked later.
     /// Fails for another protocol version or cluster, for this node's own id, and always if this
-    /// node is `unprotected`.
+    /// node is `unprotected`: open to other machines, with neither a secret nor a certificate.
     ///
     /// The version comes first, because the other fields may mean something else in another
     /// version.
@@ -427,16 +427,17 @@ async fn send(socket: &mut (impl AsyncWrite + Unpin), step: Step) -> Result<(), 
 async fn receive(socket: &mut (impl AsyncRead + Unpin)) -> Result<Step, HandshakeError> {
     let length = socket.read_u16().await?;
     // If the other side speaks TLS, the first byte is the type of a record.
-    if TLS_RECORDS.contains(&(length >> 8)) {
+    let first_byte = length >> 8;
+    if TLS_RECORDS.contains(&first_byte) {
         return Err(PeerTlsError::OneSided.into());
     }
     if length > STEP_BYTES {
         return Err(MessageError::Range("the length of a handshake").into());
     }
 
-    let mut step = vec![0; length.into()];
-    socket.read_exact(&mut step).await?;
-    let step = proto::Handshake::decode(&*step)
+    let mut bytes = vec![0; length.into()];
+    socket.read_exact(&mut bytes).await?;
+    let step = proto::Handshake::decode(&*bytes)
         .ok()
         .and_then(|handshake| handshake.step);
 

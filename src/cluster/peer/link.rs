@@ -40,6 +40,8 @@ pub(super) const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 /// lasted.
 const FIRST_PAUSE: Duration = Duration::from_millis(100);
 const LONGEST_PAUSE: Duration = Duration::from_secs(2);
+/// A stream has lasted if it ends more than this long after dialling began.
+const LASTING_STREAM_AGE: Duration = CONNECT_TIMEOUT.saturating_add(LONGEST_PAUSE);
 
 /// A gRPC client of a member.
 pub(super) type PeerChannelClient = PeerClient<Channel>;
@@ -105,11 +107,11 @@ pub(super) struct PeerLink {
     /// Where to dial if there is no override.
     pub(super) endpoint: Endpoint,
     /// The node that last answered there.
-    known: Mutex<Option<Incarnation>>,
+    last_peer: Mutex<Option<Incarnation>>,
     up: Mutex<Option<OpenStream>>,
     /// Notified when the member connects to this node. Then it is up and can be dialled at once.
     redial: Notify,
-    logged: LoggedOnce,
+    logged_errors: LoggedOnce,
     /// Why the last handshake failed, if one side refused the other.
     pub(super) refusal: Mutex<Option<String>>,
     /// Whether the node there belongs to another Raft group.
@@ -135,15 +137,15 @@ impl Drop for DownOnDrop<'_> {
 
 impl PeerLink {
     pub(super) fn new(address: CompactString, endpoint: Endpoint) -> Self {
-        let known = Mutex::default();
+        let last_peer = Mutex::default();
         let up = Mutex::default();
         Self {
             address,
             endpoint,
-            known,
+            last_peer,
             up,
             redial: Notify::new(),
-            logged: LoggedOnce::default(),
+            logged_errors: LoggedOnce::default(),
             refusal: Mutex::default(),
             is_foreign: AtomicBool::new(false),
         }
@@ -164,7 +166,7 @@ impl PeerLink {
     /// The incarnation of the node to which this link last had a stream, even if that has ended.
     /// `None` before the first stream.
     pub(super) fn known(&self) -> Option<Incarnation> {
-        *self.known.lock()
+        *self.last_peer.lock()
     }
 
     /// Whether this is the link to the node with this address or this id.
@@ -221,15 +223,15 @@ impl PeerLink {
             let (error, has_lasted) = match self.wait_for_dial(core, dial()).await {
                 Ok((peer, client)) => {
                     let error = self.run_stream(core, peer, client).await;
-                    (error, began.elapsed() > CONNECT_TIMEOUT + LONGEST_PAUSE)
+                    (error, began.elapsed() > LASTING_STREAM_AGE)
                 }
                 Err(error) => (error, false),
             };
             self.report_failure(core, &error);
 
-            // After a stream that has lasted, this is a new outage.
+            // After a stream that has lasted, this is a new outage: its errors are logged again.
             if has_lasted {
-                self.logged.forget();
+                self.logged_errors.forget();
                 pause = FIRST_PAUSE;
             }
             tracing::debug!(%error, ?pause, "the link is down");
@@ -240,8 +242,8 @@ impl PeerLink {
         }
     }
 
-    /// Waits until `dialing` has opened a connection. If that takes long, tells the engine
-    /// meanwhile not to wait for the member.
+    /// Waits until `dialing` has opened a connection. After `CONNECT_TIMEOUT`, tells the engine
+    /// not to wait for the member, but gives up only after the longer `HANDSHAKE_TIMEOUT`.
     async fn wait_for_dial<T>(
         &self,
         core: &dyn Core,
@@ -255,6 +257,7 @@ impl PeerLink {
                 // so this one goes on.
                 let unlinked = Input::Unlinked {
                     address: self.address.clone(),
+                    // Only a refused connection would show that nobody is at the address.
                     vacant: false,
                 };
                 feed_node(core, unlinked);
@@ -276,7 +279,7 @@ impl PeerLink {
             || matches!(error, LinkError::Unreachable { vacant: true, .. });
         feed_node(core, Input::Unlinked { address, vacant });
 
-        if self.logged.is_new(&error.to_string()) {
+        if self.logged_errors.is_new(&error.to_string()) {
             tracing::warn!(peer = %self.address, "member {error}");
         }
     }
@@ -289,9 +292,10 @@ impl PeerLink {
         peer: Incarnation,
         mut client: PeerChannelClient,
     ) -> LinkError {
-        let cancel = CancellationToken::new();
-        let (queue, outgoing) = queue(&self.address, cancel.clone());
-        *self.known.lock() = Some(peer);
+        // The queue cancels this token when it is full.
+        let queue_full = CancellationToken::new();
+        let (queue, outgoing) = queue(&self.address, queue_full.clone());
+        *self.last_peer.lock() = Some(peer);
         *self.refusal.lock() = None;
 
         // Store the queue before `Input::Linked`, because the engine may answer it with messages.
@@ -308,7 +312,7 @@ impl PeerLink {
         tracing::info!(peer = %self.address, id = %peer.node, "connected to a member");
 
         tokio::select! {
-            () = cancel.cancelled() => LinkError::TooSlow,
+            () = queue_full.cancelled() => LinkError::TooSlow,
             ended = client.link(outgoing) => match ended {
                 Ok(_) => LinkError::Ended,
                 Err(status) => status.into(),

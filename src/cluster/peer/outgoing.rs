@@ -31,7 +31,7 @@ const MAX_BYTES: usize = 2 * MESSAGE_BYTES;
 
 /// The end of the queue where messages are added.
 pub(super) struct Queue {
-    messages: mpsc::Sender<QueuedMessages>,
+    messages: mpsc::Sender<QueuedMessage>,
     bytes: Arc<AtomicUsize>,
     close_signal: CancellationToken,
 }
@@ -40,12 +40,12 @@ pub(super) struct Queue {
 pub(super) struct OutgoingStream {
     /// The main address of the member, for the log.
     peer: CompactString,
-    messages: mpsc::Receiver<QueuedMessages>,
+    messages: mpsc::Receiver<QueuedMessage>,
     bytes: Arc<AtomicUsize>,
     close_signal: CancellationToken,
 }
 
-struct QueuedMessages {
+struct QueuedMessage {
     message: Message,
     estimated_bytes: usize,
 }
@@ -103,7 +103,7 @@ impl Queue {
             return Err(DropReason::Full);
         }
 
-        match self.messages.try_send(QueuedMessages {
+        match self.messages.try_send(QueuedMessage {
             message,
             estimated_bytes,
         }) {
@@ -125,13 +125,13 @@ impl Stream for OutgoingStream {
         context: &mut Context<'_>,
     ) -> Poll<Option<proto::Frame>> {
         loop {
-            // Cancelling wakes nobody. That is not needed: a full queue always has a next message
-            // to wake the reader.
+            // This check registers no waker, and needs none: the signal is cancelled when the queue
+            // is full, and then the queued messages cause another poll.
             if self.close_signal.is_cancelled() {
                 return Poll::Ready(None);
             }
             let next = ready!(self.messages.poll_recv(context));
-            let Some(QueuedMessages {
+            let Some(QueuedMessage {
                 message,
                 estimated_bytes,
             }) = next

@@ -238,7 +238,7 @@ impl Peers {
     /// messages. Never blocks.
     pub fn deliver(&self, to: NodeId, message: Message) {
         let kind = message.kind();
-        let has_states = matches!(message, Message::Sync { .. });
+        let is_sync = matches!(message, Message::Sync { .. });
 
         // The first link with an open stream to the node takes the message. The `Option` lets the
         // closure move it out, without a clone.
@@ -256,8 +256,9 @@ impl Peers {
             Some(Err(DropReason::Ended)) | None => "unlinked",
         };
 
-        // Heartbeats to a member that is down would flood the level `debug`.
-        if has_states {
+        // Only `Sync`, which replicates publications, is logged at the level `debug`. Heartbeats
+        // to a member that is down would flood that level.
+        if is_sync {
             tracing::debug!(%to, kind, reason, "dropped a message to a member");
         } else {
             tracing::trace!(%to, kind, reason, "dropped a message to a member");
@@ -311,6 +312,7 @@ impl Peers {
             .await
             .map_err(|_| ForwardError::Late(deadline))?;
         let answer = answer.map_err(|status| match status.code() {
+            // tonic reports the timeout of a request as `Cancelled`.
             Code::DeadlineExceeded | Code::Cancelled => ForwardError::Late(deadline),
             _ => ForwardError::Failed(status.message().to_owned()),
         })?;

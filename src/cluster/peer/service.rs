@@ -170,12 +170,12 @@ impl Peer for PeerService {
             .redial_if_down(&caller.address, caller.incarnation);
         tracing::debug!(peer = %caller.address, "a member opened its link to this node");
 
-        let mut changes = self.peers.changes();
-        // The caller may have been removed since the gate accepted it.
-        changes.mark_changed();
+        let mut member_changes = self.peers.changes();
+        // Forces a first check: the caller may have been removed since `MemberGate` accepted it.
+        member_changes.mark_changed();
         let mut frames = request.into_inner();
-        let mut checks = interval(PROGRESS_INTERVAL);
-        checks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        let mut progress_checks = interval(PROGRESS_INTERVAL);
+        progress_checks.set_missed_tick_behavior(MissedTickBehavior::Delay);
 
         loop {
             let frame = tokio::select! {
@@ -186,12 +186,12 @@ impl Peer for PeerService {
                 () = stream.close_signal.cancelled() => {
                     return Err(Status::aborted("the same node has opened a newer stream"));
                 }
-                _ = changes.changed() => {
+                _ = member_changes.changed() => {
                     self.peers.check_member(&caller).map_err(|refusal| refusal.status())?;
                     continue;
                 }
                 frame = frames.message() => frame?,
-                _ = checks.tick() => {
+                _ = progress_checks.tick() => {
                     self.report_progress(&caller);
                     continue;
                 }
@@ -201,7 +201,8 @@ impl Peer for PeerService {
                 tracing::debug!(peer = %caller.address, "a member closed its link to this node");
                 return Ok(Response::new(proto::LinkEnd {}));
             };
-            // The frame is complete, so the count of bytes starts again for the next one.
+            // `received` counts the bytes of an unfinished frame for `report_progress`. This frame
+            // is complete, so the count starts again.
             caller.received.store(0, Relaxed);
             self.receive(&caller, frame);
         }

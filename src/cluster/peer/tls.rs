@@ -59,8 +59,10 @@ pub(crate) enum PeerTlsError {
 impl From<&Error> for PeerTlsError {
     fn from(error: &Error) -> Self {
         use CertificateError as Wrong;
-        // Times are left out, because each different text is logged.
+        // The times in an expiry error are dropped. Each distinct error text is logged once, so a
+        // text with the current time would be logged at every attempt.
         match error {
+            // The other side does not speak TLS.
             Error::InvalidMessage(_) => Self::OneSided,
             Error::NoCertificatesPresented => Self::NoCertificate,
             Error::InvalidCertificate(Wrong::UnknownIssuer | Wrong::BadSignature) => Self::OtherCa,

@@ -49,13 +49,13 @@ pub(crate) mod simulated {
     /// A thread that continues when it is told to. If this is dropped, the thread ends at its next
     /// pause.
     struct BlockingThread<T> {
-        go_on: Option<SyncSender<()>>,
+        resume_sender: Option<SyncSender<()>>,
         thread: Option<JoinHandle<T>>,
     }
 
     impl<T> BlockingThread<T> {
         fn end(&mut self) -> Option<thread::Result<T>> {
-            self.go_on = None;
+            self.resume_sender = None;
             self.thread.take().map(JoinHandle::join)
         }
     }
@@ -67,19 +67,21 @@ pub(crate) mod simulated {
         }
     }
 
+    /// Runs `work` on a new thread, and lets simulated time pass whenever it calls
+    /// [`disk_takes_time`]. Returns an error if it panics.
     pub(super) async fn run<T: Send + 'static>(
         work: impl FnOnce() -> T + Send + 'static,
     ) -> io::Result<T> {
-        // The thread and the simulation take turns: the thread reports on `pause` that it waits
-        // for the disk, and the simulation answers on `go_on`.
-        let (pause, pauses) = sync_channel(1);
-        let (go_on, goes_on) = sync_channel(1);
+        // The thread and the simulation take turns: the thread reports that it pauses for the disk,
+        // and the simulation tells it when to resume.
+        let (pause_sender, pause_receiver) = sync_channel(1);
+        let (resume_sender, resume_receiver) = sync_channel(1);
         let runtime = tokio::runtime::Handle::current();
         let slow_sync = SLOW_SYNC.get();
         let thread = thread::spawn(move || {
             let _simulated_time = runtime.enter();
             SLOW_SYNC.set(slow_sync);
-            PAUSE.set(Some((pause, goes_on)));
+            PAUSE.set(Some((pause_sender, resume_receiver)));
             let done = work();
             // This drops the sender, which ends the loop below.
             PAUSE.set(None);
@@ -87,13 +89,13 @@ pub(crate) mod simulated {
         });
 
         let mut worker = BlockingThread {
-            go_on: Some(go_on),
+            resume_sender: Some(resume_sender),
             thread: Some(thread),
         };
         // Each time that the work pauses for the disk, simulated time passes before it goes on.
-        while pauses.recv().is_ok() {
+        while pause_receiver.recv().is_ok() {
             tokio::time::sleep(WRITING).await;
-            let sent = worker.go_on.as_ref().map(|go_on| go_on.send(()));
+            let sent = worker.resume_sender.as_ref().map(|sender| sender.send(()));
             assert_eq!(sent, Some(Ok(())), "the thread waits for it");
         }
 
@@ -108,15 +110,18 @@ pub(crate) mod simulated {
         }
     }
 
-    /// To be called where a file is written.
+    /// Pauses this thread until the simulation resumes it. To be called where a file is written.
     pub(crate) fn disk_takes_time() {
-        PAUSE.with_borrow(|pause| {
-            let Some((pause, goes_on)) = pause else {
+        PAUSE.with_borrow(|channels| {
+            let Some((pause_sender, resume_receiver)) = channels else {
+                // `run` did not start this thread, so nobody would resume it.
                 return;
             };
             // Sending fails if the machine crashed.
-            let sent = pause.send(()).map_err(|_| RecvTimeoutError::Disconnected);
-            match sent.and_then(|()| goes_on.recv_timeout(STUCK)) {
+            let sent = pause_sender
+                .send(())
+                .map_err(|_| RecvTimeoutError::Disconnected);
+            match sent.and_then(|()| resume_receiver.recv_timeout(STUCK)) {
                 Ok(()) => {}
                 Err(RecvTimeoutError::Disconnected) => {
                     resume_unwind(Box::new("the machine crashed"))

@@ -34,8 +34,8 @@ impl RunningRaft {
         mut entries: impl Iterator<Item = LogId>,
         acknowledged: Option<u64>,
     ) -> bool {
-        // In this order, because an entry of a newer leader is applied only after its vote is
-        // stored.
+        // Read `applied` before the stored vote. A leader's entries are applied only after its vote
+        // is stored, so `log.vote` is then at least as new as the leader that wrote `applied`.
         let applied = self.shared.checkpoint().last;
         let log = self.log.meta();
         if log.vote.is_some_and(|own| own > vote) {
@@ -155,7 +155,7 @@ impl Group {
         let mut foreign = running.foreign_nodes.lock();
         update_foreign(&mut foreign, running.identity.group, answers);
 
-        // A node that was removed from the members is not asked again, unless it is a seed.
+        // Forget the nodes that are no longer asked, because no answer could ever clear them.
         foreign.retain(|address| {
             self.bootstrap.seeds.contains(address)
                 || has_address(members, address)
@@ -166,22 +166,33 @@ impl Group {
             return None;
         }
 
+        let addresses = foreign.iter().cloned().collect();
+        if self.has_most_configured_nodes(members, &foreign) {
+            Some(GroupProblem::ForeignNodes(addresses))
+        } else {
+            Some(GroupProblem::SeparateCluster(addresses))
+        }
+    }
+
+    /// Whether this group has more than half of the configured nodes: the members and the seeds,
+    /// without non-voters. `foreign` has the addresses of the nodes that belong to another group.
+    fn has_most_configured_nodes(
+        &self,
+        members: &RaftMembership,
+        foreign: &BTreeSet<CompactString>,
+    ) -> bool {
         let in_own_group = without_non_voters(members)
             .filter(|member| !foreign.contains(&member.address))
             .count();
-        // `peers` names all nodes of a cluster. `join` only names some that were members once, so
-        // these count only if they answer as another cluster.
+        // An initial member has its seeds from the setting `peers`, which names the whole cluster,
+        // so all count. Other nodes have them from the setting `join`, which may name former
+        // members, so a seed counts only if it answers as part of another group.
         let other_seeds = self
             .other_seeds(members)
             .filter(|seed| self.bootstrap.is_initial_member || foreign.contains(seed));
         let configured = without_non_voters(members).count() + other_seeds.count();
 
-        let addresses = foreign.iter().cloned().collect();
-        if in_own_group * 2 > configured {
-            Some(GroupProblem::ForeignNodes(addresses))
-        } else {
-            Some(GroupProblem::SeparateCluster(addresses))
-        }
+        in_own_group * 2 > configured
     }
 }
 
@@ -234,7 +245,9 @@ fn compare_states(
         let Some(other) = answers.iter().find(|other| other.is_member(own.group, id)) else {
             continue;
         };
-        if other.contradicts || running.shared.contradicts(other.applied) {
+        // Either node may be ahead, so each checks the other's state against its own history.
+        let other_found_mismatch = other.contradicts;
+        if other_found_mismatch || running.shared.contradicts(other.applied) {
             differing.push(other.address.clone());
         } else {
             agreeing += 1;

@@ -44,6 +44,7 @@ impl Group {
     /// retries failures. Never returns.
     pub(super) async fn remove_ended_overrides(&self, running: &RunningRaft) {
         loop {
+            // This waits until an override has ended.
             let ended = self.runtime.ended_overrides(BATCH).await;
 
             // An override that an operator has set again since then stays.
@@ -57,7 +58,8 @@ impl Group {
                     expired.push(ExpiredValue { key, was });
                 }
             }
-            // While this clone lives, each change copies a part of the state.
+            // `state` is a copy-on-write clone. Drop it before waiting for the commit, or each
+            // change meanwhile would copy a part of the state.
             drop(state);
             if expired.is_empty() {
                 continue;
@@ -77,9 +79,9 @@ impl Group {
     /// Scans all services once for expired settings, and proposes their removal in batches. Gives
     /// up at the first failure, because the next scan finds them again.
     async fn remove_unneeded_settings(&self, running: &RunningRaft) {
-        let mut after = None;
+        let mut cursor = None;
         loop {
-            let (keys, next) = self.unneeded(after).await;
+            let (keys, next_cursor) = self.find_expired(cursor).await;
 
             // With its fingerprint, a value that changes before the removal is committed stays.
             let state = running.shared.current().state;
@@ -99,16 +101,19 @@ impl Group {
                 }
             }
 
-            if next.is_none() {
+            if next_cursor.is_none() {
                 return;
             }
-            after = next;
+            cursor = next_cursor;
         }
     }
 
     /// Asks the engine for the expired settings of the next services after the cursor `after`. Also
     /// returns the next cursor, which is `None` at the end.
-    async fn unneeded(&self, after: Option<ServiceNo>) -> (Vec<CommittedKey>, Option<ServiceNo>) {
+    async fn find_expired(
+        &self,
+        after: Option<ServiceNo>,
+    ) -> (Vec<CommittedKey>, Option<ServiceNo>) {
         match self
             .runtime
             .handle_without_blocking(Input::FindExpired { after })

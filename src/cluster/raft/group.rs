@@ -258,8 +258,9 @@ impl Group {
             })?,
         };
 
-        // Without random numbers nodes only retry at the same moments.
-        let random = settings
+        // Unlike `run_id`, this need not be unique, so 0 will do if there are no random numbers.
+        // At worst, nodes then retry at the same moments.
+        let jitter_seed = settings
             .seed
             .unwrap_or_else(|| getrandom::u64().unwrap_or_default());
 
@@ -271,7 +272,7 @@ impl Group {
             medium,
             bootstrap,
             settings,
-            random: AtomicU64::new(random),
+            random: AtomicU64::new(jitter_seed),
             part: watch::Sender::new(Participation::Starting),
             recovery: Recovery::default(),
             too_old: SetOnce::new(),

@@ -154,6 +154,7 @@ impl Group {
                 .map_err(|error| error.to_string())?;
             let Some(identity) = identity else {
                 if self.identity_file().is_retired() {
+                    // This node was removed from its group, so it has no leader to catch up with.
                     self.set_recovering(false);
                     self.set_participation(Participation::Removed);
                     return Ok(());
@@ -167,6 +168,7 @@ impl Group {
                     () = stop.cancelled() => return Ok(()),
                     () = self.identity_changed.notified() => continue,
                     () = self.bootstrap_or_join() => continue,
+                    // Decides meanwhile when this node serves persistent data. Never returns.
                     () = self.recover() => continue,
                 }
             };

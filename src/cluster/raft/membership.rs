@@ -176,7 +176,8 @@ impl Group {
                 .metrics(leads_joint_configuration, "the configuration is joint")
                 .await;
 
-            // A change that is under way ends by itself, and holds the lock until then.
+            // Normal changes pass through a joint configuration too. Leave those alone: after this
+            // pause they have either ended, or still hold `changing_members`.
             sleep(JOINT_PAUSE).await;
             if !leads_joint_configuration(&running.metrics()) {
                 continue;
@@ -219,7 +220,8 @@ impl Group {
         if running.other_addresses().is_empty()
             && let Some(problem) = self.find_address_change(running)
         {
-            // With a second member, the stored address could not be corrected without a loss.
+            // This node is the only member, and the group has stored an outdated address for it.
+            // Once there is a second member, that could not be corrected without a loss.
             return Err(MemberChangeError::refused(problem));
         }
 

@@ -23,25 +23,25 @@ pub fn publish_metrics(status: &Status) {
     }
 
     // A node on which Raft does not run reports zeros.
-    let member = status.member.clone().unwrap_or_default();
-    let is_led = member.is_led();
-    gauge!(names::RAFT_LEADER).set(flag(member.role == RaftRole::Leader && is_led));
-    gauge!(names::RAFT_HAS_LEADER).set(flag(is_led));
-    gauge!(names::RAFT_TERM).set(member.term as f64);
+    let this_node = status.member.clone().unwrap_or_default();
+    let has_leader = this_node.is_led();
+    gauge!(names::RAFT_LEADER).set(flag(this_node.role == RaftRole::Leader && has_leader));
+    gauge!(names::RAFT_HAS_LEADER).set(flag(has_leader));
+    gauge!(names::RAFT_TERM).set(this_node.term as f64);
 
     let indexes = [
-        ("last", member.last),
-        ("committed", member.committed),
-        ("applied", member.applied),
-        ("snapshot", member.snapshot),
-        ("purged", member.purged),
+        ("last", this_node.last),
+        ("committed", this_node.committed),
+        ("applied", this_node.applied),
+        ("snapshot", this_node.snapshot),
+        ("purged", this_node.purged),
     ];
     for (up_to, index) in indexes {
         gauge!(names::RAFT_INDEX, "up_to" => up_to).set(index.unwrap_or_default() as f64);
     }
 
     for votes in ["yes", "no", "non-voter"] {
-        let count = member
+        let count = this_node
             .members
             .iter()
             .filter(|member| votes_label(member) == votes)
@@ -49,13 +49,13 @@ pub fn publish_metrics(status: &Status) {
         gauge!(names::RAFT_MEMBERS, "votes" => votes).set(count as f64);
     }
 
-    gauge!(names::RAFT_PAIRS).set(member.pairs as f64);
-    gauge!(names::CLUSTER_VERSION).set(f64::from(member.version.0));
+    gauge!(names::RAFT_PAIRS).set(this_node.pairs as f64);
+    gauge!(names::CLUSTER_VERSION).set(f64::from(this_node.version.0));
     if let Some(age) = status.backup_age {
         gauge!(names::BACKUP_AGE).set(Duration::from_millis(age).as_secs_f64());
     }
     // A gauge is a double: it holds 32 bits of the hash exactly, but not 64.
-    gauge!(names::RAFT_HASH).set((member.hash >> 32) as f64);
+    gauge!(names::RAFT_HASH).set((this_node.hash >> 32) as f64);
 }
 
 /// The value of a gauge that says yes or no.

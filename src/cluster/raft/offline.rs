@@ -178,13 +178,13 @@ pub fn recover<'a>(
     dry_run: bool,
 ) -> BoxFuture<'a, Result<String, OfflineError>> {
     Box::pin(async move {
-        let directory = DataDir::open(data)?;
-        let dir = directory.raft();
-        let beside = durable::beside(&dir);
+        let data_dir = DataDir::open(data)?;
+        let dir = data_dir.raft();
+        let replacement = durable::beside(&dir);
         // An earlier run may have been interrupted after it set the damaged directory aside, and
         // before it moved the replacement in. A replacement with an identity is complete.
-        if !dry_run && !dir.exists() && IdentityFile::new(&beside).load()?.is_some() {
-            durable::move_to(&beside, &dir)?;
+        if !dry_run && !dir.exists() && IdentityFile::new(&replacement).load()?.is_some() {
+            durable::move_to(&replacement, &dir)?;
         }
 
         let (identity, store) = match open_member(&dir, keys) {
@@ -259,13 +259,15 @@ async fn found_new_group(
         log_id: LogId::new(leader, end.index + 1),
         payload: EntryPayload::Membership(members),
     };
-    let (flushed, durable) = TypeConfig::oneshot();
-    log.append([entry], IOFlushed::signal(flushed)).await?;
-    durable.await.map_err(std::io::Error::other)??;
+    let (flush_sender, flush_receiver) = TypeConfig::oneshot();
+    log.append([entry], IOFlushed::signal(flush_sender)).await?;
+    flush_receiver.await.map_err(std::io::Error::other)??;
+    // Record the new end of the log, so that a loss of this entry would be noticed.
     log.update_witness().await?;
 
-    // Storing the new identity ends the recovery.
+    // In a new group the data no longer counts as rolled back or diverged.
     quarantine::clear_marks(dir)?;
+    // Storing the new identity ends the recovery.
     file.store(MemberIdentity {
         group: random_bits()?,
         ..identity
@@ -288,7 +290,7 @@ fn open_member(dir: &Path, keys: &KeyRing) -> Result<(MemberIdentity, Store), Of
         }
         return Err(OfflineError::Empty(dir.to_owned()));
     };
-    // Fails if the file with this id is damaged.
+    // The disk id is read only to find out whether its file is damaged.
     file.disk_id()?;
 
     let medium = OnDisk {
@@ -308,7 +310,8 @@ async fn recover_damaged(
     dry_run: bool,
 ) -> Result<String, OfflineError> {
     let saved = salvage(&dir.join("store"), keys).map_err(OfflineError::Salvage)?;
-    // The file with the cluster version may be the damaged one.
+    // Check the cluster version in the salvaged state itself, because the file that normally
+    // records it may be the damaged one.
     DataTooOld::check(saved.applied.state.version())
         .map_err(|error| StoreError::TooOld(dir.to_owned(), error))?;
 

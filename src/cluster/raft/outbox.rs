@@ -352,13 +352,14 @@ impl Group {
     /// Decides whether a request that failed with `status` may have proposed anything. Drops the
     /// connection to the leader if it may be broken.
     fn handle_failed_request(&self, leader: &RaftMember, status: &Status) -> Attempt {
-        // The request was never sent.
+        // The TCP connection was refused, so the request was never sent. `NotLeader(None)` tells
+        // the caller that nothing was proposed, and that no leader is known.
         if is_refused(status) {
             self.clients.retain(|address| address != leader.address);
             return Attempt::NotLeader(None);
         }
 
-        // The node refused the request before it read the proposals.
+        // The node got the request, but rejected it before it read the proposals.
         if matches!(
             status.code(),
             Code::FailedPrecondition | Code::PermissionDenied | Code::Unauthenticated
@@ -418,10 +419,12 @@ impl Group {
             return Ok(Vec::new());
         }
 
-        if running.log.bytes_after(running.log.meta().committed) > UNCOMMITTED_BYTES {
+        let uncommitted_bytes = running.log.bytes_after(running.log.meta().committed);
+        if uncommitted_bytes > UNCOMMITTED_BYTES {
             return Err(Attempt::Busy);
         }
-        let Ok(_counted) = self.leader_proposals.try_acquire_many(count as u32) else {
+        // Each proposal holds a permit until this function returns, which limits their number.
+        let Ok(_permits) = self.leader_proposals.try_acquire_many(count as u32) else {
             return Err(Attempt::Busy);
         };
 

@@ -77,14 +77,14 @@ pub(super) struct ReadIndex {
     pub(super) shared: Arc<SharedAppliedState>,
     pub(super) index: u64,
     /// What the leader had applied when it answered.
-    leader: Checkpoint,
+    leader_applied: Checkpoint,
 }
 
 impl ReadIndex {
     /// Fails if the local state differs from that of the leader. To be called when `index` is
     /// applied.
     pub(super) fn check(&self) -> Result<(), Attempt> {
-        if self.shared.contradicts(self.leader) {
+        if self.shared.contradicts(self.leader_applied) {
             return Err(Attempt::Refused(
                 "the data of this node differs from that of the leader".into(),
             ));
@@ -356,6 +356,8 @@ impl Group {
         loop {
             let attempt_deadline = deadline.min(Instant::now() + ATTEMPT_TIMEOUT) + transfer_time;
             let reason = match self.attempt(command, attempt_deadline).await {
+                // The state machine skipped the proposal, because it no longer remembers whether an
+                // earlier attempt was applied.
                 Attempt::Committed(Outcome::Late, _) => {
                     return Err(GroupError::Unknown(LATE.into()));
                 }
@@ -407,6 +409,7 @@ impl Group {
     pub(super) async fn read_index(&self) -> Result<ReadIndex, Attempt> {
         let running = match self.running() {
             Ok(running) => running,
+            // Without Raft, this node may still follow the leader as a read replica.
             Err(why) => return self.read_index_as_replica(why).await,
         };
         let Some((id, leader)) = running.leader() else {
@@ -418,7 +421,7 @@ impl Group {
             if id == running.identity.id {
                 Ok(ReadIndex {
                     index: running.read_index().await?,
-                    leader: shared.checkpoint(),
+                    leader_applied: shared.checkpoint(),
                     shared,
                 })
             } else {
@@ -466,10 +469,10 @@ impl Group {
         let request = proto::ReadIndexRequest {
             target: Some(leader.encode()),
         };
-        let answer = self.clients.hedged(address, |mut client| async move {
+        let call = self.clients.hedged(address, |mut client| async move {
             client.read_index(request).await
         });
-        let answer = match timeout(self.settings.write_deadline, answer).await {
+        let answer = match timeout(self.settings.write_deadline, call).await {
             Ok(Ok(answer)) => answer,
             Ok(Err(status)) => return Err(Attempt::Refused(status.message().into())),
             Err(_) => return Err(Attempt::Refused("the leader did not answer in time".into())),
@@ -479,7 +482,7 @@ impl Group {
             Some(Answer::Index(index)) => Ok(ReadIndex {
                 shared,
                 index,
-                leader: answer.applied.map(Checkpoint::decode).unwrap_or_default(),
+                leader_applied: answer.applied.map(Checkpoint::decode).unwrap_or_default(),
             }),
             Some(Answer::NotLeader(other)) => Err(Attempt::NotLeader(other.leader)),
             Some(Answer::Failed(why)) => Err(Attempt::Refused(why)),

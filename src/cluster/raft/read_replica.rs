@@ -59,9 +59,11 @@ impl Group {
                 *self.replica_source.lock() = None;
                 tracing::debug!(leader = %source.address, %status, "cannot fetch entries");
 
-                // The leader has another release. It goes on with changes that this node cannot
-                // get.
-                if matches!(status.code(), Code::Unimplemented | Code::DataLoss) {
+                // A leader of another release may lack the call (`Unimplemented`), or send data
+                // that this node cannot decode (`DataLoss`).
+                let is_incompatible = matches!(status.code(), Code::Unimplemented | Code::DataLoss);
+                if is_incompatible {
+                    // The data of this node can only get older, so stop serving it.
                     self.set_refusal(Some(why));
                 }
             }
@@ -91,10 +93,12 @@ impl Group {
             .map(|address| self.ask_leader_of(address))
             .collect();
         while let Some(answer) = answers.next().await {
+            // `other` is the status of the asked node's leader, or its own if it has no leader.
             let Some((asked, other)) = answer else {
                 continue;
             };
             let Some(identity) = other.identity else {
+                // Raft does not run on that node.
                 continue;
             };
 
@@ -154,7 +158,7 @@ impl Group {
         let shared = self
             .applied()
             .unwrap_or_else(|| Arc::new(SharedAppliedState::new(AppliedState::default())));
-        let mut known_members = None;
+        let mut last_membership_log_id = None;
 
         loop {
             let request = proto::FetchRequest {
@@ -164,6 +168,7 @@ impl Group {
             let answer = client.fetch(request).await?.into_inner();
             if answer.needs_download {
                 self.download(&mut client, source, shared.clone()).await?;
+                // If this node had no state, `shared` was created above and is not published yet.
                 *self.applied.lock() = Some(shared.clone());
             } else {
                 self.apply_fetched(&shared, answer.entries).await?;
@@ -171,8 +176,8 @@ impl Group {
 
             let applied = shared.current();
             let members = &applied.meta.last_membership;
-            if known_members != *members.log_id() {
-                known_members = *members.log_id();
+            if last_membership_log_id != *members.log_id() {
+                last_membership_log_id = *members.log_id();
                 self.set_cluster_members(members.membership());
             }
 
@@ -185,6 +190,7 @@ impl Group {
                 if !is_member {
                     return Ok(());
                 }
+                // This also ends any refusal to serve persistent data.
                 self.set_problems(Vec::new());
             }
         }

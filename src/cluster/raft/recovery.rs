@@ -162,6 +162,23 @@ impl Group {
     /// commit index. If it finds no leader within the `recovery` timeout, it serves its stored data
     /// until one appears, unless it is still joining. Never returns, even after catching up.
     pub(super) async fn recover(&self) {
+        self.catch_up_with_leader().await;
+
+        // A new cluster must not look like an unfinished upgrade, so let it raise its version.
+        self.wait_for_first_version().await;
+        // A stray group of a few nodes must notice the real cluster before it serves its data.
+        if let Ok(running) = self.running() {
+            self.cross_check_if_minority(&running).await;
+        }
+        self.set_recovering(false);
+
+        // The callers run this in a `select!`, where returning would cancel the other branches.
+        std::future::pending::<()>().await;
+    }
+
+    /// Returns when this node has applied the log up to a leader's commit index. Meanwhile the node
+    /// serves its stored data whenever the leader timeout has expired.
+    async fn catch_up_with_leader(&self) {
         // The first commit index that a leader reports. Later ones would be a moving target.
         let mut target = None;
         let mut last_leader_contact = Instant::now();
@@ -171,6 +188,7 @@ impl Group {
                 last_leader_contact = Instant::now();
                 self.recovery.restart_leader_timeout();
             } else if self.is_receiving_first_data() {
+                // There is a leader, but this node cannot ask it before it knows the members.
                 last_leader_contact = Instant::now();
                 self.recovery.restart_leader_timeout();
             } else if self.is_joining() {
@@ -185,13 +203,6 @@ impl Group {
             }
             self.check_recovery_timeout(last_leader_contact);
         }
-
-        self.wait_for_first_version().await;
-        if let Ok(running) = self.running() {
-            self.cross_check_if_minority(&running).await;
-        }
-        self.set_recovering(false);
-        std::future::pending::<()>().await;
     }
 
     /// Decides what a node serves that has not caught up yet, by how long it has been without a

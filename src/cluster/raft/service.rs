@@ -251,8 +251,10 @@ impl Raft for RaftService {
         let vote = decode_vote(request.vote).map_err(invalid_message)?;
         let mut rpc = VoteRequest::<TypeConfig>::new(vote, request.last.map(decode_log_id));
 
-        // A transfer may end the lease of any leader. That is safe, because no read relies on a
-        // lease.
+        // `transfer` means that a leader hands over to the candidate. During the lease of the
+        // leader that this node follows, openraft accepts only a transfer from that leader. The
+        // request does not say who hands over, so assume that leader, which this node's vote names.
+        // Ending its lease by mistake is safe, because no read relies on a lease.
         if request.transfer {
             rpc.leadership_transfer_from = Some(running.metrics().vote);
         }

@@ -85,7 +85,7 @@ impl StateMachine {
             responders.push(responder);
         }
 
-        let (pairs, meta, answers) = self
+        let (changed_pairs, meta, answers) = self
             .shared
             .apply(decoded, |changes| {
                 self.listener.show_without_blocking(changes)
@@ -97,9 +97,9 @@ impl StateMachine {
             }
         }
 
-        // The callers need not wait for this: after a crash the entries are applied again from the
-        // log.
-        Ok(self.applied.add(pairs, meta)?)
+        // Queue the changed key-value pairs for the disk. The proposers need not wait for this:
+        // after a crash the entries are applied again from the log.
+        Ok(self.applied.add(changed_pairs, meta)?)
     }
 }
 
@@ -185,17 +185,17 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
             return Err(not_as_announced(&loaded_meta).into());
         }
 
-        let applied = self.applied.clone();
+        let changes_on_disk = self.applied.clone();
         let new = AppliedState {
             state,
             meta: loaded_meta,
         };
-        let shared = self.shared.clone();
+        let state_in_memory = self.shared.clone();
         let listener = self.listener.clone();
         // Comparing, showing and freeing a whole state may take seconds.
         let replaced = off_thread(move || {
-            applied.replace(new.meta.last_log_id)?;
-            shared.replace(new, |changes| listener.show(changes));
+            changes_on_disk.replace(new.meta.last_log_id)?;
+            state_in_memory.replace(new, |changes| listener.show(changes));
             Ok::<_, StoreError>(())
         });
         Ok(replaced.await??)

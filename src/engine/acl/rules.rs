@@ -266,7 +266,7 @@ impl AccessRules {
 
     /// Whether a user has the same roles and permissions in these rules and in `other`. If not, the
     /// user's open connections and watches must be checked again.
-    pub fn has_same(&self, other: &Self, user: &Account) -> bool {
+    pub fn has_same_permissions(&self, other: &Self, user: &Account) -> bool {
         let roles = (self.roles_of(user), other.roles_of(user));
         let is_same = |role| self.permissions.get(role) == other.permissions.get(role);
         roles.0 == roles.1 && roles.0.into_iter().flatten().all(is_same)

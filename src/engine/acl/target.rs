@@ -207,7 +207,8 @@ impl Protected for Request {
             | Self::List { group: service, .. } => service.target(),
             Self::Config(ConfigRequest::Query { key, .. }) => key.target(),
             Self::Config(ConfigRequest::Change(operation)) => operation.key().target(),
-            // Their answers leave out what the user may not read.
+            // These need no permission for a service or config: their answers contain none, or
+            // leave out what the user may not read.
             Self::Subscribe {
                 subscribe: false, ..
             }

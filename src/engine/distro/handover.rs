@@ -86,6 +86,7 @@ impl Distro {
             let hold = detaching.hold;
             let location = detaching.next_publication(registry);
             let Some(number) = location.and_then(|location| self.records.at(location)) else {
+                // This client has nothing more to detach.
                 self.detaching.pop_front();
                 continue;
             };
@@ -106,7 +107,8 @@ impl Distro {
 
             // After a pause that was longer than the lease, the others may have forgotten it, and
             // must not list it again. This node keeps it only until it has caught up with them.
-            let expired_during_pause = hold.closed.is_none() && hold.until <= now;
+            let was_node_paused = hold.closed.is_none();
+            let expired_during_pause = was_node_paused && hold.until <= now;
             if !expired_during_pause {
                 members.schedule_sync(now, number);
             }
@@ -239,6 +241,7 @@ impl Distro {
             return Vec::new();
         }
 
+        // The latest possible time, because the steady clocks of the nodes differ a little.
         let own_connected_at = members.clock.at(own.client.since) + limits::STEADY_SKEW_MILLIS;
         // The candidate of each former owner. None if it had several: a client has one connection
         // at a time, so some of them belong to another process, and it is unknown which.
@@ -259,7 +262,8 @@ impl Distro {
             let were_both_connected = other_served_at.is_some_and(|at| at > own_connected_at);
             let is_same_client =
                 other.client.attributes() == own.client.attributes() && !were_both_connected;
-            if is_same_client && other.order() < own.order() {
+            let is_earlier_connection = is_same_client && other.order() < own.order();
+            if is_earlier_connection {
                 by_owner
                     .entry(owner)
                     .and_modify(|candidate| *candidate = None)

@@ -90,6 +90,7 @@ impl Distro {
         registry: &Registry,
     ) -> JournalBatch {
         if all {
+            // In the initial state all records count as never written, and thus as dirty.
             self.records.dirty = DirtyRecords::default();
         }
 
@@ -111,7 +112,7 @@ impl Distro {
                 more = next_expiry.is_some_and(|due| due <= now);
                 break;
             };
-            if !self.is_persisted(number, now, at, members.cluster()) {
+            if !self.belongs_in_journal(number, now, at, members.cluster()) {
                 // An entry without a state removes the record from the journal.
                 entries.push((number.0, None));
                 continue;
@@ -146,7 +147,13 @@ impl Distro {
 
     /// Whether a record belongs in the journal now. If it does only because it is a recent replica,
     /// this also schedules its removal. `at` is hybrid time.
-    fn is_persisted(&mut self, number: RecordNo, now: Tick, at: Millis, cluster: &Cluster) -> bool {
+    fn belongs_in_journal(
+        &mut self,
+        number: RecordNo,
+        now: Tick,
+        at: Millis,
+        cluster: &Cluster,
+    ) -> bool {
         let Some(record) = self.records.try_get(number) else {
             return false;
         };

@@ -110,6 +110,7 @@ impl Distro {
         let before = members.update_cluster_view()?;
         self.last_disruption = now;
         if !before.has_same_owners(members.cluster()) {
+            // Restart the scan of all records for leases and takeovers. Later polls continue it.
             self.reconcile_from = Some(RecordNo::default());
             self.reconcile_batch(now, members.cluster(), registry);
         }
@@ -197,14 +198,17 @@ impl Distro {
         lease: impl FnOnce(&Self, &PublicationRecord) -> Option<Tick>,
     ) {
         let record = self.records.get(number);
-        if record.owner() == self.this || record.location.is_none() {
+        let is_tombstone = record.location.is_none();
+        if record.owner() == self.this || is_tombstone {
             return;
         }
         self.records.dirty.mark(number);
 
         let record = self.records.get(number);
         let is_alive = cluster.is_alive(record.owner());
-        if record.id.client.is_address() {
+        let is_http = record.id.client.is_address();
+        if is_http {
+            // A check that is already scheduled may be based on former members, so decide anew.
             self.takeovers.remove(number);
             if cluster.responsible(&record.id.client) == self.this.node {
                 self.takeovers.add(number, (), now);
@@ -378,6 +382,7 @@ impl Distro {
 
     /// Forgets a batch of expired tombstones. A tombstone that a member may still lack is kept.
     fn forget_expired(&mut self, now: Tick, members: &mut Members) {
+        // Tombstones expire early only after all members have reached each other for a while.
         if !members.is_fully_connected(now) {
             self.last_disruption = now;
         }

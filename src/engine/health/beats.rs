@@ -64,8 +64,10 @@ pub(crate) struct Beats {
     restarted: Tick,
     /// When [`Beats::poll`] last ran. Only the check of the invariants reads this.
     last_poll: Tick,
-    /// When a member was last silent, and the lease of the instances that have not beaten since.
-    hold: (Tick, Millis),
+    /// When a member was last silent.
+    member_silent_at: Tick,
+    /// The lease of the instances that have not beaten since `member_silent_at`.
+    hold_lease: Millis,
     /// How long a heartbeat that has arrived may wait until the node reads it.
     pub(crate) queue_delay: Millis,
     /// Counts the changes of the members.
@@ -143,7 +145,8 @@ impl Beats {
     /// Java 1.4.8 sends each heartbeat to a random node, and waits 50 s for the answer before it
     /// tries another.
     pub(crate) fn hold(&mut self, now: Tick, lease: Millis) {
-        self.hold = (now, lease);
+        self.member_silent_at = now;
+        self.hold_lease = lease;
     }
 
     /// Whether another node may have accepted a newer registration of an instance, because the
@@ -203,11 +206,14 @@ impl Beats {
             };
             let publisher = published(registry, (service, client));
             let instance = &publisher.instances()[0];
+            // Silence counts only from when this node could receive heartbeats again.
             let last = beating.last.max(self.restarted);
             let silence = now.since(last);
             let (unhealthy_after, removed_after) = timeouts(instance);
 
-            let (_, lease) = self.hold;
+            // The heartbeat may be stuck at a member that does not answer. Then the instance is
+            // held: it stays healthy beyond its timeout, until the lease ends.
+            let lease = self.hold_lease;
             let is_held = (unhealthy_after..lease).contains(&silence)
                 && self.may_wait_at_silent_member(instance, last);
 
@@ -250,8 +256,7 @@ impl Beats {
     /// Whether the heartbeat after `last` may be waiting at a silent member, so that the lease of
     /// [`Beats::hold`] applies to the instance.
     fn may_wait_at_silent_member(&self, instance: &Instance, last: Tick) -> bool {
-        let (member_silent_at, _) = self.hold;
-        last <= member_silent_at && instance.healthy && !instance.has_own_timeouts()
+        last <= self.member_silent_at && instance.healthy && !instance.has_own_timeouts()
     }
 
     /// Panics when an instance is watched that is not published, or would be found silent too late.

@@ -155,6 +155,22 @@ struct DueProbe {
 }
 
 impl ProbedInstance {
+    /// The milliseconds from the latest slot (scheduled probe time) to the hybrid time `time`.
+    /// `None` if that slot is already handled.
+    fn time_since_unhandled_slot(&self, time: Millis, interval: Millis) -> Option<Millis> {
+        let slot = last_slot(time, self.hash, interval);
+        (slot > self.handled_until).then(|| time - slot)
+    }
+
+    /// Stores the state of this node's probes. Allocates nothing if this node was never responsible
+    /// for the instance.
+    fn store_own_probes(&mut self, own: OwnProbes) {
+        if own.responsible_since.is_some() || self.own.is_some() {
+            let stored = self.own.get_or_insert_default();
+            **stored = own;
+        }
+    }
+
     /// When to check the instance again: at its next probe, or earlier, because an operator may
     /// shorten the interval.
     fn next_check(&self, now: Tick, time: Millis, pace: &ProbePace) -> Tick {
@@ -256,6 +272,7 @@ impl ProbeScheduler {
                 continue;
             }
 
+            // Skip the first slots: some programs register before they accept connections.
             let probed = ProbedInstance {
                 hash,
                 handled_until: time + limits::PROBE_FIRST_MILLIS,
@@ -263,10 +280,12 @@ impl ProbeScheduler {
             };
             let (_, pace, _) = registry.probe(service, client, index);
             let due = probed.next_check(now, time, &pace);
+            // Remove the timer first, because `add` would keep its earlier due time.
             self.instances.remove(key);
             self.instances.add(key, probed, due);
         }
 
+        // The publication may have fewer instances than before.
         self.truncate(location, publisher.instances().len() as u32);
     }
 
@@ -332,8 +351,7 @@ impl ProbeScheduler {
             };
             let (service, client, index) = key;
             let (probe, pace, _) = registry.probe(service, client, index as usize);
-            let slot = last_slot(time, probed.hash, pace.interval());
-            let behind_slot = (slot > probed.handled_until).then(|| time - slot);
+            let behind_slot = probed.time_since_unhandled_slot(time, pace.interval());
             let mut own = probed.own.as_deref().cloned().unwrap_or_default();
 
             if let Some(late) = own.take_due(now, pace.interval(), behind_slot) {
@@ -346,11 +364,7 @@ impl ProbeScheduler {
                 probes.extend(self.try_start_probe(now, due, &mut own, cluster));
             }
 
-            // Instances that this node has never probed need no memory for its probes.
-            if own.responsible_since.is_some() || probed.own.is_some() {
-                let stored = probed.own.get_or_insert_default();
-                **stored = own;
-            }
+            probed.store_own_probes(own);
             probed.handled_until = probed.handled_until.max(time);
             let next_check = probed.next_check(now, time, &pace);
             self.instances.add(key, probed, next_check);
@@ -391,6 +405,7 @@ impl ProbeScheduler {
             own.responsible_since = Some(now);
         }
 
+        // The node that was responsible until now may have just probed the instance.
         let is_takeover = own.responsible_since == Some(now) && !cluster.peers.is_empty();
         if is_takeover && let Some(delay) = self.takeover_delay(now, interval) {
             own.first_due = Some(now + delay);
@@ -404,6 +419,7 @@ impl ProbeScheduler {
 
         self.last_number += 1;
         own.begun = Some(now);
+        // A result after this deadline does not count: this node was probably paused.
         let deadline = now + probe.timeout + limits::MIN_PAUSE_MILLIS;
         own.running = Some((self.last_number, deadline));
         Some(ScheduledProbe {

@@ -127,6 +127,7 @@ pub fn plan_copy(
         None => removing(key.clone(), by),
     };
     if copy.change.is_none() {
+        // A migration does not make this kind of change, such as the removal of an override.
         return Ok(None);
     }
     Ok(Some(copy))

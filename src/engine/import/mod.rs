@@ -430,7 +430,8 @@ impl Importer {
             let (key, address) = place;
 
             let what = if let Some(instance) = instance {
-                // Only an address that the registry lacks makes it grow.
+                // Only an address that the registry lacks makes it grow. Comparing with `None` asks
+                // whether nothing is imported there.
                 let is_new = views.import_equals(&self.origin, &key, &address, None);
                 if is_new {
                     // The registry may grow by twice the budget until it matches the origin again.

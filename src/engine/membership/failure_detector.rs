@@ -558,12 +558,8 @@ impl Members {
         from: NodeId,
         heartbeat: Option<&Heartbeat>,
     ) {
-        if let Some(Heartbeat { steady, phase, .. }) = heartbeat {
-            if self.phase != Phase::Loading {
-                self.clock.start_serving();
-            }
-            self.clock
-                .merge(now.tick, *steady, *phase == Phase::Serving);
+        if let Some(heartbeat) = heartbeat {
+            self.merge_steady_clock(now.tick, heartbeat);
         }
 
         let Some(index) = self
@@ -582,6 +578,16 @@ impl Members {
         if let Some(heartbeat) = heartbeat {
             self.learn_incarnations_from_gossip(now.tick, &heartbeat.known);
         }
+    }
+
+    /// Merges the steady time of a heartbeat into this node's clock. The time of a serving node
+    /// wins over that of a starting one, so the clock is first told whether this node has loaded.
+    fn merge_steady_clock(&mut self, now: Tick, heartbeat: &Heartbeat) {
+        if self.phase != Phase::Loading {
+            self.clock.start_serving();
+        }
+        let sender_serves = heartbeat.phase == Phase::Serving;
+        self.clock.merge(now, heartbeat.steady, sender_serves);
     }
 
     /// Updates the state and the phase of the member at `index`, from which a message has arrived.
@@ -615,6 +621,7 @@ impl Members {
     /// Stores what the member at `index` reports in a heartbeat, and starts the relays that it
     /// needs. `time` is hybrid time.
     fn record_reports(&mut self, now: Now, time: Millis, index: usize, heartbeat: &Heartbeat) {
+        // The member asks for the data of the nodes that it has never heard and cannot reach.
         let relay_requests = self.known_incarnations(&heartbeat.lacks);
         let member = &mut self.all[index];
 
@@ -629,6 +636,7 @@ impl Members {
         let mut reports_silent = BTreeSet::new();
         reports_silent.extend(heartbeat.missed.iter().copied());
         for node in reports_silent.difference(&member.reports_silent) {
+            // Go back further if an earlier outage had already left its replicas incomplete.
             let since = relay_start(time.saturating_sub(heartbeat.stale_for));
             member.progress.start_scan(Some(*node), since);
         }

@@ -49,6 +49,7 @@ impl Node {
             self.distro
                 .apply_transitions(now.tick, &self.registry, &mut self.members)
         else {
+            // The view of the cluster has not changed.
             return;
         };
         self.trace_leases(now);
@@ -308,7 +309,7 @@ impl Node {
     pub(super) fn leave(&mut self, now: Now) {
         self.members.phase = Phase::Leaving;
         self.apply_member_changes(now);
-        self.leaving = true;
+        self.awaits_leave_acks = true;
     }
 
     /// Runs the failure detector, loading, leases and takeovers, and appends the messages for
@@ -379,6 +380,7 @@ impl Node {
                 .due_heartbeats_and_acks(now, time, self.registry.status_digest());
         self.poll_status_sync(now.tick, &mut messages);
 
+        // An earlier digest would make a member believe that it has all of this node's data.
         let may_send_digest = self.has_replayed_journal();
         self.distro.poll(
             now.tick,
@@ -393,8 +395,8 @@ impl Node {
             out.push(Output::Peer { to, message });
         }
 
-        if self.leaving && self.members.have_acknowledged_leave() {
-            self.leaving = false;
+        if self.awaits_leave_acks && self.members.have_acknowledged_leave() {
+            self.awaits_leave_acks = false;
             out.push(Output::Left);
         }
     }
@@ -430,7 +432,9 @@ impl Node {
     /// shutdown can finish, and otherwise at the earliest timer of the members, Distro, pause
     /// detection or loading.
     pub(super) fn cluster_due(&self) -> Option<Tick> {
-        if !self.outputs.is_empty() || (self.leaving && self.members.have_acknowledged_leave()) {
+        if !self.outputs.is_empty()
+            || (self.awaits_leave_acks && self.members.have_acknowledged_leave())
+        {
             return Some(Tick(0));
         }
         [

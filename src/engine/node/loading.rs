@@ -84,6 +84,7 @@ impl Node {
                     is_replaying: false,
                 });
                 journal.states.extend(states);
+                // Wait a little for members that are starting too, each with its own journal.
                 loading.grace_until = now.tick + limits::TOGETHER_MILLIS;
             }
             None => {
@@ -185,6 +186,8 @@ impl Node {
             self.distro.postpone_leases(elapsed);
         }
 
+        // When the wait for the members is over, replay even without their data. Each call replays
+        // one batch, and the node serves only after the last.
         if self.is_loading_due(now.tick) || self.may_replay_journal(now.tick) {
             self.replay_journal(now);
         }
@@ -250,6 +253,7 @@ impl Node {
                 // It was never heard, and may be serving. Silence alone does not rule that out.
                 is_grace_over && self.members.can_serve_without(member)
             } else {
+                // It was never heard, but another member serves, or half of the time is over.
                 is_grace_over && member.is_unreachable()
             }
         })
@@ -334,17 +338,18 @@ impl Node {
         if let Some(journal) = &loading.journal
             && journal.is_replaying
         {
+            // The next batch of the journal is due.
             return Some(AT_ONCE);
         }
         if !loading.is_dialing {
             return None;
         }
 
-        let until = loading.until?;
+        let time_limit = loading.until?;
         if self.members.is_list_incomplete() {
             // A member does not send the publications of another owner that is reachable. So this
             // node still lacks the publications of the members that it does not know yet.
-            return Some(until);
+            return Some(time_limit);
         }
 
         let mut due = AT_ONCE;
@@ -353,9 +358,10 @@ impl Node {
                 continue;
             }
             if !self.members.can_serve_without(member) {
-                return Some(until);
+                return Some(time_limit);
             }
-            due = loading.grace_until.min(until);
+            // The member is unreachable, but may be starting too, so wait for the grace period.
+            due = loading.grace_until.min(time_limit);
         }
         Some(due)
     }

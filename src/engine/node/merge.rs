@@ -35,13 +35,15 @@ impl Node {
             }
             StateComparison::Known => {
                 // The content is the same, but the state may still extend or end a lease.
-                let is_lease_from_owner = state.owner.node == from.node && state.lease.is_some();
-                if is_lease_from_owner {
+                // Compare nodes, not incarnations: a restarted owner sends leases from its journal.
+                let is_from_owner_node = state.owner.node == from.node;
+                if is_from_owner_node && state.lease.is_some() {
                     self.distro.renew_lease(now.tick, state);
                 } else if self.is_replaced_elsewhere(state) {
                     self.apply_replica(now, state);
                 }
             }
+            // The state is about a client of this node, which no other node can know better.
             StateComparison::Ours => {}
         }
     }

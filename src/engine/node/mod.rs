@@ -179,7 +179,7 @@ pub struct Node {
     /// version gets that time.
     forwarded_write_time: Option<SteadyTime>,
     /// Whether the node leaves, and `Output::Left` is still to come.
-    leaving: bool,
+    awaits_leave_acks: bool,
     /// Outputs that inputs have caused. The next poll returns them.
     outputs: Vec<Output>,
     changes: [u64; Change::VARIANTS.len()],
@@ -239,7 +239,7 @@ impl Node {
             proxy_outages: ProxyOutages::default(),
             cluster_version: ClusterVersion::FIRST,
             forwarded_write_time: None,
-            leaving: false,
+            awaits_leave_acks: false,
             outputs: Vec::new(),
             reader: Arc::new(Reader::new(
                 registry.views().clone(),
@@ -434,8 +434,9 @@ impl Node {
             self.poll_probes(now, out);
         }
 
-        self.push.refresh_some(now.tick, |subscribed| {
-            self.members.may_have_come_from_absent(subscribed)
+        // Schedule the refreshes: pushes that are due although the list is unchanged.
+        self.push.refresh_some(now.tick, |subscribed_at| {
+            self.members.may_have_come_from_absent(subscribed_at)
         });
         self.push.poll(now, &self.registry, &self.clock, out);
         self.trace_push_events(now);
@@ -571,6 +572,7 @@ impl Node {
                 published.push((service, client));
             }
         }
+        // Watchers are also woken if only the history of a service changed, which needs no push.
         if self.reader.is_watched() {
             self.outputs
                 .extend(changes.unpushed.into_iter().map(Output::ServiceChanged));
@@ -580,9 +582,11 @@ impl Node {
         for (service, client) in published {
             self.apply_early_statuses(now, service, client);
         }
+        // Start the leases of the disconnected clients that have only publications left.
         for client in changes.orphaned {
             self.detach(client);
         }
+        // A change that a heartbeat caused does not count as a write of the client.
         let by_client = is_local && cause != Cause::Heard;
         self.hand_over_ended_publications(now, changes.ended, by_client);
 

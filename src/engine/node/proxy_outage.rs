@@ -131,6 +131,7 @@ impl ProxyOutages {
         awaits_verdict: bool,
     ) -> Vec<ClientId> {
         let proxy = CompactString::from(client.host_port().0);
+        // When the suspicion or the outage ends, and the state of the proxy is dropped.
         let mut due = self
             .0
             .due(proxy.clone())
@@ -158,6 +159,7 @@ impl ProxyOutages {
             broken.waiting.push(client.clone());
         }
 
+        // One process may die by itself. If several break together, the proxy has failed.
         let is_other_process = provider
             .as_ref()
             .is_some_and(|provider| !provider.may_share_process(&broken.providers));

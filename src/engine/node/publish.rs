@@ -81,8 +81,8 @@ impl Node {
     /// left during a pause of this node, the write is returned unapplied in [`Reply::InDoubt`].
     pub(super) fn write(&mut self, now: Now, write: Write) -> Result<Reply, NodeError> {
         self.detect_pause(now);
-        if let Ok(client) = self.registry.connected(&write.client)
-            && self.is_in_doubt(client)
+        if let Ok(client_no) = self.registry.connected(&write.client)
+            && self.is_in_doubt(client_no)
         {
             return Ok(Reply::InDoubt(Box::new(write)));
         }
@@ -98,6 +98,7 @@ impl Node {
             self.claim(now, &client, &service);
         }
 
+        // Keep the old publication, to see below which overridden instances the client removed.
         let overridden = self.registry.publication_with_overrides(&service, &client);
         let reply = match what {
             WriteOperation::Register(content) => {
@@ -145,11 +146,11 @@ impl Node {
         heartbeats: Heartbeats,
     ) -> Result<Reply, NodeError> {
         let beating = heartbeats == Heartbeats::Expected;
-        let published = self.generate_ids(now, service, content.instances_mut());
+        let registered_at = self.generate_ids(now, service, content.instances_mut());
         let rank = self.rank_of_registration(now, client, service, &content);
         let is_batch = matches!(content, Published::Batch(_));
         let publication = Publication {
-            published,
+            published: registered_at,
             rank,
             beating,
             content,
@@ -169,6 +170,7 @@ impl Node {
         if beating {
             self.beats
                 .watch(now.tick, service_no, client_no, &self.registry);
+            // The content is fresh, so the next heartbeat need not cause a new registration.
             self.beats.confirm(service_no, client_no);
         } else {
             self.beats.forget(service_no, client_no);
@@ -230,6 +232,7 @@ impl Node {
             return Ok(Reply::Deregistered(false));
         };
 
+        // After a request over HTTP, a heartbeat in transit must not register the instance again.
         if let Cause::Request(_) = cause {
             self.remember_deregistration(now, client, service);
         }

@@ -19,14 +19,15 @@ impl Node {
     pub(super) fn apply_replica(&mut self, now: Now, state: &PublicationState) {
         let PublicationId { client, service } = &state.id;
         self.correct_ranks(now, state);
-        if let Some((service, client)) = self.registry.numbers(service, client) {
+        if let Some((service_no, client_no)) = self.registry.numbers(service, client) {
             // From now on the owner of the publication expects the heartbeats.
-            self.beats.forget(service, client);
+            self.beats.forget(service_no, client_no);
         }
 
         // A change gets a later revision than the time at which it happened, on every node.
-        if !self.clock.lock().is_skewed(now, state.version.heard) {
-            self.registry.advance(now.tick, state.version.heard);
+        let changed_at = state.version.heard;
+        if !self.clock.lock().is_skewed(now, changed_at) {
+            self.registry.advance(now.tick, changed_at);
         }
 
         // Keep the old publication, to see below which overridden instances the client removed.
@@ -47,9 +48,9 @@ impl Node {
 
         if let Some(overridden) = overridden {
             let cause = Cause::Reported(state.owner.node, None);
-            let at = Some(state.version.time);
+            let deregistered_at = Some(state.version.time);
             self.change(now, cause, |registry| {
-                registry.end_overrides(service, &overridden, at);
+                registry.end_overrides(service, &overridden, deregistered_at);
             });
         }
     }
@@ -119,6 +120,8 @@ impl Node {
             {
                 let mut publication = own.publication.clone();
                 publication.rerank(connected_at);
+                // The client wrote nothing, so this counts like a heartbeat: the version keeps its
+                // write time. `replicate` stores the publication as it is.
                 self.change(now, Cause::Heard, |registry| {
                     registry.replicate(&own.client.id, key, publication)
                 });

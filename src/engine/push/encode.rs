@@ -403,15 +403,18 @@ impl PushEngine {
         let (client, subscription) = &task.pushes.subscribers[index];
         let bytes = match list {
             Ok(list) => list.hosts.len(),
+            // The list exceeds even the largest limit of any client.
             Err(too_long) => too_long.bytes,
         };
 
         // The next fan-out estimates its cost from the longest list.
-        let mut fits = list.is_ok();
-        if fits && let Some(pace) = self.paces.get_mut(&Topic::Service(service)) {
+        if list.is_ok()
+            && let Some(pace) = self.paces.get_mut(&Topic::Service(service))
+        {
             pace.longest = pace.longest.max(bytes);
         }
 
+        let mut fits = list.is_ok();
         // Most lists are far below the limit of any client, so the client need not be looked at.
         // Over UDP nobody is sent long lists anyway.
         if bytes > limits::CLIENT_MESSAGE_BYTES / 2 && !subscription.client.id.is_address() {

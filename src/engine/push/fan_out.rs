@@ -60,15 +60,17 @@ impl PushEngine {
 
         // Estimate the bytes for all subscribers. An expensive push waits for more changes.
         let pace = self.paces.get(&topic);
-        let bytes = match topic {
+        let bytes_per_push = match topic {
             Topic::Service(service) => {
                 let longest_sent = pace.map_or(0, |pace| pace.longest);
                 longest_sent.max(registry.instances(service) * HOST_BYTES)
             }
             Topic::Config(_) => CONFIG_PUSH_BYTES,
         };
-        let cost = (bytes * registry.count_subscribers(topic)) as u64;
-        if let Some(later) = pace.and_then(|pace| pace.postpone(now, burst, cost, &self.settings)) {
+        let total_bytes = (bytes_per_push * registry.count_subscribers(topic)) as u64;
+        if let Some(later) =
+            pace.and_then(|pace| pace.postpone(now, burst, total_bytes, &self.settings))
+        {
             self.schedule(PushTask::All(topic), burst, later);
             return None;
         }
@@ -83,15 +85,16 @@ impl PushEngine {
             ..self.settings
         };
         self.paces
-            .insert(topic, PushPace::after(now, cost, &settings));
+            .insert(topic, PushPace::after(now, total_bytes, &settings));
 
         if let Topic::Service(service) = topic {
-            // The new list may be shorter.
+            // The new list may be shorter. If not, `check_size` marks the service as large again.
             self.large.services.remove(&service);
             self.acks.begin(service, registry.revision_of(service));
         }
         let fan_out = FanOut {
-            cost_per_push: 1 + bytes / PUSH_BYTES,
+            // In the budget of a poll, a long list counts as several pushes.
+            cost_per_push: 1 + bytes_per_push / PUSH_BYTES,
             ..FanOut::default()
         };
         Some(self.fan_outs.entry(topic).or_insert(fan_out))

@@ -153,6 +153,8 @@ impl FuzzyWatcher {
 
         while *steps < limits::PUSHES_PER_POLL {
             *steps += 1;
+            // Retries, and names that the client must drop. It may have these names already, so a
+            // hidden one is reported as absent instead of being skipped.
             if let Some(name) = self.queued_changes.pop_first() {
                 let exists = knowledge_of(&name) == ClientKnowledge::Exists;
                 return Some(FuzzyUpdate::Changed { name, exists });
@@ -185,8 +187,9 @@ impl FuzzyWatcher {
             let names = sync.take_batch(&knowledge_of, steps, &mut self.queued_changes);
             if !names.is_empty() {
                 sync.batches += 1;
-                let total = sync.batches + sync.waiting.len().div_ceil(BATCH);
-                let batch = (sync.batches, total);
+                let batch_number = sync.batches;
+                let total_batches = batch_number + sync.waiting.len().div_ceil(BATCH);
+                let batch = (batch_number, total_batches);
                 return Some(FuzzyUpdate::Exist {
                     pattern: pattern.clone(),
                     names,

@@ -49,9 +49,10 @@ impl LargeList {
             subscribers += 1;
 
             // A client that polls reads lists of any length.
+            let polls_over_http = || subscription.client.id.is_address();
             let Attributes { agent, .. } = subscription.client.attributes();
             let limit = subscription.client.attributes().message_limit();
-            if self.bytes > limit / 2 && !subscription.client.id.is_address() {
+            if self.bytes > limit / 2 && !polls_over_http() {
                 outgrown
                     .entry(agent.clone())
                     .or_insert(AffectedSubscribers { clients: 0, limit })

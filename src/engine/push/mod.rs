@@ -418,6 +418,7 @@ impl PushEngine {
         let push = self.end_in_flight(topic, client)?;
         let delivery = self.deliveries.get_mut(&(topic, client))?;
         delivery.acknowledge(&push);
+        // Changes during the flight need another push. Without any, the client is up to date.
         match delivery.pending.take() {
             Some(burst) => self.schedule(PushTask::Subscriber(topic, client), burst, now),
             None => self.acks.settle(topic, client, Receipt::Confirmed),

@@ -42,14 +42,16 @@ impl Views {
         };
 
         let mut listed = spellings(groups, group)
-            .flat_map(|(_, group)| spellings(&group.names, name))
+            .flat_map(|(_, entry)| spellings(&entry.names, name))
             .map(|(_, service)| service)
             .filter(|service| service.lock().listed);
         if let Some(service) = listed.next() {
-            return CaseInsensitiveMatch::Service(service.clone(), listed.next().cloned());
+            let second_match = listed.next().cloned();
+            return CaseInsensitiveMatch::Service(service.clone(), second_match);
         }
 
-        if spellings(groups, group).any(|(_, group)| group.listed > 0) {
+        let has_listed_services = spellings(groups, group).any(|(_, entry)| entry.listed > 0);
+        if has_listed_services {
             CaseInsensitiveMatch::NoService
         } else {
             CaseInsensitiveMatch::NoGroup

@@ -183,7 +183,8 @@ impl Registry {
     /// [`Registry::expire`] continues with the next batch.
     pub(super) fn remove_client_batch(&mut self, client: ClientNo) {
         let gone = self.shared_client(client);
-        // An orphan is still found by its id. What it publishes stays.
+        // `disconnect` removes the id from the index, but `orphan` does not. So a client that is
+        // still found by its id is an orphan: it has no connection, but keeps its publications.
         let is_orphan = self.client_no(&gone.id) == Some(client);
 
         // Each turn removes one publication, subscription or listener.

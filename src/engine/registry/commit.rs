@@ -61,7 +61,7 @@ impl ServiceCommit<'_> {
         };
         let is_ephemeral = self.view.decide_is_ephemeral(added_client);
 
-        self.note_publisher(old_publisher, new_publisher, ended_statuses_hash);
+        self.record_publisher_change(old_publisher, new_publisher, ended_statuses_hash);
         self.trace_publisher(old.as_ref(), new);
         self.set_ephemeral(is_ephemeral);
         old

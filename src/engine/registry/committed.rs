@@ -36,15 +36,7 @@ impl Registry {
                 metadata,
             }) => {
                 let number = self.find_or_create(&service);
-                if !self.service(number).lock().listed {
-                    self.service(number).lock().ephemeral = ephemeral;
-                    self.set_listed(number, true);
-                    self.empty_services.add(
-                        number,
-                        (),
-                        self.now + self.limits.empty_service_expiry,
-                    );
-                }
+                self.ensure_listed(number, ephemeral);
                 self.edit_settings(number, &CommittedKey::Service(service), |_, record| {
                     record.metadata = metadata;
                 });
@@ -70,10 +62,12 @@ impl Registry {
                 let now = self.now;
                 let number = self.find_or_create(&service);
                 let key = CommittedKey::Override(service, address.clone());
+                // Cancel a pending removal of the previous override, because this one replaces it.
                 self.ended_overrides.remove(&key);
-                self.edit_settings(number, &key, |service, record| {
-                    let entry = record.override_entry(now, service, address);
+                self.edit_settings(number, &key, |view, record| {
+                    let entry = record.override_entry(now, view, address);
                     entry.value = Some(value);
+                    // No registration has inherited the new value yet.
                     entry.inherited_by = None;
                 });
             }
@@ -85,14 +79,16 @@ impl Registry {
             }) => {
                 let now = self.now;
                 let number = self.find_or_create(&service);
+                // The mark notes the last revision whose lists may have the instance, and until
+                // when clients without a subscription may use such lists.
                 let mark = DrainMark {
                     at,
                     before: self.revision,
                     read_until: self.service(number).read_until(),
                 };
                 let key = CommittedKey::Drained(service, address.clone());
-                self.edit_settings(number, &key, |service, record| {
-                    record.override_entry(now, service, address).drained = Some(mark);
+                self.edit_settings(number, &key, |view, record| {
+                    record.override_entry(now, view, address).drained = Some(mark);
                 });
             }
 
@@ -105,8 +101,20 @@ impl Registry {
             CommittedChange::Gone(key) => self.unset(&key),
             // The registry does not keep these.
             CommittedChange::Put(_) => {}
-            CommittedChange::Requested(_, change) => self.apply_change(*change),
+            CommittedChange::Requested(_requester, change) => self.apply_change(*change),
         }
+    }
+
+    /// Lists a service as ephemeral or persistent, unless it is listed already. An unlisted service
+    /// has no instances, so this also schedules its expiry.
+    fn ensure_listed(&mut self, number: ServiceNo, ephemeral: bool) {
+        if self.service(number).lock().listed {
+            return;
+        }
+        self.service(number).lock().ephemeral = ephemeral;
+        self.set_listed(number, true);
+        let expiry = self.now + self.limits.empty_service_expiry;
+        self.empty_services.add(number, (), expiry);
     }
 
     /// Stores a persistent instance as the publication of a client that is named after its IP and
@@ -173,7 +181,7 @@ impl Registry {
         });
 
         self.services_with_settings.insert(number);
-        self.note_selector(number);
+        self.update_selector_index(number);
         is_bare
     }
 

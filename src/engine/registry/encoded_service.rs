@@ -142,7 +142,7 @@ impl ListWriter {
 
     /// Writes the opening bracket or a comma, and returns the buffer for the caller to append the
     /// next hosts.
-    fn next(&mut self) -> &mut Vec<u8> {
+    fn begin_element(&mut self) -> &mut Vec<u8> {
         self.0.push(if self.0.is_empty() { b'[' } else { b',' });
         &mut self.0
     }
@@ -161,7 +161,7 @@ impl ListWriter {
             return None;
         }
 
-        let json = self.next();
+        let json = self.begin_element();
         let start = json.len();
         encode_host(
             json,
@@ -218,7 +218,7 @@ impl OldList {
         let entries = &self.hosts.as_slice()[..count];
         self.offset += entries.iter().map(|(bytes, _)| 1 + bytes).sum::<usize>();
         hosts.extend(self.hosts.by_ref().take(count));
-        list.next()
+        list.begin_element()
             .extend_from_slice(&self.json[start..self.offset]);
     }
 
@@ -478,7 +478,7 @@ impl SelectedHosts<'_> {
         let mut list = ListWriter::with_capacity(self.bytes);
         let mut shown_as_healthy = self.shown_as_healthy.iter().peekable();
         for run in &self.runs {
-            let out = list.next();
+            let out = list.begin_element();
             let mut start = run.start;
             while let Some(host) = shown_as_healthy.next_if(|host| host.end <= run.end) {
                 out.extend_from_slice(&self.json[start..host.start]);

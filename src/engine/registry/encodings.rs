@@ -79,7 +79,7 @@ impl Encodings {
     pub(super) fn expire(&self, now: Tick) {
         let entries = self.services.lock().len();
         for _ in 0..entries {
-            self.sweep_one(|entry| now.since(entry.read) < limits::ENCODING_IDLE_MILLIS);
+            self.sweep_one(|entry| now.since(entry.last_read) < limits::ENCODING_IDLE_MILLIS);
         }
     }
 }
@@ -120,7 +120,7 @@ pub(super) struct CacheEntry {
     /// change of the service, because the next list of that selection copies the parts that have
     /// not changed.
     last_compressed: VecDeque<(Selection, Arc<CompressedList>)>,
-    read: Tick,
+    last_read: Tick,
     is_read_again: bool,
     charge: Charge,
 }
@@ -133,7 +133,7 @@ impl CacheEntry {
             hosts: None,
             lists: VecDeque::new(),
             last_compressed: VecDeque::new(),
-            read: now,
+            last_read: now,
             is_read_again: false,
             charge: Charge {
                 sum: cache.bytes.clone(),
@@ -334,7 +334,9 @@ impl Views {
             cache.services.lock().push_back(Arc::downgrade(service));
             Box::new(CacheEntry::new(now, view.revision, cache))
         });
-        entry.read = now;
+
+        // Idle entries expire, and eviction gives a second chance to those that were read again.
+        entry.last_read = now;
         entry.is_read_again = is_read_again;
         if entry.revision != view.revision {
             entry.revision = view.revision;

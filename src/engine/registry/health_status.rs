@@ -168,7 +168,8 @@ impl ServiceView {
 }
 
 impl ServiceCommit<'_> {
-    /// Does the work of [`Registry::set_health_status`] on the locked service.
+    /// Does the work of [`Registry::set_health_status`] on the locked service. Returns `false`
+    /// if the instance is missing or not probed, or if the stored status is at least as new.
     fn set_health_status(
         &mut self,
         (number, client, address): StatusKey,
@@ -192,6 +193,7 @@ impl ServiceCommit<'_> {
         if !view.is_probed(&address.cluster) {
             return false;
         }
+        // The later status wins, and the node id breaks ties.
         if let Some(stored) = view.status(client, &instance)
             && stored.rank() >= status.rank()
         {

@@ -80,11 +80,11 @@ struct HistoryEntry {
     service: Arc<ServiceKey>,
     changed: ServiceDelta,
     /// The change of the same service before this one. Zero if it is the first.
-    before: u64,
+    previous_change: u64,
     /// The hash of the service before this.
-    service_before: StateHash,
+    service_hash_before: StateHash,
     /// The hash of all services after all that changed at the same time.
-    all: StateHash,
+    all_services_hash: StateHash,
 }
 
 /// The last changes, [`limits::WATCH_HISTORY`] at most.
@@ -118,13 +118,13 @@ impl ChangeHistory {
             .get(usize::try_from(number.checked_sub(first)?).ok()?)
     }
 
-    /// Appends changes of a service whose hash was `service_before`, and drops the oldest entries
-    /// if the history is full. `hash_change` is the old and the new hash of what changed; it
-    /// updates the hash of all services.
+    /// Appends changes of a service whose hash was `service_hash_before`, and drops the oldest
+    /// entries if the history is full. `hash_change` is the old and the new hash of what changed;
+    /// it updates the hash of all services.
     fn append(
         &mut self,
         commit: &mut ServiceCommit<'_>,
-        mut service_before: StateHash,
+        mut service_hash_before: StateHash,
         hash_change: (u64, u64),
         changes: Vec<ServiceDelta>,
     ) {
@@ -135,20 +135,20 @@ impl ChangeHistory {
             if self.entries.len() == limits::WATCH_HISTORY
                 && let Some(oldest) = self.entries.pop_front()
             {
-                self.first_hash = oldest.all;
+                self.first_hash = oldest.all_services_hash;
             }
 
             self.entries.push_back(HistoryEntry {
                 service: commit.key.clone(),
                 changed,
-                before: commit.view.last_change,
-                service_before,
-                all: self.hash,
+                previous_change: commit.view.last_change,
+                service_hash_before,
+                all_services_hash: self.hash,
             });
             self.last += 1;
             commit.view.last_change = self.last;
             // The view already has all the changes, so the further entries get its final hash.
-            service_before = commit.view.hash;
+            service_hash_before = commit.view.hash;
         }
     }
 
@@ -159,7 +159,7 @@ impl ChangeHistory {
             .entries
             .iter()
             .rev()
-            .position(|entry| entry.all == hash);
+            .position(|entry| entry.all_services_hash == hash);
         let back = back.or_else(|| (hash == self.first_hash).then_some(self.entries.len()))?;
         Some(self.last - back as u64)
     }
@@ -198,7 +198,7 @@ impl ChangeHistory {
             {
                 return Some(vec![ServiceDelta::Everything]);
             }
-            number = entry.before;
+            number = entry.previous_change;
         }
         Some(changed)
     }
@@ -206,10 +206,11 @@ impl ChangeHistory {
     /// The number of the change after which a service had the earlier state `hash`, so that a
     /// watcher can resume there. The search goes back from `last`, the service's latest change.
     pub(super) fn find_of_service(&self, hash: StateHash, last: u64) -> Option<u64> {
-        let mut entries = std::iter::successors(self.entry(last), |entry| self.entry(entry.before));
+        let mut entries =
+            std::iter::successors(self.entry(last), |entry| self.entry(entry.previous_change));
         entries
-            .find(|entry| entry.service_before == hash)
-            .map(|entry| entry.before)
+            .find(|entry| entry.service_hash_before == hash)
+            .map(|entry| entry.previous_change)
     }
 }
 
@@ -217,13 +218,14 @@ impl ServiceCommit<'_> {
     /// Records in the history that a client publishes `new` instead of `old`. Call it after
     /// updating the view. `ended_statuses_hash` is the sum of the hashes of the health statuses
     /// that ended with this change.
-    pub(super) fn note_publisher(
+    pub(super) fn record_publisher_change(
         &mut self,
         old: Option<&Publisher>,
         new: Option<&Publisher>,
         ended_statuses_hash: u64,
     ) {
         let changes = if !self.view.listed {
+            // Watchers do not see an unlisted service.
             Vec::new()
         } else if let Some(publisher) = old.or(new)
             && !self.view.sites.shows(&publisher.client.id)
@@ -306,7 +308,8 @@ impl ServiceView {
         for position in 0..old_instances.len().max(new_instances.len()) {
             match (old_instances.get(position), new_instances.get(position)) {
                 (Some(old), Some(new)) => {
-                    // An equal instance still changes if the time of its registration matters.
+                    // Watchers may see a change even for an equal instance: registering it again
+                    // ends a drain, or hides another client's instance at the same address.
                     if old == new && !self.depends_on_time(new) {
                         continue;
                     }

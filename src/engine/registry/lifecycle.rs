@@ -79,6 +79,7 @@ impl Registry {
                 break;
             };
             self.set_listed(number, false);
+            // What operators set on the service expires later, counting from now.
             if let Some(record) = &mut self.service(number).lock().record {
                 Arc::make_mut(record).idle_since = self.now;
             }

@@ -68,6 +68,7 @@ impl Registry {
 
             if !is_used && !was_set_later {
                 let key = CommittedKey::Override(service.clone(), address);
+                // Remove it on this node at once, as if Raft had already committed the removal.
                 self.apply_committed(CommittedChange::Gone(key.clone()));
                 self.ended_overrides.insert(key, value.at);
             }
@@ -129,17 +130,17 @@ impl Registry {
         };
 
         let at = self.next_revision();
-        let published = publisher.publication.published;
+        let published_at = publisher.publication.published;
         let service = &self.services[service.slot()];
         let mut view = service.lock();
-        let Some(record) = view.with_overrides() else {
+        let Some(record) = view.record_with_overrides_mut() else {
             return;
         };
 
-        let mut own_addresses = BTreeSet::new();
-        own_addresses.extend(instances_of(before).iter().map(Instance::address));
+        let mut previous_addresses = BTreeSet::new();
+        previous_addresses.extend(instances_of(before).iter().map(Instance::address));
         for instance in publisher.instances() {
-            if own_addresses.contains(&instance.address()) {
+            if previous_addresses.contains(&instance.address()) {
                 continue;
             }
 
@@ -147,9 +148,9 @@ impl Registry {
             let address = address(instance);
             if let Some(entry) = record.overrides.get_mut(&address)
                 && let Some(value) = &entry.value
-                && entry.inherited_by != Some(published)
+                && entry.inherited_by != Some(published_at)
             {
-                entry.inherited_by = Some(published);
+                entry.inherited_by = Some(published_at);
                 let inherited = EventKind::Inherited(value.clone());
                 self.trace.event(at, &service.key, Some(address), inherited);
             }

@@ -32,6 +32,7 @@ impl Registry {
 
                 if let Some(number) = self.listed(service) {
                     let view = self.service(number).lock();
+                    // A service whose last instances were all imported takes either kind.
                     if view.ephemeral && !view.takes_any_kind {
                         return Err(RegistryError::IsEphemeral(service.clone()));
                     }

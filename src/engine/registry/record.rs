@@ -236,7 +236,7 @@ impl ServiceView {
 
     /// The record of the service for writing, if it has overrides. It is copied first if readers
     /// share it.
-    pub(super) fn with_overrides(&mut self) -> Option<&mut ServiceRecord> {
+    pub(super) fn record_with_overrides_mut(&mut self) -> Option<&mut ServiceRecord> {
         self.record
             .as_mut()
             .filter(|record| !record.overrides.is_empty())
@@ -255,7 +255,7 @@ impl ServiceView {
             .collect();
         for address in affected {
             let is_published = self.has(&address);
-            if let Some(record) = self.with_overrides() {
+            if let Some(record) = self.record_with_overrides_mut() {
                 record.note_presence(now, &address, is_published);
             }
         }

@@ -85,8 +85,8 @@ impl Views {
         service: &ServiceView,
         selection: Selection,
     ) -> Selection {
-        let labels = service.common_labels();
-        if labels.is_empty() {
+        let label_names = service.common_labels();
+        if label_names.is_empty() {
             return selection;
         }
 
@@ -95,8 +95,8 @@ impl Views {
             .iter()
             .flat_map(|publisher| publisher.instances())
             .take(SEARCHED);
-        // No instance has a label in common with a consumer without labels, so it gets all of them.
-        let labels = RequiredLabels::new(labels, instances);
+        // If the consumer lacks one of the labels, none is required, so it gets all instances.
+        let labels = RequiredLabels::new(label_names, instances);
         Selection {
             labels,
             ..selection
@@ -116,14 +116,15 @@ impl Views {
             .clients
             .range(prefix.clone()..)
             .take_while(|(id, _)| id.as_str().starts_with(prefix.as_str()))
+            // The prefix also matches longer IPv6 addresses.
             .filter(|(id, _)| id.host_port().0 == ip)
             .map(|(_, client)| client);
 
         let mut publications = Vec::new();
         for client in own.into_iter().chain(neighbours).take(SEARCHED) {
             let services: Vec<ServiceNo> = client.lock().publishes.iter().take(SEARCHED).collect();
-            for service in services {
-                if let Some(service) = index.service(service)
+            for service_no in services {
+                if let Some(service) = index.service(service_no)
                     && let Some(publisher) = service.lock().publications.get(&client.number)
                 {
                     publications.push(publisher.clone());
@@ -139,7 +140,7 @@ impl Views {
 
 impl Registry {
     /// Updates the set of services with a selector, after a setting of `service` changed.
-    pub(super) fn note_selector(&mut self, service: ServiceNo) {
+    pub(super) fn update_selector_index(&mut self, service: ServiceNo) {
         if self.service(service).lock().common_labels().is_empty() {
             self.selecting.remove(&service);
         } else {

@@ -348,7 +348,7 @@ impl Watcher {
             .after(since, |key| self.scope.matches(key));
         let Some(HistorySlice {
             changed,
-            read,
+            read: last_change_read,
             hash,
         }) = history
         else {
@@ -360,6 +360,7 @@ impl Watcher {
         let mut by_service: BTreeMap<Arc<ServiceKey>, Vec<ServiceDelta>> = BTreeMap::new();
         for (service, delta) in changed {
             let delta = match delta {
+                // Other watchers get no event for an instance at a standby site that is not in use.
                 ServiceDelta::Standby(address) if self.sees_standby_sites => {
                     ServiceDelta::Instance(address)
                 }
@@ -380,12 +381,12 @@ impl Watcher {
         }
 
         // The hash does not describe the watcher's state if a view already had later changes.
-        let state = if self.newest_change_sent <= read {
+        let state = if self.newest_change_sent <= last_change_read {
             hash
         } else {
             None
         };
-        self.cursor = WatchCursor::Following(read);
+        self.cursor = WatchCursor::Following(last_change_read);
         WatchUpdate { events, state }
     }
 

@@ -271,6 +271,7 @@ impl Edit<'_> {
             return Outcome::Refused(RegistryError::NotEmpty(service));
         }
 
+        // Each scan begins at the smallest key of its kind, and stays within this service.
         let first_of_each_kind = [
             CommittedKey::Cluster(service.clone(), "".into()),
             CommittedKey::Override(service.clone(), Address::default()),

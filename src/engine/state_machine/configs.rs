@@ -80,12 +80,14 @@ impl Edit<'_> {
         mut config: Box<Config>,
         expected: &Precondition,
     ) -> Result<(), ConfigError> {
-        let gray = config.audience.gray_name();
-        let previous = self.check_precondition(&config.key, &gray, expected)?;
+        let gray_name = config.audience.gray_name();
+        let is_gray_release = !gray_name.is_empty();
+        let previous = self.check_precondition(&config.key, &gray_name, expected)?;
 
         self.complete_version(&mut config, previous.as_ref());
 
-        // Check the data key against all gray releases, and the config itself (the empty name).
+        // The new version must be encrypted (have a data key) if one of the gray releases is, or
+        // the config itself, whose gray name is empty.
         let gray_names = self.gray_names(&config.key);
         let names = gray_names.iter().map(|name| name.as_str()).chain([""]);
         let stored = names.filter_map(|name| self.stored_config(&config.key, name));
@@ -98,7 +100,7 @@ impl Edit<'_> {
             }
             let is_removal = false;
             self.add_former_version(previous, config.changed.clone(), is_removal);
-        } else if !gray.is_empty() && gray_names.len() >= limits::GRAY_RELEASES {
+        } else if is_gray_release && gray_names.len() >= limits::GRAY_RELEASES {
             let limit = limits::GRAY_RELEASES;
             return Err(ConfigError::Invalid(format!(
                 "a config has {limit} gray releases at most; stop one first"

@@ -100,23 +100,29 @@ impl Edit<'_> {
         self.state.turn += 1;
         let done = AppliedProposal {
             outcome,
+            // The oldest number that a caller still waits for; this proposal counts too.
             oldest: id.oldest.min(id.number),
             turn: self.state.turn,
         };
-        let pair = self.state.set_applied((id.origin, id.number), Some(done));
-        self.pairs.extend(pair);
+        let disk_write = self.state.set_applied((id.origin, id.number), Some(done));
+        self.pairs.extend(disk_write);
 
         self.forget_settled(id.origin);
 
-        // Each start of a node adds an origin, so the origins of earlier runs must make room.
+        // An origin here is one run of a proposing node, so those of earlier runs must make room.
         if is_new_origin && self.state.origins().count() > self.state.max_origins() {
-            let (_, idlest) = self.state.origins().min().expect("there are origins");
-            let numbers = self
-                .state
-                .applied_proposals(idlest)
-                .map(|(number, _)| number);
-            self.forget_proposals(idlest, numbers.collect());
+            self.forget_idlest_origin();
         }
+    }
+
+    /// Forgets all outcomes of the origin that has proposed nothing for the longest.
+    fn forget_idlest_origin(&mut self) {
+        let (_last_turn, idlest) = self.state.origins().min().expect("there are origins");
+        let numbers = self
+            .state
+            .applied_proposals(idlest)
+            .map(|(number, _)| number);
+        self.forget_proposals(idlest, numbers.collect());
     }
 
     /// Forgets a few outcomes that nobody waits for. The proposer never repeats such proposals.

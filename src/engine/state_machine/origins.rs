@@ -51,16 +51,8 @@ impl Edit<'_> {
                 self.change_origin(&name, |stored| stored.settings = settings);
             }
             OriginOperation::Start(origin) => self.put(CommittedValue::Origin(origin)),
-            OriginOperation::End(name) => {
-                self.change_origin(&name, |origin| origin.settings = None);
-            }
-            OriginOperation::Finish => {
-                self.change_origin(Origin::NACOS, |origin| origin.settings = None);
-                let copied_keys: Vec<_> = self.state.copied_keys(None).cloned().collect();
-                for key in copied_keys {
-                    self.remove(CommittedKey::Copied(Box::new(key)));
-                }
-            }
+            OriginOperation::End(name) => self.end_origin(&name),
+            OriginOperation::Finish => self.finish_migration(),
             OriginOperation::MarkStale(name, since) => {
                 self.change_origin(&name, |origin| origin.stale_since = since);
             }
@@ -75,6 +67,20 @@ impl Edit<'_> {
             OriginOperation::Archive(former) => self.archive(*former),
         }
         Outcome::Done
+    }
+
+    /// Marks an origin as ended: it stays stored, but without settings.
+    fn end_origin(&mut self, name: &str) {
+        self.change_origin(name, |origin| origin.settings = None);
+    }
+
+    /// Ends the migration from Nacos, and forgets which values it has copied. The values stay.
+    fn finish_migration(&mut self) {
+        self.end_origin(Origin::NACOS);
+        let copied_keys: Vec<_> = self.state.copied_keys(None).cloned().collect();
+        for key in copied_keys {
+            self.remove(CommittedKey::Copied(Box::new(key)));
+        }
     }
 
     /// Modifies and stores an origin. Does nothing if it is unknown or has ended.

@@ -93,7 +93,7 @@ impl AckWaits {
                 true
             }
 
-            // The acks end the open wait. If they came at once, none was recorded.
+            // The acks end the open wait. If they came at once, no push event has opened one.
             EventKind::Acknowledged {
                 revision,
                 subscribers,
@@ -117,7 +117,8 @@ impl AckWaits {
                 true
             }
 
-            // The ends of the node's open waits may never be recorded.
+            // The node has restarted or dropped events, so the acks of its open waits may never be
+            // recorded. End these waits now.
             EventKind::Started | EventKind::Lost(_) => {
                 for ((waiting_node, _), waits) in &mut self.0 {
                     if waiting_node == node
@@ -142,6 +143,8 @@ impl AckWaits {
     /// Whether the subscribers on all nodes have acknowledged the list after an event. `None` if
     /// the event caused no push.
     pub(super) fn ack_state(&self, moment: &TimelineEvent) -> Option<AckState> {
+        // Only changes of an instance count. An inherited override is pushed with its registration,
+        // and the start of a lease (`Held`) leaves the list as it is.
         if moment.address.is_none()
             || matches!(
                 moment.kind,

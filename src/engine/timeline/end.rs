@@ -51,8 +51,8 @@ struct EndedRegistration {
 struct RegistrationReplay {
     current: BTreeMap<InstanceKey, BTreeMap<ClientId, Registration>>,
     /// A node that lags behind may record these registrations again later.
-    ended: BTreeMap<(InstanceKey, ClientId), EndedRegistration>,
-    ends: BTreeMap<InstanceKey, InstanceEnd>,
+    ended_registrations: BTreeMap<(InstanceKey, ClientId), EndedRegistration>,
+    instance_ends: BTreeMap<InstanceKey, InstanceEnd>,
 }
 
 impl Timeline {
@@ -74,7 +74,7 @@ impl Timeline {
             }
             replay.apply(moment);
         }
-        self.ends = replay.ends;
+        self.ends = replay.instance_ends;
     }
 }
 
@@ -86,7 +86,8 @@ impl RegistrationReplay {
             registrations.retain(|_, registration| registration.home.as_ref() != Some(node));
             if was_registered && registrations.is_empty() {
                 let why = InstanceEndReason::Forgotten(node.clone());
-                self.ends.insert(instance.clone(), InstanceEnd { at, why });
+                self.instance_ends
+                    .insert(instance.clone(), InstanceEnd { at, why });
             }
         }
     }
@@ -96,30 +97,21 @@ impl RegistrationReplay {
         let (Some(service), Some(address)) = (&moment.service, &moment.address) else {
             return;
         };
-        let (EventKind::Registered {
-            client, published, ..
-        }
-        | EventKind::Changed {
-            client, published, ..
-        }
-        | EventKind::Ended {
-            client, published, ..
-        }) = &moment.kind
-        else {
+        let Some((client, published)) = registration_of(&moment.kind) else {
             return;
         };
-        let published = *published;
         let instance = (service.clone(), address.clone());
         let key = (instance.clone(), client.clone());
 
         // A node that lags behind may record a registration that has already ended.
-        if let Some(ended) = self.ended.get(&key)
+        if let Some(ended) = self.ended_registrations.get(&key)
             && ended.supersedes(&moment.kind, published)
         {
             return;
         }
 
-        // The event hides or reveals the newest registration of another client.
+        // Lists show only the newest registration of an address. So the event hides or reveals the
+        // newest one of the other clients. This client's is put back below, unless it has ended.
         let registrations = self.current.entry(instance.clone()).or_default();
         registrations.remove(client);
         moment.other = registrations
@@ -136,20 +128,37 @@ impl RegistrationReplay {
                 is_final,
             };
             // Keep the latest, because a node that lags behind may also end an older registration.
-            let latest = self.ended.entry(key).or_default();
+            let latest = self.ended_registrations.entry(key).or_default();
             *latest = ended.max(*latest);
 
             if registrations.is_empty() {
                 let why = InstanceEndReason::Ended(cause.clone());
-                self.ends.insert(instance, InstanceEnd { at, why });
+                self.instance_ends.insert(instance, InstanceEnd { at, why });
             }
         } else {
             let home = moment.home.clone();
             registrations.insert(client.clone(), Registration { published, home });
-            // If the instance is missing and no later event says why, nobody recorded its end.
+            // A placeholder, in case the instance is missing now and no later event says why.
             let why = InstanceEndReason::Unknown;
-            self.ends.insert(instance, InstanceEnd { at, why });
+            self.instance_ends.insert(instance, InstanceEnd { at, why });
         }
+    }
+}
+
+/// The client and the time of the registration that an event begins, changes or ends. `None` for
+/// all other events.
+fn registration_of(event: &EventKind) -> Option<(&ClientId, HybridTime)> {
+    match event {
+        EventKind::Registered {
+            client, published, ..
+        }
+        | EventKind::Changed {
+            client, published, ..
+        }
+        | EventKind::Ended {
+            client, published, ..
+        } => Some((client, *published)),
+        _ => None,
     }
 }
 

@@ -135,7 +135,7 @@ impl Timeline {
     /// Drops the events about nodes that precede the first event about a service or an instance, so
     /// that an explanation of instances begins with them. If there is no such event, drops all
     /// events.
-    pub fn begin_with_services(&mut self) {
+    pub fn drop_leading_node_events(&mut self) {
         let first = self
             .moments
             .iter()
@@ -238,7 +238,8 @@ fn identity_hash(event: &Event) -> Option<u64> {
         EventKind::Changed {
             client, published, ..
         } => (2, client.as_str(), published.0),
-        // The other nodes may end the lease of a registration before its client ends it.
+        // The other nodes may end the lease of a registration before its client ends it. These are
+        // two events, so they get different tags.
         EventKind::Ended {
             client,
             published,

@@ -51,8 +51,9 @@ impl Timeline {
         let language = self.language;
         let mut sentences = vec![self.describe_kind(moment)];
 
-        if let Some(other) = &moment.other {
-            let other = client(language, other);
+        // If two clients have registered the same address, one registration hides the other.
+        if let Some(other_client) = &moment.other {
+            let other = client(language, other_client);
             match &moment.kind {
                 EventKind::Registered { .. } | EventKind::Changed { .. } => {
                     sentences.push(phrase!(language, "hides-registration-same-address", other));
@@ -68,18 +69,7 @@ impl Timeline {
             sentences.push(describe_acks(language, moment, ack_state));
         }
 
-        // Name the nodes that were late. For other kinds, their records may be of different events
-        // that look the same.
-        if let EventKind::Registered { .. } | EventKind::Ended { .. } = moment.kind {
-            for (node, at) in &moment.seen {
-                let late = at.millis().saturating_sub(moment.at.millis());
-                if late >= LATE {
-                    let late = span(language, late);
-                    sentences.push(phrase!(language, "noticed-later", node, late));
-                }
-            }
-        }
-
+        sentences.extend(describe_late_nodes(language, moment));
         language.join(&sentences)
     }
 
@@ -87,28 +77,21 @@ impl Timeline {
     fn describe_kind(&self, moment: &TimelineEvent) -> String {
         let language = self.language;
         let seen = seen_by(moment);
+        let is_also_registered_by_other_client = moment.other.is_some();
 
         match &moment.kind {
             EventKind::Registered { client, agent, .. } => {
-                let home = moment.home.as_deref().unwrap_or_default();
-                describe_registered(language, client, agent, home)
+                let node_of_client = moment.home.as_deref().unwrap_or_default();
+                describe_registered(language, client, agent, node_of_client)
             }
             EventKind::Changed { changes, .. } => {
                 let changes = describe_diff(language, changes);
                 phrase!(language, "registered-again", changes)
             }
             EventKind::Health { healthy, cause, .. } => describe_health(language, *healthy, cause),
-            // The client has registered again, so only its old registration has ended.
-            EventKind::Ended { cause, .. } if moment.other.is_some() => match cause.original() {
-                Cause::LeaseOver(node) => {
-                    let node = self.name(*node);
-                    phrase!(language, "down-or-cut-off", node)
-                }
-                Cause::ReconnectLeaseOver(_) => {
-                    phrase!(language, "lease-former-connection-ended")
-                }
-                _ => self.describe_end(cause),
-            },
+            EventKind::Ended { cause, .. } if is_also_registered_by_other_client => {
+                self.describe_end_of_duplicate(cause)
+            }
             EventKind::Ended { cause, .. } => self.describe_end(cause),
             EventKind::Held { lease, cause, .. } => self.describe_hold(*lease, cause),
             EventKind::Failover(site) => describe_failover(language, site.as_deref()),
@@ -144,6 +127,20 @@ impl Timeline {
             EventKind::Started => phrase!(language, "started", seen),
             EventKind::Stopping => phrase!(language, "began-stop", seen),
             EventKind::Lost(count) => phrase!(language, "could-not-record-events", seen, count),
+        }
+    }
+
+    /// Says why a registration ended while another one of the same address remains. After a lease,
+    /// this means that the client has registered again over a new connection.
+    fn describe_end_of_duplicate(&self, cause: &Cause) -> String {
+        let language = self.language;
+        match cause.original() {
+            Cause::LeaseOver(node) => {
+                let node = self.name(*node);
+                phrase!(language, "down-or-cut-off", node)
+            }
+            Cause::ReconnectLeaseOver(_) => phrase!(language, "lease-former-connection-ended"),
+            _ => self.describe_end(cause),
         }
     }
 
@@ -193,6 +190,7 @@ impl Timeline {
                 let who = person(language, by.as_deref());
                 phrase!(language, "deregistered", who)
             }
+            // `original` has unwrapped all reports that include a cause, so this one has none.
             Cause::Reported(node, _) => {
                 let node = self.name(*node);
                 phrase!(language, "said-gone-not-why", node)
@@ -334,6 +332,22 @@ fn describe_diff(
         .flatten()
         .collect::<Vec<_>>()
         .join(", ")
+}
+
+/// One sentence for each node that recorded a registration, or its end, much later than the first
+/// node. Other events get none: a later record may be of another event that looks the same.
+fn describe_late_nodes(language: Language, moment: &TimelineEvent) -> Vec<String> {
+    let mut sentences = Vec::new();
+    if let EventKind::Registered { .. } | EventKind::Ended { .. } = moment.kind {
+        for (node, recorded_at) in &moment.seen {
+            let delay = recorded_at.millis().saturating_sub(moment.at.millis());
+            if delay >= LATE {
+                let late = span(language, delay);
+                sentences.push(phrase!(language, "noticed-later", node, late));
+            }
+        }
+    }
+    sentences
 }
 
 /// The addresses of the nodes that recorded an event, separated by commas.

@@ -231,14 +231,14 @@ fn node_events_before_the_first_service_event_are_left_out() {
         ],
         vec![down(200_100)],
     ]);
-    timeline.begin_with_services();
+    timeline.drop_leading_node_events();
     assert_eq!(
         texts(&timeline)[1],
         "The node n3:1 was down for n1:1, n2:1."
     );
     assert_eq!(timeline.moments.len(), 2);
     timeline.retain(|_| false);
-    timeline.begin_with_services();
+    timeline.drop_leading_node_events();
     assert_eq!(
         timeline.moments,
         [],

@@ -20,6 +20,9 @@ use crate::Ops;
 /// Proposals in progress at a time. They share one write to the disk.
 pub(crate) const AT_ONCE: usize = 16;
 
+/// In place of the name of a gray release, this selects the config itself.
+const NO_GRAY: &str = "";
+
 /// What happens to a config that exists already (Nacos `SameConfigPolicy`).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ConflictPolicy {
@@ -110,7 +113,9 @@ impl Ops {
             let is_aborted = !report.failed.is_empty();
             if is_aborted {
                 report.skipped.push(config.key);
-            } else if policy == ConflictPolicy::Overwrite || stored.get(&config.key, "").is_none() {
+            } else if policy == ConflictPolicy::Overwrite
+                || stored.get(&config.key, NO_GRAY).is_none()
+            {
                 writes.push(config);
             } else {
                 report.conflicts(policy).push(config.key);
@@ -167,7 +172,7 @@ impl Ops {
             // Somebody who may only write must not learn whether a guess is the content. "hidden"
             // equals no MD5, so for that caller an existing config always seems to differ.
             let may_read = principal.filter(OperationId::GetConfig, key).is_some();
-            let stored_md5 = match stored.get(key, "") {
+            let stored_md5 = match stored.get(key, NO_GRAY) {
                 Some(existing) if may_read => Some(existing.md5.as_str()),
                 Some(_) => Some("hidden"),
                 None => None,
@@ -185,7 +190,7 @@ impl Ops {
         self.require_namespace(namespace)?;
         let written = configs
             .iter()
-            .filter(|config| overwrite || stored.get(&config.key, "").is_none());
+            .filter(|config| overwrite || stored.get(&config.key, NO_GRAY).is_none());
         self.check_writes(&stored, &written.cloned().collect::<Vec<_>>())?;
         Ok(planned)
     }
@@ -197,7 +202,7 @@ impl Ops {
         let version = self.group.state()?.version();
         for config in writes {
             let releases = stored
-                .get(&config.key, "")
+                .get(&config.key, NO_GRAY)
                 .into_iter()
                 .chain(stored.gray_releases(&config.key));
             config.check_data_key(releases, version).map_err(invalid)?;
@@ -289,7 +294,7 @@ impl Ops {
                 .authorize(OperationId::RemoveConfig, &config.key)?;
             operations.push(ConfigOperation::remove(
                 config.key.clone(),
-                "",
+                NO_GRAY,
                 sender.by.clone(),
             ));
         }

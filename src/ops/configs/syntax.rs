@@ -72,6 +72,8 @@ fn without_position(error: &impl ToString) -> String {
 
 /// Checks YAML syntax as Spring does: a config may have several documents, but no duplicate key.
 fn check_yaml(text: &str) -> Result<(), Mistake> {
+    // Accept valid YAML that the parser refuses by default: `.inf` and `.nan`, `!!binary` values
+    // that are not UTF-8, and many aliases of one anchor.
     let options = serde_saphyr::options! {
         non_finite_float_policy: serde_saphyr::NonFiniteFloatPolicy::PassThrough,
         ignore_binary_tag_for_string: true,

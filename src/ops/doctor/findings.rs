@@ -154,10 +154,12 @@ fn check_member(language: Language, member: &MemberDetail) -> Option<Finding> {
 /// reports.
 fn check_group(language: Language, group: &Status) -> Option<Finding> {
     let Some(member) = &group.member else {
+        // `part` is the state of this node in the Raft group.
         let advice = match group.part {
             "broken" if group.problems.contains(&GroupProblem::Diverged) => return None,
             "broken" => phrase!(language, "if-disk-full-or"),
             "removed" => phrase!(language, "node-removed-cluster-stop"),
+            // "waiting": the node has not joined a group yet.
             _ => phrase!(language, "first-start-all-nodes"),
         };
         let why = &group.why;

@@ -164,9 +164,11 @@ fn shared_cause(
             continue;
         }
 
-        // While the service has healthy instances, only the last burst must share the cause.
+        // This departure does not share the cause. That rules the cause out, unless the departure
+        // came before the last burst and the service still has healthy instances.
+        let is_total_loss = loss.left == 0;
         let is_in_last_burst = departure.at + BURST >= loss.at;
-        if loss.left == 0 || is_in_last_burst {
+        if is_total_loss || is_in_last_burst {
             return None;
         }
         explained -= 1;

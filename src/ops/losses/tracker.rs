@@ -464,8 +464,8 @@ impl TrackedService {
         let mut departures: Vec<&Departure> = self.lost().collect();
         let mut lost = departures.len();
 
-        // The sample stands for the departures that were dropped to save memory. As in `lost`,
-        // orderly departures count only if no healthy instance is left.
+        // The sample stands for the departures that were dropped to save memory. Orderly
+        // departures count only if no healthy instance is left, as in `Self::lost`.
         if let Some(dropped_sample) = &self.dropped_sample
             && self.dropped_losses > 0
             && (!dropped_sample.is_orderly || self.healthy == 0)
@@ -516,12 +516,14 @@ impl LossTracker {
             tracked.last_departure = tracked.last_departure.max(departure.at);
             if tracked.unjudged.len() < MAX_PER_SERVICE {
                 tracked.unjudged.push(departure);
-                // One for the departure, and one because the service may be new.
+                // `size` estimates how much of `CAPACITY` is used. Add one for the departure, and
+                // one because the service may be new.
                 self.size += 2;
             }
         } else if event.kind == EventKind::Listed(false) {
-            let at = self.vanished.entry(service.clone()).or_default();
-            *at = event.at.millis().max(*at);
+            // The service itself has left the list of services.
+            let vanished_at = self.vanished.entry(service.clone()).or_default();
+            *vanished_at = event.at.millis().max(*vanished_at);
             self.version += 1;
             self.size += 1;
         }

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use compact_str::CompactString;
 use metrics::gauge;
-use roster_bridge::task::NAMED;
+use roster_bridge::task::MAX_REPORTED_ITEMS;
 use roster_engine::{
     node::NodeError,
     registry::{Service, ServiceView, Subscription, Views},
@@ -65,7 +65,7 @@ impl OriginCallers {
     /// Counts a dependent reader, and names it if it is among the first.
     fn add_dependent(&mut self, service: &ServiceKey, describe_reader: impl FnOnce() -> String) {
         self.dependent_count += 1;
-        if self.dependents.len() < NAMED {
+        if self.dependents.len() < MAX_REPORTED_ITEMS {
             let sentence = format!("{} reads {}", describe_reader(), full_name(service));
             self.dependents.push(sentence);
         }
@@ -89,7 +89,7 @@ impl Ops {
                 continue;
             }
             let mut failovers = failovers_by_site.remove(&origin.name).unwrap_or_default();
-            failovers.truncate(NAMED);
+            failovers.truncate(MAX_REPORTED_ITEMS);
             origins.push(OriginCallers {
                 origin: origin.name,
                 failovers,

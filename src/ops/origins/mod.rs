@@ -19,7 +19,7 @@ use roster_bridge::{
     },
     remote::{BridgeError, ServerUrl},
     site,
-    task::{BridgeReport, BridgeTask, Direction, NAMED},
+    task::{BridgeReport, BridgeTask, Direction, MAX_REPORTED_ITEMS},
 };
 use roster_model::{
     Language, Migration, Millis, Origin, OriginOperation, OriginSettings, Remote, SiteLink, limits,
@@ -237,7 +237,7 @@ impl OriginStatus {
         match listing {
             Ok(clients) => {
                 self.client_count = Some(clients.len());
-                self.clients = clients.into_iter().take(NAMED).collect();
+                self.clients = clients.into_iter().take(MAX_REPORTED_ITEMS).collect();
             }
             Err(error) => self.clients = vec![error.to_string()],
         }
@@ -368,8 +368,8 @@ impl Ops {
 
         for (origin, status) in origins.iter().zip(&mut statuses) {
             if let Some(migration) = origin.migration() {
-                // Clients first. If there are none, none of them can publish something after the
-                // comparison.
+                // List the clients of Nacos before `migration_blockers` compares the data. In the
+                // other order, a client could write after the comparison and leave unnoticed.
                 status.find_clients(&origin.mark, migration).await;
                 status.blockers = self
                     .migration_blockers(origin, migration, status, depth)
@@ -444,10 +444,11 @@ impl Ops {
         status: &OriginStatus,
         depth: StatusDepth,
     ) -> Vec<Blocker> {
+        // `Blocker::new` returns `None` for a count of 0, so `extend` then adds nothing.
         let mut blockers = Vec::new();
         blockers.extend(match status.client_count {
             Some(count) => Blocker::new(BlockerKind::Clients, count, status.clients.clone()),
-            // The clients could not be listed.
+            // The clients could not be listed, and `status.clients` has the error message instead.
             None => Blocker::new(BlockerKind::UncheckedClients, 1, status.clients.clone()),
         });
 
@@ -461,6 +462,8 @@ impl Ops {
         };
         blockers.extend(report.blockers);
 
+        // Both the running bridges and a fresh comparison count instances. The higher count is
+        // the safe one.
         let imported = self.count_imported(status).max(report.imported);
         let exported = status.exported.max(report.exported);
         blockers.extend(Blocker::new(BlockerKind::Instances, imported, []));

@@ -1,6 +1,6 @@
 //! Finds out which services have moved from Nacos to Roster.
 
-use roster_bridge::task::NAMED;
+use roster_bridge::task::MAX_REPORTED_ITEMS;
 use roster_engine::node::NodeError;
 use roster_model::Origin;
 use roster_schema::{MigrationProgress, ServicePlacement};
@@ -24,7 +24,7 @@ impl Ops {
             };
 
             sample.count += 1;
-            if sample.services.len() < NAMED {
+            if sample.services.len() < MAX_REPORTED_ITEMS {
                 sample.services.push(ServicePlacement {
                     service: (&*service.key).into(),
                     in_nacos,

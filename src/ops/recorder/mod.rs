@@ -35,7 +35,7 @@ const PAUSE: Duration = Duration::from_millis(100);
 /// The encoded events of one write, in bytes. More are written in several steps.
 const BLOCK_BYTES: usize = 1 << 16;
 /// The most entries for which memory is kept between two writes.
-const JOURNAL_ENTRIES: usize = 4_096;
+const TRACE_BUFFER_CAPACITY: usize = 4_096;
 
 /// The retention of the recorder.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -181,7 +181,7 @@ impl FlightRecorder {
         let mut losses = self.losses.lock();
         losses.note(event);
         if losses.is_full() {
-            self.judge(&mut losses);
+            self.recompute_losses(&mut losses);
         }
     }
 
@@ -201,12 +201,12 @@ impl FlightRecorder {
     pub(crate) fn read_losses<T>(&self, read: impl FnOnce(&LossTracker, &Views) -> T) -> T {
         self.write(Vec::new());
         let mut losses = self.losses.lock();
-        self.judge(&mut losses);
+        self.recompute_losses(&mut losses);
         read(&losses, tracked_views(&self.runtime))
     }
 
     /// Lets the tracker recompute its losses against the current registry.
-    fn judge(&self, losses: &mut LossTracker) {
+    fn recompute_losses(&self, losses: &mut LossTracker) {
         losses.judge(
             self.runtime.time(),
             self.retention,
@@ -242,15 +242,17 @@ impl FlightRecorder {
         let now = self.runtime.time();
         let ahead = now.saturating_sub(self.runtime.clock().now().wall);
 
-        // The events of the engine.
+        // Turn the engine's trace into events, for both the loss tracker and the file.
         let mut losses = self.losses.lock();
         for entry in trace_buffer.drain(..) {
             entry.describe(|event| {
                 losses.note(&event);
                 writer.block.add(&Event { ahead, ..event });
             });
+            // Bound the memory of both: recomputing shrinks the tracker, and appending clears
+            // the block.
             if losses.is_full() {
-                self.judge(&mut losses);
+                self.recompute_losses(&mut losses);
             }
             if writer.block.bytes() >= BLOCK_BYTES {
                 writer.append(now);
@@ -259,7 +261,7 @@ impl FlightRecorder {
         drop(losses);
 
         // Reuse the buffer for the next write.
-        trace_buffer.shrink_to(JOURNAL_ENTRIES);
+        trace_buffer.shrink_to(TRACE_BUFFER_CAPACITY);
         writer.trace_buffer = trace_buffer;
 
         writer.finish_write(events, now, ahead);

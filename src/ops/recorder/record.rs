@@ -107,7 +107,7 @@ impl EventRecord<'_> {
 
 /// The decompressed blocks of a file, the newest first. The first incomplete or damaged block ends
 /// the file.
-pub(super) fn blocks(mut bytes: &[u8]) -> impl Iterator<Item = Vec<u8>> {
+pub(super) fn blocks_newest_first(mut bytes: &[u8]) -> impl Iterator<Item = Vec<u8>> {
     let blocks = std::iter::from_fn(move || {
         let length = bytes.try_get_u32().ok()?;
         let crc = bytes.try_get_u32().ok()?;
@@ -137,7 +137,7 @@ pub(super) fn records(mut block: &[u8]) -> impl Iterator<Item = EventRecord<'_>>
 
 /// The events of a decompressed block that match the filter, the newest first. The hashes in the
 /// headers let it skip most other events without decoding them. The filter's limit is not applied.
-pub(super) fn newest<'a>(
+pub(super) fn matches_newest_first<'a>(
     bytes: &'a [u8],
     filter: &'a EventFilter,
 ) -> impl Iterator<Item = Event> + 'a {
@@ -216,8 +216,8 @@ mod tests {
     }
 
     fn found(bytes: &[u8], filter: &EventFilter) -> Vec<Event> {
-        let mut all: Vec<Event> = blocks(bytes)
-            .flat_map(|block| Vec::from_iter(newest(&block, filter)))
+        let mut all: Vec<Event> = blocks_newest_first(bytes)
+            .flat_map(|block| Vec::from_iter(matches_newest_first(&block, filter)))
             .collect();
         all.reverse();
         all

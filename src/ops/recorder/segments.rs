@@ -17,7 +17,7 @@ use roster_platform::files::FileCursor;
 
 use crate::recorder::{
     EventFilter, FoundEvents, RecorderSettings,
-    record::{EventBlock, EventRecord, blocks, newest, records},
+    record::{EventBlock, EventRecord, blocks_newest_first, matches_newest_first, records},
 };
 
 /// There are about this many files. So this share of the events is removed at once.
@@ -48,11 +48,12 @@ pub(super) struct Segments {
 /// The files at one moment, for a reader.
 pub(super) struct SegmentSnapshot {
     dir: PathBuf,
-    begins: VecDeque<Millis>,
+    /// The hybrid time at which each file begins, the oldest first.
+    file_start_times: VecDeque<Millis>,
     /// Where the tail of the newest file begins.
     tail_offset: u64,
     /// Events before this are too old.
-    oldest: Millis,
+    retention_cutoff: Millis,
 }
 
 /// The path of the segment file that begins at the hybrid time `begins`.
@@ -171,12 +172,12 @@ impl Segments {
     /// Takes a snapshot of the list of files, so that a search can read them without holding the
     /// writer's lock. `now` is the hybrid time, which decides what is too old to be shown.
     pub(super) fn files(&self, now: Millis) -> SegmentSnapshot {
-        let begins = self.all.iter().map(|segment| segment.begins).collect();
+        let file_start_times = self.all.iter().map(|segment| segment.begins).collect();
         SegmentSnapshot {
             dir: self.dir.clone(),
-            begins,
+            file_start_times,
             tail_offset: self.tail_offset,
-            oldest: self.oldest(now),
+            retention_cutoff: self.oldest(now),
         }
     }
 }
@@ -186,16 +187,16 @@ impl SegmentSnapshot {
     /// the filter's limit.
     pub(super) fn find(&self, filter: &EventFilter) -> io::Result<FoundEvents> {
         let filter = EventFilter {
-            since: filter.since.max(self.oldest),
+            since: filter.since.max(self.retention_cutoff),
             ..filter.clone()
         };
-        let first_file_begins = self.begins.front().copied().unwrap_or_default();
-        let begins = first_file_begins.max(self.oldest);
+        let first_file_begins = self.file_start_times.front().copied().unwrap_or_default();
+        let history_begins = first_file_begins.max(self.retention_cutoff);
 
         let mut events = VecDeque::new();
         let mut is_cut = false;
         self.read_newest_first(filter.since, &mut |bytes| {
-            for event in newest(bytes, &filter) {
+            for event in matches_newest_first(bytes, &filter) {
                 if events.len() == filter.limit {
                     is_cut = true;
                     return ControlFlow::Break(());
@@ -207,7 +208,7 @@ impl SegmentSnapshot {
 
         Ok(FoundEvents {
             events: events.into(),
-            begins,
+            begins: history_begins,
             is_cut,
         })
     }
@@ -220,7 +221,7 @@ impl SegmentSnapshot {
         since: Millis,
         mut visit: impl FnMut(EventRecord<'_>),
     ) -> io::Result<()> {
-        self.read_newest_first(since.max(self.oldest), &mut |bytes| {
+        self.read_newest_first(since.max(self.retention_cutoff), &mut |bytes| {
             for record in records(bytes) {
                 visit(record);
             }
@@ -235,7 +236,7 @@ impl SegmentSnapshot {
         since: Millis,
         visit: &mut dyn FnMut(&[u8]) -> ControlFlow<()>,
     ) -> io::Result<()> {
-        for (index, begins) in self.begins.iter().rev().enumerate() {
+        for (index, begins) in self.file_start_times.iter().rev().enumerate() {
             let file = match File::open(path(&self.dir, *begins)) {
                 Ok(file) => file,
                 // The file was removed meanwhile, with all older ones.
@@ -251,7 +252,7 @@ impl SegmentSnapshot {
             for (start, end) in [tail, before_tail] {
                 let mut bytes = vec![0; end.saturating_sub(start) as usize];
                 FileCursor::new(&file, start).read_exact(&mut bytes)?;
-                for block in blocks(&bytes) {
+                for block in blocks_newest_first(&bytes) {
                     if visit(&block).is_break() {
                         return Ok(());
                     }

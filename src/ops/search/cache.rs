@@ -83,25 +83,27 @@ impl Ops {
     ) -> BoxFuture<'a, Result<Box<dyn Any + Send>, OpsError>> {
         Box::pin(async move {
             let turn = self.search.queue.turn(principal.party()).await;
-            let mut search = self.search.take_index(needs_terms);
+            let mut index = self.search.take_index(needs_terms);
 
             let ops = self.clone();
-            let result = run_blocking(move || {
+            let task = run_blocking(move || {
                 // The turn lasts as long as the work, even if nobody waits for the result any more.
                 let _turn = turn;
                 let views = ops.unfiltered_views()?;
-                search.follow(views);
+                // Catch up with the changes and the losses of instances since the last search.
+                index.follow(views);
                 if let Some(recorder) = &ops.recorder {
-                    recorder.read_losses(|losses, views| search.follow_losses(losses, views));
+                    recorder.read_losses(|losses, views| index.follow_losses(losses, views));
                 }
 
-                let result = run(&search, views);
-                *ops.search.idle.lock() = Some(search);
+                let result = run(&index, views);
+                // Put the index back for the next search.
+                *ops.search.idle.lock() = Some(index);
                 Ok(result)
             });
 
             self.search.postpone_eviction();
-            result.await.map_err(|_| OpsError::Search)?
+            task.await.map_err(|_| OpsError::Search)?
         })
     }
 }

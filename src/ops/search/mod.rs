@@ -230,7 +230,8 @@ impl SearchIndex {
         };
         let size = query.size.clamp(1, limits::FOUND);
 
-        // The cursor shows an entry, so nothing below may see one that the caller may not read.
+        // The first word, which is the longest, selects the candidates. Drop the unreadable ones
+        // before the loop: any entry in it may become the next cursor, which reveals its name.
         let readable = self
             .entries(query, words.first(), after)
             .filter(|entry| may_read(&entry.service));

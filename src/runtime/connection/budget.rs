@@ -59,8 +59,8 @@ pub enum BudgetError {
 /// The limits of a node, in bytes, and who has how much.
 #[derive(Debug)]
 pub(super) struct Budget {
-    connection: usize,
-    node: usize,
+    connection_limit: usize,
+    node_limit: usize,
     trusted: Arc<Quota>,
     anonymous: Arc<Quota>,
 }
@@ -73,7 +73,7 @@ pub struct Reservation(Option<ReservedBytes>);
 struct ReservedBytes {
     share: Share,
     /// The maximum size of `share`, in bytes.
-    limit: usize,
+    share_limit: usize,
     /// The bytes of all messages of the connection, and those of this one.
     connection: Arc<AtomicUsize>,
     bytes: usize,
@@ -91,8 +91,8 @@ impl Budget {
     /// memory of the others.
     pub(super) fn new(connection: usize, node: usize) -> Self {
         Self {
-            connection,
-            node,
+            connection_limit: connection,
+            node_limit: node,
             trusted: Quota::new(node),
             anonymous: Quota::new(node / ANONYMOUS_FRACTION),
         }
@@ -123,7 +123,7 @@ impl Budget {
         };
 
         // Charge the connection for the growth. One message counts as at most the whole limit.
-        let connection_limit = self.connection;
+        let connection_limit = self.connection_limit;
         let added = bytes.min(connection_limit).saturating_sub(reserved.bytes);
         reserved.bytes += added;
         let connection_total = connection.fetch_add(added, Relaxed) + added;
@@ -133,9 +133,9 @@ impl Budget {
         }
 
         // Then charge the party's share of the node's memory, capped in the same way.
-        if !reserved.share.resize(bytes.min(reserved.limit)) {
+        if !reserved.share.resize(bytes.min(reserved.share_limit)) {
             Self::count_refusal("node");
-            return Err(BudgetError::Node(self.node));
+            return Err(BudgetError::Node(self.node_limit));
         }
 
         reservation.0 = Some(reserved);
@@ -150,7 +150,7 @@ impl Budget {
         };
         ReservedBytes {
             share: quota.take(party, 0).expect("zero bytes always fit"),
-            limit: quota.limit(0),
+            share_limit: quota.limit(0),
             connection: connection.clone(),
             bytes: 0,
         }

@@ -135,13 +135,16 @@ impl Connection {
         let ConnectionPhase::Registered { client, .. } = &*self.phase.lock() else {
             return seen;
         };
+        // The close counts as a message, so that `has_stalled` sees a silence that lasted until it.
         self.touch(now);
 
-        if now.0 < self.reset_until.load(Ordering::Relaxed) {
+        let was_told_to_move = now.0 < self.reset_until.load(Ordering::Relaxed);
+        if was_told_to_move {
             return CloseReason::Moved;
         }
 
         let was_node_late = self.load().was_late(now);
+        // Known SDKs send health checks while idle. The silence of other clients proves nothing.
         let has_network_stalled = self.activity.has_stalled(now) && client.sdk() != Sdk::Other;
         if was_node_late || has_network_stalled {
             return CloseReason::Stalled;

@@ -229,14 +229,15 @@ impl hyper::body::Body for OutboundBody {
         if slots.ended {
             return Poll::Ready(None);
         }
-        let Some(status) = slots.end.take() else {
+        let Some(error_if_any) = slots.end.take() else {
+            // `self.data` registered the waker when it found no message.
             return Poll::Pending;
         };
         slots.ended = true;
 
         let mut trailers = HeaderMap::new();
+        let status = error_if_any.unwrap_or_else(|| Status::ok(""));
         status
-            .unwrap_or_else(|| Status::ok(""))
             .add_header(&mut trailers)
             .expect("messages are percent-encoded");
         Poll::Ready(Some(Ok(Frame::trailers(trailers))))

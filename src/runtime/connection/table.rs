@@ -578,7 +578,8 @@ impl Connections {
                 Some(now + self.settings.liveness.detection_timeout)
             }
             IdleAction::Close => {
-                // The answer may be waiting in the socket.
+                // If this node is behind with reading, the answer may be waiting in the socket. A
+                // later scan checks again.
                 if connection.load().has_backlog() || connection.load().was_late(now) {
                     return None;
                 }

@@ -89,6 +89,15 @@ impl HttpCounter {
     }
 }
 
+/// The index in [`CLASSES`] of an HTTP status. Any status outside of 2xx to 5xx counts as no
+/// response.
+fn class_index(status: u16) -> usize {
+    match status {
+        200..600 => usize::from(status / 100 - 2),
+        _ => NO_RESPONSE,
+    }
+}
+
 impl RequestGuard<'_> {
     /// Counts the request with the HTTP status of its response, and records its duration.
     pub fn answered(mut self, status: u16) {
@@ -106,11 +115,7 @@ impl Drop for RequestGuard<'_> {
             exchanges,
         } = self.series;
 
-        // The classes begin with 2xx. A request without a response has the last one.
-        let class = match self.status {
-            0..200 => NO_RESPONSE,
-            status => usize::from(status / 100 - 2).min(NO_RESPONSE),
-        };
+        let class = class_index(self.status);
         let counter = classes[class].get_or_init(|| {
             counter!(
                 names::HTTP_REQUESTS,

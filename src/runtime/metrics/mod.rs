@@ -86,15 +86,16 @@ impl Metrics {
     /// Installs the global Prometheus recorder of this process, and creates the `Metrics` of one
     /// node. Later calls reuse the recorder, so that tests can start several nodes in one process.
     pub fn install() -> Result<Arc<Self>, BuildError> {
+        const NO_ERROR_CODE: i32 = 0;
         let prometheus = install_recorder()?;
 
         let mut requests = Vec::new();
-        let mut calls = BTreeMap::new();
+        let mut request_timers = BTreeMap::new();
         for kind in TYPES {
             requests.push(request_counters(kind.name()));
-            // The timers start at zero, because a dashboard that adds them to HTTP requests would
-            // show nothing without them.
-            calls.insert((kind.name(), 0), Timer::new(Instant::now()));
+            // Each timer exists before its first request. Otherwise a dashboard that adds up gRPC
+            // and HTTP requests would show nothing.
+            request_timers.insert((kind.name(), NO_ERROR_CODE), Timer::new(Instant::now()));
         }
         requests.push(request_counters("other"));
 
@@ -104,7 +105,7 @@ impl Metrics {
             requests,
             machine: Machine::new(),
             exchanges: Exchanges::default(),
-            calls: Mutex::new(calls),
+            calls: Mutex::new(request_timers),
             pushes: Mutex::new(Timer::new(Instant::now())),
         }))
     }

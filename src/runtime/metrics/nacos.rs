@@ -151,7 +151,8 @@ fn http_labels(exchange: &Exchange) -> String {
         method,
         status,
     } = exchange;
-    let (status, outcome) = match status {
+    let (status_label, outcome) = match status {
+        // The request ended without a response.
         0 => ("UNKNOWN".to_owned(), "UNKNOWN"),
         200..300 => (status.to_string(), "SUCCESS"),
         300..400 => (status.to_string(), "REDIRECTION"),
@@ -166,8 +167,8 @@ fn http_labels(exchange: &Exchange) -> String {
     };
 
     format!(
-        "exception=\"None\",method=\"{method}\",outcome=\"{outcome}\",status=\"{status}\",uri=\"\
-         {path}\""
+        "exception=\"None\",method=\"{method}\",outcome=\"{outcome}\",status=\"{status_label}\",\
+         uri=\"{path}\""
     )
 }
 

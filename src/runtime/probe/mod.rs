@@ -120,6 +120,7 @@ async fn attempt(
     let stream = connected.map_err(|_| timed_out(probe, "connect"))??;
 
     match &probe.checker {
+        // A TCP probe only has to connect. No probe is ever created with the checker `None`.
         HealthChecker::Tcp | HealthChecker::None => Ok(()),
         HealthChecker::Http {
             path,
@@ -162,6 +163,7 @@ async fn allowed_addresses(
     const NOT_ALLOWED: &str = "the setting probe_targets does not allow this address";
     static WARNING: Once = Once::new();
 
+    // `probe.ip` may also be a host name. `Loopback` allows none, whatever it resolves to.
     let is_host_name = connect::parse_ip(&probe.ip).is_none();
     if targets == ProbeTargets::Loopback && is_host_name {
         return Err(ProbeError::Inconclusive(NOT_ALLOWED.to_owned()));
@@ -174,6 +176,7 @@ async fn allowed_addresses(
         return Ok(addresses);
     }
 
+    // `Remote` is a default, so the operator may not know that it excludes local addresses.
     if targets == ProbeTargets::Remote {
         WARNING.call_once(|| {
             tracing::warn!(

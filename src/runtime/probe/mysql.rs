@@ -29,9 +29,9 @@ const PACKET_BYTES: usize = 64 * 1024;
 const PACKETS: usize = 1_000;
 /// The longest challenge in a login. It may be an RSA key, whose size decides the work. This is
 /// enough for 4096 bits.
-const CHALLENGE_BYTES: usize = 1_024;
+const MAX_CHALLENGE_BYTES: usize = 1_024;
 /// The maximum number of steps of a login.
-const LOGIN_STEPS: usize = 8;
+const MAX_LOGIN_STEPS: usize = 8;
 
 /// The user of probes that have none.
 const NOBODY: &str = "roster-check";
@@ -39,6 +39,8 @@ const NOBODY: &str = "roster-check";
 const OK: u8 = 0x00;
 const MORE: u8 = 0x01;
 const END: u8 = 0xfe;
+/// During a login, the server asks for another authentication plugin.
+const AUTH_SWITCH: u8 = 0xfe;
 const ERROR: u8 = 0xff;
 const QUIT: u8 = 0x01;
 const QUERY: u8 = 0x03;
@@ -53,7 +55,7 @@ pub(super) struct MysqlLogin<'a> {
 /// A connection to a server, with the number of its next packet.
 struct Conversation {
     stream: TcpStream,
-    next: u8,
+    next_sequence_id: u8,
 }
 
 /// Converts an I/O error on the connection to MySQL into a failure of the instance or of this node.
@@ -62,7 +64,7 @@ fn failed(error: &std::io::Error) -> ProbeError {
 }
 
 /// The failure for an answer that is not valid in the MySQL protocol.
-fn unreadable<E>(_: E) -> ProbeError {
+fn protocol_violation() -> ProbeError {
     ProbeError::certain("MySQL: the server does not speak the MySQL protocol")
 }
 
@@ -82,7 +84,7 @@ fn server_error(packet: &[u8], sent: Sent) -> ProbeError {
         CapabilityFlags::empty()
     };
     let Ok(ErrPacket::Error(error)) = ErrPacket::deserialize(form, &mut ParseBuf(packet)) else {
-        return unreadable(());
+        return protocol_violation();
     };
 
     let text = format_compact!("MySQL: {} ({})", error.message_str(), error.error_code());
@@ -106,9 +108,9 @@ impl Conversation {
         let [a, b, c, number] = head;
         let length = u32::from_le_bytes([a, b, c, 0]) as usize;
         if length == 0 || length > PACKET_BYTES {
-            return Err(unreadable(()));
+            return Err(protocol_violation());
         }
-        self.next = number.wrapping_add(1);
+        self.next_sequence_id = number.wrapping_add(1);
         let mut packet = vec![0; length];
         self.stream
             .read_exact(&mut packet)
@@ -120,7 +122,7 @@ impl Conversation {
     /// Sends `content` as one packet with the next sequence number.
     async fn write(&mut self, content: &[u8]) -> Result<(), ProbeError> {
         let mut packet = (content.len() as u32).to_le_bytes().to_vec();
-        packet[3] = self.next;
+        packet[3] = self.next_sequence_id;
         packet.extend_from_slice(content);
         self.stream
             .write_all(&packet)
@@ -130,7 +132,7 @@ impl Conversation {
 
     /// Sends a command such as `QUERY`, which starts a new sequence of packets.
     async fn command(&mut self, code: u8, text: &str) -> Result<(), ProbeError> {
-        self.next = 0;
+        self.next_sequence_id = 0;
         self.write(&[&[code], text.as_bytes()].concat()).await
     }
 }
@@ -142,13 +144,16 @@ pub(super) async fn check_server(
     stream: TcpStream,
     login: Option<MysqlLogin<'_>>,
 ) -> Result<(), ProbeError> {
-    let mut server = Conversation { stream, next: 0 };
-    let greeting = server.read().await?;
-    if greeting[0] == ERROR {
-        return Err(server_error(&greeting, Sent::InsteadOfGreeting));
+    let mut server = Conversation {
+        stream,
+        next_sequence_id: 0,
+    };
+    let first_packet = server.read().await?;
+    if first_packet[0] == ERROR {
+        return Err(server_error(&first_packet, Sent::InsteadOfGreeting));
     }
-    let greeting =
-        HandshakePacket::deserialize((), &mut ParseBuf(&greeting)).map_err(unreadable)?;
+    let greeting = HandshakePacket::deserialize((), &mut ParseBuf(&first_packet))
+        .map_err(|_| protocol_violation())?;
 
     let Some(login) = login else {
         return log_in_as_nobody(&mut server, &greeting).await;
@@ -336,7 +341,7 @@ async fn log_in(
     let response = authenticator.answer_greeting(greeting, login.user)?;
     server.write(&response).await?;
 
-    for _ in 0..LOGIN_STEPS {
+    for _ in 0..MAX_LOGIN_STEPS {
         let packet = server.read().await?;
         match &packet[..] {
             [OK, ..] => return Ok(()),
@@ -349,22 +354,22 @@ async fn log_in(
             }
             [ERROR, ..] => return Err(server_error(&packet, Sent::AfterGreeting).into()),
             // The server asks for another plugin.
-            [END, ..] => {
+            [AUTH_SWITCH, ..] => {
                 let switch = AuthSwitchRequest::deserialize((), &mut ParseBuf(&packet))
-                    .map_err(unreadable)?;
+                    .map_err(|_| protocol_violation())?;
                 let scramble = switch.plugin_data().to_vec();
                 authenticator = Authenticator::new(switch.auth_plugin(), scramble, login.password)?;
                 server.write(&authenticator.first_answer()?).await?;
             }
-            [MORE, challenge @ ..] if challenge.len() <= CHALLENGE_BYTES => {
+            [MORE, challenge @ ..] if challenge.len() <= MAX_CHALLENGE_BYTES => {
                 if let Some(answer) = authenticator.answer(challenge)? {
                     server.write(&answer).await?;
                 }
             }
-            _ => return Err(unreadable(()).into()),
+            _ => return Err(protocol_violation().into()),
         }
     }
-    Err(unreadable(()).into())
+    Err(protocol_violation().into())
 }
 
 /// Sends `command` as a query, and fails if the server answers with an error. Reads at most

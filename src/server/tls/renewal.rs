@@ -35,7 +35,7 @@ pub(super) enum Port {
 impl Port {
     /// The label for this certificate in the log and in metrics, which names those who check it:
     /// `clients` or `nodes`.
-    fn users(&self) -> &'static str {
+    fn label(&self) -> &'static str {
         match self {
             Self::Clients { .. } => "clients",
             Self::Nodes { .. } => "nodes",
@@ -121,16 +121,17 @@ impl CertificateWatch {
             // Reading the files blocks, so another thread takes `renewal` and gives it back.
             let mut renewal = self.renewal;
             let checking = tokio::task::spawn_blocking(move || {
-                let renewed = renewal.check();
-                (renewal, renewed)
+                let new_credentials = renewal.check();
+                (renewal, new_credentials)
             });
-            let (renewal, renewed) = match checking.await {
+            let (renewal, new_credentials) = match checking.await {
                 Ok(checked) => checked,
-                Err(ended) => return propagate_panic(Err(ended)),
+                // The check has panicked, or was cancelled because tokio shuts down.
+                Err(join_error) => return propagate_panic(Err(join_error)),
             };
             self.renewal = renewal;
 
-            let installed = match renewed {
+            let installed = match new_credentials {
                 Ok(None) => continue,
                 Ok(Some(credentials)) => self.install(&credentials, &ops),
                 Err(error) => Err(error),
@@ -139,7 +140,7 @@ impl CertificateWatch {
                 tracing::warn!("the certificate files have changed but are not used: {error}");
                 ops.refused_certificates
                     .lock()
-                    .insert(self.port.users(), error.to_string());
+                    .insert(self.port.label(), error.to_string());
             }
         }
     }
@@ -147,7 +148,7 @@ impl CertificateWatch {
     /// Uses a renewed certificate for new connections, and clears an earlier refusal in `ops`.
     fn install(&mut self, credentials: &TlsCredentials, ops: &Ops) -> Result<(), TlsError> {
         self.port.renew(credentials)?;
-        ops.refused_certificates.lock().remove(self.port.users());
+        ops.refused_certificates.lock().remove(self.port.label());
         self.announce(credentials);
         Ok(())
     }
@@ -157,7 +158,7 @@ impl CertificateWatch {
     fn announce(&mut self, credentials: &TlsCredentials) {
         self.expires = credentials.expires();
         self.warned = None;
-        let users = self.port.users();
+        let users = self.port.label();
         gauge!(names::CERTIFICATE_EXPIRY, "users" => users).set(self.expires.as_secs_f64());
         tracing::info!(expires = %date(self.expires), "loaded the certificate for {users}");
         let Port::Clients { address, .. } = &self.port else {
@@ -180,7 +181,7 @@ impl CertificateWatch {
         let days = self.expires.saturating_sub(now).as_secs() / DAY.as_secs();
         if days < LAST_DAYS && self.warned != Some(days) {
             self.warned = Some(days);
-            let users = self.port.users();
+            let users = self.port.label();
             let expires = date(self.expires);
             tracing::warn!(
                 "the certificate for {users} is only valid until {expires}; renew its files"

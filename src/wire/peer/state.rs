@@ -140,6 +140,7 @@ pub fn decode_instance(instance: proto::Instance) -> Result<Instance, MessageErr
 
     let id = match instance.id {
         None => InstanceId::Derived,
+        // The id is yet to be generated, when the instance is published.
         Some(proto::instance::Id::Generated(_)) => InstanceId::pending(),
         Some(proto::instance::Id::Given(id)) => {
             checked_text("an instance's id", &id)?;
@@ -279,7 +280,7 @@ pub fn decode_state(state: proto::PublicationState) -> Result<PublicationState, 
             host: checked_text("a host", &state.host)?,
         },
         publication,
-        // A newer node may know causes that this one does not.
+        // Why the publication ended. An unknown cause is dropped: it may come from a newer node.
         ended: decode(&state.ended).ok(),
         successor: state.successor.as_deref().map(decode_client).transpose()?,
     })

@@ -54,8 +54,8 @@ impl UnaryService {
             .map_err(|rejection| config_refusal(&rejection))?;
         let config = committed.query(key, &connection.recipient(), tag);
 
-        // Operators can see which content a listener has. A read with a tag says nothing about
-        // that.
+        // Record what was served, so that operators can see which content a listener has. A tag in
+        // the request may select another release than the listener gets, so skip such reads.
         if tag.is_empty() {
             let md5 = config.as_ref().map_or("", |config| &config.md5);
             self.connections
@@ -100,7 +100,10 @@ impl UnaryService {
         connection: &Connection,
         principal: &Principal,
     ) -> Result<Body, RequestError> {
+        // This flag gets the connection closed when the user's permissions change. The client then
+        // sends its list again, including the configs that are left out below.
         connection.login().listens = true;
+
         // A config that the user may not read is left out, because the others must still work.
         configs.retain(|config| {
             principal

@@ -83,7 +83,7 @@ impl NacosGrpc {
         connection: &Arc<Connection>,
     ) -> Response<Body> {
         let (head, body) = request.into_parts();
-        let Ok((message, reservation)) = self.read_message(body, connection).await else {
+        let Ok((message, request_memory)) = self.read_message(body, connection).await else {
             return status::unreadable().into_http();
         };
         let payload = match codec::decode(&head.headers, &message) {
@@ -92,7 +92,8 @@ impl NacosGrpc {
         };
 
         let compression = codec::accepted_compression(&head.headers);
-        let over_budget = reservation.as_ref().err().copied();
+        // If no memory could be reserved for the request, it gets a Nacos error as its answer.
+        let over_budget = request_memory.as_ref().err().copied();
         let answer = self
             .unary
             .request(&payload, connection, compression, over_budget)
@@ -104,6 +105,7 @@ impl NacosGrpc {
 
         let response = codec::response(answer.kind, &answer.body, compression);
         let mut response = answer.reservation.hold(response);
+        // Tell the transport who the caller is, so that the connection's load is charged to them.
         response.extensions_mut().insert(answer.party);
         response
     }

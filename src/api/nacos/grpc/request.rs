@@ -98,7 +98,8 @@ impl UnaryService {
             .authorizer
             .authenticate(credentials, connection.peer().ip())
             .await;
-        let rules_at_start = self.remember_rules(&principal, connection);
+        // `None` for a sender without a session, who has no permission to lose.
+        let rules_at_start = self.remember_access_rules(&principal, connection);
 
         let caller = GrpcCaller {
             connection,
@@ -147,7 +148,7 @@ impl UnaryService {
     /// Returns the current access rules, so that a change during the request can be noticed. The
     /// connection also stores them, unless it has some already. `None` for a sender without a
     /// session, who has no permission to lose.
-    fn remember_rules(
+    fn remember_access_rules(
         &self,
         principal: &Principal,
         connection: &Connection,

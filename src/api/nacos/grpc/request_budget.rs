@@ -34,29 +34,31 @@ impl NacosGrpc {
         connection: &Connection,
     ) -> hyper::Result<(Bytes, Result<Reservation, BudgetError>)> {
         let mut reservation = Reservation::default();
-        // Grows the reservation to `bytes`. What has arrived of the message tells who pays.
+        // Grows the reservation to `bytes`. The token in the part of the message that has
+        // `arrived` decides whose memory quota is charged.
         let mut reserve = |arrived: &[u8], bytes: usize| {
             self.reserve_for_message(&mut reservation, connection, arrived, bytes)
         };
 
         // A connection with too many unfinished messages must reserve memory before reading.
+        // This message counts as unfinished until `reading` is dropped.
         let reading = connection.begin_reading();
         if let Err(error) = reserve(&[], reading.deposit()) {
             return Ok((placeholder_message(String::new()), Err(error)));
         }
 
         let mut message = BytesMut::new();
-        let mut reserved = Ok(());
+        let mut budget_check = Ok(());
         while !is_too_long(&message)
             && let Some(frame) = body.frame().await
         {
             // Once the budget is used up, the remaining frames are dropped.
             if let Ok(data) = frame?.into_data()
-                && reserved.is_ok()
+                && budget_check.is_ok()
             {
                 message.extend_from_slice(&data);
-                reserved = reserve(&message, message.len());
-                if reserved.is_err() {
+                budget_check = reserve(&message, message.len());
+                if budget_check.is_err() {
                     // Keep only the request's type, which the refusal needs.
                     message = placeholder_message(peek_metadata(&message).r#type).into();
                 }
@@ -71,7 +73,7 @@ impl NacosGrpc {
                 return Ok((placeholder_message(String::new()), Err(error)));
             }
         }
-        Ok((message.freeze(), reserved.map(|()| reservation)))
+        Ok((message.freeze(), budget_check.map(|()| reservation)))
     }
 
     /// Grows `reservation` to `bytes`, at the expense of the sender of `message`.

@@ -40,6 +40,7 @@ impl bi_request_stream_server::BiRequestStream for BiStreamService {
             .ok_or_else(status::unreadable)?;
 
         status::refuse_while_loading(self.connections.runtime().cluster().phase)?;
+        // The stream counts towards the connection's limit for as long as this guard lives.
         let reading = connection.begin_reading();
         if reading.is_excessive() {
             return Err(Status::resource_exhausted(
@@ -85,7 +86,7 @@ impl InboundStream {
     /// Handles the client's messages until the stream ends. If pushes were sent on this stream, the
     /// connection is closed too.
     async fn run(mut self, mut inbound: Streaming<Payload>) {
-        let (reason, error_status) = loop {
+        let (observed_reason, error_status) = loop {
             match inbound.message().await {
                 Ok(Some(payload)) => self.handle_message(&payload),
                 Ok(None) => break (CloseReason::StreamEnded, None),
@@ -107,7 +108,9 @@ impl InboundStream {
         // is closed.
         let now = self.connections.runtime().clock().tick();
         let dialed = self.dialed.as_ref();
-        let reason = self.connection.close_reason(now, reason, dialed);
+        // The real cause may be another, such as a stall of this node or a broken path through a
+        // proxy, which the address that the client dialed can reveal.
+        let reason = self.connection.close_reason(now, observed_reason, dialed);
         self.connections.close(&self.connection, reason);
     }
 
@@ -161,6 +164,7 @@ impl InboundStream {
         // A connection may have several streams. Pushes use the one that has set it up first.
         self.carries_pushes |= is_first_set_up;
 
+        // Only a client that has sent its table of abilities expects an ack.
         if setup.negotiates {
             let sent = self.outbound.send("SetupAckRequest", wire::setup_ack());
             if sent.is_err() {

@@ -128,6 +128,7 @@ fn services(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
     let hides_empty = call.read_flag(hide_empty_param.name)?;
     let search = NamePatterns {
         within: call.authorize(AllServices(Some(call.group()?.namespace)))?,
+        // A service stays `listed` for a while after its last instance has gone.
         wanted: if hides_empty {
             |view| view.instances > 0
         } else {
@@ -152,14 +153,14 @@ fn services(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
             .into_iter()
             .map(ServiceWithInstances::from)
             .collect();
-        let views: Vec<_> = services
+        let entries: Vec<_> = services
             .iter()
             .map(|service| service.view(call.version))
             .collect();
         if v1 {
-            return Ok(NacosAnswer::json(&views));
+            return Ok(NacosAnswer::json(&entries));
         }
-        return Ok(NacosAnswer::json(&PagedList::new(page, count, views)));
+        return Ok(NacosAnswer::json(&PagedList::new(page, count, entries)));
     }
 
     let entries: Vec<_> = on_page
@@ -354,6 +355,7 @@ impl<'a> HostView<'a> {
 /// Answers with the settings of one service and of its clusters, in the form of the v1 catalog.
 fn service(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
     if call.given("serviceName").is_none() {
+        // The text has `group@@name`, with both parts empty.
         return Err(NacosError::absent("service @@ is not found!"));
     }
     let service = call.service()?;
@@ -404,6 +406,7 @@ fn instances(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
         return instances_of_cluster(call, page);
     }
 
+    // Despite the names, `false` filters too: it selects the unhealthy or the disabled instances.
     let healthy = call.optional_flag("healthyOnly")?;
     let enabled = call.optional_flag("enabledOnly")?;
     let mut instances = call.publishers(&service)?.unwrap_or_default();

@@ -326,22 +326,24 @@ impl From<OpsError> for NacosError {
 }
 
 impl From<NodeError> for NacosError {
-    fn from(rejection: NodeError) -> Self {
-        let refused = match &rejection {
-            NodeError::Registry(refused) => refused,
+    fn from(node_error: NodeError) -> Self {
+        let cause = match &node_error {
+            NodeError::Registry(cause) => cause,
             NodeError::Recovering => return Self::starting(),
             NodeError::Unavailable(_) | NodeError::Late => {
-                return Self::unavailable(rejection.to_string());
+                return Self::unavailable(node_error.to_string());
             }
-            NodeError::TooLong(_) => return Self::bad_request(rejection.to_string()),
+            NodeError::TooLong(_) => return Self::bad_request(node_error.to_string()),
         };
 
+        // The text of `node_error` is that of `cause` with the prefix `errCode: ..., errMsg: `.
+        // Some answers have this prefix, and others do not.
         let bad = |code, message| {
-            Self::Refused(StatusCode::BAD_REQUEST, code, message, refused.to_string())
+            Self::Refused(StatusCode::BAD_REQUEST, code, message, cause.to_string())
         };
-        match refused {
+        match cause {
             RegistryError::NamespaceExists(id) => Self::NamespaceExists(id.clone()),
-            RegistryError::TooManyNamespaces(_) => Self::bad_request(refused.to_string()),
+            RegistryError::TooManyNamespaces(_) => Self::bad_request(cause.to_string()),
             RegistryError::ServiceExists(_) => bad(21_007, "service already exist"),
             RegistryError::NoService(_) => bad(21_008, "service not exist"),
             RegistryError::NotEmpty(_) => bad(21_009, "service delete failure"),
@@ -352,9 +354,9 @@ impl From<NodeError> for NacosError {
             | RegistryError::InstanceQuota(..)
             | RegistryError::NeedsUpgrade(..)
             | RegistryError::LabelsTooLong(..)
-            | RegistryError::TooManyLabels(_) => Self::bad_request(rejection.to_string()),
+            | RegistryError::TooManyLabels(_) => Self::bad_request(node_error.to_string()),
             RegistryError::ClientGone(_) | RegistryError::TooManyPatterns => {
-                Self::server_error(rejection.to_string())
+                Self::server_error(node_error.to_string())
             }
 
             RegistryError::Config(ConfigError::Changed(..)) => Self::Refused(
@@ -370,7 +372,7 @@ impl From<NodeError> for NacosError {
             }
 
             // Nacos has no code for these. In the v1 API the text is the same.
-            RegistryError::Access(_) => Self::bad_request(format!("caused: {refused};")),
+            RegistryError::Access(_) => Self::bad_request(format!("caused: {cause};")),
         }
     }
 }

@@ -276,6 +276,7 @@ fn list(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
 
     let list = match call.udp_address()? {
         Some(from) => {
+            // Record the subscription, so that it can be ended if the user loses the permission.
             call.principal.subscribed_over_udp(from, &service, now.tick);
             let poll = Poll {
                 from,
@@ -284,6 +285,7 @@ fn list(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
                 clusters: clusters.into(),
                 healthy_only,
             };
+            // This reads the list, and subscribes `from` to UDP pushes.
             call.api.poll(call.authorize(poll)?)?
         }
         None => {
@@ -292,6 +294,7 @@ fn list(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
                 healthy_only,
                 ..Selection::default()
             };
+            // The service's selector needs to know who asks. The port 0 is a placeholder.
             let consumer = ClientId::address(&call.principal.address().to_string(), 0);
             call.api.query(&service, Some(&consumer), selection)?
         }
@@ -349,9 +352,8 @@ impl NacosCall<'_> {
     pub(super) fn find(
         &self,
         service: &ServiceKey,
-        address: (&str, u16, &str),
+        (ip, port, cluster): (&str, u16, &str),
     ) -> Result<PublishedInstance, NacosError> {
-        let (ip, port, cluster) = address;
         let view = match self.api.service(&self.authorize(service)?)? {
             Some((_, view)) if view.instances > 0 => view,
             _ => {

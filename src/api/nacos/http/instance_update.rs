@@ -229,6 +229,7 @@ fn batch(
         } else {
             "persist"
         };
+        // In this format of Nacos, the third part is the site of the instance, always `unknown`.
         updated.push(format!("{ip}:{port}:unknown:{cluster}:{kind}"));
         amendments.push((address, amendment.clone()));
     }

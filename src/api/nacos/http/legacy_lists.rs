@@ -71,6 +71,8 @@ fn names(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
         names.insert(namespace.clone(), Vec::new());
     }
 
+    // Empty patterns match all services. `pattern` spans the group and the name, so the loop
+    // applies it.
     let search = NamePatterns {
         within: call.authorize(AllServices(namespace))?,
         wanted: |view| view.listed,

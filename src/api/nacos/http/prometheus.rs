@@ -151,6 +151,8 @@ fn targets(
     namespace: Option<CompactString>,
     name: Option<&str>,
 ) -> Result<NextStep, NacosError> {
+    // Empty patterns match all services. A pattern also matches parts of names, so the loop
+    // compares the exact `name`.
     let search = NamePatterns {
         within: call.authorize(AllServices(namespace))?,
         wanted: |view| view.instances > 0,

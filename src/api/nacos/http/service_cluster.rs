@@ -82,6 +82,7 @@ fn update(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
     let service = call.service()?;
     let cluster = call.validate_clusters(call.required("clusterName", "String")?)?;
     let check_port = port(call.required("checkPort", "Integer")?)?;
+    // This only rejects a request without the flag. So the default in the next line never applies.
     call.required("useInstancePort4Check", "Boolean")?;
     let use_instance_port = call.flag("useInstancePort4Check", true)?;
     let (checker, pace) = wire::decode_checker(call.required("healthChecker", "String")?)

@@ -44,6 +44,7 @@ fn subscribers(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
         service: call.service()?,
         patterns: version == V1,
     };
+    // The caller needs the permission for the whole namespace, even if it names only one service.
     call.authorize(AllServices(Some(wanted.service.namespace.clone())))?;
 
     let page = if version == V1 {

@@ -43,14 +43,17 @@ impl MigrationSession<'_> {
             }
         }
 
-        differences.extend(self.copy_all(CommittedKey::User("".into()), users).await?);
+        // `copy_all` looks for outdated copies, starting at the lowest possible key of their kind.
+        let lowest_user_key = CommittedKey::User("".into());
+        differences.extend(self.copy_all(lowest_user_key, users).await?);
         differences.extend(self.copy_grants(grants).await?);
         Ok(differences)
     }
 
     /// Of the roles and permissions in `grants`, copies those that belong to copied users.
     async fn copy_grants(&self, grants: Vec<CommittedValue>) -> Differences {
-        // A user of Roster with the same name may be somebody else, and must not get these roles.
+        // Only users that were copied from Nacos get their roles. A user of the same name that was
+        // created in Roster may be somebody else.
         let state = self.task.group.state()?;
         let mut roles = Vec::new();
         let mut role_names = BTreeSet::new();
@@ -81,10 +84,11 @@ impl MigrationSession<'_> {
             }
         }
 
-        let first_role = CommittedKey::RoleMember(Default::default());
-        differences.extend(self.copy_all(first_role, roles).await?);
-        let first_permission = CommittedKey::Permission(Default::default());
-        differences.extend(self.copy_all(first_permission, permissions).await?);
+        // `copy_all` looks for outdated copies, starting at the lowest possible key of their kind.
+        let lowest_role_key = CommittedKey::RoleMember(Default::default());
+        differences.extend(self.copy_all(lowest_role_key, roles).await?);
+        let lowest_permission_key = CommittedKey::Permission(Default::default());
+        differences.extend(self.copy_all(lowest_permission_key, permissions).await?);
         Ok(differences)
     }
 }

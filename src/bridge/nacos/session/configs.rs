@@ -47,6 +47,16 @@ impl ValueDigests {
         self.theirs.is_some() && self.theirs != self.base
     }
 
+    /// The blocker for a beta that waits for its normal release, or None if it needs no copy. The
+    /// beta needs its own, because a normal release that only Roster has changed does not block
+    /// `finish`.
+    fn explain_postponed_beta(&self) -> Option<Difference> {
+        let needs_copy = self.theirs != self.base && self.theirs != self.ours;
+        let why = "its beta has changed in Nacos, and is not copied while the config \
+                   itself differs; make the config equal on both sides";
+        needs_copy.then(|| BlockerKind::GrayReleases.because(why))
+    }
+
     /// The differences of a config that is not written to Nacos, although the sides differ.
     fn explain_unexported(&self, key: &CommittedKey) -> Vec<Difference> {
         let name = describe(key);
@@ -78,10 +88,12 @@ impl MigrationSession<'_> {
 
         let has_read_beta = self.sync_beta(key, exists, &mut differences).await?;
 
-        // Other gray releases are never copied, only reported.
-        if was_announced || !exists {
+        let are_cached_names_outdated = was_announced || !exists;
+        if are_cached_names_outdated {
             self.gray_names.lock().remove(key);
         }
+
+        // Gray releases other than the beta are never copied, only reported.
         if exists {
             match self.uncopied_gray_releases(key, has_read_beta).await {
                 Ok(uncopied) => differences.extend(uncopied),
@@ -114,6 +126,7 @@ impl MigrationSession<'_> {
                     let why = "Nacos fails the query for betas, as a cluster with embedded \
                                storage does, so they are not copied";
                     let fault = BlockerKind::UncheckedGrayReleases.because(why);
+                    // This affects all configs, so it is reported once, not in `differences`.
                     self.task.set_differences("betas", vec![fault]);
                     return Ok(false);
                 }
@@ -154,18 +167,11 @@ impl MigrationSession<'_> {
             return Ok(());
         }
 
-        // Only a beta can find differences here: those of its normal release. It is not copied
-        // until they are gone. Meanwhile it needs a blocker of its own, because a normal release
-        // that only Roster has changed does not block `finish`.
-        let normal_release_differs = !differences.is_empty();
-        if normal_release_differs {
+        // A beta is not copied while its normal release has differences.
+        let is_postponed_beta = gray == Audience::BETA && !differences.is_empty();
+        if is_postponed_beta {
             let digests = ValueDigests::new(state, &key, their_digest);
-            let needs_copy = digests.theirs != digests.base && digests.theirs != digests.ours;
-            if needs_copy {
-                let why = "its beta has changed in Nacos, and is not copied while the config \
-                           itself differs; make the config equal on both sides";
-                differences.push(BlockerKind::GrayReleases.because(why));
-            }
+            differences.extend(digests.explain_postponed_beta());
             return Ok(());
         }
 
@@ -250,7 +256,7 @@ impl MigrationSession<'_> {
         let digests = ValueDigests::new(&state, &key, theirs);
 
         if digests.ours != digests.theirs {
-            // Ask again who owns the configs, because catching up may have brought a switch back.
+            // Check the owner again: catching up may have applied `switch-config --back`.
             let may_write = self.roster_owns_configs()
                 && !self.migration.read_only
                 && self.mode == SessionMode::Follow;
@@ -268,7 +274,7 @@ impl MigrationSession<'_> {
             self.task.exports.increment(1);
         }
 
-        // Both sides are equal now, but the base may still be an older version.
+        // Both sides are equal now, but the base (the digest of the last copy) may be older.
         let is_base_outdated = digests.ours != digests.base;
         if is_base_outdated && self.mode == SessionMode::Follow {
             self.record_base(key, digests.ours).await?;

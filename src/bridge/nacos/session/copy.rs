@@ -122,6 +122,7 @@ impl MigrationSession<'_> {
         let state = self.task.group.state()?;
         let their_digest = theirs.as_ref().and_then(digest);
         if their_digest.is_some() {
+            // If the value vanishes later in this session, it counts as deleted on purpose.
             self.seen_in_nacos.lock().insert(key.clone());
         }
 
@@ -178,16 +179,16 @@ impl MigrationSession<'_> {
         key: &CommittedKey,
         copy: ValueCopy,
     ) -> Result<Option<Difference>, BridgeError> {
-        // The first copy of a config brings its history along.
+        // The first copy of a config's normal release (no gray name) brings its history along.
         let is_new_in_roster = copy.expected.is_none();
-        if let CommittedKey::Config(config, gray) = key
-            && gray.is_empty()
+        if let CommittedKey::Config(config, gray_name) = key
+            && gray_name.is_empty()
             && is_new_in_roster
             && state.copied(key).is_none()
         {
-            for former in self.nacos.server.history(config).await? {
+            for old_version in self.nacos.server.history(config).await? {
                 self.task
-                    .propose(OriginOperation::Archive(Box::new(former)))
+                    .propose(OriginOperation::Archive(Box::new(old_version)))
                     .await?;
             }
         }
@@ -203,7 +204,8 @@ impl MigrationSession<'_> {
         }
 
         self.task.imports.increment(1);
-        // Having seen a value justifies only one removal: see `was_deleted_on_purpose`.
+        // A value in `seen_in_nacos` counts as deleted on purpose when Nacos lacks it. That
+        // evidence must not justify a second removal.
         if is_removal {
             self.seen_in_nacos.lock().remove(key);
         }

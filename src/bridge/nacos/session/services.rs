@@ -24,6 +24,8 @@ fn not_copied(faults: Vec<String>) -> Vec<Difference> {
 
 impl MigrationSession<'_> {
     /// Imports the ephemeral instances of a service that was read from Nacos, and copies the rest.
+    /// `announced_at` is when Nacos announced the change, if it did. The time since then is
+    /// reported as the delay of the bridge.
     pub(super) async fn sync_service(
         &self,
         key: &Arc<ServiceKey>,
@@ -108,6 +110,7 @@ impl MigrationSession<'_> {
     /// could not be copied, and the persistent instances that only Roster has.
     async fn copy_persistent_data(&self, key: &ServiceKey, theirs: SourceService) -> Differences {
         let mut differences = not_copied(theirs.faults);
+        // A service that is not `listed` has had no instances for a while, and counts as absent.
         let ours = self
             .task
             .views()
@@ -145,8 +148,8 @@ impl MigrationSession<'_> {
                 instance: Box::new(instance),
             });
         }
-        let first_instance = CommittedKey::Instance(key.clone(), "".into(), 0);
-        differences.extend(self.copy_all(first_instance, instances).await?);
+        let lowest_key = CommittedKey::Instance(key.clone(), "".into(), 0);
+        differences.extend(self.copy_all(lowest_key, instances).await?);
 
         if let Some(view) = ours
             && !view.ephemeral

@@ -110,6 +110,7 @@ impl AppliedStore {
             meta,
             ..
         } = std::mem::take(unwritten);
+        // Without `meta` or its log id, no entry was applied since the last step.
         let Some(meta) = meta else { return Ok(()) };
         let Some(last) = meta.last_log_id else {
             return Ok(());
@@ -117,9 +118,8 @@ impl AppliedStore {
         // The next step begins where this one ends, so that loading notices a missing step.
         unwritten.after = Some(last);
 
-        let after = after.as_ref().map(encode_log_id);
         let step = proto::Step {
-            after,
+            after: after.as_ref().map(encode_log_id),
             meta: Some(encode_meta(&meta)),
             changes,
         }
@@ -161,11 +161,11 @@ impl AppliedStore {
 
 /// Decodes a stored batch of changes, and applies it to `applied`. It may overlap with what is
 /// applied already. Fails if it is damaged, or if there is a gap before it.
-fn apply_step(applied: &mut AppliedState, step: &[u8]) -> Result<(), String> {
+fn apply_step(applied: &mut AppliedState, compressed: &[u8]) -> Result<(), String> {
     // No limit: the checksum was right, and one batch of entries can make a step of any length.
-    let step =
-        Bytes::from(decompress(step, usize::MAX).ok_or("stored changes cannot be decompressed")?);
-    let step = proto::Step::decode(step).map_err(|error| error.to_string())?;
+    let encoded =
+        decompress(compressed, usize::MAX).ok_or("stored changes cannot be decompressed")?;
+    let step = proto::Step::decode(Bytes::from(encoded)).map_err(|error| error.to_string())?;
     let meta = decode_meta(step.meta).map_err(|error| error.to_string())?;
 
     // The step must not begin beyond the applied state. `None`, the empty state, is less than any

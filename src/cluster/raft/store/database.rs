@@ -84,22 +84,24 @@ impl Database {
     }
 
     /// Wraps an open sled database, and starts the thread that flushes and syncs it for each
-    /// barrier.
+    /// barrier. `dir` is the directory of the store, which errors name. `sled_dir` is inside it.
     fn with_flusher(
         dir: &Path,
-        path: &Path,
+        sled_dir: &Path,
         database: sled::Db,
         trees: [sled::Tree; 3],
     ) -> Result<Self, StoreError> {
         let broken = FirstError::default();
-        let file_path = path.join("db");
+        let file_path = sled_dir.join("db");
         let file = roster_platform::files::open_to_sync(&file_path)
             .map_err(|cause| StoreError::io(&file_path, cause))?;
 
         // sled's flush only writes its buffers, so the file is synced here.
-        let dir_path = dir.to_owned();
+        let owned_dir = dir.to_owned();
         let barrier = move || {
-            database.flush().map_err(|error| failed(&dir_path, error))?;
+            database
+                .flush()
+                .map_err(|error| failed(&owned_dir, error))?;
             file.sync_data()
                 .map_err(|cause| StoreError::io(&file_path, cause))
         };
@@ -157,8 +159,10 @@ pub(super) fn create_if_missing(
     for part in [&path, &beside.join(SNAPSHOTS_NAME)] {
         fs::create_dir_all(part).map_err(|cause| StoreError::io(part, cause))?;
     }
+    // Opening makes sled create its files in `path`. `dir` only names the store in errors.
     drop(open_sled(dir, &path, timeout)?);
     sync_all(beside, &path)?;
+    // The witness file records the vote and the last log entry. A new store has neither.
     write_witness(beside, &[])?;
     write_format(beside, key)?;
 

@@ -38,10 +38,12 @@ impl OnDisk {
         if let Ok(Some(id)) = rewrite::stored_key(&self.dir) {
             self.keys.find(id, &self.dir)?;
         }
+        // A crash may have interrupted an earlier rewrite. Complete or discard that one.
         rewrite::finish(&self.dir)?;
 
         // sled overwrites what follows a damaged place while it opens its file. So `salvage.rs`
-        // needs a copy from before.
+        // needs a copy from before. An existing copy is from an earlier attempt, and may have data
+        // that sled has overwritten since. A new store has no file to copy.
         let copy = self.dir.join(UNOPENED_COPY);
         if !copy.exists()
             && let Err(error) = copy_if_room(&self.dir.join(DATABASE_FILE), &copy)

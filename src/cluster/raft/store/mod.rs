@@ -92,7 +92,8 @@ impl Store {
     /// Like [`Store::open`], but gives up if the database makes no progress for `timeout`.
     fn open_within(dir: &Path, keys: &KeyRing, timeout: Duration) -> Result<Self, StoreError> {
         database::create_if_missing(dir, keys.primary_id(), timeout)?;
-        let key = match database::read_format(dir)? {
+        let key_id = database::read_format(dir)?;
+        let key = match key_id {
             Some(id) => Some(keys.find(id, dir)?.clone()),
             None => None,
         };
@@ -129,25 +130,26 @@ impl Store {
     /// newest snapshot, the stored changes and the committed entries.
     fn load_from(
         disk: Arc<dyn Disk>,
-        snapshots: &Path,
+        snapshot_dir: &Path,
         key: Option<EncryptionKey>,
     ) -> Result<Self, StoreError> {
         let (meta, sizes) = log_meta::load(&*disk)?;
-        let (snapshots, mut state) = Snapshots::open(snapshots, key)?;
-        let applied = AppliedStore::new(disk.clone());
-        applied.load(&mut state)?;
+        let (snapshots, mut state) = Snapshots::open(snapshot_dir, key)?;
+        let applied_store = AppliedStore::new(disk.clone());
+        applied_store.load(&mut state)?;
         log_meta::check_witness(&*disk, &meta, state.meta.last_log_id)?;
 
         let log = LogStore::new(disk.clone(), meta, sizes);
+        // Purged entries are deleted in batches, and the node may have stopped before the last one.
         while log.delete_some_purged()? {}
-        replay_committed(&log, &applied, &mut state)?;
+        replay_committed(&log, &applied_store, &mut state)?;
 
         let shared = Arc::new(SharedAppliedState::new(state));
         Ok(Self {
             disk,
             log,
             snapshots,
-            applied: Arc::new(applied),
+            applied: Arc::new(applied_store),
             shared,
         })
     }

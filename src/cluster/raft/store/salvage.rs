@@ -156,7 +156,8 @@ struct SalvagedLog {
 /// lacks its key, because all data would seem to be lost then.
 fn salvage_log(dir: &Path, snapshot_files: &[PathBuf], keys: &KeyRing) -> io::Result<SalvagedLog> {
     let bytes = read_database_files(dir)?;
-    let decrypted: Vec<_> = candidates(&bytes, &VALUE_MAGIC)
+    let possibly_encrypted = candidates(&bytes, &VALUE_MAGIC);
+    let decrypted: Vec<_> = possibly_encrypted
         .filter_map(|value| keys.keys().find_map(|key| key.decrypt_value(value)))
         .collect();
 
@@ -164,18 +165,20 @@ fn salvage_log(dir: &Path, snapshot_files: &[PathBuf], keys: &KeyRing) -> io::Re
 
     // In an encrypted store, only what a key authenticates counts.
     if is_encrypted {
-        let key_bytes = log_key(0, 0).len();
+        // All database keys of the log have the same length.
+        let database_key_len = log_key(0, 0).len();
         let mut values = decrypted
             .iter()
-            .filter_map(|value| log_value(value, key_bytes));
+            .filter_map(|value| log_value(value, database_key_len));
         return Ok(SalvagedLog {
             entries: find_entries(&mut values),
             is_encrypted: true,
         });
     }
 
-    // No file names a key, but the values may still show that the store is encrypted.
+    // Plain values begin with `FORMAT`, and encrypted ones with `VALUE_MAGIC`.
     let entries = find_entries(&mut candidates(&bytes, &[FORMAT]));
+    // No file names a key, but the values may still show that the store is encrypted.
     if entries.is_empty() && candidates(&bytes, &VALUE_MAGIC).next().is_some() {
         return Err(io::Error::other(
             "it is encrypted. Name the file that has its key with --encryption-key-file",
@@ -332,7 +335,7 @@ fn candidates<'a>(file: &'a [u8], start: &'a [u8]) -> impl Iterator<Item = &'a [
 struct FirstPart<'a> {
     /// The log index of the first entry, and the offset in the run at which that entry ends.
     index: u64,
-    length: usize,
+    first_entry_end: usize,
     parts: u32,
     content: &'a [u8],
 }
@@ -348,16 +351,17 @@ fn find_entries(values: &mut dyn Iterator<Item = &[u8]>) -> Vec<Entry> {
     let mut later_parts = LaterParts::new();
     for part in values.filter_map(PartCandidate::parse) {
         let content = part.content();
-        if let Some((index, length)) = part.as_first() {
+        if let Some((index, first_entry_end)) = part.as_first() {
             first_parts.insert(FirstPart {
                 index,
-                length,
+                first_entry_end,
                 parts: part.parts,
                 content,
             });
         } else {
             // Only a first part tells its log index. File the others under what `assemble_run` can
-            // compute from the first part of their record.
+            // compute from the first part of their record. The residue is what the checksum reveals
+            // of the database key, which sled does not store whole beside the value.
             let key = (part.parts, content.len(), part.key_residue());
             later_parts.entry(key).or_default().insert(content);
         }
@@ -376,7 +380,7 @@ fn assemble_run(first: &FirstPart<'_>, later_parts: &LaterParts<'_>) -> Option<p
     let mut run = first.content.to_vec();
     for number in 1..first.parts {
         // A run of several parts has a single entry, so the length of each part is known.
-        let remaining = first.length.checked_sub(run.len())?;
+        let remaining = first.first_entry_end.checked_sub(run.len())?;
         let length = remaining.min(first.content.len());
         let residue = expected_residue(&log_key(first.index, number), length);
         let contents = later_parts.get(&(first.parts, length, residue))?;

@@ -257,7 +257,8 @@ impl Snapshots {
 
         let names = names(dir).map_err(|cause| StoreError::io(dir, cause))?;
         for old in names.iter().rev().skip(KEPT) {
-            // Whoever sends it has it open. If deleting fails, the next snapshot tries again.
+            // A transfer of this snapshot to another node goes on, because it has the file open.
+            // If deleting fails, the next snapshot tries again.
             let _ = fs::remove_file(dir.join(old));
         }
         Ok((meta.clone(), data))

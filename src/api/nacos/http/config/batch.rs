@@ -180,9 +180,10 @@ pub(super) fn export(call: &NacosCall<'_>, format: IndexFormat) -> Result<NextSt
 pub(super) fn import(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
     let sender = call.batch_sender("import")?;
     let policy = call.policy()?;
-    let namespace =
+    let given_namespace =
         call.unambiguous_param(&["namespace", NAMESPACE.name, "tenant", TARGET.name])?;
-    let namespace = ConfigFilter::all_of(namespace)?.namespace;
+    // The filter only serves to validate the name, and to turn a blank one into the default.
+    let namespace = ConfigFilter::all_of(given_namespace)?.namespace;
     let zip = call
         .params
         .file()

@@ -112,6 +112,7 @@ fn before_and_after(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
         return answer(call, None);
     };
 
+    // The version that a change creates has the revision of that change. A deletion creates none.
     let versions = call.api.versions(&call.config_key(&[])?)?;
     let after = versions
         .iter()

@@ -142,7 +142,8 @@ fn read_listening(text: &str, principal: &Principal) -> impl Iterator<Item = Pol
 fn poll(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
     let listening = listening_param(call)?;
     let caller = &call.context.caller;
-    let until = Instant::now() + caller.poll.unwrap_or_default().min(LONGEST_POLL);
+    let requested_timeout = caller.poll.unwrap_or_default();
+    let until = Instant::now() + requested_timeout.min(LONGEST_POLL);
     let api = call.context.api.clone();
     let principal = call.principal.clone();
     let recipient = call.recipient();

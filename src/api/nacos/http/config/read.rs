@@ -217,13 +217,15 @@ fn namespace_filter(call: &NacosCall<'_>) -> Result<ConfigFilter, NacosError> {
 /// Answers with a page of the configs that match the request's filter. Before v3 the page has the
 /// contents, and is refused if they are too long.
 fn search(call: &NacosCall<'_>, page: PageRange) -> Result<NextStep, NacosError> {
+    // Refuse the parameters that select another operation on this path, such as `export`.
     call.refuse_other_modes(&[])?;
     let filter = filter(call)?;
 
     // An exact search has names instead of patterns, and names must be valid.
-    if let Some(mode) = call.given(MODE.name)
-        && !mode.eq_ignore_ascii_case("blur")
-    {
+    let is_exact = call
+        .given(MODE.name)
+        .is_some_and(|mode| !mode.eq_ignore_ascii_case("blur"));
+    if is_exact {
         check_param(ParamName::Config, &filter.id)?;
         check_param(ParamName::Group, &filter.group)?;
     }
