@@ -42,7 +42,7 @@ struct InFlightSync {
 /// batches.
 #[derive(Clone, Copy, Debug)]
 pub struct Scan {
-    /// Older versions are left out.
+    /// Older versions are left out, unless their publications are detached.
     pub since: HybridTime,
     /// The first record of the next batch.
     pub next: RecordNo,

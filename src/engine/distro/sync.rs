@@ -82,7 +82,15 @@ impl Distro {
             let record = self.records.get(number);
             let is_lacked = match owner {
                 // A relay for an owner that the member cannot reach.
-                Some(owner) => record.owner().node == owner && record.version().heard >= scan.since,
+                Some(owner) => {
+                    // Detaching keeps the version, so an old version may have a new lease. This
+                    // node has already sent the leases of its own clients.
+                    let is_held = record.owner().is_detached()
+                        && record.location.is_some()
+                        && owner != self.this.node;
+                    let is_recent = record.version().heard >= scan.since;
+                    record.owner().node == owner && (is_recent || is_held)
+                }
                 // The initial sync.
                 None if record.location.is_some() => !reachable.contains(&record.owner()),
                 None => self.may_be_in_journal(now, number),
