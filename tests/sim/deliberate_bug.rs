@@ -3,8 +3,10 @@
 
 use std::{collections::BTreeMap, sync::Arc};
 
-use roster_engine::node::Input;
-use roster_model::{CloseReason, HybridTime, PublicationId, PublicationState, SteadyTime, Tick};
+use roster_engine::node::{Input, NodeSettings};
+use roster_model::{
+    CloseReason, HybridTime, PublicationId, PublicationState, Sdk, SteadyTime, Tick,
+};
 use roster_wire::peer::{Heartbeat, Message};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -47,8 +49,14 @@ pub enum DeliberateBug {
     OwnSteadyTime,
     /// After a pause, a node takes each closed connection for the end of its client.
     TrustsClosedConnections,
-    /// Java has a node lease of 15 s, which is less than it needs to leave a silent node.
+    /// Java and Python have a node lease of 15 s, less than they need to leave a silent node.
     ShortLease,
+    /// Java has a node lease of 40 s instead of 30 s.
+    LongNodeLease,
+    /// Java has a reconnect lease of 17 s instead of 10 s.
+    LongReconnectLease,
+    /// A single connection that is reset counts as a failure of the proxy.
+    HoldsLoneResets,
     /// A connection that a proxy has reset counts as a dead client.
     IgnoresProxies,
     /// A connection that the client has closed because it was asked to move counts as a dead
@@ -74,7 +82,9 @@ impl DeliberateBug {
         DeliberateBug::SendsNoHealthStatuses,
     ];
     /// Bugs that need a rare coincidence.
-    pub const RARE: [DeliberateBug; 11] = [
+    pub const RARE: [DeliberateBug; 13] = [
+        DeliberateBug::LongNodeLease,
+        DeliberateBug::LongReconnectLease,
         DeliberateBug::ShortLease,
         DeliberateBug::IgnoresProxies,
         DeliberateBug::ForgetsResets,
@@ -87,6 +97,22 @@ impl DeliberateBug {
         DeliberateBug::MissesNobody,
         DeliberateBug::TellsOfNobody,
     ];
+
+    /// Changes the settings of a node according to the bug.
+    pub fn misconfigure(self, settings: &mut NodeSettings) {
+        let leases = &mut settings.leases;
+        match self {
+            Self::ShortLease => {
+                leases.node = leases
+                    .node
+                    .with(Sdk::Java, 15_000)
+                    .with(Sdk::Python, 15_000);
+            }
+            Self::LongNodeLease => leases.node = leases.node.with(Sdk::Java, 40_000),
+            Self::LongReconnectLease => leases.reconnect = leases.reconnect.with(Sdk::Java, 17_000),
+            _ => {}
+        }
+    }
 
     /// Changes a message according to the bug. `None` if it is lost.
     pub fn carry(self, message: Message, sent_states: &mut SentStates) -> Option<Message> {
@@ -167,6 +193,9 @@ impl DeliberateBug {
                     client.clone(),
                     CloseReason::TransportBroke,
                 )]
+            }
+            (Self::HoldsLoneResets, CloseReason::ProxiedTransportBroke) => {
+                vec![Input::Disconnect(client.clone(), CloseReason::ProxyOutage)]
             }
             _ => Vec::new(),
         }

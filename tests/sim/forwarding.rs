@@ -216,7 +216,7 @@ impl World {
             Request::Publish {
                 service, revision, ..
             } => {
-                self.oracle.beaten(client, self.now);
+                self.oracle.beaten(client, service, self.now);
                 self.oracle
                     .writes
                     .insert((client, revision), (host, self.now));
@@ -227,7 +227,7 @@ impl World {
                 let Reply::Beat(beat) = reply else {
                     return Answer::Failed;
                 };
-                self.oracle.beaten(client, self.now);
+                self.oracle.beaten(client, service, self.now);
                 let known = *beat != Beat::Unknown;
                 Answer::Beat { service, known }
             }

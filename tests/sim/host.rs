@@ -12,8 +12,8 @@ use roster_engine::{
     timeline::NodeEvents,
 };
 use roster_model::{
-    ClientId, Event, EventKind, HybridTime, Instance, Millis, NodeId, Now, PublicationState, Sdk,
-    Tick, WatchedName,
+    ClientId, Event, EventKind, HybridTime, Instance, Millis, NodeId, Now, PublicationState, Tick,
+    WatchedName,
 };
 use roster_wire::peer::{JournalTime, Phase};
 
@@ -190,8 +190,8 @@ impl Host {
             trace: true,
             ..NodeSettings::DEFAULT
         };
-        if bug == Some(DeliberateBug::ShortLease) {
-            settings.leases.node = settings.leases.node.with(Sdk::Java, 15_000);
+        if let Some(bug) = bug {
+            bug.misconfigure(&mut settings);
         }
         let node = Node::new(settings, membership, self.now(now), self.disk.ceiling);
         self.incarnation += 1;

@@ -115,6 +115,20 @@ impl Network {
         self.link(a, b).cuts > 0 || self.link(b, a).cuts > 0
     }
 
+    /// Whether any path is cut.
+    pub fn has_cut(&self) -> bool {
+        self.links.iter().any(|link| link.cuts > 0)
+    }
+
+    /// Whether no message is lost, and all paths are as short as within one site.
+    pub fn is_fast(&self) -> bool {
+        !self.wild
+            && self
+                .links
+                .iter()
+                .all(|link| link.usual_delay() < 10 * MILLI)
+    }
+
     /// The host and the stream number of the stream from `from` to this node.
     pub fn leads_to(&self, from: usize, node: NodeId) -> Option<(usize, u32)> {
         (0..self.hosts).find_map(|to| match self.link(from, to).stream {

@@ -1,9 +1,9 @@
 //! The facts of a run, without the state of nodes: when clients were connected and how that ended,
 //! and when two hosts could not work together.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
-use roster_model::{ClientId, Incarnation};
+use roster_model::{ClientId, CloseReason, Incarnation};
 
 use crate::event::{Micros, SECOND};
 
@@ -29,6 +29,12 @@ pub struct Oracle {
     unreachable: Vec<Micros>,
     /// When a fault last started or ended.
     pub disturbed_at: Micros,
+    /// The last moment at which a path was cut, or a host was not a member.
+    pub last_partition: Micros,
+    /// The last moment at which a host was paused.
+    pub last_pause: Micros,
+    /// How many providers lost their connections in the last restart of the proxy.
+    pub outage_providers: usize,
     /// The hosts that must have recognized the last restart of the proxy.
     pub outage_witnesses: Vec<usize>,
     /// When a process last ended.
@@ -39,8 +45,8 @@ pub struct Oracle {
     pub clocks_set_at: Micros,
     /// When the process of each host started.
     pub began: Vec<Micros>,
-    /// When a node last accepted a heartbeat of each client.
-    pub beats: BTreeMap<usize, Micros>,
+    /// When a node last accepted a heartbeat, by client and service.
+    pub beats: BTreeMap<(usize, u8), Micros>,
     /// Where and when each revision of an HTTP client was last written, by client and revision.
     pub writes: BTreeMap<(usize, u32), (usize, Micros)>,
 }
@@ -54,6 +60,12 @@ pub struct Connection {
     pub ended: Option<Micros>,
     /// When its node died or left, or lost it in a way that leaves a lease.
     pub orphaned: Option<Micros>,
+    /// Why it ended, if its node noticed that.
+    pub close_reason: Option<CloseReason>,
+    /// When the pause of its node began, if the node found it closed afterwards.
+    pub closed_in_pause: Option<Micros>,
+    /// The services that were ever registered over it.
+    pub services: BTreeSet<u8>,
     /// The services of its [`Oracle::unreported_twins`] that other nodes still had at that time.
     pub twin_services: Vec<u8>,
 }
@@ -86,6 +98,9 @@ impl Oracle {
             ],
             unreachable: vec![0; hosts * hosts],
             disturbed_at: 0,
+            last_partition: 0,
+            last_pause: 0,
+            outage_providers: 0,
             outage_witnesses: Vec::new(),
             killed_at: 0,
             wiped_at: None,
@@ -105,13 +120,39 @@ impl Oracle {
                 owner,
                 ended: None,
                 orphaned: None,
+                close_reason: None,
+                closed_in_pause: None,
+                services: BTreeSet::new(),
                 twin_services: Vec::new(),
             },
         );
     }
 
-    pub fn ended(&mut self, id: &ClientId, now: Micros) {
+    pub fn registered(&mut self, id: &ClientId, service: u8) {
         if let Some(connection) = self.connections.get_mut(id) {
+            connection.services.insert(service);
+        }
+    }
+
+    /// A node notices the end of a connection. `pause` is when the node's last pause began, if it
+    /// has not heard the client since.
+    pub fn closed(
+        &mut self,
+        id: &ClientId,
+        reason: CloseReason,
+        pause: Option<Micros>,
+        now: Micros,
+    ) {
+        let Some(connection) = self.connections.get_mut(id) else {
+            return;
+        };
+        connection.close_reason = Some(reason);
+        connection.closed_in_pause = pause;
+
+        // A client that ended during the pause looks exactly like one that moved.
+        if pause.is_some() || reason != CloseReason::TransportEnded {
+            connection.orphaned = Some(now);
+        } else {
             connection.ended = Some(now);
         }
     }
@@ -142,8 +183,8 @@ impl Oracle {
             .map(|(id, _)| id)
     }
 
-    pub fn beaten(&mut self, client: usize, now: Micros) {
-        self.beats.insert(client, now);
+    pub fn beaten(&mut self, client: usize, service: u8, now: Micros) {
+        self.beats.insert((client, service), now);
     }
 
     pub fn started(&mut self, host: usize, now: Micros) {
@@ -212,6 +253,12 @@ impl Oracle {
         let pair = self.pairs[a * self.hosts + b];
         let lasts = pair.disrupted_since.is_some() || now - pair.well_since < RECOVERY;
         lasts.then(|| now - pair.trouble_from)
+    }
+
+    /// Whether a pair has not worked together, or was reconnecting, at any time since `moment`.
+    pub fn had_trouble(&self, a: usize, b: usize, moment: Micros) -> bool {
+        let pair = self.pairs[a * self.hosts + b];
+        pair.disrupted_since.is_some() || pair.well_since + RECOVERY > moment
     }
 
     /// The duration of the last fault of a pair, if it ended after `moment`.

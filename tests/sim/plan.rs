@@ -152,6 +152,8 @@ pub enum Theme {
     Clocks,
     /// Very long pauses.
     Sleep,
+    /// One fault that outlasts every lease, during which a provider dies.
+    Outage,
     /// As in `roster chaos`: nodes fail while others are cut off, and busy clients move between
     /// them.
     Handover,
@@ -175,6 +177,7 @@ impl Plan {
     pub fn sized(seed: u64, size: impl FnOnce(u64) -> usize) -> Self {
         let mut chance = Chance::new(seed, 1);
         let theme = match chance.below(100) {
+            _ if seed.is_multiple_of(script::OUTAGE_EVERY) => Theme::Outage,
             _ if Chance::new(seed, 6).percent(25) => Theme::Handover,
             _ if Chance::new(seed, 7).percent(15) => Theme::Everyday,
             0..5 => Theme::Calm,
@@ -188,8 +191,8 @@ impl Plan {
 
         let hosts = match (theme, chance.below(100)) {
             (Theme::Rolling | Theme::Cuts | Theme::Everyday, _) => 3,
-            (Theme::Handover, 0..70) => 3,
-            (Theme::Handover, _) => 5,
+            (Theme::Handover | Theme::Outage, 0..70) => 3,
+            (Theme::Handover | Theme::Outage, _) => 5,
             (_, 0..5) => 1,
             (_, 5..10) => 2,
             (_, 10..85) => 3,

@@ -7,6 +7,7 @@
 
 use crate::{
     client::Kind::{self, CSharp, Eager, Go, Java, Node, Python, Rust},
+    controls::one_provider,
     event::Micros,
     plan::{Act, Fault, Plan, SETTLES, Theme},
     run,
@@ -261,6 +262,20 @@ fn a_paused_node_waits_before_it_probes_again() {
     fault(plan, 98_500_134, 2_535_711, Fault::Pause { host: 2 });
     fault(plan, 100_765_811, 2_689_090, Fault::Stop { host: 2 });
     assert_eq!(run::run(plan).failure, None);
+}
+
+/// The third node learns of the lease before it learns of the cut. A lease makes no new version, so
+/// a relay of only the recent versions misses it, and the dead instance stays for 3 minutes.
+#[test]
+fn a_lease_that_begins_just_after_a_cut_is_relayed() {
+    let (mut plan, from) = one_provider(Java);
+    let to = (from + 1) % 3;
+    plan.heal_at = 130_000_000;
+    plan.ends_at = plan.heal_at + SETTLES;
+    fault(&mut plan, 60_000_000, 70_000_000, Fault::Cut { from, to });
+    act(&mut plan, 60_500_000, 0, Act::Move);
+    act(&mut plan, 60_500_000, 0, Act::Die);
+    assert_eq!(run::run(&plan).failure, None);
 }
 
 /// A repetition would overwrite the next write of the same client.

@@ -12,7 +12,12 @@ use std::{
 use indicatif::{ProgressBar, ProgressStyle};
 
 use crate::{
-    deliberate_bug::DeliberateBug, event::SECOND, plan::Plan, properties::Moves, shrink::shrink,
+    deliberate_bug::DeliberateBug,
+    event::SECOND,
+    excuse::{ExcuseCounts, ExcuseTotals},
+    plan::Plan,
+    properties::Moves,
+    shrink::shrink,
     world::World,
 };
 
@@ -23,6 +28,7 @@ pub struct Outcome {
     /// How many messages the nodes sent to each other.
     pub messages: u64,
     pub trace: Vec<String>,
+    pub excuses: ExcuseCounts,
     pub moves: Moves,
 }
 
@@ -70,6 +76,7 @@ fn run_world(plan: &Plan, mut world: World) -> Outcome {
         cluster_seconds: simulated * plan.skews.len() as u64,
         messages: world.network.sent,
         trace: world.trace.take().unwrap_or_default(),
+        excuses: world.excuses.take(),
         moves: world.properties.watchers.moves,
     }
 }
@@ -78,6 +85,7 @@ fn run_world(plan: &Plan, mut world: World) -> Outcome {
 pub struct Summary {
     pub failures: Vec<(u64, String)>,
     pub text: String,
+    pub excuses: ExcuseTotals,
     pub moves: Moves,
 }
 
@@ -92,6 +100,7 @@ pub fn run_many(plan: fn(u64) -> Plan, from: u64, count: u64) -> Summary {
     let seconds = AtomicU64::new(0);
     let failures = Mutex::new(Vec::new());
     let moves = Mutex::new(Moves::default());
+    let excuses = Mutex::new(ExcuseTotals::default());
 
     // Each thread takes the next seed until none is left.
     let threads = thread::available_parallelism().map_or(2, usize::from);
@@ -107,6 +116,10 @@ pub fn run_many(plan: fn(u64) -> Plan, from: u64, count: u64) -> Summary {
                         let outcome = run(&plan(seed));
                         seconds.fetch_add(outcome.cluster_seconds, Ordering::Relaxed);
                         moves.lock().expect("nobody panics here").add(outcome.moves);
+                        excuses
+                            .lock()
+                            .expect("nobody panics here")
+                            .add(&outcome.excuses);
                         if let Some(failure) = outcome.failure {
                             failures
                                 .lock()
@@ -134,6 +147,7 @@ pub fn run_many(plan: fn(u64) -> Plan, from: u64, count: u64) -> Summary {
     Summary {
         failures,
         text,
+        excuses: excuses.into_inner().expect("nobody panics here"),
         moves: moves.into_inner().expect("nobody panics here"),
     }
 }

@@ -12,6 +12,10 @@ pub const FAULTS_FROM: Micros = 20 * SECOND;
 const CLIENTS_FROM: Micros = 5 * SECOND;
 /// Longer than any run.
 const FOR_EVER: Micros = 100_000 * SECOND;
+/// One of so many consecutive seeds has the theme [`Theme::Outage`].
+pub const OUTAGE_EVERY: u64 = 10;
+/// Longer than the 3 minutes that a node waits without a quorum, plus the longest lease.
+const OUTAGE: Micros = 280 * SECOND;
 
 pub fn write(plan: &mut Plan, chance: &mut Chance) {
     for client in 0..plan.clients.len() {
@@ -23,6 +27,7 @@ pub fn write(plan: &mut Plan, chance: &mut Chance) {
         Theme::Rolling => write_rolling(plan, chance),
         Theme::Blackout => write_blackout(plan, chance),
         Theme::Sleep => write_sleep(plan, chance),
+        Theme::Outage => write_outage(plan, chance),
         Theme::Handover => write_handover(plan, chance),
         Theme::Storm | Theme::Cuts | Theme::Clocks => write_faults(plan, chance),
     }
@@ -188,6 +193,31 @@ fn write_sleep(plan: &mut Plan, chance: &mut Chance) {
     let lasts = [60, 200, 700, 3_600][chance.index(4)] * SECOND;
     fault(plan, FAULTS_FROM, lasts, Fault::Pause { host });
     plan.heal_at = plan.heal_at.max(FAULTS_FROM + lasts + 5 * SECOND);
+}
+
+/// The kinds of faults take turns, so that any 60 consecutive seeds have all of them.
+fn write_outage(plan: &mut Plan, chance: &mut Chance) {
+    let hosts = plan.skews.len();
+    let host = chance.index(hosts);
+    let at = FAULTS_FROM + chance.below(20 * SECOND);
+    let cuts = (0..hosts)
+        .filter(|to| *to != host)
+        .map(|to| Fault::Cut { from: host, to });
+    let faults = match plan.seed / OUTAGE_EVERY % 6 {
+        0 => crashes(host, 1, hosts),
+        1 => crashes(host, hosts / 2 + 1, hosts),
+        2 => vec![Fault::Pause { host }],
+        3 => vec![Fault::Split { set: 1 << host }],
+        4 => cuts.take(1).collect(),
+        _ => cuts.collect(),
+    };
+    for what in faults {
+        fault(plan, at, OUTAGE, what);
+    }
+
+    let victim = chance.index(plan.clients.len());
+    act(plan, at + chance.below(3 * SECOND), victim, Act::Die);
+    plan.heal_at = plan.heal_at.max(at + OUTAGE);
 }
 
 /// Nothing that a host sends arrives.

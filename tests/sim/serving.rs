@@ -206,15 +206,9 @@ impl World {
         let Some(session) = process.sessions.remove(&connection) else {
             return;
         };
-        match session.unanswered {
-            // A client that ended during the pause looks exactly like one that moved.
-            Some(_) => self.oracle.orphaned(&session.id, self.now),
-            None if reason != CloseReason::TransportEnded => {
-                self.oracle.orphaned(&session.id, self.now);
-            }
-            None => self.oracle.ended(&session.id, self.now),
-        }
-        properties::closing(self, host, reason, &session);
+        let pause = session.unanswered.and(Some(self.hosts[host].paused_at));
+        self.oracle.closed(&session.id, reason, pause, self.now);
+        properties::closing(self, host, connection, reason, &session);
         self.feed(host, Input::Disconnect(session.id, reason));
     }
 
@@ -239,7 +233,10 @@ impl World {
         };
         match &answer {
             Answer::Subscribed { list } => self.check_stamp(host, connection, list),
-            Answer::Published { .. } => properties::written(self, host, &id, request),
+            Answer::Published { service, .. } => {
+                self.oracle.registered(&id, *service);
+                properties::written(self, host, &id, request);
+            }
             _ => {}
         }
         self.tell(host, connection, |connection| AtClient::Answered {

@@ -8,9 +8,11 @@
 #![allow(clippy::print_stdout, reason = "it prints reports for developers")]
 
 mod client;
+mod controls;
 mod databases;
 mod deliberate_bug;
 mod event;
+mod excuse;
 mod exhaustive;
 mod faults;
 mod forwarding;
@@ -88,6 +90,7 @@ fn sweep(plan: fn(u64) -> Plan, from: u64, count: u64) {
     for (seed, _) in summary.failures.iter().take(EXPLAINED) {
         println!("\n{}", run::explain(&plan(*seed)));
     }
+    println!("{}", summary.excuses);
     println!("{}", summary.text);
     let Moves { all, anew } = summary.moves;
     println!("watchers went to another node {all} times, and had to begin anew {anew} times");
@@ -171,5 +174,6 @@ fn replay() {
     for line in &outcome.trace {
         println!("{line}");
     }
+    println!("excuses: {:?}", outcome.excuses);
     assert_eq!(outcome.failure, None, "seed {seed}");
 }

@@ -1,7 +1,7 @@
 //! A run: its hosts, network and clients, and the queue of events. It stops at the end of the plan,
 //! or when a property is violated.
 
-use std::{cmp::Reverse, collections::BinaryHeap, fmt::Display};
+use std::{cell::RefCell, cmp::Reverse, collections::BinaryHeap, fmt::Display};
 
 use roster_engine::{
     node::{Input, NodeError, Output, Reply},
@@ -13,6 +13,7 @@ use crate::{
     databases::Databases,
     deliberate_bug::{DeliberateBug, SentStates},
     event::{AtClient, AtHost, Event, List, MILLI, Micros, SECOND},
+    excuse::ExcuseCounts,
     host::{DUTY_PERIOD, Host},
     network::Network,
     oracle::Oracle,
@@ -41,6 +42,8 @@ pub struct World {
     /// The events as text, if somebody wants to read them.
     pub trace: Option<Vec<String>>,
     pub failure: Option<String>,
+    /// In a cell, because most checkers only read the world.
+    pub excuses: RefCell<ExcuseCounts>,
     /// The deliberate bug of all nodes, if there is one.
     pub bug: Option<DeliberateBug>,
     /// The sent publications, for bugs that need them.
@@ -94,6 +97,7 @@ impl World {
             origins: plan.origins.map(|how| Origins::new(plan, how)),
             trace: traced.then(Vec::new),
             failure: None,
+            excuses: RefCell::default(),
             bug,
             sent_states: SentStates::new(),
             outputs: Vec::new(),
@@ -377,5 +381,12 @@ impl World {
         self.oracle.observe_paths(self.now, |a, b| {
             !works(a) || strange(a, b) || (a != b && network.is_cut(a, b))
         });
+
+        if network.has_cut() || hosts.iter().any(|host| host.away > 0) {
+            self.oracle.last_partition = self.now;
+        }
+        if hosts.iter().any(|host| host.paused > 0) {
+            self.oracle.last_pause = self.now;
+        }
     }
 }

@@ -139,8 +139,6 @@ pub struct Client {
     fresh: bool,
     /// The last connection whose node died or left, and when.
     pub orphaned: Option<(u64, Micros)>,
-    /// The connections that it lost although their node ran.
-    pub blipped: Vec<u64>,
     /// When its node last died or left while everything was registered.
     pub bereft_at: Option<Micros>,
     /// Until then, its own actions may cause changes.
@@ -219,7 +217,6 @@ impl Client {
             port: 40_000,
             fresh: true,
             orphaned: None,
-            blipped: Vec::new(),
             bereft_at: None,
             unsteady_until: 0,
         }

@@ -247,7 +247,6 @@ impl World {
         else {
             return;
         };
-        self.clients[client].blipped.push(connection);
         let after = 2 * MILLI + self.clients[client].delay();
         self.later_at_host(after, host, AtHost::Close { connection, reason });
         self.later_at_client(after, client, AtClient::Lost { connection });
@@ -259,7 +258,6 @@ impl World {
         let Some((connection, host)) = cut.connection().zip(cut.host()) else {
             return;
         };
-        cut.blipped.push(connection);
         let found = cut.chance.within(20 * SECOND, 25 * SECOND);
         self.later_at_host(
             found,

@@ -15,6 +15,7 @@ use super::{
 };
 use crate::{
     event::{MILLI, Micros},
+    excuse::Excuse,
     plan::{Deed, Fault, Theme},
     properties::settles,
     script::FAULTS_FROM,
@@ -153,14 +154,14 @@ impl Origins {
         }
     }
 
-    /// Whether an instance is imported from a provider that runs and has not just changed.
-    fn must_be_kept(&self, service: usize, (source, port): (usize, u16)) -> bool {
+    /// Whether a removed instance is imported from a provider that runs, and has no excuse.
+    fn must_be_kept(&self, world: &World, service: usize, (source, port): (usize, u16)) -> bool {
         source != DIRECT
             && self.sources[source].providers.iter().any(|provider| {
                 provider.service == service
                     && provider.instance.port == port
                     && provider.runs
-                    && provider.unsettled.is_none()
+                    && !world.try_excuses(&[(Excuse::ImportReturned, provider.unsettled.is_some())])
             })
     }
 
@@ -174,7 +175,9 @@ impl Origins {
     ) -> Option<&'static str> {
         let origins = world.hosts[host].reader()?.origins();
         for instance in before.published.keys() {
-            if !seen.published.contains_key(instance) && self.must_be_kept(service, *instance) {
+            if !seen.published.contains_key(instance)
+                && self.must_be_kept(world, service, *instance)
+            {
                 return Some("kept");
             }
         }
@@ -228,7 +231,11 @@ impl Origins {
                 }
             )
         });
-        if !is_due || changes_members || world.now < FAULTS_FROM || !world.hosts[host].serves() {
+        let excuses = [
+            (Excuse::ImportDuringFault, !is_due),
+            (Excuse::MemberRemoved, changes_members),
+        ];
+        if world.now < FAULTS_FROM || !world.hosts[host].serves() {
             return;
         }
 
@@ -238,10 +245,11 @@ impl Origins {
                 .iter()
                 .filter(|one| one.instance.port >= LASTING)
             {
-                if !self.seen[&(host, one.service)]
-                    .published
-                    .contains_key(&(source.number, one.instance.port))
-                {
+                let is_there = self.seen.get(&(host, one.service)).is_some_and(|seen| {
+                    seen.published
+                        .contains_key(&(source.number, one.instance.port))
+                });
+                if !is_there && !world.try_excuses(&excuses) {
                     world.fail("imports restored", format!("host {host} lacks {one:?}"));
                 }
             }

@@ -11,12 +11,14 @@ use roster_model::CloseReason;
 use crate::{
     client::{Client, Link, Publishing},
     event::{Micros, SECOND},
+    excuse::Excuse,
     forwarding::address_id,
     host::{DUTY_PERIOD, Entry, Host, Session},
     plan::Theme,
     properties::{
-        last_news,
+        Expiry, last_news,
         presence::{SLACK, shows},
+        settles,
     },
     world::World,
 };
@@ -25,9 +27,16 @@ use crate::{
 /// than a fault.
 const BEAT_LEASE: Micros = 20 * SECOND;
 
-/// What was shown, by host, service and client.
+/// A host, a service and a client.
+type Key = (usize, u8, usize);
+
 #[derive(Debug, Default)]
-pub struct Continuity(BTreeMap<(usize, u8, usize), Claim>);
+pub struct Continuity {
+    /// What was shown, and must stay.
+    claims: BTreeMap<Key, Claim>,
+    /// The claims that bind no more. Their excuses count only if the instances do vanish.
+    waived: BTreeMap<Key, Claim>,
+}
 
 #[derive(Clone, Copy, Debug)]
 struct Claim {
@@ -42,6 +51,8 @@ struct Claim {
     until: Micros,
     /// The same for the host that has had the least news.
     everywhere_until: Micros,
+    /// Why the instance may be missing once the claim has ended.
+    excuse: Excuse,
 }
 
 /// Checks what a host shows.
@@ -53,12 +64,12 @@ pub fn check(world: &mut World, host: usize) {
         let view = world.hosts[host].view(service);
         for client in 0..world.clients.len() {
             let key = (host, service, client);
-            let before = world.properties.continuity.0.remove(&key);
+            let before = take_binding_claim(world, key, &view);
             match follow(world, key, before, &view) {
                 Ok(claim) => world
                     .properties
                     .continuity
-                    .0
+                    .claims
                     .extend(claim.map(|claim| (key, claim))),
                 Err(property) => {
                     world.fail(
@@ -73,10 +84,44 @@ pub fn check(world: &mut World, host: usize) {
     }
 }
 
+/// Removes the claim to an instance, and returns it if the host must still show the instance.
+/// Otherwise counts the excuse if the instance has vanished.
+fn take_binding_claim(world: &mut World, key: Key, view: &[Entry]) -> Option<Claim> {
+    let (host, service, client) = key;
+    let mut waived = world.properties.continuity.waived.remove(&key);
+    let claim = world.properties.continuity.claims.remove(&key);
+    let wanted = world.clients[client]
+        .publishes
+        .get(&service)?
+        .wanted
+        .as_ref()?;
+    let is_wanted = |claim: &Claim| claim.held_since == wanted.held_since;
+
+    if let Some(mut claim) = claim.filter(is_wanted) {
+        if world.now < claim.until {
+            if claim.incarnation == world.hosts[host].incarnation
+                || outlives_restart(world, key, &claim)
+            {
+                return Some(claim);
+            }
+            claim.excuse = Excuse::NodeRestarted;
+        }
+        waived = Some(claim);
+    }
+
+    let waived = waived.filter(is_wanted)?;
+    if shows(view, client, wanted) {
+        world.properties.continuity.waived.insert(key, waived);
+    } else {
+        world.excuse(waived.excuse);
+    }
+    None
+}
+
 /// The claim that follows from a view, or the name of the broken promise.
 fn follow(
     world: &World,
-    (host, service, client): (usize, u8, usize),
+    (host, service, client): Key,
     before: Option<Claim>,
     view: &[Entry],
 ) -> Result<Option<Claim>, &'static str> {
@@ -91,11 +136,6 @@ fn follow(
     let held_since = wanted.held_since;
 
     // While an earlier claim stands, the instance must be there.
-    let stands = |claim: &Claim| {
-        claim.incarnation == incarnation || outlives_restart(world, (host, service, client), claim)
-    };
-    let before = before
-        .filter(|claim| claim.held_since == held_since && world.now < claim.until && stands(claim));
     if before.is_some() && !shows(view, client, wanted) {
         return Err("nothing-vanishes");
     }
@@ -109,11 +149,13 @@ fn follow(
     let Some(entry) = entry.filter(|entry| is_of(world, client, entry)) else {
         return Ok(before);
     };
-    if before.is_some_and(|claim| {
-        entry.revision < claim.revision
-            && !are_concurrent(world, client, [entry.revision, claim.revision])
-    }) {
-        return Err("never-back");
+    if let Some(claim) = before
+        && entry.revision < claim.revision
+    {
+        if !are_concurrent(world, client, [entry.revision, claim.revision]) {
+            return Err("never-back");
+        }
+        world.excuse(Excuse::ConcurrentWrites);
     }
 
     // The instance is shown, which extends the claim.
@@ -128,6 +170,10 @@ fn follow(
         .max(before.map(|claim| claim.everywhere_until))
         .unwrap_or(0);
     let since = before.map_or(world.now, |claim| claim.since);
+    let excuse = match before {
+        Some(claim) if claim.until == until => claim.excuse,
+        _ => Excuse::LeaseRanOut,
+    };
     Ok(Some(Claim {
         incarnation,
         held_since,
@@ -136,17 +182,14 @@ fn follow(
         revision: entry.revision,
         until,
         everywhere_until,
+        excuse,
     }))
 }
 
 /// As in `roster chaos`, the next process of a host must begin with an instance that there was time
 /// to store. And as there, no other host may die before it serves. Without its disk it needs a copy
 /// at a third host, because it may not hear the owner.
-fn outlives_restart(
-    world: &World,
-    (host, service, client): (usize, u8, usize),
-    claim: &Claim,
-) -> bool {
+fn outlives_restart(world: &World, (host, service, client): Key, claim: &Claim) -> bool {
     let began = world.oracle.began[host];
     let is_stored =
         claim.since + 2 * DUTY_PERIOD < claim.seen && world.now < claim.everywhere_until;
@@ -154,7 +197,7 @@ fn outlives_restart(
         world
             .properties
             .continuity
-            .0
+            .claims
             .contains_key(&(*other, service, client))
     };
     let has_copy = world.oracle.wiped_at < Some(claim.seen)
@@ -182,11 +225,7 @@ fn is_of(world: &World, client: usize, entry: &Entry) -> bool {
 
 /// One lease after the last moment at which the host could know that the client lives. `None` for a
 /// former connection.
-fn lease_end(
-    world: &World,
-    (host, service, client): (usize, u8, usize),
-    entry: &Entry,
-) -> Option<Micros> {
+fn lease_end(world: &World, (host, service, client): Key, entry: &Entry) -> Option<Micros> {
     let publisher = &world.clients[client];
     let in_touch = |other| last_news(world, other, host);
     if publisher.kind.beats() {
@@ -222,35 +261,72 @@ fn lease_end(
     Some(in_touch(owner) + publisher.kind.lease() - SLACK)
 }
 
-/// A host notices the end of a connection. If the client did not close it, its instances get the
-/// reconnect lease.
-pub fn closing(world: &mut World, host: usize, reason: CloseReason, session: &Session) {
-    // A node without other members does not notice its pauses. It may have got its first member at
-    // the end of one.
-    let was_alone = world.hosts[host].is_alone() || world.hosts[host].alone_until == world.now;
-    let lease = match reason {
-        CloseReason::ProxiedTransportBroke if !world.oracle.outage_witnesses.contains(&host) => 0,
-        CloseReason::TransportEnded if was_alone => 0,
-        CloseReason::TransportEnded => return,
-        _ if world.plan.theme == Theme::Everyday => return,
-        _ => world.clients[session.client].kind.reconnect_lease() - SLACK,
+/// A host notices the end of a connection. That limits the claims to the instances which were
+/// registered over this connection, and to no others.
+pub fn closing(
+    world: &mut World,
+    host: usize,
+    connection: u64,
+    reason: CloseReason,
+    session: &Session,
+) {
+    let Some(expiry) = expiry_after_close(world, host, reason, session.client) else {
+        return;
     };
-    let end = world.now + lease;
-    for (_, claim) in world
+    let services = &world.oracle.connections[&session.id].services;
+    world
         .properties
-        .continuity
-        .0
-        .iter_mut()
-        .filter(|((.., client), _)| *client == session.client)
-    {
-        (claim.until, claim.everywhere_until) =
-            (claim.until.min(end), claim.everywhere_until.min(end));
+        .presence
+        .limit_predecessors(session.client, connection, services, expiry);
+    if world.plan.theme == Theme::Everyday && expiry.excuse == Excuse::LeaseRanOut {
+        return;
+    }
+
+    for ((_, service, client), claim) in &mut world.properties.continuity.claims {
+        if *client != session.client || !services.contains(service) {
+            continue;
+        }
+        claim.everywhere_until = claim.everywhere_until.min(expiry.at);
+        if expiry.at < claim.until {
+            claim.until = expiry.at;
+            claim.excuse = expiry.excuse;
+        }
     }
 }
 
+/// From when the instances of a living client may be missing, after its connection has ended now.
+/// `None` if this end is no reason to remove them.
+fn expiry_after_close(
+    world: &World,
+    host: usize,
+    reason: CloseReason,
+    client: usize,
+) -> Option<Expiry> {
+    // A node without other members does not notice its pauses. It may have got its first member at
+    // the end of one.
+    let was_alone = world.hosts[host].is_alone() || world.hosts[host].alone_until == world.now;
+    let (lease, excuse) = match reason {
+        CloseReason::ProxiedTransportBroke if world.oracle.outage_providers < 2 => {
+            (0, Excuse::LoneReset)
+        }
+        CloseReason::ProxiedTransportBroke if !world.oracle.outage_witnesses.contains(&host) => {
+            (0, Excuse::LateOutageReport)
+        }
+        CloseReason::TransportEnded if was_alone => (0, Excuse::SingleNodePaused),
+        CloseReason::TransportEnded => return None,
+        _ => (
+            world.clients[client].kind.reconnect_lease() - SLACK,
+            Excuse::LeaseRanOut,
+        ),
+    };
+    Some(Expiry {
+        at: world.now + lease,
+        excuse,
+    })
+}
+
 /// Notes which hosts must recognize a restart of the proxy: those that lose two providers. The
-/// others depend on reports, and this network may delay those for longer than a single dead
-/// provider may stay listed.
+/// others depend on reports, which arrive in time only over a fast network without faults.
 pub fn proxy_restarts(world: &mut World) {
     let is_known = |one: &Publishing| {
         one.wanted.is_some()
@@ -274,8 +350,19 @@ pub fn proxy_restarts(world: &mut World) {
             })
     };
     let hosts: Vec<usize> = providers.filter(is_open).filter_map(Client::host).collect();
-    let knows_two = |host: &usize| hosts.iter().filter(|other| *other == host).count() > 1;
+
+    let reports_arrive = world.network.is_fast()
+        && world.oracle.is_whole()
+        && world.now > world.oracle.disturbed_at.max(world.oracle.last_partition) + settles(world);
+    let knows_two = |host: &usize| {
+        hosts
+            .iter()
+            .filter(|other| reports_arrive || *other == host)
+            .count()
+            > 1
+    };
     world.oracle.outage_witnesses = (0..world.hosts.len()).filter(knows_two).collect();
+    world.oracle.outage_providers = hosts.len();
 }
 
 /// A process or a disk is gone. Usually only the disk of its owner has an instance. If that disk is
@@ -287,6 +374,10 @@ pub fn host_lost(world: &mut World) {
         .wiped_at
         .is_some_and(|at| world.now < at + 2 * DUTY_PERIOD);
     if was_wiped && !world.hosts.iter().any(Host::serves) {
-        world.properties.continuity.0.clear();
+        let Continuity { claims, waived } = &mut world.properties.continuity;
+        for claim in claims.values_mut() {
+            claim.excuse = Excuse::DiskLost;
+        }
+        waived.append(claims);
     }
 }

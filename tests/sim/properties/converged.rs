@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use crate::{host::Entry, properties::Views, world::World};
+use crate::{excuse::Excuse, host::Entry, properties::Views, world::World};
 
 type Address = (String, u16);
 
@@ -16,6 +16,7 @@ pub fn check(world: &mut World, views: &Views) {
         .any(|(host, is_one)| *is_one && host.down > 0)
     {
         // Only a shortened plan has a member that never returns.
+        world.excuse(Excuse::MemberNeverReturns);
         return;
     }
 

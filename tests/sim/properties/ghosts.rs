@@ -5,21 +5,17 @@ use roster_model::ClientId;
 
 use crate::{
     client::Link,
-    event::{Micros, SECOND},
+    event::{MILLI, Micros, SECOND},
+    excuse::Excuse,
     host::Entry,
     oracle::{Connection, RECOVERY},
-    properties::{Views, settles},
+    properties::{Views, deadlines, settles},
     service_number,
     world::World,
 };
 
 /// How long the others may need to confirm that a node is down.
 const CONFIRMATION: Micros = 5 * SECOND;
-/// The lease if a node cannot confirm this.
-const LEASE_ALONE: Micros = 180 * SECOND;
-const SLACK: Micros = 15 * SECOND;
-/// Without a heartbeat for this time, an instance is removed.
-const SILENCE: Micros = 30 * SECOND;
 
 pub fn check(world: &mut World, views: &Views) {
     for (host, views) in views.serving() {
@@ -75,7 +71,8 @@ fn ghost(world: &World, host: usize, service: u8, entry: &Entry) -> Option<Strin
         return Some(format!("{entry:?} was never connected"));
     };
     match connection.ended.or(connection.orphaned) {
-        None => withdrawn(world, host, service, entry, connection),
+        None => withdrawn(world, host, service, entry, connection)
+            .or_else(|| abandoned(world, host, entry, connection)),
         Some(end) => replaced(world, host, service, entry, connection)
             .or_else(|| ended(world, host, entry, connection, end)),
     }
@@ -144,13 +141,14 @@ fn replaced(
     };
     let could_hear = (0..world.hosts.len()).any(|relay| works(host, relay) && works(relay, owner));
 
-    let late = done
-        && known
-        && is_single
-        && could_end
-        && could_hear
-        && oracle.clocks_set_at == 0
-        && world.now - publishing.withdrawn? > bound;
+    let excuses = [
+        (Excuse::OwnerUnreachable, !could_hear),
+        (Excuse::TwinConnections, !is_single),
+        (Excuse::PredecessorUnknown, !known),
+        (Excuse::LeaseBeganLate, !could_end),
+        (Excuse::ClockJumped, oracle.clocks_set_at != 0),
+    ];
+    let late = done && world.now - publishing.withdrawn? > bound && !world.try_excuses(&excuses);
     late.then(|| {
         format!(
             "{entry:?} was lost, registered again, and withdrawn {} µs ago",
@@ -185,22 +183,24 @@ fn ended(
         ));
     }
 
-    // Whatever was in the way, the lease ends.
-    let lease = world.clients[connection.client].kind.lease();
-    let longest = if oracle.has_majority(host, end) {
-        lease
-    } else {
-        LEASE_ALONE
-    };
-    let quiet = now - end.max(oracle.disturbed_at);
-    let bound = CONFIRMATION + longest + SLACK + settles(world);
-    (quiet > bound).then(|| {
-        format!(
-            "{entry:?} ended {} s ago, all was quiet for {}",
-            (now - end) / SECOND,
-            quiet / SECOND
-        )
-    })
+    let late = deadlines::overdue_after_connection(world, host, connection, end)?;
+    Some(format!(
+        "{entry:?} is listed {} ms after its deadline: {connection:?}",
+        late / MILLI
+    ))
+}
+
+/// The client has died or left, and its node cannot notice that because it is paused.
+fn abandoned(world: &World, host: usize, entry: &Entry, connection: &Connection) -> Option<String> {
+    let owner = &world.hosts[connection.host];
+    if owner.paused == 0 || world.clients[connection.client].host() == Some(connection.host) {
+        return None;
+    }
+    let late = deadlines::overdue_after_connection(world, host, connection, owner.paused_at)?;
+    Some(format!(
+        "{entry:?} of a paused node is listed {} ms after its deadline",
+        late / MILLI
+    ))
 }
 
 /// A connected client shows an instance that it deregistered.
@@ -218,13 +218,15 @@ fn withdrawn(
     let done =
         publishing.wanted.is_none() && publishing.leftover.is_none() && current.id == entry.client;
     let since = publishing.withdrawn.filter(|_| done)?;
-    let well = world.oracle.well(host, connection.host, world.now)?;
+    let well = world.oracle.well(host, connection.host, world.now);
     let bound = if host == connection.host {
         0
     } else {
         settles(world)
     };
-    let late = world.now - since > bound && (well > bound || host == connection.host);
+    let had_path = well.is_some_and(|well| well > bound || host == connection.host);
+    let late =
+        world.now - since > bound && !world.try_excuses(&[(Excuse::OwnerUnreachable, !had_path)]);
     late.then(|| {
         format!(
             "{entry:?} was withdrawn {} s ago",
@@ -244,26 +246,22 @@ fn beating_ghost(world: &World, host: usize, service: u8, entry: &Entry) -> Opti
         return None;
     }
 
-    let last = world.oracle.beats.get(&client).copied().unwrap_or(0);
+    let last = world
+        .oracle
+        .beats
+        .get(&(client, service))
+        .copied()
+        .unwrap_or(0);
     // While a deregistration is on its way, the time is that of an earlier one.
     let withdrawn = publishing
         .filter(|one| one.leftover.is_none())
         .and_then(|publishing| publishing.withdrawn);
-    // Heartbeats for other services may continue. For this one, the last heartbeat was before the
-    // deregistration.
     let last = withdrawn.map_or(last, |withdrawn| last.min(withdrawn));
 
-    let longest = if world.oracle.has_majority(host, last) {
-        world.clients[client].kind.lease()
-    } else {
-        LEASE_ALONE
-    };
-    let quiet = now - last.max(world.oracle.disturbed_at);
-    (quiet > SILENCE + CONFIRMATION + longest + SLACK).then(|| {
-        format!(
-            "{entry:?} beat {} s ago, all was quiet for {}",
-            (now - last) / SECOND,
-            quiet / SECOND
-        )
-    })
+    let late = deadlines::overdue_after_heartbeat(world, host, entry, last)?;
+    Some(format!(
+        "{entry:?} beat {} s ago, and is listed {} ms after its deadline",
+        (now - last) / SECOND,
+        late / MILLI
+    ))
 }

@@ -3,6 +3,7 @@
 
 mod continuity;
 mod converged;
+mod deadlines;
 mod explained;
 mod ghosts;
 mod index;
@@ -26,6 +27,7 @@ pub use written::check as written;
 use crate::{
     client::Held,
     event::{List, Micros, SECOND},
+    excuse::Excuse,
     host::Entry,
     plan::Theme,
     world::World,
@@ -45,6 +47,13 @@ pub struct Properties {
 /// The instances that all serving nodes show, by host and service.
 #[derive(Debug)]
 pub struct Views(pub Vec<Option<Vec<Vec<Entry>>>>);
+
+/// From when a living instance may be missing, and why.
+#[derive(Clone, Copy, Debug)]
+struct Expiry {
+    at: Micros,
+    excuse: Excuse,
+}
 
 /// Slow checks run only every fifth time.
 const SELDOM: u64 = 5;

@@ -1,6 +1,6 @@
 //! Property 10: some time after all faults have ended, each client knows which services exist.
 
-use crate::{names::shown, world::World};
+use crate::{excuse::Excuse, names::shown, world::World};
 
 pub fn check(world: &mut World) {
     for host in 0..world.hosts.len() {
@@ -15,8 +15,10 @@ pub fn check(world: &mut World) {
         // A client that did not answer for long has to ask again, which it does every 3 minutes.
         let answers = |client: usize| world.clients[client].answering_since() == Some(0);
         let late = sessions
-            .filter(|session| answers(session.client))
-            .find(|session| session.names != names);
+            .filter(|session| session.names != names)
+            .find(|session| {
+                !world.try_excuses(&[(Excuse::SubscriberMute, !answers(session.client))])
+            });
         if let Some(session) = late {
             let what = format!(
                 "client {} at host {host} knows {:?}, not {names:?}",

@@ -2,7 +2,7 @@
 //! living node that the others hear, and while a client that lost its node may still register
 //! again. New instances appear.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use roster_engine::node::Input;
 use roster_model::ClientId;
@@ -10,9 +10,10 @@ use roster_model::ClientId;
 use crate::{
     client::{Client, Content, Held, Link, entries},
     event::{List, MILLI, Micros, SECOND},
+    excuse::Excuse,
     host::{DUTY_PERIOD, Entry},
     oracle::RECOVERY,
-    properties::{Views, last_news, settles},
+    properties::{Expiry, Views, last_news, settles},
     publication,
     world::World,
 };
@@ -36,13 +37,47 @@ struct Shown {
     /// When the owner was last heard. The next process of its host only counts if it has the
     /// instance from the journal.
     last_contact: Micros,
+    /// The end of the claim, once that is known.
+    expiry: Option<Expiry>,
+}
+
+impl Shown {
+    /// Ends the claim at `expiry`, unless it ends earlier.
+    fn limit(&mut self, expiry: Expiry) {
+        if self.expiry.is_none_or(|known| expiry.at < known.at) {
+            self.expiry = Some(expiry);
+        }
+    }
+
+    /// Why the instance may be missing now, if it may.
+    fn excuse(&self, now: Micros) -> Option<Excuse> {
+        let expiry = self.expiry?;
+        (expiry.at <= now).then_some(expiry.excuse)
+    }
 }
 
 impl Presence {
+    /// A connection that has registered `services` ends. Its instances have replaced those of the
+    /// client's earlier connections, so these need not stay longer, even if their node has not yet
+    /// noticed that the client has left.
+    pub(super) fn limit_predecessors(
+        &mut self,
+        client: usize,
+        connection: u64,
+        services: &BTreeSet<u8>,
+        expiry: Expiry,
+    ) {
+        for ((publisher, service, _), shown) in &mut self.0 {
+            if *publisher == client && shown.connection < connection && services.contains(service) {
+                shown.limit(expiry);
+            }
+        }
+    }
+
     pub fn check(&mut self, world: &mut World, views: &Views) {
         let Self(claims) = self;
         claims.retain(|(client, service, host), shown| {
-            stands(world, *client, *service, *host, shown)
+            update_claim(world, *client, *service, *host, shown)
         });
         let mut failure: Option<(usize, u8, usize, String)> = None;
         for (host, views) in views.serving() {
@@ -81,8 +116,9 @@ fn known(world: &mut World, client: usize, service: u8, host: usize) -> String {
     states.collect::<Vec<_>>().join("; ")
 }
 
-/// Whether an instance must still be shown.
-fn stands(world: &World, client: usize, service: u8, host: usize, shown: &mut Shown) -> bool {
+/// Ends a claim whose lease has run out. Returns false if the claim is obsolete: the client wants
+/// something else, or `continuity` judges the case, as after a restart or a closed connection.
+fn update_claim(world: &World, client: usize, service: u8, host: usize, shown: &mut Shown) -> bool {
     let owner = &world.hosts[shown.owner];
     let (incarnation, is_stored) = shown.stored;
     if owner.wiped.len() == shown.wipes && (owner.incarnation == incarnation || is_stored) {
@@ -96,29 +132,33 @@ fn stands(world: &World, client: usize, service: u8, host: usize, shown: &mut Sh
         .and_then(|publishing| publishing.wanted.as_ref());
     let unchanged =
         publisher.alive && wanted.is_some_and(|wanted| wanted.revision == shown.revision);
-    let lease = publisher.kind.lease();
-    // Nodes count whole milliseconds.
-    let is_given_up = world.now + MILLI >= shown.last_contact + lease;
-    if !unchanged || is_given_up || world.hosts[host].incarnation != shown.incarnation {
+    if !unchanged || world.hosts[host].incarnation != shown.incarnation {
         return false;
     }
 
-    let held = world.hosts[shown.owner]
+    let lease = publisher.kind.lease();
+    // Nodes count whole milliseconds.
+    let mut lease_end = shown.last_contact + lease - MILLI;
+    let has_session = owner
         .process
         .as_ref()
-        .is_some_and(|one| one.sessions.contains_key(&shown.connection));
-    let until = |at| at + lease - SLACK;
-    let is_leased = publisher
-        .orphaned
-        .is_some_and(|(connection, at)| connection == shown.connection && world.now < until(at));
-    // If it registered again, and lost that connection by its own fault, it looks like a client
-    // that has ended. That is also true if the node of its earlier connection has not yet noticed
-    // that the client has left.
-    let is_on_its_way = publisher
-        .blipped
-        .iter()
-        .all(|blipped| *blipped <= shown.connection);
-    is_on_its_way && (held || is_leased)
+        .is_some_and(|process| process.sessions.contains_key(&shown.connection));
+    if !has_session {
+        match publisher.orphaned {
+            Some((connection, at)) if connection == shown.connection => {
+                lease_end = lease_end.min(at + lease - SLACK);
+            }
+            _ => return false,
+        }
+    }
+
+    if world.now >= lease_end {
+        shown.limit(Expiry {
+            at: lease_end,
+            excuse: Excuse::LeaseRanOut,
+        });
+    }
+    true
 }
 
 pub fn shows(view: &[Entry], client: usize, content: &Content) -> bool {
@@ -146,8 +186,11 @@ fn check_instance(
     let publishing = publisher.publishes.get(&service)?;
     let wanted = publishing.wanted.as_ref().filter(|_| publisher.alive)?;
     let shown = shows(view, client, wanted);
-    if !shown && claims.contains_key(&(client, service, host)) {
-        return Some(format!("{:?} vanished", claims[&(client, service, host)]));
+    if !shown && let Some(claim) = claims.remove(&(client, service, host)) {
+        match claim.excuse(world.now) {
+            Some(excuse) => world.excuse(excuse),
+            None => return Some(format!("{claim:?} vanished")),
+        }
     }
 
     // Only a confirmed revision must appear.
@@ -155,6 +198,9 @@ fn check_instance(
         .confirmed
         .filter(|(revision, _)| *revision == wanted.revision)?;
     if publisher.kind.beats() {
+        if shown || world.now - at <= settles(world) {
+            return None;
+        }
         let quiet_since = world
             .oracle
             .disturbed_at
@@ -163,7 +209,10 @@ fn check_instance(
         let calm = world.oracle.is_whole()
             && world.oracle.members[host]
             && world.now.saturating_sub(quiet_since) > 40 * SECOND;
-        return (calm && !shown).then(|| format!("revision {revision} beats and is not shown"));
+        if world.try_excuses(&[(Excuse::HttpClientUnsettled, !calm)]) {
+            return None;
+        }
+        return Some(format!("revision {revision} beats and is not shown"));
     }
 
     // A connected client's own revision starts or renews the claim.
@@ -184,6 +233,7 @@ fn check_instance(
     if shown && view.iter().any(own) {
         let was_stored = claims
             .get(&(client, service, host))
+            .filter(|old| old.excuse(world.now).is_none())
             .is_some_and(|old| old.connection == connection && old.stored.1);
         let is_stored =
             was_stored || (world.hosts[owner].paused == 0 && at + 2 * DUTY_PERIOD < world.now);
@@ -195,6 +245,7 @@ fn check_instance(
             wipes: world.hosts[owner].wiped.len(),
             stored: (world.hosts[owner].incarnation, is_stored),
             last_contact: last_news(world, owner, host),
+            expiry: None,
         };
         claims.insert((client, service, host), claim);
         return None;
@@ -217,8 +268,8 @@ fn check_overdue(
     let revision = wanted.revision;
     let shown = shows(view, client, wanted);
     if !shown
-        && !world.plan.wild
         && is_known_by_another(world, owner, host, at, publisher.kind.lease())
+        && !world.try_excuses(&[(Excuse::LostMessages, world.plan.wild)])
     {
         return Some(format!(
             "revision {revision} is at host {owner}, and another could tell this node since it \
@@ -227,13 +278,18 @@ fn check_overdue(
     }
 
     let age = world.now - at;
-    let well = world.oracle.well(owner, host, world.now)?;
-    let arrived = owner == host || age.min(well) > settles(world);
+    let well = world.oracle.well(owner, host, world.now);
+    let is_due = owner == host || age > settles(world);
+    let had_path = well.is_some_and(|well| owner == host || well > settles(world));
     // A registration on an earlier connection may have a later time, if the clock of its node was
     // wrong. It hides this one until its lease ends.
     let same = |entry: &Entry| entry.revision == revision && at_own_address(entry, client, wanted);
-    let current = wanted.shared || view.iter().any(same);
-    if arrived && !(shown && current) {
+    let is_current = shown && view.iter().any(same);
+    let excuses = [
+        (Excuse::SharedAddress, shown && wanted.shared),
+        (Excuse::OwnerUnreachable, !had_path),
+    ];
+    if is_due && !is_current && !world.try_excuses(&excuses) {
         return Some(format!(
             "revision {revision}, confirmed {} ms ago at host {owner}, is not shown",
             age / 1_000
@@ -242,9 +298,10 @@ fn check_overdue(
 
     // A node that has just started to serve has everything that existed before it started.
     let began = world.oracle.began[host];
-    let before = at + settles(world) < began
+    let before = well.is_some()
+        && at + settles(world) < began
         && world.oracle.reachable_since(owner, host) + settles(world) < began;
-    (before && !shown && !world.plan.wild)
+    (before && !shown && !world.try_excuses(&[(Excuse::LostMessages, world.plan.wild)]))
         .then(|| format!("revision {revision} was there before this node began, at host {owner}"))
 }
 
@@ -305,7 +362,7 @@ pub fn kept_by_subscriber(
     let lost = world
         .clients
         .iter()
-        .filter(|client| steady(world, client))
+        .filter(|client| client.alive && client.unsteady_until < world.now)
         .find_map(|client| {
             let publishing = client.publishes.get(&list.service)?;
             // Addresses that no node has acknowledged yet may be in an old list, from an earlier
@@ -319,10 +376,11 @@ pub fn kept_by_subscriber(
             let lost = |address: &(String, u16)| {
                 there(&before.entries, address) && !there(&now_there, address)
             };
-            content
-                .addresses(client.number)
-                .find(lost)
-                .map(|address| (client.number, address))
+            let address = content.addresses(client.number).find(lost)?;
+            if world.try_excuses(&[(Excuse::LeaseRanOut, has_missed_lease(world, client))]) {
+                return None;
+            }
+            Some((client.number, address))
         });
 
     if let Some((client, address)) = lost {
@@ -334,11 +392,10 @@ pub fn kept_by_subscriber(
     }
 }
 
-/// Whether a client has only reconnected for a while, and changed nothing.
-fn steady(world: &World, client: &Client) -> bool {
-    let since: Micros = client.unsteady_until;
-    let waits = client
+/// Whether a client has lost its node, and has not registered again within its lease.
+fn has_missed_lease(world: &World, client: &Client) -> bool {
+    let is_over = client
         .bereft_at
-        .is_none_or(|at| world.now < at + client.kind.lease() - SLACK);
-    client.alive && since < world.now && (waits || client.all_confirmed())
+        .is_some_and(|at| world.now >= at + client.kind.lease() - SLACK);
+    is_over && !client.all_confirmed()
 }

@@ -4,6 +4,7 @@
 use crate::{
     databases::{self, DATABASES, INTERVAL},
     event::{MILLI, Micros, SECOND},
+    excuse::Excuse,
     network::OVERTAKEN,
     oracle::RECOVERY,
     properties::{Views, follow_one_clock, settles},
@@ -28,8 +29,12 @@ pub fn probed(world: &mut World, host: usize, port: u16) {
     };
     // A node alone probes at once after a restart.
     let has_forgotten = world.hosts[host].is_alone() && before < world.oracle.began[host];
+    let excuses = [
+        (Excuse::SingleNodeForgets, has_forgotten),
+        (Excuse::ProberUnsettled, !nodes_agree(world)),
+    ];
     // Nodes count whole milliseconds.
-    if now - before + SLACK + MILLI < INTERVAL && !has_forgotten && nodes_agree(world) {
+    if now - before + SLACK + MILLI < INTERVAL && !world.try_excuses(&excuses) {
         let pause = (now - before) as f64 / SECOND as f64;
         world.fail(
             "probes",
@@ -94,20 +99,21 @@ fn nodes_agree(world: &World) -> bool {
 
 pub fn check(world: &mut World, views: &Views, at_end: bool) {
     observe(world);
-    if nodes_agree(world)
-        && views
-            .serving()
-            .any(|(host, _)| world.oracle.has_majority(host, world.now))
-    {
-        for port in 1..=DATABASES {
-            let last = world.databases.probed[usize::from(port - 1)];
-            if let Some(what) = is_forgotten(world, last) {
-                world.fail(
-                    "probes",
-                    format!("database {port} {what}, last was {last:?}"),
-                );
-                return;
-            }
+    let has_quorum = views
+        .serving()
+        .any(|(host, _)| world.oracle.has_majority(host, world.now));
+    let is_settled = has_quorum && nodes_agree(world);
+    for port in 1..=DATABASES {
+        let last = world.databases.probed[usize::from(port - 1)];
+        if is_settled && let Some(what) = is_forgotten(world, last) {
+            world.fail(
+                "probes",
+                format!("database {port} {what}, last was {last:?}"),
+            );
+            return;
+        }
+        if last.is_some_and(|(at, _)| world.now > at + PAUSE) {
+            world.excuse(Excuse::ProberUnsettled);
         }
     }
     if at_end {

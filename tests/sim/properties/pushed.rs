@@ -10,6 +10,7 @@ use roster_model::Millis;
 use crate::{
     client::Link,
     event::{Micros, SECOND},
+    excuse::Excuse,
     properties::can_follow,
     service,
     world::World,
@@ -74,12 +75,12 @@ impl Pushed {
                     .as_ref()
                     .is_some_and(|process| process.sessions.contains_key(&connection))
             };
-            let Some(answering) = client
-                .answering_since()
-                .filter(|_| client.connection().is_some_and(knows))
-            else {
+            if !client.connection().is_some_and(knows) {
                 continue;
-            };
+            }
+            let was_mute = client
+                .answering_since()
+                .is_none_or(|since| world.now - since <= SOON);
 
             for (service, subscribing) in &client.subscribes {
                 let Some((_, hosts, since)) = self.shown.get(&(host, *service)) else {
@@ -89,13 +90,17 @@ impl Pushed {
                 else {
                     continue;
                 };
-                if world.now - confirmed.max(*since).max(answering) <= SOON || held.hosts == *hosts
-                {
+                if world.now - confirmed.max(*since) <= SOON || held.hosts == *hosts {
                     continue;
                 }
                 // It ignores lists of a node that cannot follow the clock of its last one.
                 let is_foreign = held.host != host || !world.hosts[host].wiped.is_empty();
-                if is_foreign && (held.is_out_of_reach || !can_follow(world, held.stamp)) {
+                let is_out_of_reach =
+                    is_foreign && (held.is_out_of_reach || !can_follow(world, held.stamp));
+                if world.try_excuses(&[
+                    (Excuse::ClockOutOfReach, is_out_of_reach),
+                    (Excuse::SubscriberMute, was_mute),
+                ]) {
                     continue;
                 }
 

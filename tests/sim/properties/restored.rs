@@ -5,6 +5,8 @@
 use crate::{
     client::Client,
     event::{Micros, SECOND},
+    excuse::Excuse,
+    host::Entry,
     properties::Views,
     world::World,
 };
@@ -18,15 +20,8 @@ pub fn check(world: &mut World, views: &Views) {
     for (host, views) in views.serving() {
         for (service, view) in views.iter().enumerate() {
             let missing = world.clients.iter().find_map(|client| {
-                let content = restored(world, client, host, service as u8)?;
-                let there = |(ip, port): &(String, u16)| {
-                    view.iter()
-                        .any(|one| (&*one.address.0, one.address.1) == (&**ip, *port))
-                };
-                content
-                    .into_iter()
-                    .find(|address| !there(address))
-                    .map(|address| (client.number, address))
+                let address = missing_address(world, client, host, service as u8, view)?;
+                Some((client.number, address))
             });
             if let Some((client, address)) = missing {
                 let what = format!(
@@ -40,13 +35,15 @@ pub fn check(world: &mut World, views: &Views) {
     }
 }
 
-/// The addresses that a client published on this host, and that must be there after its restart.
-fn restored(
+/// An address that a client published on this host, and that `view` lacks without an excuse after
+/// the host's restart.
+fn missing_address(
     world: &World,
     client: &Client,
     host: usize,
     service: u8,
-) -> Option<Vec<(String, u16)>> {
+    view: &[Entry],
+) -> Option<(String, u16)> {
     let (now, oracle) = (world.now, &world.oracle);
     let (_, left_at) = client
         .orphaned
@@ -56,19 +53,27 @@ fn restored(
         .values()
         .find(|one| one.client == client.number && one.orphaned == Some(left_at))?;
 
-    // The same node has returned soon, and the lease still runs.
-    let same = connection.host == host && connection.owner.node == world.hosts[host].disk.node;
+    // The host has restarted, the lease still runs, and the client has changed nothing.
     let began = oracle.began[host];
-    let soon =
-        began > left_at && began - left_at < SOON && now + KEPT < left_at + client.kind.lease();
-
-    // There was time to store the instance.
     let publishing = client.publishes.get(&service)?;
     let wanted = publishing.wanted.as_ref()?;
     let ((revision, at), answered) = (publishing.stood?, publishing.answered?);
-    let kept = revision == wanted.revision
-        && at.max(answered) + KEPT < left_at
-        && client.unsteady_until < left_at;
+    let is_due =
+        connection.host == host && began > left_at && now + KEPT < left_at + client.kind.lease();
+    let is_unchanged = client.alive
+        && revision == wanted.revision
+        && client.unsteady_until < left_at
+        && answered <= left_at;
+    if !is_due || !is_unchanged {
+        return None;
+    }
+    let missing = wanted.addresses(client.number).find(|(ip, port)| {
+        !view
+            .iter()
+            .any(|entry| entry.address.0 == *ip && entry.address.1 == *port)
+    })?;
+
+    let has_disk = connection.owner.node == world.hosts[host].disk.node;
     let clocks = oracle.clocks_set_at == 0 || oracle.clocks_set_at + 60 * SECOND < left_at;
     // If a node was just removed, the leases of its clients started at that time.
     let member = oracle.removed_at(host, left_at).is_none();
@@ -82,8 +87,13 @@ fn restored(
     };
     let was_reachable = others.clone().filter(was_reachable).count() * 2 >= others.count();
 
-    if !(client.alive && same && soon && kept && clocks && member && was_reachable) {
-        return None;
-    }
-    Some(wanted.addresses(client.number).collect())
+    let is_excused = world.try_excuses(&[
+        (Excuse::DiskLost, !has_disk),
+        (Excuse::NotYetStored, at.max(answered) + KEPT >= left_at),
+        (Excuse::MemberRemoved, !member),
+        (Excuse::LeaseRanOut, !was_reachable),
+        (Excuse::ReturnedLate, began - left_at >= SOON),
+        (Excuse::ClockJumped, !clocks),
+    ]);
+    (!is_excused).then_some(missing)
 }

@@ -5,6 +5,7 @@ use roster_model::Millis;
 
 use crate::{
     event::MILLI,
+    excuse::Excuse,
     properties::{can_follow, settles},
     world::World,
 };
@@ -19,8 +20,11 @@ pub fn dropped(
 ) {
     let (now, oracle) = (world.now, &world.oracle);
     // This may happen if the nodes did not hear each other, or if a clock was just changed.
-    let knew = oracle.was_well(from, to, now) > settles(world)
-        && now - oracle.clocks_set_at > settles(world);
+    let were_apart = oracle.was_well(from, to, now) <= settles(world)
+        || oracle
+            .trouble(from, to, now)
+            .is_some_and(|trouble| trouble >= settles(world));
+    let has_jumped = oracle.clocks_set_at > 0 && now - oracle.clocks_set_at <= settles(world);
 
     // A restart sets the clock ahead, too. The second host may not have heard the restarted one
     // yet.
@@ -52,16 +56,18 @@ pub fn dropped(
             .trouble(from, to, now)
             .is_some_and(|trouble| oracle.began[to] + trouble > now);
 
-    if knew
-        && !never_reached
-        && !has_forgotten
-        && !is_overtaking
-        && can_follow(world, held)
-        && !missed_restart
-        && oracle
-            .trouble(from, to, now)
-            .is_none_or(|trouble| trouble < settles(world))
-    {
+    if !world.try_excuses(&[
+        (
+            Excuse::ClockOutOfReach,
+            has_forgotten || !can_follow(world, held),
+        ),
+        (Excuse::SubscriberOvertook, is_overtaking),
+        (Excuse::ClockJumped, has_jumped),
+        (
+            Excuse::ClockUnheard,
+            were_apart || never_reached || missed_restart,
+        ),
+    ]) {
         world.fail("stamps", what);
     }
 }

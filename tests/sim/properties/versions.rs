@@ -12,6 +12,7 @@ use roster_model::{ClientId, PublicationId, PublicationState, Version, limits};
 use crate::{
     SERVICES,
     event::{MILLI, Micros, SECOND},
+    excuse::Excuse,
     oracle::Connection,
     publication,
     world::World,
@@ -81,7 +82,10 @@ impl Versions {
             // the publication is gone.
             if let Some(owner) = owner
                 && state.version > owner.version
-                && !(has_made_up_version(owner) && state.publication.is_none())
+                && !world.try_excuses(&[(
+                    Excuse::ForgottenRemoval,
+                    has_made_up_version(owner) && state.publication.is_none(),
+                )])
             {
                 world.fail(
                     "versions",
@@ -89,9 +93,9 @@ impl Versions {
                 );
             }
 
-            let replaced = self.record_state(world.now, key, state);
+            let replaced = self.record_state(world, key, state);
             if let Some(last) = replaced
-                && !was_alone
+                && !world.try_excuses(&[(Excuse::SingleNodeForgets, was_alone)])
             {
                 world.fail(
                     "versions",
@@ -117,10 +121,11 @@ impl Versions {
     /// not have been replaced.
     fn record_state(
         &mut self,
-        now: Micros,
+        world: &World,
         key: CopyKey,
         state: &PublicationState,
     ) -> Option<Version> {
+        let now = world.now;
         let is_gone = state.publication.is_none();
         let previous = self.newest.get(&key).copied();
         let (last, since, was_gone) = previous.unwrap_or((state.version, now, false));
@@ -129,6 +134,7 @@ impl Versions {
         // A host that has forgotten a removal may hear of an older one. An older registration
         // would be a ghost.
         if is_older && is_gone && self.forgotten.contains(&key) {
+            world.excuse(Excuse::ForgottenRemoval);
             return None;
         }
 
@@ -137,7 +143,7 @@ impl Versions {
         self.newest.insert(key, (state.version, since, is_gone));
 
         let is_made_up = was_gone && is_gone && has_made_up_version(state);
-        (is_older && !is_made_up).then_some(last)
+        (is_older && !world.try_excuses(&[(Excuse::ForgottenRemoval, is_made_up)])).then_some(last)
     }
 }
 

@@ -3,7 +3,8 @@
 use roster_model::ClientId;
 
 use crate::{
-    event::Request, forwarding::address_id, properties::continuity::are_concurrent, world::World,
+    event::Request, excuse::Excuse, forwarding::address_id, properties::continuity::are_concurrent,
+    world::World,
 };
 
 pub fn check(world: &mut World, host: usize, id: &ClientId, request: &Request) {
@@ -17,18 +18,20 @@ pub fn check(world: &mut World, host: usize, id: &ClientId, request: &Request) {
         return;
     };
     let view = world.hosts[host].view(*service);
-    // If others publish the same address, the view may show their instance. A client that gave up
-    // waiting may have written again.
+    let mut own = view.iter().filter(|entry| entry.client == *id);
+    // A client that gave up waiting may have written again.
+    if own.clone().any(|entry| entry.revision >= *revision) {
+        return;
+    }
+
     let over_http = (0..world.clients.len()).find(|client| address_id(*client) == *id);
-    let counts = |shown| {
-        shown >= *revision
-            || over_http.is_some_and(|client| are_concurrent(world, client, [shown, *revision]))
-    };
-    if !shared
-        && !view
-            .iter()
-            .any(|entry| entry.client == *id && counts(entry.revision))
-    {
+    let is_concurrent = over_http.is_some_and(|client| {
+        own.any(|entry| are_concurrent(world, client, [entry.revision, *revision]))
+    });
+    if !world.try_excuses(&[
+        (Excuse::SharedAddress, *shared),
+        (Excuse::ConcurrentWrites, is_concurrent),
+    ]) {
         let what = format!(
             "host {host}, service {service}: {id} published revision {revision} and reads {view:?}"
         );

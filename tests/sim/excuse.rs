@@ -1,0 +1,144 @@
+//! The reasons for which a checker accepts what would otherwise be a violation.
+//!
+//! An excuse that is too wide hides bugs, so each use is counted. A checker first finds something
+//! wrong, such as a missing instance, and only then asks for an excuse.
+
+use std::{collections::BTreeMap, fmt};
+
+use strum::IntoEnumIterator;
+
+use crate::world::World;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, strum::EnumIter)]
+pub enum Excuse {
+    // A change is late.
+    /// The network of this run loses single messages, which only anti-entropy repairs.
+    LostMessages,
+    /// A fault lies, or just lay, between the node and the owner of the instance.
+    OwnerUnreachable,
+    /// A clock has jumped.
+    ClockJumped,
+
+    // A living instance is missing.
+    /// The client needed longer than its lease, or its node was cut off for that long.
+    LeaseRanOut,
+    /// The connection that published the instance was reset, and that of no other provider.
+    LoneReset,
+    /// A proxy failed, but the reports of the other nodes may have taken more than 250 ms.
+    LateOutageReport,
+    /// A node without other members does not notice that clients left it during a pause.
+    SingleNodePaused,
+    /// The node has restarted, and may have had no source for the instance.
+    NodeRestarted,
+    /// The node stopped before the instance was on its disk.
+    NotYetStored,
+    /// The only disk with the instance was lost.
+    DiskLost,
+    /// The node was down for so long that it need not restore its instances.
+    ReturnedLate,
+    /// A node was removed from the members.
+    MemberRemoved,
+    /// An HTTP client has not had the time to register again since the last fault or change.
+    HttpClientUnsettled,
+    /// An imported instance left and returned, and its removal may have arrived last.
+    ImportReturned,
+    /// Imports need not be complete during faults other than restarts.
+    ImportDuringFault,
+
+    // A dead instance is listed.
+    /// The owner has restarted, and knows the time of its death only from its journal.
+    JournalPeriod,
+    /// The owner was paused, and keeps the instance until it has caught up with the others.
+    CatchingUp,
+    /// The client may be at a member that the node does not hear, which doubles the lease.
+    LeaseExtended,
+    /// Another fault has delayed the start of the lease, or has stopped its clock.
+    LeaseBeganLate,
+    /// No majority can confirm the death of the owner.
+    NoQuorum,
+    /// A member was silent, and the heartbeat of an HTTP client may have waited there.
+    HeartbeatLease,
+    /// A node without a quorum takes an HTTP client over after 3 minutes, and then still gives it
+    /// the heartbeat lease.
+    HeartbeatLeaseAlone,
+    /// Another node has taken an HTTP client over, which restarts its timeouts.
+    HttpTakeover,
+    /// The client deregistered before its new node knew that the old connection was lost.
+    PredecessorUnknown,
+    /// The lost node had two connections of the client, which count as two programs.
+    TwinConnections,
+
+    // An older state follows a newer one.
+    /// Two nodes took writes of one HTTP client within the delay of a message.
+    ConcurrentWrites,
+    /// Another client publishes the same address.
+    SharedAddress,
+    /// A node has forgotten a removal, and now has another version of that removal.
+    ForgottenRemoval,
+    /// A node without other members keeps neither tombstones nor the times of its probes.
+    SingleNodeForgets,
+
+    // A subscriber lags.
+    /// The subscriber's new node has not heard the clock of its previous node.
+    ClockUnheard,
+    /// The clocks are too far apart to be followed, or all who knew the fastest one are gone.
+    ClockOutOfReach,
+    /// The subscriber moved faster than a message between its two nodes.
+    SubscriberOvertook,
+    /// The subscriber did not acknowledge pushes.
+    SubscriberMute,
+
+    // Others
+    /// During a fault, the nodes may disagree on which of them probes an instance.
+    ProberUnsettled,
+    /// The cluster cannot converge, because a shrunk plan leaves a member down.
+    MemberNeverReturns,
+}
+
+/// How many checks each excuse has let pass in one run.
+pub type ExcuseCounts = BTreeMap<Excuse, u64>;
+
+impl World {
+    /// Counts one use of an excuse.
+    pub fn excuse(&self, excuse: Excuse) {
+        *self.excuses.borrow_mut().entry(excuse).or_default() += 1;
+    }
+
+    /// Whether the condition of any of these excuses is true. Counts the first such excuse.
+    pub fn try_excuses(&self, candidates: &[(Excuse, bool)]) -> bool {
+        let Some((excuse, _)) = candidates.iter().find(|(_, applies)| *applies) else {
+            return false;
+        };
+        self.excuse(*excuse);
+        true
+    }
+}
+
+/// The excuses of many runs. It prints as a table, which also names the unused ones.
+#[derive(Debug, Default)]
+pub struct ExcuseTotals {
+    runs: ExcuseCounts,
+    checks: ExcuseCounts,
+}
+
+impl ExcuseTotals {
+    pub fn add(&mut self, run: &ExcuseCounts) {
+        for (excuse, checks) in run {
+            *self.runs.entry(*excuse).or_default() += 1;
+            *self.checks.entry(*excuse).or_default() += checks;
+        }
+    }
+}
+
+impl fmt::Display for ExcuseTotals {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        writeln!(out, "{:<24}{:>8}{:>10}", "excuse", "runs", "checks")?;
+        for excuse in Excuse::iter() {
+            let name = format!("{excuse:?}");
+            let runs = self.runs.get(&excuse).unwrap_or(&0);
+            let checks = self.checks.get(&excuse).unwrap_or(&0);
+            writeln!(out, "{name:<24}{runs:>8}{checks:>10}")?;
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,193 @@
+//! Until when a node may list the instance of a dead client.
+//!
+//! The times are those of `docs/concepts/guarantees.md` and `docs/design/liveness.md`. They are not
+//! read from the settings of the nodes, so that a wrong default fails too. Each excuse has a
+//! condition, and a later deadline of its own.
+
+use roster_model::CloseReason;
+
+use crate::{
+    event::{MILLI, Micros, SECOND},
+    excuse::Excuse,
+    host::{DUTY_PERIOD, Entry},
+    oracle::{Connection, MEMBERSHIP_DELAY, RECOVERY},
+    properties::settles,
+    world::World,
+};
+
+/// What each deadline allows for messages and timers.
+const MARGIN: Micros = 5 * SECOND;
+/// The silence after which the others miss a node.
+const DETECTION: Micros = 2 * SECOND;
+/// How long a node keeps the instances of a silent member if no majority confirms its death.
+const WITHOUT_QUORUM: Micros = 180 * SECOND;
+/// How long a node waits for a second broken connection behind a proxy.
+const PROXY_WAIT: Micros = 250 * MILLI;
+
+/// The silence after which the instance of an HTTP client is unhealthy, and is removed.
+const UNHEALTHY_AFTER: Micros = 15 * SECOND;
+const REMOVED_AFTER: Micros = 30 * SECOND;
+/// What replaces both while a member is silent.
+const HEARTBEAT_LEASE: Micros = 65 * SECOND;
+/// How long the nodes may need after a fault to agree on the owner of an HTTP client.
+const TAKEOVER: Micros = 15 * SECOND;
+
+/// The documented stay of the instances of a connection that has ended.
+struct Hold {
+    length: Micros,
+    until: Micros,
+}
+
+impl Hold {
+    fn after(world: &World, connection: &Connection, end: Micros) -> Self {
+        let kind = world.clients[connection.client].kind;
+        let node_lease = DETECTION + kind.lease();
+        let length = match connection.close_reason {
+            None => node_lease,
+            Some(CloseReason::TransportEnded) => 0,
+            Some(CloseReason::ProxiedTransportBroke) if count_resets(world) == 1 => PROXY_WAIT,
+            Some(_) => kind.reconnect_lease(),
+        };
+
+        let until = end + length;
+        match connection.closed_in_pause {
+            Some(paused_at) => Self {
+                length: node_lease,
+                until: until.max(paused_at + node_lease),
+            },
+            None => Self { length, until },
+        }
+    }
+}
+
+/// How many connections the proxy has reset in this run. Old ones count too, because a paused node
+/// reads their reports late.
+fn count_resets(world: &World) -> usize {
+    let connections = world.oracle.connections.values();
+    connections
+        .filter(|other| other.close_reason == Some(CloseReason::ProxiedTransportBroke))
+        .count()
+}
+
+/// By how much `host` is late if it still lists an instance of a connection that ended, or lost its
+/// node, at `end`. `None` if it is in time or excused.
+pub fn overdue_after_connection(
+    world: &World,
+    host: usize,
+    connection: &Connection,
+    end: Micros,
+) -> Option<Micros> {
+    let (now, oracle, owner) = (world.now, &world.oracle, connection.host);
+    let hold = Hold::after(world, connection, end);
+    let late = now.checked_sub(hold.until + MARGIN)?;
+
+    // What has happened since the end of the connection?
+    let has_restarted = oracle.began[owner] >= end;
+    let was_paused = connection.closed_in_pause.is_some();
+    let is_node_lost = connection.close_reason.is_none();
+    let missed_member =
+        (0..world.hosts.len()).any(|other| other != owner && oracle.had_trouble(host, other, end));
+    let missed_owner = oracle.had_trouble(host, owner, end);
+    let has_other_fault = has_other_fault(world, owner, end);
+    let missed_close = !is_node_lost
+        && missed_owner
+        && (!was_paused || has_restarted || oracle.well(owner, owner, now).is_none());
+    let is_unconfirmed =
+        oracle.trouble(host, owner, now).is_some() && !oracle.has_majority(host, end);
+
+    // A lease that a fault has delayed begins when the nodes have reconnected, at the latest.
+    let recovered = end.max(oracle.disturbed_at) + RECOVERY;
+    let node_lease = DETECTION + world.clients[connection.client].kind.lease();
+    let margin = if world.plan.wild {
+        settles(world)
+    } else {
+        MARGIN
+    };
+    let before = |deadline: Micros| now <= deadline + margin;
+
+    let is_excused = world.try_excuses(&[
+        (Excuse::LostMessages, world.plan.wild && before(hold.until)),
+        (
+            Excuse::JournalPeriod,
+            has_restarted && before(hold.until + DUTY_PERIOD),
+        ),
+        (Excuse::CatchingUp, was_paused && before(end + RECOVERY)),
+        (
+            Excuse::LeaseExtended,
+            missed_member && before(hold.until.min(recovered) + hold.length),
+        ),
+        (
+            Excuse::LeaseBeganLate,
+            has_other_fault && hold.length > 0 && before(recovered + hold.length),
+        ),
+        (
+            Excuse::OwnerUnreachable,
+            missed_close && before(recovered + node_lease),
+        ),
+        (
+            Excuse::NoQuorum,
+            is_unconfirmed && before(recovered + WITHOUT_QUORUM),
+        ),
+    ]);
+    (!is_excused).then_some(late)
+}
+
+/// Whether the cluster has suffered more since `end` than the loss of `owner`: a partition, a later
+/// pause, the loss of another node, or that of its quorum.
+fn has_other_fault(world: &World, owner: usize, end: Micros) -> bool {
+    let oracle = &world.oracle;
+    let needs_owner = oracle.voters().count() < 3;
+    let lost_node = (0..world.hosts.len())
+        .any(|host| (host != owner || needs_owner) && oracle.had_trouble(host, host, end));
+    lost_node || was_partitioned(world, end) || world.hosts[owner].paused_at > end
+}
+
+/// Whether hosts were apart, or still reconnecting, at any time since `moment`.
+fn was_partitioned(world: &World, moment: Micros) -> bool {
+    world.oracle.last_partition + MEMBERSHIP_DELAY + RECOVERY > moment
+}
+
+/// By how much `host` is late if it still shows `entry`, whose last heartbeat was at `last`. `None`
+/// if it is in time or excused.
+pub fn overdue_after_heartbeat(
+    world: &World,
+    host: usize,
+    entry: &Entry,
+    last: Micros,
+) -> Option<Micros> {
+    let (now, oracle) = (world.now, &world.oracle);
+    let timeout = if entry.healthy {
+        UNHEALTHY_AFTER
+    } else {
+        REMOVED_AFTER
+    };
+    let late = now.checked_sub(last + timeout + MARGIN)?;
+
+    // A node that was killed refuses connections, and so does not count as silent.
+    let was_silent = was_partitioned(world, last) || oracle.last_pause + RECOVERY > last;
+    let missed_member = (0..world.hosts.len()).any(|other| oracle.had_trouble(host, other, last));
+    let is_unconfirmed = missed_member && !oracle.has_majority(host, last);
+
+    let taken_over = last.max(oracle.disturbed_at) + TAKEOVER;
+    let within = |limit: Micros| now <= taken_over + limit + MARGIN;
+    let is_excused = world.try_excuses(&[
+        (
+            Excuse::HeartbeatLease,
+            was_silent && within(HEARTBEAT_LEASE),
+        ),
+        (Excuse::HttpTakeover, missed_member && within(timeout)),
+        (
+            Excuse::LostMessages,
+            world.plan.wild && within(HEARTBEAT_LEASE),
+        ),
+        (
+            Excuse::NoQuorum,
+            is_unconfirmed && within(WITHOUT_QUORUM + timeout),
+        ),
+        (
+            Excuse::HeartbeatLeaseAlone,
+            is_unconfirmed && was_silent && within(WITHOUT_QUORUM + HEARTBEAT_LEASE),
+        ),
+    ]);
+    (!is_excused).then_some(late)
+}
