@@ -29,7 +29,7 @@ struct OverviewPage<'a> {
     losses: Option<IncidentList>,
     charts: Option<Charts>,
     /// Whether there is no service, and the visitor can register the first instance.
-    is_empty: bool,
+    shows_first_steps: bool,
     figures: Vec<KeyFigure>,
     cluster: ClusterSummary,
     failing: ServiceSearchResult,
@@ -81,18 +81,19 @@ pub(super) async fn show(visit: &Visit) -> PageResult {
         read_local_findings(visit),
         EventTable::latest(visit, None)
     );
-    let failing = failing?;
+    // The result lists only failing services, but its totals count all.
+    let search = failing?;
 
     let frame = visit.frame(Section::Overview, visit.t("overview"));
     let may_register = visit.may_write_in(ResourceKind::Services, frame.namespace);
     let page = OverviewPage {
         frame,
-        is_empty: has_no_service(&failing) && may_register,
+        shows_first_steps: has_no_service(&search) && may_register,
         cluster: cluster?,
         losses: none_if(ErrorCode::RecorderOff, losses)?,
         charts: charts?,
-        figures: key_figures(visit, "*", &failing),
-        failing,
+        figures: key_figures(visit, "*", &search),
+        failing: search,
         findings: findings?,
         events: events?,
     };

@@ -87,14 +87,14 @@ pub fn plan_copy(
     let their_digest = theirs.as_ref().and_then(digest);
     let base_digest = state.copied(key);
 
-    // The base is the value at the last copy. An absent value has no digest.
+    // The base is the value at the last copy. Absent values and default metadata have no digest.
     let was_never_in_nacos = their_digest.is_none() && base_digest.is_none();
     let is_unchanged = their_digest == base_digest && our_digest == base_digest;
     if was_never_in_nacos || is_unchanged {
         return Ok(None);
     }
 
-    // If both sides are equal, only their digest is stored as the new base.
+    // The copy applies only if Roster's value is still the same when it is committed.
     let mut copy = ValueCopy {
         key: key.clone(),
         expected: state.fingerprint(key),
@@ -102,6 +102,7 @@ pub fn plan_copy(
         digest: their_digest,
     };
     if our_digest == their_digest {
+        // Nothing changes, but the digest becomes the new base.
         return Ok(Some(copy));
     }
 
@@ -110,8 +111,8 @@ pub fn plan_copy(
         return Err(CopyConflict::Admin);
     }
 
-    // A change in Roster is a conflict. But settings expire by themselves while their service is
-    // empty.
+    // A change in Roster is a conflict. But the metadata of a service or cluster expires by itself
+    // while the service is empty.
     let has_expired =
         ours.is_none() && matches!(key, CommittedKey::Service(_) | CommittedKey::Cluster(..));
     let is_changed_here = our_digest != base_digest && !has_expired;

@@ -135,11 +135,12 @@ impl FuzzyWatcher {
     }
 
     /// Takes the next notification for the client: retries first, then logged changes, then the
-    /// names of a synchronization. `knowledge_of` says whether a name exists for this client. Adds
-    /// the work done to `steps`.
+    /// names of a synchronization, and last the notice that one is complete. `knowledge_of` says
+    /// whether a name exists for this client. Adds the work done to `steps`; at their limit, only
+    /// that notice can still follow.
     ///
-    /// `None` if there is nothing to send, during a backoff, with too many unacknowledged messages,
-    /// or when `steps` has reached its limit.
+    /// `None` if there is nothing to send, during a backoff, or with too many unacknowledged
+    /// messages.
     pub(super) fn next_update(
         &mut self,
         now: Tick,
@@ -184,6 +185,7 @@ impl FuzzyWatcher {
             let Some((pattern, sync)) = waiting else {
                 break;
             };
+            // Names that no longer exist go to `queued_changes`, so the batch may be empty.
             let names = sync.take_batch(&knowledge_of, steps, &mut self.queued_changes);
             if !names.is_empty() {
                 sync.batches += 1;

@@ -64,7 +64,7 @@ struct ListenerRecord {
     answered: Option<Tick>,
     /// Whether this is a long poll that followed no answered one here, so that its client may come
     /// from another node.
-    arrived: bool,
+    is_new_client: bool,
 }
 
 /// What one listener has of one config.
@@ -97,7 +97,7 @@ struct ListenerIndex {
 pub struct LongPollEntry {
     table: Arc<ListenerTable>,
     id: ListenerId,
-    is_kept: bool,
+    stays_after_drop: bool,
 }
 
 /// Cuts a client's MD5 text to [`MD5_BYTES`] at a character boundary, to bound its memory. Does not
@@ -191,6 +191,7 @@ impl ListenerTable {
         for (key, md5) in configs {
             let row = ListenerRow {
                 md5: truncate_md5(&md5),
+                // Only pushes need the client's spelling of the namespace.
                 namespace: CompactString::default(),
             };
             self.0.lock().put_row(id.clone(), &key, row);
@@ -201,13 +202,13 @@ impl ListenerTable {
         if let Some(previous) = index.previous_poll(&id) {
             self.remove_poll(index, &previous);
         } else if let Some(record) = index.listeners.get_mut(&id) {
-            record.arrived = true;
+            record.is_new_client = true;
         }
 
         LongPollEntry {
             table: self.clone(),
             id,
-            is_kept: false,
+            stays_after_drop: false,
         }
     }
 
@@ -298,7 +299,7 @@ impl ListenerIndex {
                 keys: BTreeSet::new(),
                 since: now,
                 answered: None,
-                arrived: false,
+                is_new_client: false,
             },
         );
     }
@@ -369,7 +370,7 @@ impl ListenerIndex {
             key: key.clone(),
             md5: self.rows.get(&(key.clone(), id.clone()))?.md5.clone(),
             answer_age: record.answered.map(|at| now.since(at)),
-            arrived: record.arrived,
+            arrived: record.is_new_client,
             age: now.since(record.since),
         })
     }
@@ -400,13 +401,13 @@ impl LongPollEntry {
         index
             .by_address
             .insert((address.clone(), true, self.id.clone()));
-        self.is_kept = true;
+        self.stays_after_drop = true;
     }
 }
 
 impl Drop for LongPollEntry {
     fn drop(&mut self) {
-        if !self.is_kept {
+        if !self.stays_after_drop {
             self.table.remove_poll(self.table.0.lock(), &self.id);
         }
     }
