@@ -3,6 +3,8 @@
 import { connect } from "node:http2";
 import { connect as connectSocket } from "node:net";
 
+const HEALTH_CHECK_MILLIS = 5_000;
+
 const varint = (number) => (number < 128 ? [number] : [(number & 127) | 128, ...varint(number >> 7)]);
 /** A field of protobuf with a length. */
 const field = (number, ...parts) => {
@@ -23,7 +25,19 @@ export class NacosClient {
         stream.write(client.message("NotifySubscriberResponse", { resultCode: 200, requestId }));
       }
     });
+    client.startHealthChecks();
     return client;
+  }
+
+  /**
+   * Sends health checks as the SDKs do. If a silent client is killed, the node assumes that the
+   * network has stalled, and keeps its instances for a lease.
+   */
+  startHealthChecks() {
+    // A check fails when a test kills the client or its node.
+    const check = () => this.call("HealthCheckRequest", {}).catch(() => {});
+    const timer = setInterval(check, HEALTH_CHECK_MILLIS).unref();
+    this.socket.on("close", () => clearInterval(timer));
   }
 
   open(path) {
