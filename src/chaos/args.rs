@@ -50,7 +50,8 @@ pub struct ChaosArgs {
     #[arg(long, value_name = "BINARY")]
     pub(crate) previous: Option<PathBuf>,
 
-    // Unlike other commands, this one ignores ROSTER_SERVER: nobody must test a cluster by accident.
+    // Unlike other commands, this one ignores ROSTER_SERVER: nobody must test a cluster by
+    // accident.
     /// Test a running cluster instead of a local one: the main addresses of all its nodes,
     /// separated by commas. https://HOST:PORT uses TLS, and ROSTER_LOGIN has the login. Without
     /// --stop nothing is broken: you kill the nodes, and the command reports what it notices
@@ -109,7 +110,8 @@ impl ChaosArgs {
 
 fn fault_parser() -> impl TypedValueParser<Value = FaultChoice> {
     let mut values = vec![PossibleValue::new("all").help(
-        "All faults that work on this machine, several at once. The long ones need a --duration of 5m",
+        "All faults that work on this machine, several at once. \
+         The long ones need a --duration of 5m",
     )];
     values.extend(
         FaultKind::value_variants()

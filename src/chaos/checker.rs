@@ -18,6 +18,8 @@ use crate::{
 
 /// Longest wait until all nodes agree: the lease of lost connections, and half as much again.
 const CONVERGENCE_TIMEOUT: Duration = Duration::from_secs(60);
+/// The shortest wait, for the changes that providers have made just now.
+const LAST_CHANGES: Duration = Duration::from_secs(15);
 /// The log targets of Raft.
 const RAFT_TARGETS: [&str; 2] = ["openraft", "roster_cluster::raft"];
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
@@ -26,6 +28,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(250);
 /// from the last repair, it records the differences as violations.
 pub(crate) async fn converge_lists(target: &Target, load: &ChaosWorkload, repaired: Instant) {
     let journal = &load.checker.journal;
+    let until = (repaired + CONVERGENCE_TIMEOUT).max(Instant::now() + LAST_CHANGES);
     loop {
         let expected = load.expected_lists();
         let node_errors = compare_lists(target, &expected).await;
@@ -34,7 +37,7 @@ pub(crate) async fn converge_lists(target: &Target, load: &ChaosWorkload, repair
             return;
         }
 
-        if repaired.elapsed() > CONVERGENCE_TIMEOUT {
+        if Instant::now() > until {
             for error in node_errors {
                 journal.violated(Promise::OneView, error);
             }

@@ -64,7 +64,8 @@ impl HttpClient {
         self.send(method, node, &target, body).await
     }
 
-    /// Calls the Nacos API with a form, and returns the body. Fails unless the node reports success.
+    /// Calls the Nacos API with a form, and returns the body. Fails unless the node reports
+    /// success.
     pub(crate) async fn require(
         &self,
         method: Method,

@@ -18,6 +18,9 @@ use crate::{
     sequence::{NodeControl, Sequence},
 };
 
+/// After a storm, dead providers over HTTP mostly have the heartbeat lease, which ends later.
+const LONGER_COOL_DOWN: Duration = Duration::from_secs(20);
+
 /// How the faults follow each other.
 enum FaultPlan {
     Sequence(Sequence),
@@ -152,7 +155,7 @@ impl FaultPlan {
     fn planned_length(&self, size: ClusterSize) -> Duration {
         match self {
             Self::Sequence(sequence) => sequence.planned_length(size.nodes()),
-            Self::Storm(storm) => storm.planned_length(),
+            Self::Storm(storm) => storm.planned_length() + LONGER_COOL_DOWN,
         }
     }
 

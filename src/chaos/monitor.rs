@@ -230,8 +230,8 @@ impl Monitor {
             .say(format_args!("node {} has restarted", node + 1));
     }
 
-    /// Records that a deployed node has started with an empty directory. An operator may empty it on
-    /// purpose, but a mere restart must not.
+    /// Records that a deployed node has started with an empty directory. An operator may empty it
+    /// on purpose, but a mere restart must not.
     fn record_empty_start(&self, node: usize, period: Period) {
         let what = format!("node {} has started without its data", node + 1);
         let was_restarted = self.journal.records().was_stopped(node, period);
@@ -282,8 +282,9 @@ fn detect_change(last: &mut Option<Reported>, value: u64, now: f64) -> Option<Pe
     (previous.value != value).then_some(Period::new(previous.at, now))
 }
 
-/// What is wrong with a node that is ready. It is cut off if it has a broken link to a node that has
-/// no more broken links than itself. So of a lone node and its former peers, only the lone one is.
+/// What is wrong with a node that is ready. It is cut off if it has a broken link to a node that
+/// has no more broken links than itself. So of a lone node and its former peers, only the lone one
+/// is.
 fn diagnose(states: &[NodeState], node: usize, now: f64) -> Option<Effect> {
     let peers = broken_links(states, node, now);
     if peers

@@ -27,10 +27,10 @@ use crate::{
 /// published.
 pub(crate) const WARM_UP: Duration = Duration::from_secs(7);
 /// About how long the clients go on after the last repair: at least until the leases of its fault
-/// have ended, and at most until a provider that froze after it is overdue.
+/// have ended, and at most until each provider that died before it is overdue.
 pub(crate) const COOL_DOWN: Duration = Duration::from_secs(40);
 const SHORTEST_COOL_DOWN: Duration = Duration::from_secs(35);
-const LONGEST_COOL_DOWN: Duration = Duration::from_secs(55);
+const LONGEST_COOL_DOWN: Duration = Duration::from_secs(75);
 /// About how long the final checks take.
 pub(crate) const FINAL_CHECKS: Duration = Duration::from_secs(3);
 const POLL_INTERVAL: Duration = Duration::from_millis(100);

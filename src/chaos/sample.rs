@@ -15,7 +15,8 @@ use crate::{
     workload::PushChecker,
 };
 
-/// Observations wait so many seconds for the judge, because a fault may be noticed after its effect.
+/// Observations wait so many seconds for the judge, because a fault may be noticed after its
+/// effect.
 const JUDGE_DELAY: f64 = 5.0;
 const EVERY: Duration = Duration::from_millis(500);
 /// The limit of a node's resident memory in bytes.

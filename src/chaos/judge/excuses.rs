@@ -2,7 +2,7 @@
 //! long. All times are in seconds.
 
 use super::{Absence, Delay, Effect, FaultHistory, Ghost, Outage, Period};
-use crate::promise::{Excuse, GHOST_MARGIN, HEARTBEAT_LEASE, NODE_LEASE, WRITE_DEADLINE};
+use crate::promise::{Deadline, Excuse, GHOST_MARGIN, HEARTBEAT_LEASE, NODE_LEASE, WRITE_DEADLINE};
 
 /// How long nodes may need to connect to each other again after a repair.
 const RECONNECT: f64 = 3.0;
@@ -121,7 +121,8 @@ fn lease_of(ghost: &Ghost) -> f64 {
     let deadline = ghost.death.deadline.seconds();
     match ghost.death.owner {
         Some(_) => deadline.max(NODE_LEASE + JOURNAL_INTERVAL + GHOST_MARGIN),
-        None => deadline + JOURNAL_INTERVAL,
+        // A node that refuses this command may be silent to its peers, for example behind a proxy.
+        None => HEARTBEAT_LEASE + GHOST_MARGIN,
     }
 }
 
@@ -131,8 +132,11 @@ fn leases_from(history: &FaultHistory, outage: &Outage, ghost: &Ghost) -> Vec<Pe
     let hits_subscriber = outage.node == ghost.sighting.node;
     let hits_owner = ghost.death.may_belong_to(outage.node);
     let is_over = until + RECONNECT < ghost.death.at;
-    if is_over || outage.effect == Effect::NoVote || !(hits_subscriber || hits_owner) {
+    if is_over || outage.effect == Effect::NoVote {
         return Vec::new();
+    }
+    if !hits_subscriber && !hits_owner {
+        return Vec::from_iter(extension_by(history, outage, ghost));
     }
 
     // A node that cannot confirm the owner's death starts the lease only after the repair.
@@ -142,15 +146,30 @@ fn leases_from(history: &FaultHistory, outage: &Outage, ghost: &Ghost) -> Vec<Pe
     }
 
     // All other nodes count from the fault, and the owner counts again when it returns.
-    let mut first_lease = lease;
-    if ghost.death.owner.is_none() && outage.effect != Effect::Down {
-        first_lease = HEARTBEAT_LEASE + GHOST_MARGIN;
-    }
-    let first_end = from.max(ghost.death.at) + first_lease;
+    let first_end = from.max(ghost.death.at) + lease;
     vec![
         Period::new(from, first_end.min(until)),
         Period::new(until, until + lease),
     ]
+}
+
+/// The period in which the outage of a third node extends a lease, because the provider might have
+/// moved there. A lease at most doubles. `None` if the provider has no lease.
+fn extension_by(history: &FaultHistory, third: &Outage, ghost: &Ghost) -> Option<Period> {
+    let listed = Period::new(ghost.death.at - RECONNECT, ghost.at);
+    let had_owner_fault = history
+        .outages
+        .iter()
+        .any(|outage| ghost.death.may_belong_to(outage.node) && outage.period.overlaps(listed));
+    if !had_owner_fault && ghost.death.deadline != Deadline::Frozen {
+        return None;
+    }
+
+    let latest_end = third.period.from.max(ghost.death.at) + lease_of(ghost) + NODE_LEASE;
+    Some(Period::new(
+        third.period.from,
+        latest_end.min(third.period.until + GHOST_MARGIN),
+    ))
 }
 
 /// Why a living provider may be missing or unhealthy.

@@ -79,8 +79,8 @@ impl Judge {
         self.deadlines.entry(deadline).or_default().count += 1;
     }
 
-    /// Counts a dead provider that has left all lists at this time, unless the fault of its node may
-    /// have removed it. That would not show that the node noticed the death.
+    /// Counts a dead provider that has left all lists at this time, unless the fault of its node
+    /// may have removed it. That would not show that the node noticed the death.
     pub(crate) fn count_departure(&mut self, history: &FaultHistory, death: Death, at: f64) {
         let listed = Period::new(death.at, at);
         let is_disturbed = history

@@ -189,7 +189,7 @@ fn a_ghost_gets_no_lease_from_a_fault_at_another_time_or_node() {
 }
 
 #[test]
-fn only_a_silent_node_gives_the_heartbeat_lease() {
+fn the_heartbeat_lease_needs_a_fault_and_has_an_end() {
     let frozen = history(&[(1, Effect::Frozen, 99.0, 200.0)]);
     assert_excused(
         &frozen,
@@ -202,9 +202,9 @@ fn only_a_silent_node_gives_the_heartbeat_lease() {
         Promise::NoGhosts,
     );
 
-    let down = history(&[(1, Effect::Down, 99.0, 200.0)]);
+    let earlier = history(&[(1, Effect::Frozen, 60.0, 90.0)]);
     assert_broken(
-        &down,
+        &earlier,
         ghost(Deadline::HeartbeatsStopped, 126.0),
         Promise::NoGhosts,
     );
@@ -306,4 +306,14 @@ fn a_ghost_that_left_with_its_node_proves_nothing() {
         judge.count_departure(&history, death, 135.0);
         assert_eq!(judge.has_seen(Deadline::Frozen), is_evidence);
     }
+}
+
+#[test]
+fn a_silent_third_node_extends_a_lease_until_it_is_heard() {
+    let history = history(&[
+        (1, Effect::Down, 101.0, 103.0),
+        (2, Effect::Frozen, 128.0, 150.0),
+    ]);
+    assert_excused(&history, ghost(Deadline::Killed, 151.0), Excuse::NodeLease);
+    assert_broken(&history, ghost(Deadline::Killed, 156.0), Promise::NoGhosts);
 }

@@ -339,7 +339,8 @@ impl ChaosWorkload {
     }
 }
 
-/// Aborts tasks, and waits for their end. Fails if one has panicked, because it then checked nothing.
+/// Aborts tasks, and waits for their end. Fails if one has panicked, because it then checked
+/// nothing.
 pub(crate) async fn stop_tasks(tasks: &mut JoinSet<()>) -> Result<()> {
     tasks.abort_all();
     while let Some(ended) = tasks.join_next().await {
@@ -461,7 +462,8 @@ fn note_acknowledgement(checker: &PushChecker, sdk: &ReconnectingClient, service
     checker.note_change(&address, Deadline::EphemeralPush, version, sdk.node());
 }
 
-/// Runs a client that registers, deregisters, disconnects and reconnects at random. Never completes.
+/// Runs a client that registers, deregisters, disconnects and reconnects at random. Never
+/// completes.
 async fn run_churning_client(
     mut sdk: ReconnectingClient,
     number: usize,

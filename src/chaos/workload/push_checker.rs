@@ -1,7 +1,7 @@
 //! Compares what subscribers get with what providers have registered.
 //!
-//! Each living provider must be healthy in each list, each dead one must leave, and each change must
-//! arrive. What differs goes to the judge, who knows the faults. Only an older version after a
+//! Each living provider must be healthy in each list, each dead one must leave, and each change
+//! must arrive. What differs goes to the judge, who knows the faults. Only an older version after a
 //! newer one has no excuse, and is recorded as a violation here.
 
 use std::{collections::BTreeMap, sync::Arc};
@@ -218,8 +218,8 @@ impl PushChecker {
         let state = &mut *self.state.lock();
         for subscription in state.subscriptions.values() {
             for list in subscription.lists.values() {
-                self.find_absences(state, subscription.node, list);
-                self.find_ghosts(state, subscription.node, list);
+                self.record_absences(state, subscription.node, list);
+                self.record_ghosts(state, subscription.node, list);
             }
         }
 
@@ -259,14 +259,18 @@ impl PushChecker {
             }
         }
 
-        self.find_older_versions(state, node, &previous, list);
-        self.find_absences(state, node, list);
-        self.find_ghosts(state, node, list);
+        self.record_older_versions(state, node, &previous, list);
+        self.record_absences(state, node, list);
+        // The subscriber has used the previous list until now.
+        self.record_ghosts(state, node, &previous);
+        self.record_ghosts(state, node, list);
     }
 
+    /// Records each instance that has gone back to an older version.
+    ///
     /// Only living providers are checked. Other instances may appear again for a while, because an
     /// earlier connection of their client may not have ended for all nodes.
-    fn find_older_versions(
+    fn record_older_versions(
         &self,
         state: &CheckerState,
         node: usize,
@@ -290,15 +294,20 @@ impl PushChecker {
         }
     }
 
-    fn find_absences(&self, state: &CheckerState, node: usize, list: &ListedService) {
+    /// After the warm-up, records each living provider that this list lacks or shows as unhealthy.
+    fn record_absences(&self, state: &CheckerState, node: usize, list: &ListedService) {
         if !state.is_warm {
             return;
         }
 
         for (instance, provider) in &state.living {
             let (service, ..) = instance;
+            if *service != list.name {
+                continue;
+            }
+
             let host = find(list, instance);
-            if *service != list.name || host.is_some_and(|host| host.healthy) {
+            if host.is_some_and(|host| host.healthy) {
                 continue;
             }
             self.journal.observe(Observation::Absence(Absence {
@@ -314,7 +323,8 @@ impl PushChecker {
         }
     }
 
-    fn find_ghosts(&self, state: &CheckerState, node: usize, list: &ListedService) {
+    /// Records each dead provider that this list shows as healthy.
+    fn record_ghosts(&self, state: &CheckerState, node: usize, list: &ListedService) {
         for host in list.hosts.iter().filter(|host| host.healthy) {
             let instance = (list.name.clone(), host.ip.clone(), host.port);
             if let Some(&death) = state.dead.get(&instance) {

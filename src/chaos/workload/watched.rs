@@ -1,5 +1,5 @@
-//! Persistent data whose changes must be pushed. Each node's writer keeps changing one config, which
-//! has a listener at the next node, and one instance, which all subscribers get.
+//! Persistent data whose changes must be pushed. Each node's writer keeps changing one config,
+//! which has a listener at the next node, and one instance, which all subscribers get.
 
 use std::{convert::Infallible, sync::Arc, time::Duration};
 
