@@ -52,7 +52,7 @@ sim: ## simulate a cluster with faults: SEEDS runs, starting with seed FROM
 DURATION ?= 1h
 SEED ?= 1
 chaos: ## test a real cluster with all faults
-	cargo run --release -- chaos --duration $(DURATION) --seed $(SEED)
+	cargo run --release -- chaos --faults all --duration $(DURATION) --seed $(SEED)
 
 release: ## build an archive, a deb, an rpm, the chart and an SBOM into target/dist
 	deploy/package/release

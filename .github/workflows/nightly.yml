@@ -9,7 +9,7 @@ permissions:
 jobs:
   verify-all:
     runs-on: ubuntu-24.04
-    timeout-minutes: 300
+    timeout-minutes: 360
     steps:
     - uses: actions/checkout@v4
       with:

@@ -1,26 +1,21 @@
 """Roster reads a real r-nacos. A relay between them records all requests."""
 
 import json
-import os
 import re
 import socket
-import subprocess
 from functools import partial
-from pathlib import Path
 from urllib.parse import urlencode
 
 import pytest
 
 from harness import HOST
-from harness.node import GRPC, Node, free_port
-from harness.process import Process
-from harness.programs import Program
+from harness.node import GRPC, free_port
 from harness.sdks import GO, JAVA_2
 from harness.waiting import wait_for_value, wait_until
 from origins.cluster import WAIT, Cluster, Listener, publish
 from origins.relay import Relay
+from origins.rnacos import RNACOS, RNacos
 
-VERSION = "0.8.8"
 READS = {
     "ServerCheck",
     "ConnectionSetup",
@@ -33,58 +28,7 @@ YAML = {"dataId": "shop.yaml", "group": "SHOP"}
 JSON = {"dataId": "shop.json", "group": "SHOP", "tenant": "uncreated"}
 
 
-class RNacosProgram(Program):
-    """Cargo builds it, unless the variable RNACOS names a binary."""
-
-    build_timeout = 3000
-
-    def __init__(self):
-        super().__init__("rnacos", Path(__file__).parent)
-        self.binary = Path(os.environ.get("RNACOS", self.built / "bin/rnacos")).resolve()
-
-    def install(self):
-        if "RNACOS" not in os.environ:
-            super().install()
-
-    def digest(self):
-        return VERSION
-
-    def build(self):
-        self.execute(
-            "cargo", "install", f"rnacos@{VERSION}", "--locked", "--debug", "--root", self.built
-        )
-
-
-RNACOS = RNacosProgram()
-
 pytestmark = [pytest.mark.needs(RNACOS, GO, JAVA_2), pytest.mark.timeout(900)]
-
-
-class RNacos(Node):
-    def launch(self):
-        settings = {
-            "SDK_HOST": HOST,
-            "HTTP_PORT": self.port,
-            "GRPC_PORT": self.port + GRPC,
-            "HTTP_CONSOLE_PORT": 0,
-            "DATA_DIR": "data",
-            "RAFT_NODE_ADDR": f"{HOST}:{self.port + GRPC}",
-        }
-        env = {"RUST_LOG": "warn"} | {
-            f"RNACOS_{name}": str(value) for name, value in settings.items()
-        }
-        self.process = Process(
-            "r-nacos", [self.binary], self.directory, env, stdout=subprocess.DEVNULL
-        )
-
-    def ready(self):
-        return (
-            self.get("/nacos/v1/cs/configs?dataId=ready&group=SHOP&content=yes", "POST") == "true"
-        )
-
-    def write(self, method, path, **params):
-        url = f"/nacos/v1/{path}?{urlencode(params)}"
-        wait_until(lambda: self.get(url, method) in ("ok", "true"), WAIT, f"{method} {url}")
 
 
 class Mirror:
