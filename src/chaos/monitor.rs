@@ -24,6 +24,9 @@ const DOCTOR_INTERVAL: Duration = Duration::from_secs(1);
 const PROBE_TIMEOUT: Duration = Duration::from_millis(1_500);
 /// How many seconds the nodes need to report a cut, or to hear a node that has returned.
 const PEER_DELAY: f64 = 3.5;
+/// How many seconds a node must look cut off. Nodes report a cut one after the other, and the first
+/// report blames both ends of the link.
+const CUT_CONFIRMATION: f64 = 1.5;
 /// The findings of `doctor` that blame applications, or warn of the future. A node with only these
 /// still claims that it works.
 const UNRELATED_FINDINGS: [&str; 9] = [
@@ -107,12 +110,18 @@ impl Monitor {
     async fn watch_readiness(&self, node: usize) {
         let mut outage: Option<OutageGuard> = None;
         let mut last_probe = self.journal.seconds();
+        let mut last_connected = last_probe;
         loop {
             let began = self.journal.seconds();
             let effect = self.probe(node).await;
+            if effect != Some(Effect::CutOff) {
+                last_connected = began;
+            }
 
+            let is_unconfirmed_cut =
+                effect == Some(Effect::CutOff) && began - last_connected < CUT_CONFIRMATION;
             let has_changed = effect != outage.as_ref().map(|outage| outage.effect);
-            if has_changed && self.target.kind != TargetKind::Local {
+            if has_changed && !is_unconfirmed_cut && self.target.kind != TargetKind::Local {
                 outage = self.notice(node, effect, last_probe);
             }
             last_probe = began;
@@ -151,7 +160,7 @@ impl Monitor {
         self.journal.say(format_args!("{name} is {effect}"));
 
         let from = match effect {
-            Effect::CutOff => last_probe - PEER_DELAY,
+            Effect::CutOff => last_probe - CUT_CONFIRMATION - PEER_DELAY,
             _ => last_probe,
         };
         Some(self.journal.outage_since(node, effect, from))

@@ -31,7 +31,7 @@ impl ProgressDisplay {
             self.0.set_length(seconds + 5);
         }
         self.0.set_position(seconds);
-        self.0.set_message(format!("{} nodes ready", sample.ready));
+        self.0.set_message(format!("ready nodes: {}", sample.ready));
     }
 
     /// Corrects the planned time, once it is known how much remains.

@@ -17,7 +17,7 @@ use crate::{
 
 /// Observations wait so many seconds for the judge, because a fault may be noticed after its
 /// effect.
-const JUDGE_DELAY: f64 = 5.0;
+const JUDGE_DELAY: f64 = 6.0;
 const EVERY: Duration = Duration::from_millis(500);
 /// The limit of a node's resident memory in bytes.
 const RESIDENT: u64 = 512 << 20;

@@ -211,6 +211,8 @@ impl Target {
 
 /// Names nodes for reports, where they count from 1: `node 2` or `nodes 2, 3`.
 pub(crate) fn name_nodes(nodes: &[usize]) -> String {
+    let mut nodes = nodes.to_vec();
+    nodes.sort_unstable();
     let numbers: Vec<String> = nodes.iter().map(|node| (node + 1).to_string()).collect();
     let noun = if nodes.len() == 1 { "node" } else { "nodes" };
     format!("{noun} {}", numbers.join(", "))

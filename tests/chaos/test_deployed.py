@@ -159,8 +159,16 @@ def test_a_failing_stop_command_is_inconclusive(cluster):
 
     assert re.search(r"`false \S+` failed", report["inconclusive"])
     assert report["faults"] == []
-    assert "covered" in promises(report, "not-checked")
+    assert {"covered", "recovers"} <= promises(report, "not-checked").keys()
     assert_cleaned_up(cluster, run)
+
+
+def test_a_node_that_a_wrong_stop_command_has_hit_is_named(cluster):
+    always_the_third = cluster.command("kill").format(host=cluster.hosts[3].address) + " # {host}"
+    commands = ["--stop", always_the_third, "--start", "true"]
+    report = cluster.chaos("--faults", "rolling-restart", *commands).finish("inconclusive")
+
+    assert f"{cluster.hosts[3].address}:{PORT} IS NOT READY" in report["inconclusive"]
 
 
 def test_a_stall_for_most_of_the_run_is_inconclusive(cluster):

@@ -93,7 +93,7 @@ pub(super) async fn connect(args: &ChaosArgs, namespace: &str) -> Result<Target>
             .await
             .with_context(|| {
                 format!(
-                    "cannot use the gRPC port of {}, which is {GRPC_OFFSET} higher",
+                    "no gRPC port {GRPC_OFFSET} above {}; is that the main port?",
                     node.main
                 )
             })?;
@@ -178,7 +178,9 @@ async fn log_in(http: &HttpClient, main: &str) -> Result<Duration> {
     let body = anonymous
         .require(Method::POST, main, "/v1/auth/login", &form)
         .await
-        .with_context(|| format!("{main} refuses the login of {user}; check ROSTER_LOGIN"))?;
+        .with_context(|| {
+            format!("{main} refuses the login of {user}; check user:password in ROSTER_LOGIN")
+        })?;
 
     let answer: Value = serde_json::from_slice(&body).unwrap_or_default();
     let token = answer["accessToken"]

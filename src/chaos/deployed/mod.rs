@@ -66,7 +66,9 @@ pub(crate) async fn test(args: &ChaosArgs, dir: &Path) -> Result<ChaosReport> {
     };
 
     match namespace::remove(&target, &namespace).await {
-        Ok(()) => say(format_args!("removed the namespace {namespace}")),
+        Ok(()) => say(format_args!(
+            "removed the namespace {namespace}; it is listed until its last leases have ended"
+        )),
         Err(error) => say(format_args!(
             "warning: the namespace {namespace} stays until the next run: {error:#}"
         )),
@@ -164,7 +166,7 @@ impl FaultSource {
         };
         let planned = WARM_UP + faults + FINAL_CHECKS;
         say(format_args!(
-            "starting the clients; this takes about {} s",
+            "starting the clients; the run takes about {} s",
             planned.as_secs()
         ));
 
@@ -175,6 +177,12 @@ impl FaultSource {
             Self::Commands(sequence, commands) => {
                 follow_sequence(&mut run, sequence, commands, seed, interrupt).await;
             }
+        }
+
+        if run.journal.records().history.outages.is_empty() {
+            run.coverage
+                .unchecked
+                .insert(Promise::Recovers, "no fault was noticed");
         }
         run.finish().await
     }
@@ -190,11 +198,6 @@ async fn watch(run: &mut ChaosRun, duration: Duration, interrupt: &CancellationT
     run.coverage
         .unchecked
         .insert(Promise::Covered, "no fault was requested");
-    if run.journal.records().history.outages.is_empty() {
-        run.coverage
-            .unchecked
-            .insert(Promise::Recovers, "no fault was noticed");
-    }
 
     // The command cannot tell a node that does not recover from one that nobody has started.
     if let Err(error) = run.target.check_health().await {
@@ -235,12 +238,29 @@ async fn follow_sequence(
     match interrupt.run_until_cancelled(steps).await {
         Some(Ok(())) => {}
         Some(Err(error)) if error.is::<ControlError>() => {
+            run.journal.say(format_args!("{error:#}"));
             run.coverage.inconclusive = Some(format!("{error:#}"));
         }
         Some(Err(error)) => run.record_early_end(&error),
         None => run.coverage.inconclusive = Some("the run was interrupted".to_owned()),
     }
 
+    restore_nodes(run, commands).await;
+
+    // What was written so far can still show a loss.
+    if run.coverage.load_ended.is_none()
+        && !interrupt.is_cancelled()
+        && run.target.check_health().await.is_ok()
+        && let Some(Err(error)) = interrupt
+            .run_until_cancelled(run.check_final_state(Instant::now()))
+            .await
+    {
+        run.record_early_end(&error);
+    }
+}
+
+/// Starts the nodes that are still stopped. The verdict then names each node that is not ready.
+async fn restore_nodes(run: &mut ChaosRun, commands: &NodeCommands) {
     // Each --stop gets the time to take effect. Otherwise its node would stop after --start.
     commands.wait_for_commands().await;
     let stops = run.journal.records().requested.clone();
@@ -252,18 +272,14 @@ async fn follow_sequence(
     .await;
 
     for error in commands.start_stopped_nodes().await {
-        let reason = run.coverage.inconclusive.get_or_insert_default();
-        reason.push_str(&format!("\nSTART THIS NODE YOURSELF: {error:#}"));
+        run.journal.say(format_args!("{error:#}"));
     }
 
-    // What was written so far can still show a loss.
-    if run.coverage.load_ended.is_none()
-        && !interrupt.is_cancelled()
-        && run.target.check_health().await.is_ok()
-        && let Some(Err(error)) = interrupt
-            .run_until_cancelled(run.check_final_state(Instant::now()))
-            .await
-    {
-        run.record_early_end(&error);
+    // All nodes are asked, because a wrong --stop may have hit another node.
+    for (index, node) in run.target.nodes.iter().enumerate() {
+        if !run.target.is_ready(index).await {
+            let reason = run.coverage.inconclusive.get_or_insert_default();
+            reason.push_str(&format!("\n{} IS NOT READY: start it yourself", node.main));
+        }
     }
 }

@@ -71,7 +71,12 @@ pub(super) fn excuse_delay(history: &FaultHistory, delay: &Delay) -> Vec<Excused
     }
 
     excused.retain(|excused| excused.period.overlaps(delay.period));
-    excused.sort_by_key(|excused| excused.excuse);
+    // Among faults of one kind, the longest is the most likely cause.
+    excused.sort_by(|a, b| {
+        a.excuse
+            .cmp(&b.excuse)
+            .then(b.period.length().total_cmp(&a.period.length()))
+    });
     excused
 }
 

@@ -161,7 +161,7 @@ impl fmt::Display for FaultCost {
         if self.write_pause > 0.0 {
             write!(out, "writes paused {:.1} s, ", self.write_pause)?;
         } else {
-            write!(out, "writes went on, ")?;
+            write!(out, "a quorum kept writing, ")?;
         }
         match self.verified_writes {
             0 => write!(out, "none read back, ")?,

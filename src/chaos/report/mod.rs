@@ -241,6 +241,10 @@ impl RunTotals {
 
 /// Why too little is left of a run whose load ended at `end`. `None` if there is enough.
 fn find_lack_of_time(history: &FaultHistory, end: f64) -> Option<String> {
+    if end < WRITE_DEADLINE {
+        return Some(format!("a run must last at least {WRITE_DEADLINE} s"));
+    }
+
     let whole = Period::new(0.0, end);
     let observed = history.observed_seconds(whole);
     if observed < WRITE_DEADLINE || observed < end / 2.0 {
@@ -329,7 +333,7 @@ fn find_missing_evidence(
         }
         if !records.judge.has_seen(*deadline) {
             return Some(format!(
-                "this was never seen without a fault: {}",
+                "too little time without faults to see this: {}",
                 describe(deadline)
             ));
         }

@@ -109,6 +109,9 @@ impl ChaosReport {
         let mut rows = Vec::new();
         for (deadline, statistics) in &self.deadlines {
             let mut slowest = format!("{:.1} s", statistics.slowest);
+            if statistics.count == 0 {
+                slowest = format!("not yet after {slowest}");
+            }
             if let Some(cause) = &statistics.cause {
                 slowest += &format!(", because {cause}");
             }

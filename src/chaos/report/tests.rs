@@ -110,7 +110,7 @@ fn each_noticed_fault_gets_its_own_cost() {
     assert_eq!(
         lines,
         [
-            "node 1: writes went on, 0 of 1 lost, no instance missing, 1 client moved",
+            "node 1: a quorum kept writing, 0 of 1 lost, no instance missing, 1 client moved",
             "nodes 2, 3: writes paused 3.5 s, 1 of 2 lost, 1 instance missing, 2 clients moved",
         ]
     );
