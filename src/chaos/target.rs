@@ -202,9 +202,16 @@ impl Target {
             ("useInstancePort4Check", "true"),
             ("healthChecker", r#"{"type":"NONE"}"#),
         ]);
-        self.http
-            .require(Method::PUT, main, &format!("/v1/ns/cluster?{query}"), "")
-            .await?;
+        let target = format!("/v1/ns/cluster?{query}");
+
+        // A registry may acknowledge the service before it has it.
+        let until = Instant::now() + CALL_TIMEOUT;
+        while let Err(error) = self.http.require(Method::PUT, main, &target, "").await {
+            if Instant::now() > until {
+                return Err(error);
+            }
+            sleep(POLL_INTERVAL).await;
+        }
         Ok(())
     }
 }
