@@ -17,8 +17,10 @@ impl ClusterVersion {
     pub const FIRST: Self = Self(1);
     /// The oldest version to which a cluster can be raised, that of Roster 0.2.0.
     pub const OLDEST: Self = Self(4);
+    /// Formats that a node of version 4 cannot ignore stay off below this version.
+    pub const V5: Self = Self(5);
     /// The newest that this binary understands. `docs/reference/compatibility.md` lists them all.
-    pub const NEWEST: Self = Self(4);
+    pub const NEWEST: Self = Self::V5;
 }
 
 impl Default for ClusterVersion {
