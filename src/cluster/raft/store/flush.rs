@@ -6,6 +6,7 @@
 use std::{io, path::PathBuf, thread};
 
 use tokio::sync::mpsc;
+use tokio_util::sync::CancellationToken;
 
 use crate::raft::store::{StoreError, disk::BarrierCallback, error::FirstError};
 
@@ -13,7 +14,10 @@ use crate::raft::store::{StoreError, disk::BarrierCallback, error::FirstError};
 const WAITING: usize = 1_024;
 
 pub(super) struct Flusher {
-    queue: Option<mpsc::Sender<BarrierCallback>>,
+    queue: mpsc::Sender<BarrierCallback>,
+    /// Tells the thread to end once the queue is empty. Dropping `queue` would not do that,
+    /// because a caller may still have a clone of it, even on the thread that drops the flusher.
+    closing: CancellationToken,
     thread: Option<thread::JoinHandle<()>>,
 }
 
@@ -27,6 +31,8 @@ impl Flusher {
         mut barrier: impl FnMut() -> Result<(), StoreError> + Send + 'static,
     ) -> io::Result<Self> {
         let (queue, mut waiting) = mpsc::channel::<BarrierCallback>(WAITING);
+        let closing = CancellationToken::new();
+        let close_request = closing.clone();
         let flush = move || {
             // One sync serves all callers that wait when it begins.
             let mut callbacks = Vec::new();
@@ -35,6 +41,10 @@ impl Flusher {
                 for done in callbacks.drain(..) {
                     done(result.clone());
                 }
+
+                if close_request.is_cancelled() && waiting.is_empty() {
+                    break;
+                }
             }
         };
 
@@ -42,7 +52,8 @@ impl Flusher {
             .name("raft-flush".into())
             .spawn(flush)?;
         Ok(Self {
-            queue: Some(queue),
+            queue,
+            closing,
             thread: Some(thread),
         })
     }
@@ -50,14 +61,17 @@ impl Flusher {
     /// The channel for requesting a sync. Each callback gets the result of a sync that began after
     /// it was sent.
     pub(super) fn queue(&self) -> mpsc::Sender<BarrierCallback> {
-        self.queue.clone().expect("until it is dropped")
+        self.queue.clone()
     }
 }
 
 impl Drop for Flusher {
     /// Waits for the thread, because it holds the database open.
     fn drop(&mut self) {
-        self.queue = None;
+        self.closing.cancel();
+        // Wake the thread. If the queue is full, it is awake anyway.
+        let _ = self.queue.try_send(Box::new(drop));
+
         if let Some(thread) = self
             .thread
             .take()
@@ -167,5 +181,16 @@ mod tests {
             "{error}"
         );
         assert!(matches!(ask(&flusher).await, Err(StoreError::Broken(_))));
+    }
+
+    /// The task that deletes purged entries can be the last owner of the database, while the
+    /// future of its barrier has a clone of the queue.
+    #[test]
+    fn closing_does_not_wait_for_a_caller_that_still_has_the_queue() {
+        let flusher = Flusher::start("x".into(), FirstError::default(), || Ok(())).expect("starts");
+        let queue = flusher.queue();
+
+        drop(flusher);
+        assert!(queue.is_closed());
     }
 }
