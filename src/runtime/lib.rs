@@ -387,9 +387,9 @@ impl Runtime {
     /// lately. Never completes.
     ///
     /// No timestamp is above the stored ceiling, so timestamps can start above it after a restart.
-    /// If the disk fails, timestamps go on without a stored ceiling. They could only be repeated
-    /// after a restart with a clock that was set back. Timestamps that stand still would be worse,
-    /// because clients ignore lists with old timestamps.
+    /// If the disk fails or hangs, timestamps go on without a stored ceiling. They could only be
+    /// repeated after a restart with a clock that was set back. Timestamps that stand still would
+    /// be worse, because clients ignore lists with old timestamps.
     pub async fn persist_clock_ceiling(self: Arc<Self>, data: Arc<DataDir>) {
         loop {
             tokio::select! {
@@ -402,7 +402,13 @@ impl Runtime {
 
             let runtime = self.clone();
             let data = data.clone();
-            let raised = tokio::task::spawn_blocking(move || runtime.raise_ceiling(&data)).await;
+            let mut raising = tokio::task::spawn_blocking(move || runtime.raise_ceiling(&data));
+            let raised = loop {
+                match tokio::time::timeout(CEILING_WRITE_TIMEOUT, &mut raising).await {
+                    Ok(raised) => break raised,
+                    Err(_) => self.use_ceiling(self.next_ceiling()),
+                }
+            };
             match raised {
                 Ok(Ok(())) => {}
                 Ok(Err(error)) => {
@@ -420,19 +426,28 @@ impl Runtime {
     /// ceiling, and writes it to the clock file. Never lowers it. The engine gets the new limit
     /// even if the write fails. Blocks on the disk.
     fn raise_ceiling(&self, data: &DataDir) -> Result<(), CeilingError> {
-        let ahead = self
-            .time()
-            .max(self.requested_ceiling.load(Ordering::Relaxed))
-            + limits::CEILING_AHEAD_MILLIS;
-        let ceiling = ahead.max(self.ceiling.fetch_max(ahead, Ordering::Relaxed));
+        let ceiling = self.next_ceiling();
         let stored = clock_ceiling::store(&data.path, ceiling);
         // Used even if it could not be stored, see `persist_clock_ceiling`.
+        self.use_ceiling(ceiling);
+        stored
+    }
+
+    /// A ceiling that is some time ahead of the clock and of a requested ceiling, and not below an
+    /// earlier one.
+    fn next_ceiling(&self) -> Millis {
+        let requested = self.requested_ceiling.load(Ordering::Relaxed);
+        let ahead = self.time().max(requested) + limits::CEILING_AHEAD_MILLIS;
+        ahead.max(self.ceiling.fetch_max(ahead, Ordering::Relaxed))
+    }
+
+    /// Lets the clock of the engine advance towards `ceiling`.
+    fn use_ceiling(&self, ceiling: Millis) {
         let raised = self.handle(Input::CeilingStored(ceiling));
         debug_assert!(
             raised.is_ok(),
             "the node never refuses `Input::CeilingStored`"
         );
-        stored
     }
 }
 
@@ -442,6 +457,8 @@ const IDLE_POLL_MILLIS: Millis = 5_000;
 /// How often the ceiling is raised. The rest of [`limits::CEILING_AHEAD_MILLIS`] is the time that a
 /// slow disk may need.
 const CEILING_PERIOD: Duration = Duration::from_secs(5);
+/// How long the clock waits for the disk to store a ceiling. It would stand still soon after.
+const CEILING_WRITE_TIMEOUT: Duration = Duration::from_millis(2_500);
 
 #[cfg(test)]
 mod tests {

@@ -58,6 +58,9 @@ pub struct StatusAnswer {
     /// Whether the node was started to join as a non-voter.
     #[prost(bool, tag = "15")]
     pub non_voter: bool,
+    /// The longest recent wait for a sync of its disk, in milliseconds.
+    #[prost(uint64, tag = "16")]
+    pub sync_latency: u64,
 }
 /// Which member of which group a node is.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]

@@ -30,6 +30,10 @@ pub enum ShimFault {
     Full,
     /// fsync fails.
     Sync,
+    /// Syncs block until another fault is set, and then succeed.
+    Hang,
+    /// Each fsync takes this many milliseconds longer.
+    SlowSync(u32),
     /// The clock is wrong by this many seconds.
     Clock(i64),
 }
@@ -122,6 +126,8 @@ impl Shim {
             ShimFault::Full => (1, 0),
             ShimFault::Sync => (2, 0),
             ShimFault::Clock(seconds) => (3, seconds),
+            ShimFault::Hang => (4, 0),
+            ShimFault::SlowSync(millis) => (5, millis.into()),
         };
         self.file.write_all_at(&how.to_ne_bytes(), 8)?;
         Ok(self.file.write_all_at(&what.to_ne_bytes(), 0)?)

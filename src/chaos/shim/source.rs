@@ -5,17 +5,21 @@
 mod real;
 
 use std::{
-    ffi::{c_int, c_long, c_void},
+    ffi::{c_int, c_long, c_uint, c_void},
     os::fd::AsRawFd,
     sync::{
         OnceLock,
         atomic::{AtomicI64, AtomicU64, Ordering::Relaxed},
     },
+    thread::sleep,
+    time::Duration,
 };
 
 const FULL: i64 = 1;
 const SYNC: i64 = 2;
 const CLOCK: i64 = 3;
+const HANG: i64 = 4;
+const SLOW_SYNC: i64 = 5;
 const EIO: c_int = 5;
 const ENOSPC: c_int = 28;
 const WALL: c_int = 0;
@@ -94,6 +98,24 @@ fn fails(what: i64, why: c_int, file: c_int) -> bool {
     fails
 }
 
+/// Blocks for as long as the disk of `file` is simulated as hanging.
+fn hang(file: c_int) {
+    while fails(HANG, 0, file) {
+        sleep(Duration::from_millis(20));
+    }
+}
+
+/// Delays a sync of `file` as the active fault demands, and returns whether it must fail.
+fn disturb_sync(file: c_int) -> bool {
+    hang(file);
+    if fails(SLOW_SYNC, 0, file)
+        && let Some(page) = page()
+    {
+        sleep(Duration::from_millis(page.how.load(Relaxed) as u64));
+    }
+    fails(SYNC, EIO, file)
+}
+
 /// Replaces the C function, and shifts the wall clock while a clock fault is active.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn clock_gettime(clock: c_int, time: *mut Timespec) -> c_int {
@@ -146,24 +168,37 @@ pub unsafe extern "C" fn ftruncate64(file: c_int, length: c_long) -> c_int {
     }
 }
 
-/// Replaces the C function, and fails with `EIO` for the node's files while a sync fault is active.
+/// Replaces the C function, and is late or fails with `EIO` while a sync fault is active.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn fsync(file: c_int) -> c_int {
     type FsyncFn = unsafe extern "C" fn(c_int) -> c_int;
-    if fails(SYNC, EIO, file) {
+    if disturb_sync(file) {
         -1
     } else {
         unsafe { real!(c"fsync", FsyncFn)(file) }
     }
 }
 
-/// Replaces the C function, and fails with `EIO` for the node's files while a sync fault is active.
+/// Replaces the C function, and is late or fails with `EIO` while a sync fault is active.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn fdatasync(file: c_int) -> c_int {
     type FdatasyncFn = unsafe extern "C" fn(c_int) -> c_int;
-    if fails(SYNC, EIO, file) {
+    if disturb_sync(file) {
         -1
     } else {
         unsafe { real!(c"fdatasync", FdatasyncFn)(file) }
     }
+}
+
+/// Replaces the C function with which sled syncs its buffers, and blocks while the disk hangs.
+#[unsafe(no_mangle)]
+pub unsafe extern "C" fn sync_file_range(
+    file: c_int,
+    from: i64,
+    length: i64,
+    flags: c_uint,
+) -> c_int {
+    type SyncFileRangeFn = unsafe extern "C" fn(c_int, i64, i64, c_uint) -> c_int;
+    hang(file);
+    unsafe { real!(c"sync_file_range", SyncFileRangeFn)(file, from, length, flags) }
 }

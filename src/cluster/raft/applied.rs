@@ -4,17 +4,20 @@
 //! - The same entries always give the same state, whether a node applies them as they arrive or
 //!   again after a restart.
 //! - If one entry cannot be decoded, none of its batch is applied.
+//! - The registry gets the changes of each entry once and in order, whether the entry comes first
+//!   from this node's log or from the leader (see [`EntrySource`]).
 
-use std::io;
+use std::{io, sync::Arc};
 
 use openraft::EntryPayload;
 use parking_lot::{Mutex, RwLock};
 use roster_engine::state_machine::{Pair, State};
 use roster_model::{ClusterVersion, CommittedChange, Outcome, Proposal, ProposalId};
 use roster_wire::raft::decode_command;
-use tokio::sync::watch;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
 
 use crate::raft::{
+    blocking::off_thread,
     checkpoint::{Checkpoint, CheckpointHistory},
     types::{Entry, LogId, RaftMembership, SnapshotMeta, StoredMembership},
 };
@@ -112,12 +115,66 @@ impl AppliedState {
     }
 }
 
+/// Where committed entries, or a whole state, come from.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum EntrySource {
+    /// This node's store, in which they are durable.
+    Store,
+    /// The leader, from which a read replica has fetched them. The store may deliver them later.
+    Leader,
+}
+
+/// The state that readers see, and that of the store if it differs.
+#[derive(Debug)]
+struct AppliedStates {
+    newest: AppliedState,
+    /// The state that the store has reached, while a read replica is ahead of it. The two share
+    /// all unchanged values in memory.
+    lagging: Option<AppliedState>,
+}
+
+impl AppliedStates {
+    fn stored(&self) -> &AppliedState {
+        self.lagging.as_ref().unwrap_or(&self.newest)
+    }
+
+    /// Applies one entry to the state that lacks it. Returns whether it was new to readers.
+    fn apply(&mut self, source: EntrySource, entry: DecodedEntry, effects: &mut Effects) -> bool {
+        match (source, &mut self.lagging) {
+            (EntrySource::Store, None) => {}
+            (EntrySource::Store, Some(lagging)) => {
+                // The disk needs the effects of this entry, but the registry has them already.
+                let earlier_changes = effects.changes.len();
+                lagging.apply(entry, effects);
+                effects.changes.truncate(earlier_changes);
+
+                if lagging.index() >= self.newest.index() {
+                    self.lagging = None;
+                }
+                return false;
+            }
+            (EntrySource::Leader, lagging) => {
+                if entry.log_id.index <= self.newest.index() {
+                    return false;
+                }
+                lagging.get_or_insert_with(|| self.newest.clone());
+            }
+        }
+
+        self.newest.apply(entry, effects);
+        true
+    }
+}
+
 /// The newest applied state, for all readers.
 #[derive(Debug)]
 pub struct SharedAppliedState {
     /// Changed in place. While a reader keeps a clone, each change copies the parts of the map that
     /// it touches.
-    current: RwLock<AppliedState>,
+    current: RwLock<AppliedStates>,
+    /// One permit, which a writer holds until the registry shows its changes. So the changes of the
+    /// state machine and of a read replica cannot overtake each other. Readers never wait for it.
+    writer: Arc<Semaphore>,
     /// Index of the last log entry whose changes the registry shows. 0 before the first.
     shown: watch::Sender<u64>,
     version: watch::Sender<ClusterVersion>,
@@ -130,7 +187,11 @@ impl SharedAppliedState {
         let version = watch::Sender::new(state.state.version());
         let history = Mutex::new(CheckpointHistory::new(state.checkpoint()));
         Self {
-            current: RwLock::new(state),
+            current: RwLock::new(AppliedStates {
+                newest: state,
+                lagging: None,
+            }),
+            writer: Arc::new(Semaphore::new(1)),
             shown,
             version,
             history,
@@ -187,7 +248,23 @@ impl SharedAppliedState {
 
     /// A cheap clone of the newest state. May wait some milliseconds while entries are applied.
     pub fn current(&self) -> AppliedState {
-        self.current.read().clone()
+        self.current.read().newest.clone()
+    }
+
+    /// A cheap clone of the state that this node's own log has reached. It is older than
+    /// [`Self::current`] while a read replica is ahead of the store.
+    pub(super) fn stored(&self) -> AppliedState {
+        self.current.read().stored().clone()
+    }
+
+    /// The last entry of [`Self::stored`].
+    pub(super) fn last_stored(&self) -> Option<LogId> {
+        self.current.read().stored().meta.last_log_id
+    }
+
+    async fn writer_permit(&self) -> OwnedSemaphorePermit {
+        let permit = self.writer.clone().acquire_owned().await;
+        permit.expect("the semaphore is never closed")
     }
 
     /// Applies committed entries to the state in memory, and wakes the tasks that wait for them.
@@ -196,41 +273,86 @@ impl SharedAppliedState {
     /// the log), and one answer for each entry.
     pub(super) async fn apply<F: Future<Output = ()>>(
         &self,
+        source: EntrySource,
         entries: Vec<DecodedEntry>,
         show: impl FnOnce(Vec<CommittedChange>) -> F,
     ) -> (Vec<Pair>, SnapshotMeta, Vec<Option<Outcome>>) {
+        let _permit = self.writer_permit().await;
         let mut effects = Effects::default();
-        let meta = {
+        let (meta, index) = {
             let mut current = self.current.write();
             for entry in entries {
-                current.apply(entry, &mut effects);
-                self.history.lock().push(current.checkpoint());
+                if current.apply(source, entry, &mut effects) {
+                    self.history.lock().push(current.newest.checkpoint());
+                }
             }
-            self.announce_version(&current.state);
-            current.meta.clone()
+            self.announce_version(&current.newest.state);
+            (current.stored().meta.clone(), current.newest.index())
         };
 
         // Waiting readers are woken only when the registry has the changes.
         if !effects.changes.is_empty() {
             show(effects.changes).await;
         }
-        let index = meta.last_log_id.map_or(0, |last| last.index);
         self.shown.send_replace(index);
 
         (effects.pairs, meta, effects.answers)
     }
 
-    /// Replaces the whole state by one that the leader has sent, which may block for seconds.
-    /// `show` gets the differences from the old state, and must return once the registry shows
-    /// them.
-    pub(super) fn replace(&self, state: AppliedState, show: impl FnOnce(Vec<CommittedChange>)) {
-        // This clone frees the old state, so that does not happen under the lock.
+    /// Replaces the whole state by one that the leader has sent, unless readers see a later state
+    /// of the same history. This may take seconds, so it runs on another thread, and goes on if the
+    /// caller stops waiting. `show` gets the differences from the old state, and must return once
+    /// the registry shows them. Fails if that thread panics.
+    pub(super) async fn replace(
+        self: Arc<Self>,
+        source: EntrySource,
+        state: AppliedState,
+        show: impl FnOnce(Vec<CommittedChange>) + Send + 'static,
+    ) -> io::Result<()> {
+        let permit = self.writer_permit().await;
+        off_thread(move || {
+            self.replace_blocking(source, state, show);
+            drop(permit);
+        })
+        .await
+    }
+
+    fn replace_blocking(
+        &self,
+        source: EntrySource,
+        state: AppliedState,
+        show: impl FnOnce(Vec<CommittedChange>),
+    ) {
+        // These clones free the old states, so that does not happen under the lock.
         let old = self.current();
+        let stored = self.stored();
+
+        let lagging = match source {
+            EntrySource::Store if stored.index() < old.index() && state.index() < old.index() => {
+                // The snapshot brings the store closer to the read replica, but not past it.
+                self.current.write().lagging = Some(state);
+                return;
+            }
+            EntrySource::Store => None,
+            // The store has caught up during the download.
+            EntrySource::Leader
+                if state.meta.last_log_id <= old.meta.last_log_id
+                    && !self.contradicts(state.checkpoint()) =>
+            {
+                return;
+            }
+            EntrySource::Leader if stored.index() < state.index() => Some(stored),
+            EntrySource::Leader => None,
+        };
+
         let changes = old.state.differences(&state.state);
         *self.history.lock() = CheckpointHistory::new(state.checkpoint());
         let index = state.index();
         self.announce_version(&state.state);
-        *self.current.write() = state;
+        *self.current.write() = AppliedStates {
+            newest: state,
+            lagging,
+        };
         show(changes);
         self.shown.send_replace(index);
     }

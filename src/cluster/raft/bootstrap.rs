@@ -49,6 +49,8 @@ pub(super) struct NodeStatus {
     pub(super) leader: String,
     /// Whether it has lost contact with that leader, or as the leader with a quorum.
     pub(super) is_leaderless: bool,
+    /// The longest recent wait for a sync of its disk.
+    pub(super) sync_latency: Duration,
     pub(super) disk_id: NodeId,
     /// Whether it was started to join as a voter.
     pub(super) suffrage: Suffrage,
@@ -552,6 +554,7 @@ fn decode_status(
         allowed_version: ClusterVersion(answer.allowed_version),
         version: ClusterVersion(answer.version),
         is_leaderless: answer.is_leaderless,
+        sync_latency: Duration::from_millis(answer.sync_latency),
         applied: answer.applied.map(Checkpoint::decode).unwrap_or_default(),
         contradicts: answer.contradicts,
     })

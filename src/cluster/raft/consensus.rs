@@ -61,7 +61,7 @@ pub trait Consensus: Send + Sync {
     }
 
     /// A cheap copy of the state that this node has applied, which may lag behind the leader. Fails
-    /// while Raft does not run on this node.
+    /// while this node neither runs Raft nor follows a leader as a read replica.
     fn state(&self) -> Result<State, GroupError> {
         Err(no_members())
     }

@@ -36,7 +36,7 @@ impl RunningRaft {
     ) -> bool {
         // Read `applied` before the stored vote. A leader's entries are applied only after its vote
         // is stored, so `log.vote` is then at least as new as the leader that wrote `applied`.
-        let applied = self.shared.checkpoint().last;
+        let applied = self.shared.last_stored();
         let log = self.log.meta();
         if log.vote.is_some_and(|own| own > vote) {
             // A former leader knows nothing of today's log. Raft refuses its request.

@@ -38,7 +38,6 @@ use crate::{
         proposal_ids::ProposalIds,
         propose::{Attempt, ReadIndex},
         read_batch::ReadBatcher,
-        read_replica::ReplicaSource,
         recovery::Recovery,
         service,
         state_machine::StateMachine,
@@ -156,6 +155,14 @@ impl RaftSignals {
     }
 }
 
+/// The member to which this node sends requests for the leader.
+#[derive(Clone)]
+pub(super) struct Leader {
+    pub(super) identity: MemberIdentity,
+    /// Its main address.
+    pub(super) address: CompactString,
+}
+
 /// How this node takes part in the group.
 #[derive(Clone)]
 pub(super) enum Participation {
@@ -211,7 +218,10 @@ pub struct Group {
     pub(super) reads: Arc<ReadBatcher<Result<ReadIndex, Attempt>>>,
     /// The state that the registry shows. It outlasts raft. None if no store was read.
     pub(super) applied: Mutex<Option<Arc<SharedAppliedState>>>,
-    pub(super) replica_source: Mutex<Option<ReplicaSource>>,
+    /// The leader that this node follows as a read replica.
+    pub(super) replica_source: Mutex<Option<Leader>>,
+    /// Set once Raft has run on this node, which shows that its store worked at the start.
+    pub(super) has_run: SetOnce<()>,
     /// What the last check against the other nodes has found.
     pub(super) problems: Mutex<Vec<GroupProblem>>,
     /// Cancelled when the data directory turns out to be rolled back.
@@ -288,6 +298,7 @@ impl Group {
             reads: ReadBatcher::new(),
             applied: Mutex::default(),
             replica_source: Mutex::default(),
+            has_run: SetOnce::new(),
             problems: Mutex::default(),
             rolled_back: CancellationToken::new(),
             stuck_store: SetOnce::new(),
@@ -334,6 +345,10 @@ impl Group {
     /// Records whether Raft runs on this node, or why it does not, and wakes the tasks that watch
     /// for that.
     pub(super) fn set_participation(&self, part: Participation) {
+        if matches!(part, Participation::Running(_)) {
+            // Raft may start again with another identity.
+            let _ = self.has_run.set(());
+        }
         self.part.send_replace(part);
     }
 
@@ -351,13 +366,54 @@ impl Group {
         matches!(self.participation(), Participation::Removed)
     }
 
-    /// Whether Raft has failed on this node, or the group has removed the node. Neither ends while
-    /// the process runs, so retrying a proposal is useless.
-    pub(super) fn is_broken_or_removed(&self) -> bool {
-        matches!(
-            self.participation(),
-            Participation::Broken(_) | Participation::Removed
-        )
+    /// Whether this node can reach no leader while its process runs, so that retrying a proposal is
+    /// useless: the group has removed it, or Raft has failed on the only member.
+    pub(super) fn is_leaderless_for_good(&self) -> bool {
+        match self.participation() {
+            Participation::Removed => true,
+            Participation::Broken(_) => self.runtime.cluster().peers.is_empty(),
+            _ => false,
+        }
+    }
+
+    /// The leader that this node knows of, if any. It may be dead. The leader of a read replica
+    /// comes first, because Raft learns of no election while the disk hangs. Without one, fails
+    /// with the reason if Raft does not run.
+    pub(super) fn leader(&self) -> Result<Option<Leader>, String> {
+        if let Some(source) = self.replica_source.lock().clone() {
+            return Ok(Some(source));
+        }
+
+        let running = self.running()?;
+        Ok(running.leader().map(|(id, member)| Leader {
+            identity: MemberIdentity {
+                id,
+                ..running.identity
+            },
+            address: member.address,
+        }))
+    }
+
+    /// The running Raft, if this node is `leader`.
+    pub(super) fn running_as(&self, leader: &Leader) -> Option<Arc<RunningRaft>> {
+        self.running()
+            .ok()
+            .filter(|running| running.identity == leader.identity)
+    }
+
+    /// Returns when Raft learns of another leader than this one. Never returns on a read replica.
+    pub(super) async fn leader_replaced(&self, leader: &Leader) {
+        match self.running() {
+            Ok(running) if !self.is_read_replica() => {
+                running.wait_for_other_leader(leader.identity.id).await
+            }
+            _ => std::future::pending().await,
+        }
+    }
+
+    /// Whether this node fetches the entries of a leader, because its disk has failed or hangs.
+    pub(super) fn is_read_replica(&self) -> bool {
+        self.replica_source.lock().is_some()
     }
 
     /// Returns when the group removes this node.
@@ -435,7 +491,7 @@ impl RunningRaft {
     }
 
     /// Returns when this node learns of a leader whose member id differs from `than`.
-    pub(super) async fn wait_for_other_leader(&self, than: u64) {
+    async fn wait_for_other_leader(&self, than: u64) {
         // Unlike `metrics()`, these do not change with each log entry.
         let mut changes = self.raft.server_metrics();
         let is_other = |leader: Option<u64>| leader.is_some_and(|leader| leader != than);

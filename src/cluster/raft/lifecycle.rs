@@ -451,6 +451,7 @@ impl Group {
             error = running.log.maintain_witness() => StopReason::Broken(error.to_string()),
             why = self.persist_version_raises(running) => StopReason::Broken(why),
             // These never return.
+            () = self.handle_disk_stalls(running) => StopReason::Stopped,
             () = self.raise_version(running) => StopReason::Stopped,
             () = self.cross_check_regularly(running) => StopReason::Stopped,
             () = join => StopReason::Stopped,

@@ -62,14 +62,12 @@ impl Group {
     pub(super) async fn change(&self, change: Change) -> Result<u64, GroupError> {
         let deadline = Instant::now() + OPERATION_TIMEOUT;
         loop {
-            let running = self.running().map_err(GroupError::Unavailable)?;
-            let own_id = running.identity.id;
-            let leader = running.leader();
+            let leader = self.leader().map_err(GroupError::Unavailable)?;
             let result = match &leader {
-                Some((id, _)) if *id == own_id => {
+                Some(leader) if self.running_as(leader).is_some() => {
                     self.change_as_leader(change.clone(), deadline).await
                 }
-                Some((_, leader)) => {
+                Some(leader) => {
                     self.request_change(&leader.address, change.clone(), deadline)
                         .await
                 }
@@ -85,8 +83,10 @@ impl Group {
 
             if Instant::now() + PAUSE >= deadline {
                 return Err(GroupError::Unavailable(match leader {
-                    Some((id, _)) if id == own_id => "another member became the leader".into(),
-                    Some((_, leader)) => format!("{} does not lead", leader.address),
+                    Some(leader) if self.running_as(&leader).is_some() => {
+                        "another member became the leader".into()
+                    }
+                    Some(leader) => format!("{} does not lead", leader.address),
                     None => "there is no leader that a majority follows".into(),
                 }));
             }
@@ -574,6 +574,25 @@ impl Group {
 }
 
 impl RunningRaft {
+    /// Whether the members with these ids can elect a leader. While the voters change, that needs
+    /// a quorum of both the old and the new ones.
+    pub(super) fn is_quorum(&self, ids: &BTreeSet<u64>) -> bool {
+        self.members()
+            .get_joint_config()
+            .iter()
+            .all(|voters| is_quorum(ids, voters))
+    }
+
+    /// The ids and main addresses of the other voters.
+    pub(super) fn other_voters(&self) -> Vec<(u64, CompactString)> {
+        let members = self.members();
+        members
+            .voter_ids()
+            .filter(|id| *id != self.identity.id)
+            .filter_map(|id| Some((id, members.get_node(&id)?.address.clone())))
+            .collect()
+    }
+
     /// The id and the record of the voter or learner with this main address, in the newest
     /// membership.
     fn member_at(&self, address: &str) -> Option<(u64, RaftMember)> {

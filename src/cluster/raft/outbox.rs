@@ -26,9 +26,9 @@ use tokio_stream::StreamExt;
 use tonic::{Code, Request, Status};
 
 use crate::raft::{
-    group::{Group, RunningRaft},
+    group::{Group, Leader, RunningRaft},
     propose::Attempt,
-    types::{RaftCommand, RaftMember, TypeConfig},
+    types::{RaftCommand, TypeConfig},
 };
 
 /// Requests to the leader under way at the same time.
@@ -269,7 +269,7 @@ impl Group {
     }
 
     /// Waits until this node has applied all committed proposals of a batch, but not past
-    /// `deadline`. Returns at once if Raft does not run.
+    /// `deadline`.
     async fn wait_applied(&self, attempts: &[Attempt], deadline: Instant) {
         let indexes = attempts.iter().filter_map(|attempt| match attempt {
             Attempt::Committed(_, index) => Some(*index),
@@ -278,10 +278,8 @@ impl Group {
         let Some(last) = indexes.max() else {
             return;
         };
-        if let Ok(running) = self.running() {
-            // After a timeout each caller checks for itself.
-            let _ = timeout_at(deadline, running.shared.wait_applied(last)).await;
-        }
+        // After a timeout each caller checks for itself.
+        let _ = self.wait_until_applied(last, deadline).await;
     }
 
     /// Proposes commands at the current leader, which may be this node. Returns one result for each
@@ -291,19 +289,17 @@ impl Group {
         commands: Vec<Bytes>,
         deadline: Instant,
     ) -> Result<Vec<Attempt>, Attempt> {
-        let running = self.running().map_err(Attempt::Refused)?;
-        let Some((id, leader)) = running.leader() else {
+        let Some(leader) = self.leader().map_err(Attempt::Refused)? else {
             return Err(Attempt::NotLeader(None));
         };
-        tracing::trace!(%leader, count = commands.len(), "sending a batch of proposals");
+        let count = commands.len();
+        tracing::trace!(leader = %leader.address, count, "sending a batch of proposals");
 
         let time_limit = deadline.saturating_duration_since(Instant::now());
         let proposed = async {
-            if id == running.identity.id {
-                self.propose_as_leader(&running, commands, time_limit).await
-            } else {
-                self.forward_to_leader(&running, id, &leader, commands, time_limit)
-                    .await
+            match self.running_as(&leader) {
+                Some(running) => self.propose_as_leader(&running, commands, time_limit).await,
+                None => self.forward_to_leader(&leader, commands, time_limit).await,
             }
         };
 
@@ -312,7 +308,7 @@ impl Group {
             attempts = proposed => attempts,
             // The old leader may be dead. The caller asks the new one, which knows whether the
             // proposals were applied.
-            () = running.wait_for_other_leader(id) => {
+            () = self.leader_replaced(&leader) => {
                 Err(Attempt::Unknown("another member became the leader".into()))
             }
         }
@@ -322,9 +318,7 @@ impl Group {
     /// proposed, or whether that is unknown.
     async fn forward_to_leader(
         &self,
-        running: &RunningRaft,
-        id: u64,
-        leader: &RaftMember,
+        leader: &Leader,
         commands: Vec<Bytes>,
         time_limit: Duration,
     ) -> Result<Vec<Attempt>, Attempt> {
@@ -334,7 +328,7 @@ impl Group {
             .map_err(|status| Attempt::Refused(status.message().to_owned()))?;
 
         let count = commands.len();
-        let target = Some(running.identity.of_member(id));
+        let target = Some(leader.identity.encode());
         let mut request = Request::new(proto::ProposeRequest {
             target,
             commands,
@@ -351,7 +345,7 @@ impl Group {
 
     /// Decides whether a request that failed with `status` may have proposed anything. Drops the
     /// connection to the leader if it may be broken.
-    fn handle_failed_request(&self, leader: &RaftMember, status: &Status) -> Attempt {
+    fn handle_failed_request(&self, leader: &Leader, status: &Status) -> Attempt {
         // The TCP connection was refused, so the request was never sent. `NotLeader(None)` tells
         // the caller that nothing was proposed, and that no leader is known.
         if is_refused(status) {

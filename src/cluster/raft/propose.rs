@@ -35,8 +35,7 @@ use crate::raft::{
     applied::SharedAppliedState,
     backup::{Backup, stream_state},
     checkpoint::Checkpoint,
-    group::{Group, RunningRaft},
-    identity::MemberIdentity,
+    group::{Group, Leader, RunningRaft},
     metrics,
 };
 
@@ -131,12 +130,11 @@ impl Consensus for Group {
     }
 
     fn state(&self) -> Result<State, GroupError> {
-        Ok(self
-            .running()
-            .map_err(GroupError::Unavailable)?
-            .shared
-            .current()
-            .state)
+        if !self.is_read_replica() {
+            self.running().map_err(GroupError::Unavailable)?;
+        }
+        let applied = self.applied().ok_or_else(|| self.not_ready())?;
+        Ok(applied.current().state)
     }
 
     async fn change_members(&self, change: MemberChange) -> Result<u64, GroupError> {
@@ -201,10 +199,7 @@ impl Consensus for Group {
     }
 
     fn has_leader(&self) -> bool {
-        self.running().map_or_else(
-            |_| self.replica_source.lock().is_some(),
-            |running| running.is_led(),
-        )
+        self.is_read_replica() || self.running().is_ok_and(|running| running.is_led())
     }
 
     async fn catch_up(&self) -> Result<(), GroupError> {
@@ -303,11 +298,11 @@ impl Group {
         else {
             return Ok(());
         };
-        let Ok(running) = self.running() else {
+        let Some(applied) = self.applied() else {
             return Ok(());
         };
         let key = CommittedKey::Service(service.clone());
-        let Some(was) = running.shared.current().state.fingerprint(&key) else {
+        let Some(was) = applied.current().state.fingerprint(&key) else {
             return Ok(());
         };
         let forget = Proposal::Forget(vec![ExpiredValue { key, was }]);
@@ -377,7 +372,7 @@ impl Group {
 
             // After one attempt with an unknown outcome, no later refusal proves that nothing
             // has changed.
-            if self.is_broken_or_removed() || Instant::now() + pause >= deadline {
+            if self.is_leaderless_for_good() || Instant::now() + pause >= deadline {
                 return Err(match why_unknown {
                     Some(why) => GroupError::Unknown(why),
                     None => self.unavailable(&reason),
@@ -391,69 +386,51 @@ impl Group {
     }
 
     /// Waits until this node has applied the log entry `index`, so that the caller can read its own
-    /// write here. Fails with `Unknown` at `deadline`, or if Raft does not run, although the entry
-    /// is committed.
-    async fn wait_until_applied(&self, index: u64, deadline: Instant) -> Result<(), GroupError> {
-        let running = self.running().map_err(GroupError::Unknown)?;
-        timeout_at(deadline, running.shared.wait_applied(index))
-            .await
-            .map_err(|_| {
-                GroupError::Unknown(
-                    "the change is committed, but this node has not applied it yet".into(),
-                )
-            })
+    /// write here. Fails with `Unknown` at `deadline`, although the entry is committed.
+    pub(super) async fn wait_until_applied(
+        &self,
+        index: u64,
+        deadline: Instant,
+    ) -> Result<(), GroupError> {
+        if let Some(applied) = self.applied()
+            && timeout_at(deadline, applied.wait_applied(index))
+                .await
+                .is_ok()
+        {
+            return Ok(());
+        }
+
+        Err(GroupError::Unknown(
+            "the change is committed, but this node has not applied it yet".into(),
+        ))
     }
 
     /// Asks the leader for the index of the last committed log entry. A node that has applied it
     /// shows every change that was acknowledged before this call.
     pub(super) async fn read_index(&self) -> Result<ReadIndex, Attempt> {
-        let running = match self.running() {
-            Ok(running) => running,
-            // Without Raft, this node may still follow the leader as a read replica.
-            Err(why) => return self.read_index_as_replica(why).await,
-        };
-        let Some((id, leader)) = running.leader() else {
+        let Some(leader) = self.leader().map_err(Attempt::Refused)? else {
             return Err(Attempt::NotLeader(None));
         };
+        let Some(shared) = self.applied() else {
+            return Err(Attempt::Refused(BEHIND.into()));
+        };
 
-        let shared = running.shared.clone();
         let asked = async {
-            if id == running.identity.id {
-                Ok(ReadIndex {
+            match self.running_as(&leader) {
+                Some(running) => Ok(ReadIndex {
                     index: running.read_index().await?,
                     leader_applied: shared.checkpoint(),
                     shared,
-                })
-            } else {
-                let identity = MemberIdentity {
-                    id,
-                    ..running.identity
-                };
-                self.request_read_index(shared, identity, &leader.address)
-                    .await
+                }),
+                None => self.request_read_index(shared, &leader).await,
             }
         };
-
         // A leader that was replaced may never answer.
         tokio::select! {
             biased;
             read = asked => read,
-            () = running.wait_for_other_leader(id) => Err(Attempt::NotLeader(None)),
+            () = self.leader_replaced(&leader) => Err(Attempt::NotLeader(None)),
         }
-    }
-
-    /// Like [`Self::read_index`], for a node on which Raft does not run for the reason `why`. Fails
-    /// with that reason unless the node follows a leader as a read replica.
-    async fn read_index_as_replica(&self, why: String) -> Result<ReadIndex, Attempt> {
-        let source = self.replica_source.lock().clone();
-        if let Some(source) = source
-            && let Some(shared) = self.applied()
-        {
-            return self
-                .request_read_index(shared, source.identity, &source.address)
-                .await;
-        }
-        Err(Attempt::Refused(why))
     }
 
     /// Asks the leader on another node for its commit index, and for a checkpoint with which to
@@ -461,17 +438,18 @@ impl Group {
     async fn request_read_index(
         &self,
         shared: Arc<SharedAppliedState>,
-        leader: MemberIdentity,
-        address: &str,
+        leader: &Leader,
     ) -> Result<ReadIndex, Attempt> {
         use read_index_answer::Result as Answer;
 
         let request = proto::ReadIndexRequest {
-            target: Some(leader.encode()),
+            target: Some(leader.identity.encode()),
         };
-        let call = self.clients.hedged(address, |mut client| async move {
-            client.read_index(request).await
-        });
+        let call = self
+            .clients
+            .hedged(&leader.address, |mut client| async move {
+                client.read_index(request).await
+            });
         let answer = match timeout(self.settings.write_deadline, call).await {
             Ok(Ok(answer)) => answer,
             Ok(Err(status)) => return Err(Attempt::Refused(status.message().into())),

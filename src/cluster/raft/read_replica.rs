@@ -1,25 +1,27 @@
 //! A member whose store has failed goes on as a read replica: it fetches committed entries from the
 //! leader, and applies them in memory. So its clients get current data and pushes. It does not vote
-//! and acknowledges nothing, so it needs no disk.
+//! and acknowledges nothing, so it needs no disk. Their writes are forwarded to the leader.
+//!
+//! A member whose disk hangs does the same until its store has caught up (`disk_stall.rs`).
 
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
 use compact_str::CompactString;
 use futures_util::{StreamExt, stream::FuturesUnordered};
 use openraft::RaftLogReader;
+use roster_runtime::propagate_panic;
 use roster_wire::proto::raft::{self as proto, snapshot_piece::Piece};
 use tokio::time::{sleep, timeout};
 use tonic::{Code, Status};
 
 use crate::raft::{
     GroupProblem,
-    applied::{AppliedState, DecodedEntry, SharedAppliedState},
+    applied::{AppliedState, DecodedEntry, EntrySource, SharedAppliedState},
     blocking::off_thread,
     bootstrap::NodeStatus,
     checkpoint::Checkpoint,
     codec::{decode_entry, encode_entry},
-    group::{Group, RunningRaft},
-    identity::MemberIdentity,
+    group::{Group, Leader, RunningRaft},
     network::MemberClient,
     store::decode_snapshot,
 };
@@ -29,11 +31,20 @@ const LONG_POLL: Duration = Duration::from_millis(500);
 /// Pause before the replica looks for the leader again.
 const PAUSE: Duration = Duration::from_millis(200);
 
-/// The leader that a read replica follows.
-#[derive(Clone)]
-pub(super) struct ReplicaSource {
-    pub(super) identity: MemberIdentity,
-    pub(super) address: CompactString,
+/// Names the leader that this node follows as a read replica, until it is dropped.
+struct ReplicaSourceGuard<'a>(&'a Group);
+
+impl<'a> ReplicaSourceGuard<'a> {
+    fn new(group: &'a Group, source: &Leader) -> Self {
+        *group.replica_source.lock() = Some(source.clone());
+        Self(group)
+    }
+}
+
+impl Drop for ReplicaSourceGuard<'_> {
+    fn drop(&mut self) {
+        *self.0.replica_source.lock() = None;
+    }
 }
 
 impl Group {
@@ -50,13 +61,11 @@ impl Group {
 
         loop {
             if let Some(source) = self.find_source(group).await {
-                *self.replica_source.lock() = Some(source.clone());
                 let status = match self.replicate_from(&source).await {
                     // Replication ends without an error only when this node is no longer a member.
                     Ok(()) => return self.set_removed(),
                     Err(status) => status,
                 };
-                *self.replica_source.lock() = None;
                 tracing::debug!(leader = %source.address, %status, "cannot fetch entries");
 
                 // A leader of another release may lack the call (`Unimplemented`), or send data
@@ -71,11 +80,34 @@ impl Group {
         }
     }
 
+    /// While the disk hangs: keeps applying the committed entries of another member that leads.
+    /// Raft still runs, and remains in charge of the members and of checking the data. Never
+    /// returns, and may be dropped at any time.
+    pub(super) async fn read_ahead_of_store(&self, running: &RunningRaft) {
+        loop {
+            if let Some(source) = self.find_source(Some(running.identity.group)).await
+                && source.identity != running.identity
+                && let Ok(mut client) = self.clients.connect(&source.address)
+            {
+                let _source = ReplicaSourceGuard::new(self, &source);
+                let status = loop {
+                    if let Err(status) =
+                        self.fetch_next(&mut client, &source, &running.shared).await
+                    {
+                        break status;
+                    }
+                };
+                tracing::debug!(leader = %source.address, %status, "cannot fetch entries");
+            }
+            sleep(PAUSE).await;
+        }
+    }
+
     /// Asks voters and seeds for the leader of the Raft group with the id `group`. If that id is
     /// lost, trusts any node that accepts this one as a member. None if no leader is found, or its
     /// cluster version is too new. Without a leader, records a problem if at least half of the
     /// nodes belong to another group.
-    async fn find_source(&self, group: Option<u128>) -> Option<ReplicaSource> {
+    async fn find_source(&self, group: Option<u128>) -> Option<Leader> {
         let members = self.runtime.members();
         let mut addresses = BTreeSet::new();
         addresses.extend(&self.bootstrap.seeds);
@@ -125,7 +157,7 @@ impl Group {
 
             let leads_with_quorum = other.leader == other.address && !other.is_leaderless;
             if leads_with_quorum {
-                return Some(ReplicaSource {
+                return Some(Leader {
                     identity,
                     address: other.address,
                 });
@@ -153,26 +185,18 @@ impl Group {
 
     /// Keeps fetching committed entries from the leader, and applies them in memory. Returns `Ok`
     /// when this node is no longer a member, and an error when a fetch fails.
-    async fn replicate_from(&self, source: &ReplicaSource) -> Result<(), Status> {
+    async fn replicate_from(&self, source: &Leader) -> Result<(), Status> {
         let mut client = self.clients.connect(&source.address)?;
+        let _source = ReplicaSourceGuard::new(self, source);
         let shared = self
             .applied()
             .unwrap_or_else(|| Arc::new(SharedAppliedState::new(AppliedState::default())));
         let mut last_membership_log_id = None;
 
         loop {
-            let request = proto::FetchRequest {
-                target: Some(source.identity.encode()),
-                applied: Some(shared.checkpoint().encode()),
-            };
-            let answer = client.fetch(request).await?.into_inner();
-            if answer.needs_download {
-                self.download(&mut client, source, shared.clone()).await?;
-                // If this node had no state, `shared` was created above and is not published yet.
-                *self.applied.lock() = Some(shared.clone());
-            } else {
-                self.apply_fetched(&shared, answer.entries).await?;
-            }
+            let leader_applied = self.fetch_next(&mut client, source, &shared).await?;
+            // If this node had no state, `shared` was created above and is not published yet.
+            *self.applied.lock() = Some(shared.clone());
 
             let applied = shared.current();
             let members = &applied.meta.last_membership;
@@ -182,7 +206,7 @@ impl Group {
             }
 
             // An older membership may lack this node only because it had not joined yet.
-            let has_caught_up = applied.index() >= answer.applied;
+            let has_caught_up = applied.index() >= leader_applied;
             if has_caught_up {
                 let is_member = members.nodes().any(|(_, member)| {
                     member.node == self.disk_id || member.address == self.address()
@@ -196,11 +220,55 @@ impl Group {
         }
     }
 
+    /// Fetches and applies the next committed entries, or the whole state. Returns the index of the
+    /// last entry that the leader has applied.
+    async fn fetch_next(
+        &self,
+        client: &mut MemberClient,
+        source: &Leader,
+        shared: &Arc<SharedAppliedState>,
+    ) -> Result<u64, Status> {
+        let request = proto::FetchRequest {
+            target: Some(source.identity.encode()),
+            applied: Some(shared.checkpoint().encode()),
+        };
+        let answer = tokio::select! {
+            biased;
+            answer = client.fetch(request) => answer?.into_inner(),
+            () = self.wait_for_other_source(source) => {
+                return Err(Status::unavailable("another member became the leader"));
+            }
+        };
+
+        if answer.needs_download {
+            self.download(client, source, shared.clone()).await?;
+        } else {
+            self.apply_fetched(shared.clone(), answer.entries).await?;
+        }
+        Ok(answer.applied)
+    }
+
+    /// Returns when `source` is late with an answer, and another member leads. A timeout would not
+    /// do, because a large answer may take long on a slow link.
+    async fn wait_for_other_source(&self, source: &Leader) {
+        sleep(LONG_POLL).await;
+        loop {
+            sleep(PAUSE).await;
+            // The search also asks the silent leader, so it may not end by itself.
+            let search = Box::pin(self.find_source(Some(source.identity.group)));
+            if let Ok(Some(leader)) = timeout(LONG_POLL, search).await
+                && leader.identity != source.identity
+            {
+                return;
+            }
+        }
+    }
+
     /// Applies entries of the leader to the state in memory and to the registry. Applies none if
     /// one cannot be decoded.
     async fn apply_fetched(
         &self,
-        shared: &SharedAppliedState,
+        shared: Arc<SharedAppliedState>,
         entries: Vec<proto::Entry>,
     ) -> Result<(), Status> {
         let mut decoded = Vec::with_capacity(entries.len());
@@ -209,11 +277,16 @@ impl Group {
             decoded.push(DecodedEntry::decode(entry).map_err(unreadable)?);
         }
 
-        shared
-            .apply(decoded, |changes| {
-                self.runtime.committed_without_blocking(changes)
-            })
-            .await;
+        // In a task of its own, because the registry would lack changes if this were cancelled.
+        let runtime = self.runtime.clone();
+        let applying = tokio::spawn(async move {
+            shared
+                .apply(EntrySource::Leader, decoded, |changes| {
+                    runtime.committed_without_blocking(changes)
+                })
+                .await;
+        });
+        propagate_panic(applying.await);
         Ok(())
     }
 
@@ -223,7 +296,7 @@ impl Group {
     async fn download(
         &self,
         client: &mut MemberClient,
-        source: &ReplicaSource,
+        source: &Leader,
         shared: Arc<SharedAppliedState>,
     ) -> Result<(), Status> {
         let request = proto::DownloadRequest {
@@ -236,18 +309,20 @@ impl Group {
             file.extend_from_slice(&bytes);
         }
 
-        // Decoding and comparing a whole state may take seconds.
+        // Decoding a whole state may take seconds.
+        let decoded = off_thread(move || {
+            decode_snapshot("the state of the leader", &*file, file.len() as u64)
+        });
+        let (state, meta) = decoded.await?.map_err(unreadable)?;
+
         let runtime = self.runtime.clone();
-        off_thread(move || {
-            let (state, meta) =
-                decode_snapshot("the state of the leader", &*file, file.len() as u64)
-                    .map_err(unreadable)?;
-            shared.replace(AppliedState { state, meta }, |changes| {
-                runtime.committed(changes);
-            });
-            Ok(())
-        })
-        .await?
+        let state = AppliedState { state, meta };
+        shared
+            .replace(EntrySource::Leader, state, move |changes| {
+                runtime.committed(changes)
+            })
+            .await?;
+        Ok(())
     }
 }
 
@@ -269,7 +344,8 @@ impl RunningRaft {
         // Without a new entry, the answer is empty.
         let _ = timeout(LONG_POLL, self.shared.wait_applied(next)).await;
 
-        let applied = self.shared.current().index();
+        // Only up to there is this node's own log known to be committed.
+        let applied = self.shared.stored().index();
         let entries = self
             .log
             .clone()

@@ -32,6 +32,7 @@ use crate::{
         codec::{
             decode_entry, decode_log_id, decode_meta, decode_vote, encode_log_id, encode_vote,
         },
+        disk_stall::REFUSE_AFTER,
         group::{Group, Participation, RunningRaft, STARTING},
         identity::MemberIdentity,
         membership::MemberChangeError,
@@ -55,12 +56,15 @@ pub(super) struct RaftService(Arc<Group>);
 impl RaftService {
     /// The running Raft for a request addressed to `target`. Fails with `FailedPrecondition` if
     /// Raft does not run or this node is not that member of that group, and with `Unavailable` if
-    /// Raft is stopping.
+    /// Raft is stopping or its disk has hung for long.
     fn raft_of(&self, target: Option<proto::Identity>) -> Result<Arc<RunningRaft>, Status> {
         let target = MemberIdentity::decode(target).map_err(invalid_message)?;
         let running = self.0.running().map_err(Status::failed_precondition)?;
         if running.signals.stop_reason.initialized() {
             return Err(stopping());
+        }
+        if running.log.sync_latency().current() >= REFUSE_AFTER {
+            return Err(Status::unavailable("the disk of this node hangs"));
         }
         if running.identity != target {
             return Err(Status::failed_precondition(
@@ -88,6 +92,7 @@ fn describe_member(running: &RunningRaft, answer: &mut proto::StatusAnswer) {
     answer.version = running.shared.version().0;
 
     answer.is_leaderless = !running.is_led();
+    answer.sync_latency = running.log.sync_latency().recent_peak().as_millis() as u64;
     if let Some((_, leader)) = running.leader() {
         answer.leader = leader.address.into();
     }
@@ -373,7 +378,7 @@ impl Raft for RaftService {
     ) -> Result<Response<proto::FetchAnswer>, Status> {
         let request = request.into_inner();
         let running = self.raft_of(request.target)?;
-        if !running.raft.is_leader() || !running.is_led() {
+        if !running.raft.is_leader() || !running.is_led() || self.0.is_read_replica() {
             return Err(Status::unavailable("this node does not lead"));
         }
         running

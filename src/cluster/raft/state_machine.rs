@@ -20,7 +20,7 @@ use openraft::{
 use roster_model::CommittedChange;
 
 use crate::raft::{
-    applied::{AppliedState, DecodedEntry, SharedAppliedState},
+    applied::{AppliedState, DecodedEntry, EntrySource, SharedAppliedState},
     blocking::off_thread,
     store::{AppliedStore, LogStore, SnapshotData, Snapshots, StoreError},
     types::{LogId, SnapshotMeta, StoredMembership, TypeConfig},
@@ -87,7 +87,7 @@ impl StateMachine {
 
         let (changed_pairs, meta, answers) = self
             .shared
-            .apply(decoded, |changes| {
+            .apply(EntrySource::Store, decoded, |changes| {
                 self.listener.show_without_blocking(changes)
             })
             .await;
@@ -130,7 +130,7 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
     type SnapshotBuilder = SnapshotBuilder;
 
     async fn applied_state(&mut self) -> Result<(Option<LogId>, StoredMembership), io::Error> {
-        let meta = self.shared.current().meta;
+        let meta = self.shared.stored().meta;
         Ok((meta.last_log_id, meta.last_membership))
     }
 
@@ -148,7 +148,7 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
     }
 
     async fn get_snapshot_builder(&mut self) -> SnapshotBuilder {
-        let state = self.shared.current();
+        let state = self.shared.stored();
         let applied = self.applied.clone();
         SnapshotBuilder {
             state,
@@ -186,19 +186,20 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
         }
 
         let changes_on_disk = self.applied.clone();
+        let last = loaded_meta.last_log_id;
+        off_thread(move || changes_on_disk.replace(last)).await??;
+
         let new = AppliedState {
             state,
             meta: loaded_meta,
         };
-        let state_in_memory = self.shared.clone();
         let listener = self.listener.clone();
-        // Comparing, showing and freeing a whole state may take seconds.
-        let replaced = off_thread(move || {
-            changes_on_disk.replace(new.meta.last_log_id)?;
-            state_in_memory.replace(new, |changes| listener.show(changes));
-            Ok::<_, StoreError>(())
-        });
-        Ok(replaced.await??)
+        self.shared
+            .clone()
+            .replace(EntrySource::Store, new, move |changes| {
+                listener.show(changes)
+            })
+            .await
     }
 
     async fn get_current_snapshot(

@@ -26,6 +26,24 @@ pub struct Status {
     pub problems: Vec<GroupProblem>,
     /// Milliseconds since the last scheduled backup was confirmed. None if there never was one.
     pub backup_age: Option<Millis>,
+    /// Whether this node can write to its store.
+    pub store: StoreState,
+    /// The main address of the leader whose entries this node fetches as a read replica.
+    pub replica_of: Option<String>,
+}
+
+/// Whether a node can write to its store, which it needs in order to vote.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum StoreState {
+    /// No write has failed, and none is late.
+    #[default]
+    Writable,
+    /// A sync has waited for at least 2 s. This ends by itself when the disk answers.
+    Stalled,
+    /// Raft ran, and has stopped until the next restart.
+    Failed,
+    /// Raft could not start with this store.
+    FailedAtStart,
 }
 
 /// What a member knows.
@@ -149,6 +167,22 @@ impl Group {
             member,
             problems,
             backup_age: self.backup_age(),
+            store: self.store_state(),
+            replica_of: self
+                .replica_source
+                .lock()
+                .as_ref()
+                .map(|source| source.address.to_string()),
+        }
+    }
+
+    /// Whether this node can write to its store. Needs neither the disk nor the thread of Raft.
+    pub(super) fn store_state(&self) -> StoreState {
+        match self.participation() {
+            Participation::Running(running) if running.is_stalled() => StoreState::Stalled,
+            Participation::Broken(_) if self.has_run.initialized() => StoreState::Failed,
+            Participation::Broken(_) => StoreState::FailedAtStart,
+            _ => StoreState::Writable,
         }
     }
 

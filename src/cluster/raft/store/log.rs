@@ -25,7 +25,10 @@ use openraft::{
 };
 use parking_lot::Mutex;
 use prost::Message;
-use tokio::sync::{Notify, watch};
+use tokio::{
+    sync::{Notify, watch},
+    time::timeout,
+};
 
 use crate::raft::{
     codec::encode_vote,
@@ -35,6 +38,7 @@ use crate::raft::{
         log_meta::{COMMITTED, LogMeta, PURGED, VOTE, Witness, encode_entry_id},
         log_sizes::LogSizes,
         record, runs,
+        sync_latency::SyncLatency,
     },
     types::{Entry, LogId, TypeConfig, Vote},
 };
@@ -46,6 +50,8 @@ const CACHED_BYTES: usize = 1 << 20;
 /// How long the witness file may lag behind the log. After a crash, damage to newer entries goes
 /// unnoticed.
 const WITNESS_LAG: Duration = Duration::from_secs(1);
+/// An idle log is synced this often, so that a hanging disk is noticed before a write needs it.
+const PROBE_INTERVAL: Duration = Duration::from_secs(5);
 /// [`LogStore::grown`] returns after so many bytes.
 const GROWTH_BYTES: usize = 1 << 20;
 /// Approximate size of one read, to replicate or to apply entries.
@@ -62,6 +68,7 @@ struct LogInner {
     tail: Mutex<Tail>,
     durable: watch::Sender<DurableRange>,
     grown: Notify,
+    sync_latency: SyncLatency,
     /// The number of the witness in the file. An earlier one never replaces it.
     written_sequence: Mutex<u64>,
 }
@@ -196,6 +203,7 @@ impl LogStore {
             tail: Mutex::new(tail),
             durable,
             grown: Notify::new(),
+            sync_latency: SyncLatency::default(),
             written_sequence: Mutex::new(0),
         };
         Self {
@@ -222,6 +230,11 @@ impl LogStore {
             .failed
             .clone()
             .map_or(Ok(()), Err)
+    }
+
+    /// How long the syncs of the log and the vote take.
+    pub(crate) fn sync_latency(&self) -> &SyncLatency {
+        &self.inner.sync_latency
     }
 
     /// The vote and the bounds of the log.
@@ -253,7 +266,8 @@ impl LogStore {
     }
 
     /// Updates the witness file shortly after the log has changed, so that the next start notices
-    /// if the database has lost entries. Returns only if the disk fails.
+    /// if the database has lost entries. Probes the disk while the log is idle. Returns only if
+    /// the disk fails.
     pub(crate) async fn maintain_witness(&self) -> StoreError {
         let mut flushes = self.inner.durable.subscribe();
         loop {
@@ -262,7 +276,13 @@ impl LogStore {
             if let Err(error) = self.update_witness().await {
                 return error;
             }
-            flushes.changed().await.expect("`inner` holds the sender");
+
+            while timeout(PROBE_INTERVAL, flushes.changed()).await.is_err() {
+                let _pending = self.inner.sync_latency.begin();
+                if let Err(error) = barrier(&*self.inner.disk).await {
+                    return error;
+                }
+            }
         }
     }
 
@@ -280,6 +300,7 @@ impl LogStore {
         };
 
         let inner = self.inner.clone();
+        let _pending = inner.sync_latency.begin();
         // After a barrier, because the witness must not be newer than what is durable.
         barrier_then(&*self.inner.disk, move || {
             let mut written_sequence = inner.written_sequence.lock();
@@ -298,7 +319,9 @@ impl LogStore {
     async fn flush(&self, end: u64, done: impl FnOnce(Result<(), StoreError>) + Send + 'static) {
         let inner = self.inner.clone();
         let truncations = self.inner.tail.lock().truncations;
+        let pending = inner.sync_latency.begin();
         let flushed = move |result: Result<(), StoreError>| {
+            drop(pending);
             inner.durable.send_modify(|durable| {
                 if let Err(error) = &result {
                     durable.failed = Some(error.clone());

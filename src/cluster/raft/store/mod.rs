@@ -36,6 +36,7 @@ mod runs;
 mod salvage;
 mod snapshot_file;
 mod snapshots;
+mod sync_latency;
 #[cfg(test)]
 mod tests;
 
