@@ -298,6 +298,28 @@ pub mod transfer_answer {
         Last(super::LogIdOrNone),
     }
 }
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ProbeLeaderRequest {
+    #[prost(message, optional, tag = "1")]
+    pub target: ::core::option::Option<Identity>,
+    /// The vote of the leader that refuses the caller.
+    #[prost(message, optional, tag = "2")]
+    pub vote: ::core::option::Option<Ballot>,
+    /// The last log entry and the member id of the caller.
+    #[prost(message, optional, tag = "3")]
+    pub last: ::core::option::Option<LogId>,
+    #[prost(uint64, tag = "4")]
+    pub candidate: u64,
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ProbeLeaderAnswer {
+    /// Whether the called node follows the same leader, and is refused by it too.
+    #[prost(bool, tag = "1")]
+    pub is_refused: bool,
+    /// Whether it also has a longer log, or the same log and a higher id. Then it is the one to start an election.
+    #[prost(bool, tag = "2")]
+    pub is_better_candidate: bool,
+}
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ProposeRequest {
     #[prost(message, optional, tag = "1")]

@@ -247,6 +247,33 @@ pub mod raft_client {
                 .insert(GrpcMethod::new("roster.raft.v1.Raft", "Transfer"));
             self.inner.unary(req, path, codec).await
         }
+        /// Asks a voter whether the leader refuses its connections, as after the death of its process.
+        pub async fn probe_leader(
+            &mut self,
+            request: impl tonic::IntoRequest<
+                ::roster_wire::proto::roster::raft::v1::ProbeLeaderRequest,
+            >,
+        ) -> std::result::Result<
+            tonic::Response<::roster_wire::proto::roster::raft::v1::ProbeLeaderAnswer>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/roster.raft.v1.Raft/ProbeLeader",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("roster.raft.v1.Raft", "ProbeLeader"));
+            self.inner.unary(req, path, codec).await
+        }
         /// Asks the leader to make changes.
         pub async fn propose(
             &mut self,
@@ -453,6 +480,16 @@ pub mod raft_server {
             >,
         ) -> std::result::Result<
             tonic::Response<::roster_wire::proto::roster::raft::v1::TransferAnswer>,
+            tonic::Status,
+        >;
+        /// Asks a voter whether the leader refuses its connections, as after the death of its process.
+        async fn probe_leader(
+            &self,
+            request: tonic::Request<
+                ::roster_wire::proto::roster::raft::v1::ProbeLeaderRequest,
+            >,
+        ) -> std::result::Result<
+            tonic::Response<::roster_wire::proto::roster::raft::v1::ProbeLeaderAnswer>,
             tonic::Status,
         >;
         /// Asks the leader to make changes.
@@ -862,6 +899,54 @@ pub mod raft_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = TransferSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/roster.raft.v1.Raft/ProbeLeader" => {
+                    #[allow(non_camel_case_types)]
+                    struct ProbeLeaderSvc<T: Raft>(pub Arc<T>);
+                    impl<
+                        T: Raft,
+                    > tonic::server::UnaryService<
+                        ::roster_wire::proto::roster::raft::v1::ProbeLeaderRequest,
+                    > for ProbeLeaderSvc<T> {
+                        type Response = ::roster_wire::proto::roster::raft::v1::ProbeLeaderAnswer;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<
+                                ::roster_wire::proto::roster::raft::v1::ProbeLeaderRequest,
+                            >,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Raft>::probe_leader(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = ProbeLeaderSvc(inner);
                         let codec = tonic_prost::ProstCodec::default();
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(

@@ -209,8 +209,8 @@ impl PeerLink {
 
     /// Keeps a stream to the member open: dials, reports each success and failure to the engine,
     /// and retries with backoff. Never returns. If the future is dropped, the engine is not told
-    /// that the stream ended.
-    pub(super) async fn run<D, F>(&self, core: &dyn Core, dial: D)
+    /// that the stream ended. `failed` is notified of each failure.
+    pub(super) async fn run<D, F>(&self, core: &dyn Core, failed: &Notify, dial: D)
     where
         D: Fn() -> F,
         F: Future<Output = Result<(Incarnation, PeerChannelClient), LinkError>>,
@@ -227,6 +227,7 @@ impl PeerLink {
                 }
                 Err(error) => (error, false),
             };
+            failed.notify_one();
             self.report_failure(core, &error);
 
             // After a stream that has lasted, this is a new outage: its errors are logged again.

@@ -17,7 +17,7 @@ use roster_runtime::{LogLimit, metrics::names, propagate_panic};
 use roster_wire::{peer::Message, proto::peer::AuthorizeRequest};
 use thiserror::Error;
 use tokio::{
-    sync::watch,
+    sync::{Notify, watch},
     task::{AbortHandle, JoinSet},
     time::timeout,
 };
@@ -53,6 +53,9 @@ pub struct Peers {
     /// order.
     changing: Mutex<()>,
     offset: u16,
+    /// Notified when a connection to a member has ended or cannot be opened. Raft then checks
+    /// whether its leader has died.
+    pub(crate) connection_failed: Notify,
     /// Why other nodes were refused.
     pub(super) refusals: LogLimit,
     /// Overrides of where nodes are dialled: by id, and by main address.
@@ -80,6 +83,7 @@ impl Peers {
         let peers = Self {
             credentials: Arc::new(NodeCredentials::new(settings, &core.cluster())),
             offset: settings.offset,
+            connection_failed: Notify::new(),
             links: watch::Sender::new(PeerLinks::default()),
             changing: Mutex::default(),
             refusals: LogLimit::default(),
@@ -229,7 +233,7 @@ impl Peers {
     /// Keeps the stream of one link open. Never returns.
     async fn run_link(self: Arc<Self>, link: Arc<PeerLink>) {
         let span = tracing::debug_span!("link", peer = %link.address);
-        link.run(&*self.core, || self.open(&link))
+        link.run(&*self.core, &self.connection_failed, || self.open(&link))
             .instrument(span)
             .await;
     }

@@ -82,7 +82,7 @@ pub struct RaftSettings {
 }
 
 impl RaftSettings {
-    /// The recommended settings. The group replaces a dead leader within about 2 s.
+    /// The recommended settings. The group replaces a silent leader within about 2 s.
     pub const DEFAULT: Self = Self {
         write_deadline: Duration::from_millis(2_500),
         heartbeat: Duration::from_millis(200),

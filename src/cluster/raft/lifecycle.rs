@@ -452,6 +452,7 @@ impl Group {
             why = self.persist_version_raises(running) => StopReason::Broken(why),
             // These never return.
             () = self.handle_disk_stalls(running) => StopReason::Stopped,
+            () = self.replace_dead_leaders(running) => StopReason::Stopped,
             () = self.raise_version(running) => StopReason::Stopped,
             () = self.cross_check_regularly(running) => StopReason::Stopped,
             () = join => StopReason::Stopped,

@@ -29,6 +29,7 @@ mod cross_check;
 mod disk_stall;
 mod error;
 mod expiry;
+mod fast_election;
 mod group;
 mod problem;
 mod quarantine;

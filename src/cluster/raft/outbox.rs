@@ -346,6 +346,8 @@ impl Group {
     /// Decides whether a request that failed with `status` may have proposed anything. Drops the
     /// connection to the leader if it may be broken.
     fn handle_failed_request(&self, leader: &Leader, status: &Status) -> Attempt {
+        self.peers.connection_failed.notify_one();
+
         // The TCP connection was refused, so the request was never sent. `NotLeader(None)` tells
         // the caller that nothing was proposed, and that no leader is known.
         if is_refused(status) {

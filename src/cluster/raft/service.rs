@@ -33,6 +33,7 @@ use crate::{
             decode_entry, decode_log_id, decode_meta, decode_vote, encode_log_id, encode_vote,
         },
         disk_stall::REFUSE_AFTER,
+        fast_election::CandidateRank,
         group::{Group, Participation, RunningRaft, STARTING},
         identity::MemberIdentity,
         membership::MemberChangeError,
@@ -334,6 +335,23 @@ impl Raft for RaftService {
             }
         };
         Ok(Response::new(proto::TransferAnswer { refusal }))
+    }
+
+    /// Tells a candidate whether the leader refuses the connections of this node too.
+    async fn probe_leader(
+        &self,
+        request: Request<proto::ProbeLeaderRequest>,
+    ) -> Result<Response<proto::ProbeLeaderAnswer>, Status> {
+        let request = request.into_inner();
+        let running = self.raft_of(request.target)?;
+        let vote = decode_vote(request.vote).map_err(invalid_message)?;
+        let candidate = CandidateRank {
+            last: request.last.map(decode_log_id),
+            id: request.candidate,
+        };
+
+        let answer = self.0.probe_leader_for(&running, vote, candidate).await;
+        Ok(Response::new(answer))
     }
 
     /// As the leader: commits a batch of proposals for another member.
