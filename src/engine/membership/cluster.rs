@@ -136,6 +136,18 @@ impl Cluster {
         is_majority(others.chain([(self.suffrage, true)]))
     }
 
+    /// Whether the voters that are not up could form a quorum without this node. If they run, they
+    /// take this node for dead. They may as well be dead themselves: this node cannot tell.
+    ///
+    /// False if exactly half of the voters are missing, because then no side has a quorum.
+    pub fn is_cut_off(&self) -> bool {
+        let others = self
+            .peers
+            .iter()
+            .map(|peer| (peer.suffrage, peer.state != MemberState::Up));
+        is_majority(others.chain([(self.suffrage, false)]))
+    }
+
     /// The other member with this id. `None` for this node's own id, or an unknown one.
     pub fn peer(&self, id: NodeId) -> Option<&Peer> {
         self.peers.iter().find(|peer| peer.id() == Some(id))
