@@ -1,6 +1,6 @@
 //! The disk of a node is full, or its syncs fail. The node leaves the Raft group, and everything
 //! else works. No acknowledged write is lost. After the disk is repaired and the node restarted, it
-//! has all data again.
+//! has all data again. A disk that hangs needs no restart.
 
 use std::sync::{
     Arc,
@@ -11,8 +11,9 @@ use roster_chaos::shim::{self, ShimFault};
 use tokio::task::JoinSet;
 
 use crate::support::{
-    Cluster, DEADLINE, LONG_WRITE_DEADLINE, Node, Ports, WriteOutcome, all_show, eventually, group,
-    leader, metric, put, put_done, read, same_state, until,
+    Cluster, DEADLINE, LONG_WRITE_DEADLINE, Node, Ports, WriteOutcome, all_show, config,
+    eventually, group, has_config, leader, metric, publish, publish_with_retries, put, put_done,
+    random_text, read, same_state, until,
 };
 
 const SERVICE: &str = "ledger";
@@ -59,8 +60,8 @@ impl Callers {
     }
 }
 
-/// Waits until a node reports its broken disk, and checks that it refuses persistent writes.
-async fn check_refuses_persistent_writes(node: &Node) {
+/// Waits until a node reports its broken disk, and checks that it forwards persistent writes.
+async fn check_forwards_persistent_writes(node: &Node) {
     let why = until("the node reports its broken disk", DEADLINE, async || {
         let raft = group(node).await?;
         (raft["part"] == "broken").then(|| raft["why"].as_str().expect("a reason").to_owned())
@@ -72,13 +73,10 @@ async fn check_refuses_persistent_writes(node: &Node) {
         metric(&node.metrics().await, "roster_raft_part", "broken"),
         1.0
     );
-    let WriteOutcome::NotDone(refused) = put(&node.address, SERVICE, 99, 1).await else {
-        panic!("a node with a broken disk accepted a write")
-    };
-    assert!(
-        refused.contains("cannot be written to") && refused.contains("nothing was changed"),
-        "{refused}"
-    );
+
+    let content = random_text(8);
+    assert_eq!(publish(node, "forwarded", &content).await.0, 200);
+    assert_eq!(config(node, "forwarded").await, (200, content));
 }
 
 /// Checks that a node with a broken disk still takes ephemeral instances, pushes them, and shows
@@ -111,7 +109,7 @@ async fn check_serves_everything_else(node: &Node, others: &[&Node], port: u16) 
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "half a minute; run by make verify-all"]
-async fn a_broken_disk_only_stops_persistent_writes_on_its_own_node() {
+async fn a_broken_disk_only_takes_the_vote_of_its_own_node() {
     let dir = tempfile::tempdir().expect("a directory");
     let shim = shim::install(dir.path()).expect("a library");
     let mut cluster = Cluster::launch_with(&[LONG_WRITE_DEADLINE; 3], Some(&shim));
@@ -131,7 +129,7 @@ async fn a_broken_disk_only_stops_persistent_writes_on_its_own_node() {
         let before = group(broken).await.expect("answers");
         let callers = Callers::start(others, from + 1);
         broken.start_fault(*how);
-        check_refuses_persistent_writes(broken).await;
+        check_forwards_persistent_writes(broken).await;
         check_serves_everything_else(broken, &others, round as u16 + 1).await;
         let acknowledged = callers.end().await;
         for (port, version) in &acknowledged {
@@ -163,4 +161,43 @@ async fn a_broken_disk_only_stops_persistent_writes_on_its_own_node() {
             "the node is still the same member"
         );
     }
+}
+
+#[cfg(all(target_os = "linux", target_env = "gnu"))]
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_node_whose_disk_hangs_takes_writes_and_serves_current_configs() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let shim = shim::install(dir.path()).expect("a library");
+    let cluster = Cluster::launch_with(&[LONG_WRITE_DEADLINE; 3], Some(&shim));
+    cluster.wait_until_whole().await;
+
+    // First the leader, and then a follower. The second round needs the vote of the first node.
+    let first = leader(&cluster.nodes).await;
+    write_while_disk_hangs(&cluster, first).await;
+
+    let successor = leader(&cluster.nodes).await;
+    let follower = (0..3).find(|node| ![first, successor].contains(node));
+    write_while_disk_hangs(&cluster, follower.expect("a third node")).await;
+}
+
+/// Lets the disk of one node hang, and publishes configs through all nodes meanwhile. Returns when
+/// that node has stored them.
+#[cfg(all(target_os = "linux", target_env = "gnu"))]
+async fn write_while_disk_hangs(cluster: &Cluster, index: usize) {
+    let stalled = &cluster.nodes[index];
+    stalled.start_fault(ShimFault::Hang);
+    for node in &cluster.nodes {
+        let content = random_text(100_000);
+        publish_with_retries(node, "while-hanging", &content).await;
+        has_config(stalled, "while-hanging", &content).await;
+    }
+
+    stalled.start_fault(ShimFault::Nothing);
+    eventually("the store has caught up", async || {
+        group(stalled)
+            .await
+            .is_some_and(|raft| raft["last"] == raft["applied"])
+    })
+    .await;
+    same_state(&cluster.all(), DEADLINE).await;
 }

@@ -29,7 +29,7 @@ impl RunningRaft {
             let previous_size = self.snapshots.newest().map_or(0, |(_, file)| file.size());
             let is_log_large = self.log.bytes_after(previous) >= SNAPSHOT_BYTES.max(previous_size);
             // It also needs newly applied entries. `None`, no snapshot, is less than any log id.
-            let is_due = is_log_large && self.shared.checkpoint().last > previous;
+            let is_due = is_log_large && self.shared.last_stored() > previous;
             if is_due {
                 self.raft.trigger().snapshot().await?;
                 // After a timeout the next round tries again.

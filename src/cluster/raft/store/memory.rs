@@ -14,6 +14,7 @@ use std::{
 use futures_util::future::BoxFuture;
 use imbl::OrdMap;
 use parking_lot::Mutex;
+use tokio_util::sync::{CancellationToken, DropGuard};
 
 use crate::raft::store::{
     Medium, Store, StoreError,
@@ -36,6 +37,8 @@ struct Contents {
     slowness: Duration,
     /// Whether barriers fail.
     full: bool,
+    /// Barriers wait until this is cancelled.
+    hang: Option<CancellationToken>,
 }
 
 impl Contents {
@@ -51,6 +54,7 @@ impl Contents {
             witness,
             slowness: Duration::ZERO,
             full: false,
+            hang: None,
         }
     }
 }
@@ -79,6 +83,13 @@ impl MemoryDisk {
     /// Sets the duration of later barriers, in the time of the current async runtime.
     pub(crate) fn slow_down(&self, slowness: Duration) {
         self.contents.lock().slowness = slowness;
+    }
+
+    /// Makes later barriers wait until the result is dropped.
+    pub(crate) fn hang(&self) -> DropGuard {
+        let end = CancellationToken::new();
+        self.contents.lock().hang = Some(end.clone());
+        end.drop_guard()
     }
 
     /// Simulates a full disk: all later barriers fail.
@@ -180,15 +191,18 @@ impl Disk for MemoryDisk {
     }
 
     fn barrier(&self, done: BarrierCallback) -> BoxFuture<'static, ()> {
-        let (written, slowness) = {
+        let (written, slowness, hang) = {
             let contents = self.contents.lock();
-            (contents.written, contents.slowness)
+            (contents.written, contents.slowness, contents.hang.clone())
         };
-        if slowness.is_zero() {
+        if slowness.is_zero() && hang.is_none() {
             done(self.settle(written));
         } else {
             let disk = self.clone();
             tokio::spawn(async move {
+                if let Some(end) = hang {
+                    end.cancelled().await;
+                }
                 tokio::time::sleep(slowness).await;
                 done(disk.settle(written));
             });

@@ -198,7 +198,15 @@ impl Cluster {
         ));
     }
 
+    /// Lets the machine of a crashed node refuse connections, as after the death of only its
+    /// process. A crashed host of the simulated network does not answer at all.
+    pub(super) fn refuse_connections(&mut self, node: usize) {
+        self.machines[node].lock().is_vacant = true;
+        self.sim.bounce(self.name(node));
+    }
+
     pub(super) fn start(&mut self, node: usize) {
+        self.machines[node].lock().is_vacant = false;
         let name = self.name(node);
         self.trace.note(&format!("{name} is started again"));
         self.mend(&[node], &self.others(node));

@@ -26,7 +26,7 @@ const JOINED: Duration = Duration::from_secs(40);
 pub(super) type Fault = fn(&mut Run, usize, usize);
 
 /// All kinds of faults, with their names.
-pub(super) const FAULT_KINDS: [(&str, Fault); 15] = [
+pub(super) const FAULT_KINDS: [(&str, Fault); 17] = [
     ("LeaderKilled", |run, leader, _| {
         run.leader_dies(leader, false);
     }),
@@ -46,6 +46,8 @@ pub(super) const FAULT_KINDS: [(&str, Fault); 15] = [
     ("Held", |run, leader, _| run.held(leader)),
     ("SlowNetwork", |run, _, _| run.slow_network()),
     ("ClocksJump", |run, leader, _| run.clocks_jump(leader)),
+    ("LeaderDiskHangs", |run, leader, _| run.disk_hangs(leader)),
+    ("DiskHangs", |run, _, any| run.disk_hangs(any)),
 ];
 
 impl Run {
@@ -71,6 +73,9 @@ impl Run {
         let cut = self.cluster.chance.percent(70);
         let died = self.cluster.trace.now();
         self.cluster.crash(leader, cut, silently);
+        if !silently {
+            self.cluster.refuse_connections(leader);
+        }
         let callers = self.callers.clone();
         let took = self
             .cluster
@@ -137,6 +142,21 @@ impl Run {
         }
         let disk = self.cluster.machines[node].lock().disk.clone();
         disk.slow_down(Duration::from_millis(1));
+    }
+
+    /// All members must take writes meanwhile. Sometimes the power fails soon after the disk has
+    /// returned, when the store is somewhere between its old state and the one that the node shows.
+    fn disk_hangs(&mut self, node: usize) {
+        let hang = self.cluster.machines[node].lock().disk.hang();
+        self.all_write();
+        self.pause(0, 2_000);
+
+        drop(hang);
+        if self.cluster.chance.percent(50) {
+            self.pause(0, 1_000);
+            self.cluster.crash(node, true, false);
+            self.cluster.start(node);
+        }
     }
 
     /// Delays all messages of a node. None is lost.

@@ -48,6 +48,8 @@ pub(super) struct Machine {
     pub(super) disk: MemoryDisk,
     data: DataDirectory,
     pub(super) incarnations: u64,
+    /// Whether the machine runs without the process of its node.
+    pub(super) is_vacant: bool,
     /// The newest cluster version of its binary, and the limit that its operator set.
     pub(super) versions: (ClusterVersion, Option<ClusterVersion>),
     /// How many milliseconds its clock is ahead.
@@ -103,6 +105,7 @@ impl Machine {
             disk: MemoryDisk::default(),
             data: DataDirectory::new(number as u128 + 1),
             incarnations: 0,
+            is_vacant: false,
             versions: (ClusterVersion::NEWEST, None),
             clock_off: Arc::default(),
             requests: None,
@@ -206,6 +209,10 @@ fn begin(machine: &mut Machine, seed: u64) -> (Arc<Group>, Arc<Peers>) {
 
 /// Runs the process of a machine until the simulation ends it.
 pub(super) async fn run(machine: Arc<Mutex<Machine>>, seed: u64) -> turmoil::Result {
+    if machine.lock().is_vacant {
+        return std::future::pending().await;
+    }
+
     let (group, peers) = begin(&mut machine.lock(), seed);
     let stop = CancellationToken::new();
     tokio::spawn(group.clone().run(stop.clone()));

@@ -10,6 +10,7 @@
 
 mod callers;
 mod cluster;
+mod failover;
 mod faults;
 mod invariants;
 mod machine;
@@ -41,11 +42,11 @@ fn in_this_process() {
     }
 }
 
-/// Together the first five seeds have each kind of fault at least once.
+/// Together the first six seeds have each kind of fault at least once.
 #[test]
 #[ignore = "run by make verify-all; or as many as are asked for: ROSTER_SIM_SEEDS=100..200"]
 fn many() {
-    let asked = env::var("ROSTER_SIM_SEEDS").unwrap_or_else(|_| "1..5".into());
+    let asked = env::var("ROSTER_SIM_SEEDS").unwrap_or_else(|_| "1..6".into());
     let (from, to) = asked.split_once("..").expect("a range such as 100..200");
     seeds::hold(
         from.parse().expect("a number")..=to.trim_start_matches('=').parse().expect("a number"),

@@ -15,7 +15,7 @@ use crate::raft::MemberChange;
 const BOUND: Duration = Duration::from_secs(30);
 const VOTERS: [usize; 3] = [0, 1, 2];
 
-fn started() -> Cluster {
+pub(super) fn started() -> Cluster {
     let mut cluster = Cluster::new(1, VOTERS.len());
     let version = ClusterVersion::NEWEST;
     cluster.until("all follow one leader", BOUND, |cluster| {

@@ -1,0 +1,218 @@
+//! When the leadership moves, and when it must stay. All times are simulated.
+
+use std::time::Duration;
+
+use super::{
+    cluster::Cluster,
+    faults::is_whole,
+    non_voters::started,
+    requests::{Answer, Request},
+};
+
+const ALL: [usize; 3] = [0, 1, 2];
+const BOUND: Duration = Duration::from_secs(30);
+
+/// Three voters that have each taken a write. Returns them with the leader and a follower.
+fn serving() -> (Cluster, usize, usize) {
+    let mut cluster = started();
+    for node in ALL {
+        write(&mut cluster, node, 1);
+    }
+
+    let leader = cluster.leader().expect("was elected");
+    (cluster, leader, (leader + 1) % 3)
+}
+
+/// Writes a version through `node`, again until that succeeds. Returns how long it took.
+fn write(cluster: &mut Cluster, node: usize, version: u64) -> Duration {
+    let began = cluster.sim.elapsed();
+    loop {
+        let answer = cluster.ask(node, Request::Put(1, version));
+        let took = cluster.sim.elapsed() - began;
+        if answer == Some(Answer::Done) {
+            return took;
+        }
+        assert!(took < BOUND, "{answer:?}; {:#?}", cluster.seen);
+    }
+}
+
+/// Writes through `node` for 8 s, whatever the answers. Returns the number of new terms.
+fn elections_under_writes(cluster: &mut Cluster, node: usize) -> u64 {
+    let term = |cluster: &Cluster| {
+        cluster
+            .seen
+            .iter()
+            .map(|seen| seen.term)
+            .max()
+            .expect("nodes")
+    };
+    let before = term(cluster);
+    let end = cluster.sim.elapsed() + Duration::from_secs(8);
+
+    let mut version = 100;
+    while cluster.sim.elapsed() < end {
+        version += 1;
+        cluster.ask(node, Request::Put(1, version));
+        cluster.pass(Duration::from_millis(300));
+    }
+    term(cluster) - before
+}
+
+fn slow_down(cluster: &Cluster, node: usize, millis: u64) {
+    cluster.machines[node]
+        .lock()
+        .disk
+        .slow_down(Duration::from_millis(millis));
+}
+
+#[test]
+fn a_killed_leader_is_replaced_before_any_timeout_whichever_follower_notices() {
+    for distance in [1, 2] {
+        let (mut cluster, leader, _) = serving();
+        let follower = (leader + distance) % 3;
+        let term = cluster.seen[follower].term;
+
+        cluster.crash(leader, false, false);
+        cluster.refuse_connections(leader);
+        let pause = write(&mut cluster, follower, 2);
+
+        assert!(pause < Duration::from_millis(360), "{pause:?}");
+        assert_eq!(cluster.seen[follower].term, term + 1);
+    }
+}
+
+/// A partition of the simulated network refuses new connections, as a firewall may.
+#[test]
+fn a_leader_that_refuses_only_one_follower_stays() {
+    for distance in [1, 2] {
+        let (mut cluster, leader, _) = serving();
+        let follower = (leader + distance) % 3;
+
+        cluster.part(&[leader], &[follower]);
+        let group = cluster.machines[follower]
+            .lock()
+            .group
+            .upgrade()
+            .expect("runs");
+        for pool in [&group.clients, &*group.control] {
+            pool.retain(|_| false);
+        }
+
+        assert_eq!(elections_under_writes(&mut cluster, follower), 0);
+    }
+}
+
+#[test]
+fn a_leader_whose_disk_hangs_hands_over_and_votes_again_when_it_returns() {
+    let (mut cluster, leader, follower) = serving();
+
+    let hang = cluster.machines[leader].lock().disk.hang();
+    let pause = write(&mut cluster, follower, 2) + write(&mut cluster, leader, 3);
+    assert!(pause < Duration::from_secs(10), "{pause:?}");
+    assert_eq!(elections_under_writes(&mut cluster, leader), 0);
+
+    drop(hang);
+    cluster.until("it follows", BOUND, |cluster| is_whole(cluster, &ALL));
+    let successor = cluster.leader().expect("was elected");
+    cluster.crash(successor, false, false);
+    write(&mut cluster, leader, 4);
+}
+
+#[test]
+fn an_idle_leader_notices_that_its_disk_hangs() {
+    let (mut cluster, leader, _) = serving();
+    cluster.pass(Duration::from_secs(3));
+
+    let _hang = cluster.machines[leader].lock().disk.hang();
+    cluster.until("another member leads", Duration::from_secs(10), |cluster| {
+        cluster.leader().is_some_and(|now| now != leader)
+    });
+}
+
+#[test]
+fn a_follower_whose_disk_hangs_stays_current_and_stores_everything_later() {
+    let (mut cluster, leader, follower) = serving();
+
+    let hang = cluster.machines[follower].lock().disk.hang();
+    // Enough entries for a snapshot, which must have the state of the store.
+    for version in 2..100 {
+        assert_eq!(
+            cluster.ask(follower, Request::Put(1, version)),
+            Some(Answer::Done)
+        );
+    }
+    assert_eq!(cluster.ask(leader, Request::Make(7)), Some(Answer::Done));
+    assert_eq!(
+        cluster.ask(follower, Request::Read(1)),
+        Some(Answer::Seen(Some(99)))
+    );
+    assert_eq!(
+        cluster.ask(follower, Request::Count(7)),
+        Some(Answer::Seen(Some(1)))
+    );
+
+    drop(hang);
+    cluster.until("it no longer reads ahead", BOUND, |cluster| {
+        let group = cluster.machines[follower].lock().group.upgrade();
+        group.is_some_and(|group| !group.is_read_replica())
+    });
+    let shown = cluster.seen[follower].applied;
+    for node in ALL {
+        cluster.crash(node, false, false);
+    }
+    cluster.start(follower);
+    cluster.until("it has all on its own disk", BOUND, |cluster| {
+        cluster.seen[follower].applied == shown
+    });
+}
+
+#[test]
+fn a_member_whose_disk_has_failed_forwards_writes() {
+    let (mut cluster, leader, _) = serving();
+
+    cluster.machines[leader].lock().disk.fill();
+    write(&mut cluster, leader, 2);
+
+    assert_eq!(cluster.seen[leader].part, "broken");
+    assert_eq!(cluster.ask(leader, Request::Make(7)), Some(Answer::Done));
+    assert_eq!(
+        cluster.ask(leader, Request::Count(7)),
+        Some(Answer::Seen(Some(1)))
+    );
+}
+
+#[test]
+fn disks_that_are_all_slow_cause_no_election() {
+    let (mut cluster, leader, _) = serving();
+
+    for millis in [400, 1_500, 3_000] {
+        for node in ALL {
+            slow_down(&cluster, node, millis);
+        }
+        assert_eq!(
+            elections_under_writes(&mut cluster, leader),
+            0,
+            "{millis} ms"
+        );
+    }
+}
+
+#[test]
+fn a_leader_with_the_only_slow_disk_hands_over_once() {
+    let (mut cluster, leader, follower) = serving();
+
+    slow_down(&cluster, leader, 3_000);
+    assert_eq!(elections_under_writes(&mut cluster, follower), 1);
+}
+
+#[test]
+fn a_stalled_leader_stays_if_no_successor_could_be_elected() {
+    let (mut cluster, leader, follower) = serving();
+    cluster.crash(follower, false, false);
+
+    let hang = cluster.machines[leader].lock().disk.hang();
+    assert_eq!(elections_under_writes(&mut cluster, leader), 0);
+
+    drop(hang);
+    write(&mut cluster, leader, 2);
+}
