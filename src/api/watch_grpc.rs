@@ -41,6 +41,7 @@ impl service_watch_server::ServiceWatch for ServiceWatch {
         if let Some(connection) = request.extensions().get::<Arc<Connection>>() {
             // A watcher sends no Nacos set-up. This keeps its connection from being closed for it.
             connection.set_discovery();
+            self.watches.register(connection, &principal);
         }
 
         let request = request.into_inner();

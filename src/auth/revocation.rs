@@ -26,6 +26,9 @@ use crate::{AuthMode, Authorizer, Principal};
 /// number of users or connections.
 const PAUSE: Duration = Duration::from_millis(200);
 
+/// How long a token must still be valid for its client to reconnect and register again.
+const RECONNECT_MILLIS: u64 = 120_000;
+
 /// Subscriptions with pushes over UDP, each with its login and its last poll. They have no
 /// connection that could be closed.
 pub(super) type UdpSubscriptions = Mutex<HashMap<(SocketAddr, ServiceKey), (Session, Tick)>>;
@@ -132,6 +135,25 @@ impl Authorizer {
             CloseReason::PermissionsChanged
         };
         connections.close(connection, reason);
+    }
+
+    /// Whether the client of a connection would be accepted if it had to reconnect now. A
+    /// connection outlives its token, and only an SDK with a password is sure to get a new one.
+    pub fn can_log_in_again(&self, connection: &Connection) -> bool {
+        if self.mode != AuthMode::On {
+            return true;
+        }
+
+        let rules = self.rules();
+        let is_sdk = connection.is_registered();
+        let needed_until = self.now() + RECONNECT_MILLIS;
+        connection.login().sessions.iter().all(|session| {
+            let renews_token = is_sdk && session.password.is_some();
+            let token_lasts = session
+                .token
+                .is_none_or(|(token, _)| token.expires > needed_until);
+            rules.is_valid(session) && (renews_token || token_lasts)
+        })
     }
 
     /// Whether a session is valid and may register all that the connection publishes. If so, the

@@ -88,6 +88,18 @@ impl Attributes {
         Sdk::of(&self.agent)
     }
 
+    /// Whether the way to move this client is to close its connection: it ignores a
+    /// `ConnectResetRequest`, but registers again after a reconnect. Python 2.0.9 and 3.0.4 do not.
+    pub fn moves_when_closed(&self) -> bool {
+        let Some(version) = self.agent.strip_prefix("Nacos-Python-Client:v") else {
+            return self.sdk() == Sdk::Rust;
+        };
+        let numbers = version
+            .split('.')
+            .map_while(|part| part.parse::<u32>().ok());
+        numbers.ge([3, 2])
+    }
+
     /// Largest gRPC message that the client accepts, in bytes. After a larger one SDKs reconnect
     /// again and again.
     pub fn message_limit(&self) -> usize {
@@ -114,6 +126,21 @@ mod tests {
                 .len(),
             255
         );
+    }
+
+    #[test]
+    fn only_sdks_that_register_again_are_moved_by_closing() {
+        for (agent, expected) in [
+            ("Nacos-Python-Client:v3.2.0", true),
+            ("Nacos-Python-Client:v3.10.1", true),
+            ("Nacos-Python-Client:v3.0.4", false),
+            ("Nacos-Rust-Client:0.8.3", true),
+            ("Nacos-Java-Client:v3.2.0", false),
+            ("", false),
+        ] {
+            let attributes = Attributes::new(agent, "");
+            assert_eq!(attributes.moves_when_closed(), expected, "{agent}");
+        }
     }
 
     #[test]

@@ -160,6 +160,9 @@ pub(crate) async fn watch(context: &Context, params: WatchParams) -> ApiResult<R
     let start: WatchStart = last_revision.parse().map_err(bad_request)?;
 
     let principal = context.principal.clone();
+    if let Some(connection) = context.head.extensions.get() {
+        context.api.watches.register(connection, &principal);
+    }
     let watch = context.api.watches.begin(scope, start, principal).await?;
     let events = stream::unfold(watch, |mut watch| async {
         let update = watch.next().await?;

@@ -213,6 +213,13 @@ impl Watches {
         }
     }
 
+    /// Has the connection of a watch closed if this node is cut off, so that its client can resume
+    /// at another node.
+    pub fn register(&self, connection: &Arc<connection::Connection>, principal: &Principal) {
+        self.connections
+            .register_watcher(connection, principal.session());
+    }
+
     /// Begins a watch of the services in `scope`, from the state that the client knows. Waits until
     /// this node has loaded all data. Fails if the caller has too many watches, or if the node
     /// stops meanwhile.

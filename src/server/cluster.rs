@@ -4,12 +4,13 @@ use std::{io, sync::Arc};
 
 use compact_str::{CompactString, ToCompactString};
 use roster_api::nacos::udp::UdpPusher;
+use roster_auth::Authorizer;
 use roster_cluster::{
     peer::{self, Peers},
     raft::{Bootstrap, prepare_rejoin},
 };
 use roster_engine::node::{Input, Output};
-use roster_model::{Address, HostPort, InstanceHealth, PEER_OFFSET, limits};
+use roster_model::{Address, ClientId, HostPort, InstanceHealth, PEER_OFFSET, limits};
 use roster_runtime::{DataDir, Runtime, connection::Connections, probe::Prober};
 use roster_settings::{RoutedMember, ServerSettings};
 use roster_wire::peer::Phase;
@@ -21,7 +22,7 @@ use crate::server::{
     Signals, StartError,
     own_entry::OwnEntry,
     tasks::BackgroundTasks,
-    tls::{CertificateWatch, load_for_nodes},
+    tls::{CertificateWatch, ClientTls, load_for_nodes},
 };
 
 /// Creates the transport to the other nodes, without connecting yet. With TLS, also returns the
@@ -155,6 +156,9 @@ pub(super) async fn serve(
 /// Passes the outputs of the node to the connections, the UDP socket and the other nodes.
 pub(super) struct OutputDelivery {
     pub(super) connections: Arc<Connections>,
+    pub(super) authorizer: Arc<Authorizer>,
+    /// `None` if clients cannot use TLS.
+    pub(super) tls: Option<Arc<ClientTls>>,
     pub(super) udp: Arc<UdpPusher>,
     pub(super) peers: Arc<Peers>,
     pub(super) prober: Prober,
@@ -175,6 +179,16 @@ impl OutputDelivery {
         tasks.spawn("dispatcher", async move {
             let ended = self.signals.ended.cancelled();
             runtime.dispatch(|output| self.deliver(output), ended).await;
+        });
+    }
+
+    /// Sends a client to another node, unless it could not log in again.
+    fn evacuate(&self, client: &ClientId) {
+        // A certificate is checked only when a connection opens.
+        let now = self.connections.runtime().clock().now().wall;
+        let has_expired = self.tls.as_ref().is_some_and(|tls| tls.has_expired(now));
+        self.connections.evacuate(client, |connection| {
+            !has_expired && self.authorizer.can_log_in_again(connection)
         });
     }
 
@@ -213,6 +227,11 @@ impl OutputDelivery {
                 // Ask each client whether it is still there.
                 self.connections.detect_all();
             }
+            Output::Evacuating => tracing::warn!(
+                "this node does not reach a quorum of the voters, so it asks its clients to try \
+                 other nodes; it serves those that return"
+            ),
+            Output::Move(client) => self.evacuate(&client),
             Output::Loaded => {
                 tracing::info!("loaded: this node has the instances that the other nodes know");
                 self.signals.loaded.cancel();

@@ -279,6 +279,8 @@ impl Server {
         // Where the outputs of the engine go.
         let delivery = OutputDelivery {
             connections: connections.clone(),
+            authorizer: authorizer.clone(),
+            tls: tls.clone(),
             udp: udp.clone(),
             peers: peers.clone(),
             prober: Prober::new(runtime.clone(), settings.probe_targets),

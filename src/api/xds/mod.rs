@@ -187,6 +187,9 @@ impl Xds {
 
         // An xDS client sends no Nacos set-up. This keeps its connection from being closed for it.
         connection.set_discovery();
+        self.source
+            .connections
+            .register_watcher(connection, principal.session());
         // Tracks which revision of each service the client has, so that drains can wait for it.
         let reader = self
             .source

@@ -173,7 +173,7 @@ impl Distro {
 
     /// The newest client that published one of the instances of `ended` after it. It must have
     /// equal attributes, which suggest that it is the same program.
-    fn find_successor(
+    pub(super) fn find_successor(
         service: ServiceNo,
         ended: &Publisher,
         registry: &Registry,

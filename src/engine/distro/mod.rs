@@ -139,6 +139,9 @@ pub(crate) struct Distro {
     /// The last time at which the members changed or could not all reach each other. Tombstones are
     /// kept longer after that.
     last_disruption: Tick,
+    /// Until then, clients that an evacuation has moved may be at members that this node does not
+    /// hear, so their leases are extended.
+    pub(crate) keeps_evacuated_until: Tick,
     counts: DistroCounts,
 }
 
@@ -167,6 +170,7 @@ impl Distro {
             ended: BTreeMap::new(),
             reconcile_from: None,
 
+            keeps_evacuated_until: Tick::default(),
             last_disruption: Tick::default(),
             counts: DistroCounts::default(),
         }

@@ -13,7 +13,7 @@ use crate::{
         Distro, Tombstone,
         record::{Location, PublicationRecord, RecordNo},
     },
-    membership::{Cluster, Members, Transition},
+    membership::{ALONE_MILLIS, Cluster, Members, Transition},
     registry::Registry,
 };
 
@@ -349,7 +349,9 @@ impl Distro {
                 &self.leases.node
             };
             let length = leases.of(registry.client(client).attributes().sdk());
-            if lease.extended < length && members.may_have_successor(now, owner, length) {
+            let may_have_moved =
+                lease.extended < length && members.may_have_successor(now, owner, length);
+            if may_have_moved || self.may_be_evacuated(now, record, &lease, registry) {
                 lease.extended += limits::REPAIR_MILLIS;
                 self.orphans.add(number, lease, now + limits::REPAIR_MILLIS);
                 continue;
@@ -370,6 +372,30 @@ impl Distro {
             let id = self.end_lease(now, number, cause.clone().into(), members);
             actions.push(LeaseAction::Gone(id, cause));
         }
+    }
+
+    /// Whether an evacuation may have sent the client of `record` across the cut. Its publication
+    /// then stays as long as those of the members over there, unless its successor is known.
+    fn may_be_evacuated(
+        &self,
+        now: Tick,
+        record: &PublicationRecord,
+        lease: &Lease,
+        registry: &Registry,
+    ) -> bool {
+        // A replica does not say why its connection ended.
+        let may_have_moved =
+            record.owner().is_detached() && matches!(lease.closed, None | Some(CloseReason::Moved));
+        if !may_have_moved || now >= self.keeps_evacuated_until || lease.extended >= ALONE_MILLIS {
+            return false;
+        }
+
+        let Some((service, client)) = record.location else {
+            return false;
+        };
+        registry
+            .publisher(service, client)
+            .is_some_and(|publisher| Self::find_successor(service, &publisher, registry).is_none())
     }
 
     /// When the oldest tombstone may be forgotten. That is earlier while all members reach each

@@ -17,7 +17,5 @@ mod failure_detector;
 mod gossip;
 
 pub use cluster::{Cluster, Peer};
-#[cfg(test)]
-pub(crate) use failure_detector::ALONE_MILLIS;
-pub(crate) use failure_detector::{Contact, Members, Transition};
+pub(crate) use failure_detector::{ALONE_MILLIS, Contact, Members, Transition};
 pub use failure_detector::{Member, MemberSettings};

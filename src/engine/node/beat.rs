@@ -133,7 +133,7 @@ impl Node {
 
     /// The milliseconds between heartbeats of an instance: from its own metadata, or else from the
     /// cluster's switch.
-    fn beat_interval(&self, instance: &Instance) -> Millis {
+    pub(super) fn beat_interval(&self, instance: &Instance) -> Millis {
         instance
             .own_beat_interval()
             .unwrap_or_else(|| self.reader.switches().client_beat())

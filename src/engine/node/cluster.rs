@@ -321,6 +321,7 @@ impl Node {
         self.members.poll(now.tick);
         self.apply_member_changes(now);
         self.advance_loading(now, elapsed);
+        self.poll_evacuation(now.tick, out);
 
         if self.members.has_silent_member() {
             self.beats.hold(now.tick, self.distro.leases.heartbeat);
@@ -442,6 +443,7 @@ impl Node {
             self.distro.next_due(),
             self.next_pause_check(),
             self.loading_due(),
+            self.evacuator.next_due(),
         ]
         .into_iter()
         .flatten()

@@ -23,6 +23,7 @@ impl Node {
     /// clients of the same proxy.
     pub(super) fn disconnect(&mut self, now: Now, id: &ClientId, reason: CloseReason) {
         self.detect_pause(now);
+        self.evacuator.disconnected(id);
         let Ok(client) = self.registry.connected(id) else {
             return;
         };
@@ -103,9 +104,15 @@ impl Node {
         // before they close the last one, and a silent client may have left long ago.
         let one_lease_ago = Tick(now.0.saturating_sub(leases.node.of(sdk)));
         let earliest_move = client.since.max(one_lease_ago);
+        // An evacuated client may try several nodes, like one whose node has died.
+        let lease = if reason == CloseReason::Moved && self.evacuator.is_evacuating() {
+            leases.node.of(sdk)
+        } else {
+            leases.reconnect.of(sdk)
+        };
         Some(ClientHold {
             since: self.steady_time(earliest_move),
-            until: now + leases.reconnect.of(sdk),
+            until: now + lease,
             closed: Some(reason),
         })
     }

@@ -31,6 +31,9 @@ use crate::{
 pub enum Input {
     /// A client connected.
     Connect(ClientId, Attributes),
+    /// A connection without a Nacos client has begun a watch or an xDS stream. Its end is an
+    /// [`Input::Disconnect`] too.
+    Watching(ClientId),
     /// The result of [`Output::Encode`](crate::node::Output::Encode).
     Encoded(Box<EncodedPushes>),
     /// The connection of a client ended.
@@ -40,6 +43,12 @@ pub enum Input {
     DetectionAnswered { client: ClientId, sent: Tick },
     /// A registration, heartbeat or deregistration.
     Write(Write),
+    /// This node has received a heartbeat over HTTP, which was applied here or by the responsible
+    /// node. Asks whether its sender should try another node.
+    BeatServed {
+        client: ClientId,
+        service: ServiceKey,
+    },
     /// A client deregisters an instance that its connection does not publish. It may be held from
     /// the connection before.
     DeregisterHeld {

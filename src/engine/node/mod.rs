@@ -10,6 +10,7 @@ mod cluster;
 mod committed;
 mod disconnect;
 mod error;
+mod evacuation;
 mod fuzzy_watch;
 mod input;
 mod loading;
@@ -48,7 +49,10 @@ use crate::{
     distro::{ClientHold, Distro, DistroCounts, LeaseSettings},
     health::{Beats, HealthCounts, ProbeCounts, ProbeScheduler, StatusSync},
     membership::{MemberSettings, Members},
-    node::{loading::Loading, pause::PauseDetector, self_preservation::SelfPreservation},
+    node::{
+        evacuation::Evacuator, loading::Loading, pause::PauseDetector,
+        self_preservation::SelfPreservation,
+    },
     push::{FuzzyWatches, PushCounts, PushEngine, PushSettings},
     registry::{
         Change, ClientNo, InstanceQuota, Registry, RegistryLimits, RegistrySize, ServiceNo,
@@ -171,6 +175,7 @@ pub struct Node {
     loading: Option<Loading>,
     loading_limit: Millis,
     pause: PauseDetector,
+    evacuator: Evacuator,
     /// Held clients whose subscriptions are still being removed.
     holds: BTreeMap<ClientNo, ClientHold>,
     proxy_outages: ProxyOutages,
@@ -235,6 +240,7 @@ impl Node {
             preservation: SelfPreservation::new(settings.self_preservation),
             loading,
             pause: PauseDetector::new(now.tick),
+            evacuator: Evacuator::default(),
             holds: BTreeMap::new(),
             proxy_outages: ProxyOutages::default(),
             cluster_version: ClusterVersion::FIRST,
@@ -271,7 +277,9 @@ impl Node {
                 self.change(now, Cause::Client, |registry| {
                     registry.connect(&client, attributes);
                 });
+                self.evacuator.connected(now.tick, client, &self.registry);
             }
+            Input::Watching(client) => self.evacuator.connected(now.tick, client, &self.registry),
             Input::Disconnect(client, reason) => self.disconnect(now, &client, reason),
             Input::DetectionAnswered { client, sent } => self.detection_answered(&client, sent),
 
@@ -283,6 +291,9 @@ impl Node {
                 service,
                 instance,
             } => self.deregister_held(now, &client, &service, *instance),
+            Input::BeatServed { client, service } => {
+                return Ok(self.beat_served(now.tick, &client, &service));
+            }
             Input::Probed { probe, result } => self.probed(now, probe, result),
 
             // Subscribers of services, and listeners of configs.
@@ -614,6 +625,7 @@ impl Node {
             Change::ClientDeregistered { service, client } => {
                 self.probes.forget((service, client));
                 self.beats.forget(service, client);
+                self.evacuator.forget_beats(service, client);
             }
             Change::ClientChanged { service, client } => {
                 self.probes.update_schedule(

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use roster_model::{
-    CommittedKey, ConfigKey, InstanceHealth, Millis, NodeId, Proposal, PublicationState,
+    ClientId, CommittedKey, ConfigKey, InstanceHealth, Millis, NodeId, Proposal, PublicationState,
     ServiceKey, Tick,
 };
 use roster_wire::peer::Message;
@@ -29,6 +29,8 @@ pub enum Reply {
     Deregistered(bool),
     /// The answer to a heartbeat.
     Beat(Beat),
+    /// This node is cut off, so the client should repeat its heartbeat at another one.
+    TryAnotherNode,
     /// The list of a service, to be encoded by [`Reader::list`](crate::node::Reader::list).
     Snapshot(ListSnapshot),
     /// The state of a publication. None if nothing is known of it.
@@ -105,6 +107,10 @@ pub enum Output {
     /// connections, and report each answer with
     /// [`Input::DetectionAnswered`](crate::node::Input::DetectionAnswered).
     Resumed(Millis),
+    /// This node has been cut off for so long that it begins to move its clients.
+    Evacuating,
+    /// Make this connection try another node, unless its client could not get in again.
+    Move(ClientId),
     /// The node serves clients from now on.
     Loaded,
     /// All members that can be reached know that this node leaves.

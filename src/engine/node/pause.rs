@@ -136,6 +136,7 @@ impl Node {
     fn resume_replication(&mut self, now: Now, length: Millis) {
         self.members.resume_after_pause(now.tick, length);
         self.distro.postpone_leases(length);
+        self.evacuator.postpone(length);
         self.probes.resume_after_pause(now.tick);
         // The ceiling of the hybrid clock was not raised meanwhile, but clients come from nodes
         // whose clocks kept running.

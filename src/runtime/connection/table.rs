@@ -13,6 +13,7 @@ use std::{
 
 use parking_lot::{Mutex, RwLock};
 use roster_engine::{
+    acl::Session,
     node::{Input, NodeError, Reply},
     push::Push,
     registry::ListenerTable,
@@ -40,6 +41,10 @@ use crate::{
 /// The target of a reset for Go 2.3.5, which stays if none is named. It takes the next server of
 /// its list instead of an unknown one.
 const NEXT_SERVER: (&str, &str) = ("next.invalid", "8848");
+
+/// How long an evacuated client may need to obey. All other nodes may be silent, and it tries each
+/// of them before it returns and closes its old connection.
+const EVACUATION_MILLIS: Millis = 60_000;
 
 /// `Connection::first_ack_due` before the first push.
 const NO_PUSH_YET: u64 = 0;
@@ -113,6 +118,8 @@ pub struct Connections {
 struct ConnectionTable {
     connections: HashMap<ClientId, Arc<Connection>>,
     per_ip: HashMap<IpAddr, usize>,
+    /// The connections with a watch or an xDS stream. They count against no limit here.
+    watchers: HashMap<ClientId, Arc<Connection>>,
 }
 
 /// Owned by the task that serves the transport. Dropping it ends the connection.
@@ -294,6 +301,26 @@ impl Connections {
         Ok(())
     }
 
+    /// Records that a connection carries a watch or an xDS stream, so that an evacuation moves it.
+    /// `session` is the login of that stream.
+    pub fn register_watcher(&self, connection: &Arc<Connection>, session: Option<&Session>) {
+        if let Some(session) = session {
+            connection.login().record(session);
+        }
+
+        // The lock is held throughout, so that the engine never learns of the close first.
+        let phase = connection.phase.lock();
+        if matches!(*phase, ConnectionPhase::New) {
+            let id = connection.id.clone();
+            self.table
+                .write()
+                .watchers
+                .insert(id.clone(), connection.clone());
+            let told = self.runtime.handle(Input::Watching(id));
+            debug_assert!(told.is_ok(), "the node never refuses a watcher");
+        }
+    }
+
     /// Creates the message queue for a stream that the client has just opened, and records that a
     /// set-up is to be expected. `compression` is what the client has announced for that stream.
     pub fn outbound(
@@ -327,6 +354,14 @@ impl Connections {
         let looks_like_plain_http = !was_set_up && reason == CloseReason::TransportEnded;
         if !looks_like_plain_http {
             ::metrics::counter!(names::DISCONNECTIONS, "reason" => reason.name()).increment(1);
+        }
+
+        let was_watcher = self.table.write().watchers.remove(&connection.id).is_some();
+        if was_watcher && !was_set_up {
+            let gone = self
+                .runtime
+                .handle(Input::Disconnect(connection.id.clone(), reason));
+            debug_assert!(gone.is_ok(), "the node never refuses a disconnect");
         }
 
         if let ConnectionPhase::Registered {
@@ -491,6 +526,38 @@ impl Connections {
         let body = wire::connect_reset(self.next_request_id(), target, connection.id.as_str());
         self.send(&connection, &outbound, "ConnectResetRequest", body);
         true
+    }
+
+    /// Makes a client or a watcher try another node, because this one is cut off. The client may
+    /// find no other node. So it is left alone if this node would not let it in again, because of a
+    /// limit for connections or unless it `can_log_in`.
+    pub fn evacuate(&self, id: &ClientId, can_log_in: impl FnOnce(&Connection) -> bool) {
+        let connection = {
+            let table = self.table.read();
+            let client = table.connections.get(id);
+            if client
+                .is_some_and(|client| table.check_limits(client, &self.settings.limits).is_err())
+            {
+                tracing::debug!(connection = %id, "not moved: no room for its return");
+                return;
+            }
+            client.or_else(|| table.watchers.get(id)).cloned()
+        };
+        let Some(connection) = connection else { return };
+        if !can_log_in(&connection) {
+            tracing::debug!(connection = %id, "not moved: it could not log in again");
+            return;
+        }
+
+        if connection
+            .attributes()
+            .is_none_or(|client| client.moves_when_closed())
+        {
+            self.close(&connection, CloseReason::Moved);
+        } else if self.reset(id, None) {
+            let until = self.runtime.clock().tick() + EVACUATION_MILLIS;
+            connection.reset_until.store(until.0, Ordering::Relaxed);
+        }
     }
 
     /// Asks as many clients to reconnect elsewhere as this node has above `count`, without waiting
@@ -659,19 +726,25 @@ impl ConnectionTable {
     /// Adds a connection to the table, unless the node or the client's IP address has reached its
     /// limit.
     fn accept(&mut self, connection: &Arc<Connection>, limits: &Limits) -> Result<(), SetupError> {
+        self.check_limits(connection, limits)?;
+        *self.per_ip.entry(connection.peer.ip()).or_default() += 1;
+        self.connections
+            .insert(connection.id.clone(), connection.clone());
+        Ok(())
+    }
+
+    /// Fails if there is no room for one more connection from the IP address of this one.
+    fn check_limits(&self, connection: &Connection, limits: &Limits) -> Result<(), SetupError> {
         if let Some(total) = limits
             .total
             .filter(|total| self.connections.len() >= *total)
         {
             return Err(SetupError::Total(total));
         }
-        let from_here = self.per_ip.entry(connection.peer.ip()).or_default();
+        let from_here = self.per_ip.get(&connection.peer.ip()).unwrap_or(&0);
         if let Some(per_ip) = limits.per_ip.filter(|per_ip| *from_here >= *per_ip) {
             return Err(SetupError::PerIp(per_ip));
         }
-        *from_here += 1;
-        self.connections
-            .insert(connection.id.clone(), connection.clone());
         Ok(())
     }
 

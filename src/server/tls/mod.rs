@@ -46,6 +46,8 @@ pub(super) struct ClientTls {
     setup_timeout: Duration,
     /// For new connections. It is replaced when the certificate was renewed.
     current: RwLock<TlsAcceptor>,
+    /// When the certificate of `current` expires, since 1970.
+    expires: RwLock<Duration>,
     handshakes: FairLimit,
     /// The problems that were logged lately.
     failures: LogLimit,
@@ -69,6 +71,7 @@ impl ClientTls {
             settings: tls_settings.clone(),
             setup_timeout: settings.connection.setup_deadline,
             current: RwLock::new(acceptor(tls_settings, &credentials)?),
+            expires: RwLock::new(credentials.expires()),
             handshakes: FairLimit::new(MAX_HANDSHAKES),
             failures: LogLimit::default(),
         });
@@ -85,7 +88,13 @@ impl ClientTls {
     /// error the old certificate stays in use.
     fn renew(&self, credentials: &TlsCredentials) -> Result<(), TlsError> {
         *self.current.write() = acceptor(&self.settings, credentials)?;
+        *self.expires.write() = credentials.expires();
         Ok(())
+    }
+
+    /// Whether the certificate has expired at `now`, in milliseconds since 1970.
+    pub(super) fn has_expired(&self, now: u64) -> bool {
+        *self.expires.read() <= Duration::from_millis(now)
     }
 
     /// Peeks at the first byte of a client, and does the handshake if it is TLS. Otherwise returns

@@ -33,6 +33,9 @@ pub(super) enum NacosAnswer {
     Config(Box<Config>),
     /// An export of configs.
     Zip(Vec<u8>),
+    /// A passed readiness probe, with a header that tells load balancers to prefer other nodes.
+    /// Envoy knows the header, and HAProxy can check for it.
+    Degraded(Box<Self>),
 }
 
 impl NacosAnswer {
@@ -86,6 +89,9 @@ impl NacosAnswer {
                     Self::of(&content).render(version)
                 };
                 add_config_headers(&config, response)
+            }
+            Self::Degraded(answer) => {
+                ([("x-envoy-degraded", "cut-off")], answer.render(version)).into_response()
             }
             Self::Zip(zip) => {
                 let headers = [(CONTENT_DISPOSITION, "attachment;filename=configs.zip")];

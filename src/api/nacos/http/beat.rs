@@ -134,6 +134,39 @@ fn beat(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
     ))
 }
 
+/// The [`Input::BeatServed`] for a write, if it is the heartbeat of an SDK and this node is cut off.
+/// Other senders, such as scripts, may not try another node after an error.
+pub(super) fn served_while_cut_off(call: &NacosCall<'_>, input: &Input) -> Option<Box<Input>> {
+    if let Input::Write(write) = input
+        && let WriteOperation::Beat(_) = write.what
+        && call.context.agent().starts_with("Nacos-")
+        && call.api.cluster().is_cut_off()
+    {
+        return Some(Box::new(Input::BeatServed {
+            client: write.client.clone(),
+            service: write.service.clone(),
+        }));
+    }
+    None
+}
+
+/// Fails with status 503 if the sender of an applied heartbeat should try another node. The error
+/// never hides that the instance is unknown.
+pub(super) fn redirect(
+    call: &NacosCall<'_>,
+    served: Input,
+    reply: &Reply,
+) -> Result<(), NacosError> {
+    if let Beat::Alive { .. } = beat_outcome(reply)
+        && let Reply::TryAnotherNode = call.api.connections.runtime().handle(served)?
+    {
+        return Err(NacosError::unavailable(
+            "this node is cut off from its cluster; repeat the heartbeat at another node".into(),
+        ));
+    }
+    Ok(())
+}
+
 /// Extracts the outcome of a heartbeat from the engine's reply. Any other reply counts as an
 /// unknown instance.
 fn beat_outcome(reply: &Reply) -> Beat {

@@ -64,7 +64,16 @@ const LIVENESS: Operation = Operation::new(OperationId::IsLive, |call| {
 })
 .faults(&[500]);
 
-const READINESS: Operation = Operation::new(OperationId::IsReady, readiness).faults(&[500]);
+const READINESS: Operation = Operation::new(OperationId::IsReady, |call| {
+    Ok(match readiness(call)? {
+        // The node stays ready, because it may be the last one.
+        NextStep::Answer(answer) if call.api.cluster().is_cut_off() => {
+            NacosAnswer::Degraded(Box::new(answer)).into()
+        }
+        step => step,
+    })
+})
+.faults(&[500]);
 /// Start scripts wait for this text.
 const CONFIG_HEALTH: Operation = Operation {
     run: |call| readiness(call).map(|_| NacosAnswer::Text("UP".into()).into()),

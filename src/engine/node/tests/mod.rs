@@ -8,6 +8,7 @@ mod cluster;
 mod configs;
 mod disconnect;
 mod drain;
+mod evacuation;
 mod fuzzy_watch;
 mod history;
 mod hour;

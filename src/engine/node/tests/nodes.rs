@@ -45,6 +45,8 @@ pub(super) struct Nodes {
     cuts: BTreeSet<(usize, usize)>,
     /// The probes that nodes have started: the time, the node and the port.
     pub(super) probes: Vec<(Tick, usize, u16)>,
+    /// The clients that nodes have asked to move, and when.
+    pub(super) moves: Vec<(Tick, ClientId)>,
     /// If set, pushes are acknowledged at once, and this has the client of each.
     pub(super) pushed: Option<Vec<ClientId>>,
     /// The results of probes of these ports. Probes of all other ports succeed.
@@ -104,6 +106,7 @@ impl Nodes {
             lost: |_| false,
             cuts: BTreeSet::new(),
             probes: Vec::new(),
+            moves: Vec::new(),
             pushed: None,
             broken: BTreeMap::new(),
             unchecked: false,
@@ -319,6 +322,9 @@ impl Nodes {
                         result,
                     },
                 );
+            }
+            if let Output::Move(client) = &output {
+                self.moves.push((now.tick, client.clone()));
             }
             if let Output::Push(push) = &output
                 && let Some(pushed) = &mut self.pushed

@@ -1,0 +1,412 @@
+//! Evacuation: a node that is cut off asks its clients to try another node
+//! (`docs/design/liveness.md`).
+//!
+//! The other nodes take this node for dead, and remove its instances when their leases end. So its
+//! providers must register there before that. But this node may as well be the last one that runs.
+//! It therefore refuses no client, keeps the instances of those that have left, and asks a client
+//! less and less often if it keeps returning.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    ops::Bound,
+};
+
+use roster_model::{ClientId, Fingerprint, Millis, Sdk, ServiceKey, Tick};
+use roster_wire::peer::Phase;
+
+use crate::{
+    node::{Node, Output, Reply},
+    registry::{ClientNo, Registry, ServiceNo},
+    task::DelayedTasks,
+};
+
+/// How long the node is cut off before the evacuation begins. After a cut of 5 s, the nodes have
+/// reconnected by then. The shortest node lease leaves 12 s more for the moves.
+const START_MILLIS: Millis = 8_000;
+/// How long instances are still kept after the evacuation. The links to the members return one by
+/// one, and the clients that were asked last may not have registered again yet.
+const SETTLE_MILLIS: Millis = 15_000;
+
+/// The pace: [`MOVES_PER_BATCH`] clients in this time, or 1,000 a second.
+const BATCH_MILLIS: Millis = 50;
+const MOVES_PER_BATCH: usize = 50;
+/// How many connections one batch sorts into providers and others.
+const SCANNED_PER_BATCH: usize = 2_000;
+
+/// The time for a new client to register. Many applications exit if that fails at their start.
+const NEW_CLIENT_MILLIS: Millis = 3_000;
+/// The pause after the first returns of a client, which may be the bad luck of a load balancer.
+const FAST_RETRY_MILLIS: Millis = 1_000;
+/// The pauses after further returns. The last one is repeated.
+const BACKOFF_MILLIS: [Millis; 4] = [15_000, 60_000, 240_000, 300_000];
+/// So many clients must have returned before their share says that there is no other node.
+const MIN_RETURNS: usize = 32;
+/// The most departures that are remembered.
+const MAX_DEPARTURES: usize = 200_000;
+/// At the slowest, one of so many heartbeats in a row is redirected.
+const MAX_BEAT_STREAK: u32 = 64;
+
+/// The local connections, and whether they are being moved.
+#[derive(Debug, Default)]
+pub(super) struct Evacuator {
+    /// The connections of Nacos clients, watchers and xDS clients.
+    connections: BTreeSet<ClientId>,
+    state: State,
+}
+
+#[derive(Debug, Default)]
+enum State {
+    #[default]
+    Connected,
+    /// The node is cut off, and the evacuation begins at this time.
+    Waiting(Tick),
+    Evacuating(Box<Evacuation>),
+}
+
+/// One evacuation. It lasts as long as the node is cut off.
+#[derive(Debug)]
+struct Evacuation {
+    next_batch: Tick,
+    /// Where the scan of the connections from before the evacuation continues. None at its end.
+    scan_from: Option<Bound<ClientId>>,
+    /// When to ask each connection next.
+    scheduled: DelayedTasks<ClientId, Evacuee>,
+    /// The connections that publish nothing and were not asked yet. No lease runs for them, so they
+    /// get the room that `scheduled` leaves in a batch.
+    consumers: BTreeSet<ClientId>,
+    departures: Departures,
+    /// How many clients were asked, and how many of them returned, each counted once.
+    asked: usize,
+    returned: usize,
+    beats: BTreeMap<(ServiceNo, ClientNo), BeatStreak>,
+}
+
+/// A connection that is to be moved.
+#[derive(Clone, Copy, Debug)]
+struct Evacuee {
+    /// Recognizes the client if it returns. The protocol has no id for a program, so this is a hash
+    /// of its SDK, application and host, or of the source address of a watcher.
+    program: u64,
+    /// How many attempts follow the first one without a backoff.
+    fast_retries: u8,
+    /// How often the program was asked to move, over this connection and earlier ones.
+    attempts: u8,
+    /// Whether it was asked over this connection.
+    is_asked: bool,
+}
+
+impl Evacuee {
+    fn new(id: &ClientId, registry: &Registry) -> Self {
+        let mut program = Fingerprint::default();
+        // An attempt costs a watcher a snapshot, and leaves the Rust SDK offline for up to 10 s.
+        let mut fast_retries = 2;
+        if let Some(client) = registry.client_no(id) {
+            let attributes = registry.client(client).attributes();
+            for text in [&attributes.agent, &attributes.app, &attributes.host] {
+                program.text(text);
+            }
+            if attributes.sdk() != Sdk::Rust {
+                fast_retries = 6;
+            }
+        } else {
+            program.text(id.host_port().0);
+        }
+
+        Self {
+            program: program.finish(),
+            fast_retries,
+            attempts: 0,
+            is_asked: false,
+        }
+    }
+
+    /// Gives up the fast retries, and returns the pause before the next attempt.
+    fn back_off(&mut self) -> Millis {
+        let first_slow_attempt = self.fast_retries + 1;
+        self.attempts = self.attempts.max(first_slow_attempt);
+        let step = usize::from(self.attempts - first_slow_attempt);
+        BACKOFF_MILLIS[step.min(BACKOFF_MILLIS.len() - 1)]
+    }
+}
+
+/// The attempts of the clients that have left, by [`Evacuee::program`]. One program may have
+/// several connections.
+#[derive(Debug, Default)]
+struct Departures {
+    attempts: BTreeMap<u64, Vec<u8>>,
+    len: usize,
+}
+
+impl Departures {
+    fn record(&mut self, evacuee: Evacuee) {
+        // Nearly all of so many clients have found another node, and will never return.
+        if self.len == MAX_DEPARTURES {
+            *self = Self::default();
+        }
+        let attempts = self.attempts.entry(evacuee.program).or_default();
+        attempts.push(evacuee.attempts);
+        self.len += 1;
+    }
+
+    /// Forgets the last departure of a program, and returns its attempts.
+    fn take(&mut self, program: u64) -> Option<u8> {
+        let attempts = self.attempts.get_mut(&program)?;
+        let last = attempts.pop();
+        if attempts.is_empty() {
+            self.attempts.remove(&program);
+        }
+        self.len -= 1;
+        last
+    }
+}
+
+/// The heartbeats of an instance that have come to this node, with none missing in between.
+#[derive(Clone, Copy, Debug)]
+struct BeatStreak {
+    last: Tick,
+    count: u32,
+}
+
+impl Evacuation {
+    fn new(now: Tick) -> Self {
+        Self {
+            next_batch: now,
+            scan_from: Some(Bound::Unbounded),
+            scheduled: DelayedTasks::default(),
+            consumers: BTreeSet::new(),
+            departures: Departures::default(),
+            asked: 0,
+            returned: 0,
+            beats: BTreeMap::new(),
+        }
+    }
+
+    /// Schedules the move of a connection that has opened during the evacuation.
+    fn admit(&mut self, now: Tick, id: ClientId, mut evacuee: Evacuee) {
+        evacuee.attempts = self.departures.take(evacuee.program).unwrap_or(0);
+        if evacuee.attempts == 1 {
+            self.returned += 1;
+        }
+
+        // A load balancer that has other nodes would not send three quarters of the clients back.
+        let do_most_return = self.returned >= MIN_RETURNS && 4 * self.returned >= 3 * self.asked;
+        let pause = if evacuee.attempts == 0 {
+            NEW_CLIENT_MILLIS
+        } else if evacuee.attempts <= evacuee.fast_retries && !do_most_return {
+            FAST_RETRY_MILLIS
+        } else {
+            evacuee.back_off()
+        };
+        self.scheduled.add(id, evacuee, now + pause);
+    }
+
+    /// Sorts a batch of the connections from before the evacuation into providers and consumers.
+    fn scan(&mut self, now: Tick, connections: &BTreeSet<ClientId>, registry: &Registry) {
+        let Some(from) = self.scan_from.take() else {
+            return;
+        };
+
+        let mut rest = connections.range::<ClientId, _>((from, Bound::Unbounded));
+        for id in rest.by_ref().take(SCANNED_PER_BATCH) {
+            if self.scheduled.get(id.clone()).is_some() {
+                continue;
+            }
+            let is_provider = registry
+                .client_no(id)
+                .is_some_and(|client| registry.next_published(client, None).is_some());
+            if is_provider {
+                self.scheduled
+                    .add(id.clone(), Evacuee::new(id, registry), now);
+            } else {
+                self.consumers.insert(id.clone());
+            }
+        }
+        self.scan_from = rest.next().cloned().map(Bound::Included);
+    }
+
+    /// Takes the connection to ask now, and schedules another attempt in case it stays.
+    fn next_move(&mut self, now: Tick, registry: &Registry) -> Option<ClientId> {
+        let (id, mut evacuee) = match self.scheduled.pop_due(now) {
+            Some(due) => due,
+            None => {
+                let id = self.consumers.pop_first()?;
+                let evacuee = Evacuee::new(&id, registry);
+                (id, evacuee)
+            }
+        };
+
+        if evacuee.attempts == 0 {
+            self.asked += 1;
+        }
+        evacuee.attempts = evacuee.attempts.saturating_add(1);
+        // The departure counts from now, because SDKs may return before they close this connection.
+        if !evacuee.is_asked {
+            evacuee.is_asked = true;
+            self.departures.record(evacuee);
+        }
+
+        let pause = evacuee.back_off();
+        self.scheduled.add(id.clone(), evacuee, now + pause);
+        Some(id)
+    }
+
+    /// Records a heartbeat, and returns whether its sender should try another node: after the
+    /// second one in a row, the fourth, the eighth, and so on.
+    fn record_beat(&mut self, now: Tick, key: (ServiceNo, ClientNo), interval: Millis) -> bool {
+        // The heartbeats before the evacuation may have come here too.
+        let streak = self.beats.entry(key).or_insert(BeatStreak {
+            last: now,
+            count: 1,
+        });
+        let has_beaten_elsewhere = now.since(streak.last) > interval.saturating_add(interval / 2);
+        streak.last = now;
+        if has_beaten_elsewhere {
+            streak.count = 1;
+            return false;
+        }
+
+        streak.count = streak.count.wrapping_add(1);
+        streak.count.is_power_of_two() || streak.count.is_multiple_of(MAX_BEAT_STREAK)
+    }
+}
+
+impl Evacuator {
+    /// Records a new connection. A Nacos client must be in the registry already.
+    pub(super) fn connected(&mut self, now: Tick, id: ClientId, registry: &Registry) {
+        if self.connections.insert(id.clone())
+            && let State::Evacuating(evacuation) = &mut self.state
+        {
+            let evacuee = Evacuee::new(&id, registry);
+            evacuation.admit(now, id, evacuee);
+        }
+    }
+
+    /// Forgets a connection that has ended.
+    pub(super) fn disconnected(&mut self, id: &ClientId) {
+        self.connections.remove(id);
+        let State::Evacuating(evacuation) = &mut self.state else {
+            return;
+        };
+
+        evacuation.consumers.remove(id);
+        // A client that reconnects by itself keeps its backoff.
+        if let Some(evacuee) = evacuation.scheduled.remove(id.clone())
+            && evacuee.attempts > 0
+            && !evacuee.is_asked
+        {
+            evacuation.departures.record(evacuee);
+        }
+    }
+
+    /// Forgets the heartbeats of a removed instance, whose numbers may be reused.
+    pub(super) fn forget_beats(&mut self, service: ServiceNo, client: ClientNo) {
+        if let State::Evacuating(evacuation) = &mut self.state {
+            evacuation.beats.remove(&(service, client));
+        }
+    }
+
+    /// Delays the start by a pause of this node, in which it could not have heard any member.
+    pub(super) fn postpone(&mut self, by: Millis) {
+        if let State::Waiting(start) = &mut self.state {
+            *start = *start + by;
+        }
+    }
+
+    /// Whether clients are being asked to move.
+    pub(super) fn is_evacuating(&self) -> bool {
+        matches!(self.state, State::Evacuating(_))
+    }
+
+    /// When the evacuation begins, or its next batch is due.
+    pub(super) fn next_due(&self) -> Option<Tick> {
+        match &self.state {
+            State::Connected => None,
+            State::Waiting(start) => Some(*start),
+            State::Evacuating(evacuation) => {
+                if evacuation.scan_from.is_some() || !evacuation.consumers.is_empty() {
+                    return Some(evacuation.next_batch);
+                }
+                Some(evacuation.scheduled.next_due()?.max(evacuation.next_batch))
+            }
+        }
+    }
+}
+
+impl Node {
+    /// Begins, continues or ends the evacuation, and appends the moves that are due to `out`.
+    pub(super) fn poll_evacuation(&mut self, now: Tick, out: &mut Vec<Output>) {
+        if self.evacuator.is_evacuating() {
+            self.distro.keeps_evacuated_until = now + SETTLE_MILLIS;
+        }
+
+        let cluster = self.members.cluster();
+        if cluster.phase != Phase::Serving || !cluster.is_cut_off() {
+            self.evacuator.state = State::Connected;
+            return;
+        }
+
+        match self.evacuator.state {
+            State::Connected => self.evacuator.state = State::Waiting(now + START_MILLIS),
+            State::Waiting(start) if start <= now => {
+                self.evacuator.state = State::Evacuating(Box::new(Evacuation::new(now)));
+                out.push(Output::Evacuating);
+            }
+            State::Waiting(_) => {}
+            State::Evacuating(_) => self.move_batch(now, out),
+        }
+    }
+
+    fn move_batch(&mut self, now: Tick, out: &mut Vec<Output>) {
+        let State::Evacuating(evacuation) = &mut self.evacuator.state else {
+            return;
+        };
+        if now < evacuation.next_batch {
+            return;
+        }
+        evacuation.next_batch = now + BATCH_MILLIS;
+
+        evacuation.scan(now, &self.evacuator.connections, &self.registry);
+        let batch: Vec<ClientId> = std::iter::from_fn(|| evacuation.next_move(now, &self.registry))
+            .take(MOVES_PER_BATCH)
+            .collect();
+
+        // A node that refuses reads could not serve the clients that return.
+        if self.reader.complete().is_err() {
+            return;
+        }
+        for id in batch {
+            // After a pause, the end of a connection in doubt may leave its instances no lease.
+            let client = self.registry.client_no(&id);
+            if !client.is_some_and(|client| self.is_in_doubt(client)) {
+                out.push(Output::Move(id));
+            }
+        }
+    }
+
+    /// Decides whether the sender of a heartbeat, which has been applied, should try another node.
+    pub(super) fn beat_served(
+        &mut self,
+        now: Tick,
+        client: &ClientId,
+        service: &ServiceKey,
+    ) -> Reply {
+        let Some(key) = self.registry.numbers(service, client) else {
+            return Reply::Done;
+        };
+        let Some(publisher) = self.registry.publisher(key.0, key.1) else {
+            return Reply::Done;
+        };
+        let interval = match publisher.instances().first() {
+            // With its own timeouts, the instance could expire while its client tries dead nodes.
+            Some(instance) if !instance.has_own_timeouts() => self.beat_interval(instance),
+            _ => return Reply::Done,
+        };
+
+        if let State::Evacuating(evacuation) = &mut self.evacuator.state
+            && evacuation.record_beat(now, key, interval)
+        {
+            return Reply::TryAnotherNode;
+        }
+        Reply::Done
+    }
+}

@@ -1,0 +1,130 @@
+//! The pace of an evacuation, and how long it keeps instances. `tests/sim/evacuation.rs` has the
+//! scenarios with clients that move.
+
+use roster_model::{Attributes, ClientId, CloseReason};
+
+use super::{nodes::*, *};
+use crate::membership::ALONE_MILLIS;
+
+fn cut_off(nodes: &mut Nodes) {
+    for other in 1..nodes.nodes.len() {
+        nodes.cut(0, other);
+    }
+}
+
+/// Lets each client that is asked to move return at once. Returns the seconds of the requests.
+fn return_for(nodes: &mut Nodes, millis: Millis) -> Vec<u64> {
+    let start = nodes.tick;
+    let mut seconds = Vec::new();
+    while nodes.tick < start + millis {
+        nodes.pass(10);
+        for (at, client) in std::mem::take(&mut nodes.moves) {
+            seconds.push(at.since(start) / 1_000);
+            let next = format!("returned{}", seconds.len());
+            nodes.handle(
+                0,
+                Input::Connect(next.as_str().into(), Attributes::default()),
+            );
+            nodes.handle(0, Input::Disconnect(client, CloseReason::Moved));
+        }
+    }
+    seconds
+}
+
+#[test]
+fn thousands_of_providers_are_asked_in_time_and_before_the_watchers() {
+    let mut nodes = Nodes::start(3);
+    nodes.unchecked = true;
+    for number in 0..3_000 {
+        let service = format!("s{}", number % 100);
+        nodes.publish(0, &format!("{number}-provider"), &service, number + 1);
+        let watcher = format!("{number}-watcher");
+        nodes.handle(0, Input::Watching(watcher.as_str().into()));
+    }
+    cut_off(&mut nodes);
+    nodes.pass(16_500);
+
+    assert_eq!(nodes.moves.len(), 6_000);
+    for (_, client) in &nodes.moves[..3_000] {
+        assert!(client.as_str().ends_with("provider"), "{client}");
+    }
+    for window in nodes.moves.windows(101) {
+        assert!(window[100].0.since(window[0].0) >= 100);
+    }
+}
+
+#[test]
+fn a_client_that_keeps_returning_is_asked_less_often() {
+    let mut nodes = Nodes::start(3);
+    nodes.publish(0, "provider", "s", 1);
+    cut_off(&mut nodes);
+
+    let seconds = return_for(&mut nodes, 700_000);
+    assert_eq!(seconds, [9, 10, 11, 12, 13, 14, 15, 30, 90, 330, 630]);
+}
+
+#[test]
+fn fast_retries_end_when_most_clients_return() {
+    let mut nodes = Nodes::start(3);
+    nodes.unchecked = true;
+    for number in 0..500 {
+        nodes.publish(0, &format!("provider{number}"), "s", number + 1);
+    }
+    cut_off(&mut nodes);
+
+    let moves = return_for(&mut nodes, 24_000).len();
+    assert!((500..1_000).contains(&moves), "{moves}");
+}
+
+#[test]
+fn the_instance_of_a_client_that_has_left_stays_for_three_more_minutes() {
+    let mut nodes = Nodes::start(3);
+    nodes.publish(0, "moves", "s", 1);
+    nodes.publish(0, "freezes", "s", 2);
+    cut_off(&mut nodes);
+    nodes.pass(10_000);
+    nodes.handle(0, Input::Disconnect("moves".into(), CloseReason::Moved));
+    nodes.handle(0, Input::Disconnect("freezes".into(), CloseReason::Silent));
+
+    nodes.pass(2 * LEASE);
+    assert_eq!(nodes.count(0, "s"), 1);
+    nodes.pass(ALONE_MILLIS - LEASE - 1_000);
+    assert_eq!(nodes.count(0, "s"), 1);
+    nodes.pass(2_000);
+    assert_eq!(nodes.count(0, "s"), 0);
+}
+
+#[test]
+fn a_node_that_could_not_serve_returning_clients_moves_none() {
+    let mut nodes = Nodes::start(3);
+    nodes.publish(0, "provider", "s", 1);
+    nodes.handle(0, Input::Recovering(true));
+    cut_off(&mut nodes);
+    nodes.pass(20_000);
+    assert!(nodes.moves.is_empty());
+
+    nodes.handle(0, Input::Recovering(false));
+    nodes.pass(10_000);
+    assert_eq!(nodes.moves.len(), 1);
+}
+
+#[test]
+fn heartbeats_that_keep_coming_are_redirected_less_often() {
+    let mut nodes = Nodes::start(3);
+    nodes.register_beating(1..2);
+    nodes.pass(1_000);
+    cut_off(&mut nodes);
+
+    let mut redirected = Vec::new();
+    for number in 0..20 {
+        let client = ClientId::address("10.0.0.1", 1);
+        let service = key("s");
+        let beat = Input::write(client.clone(), service.clone(), WriteOperation::Beat(None));
+        nodes.handle(0, beat);
+        if let Reply::TryAnotherNode = nodes.handle(0, Input::BeatServed { client, service }) {
+            redirected.push(number);
+        }
+        nodes.pass(5_000);
+    }
+    assert_eq!(redirected, [2, 4, 8, 16]);
+}
