@@ -62,6 +62,8 @@ pub enum DeliberateBug {
     /// A connection that the client has closed because it was asked to move counts as a dead
     /// client.
     ForgetsResets,
+    /// A node that is cut off does not move its clients.
+    KeepsItsClients,
 }
 
 /// The last state of each publication that was sent.

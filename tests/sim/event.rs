@@ -166,6 +166,10 @@ pub enum AtClient {
     Lost {
         connection: u64,
     },
+    /// A `ConnectResetRequest`.
+    Reset {
+        connection: u64,
+    },
     Answered {
         connection: u64,
         answer: Answer,

@@ -56,6 +56,8 @@ pub enum Excuse {
     LeaseBeganLate,
     /// No majority can confirm the death of the owner.
     NoQuorum,
+    /// The node is cut off, and cannot see whether a client that left has reached the others.
+    Evacuated,
     /// A member was silent, and the heartbeat of an HTTP client may have waited there.
     HeartbeatLease,
     /// A node without a quorum takes an HTTP client over after 3 minutes, and then still gives it

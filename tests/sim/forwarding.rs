@@ -165,6 +165,20 @@ impl World {
         if let Some(Answer::Published { .. }) = answer {
             properties::written(self, host, &address_id(client), request);
         }
+        if let Some(Answer::Beat {
+            service: number,
+            known: true,
+        }) = answer
+        {
+            let served = Input::BeatServed {
+                client: address_id(client),
+                service: service(number),
+            };
+            if let Some(Ok(Reply::TryAnotherNode)) = self.feed(host, served) {
+                self.oracle.move_requests += 1;
+                return self.give_back(client, ticket, None);
+            }
+        }
         self.give_back(client, ticket, answer);
     }
 

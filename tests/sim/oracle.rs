@@ -37,6 +37,10 @@ pub struct Oracle {
     pub outage_providers: usize,
     /// The hosts that must have recognized the last restart of the proxy.
     pub outage_witnesses: Vec<usize>,
+    /// How often nodes have asked a client to try another node.
+    pub move_requests: usize,
+    /// For each host, the last moment at which most voters were out of its reach.
+    cut_off_at: Vec<Option<Micros>>,
     /// When a process last ended.
     pub killed_at: Micros,
     /// When a disk was last lost.
@@ -64,6 +68,8 @@ pub struct Connection {
     pub close_reason: Option<CloseReason>,
     /// When the pause of its node began, if the node found it closed afterwards.
     pub closed_in_pause: Option<Micros>,
+    /// Whether its node was cut off, and asked the client to move.
+    pub is_evacuated: bool,
     /// The services that were ever registered over it.
     pub services: BTreeSet<u8>,
     /// The services of its [`Oracle::unreported_twins`] that other nodes still had at that time.
@@ -102,6 +108,8 @@ impl Oracle {
             last_pause: 0,
             outage_providers: 0,
             outage_witnesses: Vec::new(),
+            move_requests: 0,
+            cut_off_at: vec![None; hosts],
             killed_at: 0,
             wiped_at: None,
             clocks_set_at: 0,
@@ -122,6 +130,7 @@ impl Oracle {
                 orphaned: None,
                 close_reason: None,
                 closed_in_pause: None,
+                is_evacuated: false,
                 services: BTreeSet::new(),
                 twin_services: Vec::new(),
             },
@@ -246,6 +255,21 @@ impl Oracle {
                 self.disturbed_at = now;
             }
         }
+
+        for host in 0..self.hosts {
+            // A host that is cut off may still count the voters that were removed meanwhile.
+            let lost = (0..self.voters)
+                .filter(|voter| *voter != host && self.trouble(host, *voter, now).is_some());
+            if 2 * lost.count() > self.voters().count() {
+                self.cut_off_at[host] = Some(now);
+            }
+        }
+    }
+
+    /// Whether most voters were out of the reach of a host at `moment` or later. The facts are
+    /// observed once a second.
+    pub fn was_cut_off(&self, host: usize, moment: Micros) -> bool {
+        self.cut_off_at[host].is_some_and(|at| at + SECOND >= moment)
     }
 
     /// For how long a pair has not worked together. The time to reconnect counts too.

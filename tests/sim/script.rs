@@ -137,11 +137,12 @@ fn write_everyday(plan: &mut Plan, chance: &mut Chance) {
             chance.index(plan.skews.len()),
             chance.within(2 * SECOND, 70 * SECOND),
         );
-        match chance.below(6) {
+        match chance.below(8) {
             0 | 1 => fault(plan, at, lasts, Fault::Pause { host }),
             2 => fault(plan, at, lasts, Fault::Crash { host }),
             3 => fault(plan, at, lasts, Fault::Stop { host }),
             4 => fault(plan, at, 0, Fault::ProxyRestart),
+            5 | 6 => fault(plan, at, lasts, Fault::Split { set: 1 << host }),
             _ => (0..plan.clients.len()).for_each(|client| act(plan, at, client, Act::Move)),
         }
         at += lasts.max(50 * SECOND) + 15 * SECOND;

@@ -14,6 +14,7 @@ use roster_model::{Attributes, ClientId, CloseReason, Instance, Published, Tick}
 
 use crate::{
     SHARED_IP, client_ip,
+    deliberate_bug::DeliberateBug,
     event::{Answer, AtClient, AtHost, List, MILLI, Micros, Request, SECOND},
     host::{DUTY_PERIOD, Session},
     properties, service,
@@ -276,6 +277,36 @@ impl World {
             self.tell(host, connection, |connection| AtClient::Probed {
                 connection,
                 sent,
+            });
+        }
+    }
+
+    /// A node that is cut off moves a client.
+    pub fn evacuate(&mut self, host: usize, id: &ClientId) {
+        if self.bug == Some(DeliberateBug::KeepsItsClients) {
+            return;
+        }
+        if !self.oracle.was_cut_off(host, self.now) {
+            self.fail(
+                "moves",
+                format!("host {host} moves {id}, but is not cut off"),
+            );
+        }
+        let process = self.hosts[host].process.as_ref().expect("it runs");
+        let mut sessions = process.sessions.iter();
+        let (&connection, session) = sessions.find(|(_, one)| one.id == *id).expect("connected");
+        let client = session.client;
+
+        self.oracle.move_requests += 1;
+        if let Some(facts) = self.oracle.connections.get_mut(id) {
+            facts.is_evacuated = true;
+        }
+        if self.clients[client].kind.attributes().moves_when_closed() {
+            self.tell(host, connection, |connection| AtClient::Lost { connection });
+            self.close(host, connection, CloseReason::Moved);
+        } else {
+            self.tell(host, connection, |connection| AtClient::Reset {
+                connection,
             });
         }
     }

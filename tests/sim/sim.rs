@@ -11,6 +11,7 @@ mod client;
 mod controls;
 mod databases;
 mod deliberate_bug;
+mod evacuation;
 mod event;
 mod excuse;
 mod exhaustive;

@@ -72,8 +72,12 @@ impl Queue {
         self.due.push(Reverse((at, self.said, slot)));
     }
 
-    fn next(&mut self) -> Option<(Micros, Event)> {
-        let Reverse((at, _, slot)) = self.due.pop()?;
+    fn next(&mut self, end: Micros) -> Option<(Micros, Event)> {
+        let Reverse((at, _, slot)) = *self.due.peek()?;
+        if at > end {
+            return None;
+        }
+        self.due.pop();
         self.free.push(slot);
         self.events[slot].take().map(|event| (at, event))
     }
@@ -122,10 +126,14 @@ impl World {
 
     /// Runs until the end of the plan, or until the first failure.
     pub fn run(&mut self) {
-        while let Some((at, event)) = self.queue.next() {
-            if at > self.plan.ends_at || self.failure.is_some() {
-                return;
-            }
+        self.run_until(self.plan.ends_at);
+    }
+
+    /// Runs until the time `end`, or until the first failure.
+    pub fn run_until(&mut self, end: Micros) {
+        while self.failure.is_none()
+            && let Some((at, event)) = self.queue.next(end)
+        {
             self.now = at;
             self.happen(event);
         }
@@ -324,6 +332,8 @@ impl World {
                 self.later_at_host(DISK_SYNC, host, stored);
             }
             Output::Resumed(_) => self.detect_all(host),
+            Output::Evacuating => {}
+            Output::Move(client) => self.evacuate(host, &client),
             Output::Loaded => {
                 self.hosts[host].keep_entries(self.now);
                 self.observe();

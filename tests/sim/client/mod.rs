@@ -111,12 +111,24 @@ impl Kind {
     }
 }
 
+/// Where the next connection of a client leads.
+#[derive(Clone, Copy, Debug)]
+pub enum Route {
+    /// The client knows all nodes.
+    NextNode,
+    /// A load balancer happens to choose the same node again, and after that another one.
+    BackOnce,
+    /// The client knows one node, or a load balancer hashes its address.
+    SameNode,
+}
+
 #[derive(Debug)]
 pub struct Client {
     pub kind: Kind,
     pub number: usize,
     pub alive: bool,
     pub link: Link,
+    pub route: Route,
     pub publishes: BTreeMap<u8, Publishing>,
     pub subscribes: BTreeMap<u8, Subscribing>,
     chance: Chance,
@@ -203,6 +215,7 @@ impl Client {
             number,
             alive: false,
             link: Link::None,
+            route: Route::NextNode,
             publishes: BTreeMap::new(),
             subscribes: BTreeMap::new(),
             chance: Chance::new(seed, 5_000 + number as u64),

@@ -4,7 +4,7 @@ use roster_engine::push::PushNo;
 use roster_model::CloseReason;
 
 use crate::{
-    client::{Client, Content, Kind, Link, held::Offer},
+    client::{Client, Content, Kind, Link, Route, held::Offer},
     event::{Answer, AtClient, AtHost, Event, List, MILLI, Micros, Request, SECOND, Timer},
     plan::Act,
     world::World,
@@ -281,6 +281,9 @@ impl World {
             AtClient::Update => self.update(client),
             AtClient::Refused { connection } if is_current(connection) => self.refused(client),
             AtClient::Lost { connection } if is_current(connection) => self.lost(client),
+            AtClient::Reset { connection } if is_current(connection) => {
+                self.end_connection(client, CloseReason::Moved);
+            }
             AtClient::Answered { connection, answer } if is_current(connection) => {
                 self.answered(client, answer);
             }
@@ -332,8 +335,16 @@ impl World {
 
     fn connect(&mut self, client: usize) {
         let connection = self.number();
-        let host = self.server_behind(self.clients[client].server);
+        let next = self.server_behind(self.clients[client].server);
         let connecting = &mut self.clients[client];
+        let host = match connecting.route {
+            Route::SameNode => connecting.server,
+            Route::BackOnce if !connecting.fresh => {
+                connecting.route = Route::NextNode;
+                connecting.server
+            }
+            Route::BackOnce | Route::NextNode => next,
+        };
         connecting.server = host;
         connecting.link = Link::Opening { connection, host };
         let (after, give_up) = (

@@ -21,6 +21,8 @@ const MARGIN: Micros = 5 * SECOND;
 const DETECTION: Micros = 2 * SECOND;
 /// How long a node keeps the instances of a silent member if no majority confirms its death.
 const WITHOUT_QUORUM: Micros = 180 * SECOND;
+/// How long a node still keeps the instances of evacuated clients when it is no longer cut off.
+const AFTER_EVACUATION: Micros = 15 * SECOND;
 /// How long a node waits for a second broken connection behind a proxy.
 const PROXY_WAIT: Micros = 250 * MILLI;
 
@@ -46,6 +48,7 @@ impl Hold {
             None => node_lease,
             Some(CloseReason::TransportEnded) => 0,
             Some(CloseReason::ProxiedTransportBroke) if count_resets(world) == 1 => PROXY_WAIT,
+            Some(CloseReason::Moved) if connection.is_evacuated => kind.lease(),
             Some(_) => kind.reconnect_lease(),
         };
 
@@ -94,6 +97,11 @@ pub fn overdue_after_connection(
         && (!was_paused || has_restarted || oracle.well(owner, owner, now).is_none());
     let is_unconfirmed =
         oracle.trouble(host, owner, now).is_some() && !oracle.has_majority(host, end);
+    // Only the owner knows why a connection has ended.
+    let may_have_moved = connection.close_reason == Some(CloseReason::Moved)
+        || was_paused
+        || ((host != owner || has_restarted) && !is_node_lost && hold.length > 0);
+    let is_cut_off = oracle.was_cut_off(host, now.saturating_sub(AFTER_EVACUATION));
 
     // A lease that a fault has delayed begins when the nodes have reconnected, at the latest.
     let recovered = end.max(oracle.disturbed_at) + RECOVERY;
@@ -127,6 +135,10 @@ pub fn overdue_after_connection(
         (
             Excuse::NoQuorum,
             is_unconfirmed && before(recovered + WITHOUT_QUORUM),
+        ),
+        (
+            Excuse::Evacuated,
+            may_have_moved && is_cut_off && before(recovered + node_lease + WITHOUT_QUORUM),
         ),
     ]);
     (!is_excused).then_some(late)
