@@ -9,9 +9,9 @@ use compact_str::CompactString;
 use serde::{Deserialize, Serialize};
 
 use crate::{
-    Address, ClusterMetadata, ClusterVersion, Config, ConfigKey, FormerConfig, HybridTime,
-    Instance, Logouts, Millis, Namespace, Origin, Override, Permission, Requester, RoleMember,
-    ServiceKey, ServiceMetadata, Switch, TokenKeys, User,
+    Address, ClusterMetadata, ClusterVersion, Config, ConfigKey, EvictedMember, FormerConfig,
+    HybridTime, Instance, Logouts, Millis, Namespace, Origin, Override, Permission, Requester,
+    RoleMember, ServiceKey, ServiceMetadata, Switch, TokenKeys, User,
 };
 
 /// A value in the Raft state machine.
@@ -74,6 +74,8 @@ pub enum CommittedValue {
     LastBackup(Millis),
     /// The logouts of an external identity, by its name.
     ExternalLogouts(CompactString, Logouts),
+    /// The non-voters that may join again after their eviction, the newest first.
+    EvictedMembers(Vec<EvictedMember>),
 }
 
 /// The key of a [`CommittedValue`]. Keys of one kind and service sort next to each other.
@@ -115,6 +117,8 @@ pub enum CommittedKey {
     LastBackup,
     /// The logouts of an external identity, by its name.
     ExternalLogouts(CompactString),
+    /// The evicted non-voters.
+    EvictedMembers,
 }
 
 /// A change of the state machine.
@@ -185,6 +189,7 @@ impl CommittedValue {
             CommittedValue::TokenKeys(_) => CommittedKey::TokenKeys,
             CommittedValue::ClusterVersion(_) => CommittedKey::ClusterVersion,
             CommittedValue::LastBackup(_) => CommittedKey::LastBackup,
+            CommittedValue::EvictedMembers(_) => CommittedKey::EvictedMembers,
             CommittedValue::ExternalLogouts(name, _) => CommittedKey::ExternalLogouts(name.clone()),
             CommittedValue::Origin(origin) => CommittedKey::Origin(origin.name.clone()),
             CommittedValue::Copied(key, _) => CommittedKey::Copied(key.clone()),

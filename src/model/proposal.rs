@@ -11,8 +11,8 @@ use serde::{Deserialize, Serialize};
 
 use crate::{
     AccessOperation, Address, Amendment, ClusterMetadata, ClusterVersion, CommittedKey,
-    ConfigOperation, HybridTime, Instance, Millis, NamespaceOperation, OriginOperation,
-    RegistryError, Requester, ServiceKey, ServiceMetadata, Switch,
+    ConfigOperation, EvictionOperation, HybridTime, Instance, Millis, NamespaceOperation,
+    OriginOperation, RegistryError, Requester, ServiceKey, ServiceMetadata, Switch,
 };
 
 /// A change that is proposed to the Raft log.
@@ -41,6 +41,8 @@ pub enum Proposal {
     Origin(OriginOperation),
     /// Records that a scheduled backup was complete at this time, in milliseconds since 1970.
     ConfirmBackup(Millis),
+    /// Changes the record of evicted non-voters.
+    Eviction(EvictionOperation),
 }
 
 impl Proposal {
@@ -65,6 +67,7 @@ impl Proposal {
     pub fn since(&self) -> ClusterVersion {
         match self {
             Self::Requested(_, change) => change.since(),
+            Self::Eviction(_) => ClusterVersion::V5,
             Self::Instance(_)
             | Self::Metadata(_)
             | Self::Namespace(_)

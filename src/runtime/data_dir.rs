@@ -115,6 +115,11 @@ impl DataDir {
     /// members ignore a node whose directory is older than a start that they have seen.
     pub fn forget_node(&self) -> io::Result<()> {
         durable::remove(&self.entries.path)?;
+        self.forget_node_id()
+    }
+
+    /// Deletes the file with the node's id, so that the next start draws a new one.
+    pub fn forget_node_id(&self) -> io::Result<()> {
         durable::remove(&self.path.join(node_id::NAME))
     }
 

@@ -214,6 +214,12 @@ settings! {
     /// [default: false]
     #[arg(num_args = 0..=1, default_missing_value = "true")]
     non_voter: bool = false;
+    /// Remove a non-voter that no member reaches for this long; it joins again if it returns
+    /// [default: 5m]
+    non_voter_timeout: DurationSetting = DurationSetting(Duration::from_secs(300)), POSITIVE;
+    /// Join without a key file although the members encrypt their data [default: false]
+    #[arg(num_args = 0..=1, default_missing_value = "true")]
+    join_unencrypted: bool = false;
     /// Name of the cluster; nodes with another cluster name are refused [default: roster]
     cluster: String = "roster".to_owned();
     /// Connect to the cluster port of a node through another address: ID=HOST:PORT or
@@ -713,6 +719,8 @@ impl CompleteSettings {
             election: (self.raft_election.0, self.raft_election.0.mul_f64(1.5)),
             snapshot_entries: self.snapshot_entries,
             recovery: self.recovery_limit.0,
+            non_voter_timeout: self.non_voter_timeout.0,
+            join_unencrypted: self.join_unencrypted,
             max_version: (self.max_cluster_version > 0)
                 .then_some(ClusterVersion(self.max_cluster_version)),
             ..raft::RaftSettings::DEFAULT

@@ -7,12 +7,13 @@ use proptest::prelude::*;
 use roster_model::{
     AccessOperation, Action, Address, Amended, AmendedMetadata, Amendment, Audience, Cause,
     ChangedBy, ClusterMetadata, ClusterVersion, CommittedKey, CommittedValue, Config,
-    ConfigAttributes, ConfigFormat, ConfigKey, ConfigOperation, Event, EventKind, ExpiredValue,
-    FormerConfig, HealthChecker, HybridTime, Instance, InstanceDiff, InstanceId, Logouts, Metadata,
-    MetadataOperation, Migration, Namespace, NamespaceOperation, Origin, OriginOperation,
-    OriginSettings, Outcome, Override, Permission, PersistentOperation, Precondition, ProbePace,
-    Proposal, ProposalId, RegistryError, Remote, Requester, RoleMember, Selector, ServiceKey,
-    ServiceMetadata, SiteLink, Switch, TokenId, TokenKeys, User, ValueCopy, VersionEnd,
+    ConfigAttributes, ConfigFormat, ConfigKey, ConfigOperation, Event, EventKind, EvictedMember,
+    EvictionOperation, ExpiredValue, FormerConfig, HealthChecker, HybridTime, Instance,
+    InstanceDiff, InstanceId, Logouts, Metadata, MetadataOperation, Migration, Namespace,
+    NamespaceOperation, Origin, OriginOperation, OriginSettings, Outcome, Override, Permission,
+    PersistentOperation, Precondition, ProbePace, Proposal, ProposalId, RegistryError, Remote,
+    Requester, RoleMember, Selector, ServiceKey, ServiceMetadata, SiteLink, Switch, TokenId,
+    TokenKeys, User, ValueCopy, VersionEnd,
 };
 use roster_wire::raft::{decode, decode_command, encode, encode_command};
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
@@ -285,6 +286,11 @@ fn proposals() -> Vec<Proposal> {
     proposals.extend(
         [logout, AccessOperation::AddExternalPermission(permission())].map(Proposal::Access),
     );
+    let evictions = [
+        EvictionOperation::Record(evicted_member()),
+        EvictionOperation::Forget("n4:8848".into()),
+    ];
+    proposals.extend(evictions.map(Proposal::Eviction));
     proposals
 }
 
@@ -414,6 +420,7 @@ fn things() -> Vec<CommittedValue> {
         7,
     ));
     things.push(CommittedValue::LastBackup(5));
+    things.push(CommittedValue::EvictedMembers(vec![evicted_member()]));
     let mut logouts = Logouts::default();
     logouts.insert(TokenId {
         expires: 9,
@@ -606,5 +613,13 @@ proptest! {
         if let Ok(thing) = decode::<CommittedValue>(&bytes) {
             prop_assert!(decode::<CommittedValue>(&encode(&thing)).is_ok());
         }
+    }
+}
+
+fn evicted_member() -> EvictedMember {
+    EvictedMember {
+        id: 1_007,
+        address: "n4:8848".into(),
+        disk: roster_model::NodeId(u128::MAX),
     }
 }

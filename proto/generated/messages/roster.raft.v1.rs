@@ -12,8 +12,14 @@ pub struct StatusRequest {
     /// The applied state of the caller, if it wants a comparison.
     #[prost(message, optional, tag = "1")]
     pub applied: ::core::option::Option<Checkpoint>,
+    /// The group of the caller, if it has data, and its members or its settings name the called node.
+    #[prost(message, optional, tag = "10")]
+    pub group: ::core::option::Option<super::super::peer::v1::Node>,
+    /// Whether the caller was recovered, and waits for the called node to join.
+    #[prost(bool, tag = "11")]
+    pub invites: bool,
 }
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(Clone, PartialEq, ::prost::Message)]
 pub struct StatusAnswer {
     /// Absent when the node belongs to no group.
     #[prost(message, optional, tag = "1")]
@@ -61,6 +67,38 @@ pub struct StatusAnswer {
     /// The longest recent wait for a sync of its disk, in milliseconds.
     #[prost(uint64, tag = "16")]
     pub sync_latency: u64,
+    /// The main address that it advertises.
+    #[prost(string, tag = "20")]
+    pub address: ::prost::alloc::string::String,
+    /// Whether it has a leader, or enough voters answer to elect one.
+    #[prost(bool, tag = "21")]
+    pub has_quorum: bool,
+    /// Whether it has instances, or persistent data that a new cluster lacks. Members tell each other only while they know an outsider.
+    #[prost(bool, tag = "22")]
+    pub has_user_data: bool,
+    /// The main addresses of the nodes with data of another group that have lately called it.
+    #[prost(string, repeated, tag = "23")]
+    pub callers: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// The ids of the evicted non-voters, which may join again.
+    #[prost(uint64, repeated, tag = "24")]
+    pub evicted: ::prost::alloc::vec::Vec<u64>,
+    #[prost(message, repeated, tag = "25")]
+    pub silences: ::prost::alloc::vec::Vec<Silence>,
+    /// Whether it encrypts its data.
+    #[prost(bool, tag = "26")]
+    pub has_key: bool,
+    /// Whether it has no key, and its operator has not allowed it to join an encrypted cluster.
+    #[prost(bool, tag = "27")]
+    pub lacks_key: bool,
+}
+/// For how long no member has reached a non-voter.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Silence {
+    #[prost(uint64, tag = "1")]
+    pub member: u64,
+    /// 0 only if it has answered the sender itself.
+    #[prost(uint64, tag = "2")]
+    pub millis: u64,
 }
 /// Which member of which group a node is.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
@@ -450,7 +488,7 @@ pub mod change_request {
         SetSuffrage(super::SetSuffrage),
     }
 }
-/// Adds a node without data.
+/// Adds a node without data, or an evicted non-voter.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Join {
     #[prost(string, tag = "1")]

@@ -84,15 +84,19 @@ pub(crate) enum HandshakeError {
     )]
     OwnId(NodeId),
     /// The other node is not a member.
-    #[error(
-        "node {id} at {address:?} is not a member: neither its address nor its id is known here"
-    )]
+    #[error("node {id} at {address:?} is not a member: no member has that address")]
     Stranger {
         /// Id of the other node.
         id: NodeId,
         /// The main address that the other node names.
         address: String,
     },
+    /// Another run of the calling node answers at the address of a member.
+    #[error("node {0} is running elsewhere: it has just restarted, or a data directory was copied")]
+    Duplicate(NodeId),
+    /// The node at the address of a member has data of another Raft group.
+    #[error("{0} belongs to another cluster")]
+    OtherGroup(CompactString),
     /// A newer run of the calling node is connected already.
     #[error("node {0} is connected already after a later start: a data directory was copied")]
     Outlived(NodeId),
@@ -135,7 +139,7 @@ impl HandshakeError {
 #[derive(Clone, Debug)]
 pub struct RemoteNode {
     pub(super) incarnation: Incarnation,
-    pub(super) address: CompactString,
+    pub(crate) address: CompactString,
     /// The bytes that have arrived on the connection, if the other node opened it.
     pub(super) received: Arc<AtomicUsize>,
 }

@@ -65,6 +65,8 @@ pub(super) enum LinkError {
     Refused(HandshakeError),
     #[error("is the same node as {0}")]
     SameNode(CompactString),
+    #[error("belongs to another cluster")]
+    OtherGroup,
     #[error("is too slow: too many messages wait for it")]
     TooSlow,
     #[error("ended the stream")]

@@ -40,6 +40,7 @@ use roster_engine::{
 };
 use roster_model::SteadyTime;
 use roster_runtime::Runtime;
+pub(crate) use service::caller;
 #[cfg(test)]
 pub(crate) use service::serve_on;
 pub use service::{invalid_message, serve};

@@ -185,12 +185,16 @@ impl Peers {
     }
 
     /// Notes at which addresses a node of another Raft group answers. No member runs there, so a
-    /// starting node does not wait for one.
-    pub(crate) fn set_foreign(&self, addresses: &BTreeSet<CompactString>) {
-        for link in self.links().iter() {
-            link.is_foreign
-                .store(addresses.contains(&link.address), Relaxed);
-        }
+    /// starting node does not wait for one, and streams from there end.
+    pub(crate) fn set_foreign(&self, addresses: &[CompactString]) {
+        self.links.send_if_modified(|links| {
+            let mut has_changed = false;
+            for link in links.iter() {
+                let is_foreign = addresses.contains(&link.address);
+                has_changed |= link.is_foreign.swap(is_foreign, Relaxed) != is_foreign;
+            }
+            has_changed
+        });
     }
 
     /// Returns a receiver that is notified whenever the list of members changes.
@@ -336,21 +340,37 @@ impl Peers {
         }
     }
 
-    /// Fails with `Stranger` unless the id or the address of `other` is that of a current member.
+    /// Fails unless `other` advertises the address of a current member, or answers there. Its id
+    /// is not enough, because a copy of a data directory has the same one.
     pub(super) fn check_member(&self, other: &RemoteNode) -> Result<(), HandshakeError> {
-        let id = other.incarnation.node;
-        if self.core.cluster().peer(id).is_some()
-            || self
-                .links()
-                .iter()
-                .any(|link| link.is_to(&other.address, id))
-        {
-            return Ok(());
+        self.check_not_duplicate(other)?;
+
+        let links = self.links();
+        let link = links
+            .iter()
+            .find(|link| link.address == other.address || link.known() == Some(other.incarnation));
+        match link {
+            Some(link) if link.is_foreign.load(Relaxed) => {
+                Err(HandshakeError::OtherGroup(link.address.clone()))
+            }
+            Some(_) => Ok(()),
+            None => Err(HandshakeError::Stranger {
+                id: other.incarnation.node,
+                address: other.address.to_string(),
+            }),
         }
-        Err(HandshakeError::Stranger {
-            id,
-            address: other.address.to_string(),
-        })
+    }
+
+    /// Fails while a stream is open to another run of the node `other`. The run that answers at
+    /// the address of the member is the member. After a restart, that stream ends by itself.
+    pub(crate) fn check_not_duplicate(&self, other: &RemoteNode) -> Result<(), HandshakeError> {
+        let caller = other.incarnation;
+        for linked in self.links().iter().filter_map(|link| link.peer()) {
+            if linked.node == caller.node && linked != caller {
+                return Err(HandshakeError::Duplicate(caller.node));
+            }
+        }
+        Ok(())
     }
 
     /// Connects to a member, does the handshake, and asks whether it accepts this node as a member.
@@ -362,6 +382,9 @@ impl Peers {
             .unwrap_or_else(|| link.endpoint.clone());
         let (socket, answering) = connect(&self.credentials, tcp(), endpoint.uri().clone()).await?;
         let peer = answering.incarnation;
+        if link.is_foreign.load(Relaxed) {
+            return Err(LinkError::OtherGroup);
+        }
 
         // The channel never reconnects, because another node may answer then.
         let channel = Connector::once(socket)
@@ -381,20 +404,9 @@ impl Peers {
         Ok((peer, client))
     }
 
-    /// Where to dial the node that last answered on `link`, if it has a route for its id, or has
-    /// named another address than the one in the list of members.
+    /// Where to dial the node that last answered on `link`, if it has a route for its id.
     fn rerouted_endpoint(&self, link: &PeerLink) -> Option<Endpoint> {
-        let node = link.known()?.node;
-        if let Some(route) = self.by_id.get(&node) {
-            return Some(route.clone());
-        }
-
-        let cluster = self.core.cluster();
-        let address = &cluster.peer(node)?.address;
-        if *address == link.address {
-            return None;
-        }
-        endpoint(&cluster_port(address, self.offset).ok()?).ok()
+        self.by_id.get(&link.known()?.node).cloned()
     }
 }
 

@@ -288,7 +288,7 @@ impl PeerService {
 
 /// The node that sent a gRPC request, as the handshake of its connection has identified it. Panics
 /// if the request did not come over such a connection.
-fn caller<T>(request: &Request<T>) -> &RemoteNode {
+pub(crate) fn caller<T>(request: &Request<T>) -> &RemoteNode {
     request
         .extensions()
         .get()

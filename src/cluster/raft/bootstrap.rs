@@ -3,6 +3,7 @@
 //! Promises that nodes which start together bootstrap only one group. The first of them by address
 //! bootstraps it, and only after each other one has said that it has no data and was started with
 //! the same addresses. A node that finds an existing group asks to join it instead.
+//! `formation.rs` has these rules.
 //!
 //! A member id belongs to one data directory. A node whose directory was emptied gets a new id,
 //! because it may have forgotten its votes.
@@ -12,7 +13,9 @@ use std::{collections::BTreeMap, time::Duration};
 use compact_str::CompactString;
 use futures_util::future::join_all;
 use openraft::errors::{InitializeError, RaftError};
-use roster_model::{ClusterVersion, DataTooOld, NodeId, Suffrage, limits::OPERATION_TIMEOUT};
+use roster_model::{
+    ClusterVersion, DataTooOld, Millis, NodeId, Suffrage, limits::OPERATION_TIMEOUT,
+};
 use roster_net::is_refused;
 use roster_runtime::random_bits;
 use roster_wire::{
@@ -26,9 +29,11 @@ use crate::{
     raft::{
         blocking::off_thread,
         checkpoint::Checkpoint,
+        formation::{Caller, Decision, EmptyNode, GroupFacts, SeedState},
         group::{Group, Participation, RunningRaft, STARTING},
         identity::MemberIdentity,
         membership::{ANSWER_MARGIN, MemberChangeError},
+        outsiders::ANNOUNCE_INTERVAL,
         types::RaftMember,
     },
 };
@@ -36,6 +41,12 @@ use crate::{
 /// Pause before the first retry. It doubles up to the longest.
 const FIRST_PAUSE: Duration = Duration::from_millis(50);
 const LONGEST_PAUSE: Duration = Duration::from_secs(1);
+/// How long the founder of a group of several nodes listens for a node that has data.
+const FOUNDING_DELAY: Duration = ANNOUNCE_INTERVAL.saturating_mul(2);
+
+/// Why a node may not join. It follows the name of that node.
+pub(super) const NEEDS_KEY: &str = "has no key, and would store the data of an encrypted cluster \
+                                    in the clear; set encryption_key_file there";
 
 /// What another node says of itself.
 pub(super) struct NodeStatus {
@@ -68,12 +79,49 @@ pub(super) struct NodeStatus {
     /// Its applied state, and whether its history contradicts the checkpoint in the request.
     pub(super) applied: Checkpoint,
     pub(super) contradicts: bool,
+    /// The main address that it advertises. Empty if its release does not say.
+    pub(super) advertised: String,
+    has_quorum: bool,
+    has_user_data: bool,
+    /// The nodes with data of another group that have lately called it.
+    pub(super) callers: Vec<String>,
+    /// The ids of the evicted non-voters.
+    pub(super) evicted: Vec<u64>,
+    /// For how long no member has reached each non-voter, by its id.
+    pub(super) silences: BTreeMap<u64, Millis>,
+    has_key: bool,
+    /// Whether it must stay out of a cluster that encrypts its data.
+    pub(super) lacks_key: bool,
 }
 
 impl NodeStatus {
     /// The id of its group, if raft runs there.
     pub(super) fn group(&self) -> Option<u128> {
         self.identity.map(|identity| identity.group)
+    }
+
+    /// What it says of its group, if raft runs there with data.
+    pub(super) fn facts(&self) -> Option<GroupFacts> {
+        if !self.has_data {
+            return None;
+        }
+        Some(GroupFacts {
+            id: self.group()?,
+            has_quorum: self.has_quorum,
+            has_user_data: self.has_user_data,
+        })
+    }
+
+    /// What this answer means to a node without data at `own_address`.
+    fn as_seed(&self, own_address: &str) -> SeedState<'_> {
+        match self.facts() {
+            Some(group) => SeedState::Member {
+                group,
+                lists_this_node: self.addresses.iter().any(|address| address == own_address),
+            },
+            None if self.has_data => SeedState::Stopped,
+            None => SeedState::Empty(&self.initial_members),
+        }
     }
 
     /// Whether raft runs there as this member.
@@ -99,6 +147,7 @@ impl Group {
     pub(super) async fn bootstrap_or_join(&self) {
         let mut pause = FIRST_PAUSE;
         let mut logged = String::new();
+        let mut has_listened = self.initial_members().len() == 1;
         loop {
             let running = self.running().ok();
             if let Some(running) = &running
@@ -130,6 +179,11 @@ impl Group {
                     }
                 }
                 BootstrapStep::Join(at) => self.ask_to_join(&at).await,
+                BootstrapStep::Bootstrap(_) if running.is_none() && !has_listened => {
+                    sleep(FOUNDING_DELAY).await;
+                    has_listened = true;
+                    continue;
+                }
                 BootstrapStep::Bootstrap(members) => {
                     self.bootstrap_group(running.as_deref(), members).await;
                 }
@@ -149,7 +203,7 @@ impl Group {
             .seeds
             .iter()
             .filter(|seed| **seed != self.address());
-        let (answers, silent) = self.ask_all(others.cloned().collect(), None).await;
+        let (answers, silent) = self.ask_all(others.cloned().collect()).await;
         // The server stops a node that is too old.
         let _ = answers
             .iter()
@@ -160,69 +214,82 @@ impl Group {
     /// Asks the seeds for their status, and decides whether this node joins an existing group,
     /// bootstraps a new group, or waits.
     async fn next_step(&self, running: Option<&RunningRaft>) -> BootstrapStep {
-        let (answers, silent) = self.ask_seeds().await;
-
-        // If a group exists, join it. Of several, prefer the largest, and then one with a leader.
-        let with_data = answers.iter().filter(|other| other.has_data);
-        let in_largest_group =
-            with_data.max_by_key(|other| (other.members.len(), !other.is_leaderless));
-        if let Some(member) = in_largest_group {
-            self.recovery.note_existing_group();
-            return plan_join(member, &answers, running);
-        }
+        let (mut answers, silent) = self.ask_seeds().await;
 
         // Right after the start, openraft does not know yet whether this node votes.
         if running.is_some_and(RunningRaft::has_data) {
+            if answers.iter().any(|other| other.has_data) {
+                self.recovery.note_existing_group();
+            }
             return BootstrapStep::Wait(
                 "this node has data of a group and waits for its leader".into(),
             );
         }
 
-        if !self.bootstrap.is_initial_member {
-            let seeds = self.bootstrap.seeds.join(", ");
-            let mut reason = format!("none of {seeds} is a member of a group");
-            if let Some((address, why)) = silent.first() {
-                reason = format!("{reason}, and {address} does not answer: {why}");
+        let mut callers = self.outsiders.lock().callers(None);
+        for other in answers.iter().filter(|other| !other.has_data) {
+            for address in &other.callers {
+                callers.entry(address.into()).or_insert(false);
             }
-            return BootstrapStep::Wait(reason);
+        }
+        // A caller may have been emptied since.
+        let address = self.address();
+        callers.remove(&address);
+        for other in &answers {
+            callers.remove(&other.address);
+        }
+        if !callers.is_empty() || answers.iter().any(|other| other.has_data) {
+            self.recovery.note_existing_group();
         }
 
-        // A silent node may have a group already.
-        if let Some((address, why)) = silent.first() {
-            return BootstrapStep::Wait(format!(
-                "all nodes must answer before they found a group, and {address} does not answer: \
-                 {why}"
-            ));
+        // Of several seeds in one group the last is chosen, so those with a leader go to the end.
+        answers.sort_by_key(|other| !other.is_leaderless);
+        let answering = answers
+            .iter()
+            .map(|other| (other.address.as_str(), other.as_seed(&address)));
+        let silent = silent
+            .iter()
+            .map(|(seed, why)| (seed.as_str(), SeedState::Silent(why)));
+        let initial_members: Vec<String> = self
+            .initial_members()
+            .iter()
+            .map(ToString::to_string)
+            .collect();
+        let node = EmptyNode {
+            address: &address,
+            initial_members: &initial_members,
+            seeds: answering.chain(silent).collect(),
+            callers: callers
+                .iter()
+                .map(|(address, &invites)| Caller { address, invites })
+                .collect(),
+        };
+
+        if self.lacks_key() && answers.iter().any(|other| other.has_key) {
+            return BootstrapStep::Wait(format!("this node {NEEDS_KEY}"));
         }
-        self.plan_bootstrap(answers)
+        match node.decide() {
+            Ok(Decision::Found) => self.plan_bootstrap(&answers),
+            Ok(Decision::Join(at)) => match answers.iter().find(|other| other.address == at) {
+                Some(member) => plan_join(member, running),
+                // A recovered node has invited this one. It is the only voter, so it leads.
+                None => BootstrapStep::Join(at.into()),
+            },
+            Err(reason) => BootstrapStep::Wait(reason.to_string()),
+        }
     }
 
-    /// Decides whether this node founds the group, after all other initial members have answered
-    /// that they have no data.
-    fn plan_bootstrap(&self, answers: Vec<NodeStatus>) -> BootstrapStep {
-        let initial_members = self.initial_members();
-        for other in &answers {
-            if other.initial_members != initial_members {
-                return BootstrapStep::Wait(format!(
-                    "all nodes must be started with the same peers, and {} was started with {}",
-                    other.address,
-                    other.initial_members.join(", ")
-                ));
-            }
-        }
-
-        // All nodes have the same list, so they choose the same founder.
-        let own_address = self.address();
-        if let Some(founder) = initial_members.first()
-            && *founder != own_address
-        {
-            return BootstrapStep::Wait(format!("{founder} bootstraps the group"));
+    /// Lists the members of a new group: this node, and those that gave the `answers`.
+    fn plan_bootstrap(&self, answers: &[NodeStatus]) -> BootstrapStep {
+        let is_encrypted = self.has_key() || answers.iter().any(|other| other.has_key);
+        if is_encrypted && let Some(other) = answers.iter().find(|other| other.lacks_key) {
+            return BootstrapStep::Wait(format!("{} {NEEDS_KEY}", other.address));
         }
 
         // The members are numbered in the order of their addresses.
-        let mut members = vec![RaftMember::voter(own_address, self.disk_id)];
+        let mut members = vec![RaftMember::voter(self.address(), self.disk_id)];
         for other in answers {
-            members.push(RaftMember::voter(other.address, other.disk_id));
+            members.push(RaftMember::voter(other.address.clone(), other.disk_id));
         }
         members.sort_unstable_by(|a, b| a.address.cmp(&b.address));
         BootstrapStep::Bootstrap((1..).zip(members).collect())
@@ -246,15 +313,18 @@ impl Group {
     }
 
     /// Asks the node at `address` for its Raft status, on a pooled connection. Only for the thread
-    /// of Raft. The other node compares `applied` with its own history.
-    pub(super) async fn ask(
+    /// of Raft.
+    pub(super) async fn ask(&self, address: &str) -> Result<NodeStatus, String> {
+        self.send_status_request(address, proto::StatusRequest::default())
+            .await
+    }
+
+    /// Like [`Self::ask`], but with a request that may introduce this node, or have its checkpoint.
+    pub(super) async fn send_status_request(
         &self,
         address: &str,
-        applied: Option<Checkpoint>,
+        request: proto::StatusRequest,
     ) -> Result<NodeStatus, String> {
-        let request = proto::StatusRequest {
-            applied: applied.map(Checkpoint::encode),
-        };
         let answer = self
             .control
             .hedged(
@@ -268,15 +338,13 @@ impl Group {
         )
     }
 
-    /// Asks the nodes at `addresses` concurrently for their Raft status; each compares `applied`
-    /// with its own history. Returns the answers, and the address and error of each node that gave
-    /// none. Only for the thread of Raft.
+    /// Asks the nodes at `addresses` concurrently for their Raft status. Returns the answers, and
+    /// the address and error of each node that gave none. Only for the thread of Raft.
     pub(super) async fn ask_all(
         &self,
         addresses: Vec<CompactString>,
-        applied: Option<Checkpoint>,
     ) -> (Vec<NodeStatus>, Vec<(CompactString, String)>) {
-        let results = join_all(addresses.iter().map(|address| self.ask(address, applied))).await;
+        let results = join_all(addresses.iter().map(|address| self.ask(address))).await;
         let mut answers = Vec::new();
         let mut silent = Vec::new();
         for (address, result) in addresses.into_iter().zip(results) {
@@ -290,7 +358,7 @@ impl Group {
 
     /// Asks the node at the address `at` to add this node to its group. A failure is logged and
     /// shown in the status; the caller retries.
-    async fn ask_to_join(&self, at: &str) {
+    pub(super) async fn ask_to_join(&self, at: &str) {
         let join = proto::Join {
             address: self.address().to_string(),
         };
@@ -460,24 +528,8 @@ impl Group {
     }
 }
 
-/// Decides whether and where this node asks to join the group of `member`, which is the largest
-/// among the `answers` of the seeds.
-fn plan_join(
-    member: &NodeStatus,
-    answers: &[NodeStatus],
-    running: Option<&RunningRaft>,
-) -> BootstrapStep {
-    if let Some(rival) = answers
-        .iter()
-        .find(|other| is_in_rival_group(other, member))
-    {
-        return BootstrapStep::Wait(format!(
-            "{} and {} belong to different clusters; stop the nodes of the one that you do \
-             not keep",
-            member.address, rival.address
-        ));
-    }
-
+/// Decides whether and where this node asks to join the group of `member`.
+fn plan_join(member: &NodeStatus, running: Option<&RunningRaft>) -> BootstrapStep {
     if let Some(running) = running
         && member.group() == Some(running.identity.group)
     {
@@ -497,16 +549,6 @@ fn plan_join(
     } else {
         BootstrapStep::Join(member.leader.as_str().into())
     }
-}
-
-/// Whether `other` is in a second group with as good a claim as that of `member`, the largest. Only
-/// the operator knows then which data counts. A smaller group is ignored as a stray, provided that
-/// the group of `member` has a leader.
-fn is_in_rival_group(other: &NodeStatus, member: &NodeStatus) -> bool {
-    let has_other_group =
-        other.has_data && other.group().is_some() && other.group() != member.group();
-    let is_as_large = other.members.len() == member.members.len();
-    has_other_group && (member.is_leaderless || is_as_large)
 }
 
 /// Fails with the reason if the data or the binary of `member` is too old for this node.
@@ -557,6 +599,19 @@ fn decode_status(
         sync_latency: Duration::from_millis(answer.sync_latency),
         applied: answer.applied.map(Checkpoint::decode).unwrap_or_default(),
         contradicts: answer.contradicts,
+        advertised: answer.address,
+        // An older release says only whether it has a leader.
+        has_quorum: answer.has_quorum || !answer.is_leaderless,
+        has_user_data: answer.has_user_data,
+        callers: answer.callers,
+        evicted: answer.evicted,
+        silences: answer
+            .silences
+            .iter()
+            .map(|silence| (silence.member, silence.millis))
+            .collect(),
+        has_key: answer.has_key,
+        lacks_key: answer.lacks_key,
     })
 }
 
@@ -583,7 +638,7 @@ mod tests {
 
     /// Where a new node asks to join if `member` is its only seed, or why it waits.
     fn join_address(member: &NodeStatus) -> Result<CompactString, String> {
-        match plan_join(member, std::slice::from_ref(member), None) {
+        match plan_join(member, None) {
             BootstrapStep::Join(address) => Ok(address),
             BootstrapStep::Wait(why) => Err(why),
             BootstrapStep::Bootstrap(_) => panic!("a group exists already"),

@@ -4,10 +4,10 @@
 //! These checks find where that is false. A node only ever takes itself out of service, so a stray
 //! node cannot stop a healthy cluster.
 
-use std::{collections::BTreeSet, time::Duration};
+use std::time::Duration;
 
 use compact_str::CompactString;
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep};
 
 use crate::raft::{
     GroupProblem,
@@ -15,7 +15,7 @@ use crate::raft::{
     checkpoint::exclude_each_other,
     group::{Group, RunningRaft},
     lifecycle::StopReason,
-    types::{LogId, RaftMember, RaftMembership, Vote},
+    types::{LogId, RaftMembership, Vote},
 };
 
 /// Pause between two checks.
@@ -64,168 +64,128 @@ impl RunningRaft {
 }
 
 impl Group {
-    /// Compares this node's Raft data with that of the other nodes every few seconds. Never
-    /// returns.
+    /// Compares this node's Raft data with that of the other nodes every few seconds, and looks for
+    /// dead non-voters. Never returns.
     pub(super) async fn cross_check_regularly(&self, running: &RunningRaft) {
+        let mut last_check = Instant::now();
         loop {
-            self.cross_check(running).await;
+            let answers = self.ask_contacts(running).await;
+            running.count_silences(&answers, last_check.elapsed());
+            last_check = Instant::now();
+
+            if self.check_membership(running, &answers).await {
+                self.cross_check(running, &answers);
+                self.evict_dead_non_voters(running).await;
+                self.end_invitations(running).await;
+            }
             sleep(INTERVAL.mul_f64(self.jitter())).await;
         }
     }
 
-    /// Runs one [`Self::cross_check`] if the members of this node's group are at most half of the
-    /// configured nodes, without non-voters. Called before the node becomes ready, so that a stray
-    /// group never serves its data.
-    pub(super) async fn cross_check_if_minority(&self, running: &RunningRaft) {
-        let members = running.members();
-        if self.other_seeds(&members).count() >= without_non_voters(&members).count() {
-            self.cross_check(running).await;
+    /// Runs one check if this node is the only member, has no persistent data of users, and its
+    /// settings name other nodes. Called before the node becomes ready.
+    pub(super) async fn cross_check_if_alone(&self, running: &RunningRaft) {
+        if running.other_addresses().is_empty()
+            && !self.outside_addresses(running).is_empty()
+            && !running.shared.current().state.has_user_data()
+        {
+            self.cross_check(running, &self.ask_contacts(running).await);
         }
     }
 
-    /// The configured nodes that are not members.
-    fn other_seeds(&self, members: &RaftMembership) -> impl Iterator<Item = CompactString> {
-        let is_other = |seed: &&CompactString| {
-            **seed != self.address() && members.nodes().all(|(_, member)| member.address != **seed)
-        };
-        self.bootstrap.seeds.iter().filter(is_other).cloned()
-    }
-
-    /// Asks the other members and seeds for their status. Stops Raft if this node was removed, was
-    /// rolled back or has diverged, and records other problems such as a missing quorum.
-    async fn cross_check(&self, running: &RunningRaft) {
+    /// Whether this node is a member. Stops Raft if it was removed or replaced, and asks to join
+    /// again if it was evicted. The others send nothing to such a node, so it finds out only here.
+    async fn check_membership(&self, running: &RunningRaft, answers: &[NodeStatus]) -> bool {
         let own = running.identity;
-        let members = running.members();
         let committed = running.metrics().committed_membership_config;
         let own_members_at = committed.log_id().map_or(0, |at| at.index);
+        // A node that is joining has not received today's members yet.
+        let was_member = committed.get_node(&own.id).is_some() || running.own_eviction().is_some();
 
-        let mut addresses = running.other_addresses();
-        addresses.extend(self.other_seeds(&members));
-        let (answers, _) = self
-            .ask_all(addresses, Some(running.shared.checkpoint()))
-            .await;
-
-        // The other members stop sending anything to a removed node, so it learns of its removal
-        // only here.
-        let was_member = committed.get_node(&own.id).is_some();
-        let has_dropped_this_node = |other: &NodeStatus| {
-            let has_newer_members =
-                other.group() == Some(own.group) && other.members_at > own_members_at;
-            has_newer_members && !other.members.contains(&own.id)
+        let newest = newest_of_group(own.group, answers);
+        let dropping = newest.filter(|other| {
+            !other.members.is_empty()
+                && other.members_at >= own_members_at
+                && !other.members.contains(&own.id)
+        });
+        let Some(other) = dropping else {
+            return running.members().get_node(&own.id).is_some();
         };
-        for other in &answers {
-            if was_member && has_dropped_this_node(other) {
-                running.signals.stop(self.why_no_member(other));
+
+        // If a member has the address of this node, this node runs on a directory from before it
+        // was replaced.
+        let is_replaced = other.addresses.contains(&self.address().into());
+        if other.evicted.contains(&own.id) && !is_replaced {
+            if self.check_binary(other.version).is_ok() && !other.leader.is_empty() {
+                tracing::info!("this non-voter was removed while it was away; it joins again");
+                self.ask_to_join(&other.leader).await;
+            }
+        } else if was_member && is_replaced {
+            running.signals.stop(StopReason::RolledBack);
+        } else if was_member {
+            running.signals.stop(StopReason::Removed);
+        }
+        false
+    }
+
+    /// For a non-voter at a new address: returns once its group has a leader, and so no need for
+    /// the data of this node. Never returns if an operator has removed the node.
+    pub(super) async fn wait_until_replaceable(&self, running: &RunningRaft) {
+        let own = running.identity;
+        loop {
+            let answers = self.ask_contacts(running).await;
+            if let Some(other) = newest_of_group(own.group, &answers)
+                && !other.is_leaderless
+                && (other.members.contains(&own.id) || other.evicted.contains(&own.id))
+            {
                 return;
             }
+            sleep(INTERVAL.mul_f64(self.jitter())).await;
         }
+    }
 
-        if members.get_node(&own.id).is_none() {
-            // This node is joining, and has not received today's members yet.
-            return;
-        }
+    /// Stops Raft if the `answers` show that this node has diverged, and records other problems.
+    fn cross_check(&self, running: &RunningRaft, answers: &[NodeStatus]) {
+        let members = running.members();
+        let has_quorum = has_quorum(running, &members, answers);
+        self.outsiders.lock().had_quorum = has_quorum;
+        self.choose_announcements(running, has_quorum, answers);
+        let other_groups = self.find_other_groups(running.identity.group, has_quorum, answers);
 
         let problems = [
-            compare_states(running, &members, &answers, &self.problems.lock()),
-            self.find_separate_cluster(running, &members, &answers),
-            find_missing_quorum(running, &members, &answers),
+            compare_states(running, &members, answers, &self.problems.lock()),
+            other_groups,
+            find_missing_quorum(running, &members, answers),
         ];
         self.set_problems(problems.into_iter().flatten().collect());
     }
-
-    /// Why this node is missing from the newer members that `other` reports. If one of them has the
-    /// address of this node, this node was replaced, and now runs on a directory from before that.
-    fn why_no_member(&self, other: &NodeStatus) -> StopReason {
-        if other.addresses.contains(&self.address().into()) {
-            StopReason::RolledBack
-        } else {
-            StopReason::Removed
-        }
-    }
-
-    /// Tracks which configured nodes belong to another Raft group, and returns a problem if any do.
-    /// That problem takes this node out of service unless its own group has most of the configured
-    /// nodes. Non-voters do not count: they can neither keep a group working, nor stop one.
-    fn find_separate_cluster(
-        &self,
-        running: &RunningRaft,
-        members: &RaftMembership,
-        answers: &[NodeStatus],
-    ) -> Option<GroupProblem> {
-        let mut foreign = running.foreign_nodes.lock();
-        update_foreign(&mut foreign, running.identity.group, answers);
-
-        // Forget the nodes that are no longer asked, because no answer could ever clear them.
-        foreign.retain(|address| {
-            self.bootstrap.seeds.contains(address)
-                || has_address(members, address)
-                || answers.iter().any(|other| other.address == *address)
-        });
-        self.peers.set_foreign(&foreign);
-        if foreign.is_empty() {
-            return None;
-        }
-
-        let addresses = foreign.iter().cloned().collect();
-        if self.has_most_configured_nodes(members, &foreign) {
-            Some(GroupProblem::ForeignNodes(addresses))
-        } else {
-            Some(GroupProblem::SeparateCluster(addresses))
-        }
-    }
-
-    /// Whether this group has more than half of the configured nodes: the members and the seeds,
-    /// without non-voters. `foreign` has the addresses of the nodes that belong to another group.
-    fn has_most_configured_nodes(
-        &self,
-        members: &RaftMembership,
-        foreign: &BTreeSet<CompactString>,
-    ) -> bool {
-        let in_own_group = without_non_voters(members)
-            .filter(|member| !foreign.contains(&member.address))
-            .count();
-        // An initial member has its seeds from the setting `peers`, which names the whole cluster,
-        // so all count. Other nodes have them from the setting `join`, which may name former
-        // members, so a seed counts only if it answers as part of another group.
-        let other_seeds = self
-            .other_seeds(members)
-            .filter(|seed| self.bootstrap.is_initial_member || foreign.contains(seed));
-        let configured = without_non_voters(members).count() + other_seeds.count();
-
-        in_own_group * 2 > configured
-    }
 }
 
-/// Updates `foreign`, the addresses of the nodes with data of another group than `own_group`.
-///
-/// A silent node keeps its last verdict. Otherwise this node would become ready whenever a foreign
-/// node restarts.
-fn update_foreign(foreign: &mut BTreeSet<CompactString>, own_group: u128, answers: &[NodeStatus]) {
-    for other in answers {
-        match other.group() {
-            Some(group) if group != own_group && other.has_data => {
-                foreign.insert(other.address.clone());
-            }
-            // Raft does not run there, so the node cannot say whose data it has.
-            None if other.has_data => {}
-            _ => {
-                foreign.remove(&other.address);
-            }
-        }
-    }
+/// The answer with the newest members of `group`, if possible from a node that has a leader.
+fn newest_of_group(group: u128, answers: &[NodeStatus]) -> Option<&NodeStatus> {
+    answers
+        .iter()
+        .filter(|other| other.group() == Some(group))
+        .max_by_key(|other| (other.members_at, !other.is_leaderless))
+}
+
+/// Whether some member has a leader, or enough voters answer to elect one. So an election is no
+/// loss of the quorum.
+fn has_quorum(running: &RunningRaft, members: &RaftMembership, answers: &[NodeStatus]) -> bool {
+    let own = running.identity;
+    let present = members
+        .voter_ids()
+        .filter(|id| *id == own.id || answers.iter().any(|other| other.is_member(own.group, *id)));
+    running.is_led()
+        || present.count() * 2 > members.voter_ids().count()
+        || answers
+            .iter()
+            .any(|other| other.group() == Some(own.group) && !other.is_leaderless)
 }
 
 /// Whether one of the members has this main address.
 fn has_address(members: &RaftMembership, address: &str) -> bool {
     members.nodes().any(|(_, member)| member.address == address)
-}
-
-/// The members that vote, or will once they have caught up.
-fn without_non_voters(members: &RaftMembership) -> impl Iterator<Item = &RaftMember> {
-    members
-        .nodes()
-        .map(|(_, member)| member)
-        .filter(|member| member.suffrage.is_voter())
 }
 
 /// Compares this node's state hash with those of the other voters in `answers`. Stops Raft here if

@@ -83,7 +83,7 @@ impl Group {
         let mut answers: FuturesUnordered<_> = running
             .other_voters()
             .into_iter()
-            .map(|(id, address)| async move { (id, self.ask(&address, None).await) })
+            .map(|(id, address)| async move { (id, self.ask(&address).await) })
             .collect();
 
         let mut faster = BTreeSet::new();

@@ -2,7 +2,7 @@
 //! of this module share.
 
 use std::{
-    collections::BTreeSet,
+    collections::{BTreeMap, BTreeSet},
     io,
     path::PathBuf,
     sync::{
@@ -15,7 +15,7 @@ use std::{
 use compact_str::CompactString;
 use openraft::async_runtime::WatchReceiver;
 use parking_lot::Mutex;
-use roster_model::{BinaryTooOld, ClusterVersion, NodeId, Suffrage};
+use roster_model::{BinaryTooOld, ClusterVersion, Millis, NodeId, Suffrage};
 use roster_runtime::{Runtime, random_bits};
 use tokio::{
     sync::{Notify, Semaphore, SetOnce, watch},
@@ -35,6 +35,7 @@ use crate::{
         identity::{IdentityFile, MemberIdentity, MemberIdentityError},
         lifecycle::StopReason,
         outbox::Outbox,
+        outsiders::Outsiders,
         proposal_ids::ProposalIds,
         propose::{Attempt, ReadIndex},
         read_batch::ReadBatcher,
@@ -71,6 +72,10 @@ pub struct RaftSettings {
     pub kept_entries: u64,
     /// How long a node that starts and finds no leader refuses to answer from data that may be old.
     pub recovery: Duration,
+    /// How long no member must have reached a non-voter before the leader evicts it.
+    pub non_voter_timeout: Duration,
+    /// Whether this node may join without a key although the members encrypt their data.
+    pub join_unencrypted: bool,
     /// Seed for elections, pauses and proposal ids. Must differ in each run of each node. Random if
     /// none is given.
     pub seed: Option<u64>,
@@ -90,6 +95,8 @@ impl RaftSettings {
         snapshot_entries: 20_000,
         kept_entries: 10_000,
         recovery: Duration::from_secs(5),
+        non_voter_timeout: Duration::from_secs(300),
+        join_unencrypted: false,
         seed: None,
         newest_version: ClusterVersion::NEWEST,
         max_version: None,
@@ -131,8 +138,10 @@ pub(super) struct RunningRaft {
     /// When this node last accepted a message from a leader.
     pub(super) last_append_at: Mutex<Option<Instant>>,
     pub(super) signals: Arc<RaftSignals>,
-    /// The main addresses whose nodes last answered as members of another group.
-    pub(super) foreign_nodes: Mutex<BTreeSet<CompactString>>,
+    /// The main addresses at which empty nodes must hear that this node has data.
+    pub(super) announce_to: watch::Sender<BTreeSet<CompactString>>,
+    /// For how long no member has reached each other non-voter, by its id.
+    pub(super) silences: Mutex<BTreeMap<u64, Millis>>,
     /// Cancelled when openraft has dropped the state machine, and so applies nothing more.
     pub(super) state_machine_dropped: CancellationToken,
 }
@@ -224,6 +233,7 @@ pub struct Group {
     pub(super) has_run: SetOnce<()>,
     /// What the last check against the other nodes has found.
     pub(super) problems: Mutex<Vec<GroupProblem>>,
+    pub(super) outsiders: Mutex<Outsiders>,
     /// Cancelled when the data directory turns out to be rolled back.
     pub(super) rolled_back: CancellationToken,
     /// Set if the database never returned from a call.
@@ -300,6 +310,7 @@ impl Group {
             replica_source: Mutex::default(),
             has_run: SetOnce::new(),
             problems: Mutex::default(),
+            outsiders: Mutex::default(),
             rolled_back: CancellationToken::new(),
             stuck_store: SetOnce::new(),
             outbox: Outbox::default(),
@@ -333,6 +344,16 @@ impl Group {
         } else {
             &[]
         }
+    }
+
+    /// Whether this node encrypts its data.
+    pub(super) fn has_key(&self) -> bool {
+        self.bootstrap.keys.primary_id().is_some()
+    }
+
+    /// Whether this node must stay out of a cluster that encrypts its data.
+    pub(super) fn lacks_key(&self) -> bool {
+        !self.has_key() && !self.settings.join_unencrypted
     }
 
     /// A random factor between 0.5 and 1.5 for pauses, so that nodes do not retry at the same

@@ -10,13 +10,17 @@
 //!
 //! The file `disk` has the disk id: 128 random bits that are drawn once for each directory. If
 //! somebody empties the whole directory, the node gets another disk id and joins as another member.
+//!
+//! After a recovery, the file `former-members` has the addresses that this node invites to join.
 
 use std::{
+    collections::BTreeSet,
     fs, io,
     io::Write,
     path::{Path, PathBuf},
 };
 
+use compact_str::CompactString;
 use roster_model::NodeId;
 use roster_runtime::{durable, random_bits};
 use roster_wire::{
@@ -25,16 +29,17 @@ use roster_wire::{
 };
 use thiserror::Error;
 
-use crate::raft::store::DAMAGE_ADVICE;
+use crate::raft::{store::DAMAGE_ADVICE, types::StoredMembership};
 
 const NAME: &str = "identity";
 const RETIRED: &str = "identity-retired";
 const DISK: &str = "disk";
+const FORMER_MEMBERS: &str = "former-members";
 
 /// A member of a group.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct MemberIdentity {
-    /// Id of the group: 128 random bits, drawn when it was bootstrapped.
+    /// Id of the group: 128 random bits. A recovered group inherits some (`formation.rs`).
     pub(super) group: u128,
     /// Id of the member. No other node ever gets it.
     pub(super) id: u64,
@@ -224,6 +229,29 @@ impl IdentityFile {
     pub(super) fn retire(&self) -> Result<(), MemberIdentityError> {
         let retired = durable::move_to(&self.path(), &self.dir.join(RETIRED));
         retired.map_err(|cause| self.failed(cause))
+    }
+
+    /// Adds to the members that the group had before its recovery. Durable when this returns.
+    pub(super) fn add_former_members(&self, members: &StoredMembership) -> io::Result<()> {
+        // A recovery replaces a damaged file.
+        let mut addresses = self.former_members().ok().flatten().unwrap_or_default();
+        addresses.extend(members.nodes().map(|(_, member)| member.address.clone()));
+        self.replace(FORMER_MEMBERS, &Vec::from_iter(addresses).join(" "))
+    }
+
+    /// The addresses of the members before the recovery. `None` unless this node was recovered,
+    /// and still waits for them.
+    pub(super) fn former_members(&self) -> io::Result<Option<BTreeSet<CompactString>>> {
+        let Some(line) = durable::read(&self.dir.join(FORMER_MEMBERS))? else {
+            return Ok(None);
+        };
+        let addresses = durable::unseal(&line).ok_or(io::ErrorKind::InvalidData)?;
+        Ok(Some(addresses.split_whitespace().map(Into::into).collect()))
+    }
+
+    /// Records that this node no longer waits for its former members.
+    pub(super) fn forget_former_members(&self) -> io::Result<()> {
+        durable::remove(&self.dir.join(FORMER_MEMBERS))
     }
 
     /// Whether the group removed this node.

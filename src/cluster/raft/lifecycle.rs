@@ -13,9 +13,12 @@ use openraft_rt::deterministic_rng::DeterministicRng;
 use openraft_rt_tokio::TokioRuntime;
 use parking_lot::Mutex;
 use roster_engine::node::Input;
-use roster_model::CommittedChange;
+use roster_model::{CommittedChange, Suffrage};
 use roster_runtime::{Runtime, release_memory};
-use tokio::{runtime::Builder, sync::oneshot};
+use tokio::{
+    runtime::Builder,
+    sync::{oneshot, watch},
+};
 use tokio_util::sync::{CancellationToken, DropGuard};
 
 use super::state_machine::ChangeListener;
@@ -23,12 +26,13 @@ use crate::raft::{
     GroupProblem,
     applied::SharedAppliedState,
     blocking::off_thread,
+    formation::may_act_as_member,
     group::{Group, Participation, Raft, RaftSettings, RaftSignals, RunningRaft},
     identity::MemberIdentity,
     network::Network,
     quarantine,
     store::{DAMAGE_ADVICE, Store, StoreError},
-    types::{RaftMembership, RaftMetrics, TypeConfig},
+    types::{RaftMember, RaftMembership, RaftMetrics, TypeConfig},
 };
 
 /// How long the start of the server waits until the stored data is read.
@@ -39,6 +43,9 @@ const CHANGES: usize = 512;
 const OWNED: &str = "owned";
 /// How long raft may take to stop.
 const STOP_TIMEOUT: Duration = Duration::from_secs(5);
+/// Why a node with [`StopReason::RolledBack`] refuses requests.
+const ROLLED_BACK: &str =
+    "this node lacks entries that it has acknowledged, so its data directory was rolled back";
 
 /// Why raft stopped.
 #[derive(Clone)]
@@ -55,6 +62,8 @@ pub(super) enum StopReason {
     RolledBack,
     /// This node has applied other entries than the majority.
     Diverged,
+    /// The data directory is that of this member, which has another address.
+    WrongAddress(RaftMember),
 }
 
 impl Group {
@@ -195,6 +204,19 @@ impl Group {
                 | StopReason::Diverged => {
                     return Ok(());
                 }
+                StopReason::WrongAddress(member) => {
+                    // A new non-voter changes no quorum, so it does no harm even if it is a copy.
+                    if member.suffrage.is_non_voter() && self.bootstrap.suffrage.is_non_voter() {
+                        let replaceable = self.wait_until_replaceable(&running);
+                        if stop.run_until_cancelled(replaceable).await.is_some() {
+                            self.restart_as_new_member(
+                                &running,
+                                "this non-voter has a new address",
+                            );
+                        }
+                    }
+                    return Ok(());
+                }
                 StopReason::Broken(why) => return Err(why),
                 // The next round starts Raft with the new identity. Data is never cleared for that.
                 StopReason::IdentityChanged if had_data => {}
@@ -221,7 +243,15 @@ impl Group {
             }
             StopReason::Broken(why) => self.set_participation(Participation::Broken(why.clone())),
             StopReason::Removed => self.set_removed(),
-            StopReason::RolledBack => self.set_rolled_back(running),
+            StopReason::RolledBack => self.restart_as_new_member(running, ROLLED_BACK),
+            StopReason::WrongAddress(member) => {
+                let problem = GroupProblem::WrongAddress {
+                    stored: member.address.clone(),
+                    current: self.address(),
+                };
+                self.set_problems(vec![problem.clone()]);
+                self.set_participation(Participation::Broken(problem.to_string()));
+            }
             StopReason::Diverged => self.set_diverged(),
         }
     }
@@ -247,20 +277,17 @@ impl Group {
         }
     }
 
-    /// Handles a data directory that has lost acknowledged entries: refuses persistent data, marks
-    /// the directory for quarantine, and asks the server to restart, so that the node joins as a
-    /// new member.
-    fn set_rolled_back(&self, running: &RunningRaft) {
-        const WHY: &str = "this node lacks entries that it has acknowledged, so its data \
-                           directory was rolled back";
-        self.set_refusal(Some(WHY));
+    /// Refuses persistent data, marks the directory for quarantine, and asks the server to restart,
+    /// so that the node joins as a new member.
+    fn restart_as_new_member(&self, running: &RunningRaft, why: &str) {
+        self.set_refusal(Some(why));
         match quarantine::mark_rolled_back(&self.bootstrap.dir, &running.other_addresses()) {
             Ok(()) => {
-                tracing::warn!("{WHY}; it restarts, keeps that copy, and joins as a new member");
-                self.set_participation(Participation::Waiting(WHY.into()));
+                tracing::warn!("{why}; it restarts, keeps that copy, and joins as a new member");
+                self.set_participation(Participation::Waiting(why.into()));
                 self.rolled_back.cancel();
             }
-            Err(error) => self.set_broken(format!("{WHY}, and it cannot be set aside: {error}")),
+            Err(error) => self.set_broken(format!("{why}, and it cannot be set aside: {error}")),
         }
     }
 
@@ -348,23 +375,11 @@ impl Group {
 
         let raft = Raft::new(identity.id, config, network, store.log(), machine).await;
         let raft = raft.map_err(|error| error.to_string())?;
-        if is_only_voter(&shared, identity.id) {
-            // Lead at once instead of waiting for the election timeout.
-            raft.trigger()
-                .elect(false)
-                .await
-                .map_err(|error| error.to_string())?;
-        }
 
-        // Connect to the stored members before the node counts as loaded, because the settings do
-        // not name those that have joined later, such as non-voters.
         let stored = raft
             .with_raft_state(|state| state.membership_state.effective().membership().clone())
             .await;
         let stored = stored.map_err(|error| error.to_string())?;
-        if stored.nodes().next().is_some() {
-            self.set_cluster_members(&stored);
-        }
 
         let running = Arc::new(RunningRaft {
             raft,
@@ -374,11 +389,60 @@ impl Group {
             log: store.log(),
             last_append_at: Mutex::default(),
             signals,
-            foreign_nodes: Mutex::default(),
+            announce_to: watch::Sender::default(),
+            silences: Mutex::default(),
             state_machine_dropped,
         });
+
+        if let Some(member) = self.find_member_elsewhere(&running, &stored) {
+            // The member may still run, so this node must speak for it in neither Raft nor Distro.
+            self.set_cluster_members(&RaftMembership::default());
+            running.signals.stop(StopReason::WrongAddress(member));
+            return Ok(running);
+        }
+
+        if is_only_voter(&running.shared, identity.id) {
+            // Lead at once instead of waiting for the election timeout.
+            running
+                .raft
+                .trigger()
+                .elect(false)
+                .await
+                .map_err(|error| error.to_string())?;
+        }
+
+        // Connect to the stored members before the node counts as loaded, because the settings do
+        // not name those that have joined later, such as non-voters.
+        if stored.nodes().next().is_some() {
+            self.set_cluster_members(&stored);
+        }
+        self.load_invitations();
         self.set_participation(Participation::Running(running.clone()));
         Ok(running)
+    }
+
+    /// The member to which the data directory belongs, if this node may not act as that member
+    /// because it advertises another address.
+    fn find_member_elsewhere(
+        &self,
+        running: &RunningRaft,
+        members: &RaftMembership,
+    ) -> Option<RaftMember> {
+        let own_id = running.identity.id;
+        let member = match members.get_node(&own_id) {
+            Some(member) => member.clone(),
+            None => RaftMember {
+                address: running.own_eviction()?.address,
+                node: self.disk_id,
+                suffrage: Suffrage::NonVoter,
+            },
+        };
+
+        let others = members.nodes().filter(|(id, _)| **id != own_id).count();
+        if may_act_as_member(&member.address, &self.address(), others) {
+            return None;
+        }
+        Some(member)
     }
 
     /// Fails if the store was in use but has been emptied, because the node may have forgotten its
@@ -455,6 +519,7 @@ impl Group {
             () = self.replace_dead_leaders(running) => StopReason::Stopped,
             () = self.raise_version(running) => StopReason::Stopped,
             () = self.cross_check_regularly(running) => StopReason::Stopped,
+            () = self.announce_data(running) => StopReason::Stopped,
             () = join => StopReason::Stopped,
             () = self.recover() => StopReason::Stopped,
             () = self.expire_settings_regularly(running) => StopReason::Stopped,
@@ -485,7 +550,13 @@ impl Group {
             // A removal counts only once it is committed, because a new leader may undo it before.
             let is_committed_member = committed.get_node(&running.identity.id).is_some();
             if was_member && !is_member && !is_committed_member {
-                return StopReason::Removed;
+                // An evicted node joins again, and then finds its own eviction in the log.
+                if let Some(removal) = metrics.committed_membership_config.log_id() {
+                    running.shared.wait_applied(removal.index).await;
+                }
+                if running.own_eviction().is_none() {
+                    return StopReason::Removed;
+                }
             }
             was_member |= is_member;
 

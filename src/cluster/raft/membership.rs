@@ -20,7 +20,7 @@ use openraft::{
     errors::{ChangeMembershipError, ClientWriteError, ForwardToLeader, RaftError},
 };
 use roster_model::{
-    BinaryTooOld, ClusterVersion, Suffrage,
+    BinaryTooOld, ClusterVersion, EvictionOperation, Suffrage,
     limits::{CLUSTER_SIZE, OPERATION_TIMEOUT},
 };
 use roster_wire::{
@@ -31,7 +31,7 @@ use tokio::time::{Instant, sleep, timeout};
 
 use crate::raft::{
     GroupError,
-    bootstrap::NodeStatus,
+    bootstrap::{NEEDS_KEY, NodeStatus},
     group::{Group, RunningRaft},
     types::{RaftMember, RaftMembership, RaftMetrics, TypeConfig},
 };
@@ -209,7 +209,7 @@ impl Group {
     }
 
     /// As the leader: adds the node at `address` as a learner, in place of any former member at
-    /// that address. It gets the suffrage of the former member, or else the one that it asks for. A
+    /// that address. It is a non-voter if it asks for that, or if the former member was one. A
     /// voter gets its vote when it has the log. Returns the id of the new member.
     async fn join(
         &self,
@@ -260,16 +260,49 @@ impl Group {
         {
             return Ok((*id, member.suffrage));
         }
+        if !node.advertised.is_empty() && node.advertised != address {
+            let advertised = &node.advertised;
+            return Err(
+                format!("{address} advertises {advertised}; add it by that address").into(),
+            );
+        }
+        if existing.is_none() && running.members().nodes().count() >= CLUSTER_SIZE {
+            let why = format!("a cluster has at most {CLUSTER_SIZE} members; remove one first");
+            return Err(MemberChangeError::Refused(why));
+        }
+
+        let mut evicted = running.evicted_members();
+        evicted.retain(|member| member.address == address);
+        if existing.is_none()
+            && node
+                .group()
+                .is_none_or(|group| group == running.identity.group)
+            && let Some(returned) = evicted.iter().find(|member| member.disk == node.disk_id)
+        {
+            // It has forgotten nothing, so it is still the same member.
+            let member = RaftMember {
+                address: address.into(),
+                node: node.disk_id,
+                suffrage: Suffrage::NonVoter,
+            };
+            running.add_with_id(returned.id, member).await?;
+            return Ok((returned.id, Suffrage::NonVoter));
+        }
+
         if node.has_data {
             let why = format!("{address} has data of a group; start it with a new data directory");
             return Err(MemberChangeError::Refused(why));
         }
+        if node.lacks_key && self.has_key() {
+            return Err(format!("{address} {NEEDS_KEY}").into());
+        }
 
-        // A replacement inherits the suffrage of the former member, whatever its settings say.
-        let suffrage = match &existing {
-            Some((_, former)) => former.suffrage,
-            None => node.suffrage,
+        // Neither a forgotten setting nor a reused address gives a node a vote.
+        let replaces_non_voter = match &existing {
+            Some((_, former)) => former.suffrage.is_non_voter(),
+            None => !evicted.is_empty(),
         };
+        let suffrage = Suffrage::from_non_voter(replaces_non_voter || node.suffrage.is_non_voter());
         let member = RaftMember {
             address: address.into(),
             node: node.disk_id,
@@ -277,7 +310,7 @@ impl Group {
         };
 
         let id = match existing {
-            Some((old, _)) if suffrage.is_non_voter() => {
+            Some((old, _)) if replaces_non_voter => {
                 tracing::info!(
                     address,
                     old,
@@ -295,10 +328,6 @@ impl Group {
                 );
                 running.remove(old).await?;
                 running.add(member).await?
-            }
-            None if running.members().nodes().count() >= CLUSTER_SIZE => {
-                let why = format!("a cluster has at most {CLUSTER_SIZE} members; remove one first");
-                return Err(MemberChangeError::Refused(why));
             }
             None => running.add(member).await?,
         };
@@ -470,9 +499,19 @@ impl Group {
         running: &Arc<RunningRaft>,
         address: &str,
     ) -> Result<u64, MemberChangeError> {
-        let (id, _) = running
-            .member_at(address)
-            .ok_or_else(|| MemberChangeError::no_member(address))?;
+        // A member that an operator removes must not come back, even if it was once evicted.
+        let mut evictions = running.evicted_members().into_iter();
+        let evicted = evictions.find(|member| member.address == address);
+        if evicted.is_some() {
+            self.commit_eviction(EvictionOperation::Forget(address.into()))
+                .await?;
+        }
+        let id = match (running.member_at(address), evicted) {
+            (Some((id, _)), _) => id,
+            (None, Some(evicted)) => return Ok(evicted.id),
+            (None, None) => return Err(MemberChangeError::no_member(address)),
+        };
+
         self.prepare_to_end_vote(running, id).await?;
         running.remove(id).await?;
         tracing::info!(address, id, "a member left");
@@ -640,11 +679,17 @@ impl RunningRaft {
     /// member id.
     async fn add(&self, member: RaftMember) -> Result<u64, MemberChangeError> {
         let id = self.new_member_id().await?;
+        self.add_with_id(id, member).await?;
+        Ok(id)
+    }
+
+    /// As the leader: adds a learner with this id, without waiting for it to catch up.
+    async fn add_with_id(&self, id: u64, member: RaftMember) -> Result<(), MemberChangeError> {
         let added = timeout(COMMIT_TIMEOUT, self.raft.add_learner(id, member, false)).await;
         added
             .map_err(|_| MemberChangeError::no_quorum())?
             .map_err(MemberChangeError::of_write)?;
-        Ok(id)
+        Ok(())
     }
 
     /// As the leader: replaces the non-voter `old` with a new non-voter, and returns its member id.
@@ -703,7 +748,7 @@ impl RunningRaft {
     }
 
     /// Removes a voter or a learner from the group, and waits until that is committed.
-    async fn remove(&self, id: u64) -> Result<(), MemberChangeError> {
+    pub(super) async fn remove(&self, id: u64) -> Result<(), MemberChangeError> {
         let mut change = ChangeMembers::RemoveNodes(BTreeSet::from([id]));
         if self.members().voter_ids().any(|voter| voter == id) {
             let remove_vote = ChangeMembers::RemoveVoters(BTreeSet::from([id]));

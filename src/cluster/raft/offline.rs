@@ -23,6 +23,7 @@ use thiserror::Error;
 use crate::encryption::KeyRing;
 use crate::raft::{
     backup::BackupContents,
+    formation::successor_id,
     identity::{IdentityFile, MemberIdentity, MemberIdentityError},
     quarantine,
     store::{OnDisk, Store, StoreError, read_snapshot, salvage},
@@ -90,7 +91,7 @@ pub fn restore<'a>(
         }
         let (state, _) = read_snapshot(backup, keys)?;
         let things = state.count();
-        let beside = create_group_beside(&dir, state, address, keys).await?;
+        let beside = create_group_beside(&dir, random_bits()?, state, address, keys).await?;
         durable::move_to(&beside, &dir)?;
         Ok(things)
     })
@@ -101,6 +102,7 @@ pub fn restore<'a>(
 /// directory, which the caller must move to `dir`.
 async fn create_group_beside(
     dir: &Path,
+    group: u128,
     state: State,
     address: &str,
     keys: &KeyRing,
@@ -111,7 +113,7 @@ async fn create_group_beside(
     }
     std::fs::create_dir(&beside)?;
     durable::sync_parent(&beside)?;
-    let filled = create_group_in(&beside, state, address, keys).await;
+    let filled = create_group_in(&beside, group, state, address, keys).await;
     if filled.is_err() {
         // The caller gets the first error. The next run removes what is left.
         let _ = std::fs::remove_dir_all(&beside);
@@ -124,14 +126,12 @@ async fn create_group_beside(
 /// this returns.
 async fn create_group_in(
     dir: &Path,
+    group: u128,
     state: State,
     address: &str,
     keys: &KeyRing,
 ) -> Result<(), OfflineError> {
-    let identity = MemberIdentity {
-        group: random_bits()?,
-        id: 1,
-    };
+    let identity = MemberIdentity { group, id: 1 };
     let store = Store::open(&dir.join("store"), keys)?;
 
     // The log of the new group begins with a snapshot of one entry, which sets the members.
@@ -192,7 +192,7 @@ pub fn recover<'a>(
                 OfflineError::Store(StoreError::Damaged { .. } | StoreError::Stuck { .. })
                 | OfflineError::Identity(MemberIdentityError::Damaged { .. })
                 | OfflineError::Version(VersionFileError::Io(..)),
-            ) => return recover_damaged(&dir, address, keys, dry_run).await,
+            ) => return recover_damaged(&data_dir, address, keys, dry_run).await,
             opened => opened?,
         };
 
@@ -208,6 +208,8 @@ pub fn recover<'a>(
             ));
         }
 
+        // The directory may be a copy, and nodes with the same id refuse to talk to each other.
+        data_dir.forget_node_id()?;
         found_new_group(&dir, &store, identity, end, address).await?;
         Ok(format!("{summary}\n{RECOVERED}"))
     })
@@ -254,6 +256,7 @@ async fn found_new_group(
     // From here on the log has the new members but the old group id. The node must not start
     // like that: it would go on alone in the old group, beside the other members.
     file.begin_recovery(identity)?;
+    file.add_former_members(&store.shared().current().meta.last_membership)?;
     log.save_vote(&Vote::new(leader.term, identity.id)).await?;
     let entry = Entry {
         log_id: LogId::new(leader, end.index + 1),
@@ -269,7 +272,7 @@ async fn found_new_group(
     quarantine::clear_marks(dir)?;
     // Storing the new identity ends the recovery.
     file.store(MemberIdentity {
-        group: random_bits()?,
+        group: successor_id(identity.group, random_bits()?),
         ..identity
     })?;
     Ok(())
@@ -300,15 +303,16 @@ fn open_member(dir: &Path, keys: &KeyRing) -> Result<(MemberIdentity, Store), Of
     Ok((identity, medium.open_without_rewrite()?))
 }
 
-/// Salvages what is readable of the damaged data in `dir`, and replaces it by a new group with only
+/// Salvages what is readable of the damaged Raft data, and replaces it by a new group with only
 /// this node. The damaged files are moved to the quarantine directory. Returns a report of what is
 /// saved and lost. A dry run only reports.
 async fn recover_damaged(
-    dir: &Path,
+    data_dir: &DataDir,
     address: &str,
     keys: &KeyRing,
     dry_run: bool,
 ) -> Result<String, OfflineError> {
+    let dir = &data_dir.raft();
     let saved = salvage(&dir.join("store"), keys).map_err(OfflineError::Salvage)?;
     // Check the cluster version in the salvaged state itself, because the file that normally
     // records it may be the damaged one.
@@ -343,8 +347,15 @@ async fn recover_damaged(
                 .into(),
         );
     } else {
+        let group = match IdentityFile::new(dir).load() {
+            Ok(Some(former)) => successor_id(former.group, random_bits()?),
+            Ok(None) | Err(_) => random_bits()?,
+        };
+
         // The damaged files move only when their replacement is complete.
-        let beside = create_group_beside(dir, saved.applied.state, address, keys).await?;
+        let beside = create_group_beside(dir, group, saved.applied.state, address, keys).await?;
+        IdentityFile::new(&beside).add_former_members(&saved.applied.meta.last_membership)?;
+        data_dir.forget_node_id()?;
         let kept = quarantine::set_aside(dir)?;
         quarantine::clear_marks(dir)?;
         durable::move_to(&beside, dir)?;

@@ -17,12 +17,19 @@ pub enum GroupProblem {
     /// The data of these members differs from that of this node, and no majority decides who is
     /// right.
     StatesDiffer(Vec<CompactString>),
-    /// These configured nodes belong to another group, and the group of this node has no majority
-    /// of the configured nodes.
+    /// The data directory is that of a member at another address, so it was moved or copied. This
+    /// node takes part neither in Raft nor in Distro.
+    WrongAddress {
+        /// The address in the membership.
+        stored: CompactString,
+        /// The address of this run.
+        current: CompactString,
+    },
+    /// These nodes belong to another group, and this node yields to it.
     SeparateCluster(Vec<CompactString>),
-    /// These configured nodes belong to another group, but the group of this node has the majority.
+    /// These nodes belong to another group. This node keeps serving.
     ForeignNodes(Vec<CompactString>),
-    /// The group knows this node by another address than the one that it has.
+    /// The only member has another address than the stored one. It serves, but no node can join.
     AddressChanged {
         /// The address in the membership.
         stored: CompactString,
@@ -52,7 +59,10 @@ impl GroupProblem {
     pub fn stops_serving(&self) -> bool {
         matches!(
             self,
-            Self::Diverged | Self::StatesDiffer(_) | Self::SeparateCluster(_)
+            Self::Diverged
+                | Self::StatesDiffer(_)
+                | Self::WrongAddress { .. }
+                | Self::SeparateCluster(_)
         )
     }
 
@@ -68,7 +78,7 @@ impl GroupProblem {
                 let nodes = nodes.join(", ");
                 phrase!(language, "node-belongs-another-cluster", nodes)
             }
-            Self::AddressChanged { stored, current } => {
+            Self::AddressChanged { stored, current } | Self::WrongAddress { stored, current } => {
                 phrase!(language, "cluster-stored-address-node", stored, current)
             }
             Self::ForeignNodes(nodes) => {
@@ -104,6 +114,9 @@ impl GroupProblem {
             }
             Self::AddressChanged { stored, current } => {
                 phrase!(language, "if-other-nodes-can", stored, current)
+            }
+            Self::WrongAddress { stored, current } => {
+                phrase!(language, "directory-moved-or-copied", stored, current)
             }
             Self::LostDisks(_) => phrase!(language, "start-all-members-their"),
             Self::DiskNearlyFull(_) => phrase!(language, "free-some-space-outside"),

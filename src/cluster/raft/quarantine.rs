@@ -4,8 +4,9 @@
 //! Beside the directory `raft` there may be:
 //! - `raft.quarantine/<number>/raft`: data that was set aside. Each numbered directory is a data
 //!   directory of its own.
-//! - `raft.rejoin`: the addresses of the members, after this node found that it was rolled back.
-//!   While this file exists, the node only joins them, and never bootstraps a group.
+//! - `raft.rejoin`: the addresses of the members, after this node found that it was rolled back, or
+//!   is a non-voter with a new address. While this file exists, the node only joins them, and never
+//!   bootstraps a group.
 //!
 //! In the directory, the files `rolled-back` and `diverged` keep these findings across a restart.
 
@@ -68,7 +69,7 @@ pub fn prepare_rejoin(data: &DataDir) -> io::Result<Option<Vec<CompactString>>> 
         let kept = set_aside(&dir)?;
         tracing::warn!(
             kept = %kept.display(),
-            "set the rolled-back data aside; this node joins as a new member"
+            "set the old data aside; this node joins as a new member"
         );
     }
     let members = durable::read(&rejoin_file(&dir))?;

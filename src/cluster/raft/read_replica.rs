@@ -6,7 +6,6 @@
 
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
-use compact_str::CompactString;
 use futures_util::{StreamExt, stream::FuturesUnordered};
 use openraft::RaftLogReader;
 use roster_runtime::propagate_panic;
@@ -15,7 +14,6 @@ use tokio::time::{sleep, timeout};
 use tonic::{Code, Status};
 
 use crate::raft::{
-    GroupProblem,
     applied::{AppliedState, DecodedEntry, EntrySource, SharedAppliedState},
     blocking::off_thread,
     bootstrap::NodeStatus,
@@ -105,8 +103,8 @@ impl Group {
 
     /// Asks voters and seeds for the leader of the Raft group with the id `group`. If that id is
     /// lost, trusts any node that accepts this one as a member. None if no leader is found, or its
-    /// cluster version is too new. Without a leader, records a problem if at least half of the
-    /// nodes belong to another group.
+    /// cluster version is too new. Without a leader, records a problem if nodes belong to another
+    /// group.
     async fn find_source(&self, group: Option<u128>) -> Option<Leader> {
         let members = self.runtime.members();
         let mut addresses = BTreeSet::new();
@@ -117,16 +115,16 @@ impl Group {
             }
         }
         addresses.remove(&self.address());
-        let nodes_with_this_one = addresses.len() + 1;
 
-        let mut foreign = BTreeSet::new();
+        let mut foreign = Vec::new();
+        let mut has_quorum = false;
         let mut answers: FuturesUnordered<_> = addresses
             .into_iter()
             .map(|address| self.ask_leader_of(address))
             .collect();
         while let Some(answer) = answers.next().await {
             // `other` is the status of the asked node's leader, or its own if it has no leader.
-            let Some((asked, other)) = answer else {
+            let Some((asked, mut other)) = answer else {
                 continue;
             };
             let Some(identity) = other.identity else {
@@ -142,12 +140,11 @@ impl Group {
                     .any(|member| member.peer.listed_address == asked && member.linked),
             };
             if !is_own_group {
-                // Without its own group id, this node cannot tell that the other one is foreign.
-                if group.is_some() && other.has_data {
-                    foreign.insert(CompactString::from(asked));
-                }
+                other.address = asked.into();
+                foreign.push(other);
                 continue;
             }
+            has_quorum |= other.facts().is_some_and(|own| own.has_quorum);
 
             // Raft may have failed here on an entry of a newer release. Then this check tells the
             // server to stop this node.
@@ -164,8 +161,14 @@ impl Group {
             }
         }
 
-        if foreign.len() * 2 >= nodes_with_this_one {
-            self.set_problems(vec![GroupProblem::SeparateCluster(Vec::from_iter(foreign))]);
+        // Without its own group id, this node cannot tell who is foreign. While Raft runs, the
+        // regular check does this.
+        if let Some(group) = group
+            && self.running().is_err()
+            && let Some(problem) = self.find_other_groups(group, has_quorum, &foreign)
+            && problem.stops_serving()
+        {
+            self.set_problems(vec![problem]);
         }
         None
     }
@@ -174,11 +177,11 @@ impl Group {
     /// the status of that leader, or with the node's own status if it has no leader. None if a
     /// request fails.
     async fn ask_leader_of<'a>(&self, address: &'a str) -> Option<(&'a str, NodeStatus)> {
-        let other = self.ask(address, None).await.ok()?;
+        let other = self.ask(address).await.ok()?;
         let leader = if other.is_leaderless || other.leader.is_empty() {
             other
         } else {
-            self.ask(&other.leader, None).await.ok()?
+            self.ask(&other.leader).await.ok()?
         };
         Some((address, leader))
     }
@@ -212,10 +215,16 @@ impl Group {
                     member.node == self.disk_id || member.address == self.address()
                 });
                 if !is_member {
-                    return Ok(());
+                    let evicted = applied.state.evicted_members();
+                    if evicted.iter().all(|member| member.disk != self.disk_id) {
+                        return Ok(());
+                    }
+                    self.ask_to_join(&source.address).await;
                 }
                 // This also ends any refusal to serve persistent data.
                 self.set_problems(Vec::new());
+                // A replica asks nobody else now, so it would not notice that an outsider has left.
+                self.peers.set_foreign(&[]);
             }
         }
     }

@@ -166,9 +166,9 @@ impl Group {
 
         // A new cluster must not look like an unfinished upgrade, so let it raise its version.
         self.wait_for_first_version().await;
-        // A stray group of a few nodes must notice the real cluster before it serves its data.
+        // An empty node that was started alone must notice the real cluster before it serves.
         if let Ok(running) = self.running() {
-            self.cross_check_if_minority(&running).await;
+            self.cross_check_if_alone(&running).await;
         }
         self.set_recovering(false);
 

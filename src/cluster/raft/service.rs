@@ -24,7 +24,7 @@ use tonic::{Request, Response, Status, Streaming};
 
 use crate::{
     encryption::KeyRing,
-    peer::{MESSAGE_BYTES, invalid_message},
+    peer::{MESSAGE_BYTES, caller, invalid_message},
     raft::{
         backup::stream_state,
         blocking::off_thread,
@@ -98,12 +98,51 @@ fn describe_member(running: &RunningRaft, answer: &mut proto::StatusAnswer) {
         answer.leader = leader.address.into();
     }
 
-    let committed = running.metrics().committed_membership_config;
+    for (&member, &millis) in running.silences.lock().iter() {
+        answer.silences.push(proto::Silence { member, millis });
+    }
+
+    // Members and evictions come from one state, or an eviction could look like a removal.
+    let applied = running.shared.current();
+    let evicted = applied.state.evicted_members();
+    answer.evicted = evicted.iter().map(|member| member.id).collect();
+    let committed = &applied.meta.last_membership;
     answer.members_at = committed.log_id().map_or(0, |at| at.index);
     for (id, member) in committed.nodes() {
         answer.members.push(*id);
         answer.addresses.push(member.to_string());
     }
+}
+
+/// Records a caller from outside of the group, and fills in the part of a status that decides
+/// between groups.
+fn describe_contacts(
+    group: &Group,
+    request: &Request<proto::StatusRequest>,
+    answer: &mut proto::StatusAnswer,
+) {
+    let running = group.running().ok();
+    let own_group = running.as_ref().map(|running| running.identity.group);
+    let caller_group = request.get_ref().group.map(|id| decode_node(id).0);
+    let is_led = running.is_some_and(|running| running.is_led());
+
+    let mut outsiders = group.outsiders.lock();
+    if let Some(id) = caller_group
+        && caller_group != own_group
+    {
+        outsiders.record_call(&caller(request).address, id, request.get_ref().invites);
+    }
+    answer.callers = outsiders
+        .callers(own_group)
+        .into_keys()
+        .map(Into::into)
+        .collect();
+    answer.has_quorum = is_led || outsiders.had_quorum;
+
+    // Counting instances takes the node's lock, which the regular checks of members avoid.
+    let is_routine = caller_group == own_group && outsiders.is_empty();
+    drop(outsiders);
+    answer.has_user_data = !is_routine && group.has_user_data();
 }
 
 /// Writes the `pieces` that follow the head of a snapshot to a file. Fails with `DataLoss` if the
@@ -156,8 +195,12 @@ impl Raft for RaftService {
             newest_version: group.settings.newest_version.0,
             allowed_version: group.settings.allowed_version().0,
             non_voter: group.bootstrap.suffrage.is_non_voter(),
+            address: group.address().into(),
+            has_key: group.has_key(),
+            lacks_key: group.lacks_key(),
             ..proto::StatusAnswer::default()
         };
+        describe_contacts(group, &request, &mut answer);
 
         match group.participation() {
             Participation::Starting => return Err(Status::unavailable(STARTING)),
@@ -252,6 +295,12 @@ impl Raft for RaftService {
         &self,
         request: Request<proto::VoteRequest>,
     ) -> Result<Response<proto::VoteAnswer>, Status> {
+        // A copy of a voter that advertises the same name must not be elected in its place.
+        self.0
+            .peers
+            .check_not_duplicate(caller(&request))
+            .map_err(|refusal| Status::permission_denied(refusal.to_string()))?;
+
         let request = request.into_inner();
         let running = self.raft_of(request.target)?;
         let vote = decode_vote(request.vote).map_err(invalid_message)?;

@@ -181,7 +181,18 @@ impl Group {
         let Ok(_lock) = self.changing_members.try_lock() else {
             return Ok(());
         };
-        let raise = Proposal::RaiseVersion(self.version_allowed_by_all(running).await?);
+        self.raise_if_allowed_by(running, running.other_addresses())
+            .await
+    }
+
+    /// Proposes the newest cluster version that this node and `members` allow. The caller holds
+    /// `changing_members`. The error lists the members that prevent a raise.
+    pub(super) async fn raise_if_allowed_by(
+        &self,
+        running: &RunningRaft,
+        members: Vec<CompactString>,
+    ) -> Result<(), Vec<CompactString>> {
+        let raise = Proposal::RaiseVersion(self.version_allowed_by(running, members).await?);
 
         let deadline = Instant::now() + self.settings.write_deadline;
         if let Err(error) = self.commit(&raise, deadline).await {
@@ -197,7 +208,8 @@ impl Group {
     pub(super) async fn wait_for_first_version(&self) {
         let Ok(running) = self.running() else { return };
         let is_new = running.shared.current().state.is_empty();
-        if is_new && self.version_allowed_by_all(&running).await.is_ok() {
+        let others = running.other_addresses();
+        if is_new && self.version_allowed_by(&running, others).await.is_ok() {
             // A member may fail before the leader asks it.
             let _ = timeout(
                 self.settings.recovery,
@@ -209,14 +221,15 @@ impl Group {
         running.shared.wait_applied(applied).await;
     }
 
-    /// Asks the other members for the newest cluster version that all allow. The error lists the
+    /// Asks `members` for the newest cluster version that all allow. The error lists the
     /// members that prevent a raise, including those that do not answer, because they may come back
     /// with an old binary.
-    async fn version_allowed_by_all(
+    async fn version_allowed_by(
         &self,
         running: &RunningRaft,
+        members: Vec<CompactString>,
     ) -> Result<ClusterVersion, Vec<CompactString>> {
-        let (answers, silent) = self.ask_all(running.other_addresses(), None).await;
+        let (answers, silent) = self.ask_all(members).await;
 
         let current = running.shared.version();
         let mut allowed = self.settings.allowed_version();

@@ -187,6 +187,7 @@ impl Protected for Proposal {
             | Self::Forget(_)
             | Self::RaiseVersion(_)
             | Self::ConfirmBackup(_)
+            | Self::Eviction(_)
             | Self::Origin(_) => AccessTarget::Server,
         }
     }

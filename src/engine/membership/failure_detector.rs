@@ -497,7 +497,8 @@ impl Members {
     }
 
     /// The index of the member that identifies itself as `from` at `address`. None if the sender is
-    /// no member, has the id of this node, or is an earlier incarnation of a member.
+    /// no member, has the id of this node, is an earlier incarnation of a member, or runs on a copy
+    /// of the directory of a member.
     pub(super) fn find(&self, address: &str, from: Incarnation) -> Option<usize> {
         let known = self
             .all
@@ -511,14 +512,16 @@ impl Members {
         let known = self.all[index].peer.incarnation;
         let is_earlier =
             known.is_some_and(|known| known.node == from.node && from.since < known.since);
-        (from.node != self.cluster.this.node && !is_earlier).then_some(index)
+        // A copy has the id of the member and a later start, like the member after a restart.
+        let is_copy = known != Some(from) && self.all[index].peer.listed_address != address;
+        (from.node != self.cluster.this.node && !is_earlier && !is_copy).then_some(index)
     }
 
     /// Finds the member that identifies itself as `from` at `address`, and stores both. A new
     /// incarnation resets what is known of the member. None if [`Self::find`] rejects the sender.
     pub(crate) fn identify(&mut self, address: &str, from: Incarnation) -> Option<&mut Member> {
         let index = self.find(address, from)?;
-        // A member may move to another address, but not to one that is in use.
+        // A member may call itself by another name, but not by one that is in use.
         let is_taken = self.all.iter().any(|other| other.peer.address == address);
         let member = &mut self.all[index];
         if !is_taken {

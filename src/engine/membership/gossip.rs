@@ -94,8 +94,7 @@ impl Members {
             }
 
             // Only another node hears the member, so here it is suspect, and silent from now on.
-            let member_address = member.peer.address.clone();
-            let Some(member) = self.identify(&member_address, incarnation) else {
+            let Some(member) = self.identify(&report.address, incarnation) else {
                 continue;
             };
             member.heard = Some(now);

@@ -91,6 +91,11 @@ impl Edit<'_> {
                 }
             }
             Proposal::ConfirmBackup(at) => self.put(CommittedValue::LastBackup(at)),
+            Proposal::Eviction(operation) => {
+                let mut evicted = self.state.evicted_members();
+                operation.apply_to(&mut evicted);
+                self.put(CommittedValue::EvictedMembers(evicted));
+            }
         }
         Outcome::Done
     }

@@ -5,7 +5,8 @@ use std::{mem::discriminant, sync::Arc};
 use bytes::Bytes;
 use imbl::OrdMap;
 use roster_model::{
-    ClusterVersion, CommittedChange, CommittedKey, CommittedValue, ConfigKey, ServiceKey,
+    ClusterVersion, CommittedChange, CommittedKey, CommittedValue, ConfigKey, EvictedMember,
+    FIRST_ADMIN, ServiceKey,
 };
 use roster_wire::raft::{DecodeError, decode, decode_value, encode, encode_value};
 use serde::{Deserialize, Serialize};
@@ -74,6 +75,28 @@ impl State {
             Some(CommittedValue::ClusterVersion(version)) => version,
             _ => ClusterVersion::FIRST,
         }
+    }
+
+    /// The non-voters that may join again after their eviction.
+    pub fn evicted_members(&self) -> Vec<EvictedMember> {
+        match self.get(&CommittedKey::EvictedMembers) {
+            Some(CommittedValue::EvictedMembers(evicted)) => evicted,
+            _ => Vec::new(),
+        }
+    }
+
+    /// Whether there is any value that a cluster does not write by itself.
+    pub fn has_user_data(&self) -> bool {
+        self.instances.count > 0
+            || self.values.keys().any(|key| match &**key {
+                CommittedKey::ClusterVersion
+                | CommittedKey::TokenKeys
+                | CommittedKey::LastBackup
+                | CommittedKey::EvictedMembers => false,
+                CommittedKey::User(name) => name != FIRST_ADMIN,
+                CommittedKey::RoleMember(member) => member.user != FIRST_ADMIN,
+                _ => true,
+            })
     }
 
     /// The hash of the encoded value with this key, to detect later whether it has changed. `None`

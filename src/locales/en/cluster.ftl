@@ -2,7 +2,7 @@
 
 persistent-data-node-differs = the persistent data of this node differs from that of the majority, perhaps because a member was rolled back
 the-persistent-data-of-this-node-differs = the persistent data of this node differs from that of { $nodes }
-node-belongs-another-cluster = this node belongs to another cluster than { $nodes }, because it was restored, recovered or started alone
+node-belongs-another-cluster = this node belongs to another cluster than { $nodes }, and yields because its own has no quorum or no data
 cluster-stored-address-node = the cluster has stored the address { $stored } for the node that is at { $current } now
 nodes-answer-another-cluster = these nodes answer as another cluster, because they were restored, recovered or started alone: { $nodes }
 there-no-quorum-members = there is no quorum, and these members have lost their data directories: { $nodes }
@@ -13,6 +13,7 @@ only-node-may-some = Only this node may have some changes: save them with `roste
 start-all-members-majority = Start all members, so that a majority decides. If there is none, back up each node, and use `roster cluster recover` on the right one.
 choose-cluster-whose-data = Choose the cluster whose data you keep. Stop all other nodes. Then rename their data directories, and start them with `peers` or `join`. If you want separate clusters, correct `peers` or `join`.
 if-other-nodes-can = If other nodes can reach it at { $stored }, start it with `--advertise { $stored }`. If the other members have a leader, use `roster cluster remove { $stored }` and let it join with a new data directory. Otherwise stop it and run `roster cluster recover --data DIR --advertise { $current }`, on one node only.
+directory-moved-or-copied = If this data directory is a copy, stop this node. If other nodes reach it at { $stored }, start it with `--advertise { $stored }`. If it has moved and the others have a leader, use `roster cluster remove { $stored }` and let it join with a new data directory. If all nodes have moved, stop it and run `roster cluster recover --data DIR --advertise { $current }`, on one node only.
 start-all-members-their = Start all members that have their data, and check that the disks of the others are mounted. If most disks are gone, use `roster cluster recover` on one node that has its data.
 free-some-space-outside = Free some space outside of the data directory. With a full disk, the node stops voting until it is restarted.
 start-them-or-repair = Start them, or repair the network. Only if they are lost for good, use `roster cluster recover` on one remaining node.

@@ -2,7 +2,7 @@
 
 persistent-data-node-differs = 此节点的持久数据与多数节点不一致，可能是某个成员的数据被回滚了
 the-persistent-data-of-this-node-differs = 此节点的持久数据与 { $nodes } 不一致
-node-belongs-another-cluster = 此节点与 { $nodes } 不属于同一个集群，因为它曾被单独还原、恢复或启动
+node-belongs-another-cluster = 此节点与 { $nodes } 不属于同一个集群；它自己的集群未达到法定人数或没有数据，因此它停止服务
 cluster-stored-address-node = 集群为现在位于 { $current } 的节点保存的地址是 { $stored }
 nodes-answer-another-cluster = 这些节点属于另一个集群，因为它们曾被单独还原、恢复或启动：{ $nodes }
 there-no-quorum-members = 未达到法定人数，且这些成员丢失了数据目录：{ $nodes }
@@ -13,6 +13,7 @@ only-node-may-some = 某些变更可能只存在于此节点：请用 `roster cl
 start-all-members-majority = 请启动所有成员，由多数节点决定。如果没有多数，请备份每个节点，并在正确的节点上使用 `roster cluster recover`。
 choose-cluster-whose-data = 请选择要保留数据的集群。先停止所有其他节点，再重命名其数据目录，并用 `peers` 或 `join` 启动它们。如果确实需要多个集群，请更正 `peers` 或 `join`。
 if-other-nodes-can = 如果其他节点能通过 { $stored } 访问它，请用 `--advertise { $stored }` 启动。如果其他成员有主节点，请使用 `roster cluster remove { $stored }`，再让它以新的数据目录加入。否则请停止它，并仅在一个节点上运行 `roster cluster recover --data DIR --advertise { $current }`。
+directory-moved-or-copied = 如果此数据目录是副本，请停止此节点。如果其他节点能通过 { $stored } 访问它，请用 `--advertise { $stored }` 启动。如果它已迁移且其他成员有主节点，请使用 `roster cluster remove { $stored }`，再让它以新的数据目录加入。如果所有节点都已迁移，请停止它，并仅在一个节点上运行 `roster cluster recover --data DIR --advertise { $current }`。
 start-all-members-their = 请启动所有仍有数据的成员，并检查其他成员的磁盘是否已挂载。如果多数磁盘已丢失，请在一个仍有数据的节点上使用 `roster cluster recover`。
 free-some-space-outside = 请释放数据目录之外的空间。磁盘写满后，节点在重启前不再投票。
 start-them-or-repair = 请启动它们或修复网络。只有在它们永久丢失时，才在一个剩余节点上使用 `roster cluster recover`。

@@ -53,8 +53,8 @@ async fn nodes_that_do_not_belong_are_refused_with_the_reason() {
             Identity::new(3),
             (
                 Code::PermissionDenied,
-                "node 00000000000000000000000000000003 at \"n3:8848\" is not a member: neither \
-                 its address nor its id is known here",
+                "node 00000000000000000000000000000003 at \"n3:8848\" is not a member: no member \
+                 has that address",
             ),
         ),
     ];
@@ -86,6 +86,25 @@ async fn a_member_is_recognized_by_its_id_under_another_address() {
     raw::ask(node.address, &elsewhere)
         .await
         .expect("accepted under another address");
+}
+
+#[tokio::test]
+async fn a_copy_of_a_running_member_is_refused_whatever_address_it_names() {
+    let original = SilentMember::start(Identity::new(2)).await;
+    let mut node = Member::first(&[(2, original)]).await;
+    node.linked().await;
+
+    for address in [main_address(2), "copy:8848".to_owned()] {
+        let copy = Identity {
+            address,
+            ..Identity::of_run(2, 9)
+        };
+        let status = raw::ask(node.address, &copy).await.expect_err("refused");
+        assert!(status.message().contains("was copied"), "{status}");
+    }
+    raw::ask(node.address, &Identity::new(2))
+        .await
+        .expect("the original is accepted");
 }
 
 #[tokio::test]

@@ -403,6 +403,15 @@ fn a_member_may_change_its_address_and_a_new_node_may_reuse_one() {
 }
 
 #[test]
+fn a_copy_at_another_address_does_not_replace_the_member() {
+    let mut watch = Watch::up(2);
+    for address in ["copy:8848", "n1:8848"] {
+        assert_eq!(watch.identify(address, incarnation(0, 2)), None);
+    }
+    assert_eq!(watch.taken(), []);
+}
+
+#[test]
 fn leaving_is_reported_once_per_incarnation() {
     let mut watch = Watch::up(2);
     for _ in 0..3 {
