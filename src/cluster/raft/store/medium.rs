@@ -66,6 +66,7 @@ impl OnDisk {
 
 impl Medium for OnDisk {
     /// Opens or creates the store. If it lacks the primary key, first rewrites it with that key.
+    /// If that fails, the store keeps its key, so that the node keeps its vote.
     fn open(&self) -> Result<Store, StoreError> {
         let store = self.open_without_rewrite()?;
         let stored = rewrite::stored_key(&self.dir)?;
@@ -77,8 +78,18 @@ impl Medium for OnDisk {
             return Ok(store);
         };
         tracing::info!(%key, "encrypting the store with a new key");
-        rewrite::rewrite(store, &self.dir, &self.keys)?;
-        tracing::info!(%key, "the store is encrypted with the new key, and the old one is deleted");
+        match rewrite::rewrite(store, &self.dir, &self.keys) {
+            Ok(()) => tracing::info!(
+                %key,
+                "the store is encrypted with the new key, and the old one is deleted"
+            ),
+            Err(error @ StoreError::Stuck { .. }) => return Err(error),
+            Err(error) => tracing::error!(
+                %error,
+                "cannot encrypt the store with the new key; keep the old key in the key file, \
+                 make room for a copy of the store, and restart the node"
+            ),
+        }
         self.open_without_rewrite()
     }
 

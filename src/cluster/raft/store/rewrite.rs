@@ -14,6 +14,7 @@ use std::{
 };
 
 use futures_util::FutureExt;
+use roster_platform::files::disk_space;
 use roster_runtime::durable;
 
 use crate::{
@@ -58,9 +59,13 @@ pub(super) fn finish(dir: &Path) -> Result<(), StoreError> {
         if !dir.exists() && former(dir).exists() {
             durable::move_to(&rewritten(dir), dir)?;
         }
-        for unused in [former(dir), rewritten(dir)]
-            .iter()
-            .filter(|unused| unused.exists())
+        for unused in [
+            former(dir),
+            rewritten(dir),
+            durable::beside(&rewritten(dir)),
+        ]
+        .iter()
+        .filter(|unused| unused.exists())
         {
             fs::remove_dir_all(unused)?;
             durable::sync_parent(unused)?;
@@ -73,12 +78,37 @@ pub(super) fn finish(dir: &Path) -> Result<(), StoreError> {
 /// Replaces the open store in `dir` by a copy with the primary key of `keys`, and closes it. If the
 /// copy fails, for example on a full disk, the store stays as it was.
 pub(super) fn rewrite(store: Store, dir: &Path, keys: &KeyRing) -> Result<(), StoreError> {
+    check_room(dir).map_err(|cause| StoreError::io(&rewritten(dir), cause))?;
+
     let copied = copy(&store, &rewritten(dir), keys);
     drop(store);
     let renamed = copied.and_then(|()| {
         durable::move_to(dir, &former(dir)).map_err(|cause| StoreError::io(dir, cause))
     });
     renamed.and(finish(dir))
+}
+
+/// Fails unless the disk has room for a copy of the store in `dir`. An attempt would fill the disk
+/// for all who write to it.
+fn check_room(dir: &Path) -> io::Result<()> {
+    let needed = size_of_tree(dir)?;
+    match disk_space(dir) {
+        Some(disk) if disk.free < needed => Err(io::Error::new(
+            io::ErrorKind::StorageFull,
+            format!("the copy needs {needed} bytes, and {} are free", disk.free),
+        )),
+        _ => Ok(()),
+    }
+}
+
+/// The size of a file, or of all files below a directory. A file that has vanished counts as empty.
+fn size_of_tree(path: &Path) -> io::Result<u64> {
+    if !path.is_dir() {
+        return Ok(path.metadata().map_or(0, |file| file.len()));
+    }
+    path.read_dir()?
+        .map(|entry| size_of_tree(&entry?.path()))
+        .sum()
 }
 
 /// Creates a store in `dir` with all that `old` has. When this returns, the new store is durable,
