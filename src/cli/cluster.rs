@@ -10,24 +10,32 @@ use anyhow::ensure;
 use clap::{Args, Subcommand};
 use compact_str::ToCompactString;
 use roster_cluster::raft;
-use roster_model::{HostPort, Millis};
+use roster_model::{HostPort, Millis, RaftRole};
 use roster_process::terminal::print;
 use roster_schema::{
-    ClusterStatus, Endpoint, MemberRequest, MemberResponse, NoInput, RaftGroupStatus,
-    RaftMemberEntry, RemoveNodeParams, TransferRequest, endpoints,
+    ClusterHealth, ClusterStatus, Endpoint, MemberRequest, MemberResponse, NoInput,
+    RaftGroupStatus, RaftMemberEntry, RemoveNodeParams, TransferRequest, endpoints,
 };
 
 use crate::{
-    ApiArgs, backup, client::SLOW_CALL_TIMEOUT, encryption::KeyFileArgs, row, table, variant_name,
+    ApiArgs, backup,
+    client::SLOW_CALL_TIMEOUT,
+    cluster_health::{OkToStopArgs, format_health, health_of, wait_until_ok_to_stop},
+    encryption::KeyFileArgs,
+    row, success_if, table, variant_name,
 };
 
 #[derive(Subcommand)]
 pub(super) enum ClusterCommand {
-    /// Show the state of all nodes, as the node at --server sees them.
+    /// Show the health of the cluster and of all nodes, as the node at --server sees them. The exit
+    /// code is 1 if the cluster is read-only.
     Status {
         #[command(flatten)]
         target: ApiArgs,
     },
+    /// Wait until a node can be stopped without the loss of the quorum. The exit code is 0 if it
+    /// can. The command stops nothing itself.
+    OkToStop(OkToStopArgs),
     /// Add a new node to the cluster. Start it first, with `--join` and an empty data directory.
     Join {
         /// Main address of the new node.
@@ -129,7 +137,8 @@ pub(super) struct StoppedNodeArgs {
 /// files, and the others call a node.
 pub(super) async fn run(command: ClusterCommand) -> anyhow::Result<ExitCode> {
     match command {
-        ClusterCommand::Status { target } => show_status(&target).await?,
+        ClusterCommand::Status { target } => return show_status(&target).await,
+        ClusterCommand::OkToStop(args) => return wait_until_ok_to_stop(args).await,
         ClusterCommand::Join { address, target } => {
             let id = change_member(&target, endpoints::JOIN_CLUSTER, &address).await?;
             print(format_args!("{address} has joined as member {id}"))?;
@@ -171,13 +180,19 @@ pub(super) async fn run(command: ClusterCommand) -> anyhow::Result<ExitCode> {
     Ok(ExitCode::SUCCESS)
 }
 
-/// Prints the members and the Raft group.
-async fn show_status(target: &ApiArgs) -> anyhow::Result<()> {
+/// Prints the verdict, the members and the Raft group. A degraded cluster works, so only a read-only
+/// one fails a script.
+async fn show_status(target: &ApiArgs) -> anyhow::Result<ExitCode> {
     let cluster = target.call(endpoints::GET_CLUSTER, &NoInput).await?;
-    let members = format_members(&cluster);
-    let raft = format_raft_status(&cluster.raft);
-    target.report(&cluster, &format!("{members}\n\n{raft}"))?;
-    Ok(())
+    let health = health_of(&cluster);
+
+    let parts = [
+        format_health(&health),
+        format_members(&cluster),
+        format_raft_status(&cluster.raft, &health),
+    ];
+    target.report(&cluster, &parts.join("\n\n"))?;
+    Ok(success_if(!health.verdict.is_read_only()))
 }
 
 /// Removes the node that is asked. Its address as a member may differ from `--server`.
@@ -265,7 +280,7 @@ async fn remove(target: &ApiArgs, address: &str) -> anyhow::Result<MemberRespons
 /// Formats the Raft part of `roster cluster status`: the role and the log of the node that was
 /// asked, a table of the members, and any problems. If that node is no member, it gives only the
 /// reason.
-fn format_raft_status(group: &RaftGroupStatus) -> String {
+fn format_raft_status(group: &RaftGroupStatus, health: &ClusterHealth) -> String {
     // `part` is the state of the node in the group: `waiting`, `member`, `broken` or `removed`.
     let raft = match &group.member {
         Some(raft) if group.part == "member" => raft,
@@ -275,13 +290,19 @@ fn format_raft_status(group: &RaftGroupStatus) -> String {
         }
     };
 
+    // A node keeps its role when it loses its quorum or its disk.
+    let own_address = health.nodes.first().map(|node| &node.address);
+    let role = match raft.role {
+        RaftRole::Leader if health.leader.as_ref() != own_address => "former leader".to_owned(),
+        role => role.to_string(),
+    };
     let summary = format!(
         "persistent instances: {} {} in term {}, leader {}; applied {} of {} (snapshot {}), state \
          {}, cluster version {}",
-        raft.role,
+        role,
         raft.id,
         raft.term,
-        raft.leader.as_deref().unwrap_or(UNKNOWN),
+        health.leader.as_deref().unwrap_or("none"),
         number_or(raft.applied, "none"),
         number_or(raft.last, "none"),
         number_or(raft.snapshot, "none"),
@@ -289,7 +310,7 @@ fn format_raft_status(group: &RaftGroupStatus) -> String {
         number_or(raft.version.map(u64::from), "none"),
     );
 
-    let mut lines = vec![summary, format_raft_members(&raft.voters)];
+    let mut lines = vec![summary, format_raft_members(&raft.voters, health)];
     for problem in &group.problems {
         lines.push(format!("problem: {}", problem.text));
     }
@@ -297,13 +318,14 @@ fn format_raft_status(group: &RaftGroupStatus) -> String {
 }
 
 /// A table of the members of the Raft group, with how much of the log each one has.
-fn format_raft_members(members: &[RaftMemberEntry]) -> String {
+fn format_raft_members(members: &[RaftMemberEntry], health: &ClusterHealth) -> String {
     let mut table = table(&["MEMBER", "ADDRESS", "ID", "VOTES", "HAS"]);
     for member in members {
         let votes = if member.non_voter {
             "non-voter"
         } else {
-            yes_or_no(member.votes)
+            let node = health.node(&member.address);
+            yes_or_no(member.votes && node.is_none_or(|node| node.votes))
         };
         table.add_row(row(&[
             &member.id,

@@ -5,7 +5,7 @@ use std::{process::ExitCode, time::Duration};
 use clap::Args;
 use roster_schema::{DoctorParams, DoctorReport, endpoints};
 
-use crate::{ApiArgs, joined, printable, success_if};
+use crate::{ApiArgs, cluster_health::format_verdict, joined, printable, success_if};
 
 /// Timeout. It is longer than nodes with different lists get to agree.
 const TIMEOUT: Duration = Duration::from_secs(30);
@@ -31,13 +31,13 @@ pub(super) async fn run(args: DoctorArgs) -> anyhow::Result<ExitCode> {
     Ok(success_if(!is_serious))
 }
 
-/// Formats each finding with its advice, and with the nodes that found it.
+/// Formats the verdict, and each finding with its advice, and with the nodes that found it.
 fn describe(report: &DoctorReport) -> String {
     if report.findings.is_empty() {
         return format!("no problem found (nodes asked: {})", report.nodes.len());
     }
 
-    let mut lines = Vec::new();
+    let mut lines = Vec::from_iter(report.health.as_ref().map(format_verdict));
     for finding in &report.findings {
         let kind = if finding.serious {
             "PROBLEM"

@@ -21,6 +21,7 @@ mod backup;
 mod cert;
 mod client;
 mod cluster;
+mod cluster_health;
 mod config;
 mod dev;
 mod doctor;

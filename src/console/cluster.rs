@@ -4,7 +4,7 @@ use askama::Template;
 use compact_str::CompactString;
 use roster_model::Millis;
 use roster_schema::{
-    LocalNodeStatus, NoInput, NodePhase, NodeReport, PeerNodeStatus, PeerState, endpoints,
+    ClusterStatus, ClusterVerdict, HealthState, NoInput, NodeHealth, NodeReport, endpoints,
 };
 
 use crate::{
@@ -20,7 +20,7 @@ pub(super) struct NodeRow {
     pub(super) is_this: bool,
     pub(super) is_leader: bool,
     pub(super) is_non_voter: bool,
-    pub(super) is_up: bool,
+    pub(super) is_healthy: bool,
     pub(super) state: Badge,
     pub(super) role: Label,
     /// What else is to be said of its state.
@@ -35,49 +35,35 @@ pub(super) struct NodeRow {
 }
 
 impl NodeRow {
-    /// The row of the node that serves the page. `leader` is the address of the Raft leader.
-    fn local(visit: &Visit, node: LocalNodeStatus, leader: Option<&str>) -> Self {
+    /// The row of a member of `cluster`. `leader` is the address of the Raft leader.
+    fn new(
+        visit: &Visit,
+        node: &NodeHealth,
+        cluster: &ClusterStatus,
+        leader: Option<&str>,
+    ) -> Self {
+        let peer = cluster
+            .members
+            .iter()
+            .find(|peer| peer.address == node.address);
         let is_leader = leader == Some(&node.address);
-        Self {
-            address: node.address,
-            is_this: true,
-            is_leader,
-            is_non_voter: node.non_voter,
-            is_up: true,
-            state: Badge::good(visit.t("up")),
-            role: role_label(visit, is_leader, node.non_voter),
-            remark: phase_remark(visit, node.phase),
-            heard: None,
-            behind: 0,
-            report: None,
-        }
-    }
-
-    /// The row of another member.
-    fn peer(visit: &Visit, peer: PeerNodeStatus, leader: Option<&str>) -> Self {
-        let is_leader = leader == Some(&peer.address);
-        let state = match peer.state {
-            PeerState::Up => Badge::good(visit.t("up")),
-            PeerState::Suspect => Badge::weak(visit.t("suspect")),
-            PeerState::Down => Badge::bad(visit.t("down")),
-        };
-        let remark = if peer.skewed {
-            Some(visit.t("wrong-clock"))
-        } else {
-            phase_remark(visit, peer.phase)
+        let is_non_voter = peer.map_or(cluster.node.non_voter, |peer| peer.non_voter);
+        let remark = match peer {
+            Some(peer) if peer.skewed => Some(visit.t("wrong-clock")),
+            _ => None,
         };
 
         Self {
-            address: peer.address,
-            is_this: false,
+            address: node.address.clone(),
+            is_this: node.address == cluster.node.address,
             is_leader,
-            is_non_voter: peer.non_voter,
-            is_up: peer.state == PeerState::Up,
-            state,
-            role: role_label(visit, is_leader, peer.non_voter),
+            is_non_voter,
+            is_healthy: node.state == HealthState::Healthy,
+            state: state_badge(visit, node.state),
+            role: role_label(visit, is_leader, is_non_voter),
             remark,
-            heard: peer.heard,
-            behind: peer.behind,
+            heard: peer.and_then(|peer| peer.heard),
+            behind: peer.map_or(0, |peer| peer.behind),
             report: None,
         }
     }
@@ -93,32 +79,62 @@ fn role_label(visit: &Visit, is_leader: bool, is_non_voter: bool) -> Label {
     }
 }
 
-fn phase_remark(visit: &Visit, phase: NodePhase) -> Option<Label> {
-    match phase {
-        NodePhase::Loading => Some(visit.t("loading")),
-        NodePhase::Leaving => Some(visit.t("leaving")),
-        NodePhase::Serving => None,
+fn state_badge(visit: &Visit, state: HealthState) -> Badge {
+    match state {
+        HealthState::Healthy => Badge::good(visit.t("healthy")),
+        HealthState::Down => Badge::bad(visit.t("down")),
+        HealthState::Unreachable => Badge::bad(visit.t("node-unreachable")),
+        HealthState::Untrusted => Badge::bad(visit.t("node-untrusted")),
+        HealthState::StoreFailed => Badge::bad(visit.t("node-store-failed")),
+        HealthState::StoreStalled => Badge::bad(visit.t("node-store-stalled")),
+        HealthState::CutOff => Badge::bad(visit.t("node-cut-off")),
+        HealthState::Suspect => Badge::weak(visit.t("suspect")),
+        HealthState::Stopping => Badge::weak(visit.t("node-stopping")),
+        HealthState::Starting => Badge::weak(visit.t("node-starting")),
+        HealthState::Joining => Badge::weak(visit.t("node-joining")),
+        HealthState::NoLeader => Badge::weak(visit.t("node-no-leader")),
+        HealthState::CatchingUp => Badge::weak(visit.t("node-catching-up")),
+        HealthState::Unknown => Badge::weak(visit.t("node-unknown")),
     }
 }
 
 /// The nodes, sorted by address, and the Raft leader.
 pub(super) struct ClusterSummary {
     pub(super) nodes: Vec<NodeRow>,
-    pub(super) leader: Option<String>,
+    leader: Option<CompactString>,
+    /// `None` if the cluster is read-only, which the frame of the page says.
+    pub(super) verdict: Option<Badge>,
 }
 
 impl ClusterSummary {
     /// Asks the API for the cluster as this node sees it. No other node is asked.
     pub(super) async fn read(visit: &Visit) -> Result<Self, PageError> {
-        let cluster = visit.ask(endpoints::GET_CLUSTER, &NoInput).await?;
-        let leader = cluster.raft.member.and_then(|member| member.leader);
+        let mut cluster = visit.ask(endpoints::GET_CLUSTER, &NoInput).await?;
+        let health = cluster.health.take().unwrap_or_default();
+        let count = health.failure_tolerance;
+        let verdict = match health.verdict {
+            ClusterVerdict::Healthy => {
+                Some(Badge::good(visit.t_with("cluster-healthy", "count", count)))
+            }
+            ClusterVerdict::Degraded => Some(Badge::weak(visit.t_with(
+                "cluster-degraded",
+                "count",
+                count,
+            ))),
+            ClusterVerdict::NoLeader | ClusterVerdict::NoQuorum => None,
+        };
 
-        let mut nodes = vec![NodeRow::local(visit, cluster.node, leader.as_deref())];
-        for peer in cluster.members {
-            nodes.push(NodeRow::peer(visit, peer, leader.as_deref()));
+        let leader = health.leader;
+        let mut nodes = Vec::new();
+        for node in &health.nodes {
+            nodes.push(NodeRow::new(visit, node, &cluster, leader.as_deref()));
         }
         nodes.sort_unstable_by(|a, b| a.address.cmp(&b.address));
-        Ok(Self { nodes, leader })
+        Ok(Self {
+            nodes,
+            leader,
+            verdict,
+        })
     }
 
     fn reports(&self) -> impl Iterator<Item = &NodeReport> + Clone {
@@ -127,10 +143,14 @@ impl ClusterSummary {
 
     /// The key figures of the cluster page.
     fn key_figures(&self, visit: &Visit) -> [KeyFigure; 4] {
-        let up = self.nodes.iter().filter(|node| node.is_up).count();
+        let healthy = self.nodes.iter().filter(|node| node.is_healthy).count();
         let total = self.nodes.len();
-        let mut nodes = KeyFigure::text(visit.t("nodes-up"), format!("{up} / {total}"), "#nodes");
-        nodes.is_alarming = up < total;
+        let mut nodes = KeyFigure::text(
+            visit.t("healthy-nodes"),
+            format!("{healthy} / {total}"),
+            "#nodes",
+        );
+        nodes.is_alarming = healthy < total;
 
         let leader_address = self.leader.as_deref().unwrap_or("–");
         let mut leader = KeyFigure::text(visit.t("leader"), leader_address, "");

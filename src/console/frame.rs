@@ -4,7 +4,7 @@
 use std::{borrow::Borrow, fmt::Display};
 
 use roster_model::{Language, Millis, ResourceKind, moment};
-use roster_schema::NamespaceEntry;
+use roster_schema::{ClusterVerdict, NamespaceEntry};
 
 use crate::{
     ROOT,
@@ -100,6 +100,8 @@ pub(super) struct Frame<'a> {
     pub(super) language: Language,
     pub(super) assets: &'static Assets,
     pub(super) title: String,
+    /// Why the cluster is read-only, if it is. Each page begins with this.
+    pub(super) outage: Option<Label>,
     pub(super) user: &'a str,
     pub(super) is_admin: bool,
     pub(super) sections: Vec<NavLink>,
@@ -129,6 +131,11 @@ impl Visit {
             language: self.language,
             assets: Assets::get(),
             title: title.into(),
+            outage: match self.verdict {
+                Some(ClusterVerdict::NoQuorum) => Some(self.t("no-quorum")),
+                Some(ClusterVerdict::NoLeader) => Some(self.t("no-leader")),
+                _ => None,
+            },
             user: self.user.as_deref().unwrap_or_default(),
             is_admin: self.is_admin,
             sections: self.navigation(section, named),

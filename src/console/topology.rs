@@ -166,7 +166,7 @@ mod tests {
             is_this: false,
             is_leader: false,
             is_non_voter: false,
-            is_up: true,
+            is_healthy: true,
             state: Badge::good("".into()),
             role: "".into(),
             remark: None,

@@ -20,8 +20,8 @@ use roster_auth::{AuthError, AuthMode, Credentials, Principal};
 use roster_engine::acl::OperationId;
 use roster_model::{Action, DEFAULT_GROUP, DEFAULT_NAMESPACE, Language, ResourceKind, ServiceKey};
 use roster_schema::{
-    ConfigReference, Endpoint, EndpointInput, EndpointMethod, EndpointRequest, ErrorCode,
-    ErrorResponse, NamespaceEntry, NoInput, ServiceName, endpoints,
+    ClusterVerdict, ConfigReference, Endpoint, EndpointInput, EndpointMethod, EndpointRequest,
+    ErrorCode, ErrorResponse, NamespaceEntry, NoInput, ServiceName, endpoints,
 };
 use thiserror::Error;
 
@@ -96,6 +96,8 @@ pub(super) struct Visit {
     /// The namespaces in which the visitor may read something, the default one first. Empty while
     /// the node is loading.
     pub(super) namespaces: Vec<NamespaceEntry>,
+    /// Whether the cluster works. `None` if the API does not say.
+    pub(super) verdict: Option<ClusterVerdict>,
     /// The unread body of a POST, and what the server knows about the connection that it comes
     /// from.
     body: Mutex<Option<(Body, Extensions)>>,
@@ -252,6 +254,7 @@ impl Visit {
             home: cookie(&parts.headers, NAMESPACE_COOKIE).unwrap_or_default(),
             uri: parts.uri,
             namespaces: Vec::new(),
+            verdict: None,
             body: Mutex::new(Some((body, parts.extensions))),
             params,
             headers: api_headers(&parts.headers, language),
@@ -448,6 +451,9 @@ pub(super) async fn serve(
         Err(response) => return *response,
     };
     visit.load_namespaces().await;
+    if let Ok(cluster) = visit.ask(endpoints::GET_CLUSTER, &NoInput).await {
+        visit.verdict = cluster.health.map(|health| health.verdict);
+    }
 
     match render(&visit).await {
         Ok(page) => (axum::Extension(visit.principal.party()), Html(page)).into_response(),

@@ -83,7 +83,7 @@ async fn change(api: &Api, change: MemberChange) -> ApiResult<MemberResponse> {
 
 /// `POST /roster/v1/cluster/rebalance`: moves clients until all nodes have about as many
 /// connections, or until that stops helping, and answers with a report. Fails with status 503 if a
-/// node that is not down is silent or not ready.
+/// node that is not down is silent or not healthy.
 pub(crate) async fn rebalance(context: &Context, _: NoInput) -> ApiResult<RebalanceReport> {
     context.api.rebalance().await.map_err(ApiError::unavailable)
 }

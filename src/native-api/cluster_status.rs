@@ -8,8 +8,8 @@ use roster_engine::{
 };
 use roster_model::{ClusterVersion, Incarnation};
 use roster_schema::{
-    ClusterStatus, LocalNodeStatus, NoInput, NodePhase, NodeReport, PeerNodeStatus, PeerState,
-    RaftGroupStatus, RaftMemberEntry, RaftMemberStatus, RaftProblem,
+    ClusterHealth, ClusterStatus, LocalNodeStatus, NoInput, NodePhase, NodeReport, PeerNodeStatus,
+    PeerState, RaftGroupStatus, RaftMemberEntry, RaftMemberStatus, RaftProblem,
 };
 use roster_wire::peer::{MemberState, Phase};
 
@@ -99,9 +99,15 @@ fn raft_group_status(status: Status) -> RaftGroupStatus {
 }
 
 /// The status of this node, of the other members and of the Raft group.
-fn cluster_status(cluster: &Cluster, members: Vec<MemberDetail>, raft: Status) -> ClusterStatus {
+fn cluster_status(
+    cluster: &Cluster,
+    members: Vec<MemberDetail>,
+    raft: Status,
+    health: ClusterHealth,
+) -> ClusterStatus {
     let Incarnation { node, since } = cluster.this;
     ClusterStatus {
+        health: Some(health),
         node: LocalNodeStatus {
             id: node.to_string(),
             since,
@@ -119,7 +125,9 @@ fn cluster_status(cluster: &Cluster, members: Vec<MemberDetail>, raft: Status) -
 pub(crate) async fn show(context: &Context, _: NoInput) -> ApiResult<ClusterStatus> {
     let Context { api, .. } = context;
     let members = api.connections.runtime().members();
-    Ok(cluster_status(&api.cluster(), members, api.group.status()))
+    let health = api.health();
+    let raft = api.group_status(&health);
+    Ok(cluster_status(&api.cluster(), members, raft, health))
 }
 
 /// `GET /roster/v1/cluster/nodes`: the version, the load and the progress of each node that
@@ -171,12 +179,13 @@ mod tests {
             owns: 3,
             behind: 2,
             verified: Some(10),
-            replicas_verified: None,
+            ..MemberDetail::default()
         };
         let shown = json!(cluster_status(
             &cluster,
             vec![detail(heard, Some(5)), detail(never, None)],
-            Status::default()
+            Status::default(),
+            ClusterHealth::default()
         ));
         let id = |last: char| format!("{}{last}", "0".repeat(31));
         assert_eq!(

@@ -43,6 +43,7 @@ pub(crate) async fn doctor(context: &Context, params: DoctorParams) -> ApiResult
             nodes: found_by,
         });
     Ok(DoctorReport {
+        health: Some(context.api.health()),
         findings: findings.collect(),
         nodes,
     })

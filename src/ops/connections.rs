@@ -11,12 +11,11 @@ use std::{
 
 use compact_str::CompactString;
 use futures_util::future::BoxFuture;
-use roster_engine::membership::Peer;
 use roster_model::limits::OPERATION_TIMEOUT;
 use roster_runtime::metrics::{MachineUsage, resident_bytes};
-use roster_schema::{EncryptionReport, NodeReport, RebalanceReport};
+use roster_schema::{ClusterHealth, EncryptionReport, HealthState, NodeReport, RebalanceReport};
 use roster_wire::{
-    peer::{MemberState, Phase},
+    peer::MemberState,
     proto::operator::{ConnectionsAnswer, ConnectionsRequest, KeyUsage},
 };
 use tokio::time::{Instant, sleep, timeout};
@@ -102,7 +101,7 @@ impl RebalanceProgress {
 
 /// Clients are not moved now, because they might reach a node that cannot serve them.
 #[derive(Debug, thiserror::Error)]
-#[error("{0} does not answer, or is not ready; try again when `roster doctor` finds no problem")]
+#[error("{0} does not answer, or is not healthy; try again when `roster doctor` finds no problem")]
 pub struct RebalanceError(CompactString);
 
 impl Ops {
@@ -141,7 +140,7 @@ impl Ops {
             count: self.connections.len() as u64,
             cpu,
             load,
-            can_rebalance: cluster.phase == Phase::Serving && self.group.is_recovered(),
+            can_rebalance: self.own_health() == HealthState::Healthy,
             release: Some(env!("CARGO_PKG_VERSION").to_owned()),
             instances,
             encryption,
@@ -213,7 +212,7 @@ impl Ops {
     }
 
     /// The number of connections of each node that is not down. Fails if one of these nodes is
-    /// silent or not ready, because a moved client might end up there.
+    /// silent or not healthy, because a moved client might end up there.
     async fn movable_counts(
         self: &Arc<Self>,
     ) -> Result<BTreeMap<CompactString, u64>, RebalanceError> {
@@ -277,7 +276,7 @@ impl Ops {
     /// Rebalances in a single round, for the loader API of Nacos. Each node that is more than
     /// `factor` (a fraction of the average) above the average number of connections asks all its
     /// surplus clients at once to connect to another node. Does not wait until the clients have
-    /// moved. Fails if a node that is not down is silent or not ready.
+    /// moved. Fails if a node that is not down is silent or not healthy.
     pub async fn balance_connections(self: &Arc<Self>, factor: f64) -> Result<(), RebalanceError> {
         let policy = RebalancePolicy {
             tolerance: factor,
@@ -294,7 +293,7 @@ impl Ops {
     }
 
     /// Moves clients until the nodes are balanced, or until that stops helping. It takes less than
-    /// [`OPERATION_TIMEOUT`]. Fails if a node that is not down is silent or not ready, even after
+    /// [`OPERATION_TIMEOUT`]. Fails if a node that is not down is silent or not healthy, even after
     /// some clients have moved.
     pub async fn rebalance(self: &Arc<Self>) -> Result<RebalanceReport, RebalanceError> {
         let before = self.movable_counts().await?;
@@ -327,7 +326,7 @@ impl Ops {
     }
 
     /// Runs a small round of rebalancing after each `interval` in which the members did not change.
-    /// Only the node with the lowest address does so, and only while all voters are up. Never
+    /// Only the node with the lowest address does so, and only while all voters are healthy. Never
     /// completes.
     pub async fn rebalance_regularly(self: Arc<Self>, interval: Duration) {
         let mut progress = RebalanceProgress::default();
@@ -336,7 +335,7 @@ impl Ops {
             sleep(interval).await;
             if !Arc::ptr_eq(&cluster, &self.cluster()) {
                 progress = RebalanceProgress::default();
-            } else if coordinates(&cluster.address, &cluster.peers)
+            } else if coordinates(&cluster.address, &self.health())
                 && let Ok(nodes) = self.movable_counts().await
             {
                 self.move_surplus(&nodes, RebalancePolicy::AUTOMATIC, &mut progress)
@@ -396,19 +395,20 @@ fn choose_targets(nodes: &BTreeMap<CompactString, u64>, average: f64) -> Vec<Str
         .collect()
 }
 
-/// Whether the node at `own` runs the automatic rounds: it has the lowest address, and all its
-/// `peers` are up. Non-voters that are down do not count, because a large cluster may be without
-/// some of them for long.
-fn coordinates(own: &str, peers: &[Peer]) -> bool {
-    let is_lost = |peer: &Peer| peer.suffrage.is_non_voter() && peer.state == MemberState::Down;
-    peers
-        .iter()
-        .all(|peer| is_lost(peer) || (peer.state == MemberState::Up && own < peer.address.as_str()))
+/// Whether the node at `own` runs the automatic rounds: it has the lowest address, and all members
+/// are healthy. Non-voters that are down do not count, because a large cluster may be without some
+/// of them for long. A node of an older release says in each round whether it takes clients.
+fn coordinates(own: &str, health: &ClusterHealth) -> bool {
+    health.nodes.iter().all(|node| match node.state {
+        HealthState::Healthy | HealthState::Unknown => own <= node.address.as_str(),
+        HealthState::Down => !health.is_voter(&node.address),
+        _ => false,
+    })
 }
 
 #[cfg(test)]
 mod tests {
-    use roster_model::Suffrage;
+    use roster_schema::NodeHealth;
 
     use super::*;
 
@@ -477,24 +477,27 @@ mod tests {
 
     #[test]
     fn a_non_voter_that_is_down_does_not_stop_automatic_rebalancing() {
-        let peer = |address: &str, suffrage, state| Peer {
-            suffrage,
-            state,
-            ..Peer::unheard(address.into())
+        let with = |address: &str, state| {
+            let nodes =
+                [("n2:1", HealthState::Healthy), (address, state)].map(|(address, state)| {
+                    NodeHealth {
+                        address: address.into(),
+                        state,
+                        ..NodeHealth::default()
+                    }
+                });
+            let health = ClusterHealth {
+                nodes: nodes.into(),
+                voter_sets: vec![vec!["n2:1".into(), "n3:1".into()]],
+                ..ClusterHealth::default()
+            };
+            coordinates("n2:1", &health)
         };
-        let with = |other: Peer| {
-            coordinates(
-                "n2:1",
-                &[peer("n3:1", Suffrage::Voter, MemberState::Up), other],
-            )
-        };
-        assert!(with(peer("n1:1", Suffrage::NonVoter, MemberState::Down)));
-        assert!(!with(peer("n1:1", Suffrage::NonVoter, MemberState::Up)));
-        assert!(!with(peer(
-            "n4:1",
-            Suffrage::NonVoter,
-            MemberState::Suspect
-        )));
-        assert!(!with(peer("n4:1", Suffrage::Voter, MemberState::Down)));
+        assert!(with("n3:1", HealthState::Healthy));
+        assert!(with("n1:1", HealthState::Down));
+        assert!(!with("n1:1", HealthState::Healthy));
+        assert!(!with("n4:1", HealthState::Suspect));
+        assert!(!with("n3:1", HealthState::Down));
+        assert!(!with("n3:1", HealthState::StoreFailed));
     }
 }

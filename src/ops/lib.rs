@@ -11,6 +11,7 @@
 //!
 //! - `drain.rs` takes an instance out of traffic, and waits until no client uses it.
 //! - `connections.rs` rebalances the connections of clients.
+//! - `health/` computes the state of each node and the verdict for the cluster.
 //! - `doctor/` finds what is wrong with the cluster and its clients.
 //! - `explain.rs` tells what happened to instances, from the events in `recorder/`.
 //! - `losses/` finds services that lost instances, `dependencies.rs` who calls whom, and `trend/`
@@ -36,6 +37,7 @@ pub mod doctor;
 pub mod drain;
 pub mod endpoints;
 pub mod explain;
+pub mod health;
 pub mod losses;
 pub mod name_patterns;
 mod namespaces;
@@ -63,7 +65,9 @@ use roster_engine::{membership::Cluster, node::NodeError};
 use roster_runtime::{FairQueue, connection::Connections, metrics::Metrics};
 use thiserror::Error;
 
-use crate::{recorder::FlightRecorder, search::SearchCache, trend::LoadSamples};
+use crate::{
+    health::LagTracker, recorder::FlightRecorder, search::SearchCache, trend::LoadSamples,
+};
 
 roster_model::catalog!("ops");
 
@@ -88,6 +92,7 @@ pub struct Ops {
     recorder: Option<Arc<FlightRecorder>>,
     search: SearchCache,
     load: LoadSamples,
+    lag: Mutex<LagTracker>,
     /// Allows one scan of all events or all clients at a time.
     scan_queue: FairQueue,
     /// Allows one search, export or syntax check of configs at a time.
@@ -147,6 +152,7 @@ impl Ops {
             recorder,
             search: SearchCache::default(),
             load: LoadSamples::default(),
+            lag: Mutex::default(),
             scan_queue: FairQueue::default(),
             config_work: FairQueue::default(),
         })

@@ -7,10 +7,14 @@ use roster_model::{Millis, RaftRole};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+use crate::ClusterHealth;
+
 /// The cluster as one node sees it.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct ClusterStatus {
+    /// The verdict, and the health of each member. Release 0.2.0 leaves it out.
+    pub health: Option<ClusterHealth>,
     /// The node that was asked.
     pub node: LocalNodeStatus,
     /// The other members.

@@ -6,12 +6,14 @@ use roster_model::Millis;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use crate::ServiceName;
+use crate::{ClusterHealth, ServiceName};
 
 /// What is wrong with the cluster and its clients.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct DoctorReport {
+    /// The verdict of the node that was asked. Release 0.2.0 leaves it out.
+    pub health: Option<ClusterHealth>,
     /// The findings, beginning with serious ones and with causes.
     pub findings: Vec<DoctorFinding>,
     /// The nodes that answered.

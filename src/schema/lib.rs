@@ -24,6 +24,7 @@ mod diagnostics;
 mod endpoint;
 pub mod endpoints;
 mod error;
+mod health;
 mod instances;
 mod origins;
 mod params;
@@ -34,8 +35,8 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 pub use self::{
-    access::*, cluster::*, configs::*, diagnostics::*, endpoint::*, error::*, instances::*,
-    origins::*, params::*, query::*, services::*,
+    access::*, cluster::*, configs::*, diagnostics::*, endpoint::*, error::*, health::*,
+    instances::*, origins::*, params::*, query::*, services::*,
 };
 
 /// Confirms a change that has no other result.

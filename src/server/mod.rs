@@ -62,6 +62,7 @@ use roster_runtime::{
     CeilingError, DataDir, DataDirError, Log, NodeIdFileError, Runtime, connection::Connections,
     metrics::Metrics, probe::Prober,
 };
+use roster_schema::HealthState;
 use roster_settings::ServerSettings;
 use thiserror::Error;
 use tokio::{task::JoinError, time::timeout};
@@ -374,10 +375,16 @@ impl Server {
         let loaded = self.signals.loaded.clone();
         let auth = self.parts.authorizer.clone();
         let group = self.parts.group.clone();
+        let ops = self.parts.ops.clone();
         async move {
             loaded.cancelled().await;
             group.trusts_data().await;
             auth.ready().await;
+
+            // Whether a node without its store is ready depends on the other voters.
+            while ops.own_health() == HealthState::StoreFailed && !ops.is_ready_for_clients() {
+                tokio::time::sleep(Duration::from_secs(1)).await;
+            }
         }
     }
 

@@ -74,6 +74,16 @@ impl NodeParts {
         let bridges = self.bridges.clone().run(settings.kubernetes.clone());
         tasks.spawn_until(stop, "bridges", bridges);
 
+        tasks.spawn_until(
+            stop,
+            "health-report",
+            self.ops.clone().report_health_regularly(),
+        );
+        let group = self.group.clone();
+        tasks.spawn_until(stop, "disk-scan", async move {
+            group.scan_disk_regularly().await;
+        });
+
         tasks.spawn_until(stop, "statistics", sample_statistics(self.ops.clone()));
         if let Some(interval) = settings.rebalance_interval {
             let rebalance = self.ops.clone().rebalance_regularly(interval);

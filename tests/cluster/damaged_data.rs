@@ -344,8 +344,11 @@ async fn a_node_with_a_full_disk_or_a_damaged_store_serves_current_data() {
     broken.start_fault(ShimFault::Nothing);
     flip_bit(&broken.launch.data.join("raft/store/witness"), 0).expect("writes");
     broken.start_again();
-    broken.wait_until_ready().await;
-    assert_eq!(config(broken, "new").await.1, "third");
+    let answer = until("it answers", DEADLINE, async || {
+        Some(config(broken, "new").await).filter(|(status, _)| ![0, 503].contains(status))
+    })
+    .await;
+    assert_eq!(answer.1, "third");
     assert!(
         first_finding(broken, "no_group")
             .await

@@ -311,6 +311,54 @@ async fn a_running_cluster_is_encrypted_and_rotated_node_by_node_until_no_file_h
     .await;
 }
 
+#[cfg(target_os = "linux")]
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_rotation_without_room_keeps_the_old_key_and_the_vote() {
+    use roster_chaos::shim::{self, ShimFault};
+
+    let dir = tempfile::tempdir().expect("a directory");
+    let keys = dir.path().join("keys");
+    let old_key = add_key(&keys);
+    let launch = Launch {
+        port: free_ports(1).expect("a free port")[0],
+        data: dir.path().join("data"),
+        preloaded: Some(shim::install(dir.path()).expect("a library")),
+        ..Launch::default()
+    };
+    let mut node = Node::start(with_keys(launch, &keys));
+    publish_with_retries(&node, "before", "secret").await;
+    add_key(&keys);
+
+    // The disk fills up while the copy is created, or while it is written.
+    for copy in ["raft/store.rewritten.new", "raft/store.rewritten"] {
+        node.kill();
+        node.limit_faults_to(copy);
+        node.start_fault(ShimFault::Full);
+        node.start_again();
+
+        publish_with_retries(&node, "meanwhile", copy).await;
+        crate::support::first_finding(&node, "old_key").await;
+        assert!(status(&node).expect_err("has old data").contains(&old_key));
+        assert!(
+            !node.launch.data.join(copy).exists(),
+            "the room is free again"
+        );
+    }
+
+    node.kill();
+    node.start_fault(ShimFault::Nothing);
+    node.start_again();
+    has_config(&node, "before", "secret").await;
+    has_config(&node, "meanwhile", "raft/store.rewritten").await;
+    status(&node).expect("nothing old remains");
+    assert!(
+        !node
+            .ok("GET", "/roster/v1/doctor", "")
+            .await
+            .contains("old_key")
+    );
+}
+
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_start_with_a_wrong_key_changes_nothing() {
     let dir = tempfile::tempdir().expect("a directory");

@@ -29,6 +29,7 @@ mod encryption;
 mod explain;
 mod foreign_nodes;
 mod full_restart;
+mod health;
 mod incidents;
 mod killed_node;
 mod large_values;

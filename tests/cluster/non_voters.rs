@@ -94,13 +94,11 @@ async fn a_non_voter_serves_like_a_voter_and_stays_a_non_voter() {
     )
     .await;
     all_show(&[voter, &node], "web", &Ports::from([80]), DEADLINE).await;
-    assert!(
-        voter
-            .ok("GET", "/serverlist", "")
-            .await
-            .lines()
-            .any(|line| line == node.address)
-    );
+    eventually("the address server names it", async || {
+        let list = voter.ok("GET", "/serverlist", "").await;
+        list.lines().any(|line| line == node.address)
+    })
+    .await;
     let status = cluster_command(voter, &["status"]).await.expect("answers");
     assert!(
         status

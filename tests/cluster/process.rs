@@ -404,7 +404,7 @@ fn cluster_status_shows_the_node() {
     assert_eq!(cluster["members"], Value::Array(Vec::new()));
     let table = node.cli_text(&["cluster", "status"]);
     assert!(
-        table.starts_with(" ADDRESS")
+        table.starts_with("healthy: survives 0 more failures\n\n ADDRESS")
             && table.contains(&format!("{}  this node  serving", node.address))
     );
 }

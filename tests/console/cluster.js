@@ -59,7 +59,7 @@ export async function watchCluster(browser, program, pictures) {
       nodes[2].stop();
       await row(nodes[2]).getByText("Down", { exact: true }).waitFor({ timeout: 60_000 });
       for (const node of nodes.slice(0, 2)) await clients(node, all / 2);
-      await figure("Nodes that are up", "2 / 3");
+      await figure("Healthy nodes", "2 / 3");
       await figure("Instances on each node", String(all));
       await page.locator(".node.leader.good").waitFor();
       must((await edges("good")) === 1 && (await edges("bad")) === 2, "the lines of the killed node are broken");

@@ -119,6 +119,43 @@ pub struct Heartbeat {
     /// How many other members the sender has.
     #[prost(uint32, tag = "11")]
     pub peer_count: u32,
+    /// Absent if the sender has release 0.2.0.
+    #[prost(message, optional, tag = "20")]
+    pub health: ::core::option::Option<HealthReport>,
+}
+/// What the sender has observed of itself. `roster_model::HealthReport` explains the fields.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct HealthReport {
+    #[prost(enumeration = "StoreState", tag = "1")]
+    pub store: i32,
+    #[prost(uint64, tag = "4")]
+    pub applied: u64,
+    #[prost(bool, tag = "5")]
+    pub has_joined: bool,
+    #[prost(bool, tag = "6")]
+    pub is_recovered: bool,
+    #[prost(bool, tag = "7")]
+    pub is_untrusted: bool,
+    #[prost(bool, tag = "8")]
+    pub is_lagging: bool,
+    #[prost(bool, tag = "9")]
+    pub is_cut_off: bool,
+    /// Absent if the sender has heard no leader lately.
+    #[prost(oneof = "health_report::Leader", tags = "2, 3")]
+    pub leader: ::core::option::Option<health_report::Leader>,
+}
+/// Nested message and enum types in `HealthReport`.
+pub mod health_report {
+    /// Absent if the sender has heard no leader lately.
+    #[derive(Clone, PartialEq, Eq, Hash, ::prost::Oneof)]
+    pub enum Leader {
+        /// The sender is the leader.
+        #[prost(bool, tag = "2")]
+        HasQuorum(bool),
+        /// Main address of the leader.
+        #[prost(string, tag = "3")]
+        Follows(::prost::alloc::string::String),
+    }
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct MemberGossip {
@@ -434,6 +471,41 @@ pub mod forward_answer {
 pub struct Done {}
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct BeatUnknown {}
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
+#[repr(i32)]
+pub enum StoreState {
+    Unspecified = 0,
+    Writable = 1,
+    Stalled = 2,
+    Failed = 3,
+    FailedAtStart = 4,
+}
+impl StoreState {
+    /// String value of the enum field names used in the ProtoBuf definition.
+    ///
+    /// The values are not transformed in any way and thus are considered stable
+    /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+    pub fn as_str_name(&self) -> &'static str {
+        match self {
+            Self::Unspecified => "STORE_STATE_UNSPECIFIED",
+            Self::Writable => "STORE_STATE_WRITABLE",
+            Self::Stalled => "STORE_STATE_STALLED",
+            Self::Failed => "STORE_STATE_FAILED",
+            Self::FailedAtStart => "STORE_STATE_FAILED_AT_START",
+        }
+    }
+    /// Creates an enum from field names used in the ProtoBuf definition.
+    pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+        match value {
+            "STORE_STATE_UNSPECIFIED" => Some(Self::Unspecified),
+            "STORE_STATE_WRITABLE" => Some(Self::Writable),
+            "STORE_STATE_STALLED" => Some(Self::Stalled),
+            "STORE_STATE_FAILED" => Some(Self::Failed),
+            "STORE_STATE_FAILED_AT_START" => Some(Self::FailedAtStart),
+            _ => None,
+        }
+    }
+}
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
 #[repr(i32)]
 pub enum Phase {

@@ -29,7 +29,6 @@ use axum::{
 };
 pub use browser::{BrowserRules, is_from_own_page};
 pub use caller::{ClientAddress, SESSION_COOKIE, agent, session_token};
-use compact_str::CompactString;
 pub use cors::{WebOrigin, WebOriginError, cors};
 pub use dialect::ApiVersion;
 pub(crate) use dialect::{enveloped, error_object};
@@ -49,7 +48,6 @@ use roster_model::{
 };
 use roster_ops::{Ops, watch::Watches};
 use roster_runtime::{FairQueue, Quoted};
-use roster_wire::peer::Phase;
 use route::RouteTable;
 use serde::Serialize;
 
@@ -122,22 +120,11 @@ impl Api {
         })
     }
 
-    /// Whether the node can take clients: it runs, has loaded, has caught up with the Raft group,
-    /// and has an admin.
+    /// Whether the node can take clients: it runs, its health allows it, and it has an admin.
     pub(super) fn is_ready(&self) -> bool {
         !self.process.stopping.is_cancelled()
-            && self.cluster().phase == Phase::Serving
-            && self.group.is_recovered()
+            && self.is_ready_for_clients()
             && self.authorizer.is_ready()
-    }
-
-    /// Main addresses of all members, sorted.
-    pub(super) fn addresses(&self) -> Vec<CompactString> {
-        let cluster = self.cluster();
-        let peers = cluster.peers.iter().map(|peer| &peer.address);
-        let mut addresses: Vec<CompactString> = peers.chain([&cluster.address]).cloned().collect();
-        addresses.sort_unstable();
-        addresses
     }
 
     /// Sets the level of one logger on this node, until the process ends. Does nothing for an

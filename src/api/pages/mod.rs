@@ -11,8 +11,8 @@ use axum::{
 };
 use roster_cluster::raft;
 use roster_engine::{acl::OperationId, membership::Cluster, node::Stats};
-use roster_model::RaftRole;
 use roster_runtime::metrics::render_as_nacos;
+use roster_schema::ClusterHealth;
 use serde_json::{Value, json};
 
 use crate::http::{
@@ -56,7 +56,7 @@ fn metrics(api: &Api, _: &Request) -> Response {
     prometheus_text(own_metrics(
         api,
         &api.connections.runtime().stats(),
-        &api.group.status(),
+        &api.health(),
     ))
 }
 
@@ -64,18 +64,16 @@ fn metrics(api: &Api, _: &Request) -> Response {
 /// Nacos server uses.
 fn metrics_as_nacos(api: &Api, _: &Request) -> Response {
     let stats = api.connections.runtime().stats();
-    let group = api.group.status();
-    let leads = group
-        .member
-        .as_ref()
-        .is_some_and(|member| member.role == RaftRole::Leader);
+    let health = api.health();
+    let leads = health.leader.as_ref() == Some(&api.cluster().address);
     let as_nacos = render_as_nacos(&api.metrics, &stats, api.connections.len(), leads);
-    prometheus_text(own_metrics(api, &stats, &group) + &as_nacos)
+    prometheus_text(own_metrics(api, &stats, &health) + &as_nacos)
 }
 
-/// Updates the Raft gauges, and renders all of Roster's metrics in the text format of Prometheus.
-fn own_metrics(api: &Api, stats: &Stats, group: &raft::Status) -> String {
-    raft::publish_metrics(group);
+/// Updates the gauges, and renders all of Roster's metrics in the text format of Prometheus.
+fn own_metrics(api: &Api, stats: &Stats, health: &ClusterHealth) -> String {
+    raft::publish_metrics(&api.group_status(health));
+    roster_ops::health::publish_metrics(health);
     api.metrics
         .render(stats, &api.cluster(), api.connections.len())
 }
@@ -90,13 +88,12 @@ fn prometheus_text(text: String) -> Response {
         .into_response()
 }
 
-/// The main addresses of all nodes, one per line. Clients can use it to find the nodes.
+/// The main addresses of the nodes that clients should use, one per line. It is never empty.
 fn servers(api: &Api, _: &Request) -> Response {
-    api.addresses()
-        .into_iter()
-        .map(|address| format!("{address}\n"))
-        .collect::<String>()
-        .into_response()
+    let listed = api.health().nodes.into_iter().filter(|node| node.listed);
+    let mut lines: Vec<_> = listed.map(|node| format!("{}\n", node.address)).collect();
+    lines.sort_unstable();
+    lines.concat().into_response()
 }
 
 /// `GET /actuator`: the links to the health and metrics pages, as Spring Boot lists them.

@@ -1,7 +1,8 @@
 //! The interface of the Raft group for all other modules.
 
+use compact_str::CompactString;
 use roster_engine::{node::Reply, state_machine::State};
-use roster_model::{Proposal, Suffrage};
+use roster_model::{HealthReport, LeaderContact, Proposal, Suffrage};
 
 use crate::raft::{Backup, GroupError, KeyUsage, Status};
 
@@ -55,7 +56,24 @@ pub trait Consensus: Send + Sync {
         Status::default()
     }
 
-    /// With which keys the data of this node is encrypted. Reads a few small files.
+    /// What the group knows of the health of this node. The caller adds whether the node lags or
+    /// is cut off. Waits neither for the disk nor for Raft.
+    fn health_report(&self) -> HealthReport {
+        HealthReport {
+            leader: LeaderContact::Leads,
+            has_joined: true,
+            is_recovered: self.is_recovered(),
+            ..HealthReport::default()
+        }
+    }
+
+    /// The main addresses of the voters: one set, two while the voters change, and none while this
+    /// node knows no group.
+    fn voter_sets(&self) -> Vec<Vec<CompactString>> {
+        Vec::new()
+    }
+
+    /// With which keys the data of this node is encrypted, as of a few seconds ago.
     fn key_usage(&self) -> KeyUsage {
         KeyUsage::default()
     }

@@ -155,7 +155,7 @@ impl Group {
         let problems = [
             compare_states(running, &members, answers, &self.problems.lock()),
             other_groups,
-            find_missing_quorum(running, &members, answers),
+            find_lost_disks(running, &members, answers),
         ];
         self.set_problems(problems.into_iter().flatten().collect());
     }
@@ -249,9 +249,9 @@ fn silent_since_differing(
     differing
 }
 
-/// Returns a problem if too few voters answer to form a quorum. It names the voters that came back
-/// with an empty data directory, or else all missing voters.
-fn find_missing_quorum(
+/// Returns a problem if too few voters answer to form a quorum, and some of them came back with an
+/// empty data directory.
+fn find_lost_disks(
     running: &RunningRaft,
     members: &RaftMembership,
     answers: &[NodeStatus],
@@ -279,10 +279,8 @@ fn find_missing_quorum(
             emptied.push(other.address.clone());
         }
     }
-    if !emptied.is_empty() {
-        return Some(GroupProblem::LostDisks(emptied));
+    if emptied.is_empty() {
+        return None;
     }
-
-    let addresses = missing.iter().map(|member| member.address.clone());
-    Some(GroupProblem::NoQuorum(addresses.collect()))
+    Some(GroupProblem::LostDisks(emptied))
 }

@@ -32,6 +32,7 @@ use crate::{
         GroupProblem,
         applied::SharedAppliedState,
         client_pool::ClientPool,
+        health::DiskScan,
         identity::{IdentityFile, MemberIdentity, MemberIdentityError},
         lifecycle::StopReason,
         outbox::Outbox,
@@ -234,6 +235,8 @@ pub struct Group {
     /// What the last check against the other nodes has found.
     pub(super) problems: Mutex<Vec<GroupProblem>>,
     pub(super) outsiders: Mutex<Outsiders>,
+    /// What the last scan of the data directory has found.
+    pub(super) disk_scan: Mutex<DiskScan>,
     /// Cancelled when the data directory turns out to be rolled back.
     pub(super) rolled_back: CancellationToken,
     /// Set if the database never returned from a call.
@@ -290,6 +293,7 @@ impl Group {
             runtime,
             peers,
             medium,
+            disk_scan: Mutex::new(DiskScan::run(&bootstrap)),
             bootstrap,
             settings,
             random: AtomicU64::new(jitter_seed),

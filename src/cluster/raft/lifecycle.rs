@@ -343,6 +343,7 @@ impl Group {
             .await
             .map_err(|error| error.to_string())?;
 
+        self.scan_disk().await;
         self.show(&store.shared());
         *self.applied.lock() = Some(store.shared());
         Ok(store)

@@ -42,6 +42,8 @@ pub enum GroupProblem {
     DiskNearlyFull(u64),
     /// There is no leader, because these voters do not take part.
     NoQuorum(Vec<CompactString>),
+    /// The store could not be rewritten with the primary key, and has its former key or none.
+    OldKey,
     /// This directory has data that was set aside.
     Quarantine(PathBuf),
 }
@@ -97,6 +99,7 @@ impl GroupProblem {
                 let nodes = nodes.join(", ");
                 phrase!(language, "there-no-quorum-members-do", nodes)
             }
+            Self::OldKey => phrase!(language, "store-keeps-old-key"),
             Self::Quarantine(path) => {
                 let path = path.display();
                 phrase!(language, "rolled-back-or-damaged", path)
@@ -121,6 +124,7 @@ impl GroupProblem {
             Self::LostDisks(_) => phrase!(language, "start-all-members-their"),
             Self::DiskNearlyFull(_) => phrase!(language, "free-some-space-outside"),
             Self::NoQuorum(_) => phrase!(language, "start-them-or-repair"),
+            Self::OldKey => phrase!(language, "make-room-for-copy"),
             Self::Quarantine(_) => phrase!(language, "node-does-not-need"),
         }
     }

@@ -11,6 +11,7 @@
 use std::{fmt, sync::Arc, time::Duration};
 
 use bytes::Bytes;
+use compact_str::CompactString;
 use openraft::{
     ReadPolicy,
     errors::{LinearizableReadError, RaftError},
@@ -19,7 +20,9 @@ use roster_engine::{
     node::{Input, Reply},
     state_machine::State,
 };
-use roster_model::{CommittedKey, ExpiredValue, MetadataOperation, Outcome, Proposal};
+use roster_model::{
+    CommittedKey, ExpiredValue, HealthReport, MetadataOperation, Outcome, Proposal,
+};
 use roster_wire::{
     proto::{
         raft as proto,
@@ -195,7 +198,15 @@ impl Consensus for Group {
     }
 
     fn key_usage(&self) -> KeyUsage {
-        KeyUsage::of(&self.bootstrap.dir, &self.bootstrap.keys)
+        self.disk_scan.lock().keys.clone()
+    }
+
+    fn health_report(&self) -> HealthReport {
+        Group::health_report(self)
+    }
+
+    fn voter_sets(&self) -> Vec<Vec<CompactString>> {
+        Group::voter_sets(self)
     }
 
     fn has_leader(&self) -> bool {

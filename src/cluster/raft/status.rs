@@ -3,13 +3,12 @@
 use openraft::{Instant, ServerState};
 use openraft_rt::WatchReceiver;
 use roster_model::{
-    ClusterVersion, CommittedKey, CommittedValue, Millis, NodeId, RaftRole, Suffrage,
+    ClusterVersion, CommittedKey, CommittedValue, Millis, NodeId, RaftRole, StoreState, Suffrage,
 };
 
 use crate::raft::{
     GroupProblem,
     group::{Group, Participation, RaftSettings, RunningRaft, STARTING},
-    quarantine,
     types::RaftMetrics,
 };
 
@@ -30,20 +29,6 @@ pub struct Status {
     pub store: StoreState,
     /// The main address of the leader whose entries this node fetches as a read replica.
     pub replica_of: Option<String>,
-}
-
-/// Whether a node can write to its store, which it needs in order to vote.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum StoreState {
-    /// No write has failed, and none is late.
-    #[default]
-    Writable,
-    /// A sync has waited for at least 2 s. This ends by itself when the disk answers.
-    Stalled,
-    /// Raft ran, and has stopped until the next restart.
-    Failed,
-    /// Raft could not start with this store.
-    FailedAtStart,
 }
 
 /// What a member knows.
@@ -123,8 +108,7 @@ impl MemberStatus {
 
 impl Group {
     /// Collects how this node takes part in the Raft group, and its current problems, for operators
-    /// and metrics. Asks no other node, but checks the free disk space and whether data is in
-    /// quarantine.
+    /// and metrics. Waits neither for another node nor for the disk.
     pub(crate) fn status(&self) -> Status {
         let mut problems = self.problems.lock().clone();
         let (part, why, member) = match self.participation() {
@@ -151,12 +135,7 @@ impl Group {
             None => true,
         };
         if is_quorum_finding_outdated {
-            problems.retain(|problem| {
-                !matches!(
-                    problem,
-                    GroupProblem::NoQuorum(_) | GroupProblem::LostDisks(_)
-                )
-            });
+            problems.retain(|problem| !matches!(problem, GroupProblem::LostDisks(_)));
         }
 
         problems.extend(self.disk_problems());
@@ -186,21 +165,6 @@ impl Group {
         }
     }
 
-    /// Checks whether the disk is nearly full, and whether data is in quarantine.
-    fn disk_problems(&self) -> Vec<GroupProblem> {
-        let mut problems = Vec::new();
-        if let Some(disk) = roster_platform::files::disk_space(&self.bootstrap.dir)
-            && let Some(problem) = nearly_full(disk.free, disk.total)
-        {
-            problems.push(problem);
-        }
-        let quarantined = quarantine::directory(&self.bootstrap.dir);
-        if quarantined.exists() {
-            problems.push(GroupProblem::Quarantine(quarantined));
-        }
-        problems
-    }
-
     /// The time since the last scheduled backup. `None` if there was none.
     fn backup_age(&self) -> Option<Millis> {
         let state = self.applied()?.current().state;
@@ -221,13 +185,6 @@ impl Group {
         let current = self.address();
         (stored != current).then_some(GroupProblem::AddressChanged { stored, current })
     }
-}
-
-/// Returns `DiskNearlyFull` if the `free` bytes are less than both a tenth of the disk and 1 GiB,
-/// which is enough for the log and a snapshot.
-fn nearly_full(free: u64, total: u64) -> Option<GroupProblem> {
-    const ENOUGH: u64 = 1 << 30;
-    (free < ENOUGH.min(total / 10)).then_some(GroupProblem::DiskNearlyFull(free))
 }
 
 impl RunningRaft {
@@ -324,13 +281,6 @@ impl RunningRaft {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn a_disk_is_nearly_full_by_share_and_by_bytes() {
-        let is_reported = |free: u64, total: u64| nearly_full(free << 20, total << 20).is_some();
-        assert!(is_reported(5, 64) && is_reported(900, 1_000_000));
-        assert!(!is_reported(30, 64) && !is_reported(2_000, 1_000_000));
-    }
 
     #[test]
     fn a_dead_leader_does_not_count() {

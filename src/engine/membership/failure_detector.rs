@@ -7,7 +7,7 @@ use std::{
 
 use compact_str::CompactString;
 use roster_model::{
-    HybridTime, Incarnation, Millis, NodeId, Now, SteadyClock, Suffrage, Tick, limits,
+    HealthReport, HybridTime, Incarnation, Millis, NodeId, Now, SteadyClock, Suffrage, Tick, limits,
 };
 use roster_wire::peer::{Heartbeat, MemberGossip, MemberState, Message, Phase};
 
@@ -104,6 +104,8 @@ pub struct Member {
     pub(super) reports_silent: BTreeSet<NodeId>,
     /// How many other members it has, according to its last heartbeat.
     peer_count: u32,
+    /// The report in the member's last heartbeat.
+    health: Option<HealthReport>,
     /// Whether the member reports that it does not receive this node's messages.
     suspects_this_node: bool,
     /// When a digest of the member last matched the replicas here. None if none has since the
@@ -158,12 +160,26 @@ impl Member {
     /// member has missed removals that are forgotten anyway, so waiting for it protects nothing.
     /// Anti-entropy repairs it if it returns.
     pub(crate) fn is_long_gone(&self, now: Tick) -> bool {
-        let since = match self.contact() {
-            Contact::Silent(since) => Some(since),
-            Contact::Unknown => self.absent_since,
+        self.silent_for(now)
+            .is_some_and(|silence| silence >= limits::TOMBSTONE_MILLIS)
+    }
+
+    /// For how long this node has missed the member. `None` while its messages arrive.
+    pub(crate) fn silent_for(&self, now: Tick) -> Option<Millis> {
+        match self.contact() {
+            Contact::Silent(since) => Some(now.since(since)),
+            Contact::Unknown => Some(now.since(self.absent_since.unwrap_or(now))),
             Contact::Resyncing | Contact::Current => None,
-        };
-        since.is_some_and(|since| now.since(since) >= limits::TOMBSTONE_MILLIS)
+        }
+    }
+
+    /// The member's report of its health. `None` while it is silent, since the report is outdated.
+    pub(crate) fn health(&self) -> Option<&HealthReport> {
+        if self.contact().is_receiving() {
+            self.health.as_ref()
+        } else {
+            None
+        }
     }
 
     /// Whether this node should relay the changes of `node` to the member, because the member does
@@ -220,6 +236,8 @@ pub(crate) struct Members {
     pub phase: Phase,
     /// Whether this node counts towards majorities.
     suffrage: Suffrage,
+    /// The report that the heartbeats of this node carry.
+    health: Option<HealthReport>,
     /// The clock that this node shares with them.
     pub clock: SteadyClock,
     /// The members, in the order in which this node learned of them.
@@ -262,6 +280,7 @@ impl Members {
             cluster,
             phase,
             suffrage,
+            health: None,
             clock,
             all: Vec::new(),
             transitions: Vec::new(),
@@ -650,6 +669,7 @@ impl Members {
         member.peer.skewed = now.wall.abs_diff(heartbeat.wall) > self.settings.skew;
         member.known = heartbeat.known.clone();
         member.peer_count = heartbeat.peer_count;
+        member.health = heartbeat.health.as_deref().cloned();
     }
 
     /// Marks members as suspect when they have been silent for too long. Marks them as down, and
@@ -804,11 +824,37 @@ impl Members {
             missed: silent.filter_map(|member| member.peer.id()).collect(),
             stale_for: stale_since.map_or(0, |since| now.tick.since(since)),
             peer_count: self.all.len() as u32,
+            health: self.health.clone().map(Box::new),
             receiver_state,
             lacks: self.relay_requests(),
             known: self.gossip_for(to),
             status_digest,
         }
+    }
+
+    /// Replaces the report in this node's heartbeats. A change is sent at once, unless only the
+    /// applied index has changed.
+    pub(crate) fn set_health(&mut self, now: Tick, report: HealthReport) {
+        if let Some(previous) = &mut self.health {
+            previous.applied = report.applied;
+        }
+        if self.health.as_ref() != Some(&report) {
+            self.health = Some(report);
+            self.hurry_heartbeats(now);
+        }
+    }
+
+    /// The main addresses of the third members that `member` does not hear. Empty while `member`
+    /// is silent itself.
+    pub(crate) fn unreachable_from(&self, member: &Member) -> Vec<CompactString> {
+        if !member.contact().is_receiving() {
+            return Vec::new();
+        }
+        self.all
+            .iter()
+            .filter(|other| other.peer.id().is_some_and(|id| member.needs_relay_of(id)))
+            .map(|other| other.peer.address.clone())
+            .collect()
     }
 
     /// Makes the heartbeats to all members due at once, to spread a change without delay.

@@ -466,6 +466,9 @@ impl Node {
                 behind: member.progress.behind(),
                 verified: member.progress.verified.map(|at| now.since(at)),
                 replicas_verified: member.replicas_verified.map(|at| now.since(at)),
+                silent_for: member.silent_for(now),
+                health: member.health().cloned(),
+                unreachable: self.members.unreachable_from(member),
             });
         }
         details

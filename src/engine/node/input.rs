@@ -4,9 +4,10 @@ use std::{collections::BTreeMap, net::IpAddr, ops::Range, sync::Arc};
 
 use compact_str::CompactString;
 use roster_model::{
-    Attributes, ClientId, CloseReason, CommittedChange, ConfigKey, HybridTime, Incarnation,
-    Instance, Millis, NamePattern, NamespaceQuotas, ProbeResult, Proposal, PublicationId,
-    PublicationState, Recipient, ServiceKey, SteadyTime, Suffrage, Switch, Tick, WatchedName,
+    Attributes, ClientId, CloseReason, CommittedChange, ConfigKey, HealthReport, HybridTime,
+    Incarnation, Instance, Millis, NamePattern, NamespaceQuotas, ProbeResult, Proposal,
+    PublicationId, PublicationState, Recipient, ServiceKey, SteadyTime, Suffrage, Switch, Tick,
+    WatchedName,
 };
 use roster_wire::{
     Compression, ListenContext,
@@ -147,6 +148,8 @@ pub enum Input {
     },
     /// A ceiling of the clock is on disk. Stamps may go up to it.
     CeilingStored(Millis),
+    /// What this node reports of its health in its heartbeats from now on.
+    Health(HealthReport),
     /// A stream to a member has opened. Messages go to the incarnation `peer` from now on.
     Linked {
         address: CompactString,

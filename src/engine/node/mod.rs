@@ -384,6 +384,7 @@ impl Node {
 
             // Other members.
             Input::Membership { members } => self.membership(now, members),
+            Input::Health(report) => self.members.set_health(now.tick, report),
             Input::Dialing(is_dialing) => self.set_dialing(now.tick, is_dialing),
             Input::Linked { address, peer } => self.linked(now, &address, peer),
             Input::Unlinked { address, vacant } => self.unlinked(now, &address, vacant),

@@ -2,9 +2,10 @@
 
 use std::sync::Arc;
 
+use compact_str::CompactString;
 use roster_model::{
-    ClientId, CommittedKey, ConfigKey, InstanceHealth, Millis, NodeId, Proposal, PublicationState,
-    ServiceKey, Tick,
+    ClientId, CommittedKey, ConfigKey, HealthReport, InstanceHealth, Millis, NodeId, Proposal,
+    PublicationState, ServiceKey, Tick,
 };
 use roster_wire::peer::Message;
 
@@ -50,7 +51,7 @@ pub enum Reply {
 }
 
 /// A member as operators see it. Times are milliseconds ago.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Default)]
 pub struct MemberDetail {
     /// The member as all readers see it.
     pub peer: Peer,
@@ -66,6 +67,12 @@ pub struct MemberDetail {
     pub verified: Option<Millis>,
     /// When a digest of the member last matched at this node.
     pub replicas_verified: Option<Millis>,
+    /// For how long this node has missed the member. `None` while its messages arrive.
+    pub silent_for: Option<Millis>,
+    /// What the member reports of its health. `None` if it is silent, or sends no report.
+    pub health: Option<HealthReport>,
+    /// The main addresses of the third members that it does not hear.
+    pub unreachable: Vec<CompactString>,
 }
 
 /// The answer to a heartbeat.

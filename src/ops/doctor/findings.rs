@@ -13,11 +13,11 @@ use roster_engine::{
     registry::{Service, Views},
 };
 use roster_model::{
-    Attributes, DEFAULT_GROUP, DEFAULT_NAMESPACE, Language, Millis, Origin, RaftRole, Sdk,
-    ServiceKey, limits, phrase,
+    Attributes, DEFAULT_GROUP, DEFAULT_NAMESPACE, Language, Millis, Origin, Sdk, ServiceKey,
+    limits, phrase,
 };
 use roster_runtime::{Party, admission::OverloadReport, connection::Connection};
-use roster_wire::peer::MemberState;
+use roster_schema::{ClusterHealth, ClusterVerdict, HealthState, NodeHealth};
 
 use crate::{
     Ops, OpsError,
@@ -26,9 +26,6 @@ use crate::{
     search::{SearchIndex, SearchQuery},
 };
 
-/// Without a message from a majority or a leader for so long, in milliseconds, nobody leads the
-/// Raft group.
-const LEADERLESS: Millis = 10_000;
 /// A certificate should be renewed when it expires within this time.
 const EXPIRES_SOON: Duration = Duration::from_secs(14 * 24 * 60 * 60);
 /// Older refusals and changes say little about today's clients.
@@ -75,7 +72,7 @@ impl Finding {
         let mut causes = ["certificate", "handshake_refused", "auth_differs"]
             .iter()
             .chain(GroupProblem::KINDS)
-            .chain(&["no_group"]);
+            .chain(&["no_group", "store_stalled", "no_leader"]);
         let position = causes.position(|kind| *kind == self.kind);
         (!self.serious, position.unwrap_or(usize::MAX))
     }
@@ -116,9 +113,9 @@ fn report_refused_renewal(language: Language, users: &str, why: &str) -> Finding
     Finding::warning("certificate", problem, advice)
 }
 
-/// Reports a member that is down or suspect, or whose clock is skewed. `None` if the member is
-/// fine.
-fn check_member(language: Language, member: &MemberDetail) -> Option<Finding> {
+/// Reports what a member cannot report itself: that it is not heard, that its clock is skewed, or
+/// that its health is unknown. `None` otherwise.
+fn check_member(language: Language, member: &MemberDetail, state: HealthState) -> Option<Finding> {
     let address = &member.peer.address;
     let silence = match member.heard {
         Some(ago) => {
@@ -128,59 +125,88 @@ fn check_member(language: Language, member: &MemberDetail) -> Option<Finding> {
         None => phrase!(language, "never-responded"),
     };
 
-    let finding = match member.peer.state {
-        MemberState::Down => Finding::serious(
+    let finding = match state {
+        HealthState::Down => Finding::serious(
             "node_down",
             phrase!(language, "down", address, silence),
             phrase!(language, "check-machine-runs-other", address),
         ),
-        MemberState::Suspect => Finding::warning(
+        HealthState::Suspect | HealthState::Unreachable => Finding::warning(
             "node_silent",
             format!("{address} {silence}"),
             phrase!(language, "check-network-between-nodes"),
         ),
-        MemberState::Up if member.peer.skewed => Finding::warning(
+        _ if member.peer.skewed => Finding::warning(
             "wrong_clock",
             phrase!(language, "clock-differs-much-clock", address),
             phrase!(language, "set-clocks-all-machines"),
         ),
-        MemberState::Up => return None,
+        HealthState::Unknown => Finding::warning(
+            "health_unknown",
+            phrase!(language, "health-unknown", address),
+            phrase!(language, "upgrade-other-nodes-all"),
+        ),
+        _ => return None,
     };
     Some(finding)
 }
 
-/// Reports that persistent data cannot be changed, because this node is not in the Raft group or
-/// the group has no leader. `None` otherwise, and for a diverged node, which `report_group_problem`
-/// reports.
+/// Reports that this node is not in the Raft group. `None` otherwise, and for a diverged node,
+/// which `report_group_problem` reports.
 fn check_group(language: Language, group: &Status) -> Option<Finding> {
-    let Some(member) = &group.member else {
-        // `part` is the state of this node in the Raft group.
-        let advice = match group.part {
-            "broken" if group.problems.contains(&GroupProblem::Diverged) => return None,
-            "broken" => phrase!(language, "if-disk-full-or"),
-            "removed" => phrase!(language, "node-removed-cluster-stop"),
-            // "waiting": the node has not joined a group yet.
-            _ => phrase!(language, "first-start-all-nodes"),
-        };
-        let why = &group.why;
-        let problem = phrase!(language, "node-cannot-change-persistent", why);
-        return Some(Finding::serious("no_group", problem, advice));
+    // `part` is the state of this node in the Raft group.
+    let advice = match group.part {
+        "member" => return None,
+        "broken" if group.problems.contains(&GroupProblem::Diverged) => return None,
+        "broken" => phrase!(language, "if-disk-full-or"),
+        "removed" => phrase!(language, "node-removed-cluster-stop"),
+        // "waiting": the node has not joined a group yet.
+        _ => phrase!(language, "first-start-all-nodes"),
     };
+    let why = &group.why;
+    let problem = phrase!(language, "node-outside-group", why);
+    Some(Finding::serious("no_group", problem, advice))
+}
 
-    // A leader must hear from a quorum, and every other member from the leader.
-    let silence = if member.role == RaftRole::Leader {
-        member.quorum_ago
-    } else {
-        member.leader_ago
-    };
-    let has_leader = member.leader.is_some() && silence.is_some_and(|ago| ago < LEADERLESS);
-    if has_leader {
-        return None;
+/// Reports the health state of this node, unless the Raft group reports it with its reason. Also
+/// reports a missing leader.
+fn check_own_health(
+    language: Language,
+    node: &NodeHealth,
+    verdict: ClusterVerdict,
+) -> Vec<Finding> {
+    let address = &node.address;
+    let mut findings = Vec::new();
+    match node.state {
+        HealthState::StoreStalled => findings.push(Finding::serious(
+            "store_stalled",
+            phrase!(language, "store-stalled", address),
+            phrase!(language, "check-disk"),
+        )),
+        HealthState::CutOff => findings.push(Finding::serious(
+            "cut_off",
+            phrase!(language, "node-cut-off", address),
+            phrase!(language, "majority-voters-must-run"),
+        )),
+        HealthState::Starting | HealthState::Joining | HealthState::CatchingUp => {
+            let problem = phrase!(language, "node-catching-up", address);
+            let advice = phrase!(language, "stop-no-other-node");
+            findings.push(Finding::warning("catching_up", problem, advice));
+        }
+        _ => {}
     }
 
-    let problem = phrase!(language, "cluster-no-leader-persistent");
-    let advice = phrase!(language, "majority-voters-must-run");
-    Some(Finding::serious("no_leader", problem, advice))
+    if verdict.is_read_only() {
+        let problem = phrase!(language, "cluster-no-leader-persistent");
+        let advice = phrase!(language, "majority-voters-must-run");
+        findings.push(Finding::serious("no_leader", problem, advice));
+    }
+    if node.ready && !node.has_leader {
+        let problem = phrase!(language, "data-may-be-old", address);
+        let advice = phrase!(language, "check-network-between-nodes");
+        findings.push(Finding::serious("stale_data", problem, advice));
+    }
+    findings
 }
 
 /// Reports an origin whose import is stale, whose export fails, or whose data differs from
@@ -640,9 +666,11 @@ impl Ops {
         language: Language,
         include_history: bool,
     ) -> Result<Vec<Finding>, OpsError> {
+        let health = self.health();
+
         let mut findings = Vec::new();
-        findings.extend(self.check_members(language));
-        findings.extend(self.check_raft(language));
+        findings.extend(self.check_members(language, &health));
+        findings.extend(self.check_raft(language, &health));
         findings.extend(self.check_origins(language));
         findings.extend(self.check_clients(language));
         findings.extend(self.check_refusals(language));
@@ -664,10 +692,12 @@ impl Ops {
     }
 
     /// Checks that the other members respond, agree on the time, and complete the handshake.
-    fn check_members(&self, language: Language) -> Vec<Finding> {
+    fn check_members(&self, language: Language, health: &ClusterHealth) -> Vec<Finding> {
         let mut findings = Vec::new();
         for member in self.connections.runtime().members() {
-            findings.extend(check_member(language, &member));
+            if let Some(node) = health.node(&member.peer.address) {
+                findings.extend(check_member(language, &member, node.state));
+            }
         }
         for (address, why) in self.peers.failed_handshakes() {
             findings.push(report_failed_handshake(language, &address, &why));
@@ -676,14 +706,17 @@ impl Ops {
     }
 
     /// Checks that the Raft group is sound, has a leader, and uses the newest cluster version.
-    fn check_raft(&self, language: Language) -> Vec<Finding> {
-        let group = self.group.status();
+    fn check_raft(&self, language: Language, health: &ClusterHealth) -> Vec<Finding> {
+        let group = self.group_status(health);
 
         let mut findings = Vec::new();
         for problem in &group.problems {
             findings.push(report_group_problem(language, problem, &group));
         }
         findings.extend(check_group(language, &group));
+        if let Some(this) = health.nodes.first() {
+            findings.extend(check_own_health(language, this, health.verdict));
+        }
         if let Some(member) = &group.member {
             findings.extend(check_version(language, member));
         }
@@ -800,40 +833,33 @@ mod tests {
 
     use super::*;
 
-    fn member(state: MemberState, skewed: bool) -> MemberDetail {
-        let peer = Peer {
-            state,
-            skewed,
-            ..Peer::unheard("n2:8848".into())
-        };
-        let (linked, heard, owns, behind, verified, replicas_verified) =
-            (true, Some(3_000), 0, 0, None, None);
+    fn member(skewed: bool) -> MemberDetail {
         MemberDetail {
-            peer,
-            linked,
-            heard,
-            owns,
-            behind,
-            verified,
-            replicas_verified,
+            peer: Peer {
+                skewed,
+                ..Peer::unheard("n2:8848".into())
+            },
+            heard: Some(3_000),
+            ..MemberDetail::default()
         }
     }
 
     #[test]
     fn members_are_judged_by_their_state_and_clock() {
         let problem = |state, skewed| {
-            check_member(Language::English, &member(state, skewed))
+            check_member(Language::English, &member(skewed), state)
                 .map(|finding| (finding.serious, finding.problem))
         };
-        assert_eq!(problem(MemberState::Up, false), None);
+        assert_eq!(problem(HealthState::Healthy, false), None);
         let down = "n2:8848 is down: it has not responded for 3 s".to_owned();
-        assert_eq!(problem(MemberState::Down, true), Some((true, down)));
+        assert_eq!(problem(HealthState::Down, true), Some((true, down)));
         assert_eq!(
-            problem(MemberState::Suspect, false).map(|finding| finding.0),
+            problem(HealthState::Suspect, false).map(|finding| finding.0),
             Some(false)
         );
         assert!(
-            problem(MemberState::Up, true).is_some_and(|(_, problem)| problem.contains("clock"))
+            problem(HealthState::Healthy, true)
+                .is_some_and(|(_, problem)| problem.contains("clock"))
         );
     }
 
@@ -865,34 +891,26 @@ mod tests {
     }
 
     #[test]
-    fn a_group_needs_a_leader_that_is_heard() {
-        let status = |role, leader_ago, quorum_ago| {
-            let leader = Some("n1:8848".to_owned());
-            let member = Some(MemberStatus {
-                role,
-                leader,
-                leader_ago,
-                quorum_ago,
-                ..MemberStatus::default()
-            });
-            check_group(
-                Language::English,
-                &Status {
-                    part: "member",
-                    member,
-                    ..Status::default()
-                },
-            )
-            .is_some()
+    fn a_node_reports_its_state_and_a_missing_leader() {
+        let kinds = |state, has_leader, verdict| {
+            let node = NodeHealth {
+                state,
+                has_leader,
+                ready: true,
+                ..NodeHealth::default()
+            };
+            let findings = check_own_health(Language::English, &node, verdict);
+            Vec::from_iter(findings.into_iter().map(|finding| finding.kind))
         };
 
-        assert!(
-            !status(RaftRole::Follower, Some(100), None)
-                && !status(RaftRole::Leader, None, Some(0))
+        assert!(kinds(HealthState::Healthy, true, ClusterVerdict::Degraded).is_empty());
+        assert_eq!(
+            kinds(HealthState::CatchingUp, true, ClusterVerdict::Degraded),
+            ["catching_up"]
         );
-        assert!(
-            status(RaftRole::Follower, Some(LEADERLESS), None)
-                && status(RaftRole::Leader, Some(1), Some(LEADERLESS))
+        assert_eq!(
+            kinds(HealthState::StoreStalled, false, ClusterVerdict::NoQuorum),
+            ["store_stalled", "no_leader", "stale_data"]
         );
 
         let waiting = Status {

@@ -128,6 +128,12 @@ metrics! {
     pub(crate) START_TIME: Gauge "roster_start_time_seconds" [];
     /// 1 for the current phase of this node: loading, serving or leaving.
     pub PHASE: Gauge "roster_phase" ["phase"];
+    /// 1 for the health state of this node.
+    pub NODE_HEALTH: Gauge "roster_node_health" ["state"];
+    /// 1 for the verdict of this node on the cluster: healthy, degraded, no-leader or no-quorum.
+    pub CLUSTER_HEALTH: Gauge "roster_cluster_health" ["verdict"];
+    /// How many more voters can fail without the loss of the quorum, as this node sees it.
+    pub FAILURE_TOLERANCE: Gauge "roster_failure_tolerance" [];
     /// Other nodes, by state.
     pub MEMBERS: Gauge "roster_members" ["state"];
     /// Other nodes whose clock differs by more than clock_skew_max.

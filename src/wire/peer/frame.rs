@@ -10,6 +10,7 @@ use crate::{
         Bucket, BucketContents, DIGEST_BUCKETS, Digest, Heartbeat, MemberGossip, MemberState,
         Message, MessageError, Phase, decode_client, decode_incarnation, encode_incarnation,
         error::{at_most, checked_text},
+        health_report::{decode_report, encode_report},
         health_status::{decode_status, encode_status},
         state::{
             decode_id, decode_node, decode_state, decode_version, encode_id, encode_node,
@@ -176,6 +177,7 @@ fn encode_heartbeat(heartbeat: &Heartbeat) -> proto::Heartbeat {
         status_digest: heartbeat.status_digest,
         stale_for: heartbeat.stale_for,
         peer_count: heartbeat.peer_count,
+        health: heartbeat.health.as_deref().map(encode_report),
     }
 }
 
@@ -235,6 +237,7 @@ fn decode_heartbeat(heartbeat: &proto::Heartbeat) -> Result<Heartbeat, MessageEr
         status_digest: heartbeat.status_digest,
         stale_for: heartbeat.stale_for,
         peer_count: heartbeat.peer_count,
+        health: decode_report(heartbeat.health.as_ref())?.map(Box::new),
     })
 }
 

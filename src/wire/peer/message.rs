@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use compact_str::CompactString;
 use roster_model::{
-    ClientId, HybridTime, Incarnation, InstanceHealth, Millis, NodeId, PublicationId,
+    ClientId, HealthReport, HybridTime, Incarnation, InstanceHealth, Millis, NodeId, PublicationId,
     PublicationState, SteadyTime, Version,
 };
 
@@ -102,6 +102,8 @@ pub struct Heartbeat {
     /// How many other members the sender has. It tells a starting node whether its own list is
     /// complete.
     pub peer_count: u32,
+    /// The sender's report of its own health. `None` if its release sends none.
+    pub health: Option<Box<HealthReport>>,
 }
 
 /// Gossip about a member that the receiver cannot reach.

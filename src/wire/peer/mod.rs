@@ -5,6 +5,7 @@
 
 mod error;
 mod frame;
+mod health_report;
 mod health_status;
 mod message;
 mod state;

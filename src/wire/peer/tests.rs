@@ -5,9 +5,9 @@ use std::sync::Arc;
 use proptest::prelude::*;
 use prost::Message as _;
 use roster_model::{
-    Address, Attributes, Cause, ClientId, HealthStatus, HybridTime, Incarnation, Instance,
-    InstanceHealth, InstanceId, NodeId, Publication, PublicationId, PublicationState, Published,
-    ServiceKey, SteadyTime, Version, limits,
+    Address, Attributes, Cause, ClientId, HealthReport, HealthStatus, HybridTime, Incarnation,
+    Instance, InstanceHealth, InstanceId, LeaderContact, NodeId, Publication, PublicationId,
+    PublicationState, Published, ServiceKey, SteadyTime, StoreState, Version, limits,
 };
 
 use crate::{
@@ -190,6 +190,7 @@ fn heartbeat() -> impl Strategy<Value = Heartbeat> {
         lacks,
         known,
         any::<u64>(),
+        prop::option::of(health_report()),
     )
         .prop_map(
             |(
@@ -200,6 +201,7 @@ fn heartbeat() -> impl Strategy<Value = Heartbeat> {
                 lacks,
                 known,
                 status_digest,
+                health,
             )| {
                 Heartbeat {
                     time,
@@ -213,9 +215,37 @@ fn heartbeat() -> impl Strategy<Value = Heartbeat> {
                     status_digest,
                     stale_for,
                     peer_count: status_digest as u32,
+                    health: health.map(Box::new),
                 }
             },
         )
+}
+
+fn health_report() -> impl Strategy<Value = HealthReport> {
+    let store = prop_oneof![
+        Just(StoreState::Writable),
+        Just(StoreState::Stalled),
+        Just(StoreState::Failed),
+        Just(StoreState::FailedAtStart)
+    ];
+    let leader = prop_oneof![
+        Just(LeaderContact::None),
+        Just(LeaderContact::Leads),
+        Just(LeaderContact::LostQuorum),
+        text().prop_map(|address| LeaderContact::Follows(address.into()))
+    ];
+    (store, leader, any::<u64>(), any::<[bool; 5]>()).prop_map(|(store, leader, applied, flags)| {
+        HealthReport {
+            store,
+            leader,
+            applied,
+            has_joined: flags[0],
+            is_recovered: flags[1],
+            is_untrusted: flags[2],
+            is_lagging: flags[3],
+            is_cut_off: flags[4],
+        }
+    })
 }
 
 fn status() -> impl Strategy<Value = InstanceHealth> {
@@ -474,6 +504,7 @@ fn version_3_reads_for_ever() {
         status_digest: 0,
         stale_for: 0,
         peer_count: 0,
+        health: None,
     };
     assert_eq!(decode(frame), Ok(Message::Heartbeat(heartbeat)));
 }

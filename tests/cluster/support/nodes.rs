@@ -182,6 +182,17 @@ impl Node {
             .expect("writes");
     }
 
+    /// From the next start on, faults hit only the files in this folder of the data directory.
+    #[cfg(target_os = "linux")]
+    pub fn limit_faults_to(&mut self, folder: &str) {
+        let Launch {
+            preloaded, data, ..
+        } = &self.launch;
+        let library = preloaded.as_ref().expect("a preloaded library");
+        let shim = Shim::new(library, data.with_extension("page"), data.join(folder));
+        self.shim = Some(shim.expect("a page"));
+    }
+
     pub fn log(&self) -> String {
         fs::read_to_string(log_file(&self.launch.data)).unwrap_or_default()
     }

@@ -2,9 +2,9 @@
 
 use compact_str::CompactString;
 use roster_cluster::raft::Status;
-use roster_engine::{membership::Cluster, node::MemberDetail};
+use roster_engine::node::MemberDetail;
 use roster_model::Millis;
-use roster_wire::peer::{MemberState, Phase};
+use roster_schema::{ClusterHealth, HealthState, NodeHealth};
 use serde_json::{Map, Value, json};
 
 use super::{core_ops::GROUPS, json_body, prelude::*};
@@ -89,37 +89,45 @@ impl NacosCall<'_> {
 
     /// This node, with the state that lists of nodes show for it.
     fn this_member(&self) -> NacosMember {
-        NacosMember::this(&self.api.cluster(), self.now())
+        NacosMember::new(&self.api.health().nodes[0], self.now())
     }
 
     /// All nodes of the cluster as this node sees them, including itself, sorted by address.
     fn members(&self) -> Vec<NacosMember> {
         members(
-            &self.api.cluster(),
+            &self.api.health(),
             &self.api.connections.runtime().members(),
             self.now(),
         )
     }
 }
 
-/// Describes this node and the `others` for the Nacos list of nodes, sorted by address.
-fn members(cluster: &Cluster, others: &[MemberDetail], now: Millis) -> Vec<NacosMember> {
-    let mut all: Vec<NacosMember> = others
-        .iter()
-        .map(|other| NacosMember::other(other, now))
-        .collect();
-    all.push(NacosMember::this(cluster, now));
+/// Describes all members for the Nacos list of nodes, sorted by address.
+fn members(health: &ClusterHealth, others: &[MemberDetail], now: Millis) -> Vec<NacosMember> {
+    let mut all = Vec::new();
+    for node in &health.nodes {
+        let refreshed = match others
+            .iter()
+            .find(|other| other.peer.address == node.address)
+        {
+            Some(other) => other.heard.map_or(0, |heard| now.saturating_sub(heard)),
+            None => now,
+        };
+        all.push(NacosMember::new(node, refreshed));
+    }
     all.sort_unstable_by(|one, other| one.address.cmp(&other.address));
     all
 }
 
-/// Maps a member's status and phase to the name of a node state in Nacos.
-fn state(peer_status: MemberState, phase: Phase) -> &'static str {
-    match (peer_status, phase) {
-        (MemberState::Down, _) => "DOWN",
-        (MemberState::Suspect, _) => "SUSPICIOUS",
-        (MemberState::Up, Phase::Loading) => "STARTING",
-        (MemberState::Up, Phase::Serving | Phase::Leaving) => "UP",
+/// Maps a member's health to the name of a node state in Nacos. Scripts use `UP` as a probe, so it
+/// has the threshold of readiness.
+fn state(node: &NodeHealth) -> &'static str {
+    match node.state {
+        HealthState::Down | HealthState::Stopping => "DOWN",
+        HealthState::Suspect | HealthState::Unreachable => "SUSPICIOUS",
+        _ if node.ready => "UP",
+        HealthState::Untrusted | HealthState::StoreFailed => "ISOLATION",
+        _ => "STARTING",
     }
 }
 
@@ -130,21 +138,10 @@ pub(super) fn host_and_port(address: &str) -> (&str, &str) {
 }
 
 impl NacosMember {
-    /// Describes the local node, which always counts as reachable.
-    fn this(cluster: &Cluster, now: Millis) -> Self {
+    fn new(node: &NodeHealth, refreshed: Millis) -> Self {
         Self {
-            address: cluster.address.clone(),
-            state: state(MemberState::Up, cluster.phase),
-            refreshed: now,
-        }
-    }
-
-    /// Describes a peer, as the local failure detector sees it.
-    fn other(detail: &MemberDetail, now: Millis) -> Self {
-        let refreshed = detail.heard.map_or(0, |heard| now.saturating_sub(heard));
-        Self {
-            address: detail.peer.address.clone(),
-            state: state(detail.peer.state, detail.peer.phase),
+            address: node.address.clone(),
+            state: state(node),
             refreshed,
         }
     }
@@ -182,12 +179,12 @@ impl NacosMember {
 /// Leader, members and term of the Raft group. It is repeated under the name of each Raft group of
 /// Nacos, because operators and tools look for these names. Empty if this node is not a member of
 /// the group.
-fn raft_groups(status: &Status) -> Value {
+fn raft_groups(status: &Status, health: &ClusterHealth) -> Value {
     let Some(member) = &status.member else {
         return json!({});
     };
     let group = json!({
-        "leader": member.leader.as_ref().filter(|_| member.is_led()),
+        "leader": health.leader,
         "raftGroupMember": member.members.iter().map(|other| &other.address).collect::<Vec<_>>(),
         "term": member.term,
     });
@@ -206,7 +203,7 @@ pub(super) fn rest_fault(code: u16, message: &str) -> NextStep {
 
 /// Answers with the details of this node.
 fn this(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
-    let raft = raft_groups(&call.api.group.status());
+    let raft = raft_groups(&call.api.group.status(), &call.api.health());
     Ok(NacosAnswer::wrapped(
         call.version,
         &call.this_member().shown(call.version, &raft),
@@ -258,7 +255,7 @@ fn chosen(
     is_chosen: impl Fn(&NacosMember) -> bool,
 ) -> Result<NextStep, NacosError> {
     let members = call.members();
-    let raft = raft_groups(&call.api.group.status());
+    let raft = raft_groups(&call.api.group.status(), &call.api.health());
     let shown = members
         .iter()
         .filter(|member| is_chosen(member))
@@ -325,43 +322,40 @@ fn lookup(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
 mod tests {
     use roster_cluster::raft::{KnownMember, MemberStatus};
     use roster_engine::membership::Peer;
-    use roster_model::{Incarnation, NodeId, RaftRole, Suffrage};
+    use roster_model::{NodeId, RaftRole, Suffrage};
 
     use super::*;
 
     #[test]
     fn members_are_sorted_and_have_the_states_of_nacos() {
-        let this = Incarnation {
-            node: NodeId(1),
-            since: 0,
+        let nodes = [
+            ("n2:1", HealthState::Starting, false),
+            ("n3:1", HealthState::CutOff, true),
+            ("n1:1", HealthState::Suspect, true),
+            ("n4:1", HealthState::Down, false),
+            ("n0:1", HealthState::CatchingUp, false),
+            ("n5:1", HealthState::StoreFailed, false),
+        ]
+        .map(|(address, state, ready)| NodeHealth {
+            address: address.into(),
+            state,
+            ready,
+            ..NodeHealth::default()
+        });
+        let health = ClusterHealth {
+            nodes: nodes.into(),
+            ..ClusterHealth::default()
         };
-        let cluster = Cluster {
-            this,
-            address: "n2:1".into(),
-            phase: Phase::Loading,
-            suffrage: Suffrage::Voter,
-            peers: Vec::new(),
-        };
-        let other = |address: &str, state, phase, heard| MemberDetail {
-            peer: Peer {
-                state,
-                phase,
-                ..Peer::unheard(address.into())
-            },
-            linked: false,
-            heard,
-            owns: 0,
-            behind: 0,
-            verified: None,
-            replicas_verified: None,
-        };
-        let others = [
-            other("n3:1", MemberState::Up, Phase::Serving, Some(30)),
-            other("n1:1", MemberState::Suspect, Phase::Loading, Some(200)),
-            other("n4:1", MemberState::Down, Phase::Serving, None),
-            other("n0:1", MemberState::Up, Phase::Loading, Some(0)),
-        ];
-        let all = members(&cluster, &others, 100);
+        let others =
+            [("n3:1", Some(30)), ("n1:1", Some(200)), ("n4:1", None)].map(|(address, heard)| {
+                MemberDetail {
+                    peer: Peer::unheard(address.into()),
+                    heard,
+                    ..MemberDetail::default()
+                }
+            });
+
+        let all = members(&health, &others, 100);
         let shown: Vec<_> = all
             .iter()
             .map(|one| (one.address.as_str(), one.state, one.refreshed))
@@ -373,13 +367,14 @@ mod tests {
                 ("n1:1", "SUSPICIOUS", 0),
                 ("n2:1", "STARTING", 100),
                 ("n3:1", "UP", 70),
-                ("n4:1", "DOWN", 0)
+                ("n4:1", "DOWN", 0),
+                ("n5:1", "ISOLATION", 100)
             ]
         );
     }
 
     #[test]
-    fn a_leader_that_was_not_heard_from_for_long_is_not_shown() {
+    fn only_the_leader_of_the_verdict_is_shown() {
         let other = |id: u64| KnownMember {
             id,
             address: format!("n{id}:8848"),
@@ -388,7 +383,7 @@ mod tests {
             suffrage: Suffrage::Voter,
             matched: None,
         };
-        let mut member = MemberStatus {
+        let member = MemberStatus {
             role: RaftRole::Follower,
             term: 7,
             leader: Some("n2:8848".into()),
@@ -396,24 +391,26 @@ mod tests {
             members: vec![other(1), other(2)],
             ..MemberStatus::default()
         };
-        let shown = |member: &MemberStatus| {
-            raft_groups(&Status {
-                part: "member",
-                member: Some(member.clone()),
-                ..Status::default()
-            })
+        let status = Status {
+            part: "member",
+            member: Some(member),
+            ..Status::default()
         };
-        let group = &shown(&member)["naming_persistent_service"];
+        let mut health = ClusterHealth {
+            leader: Some("n2:8848".into()),
+            ..ClusterHealth::default()
+        };
+        let group = &raft_groups(&status, &health)["naming_persistent_service"];
         assert_eq!(
             *group,
             json!({"leader": "n2:8848", "raftGroupMember": ["n1:8848", "n2:8848"], "term": 7})
         );
-        member.leader_ago = Some(60_000);
+        health.leader = None;
         assert_eq!(
-            shown(&member)["naming_persistent_service"]["leader"],
+            raft_groups(&status, &health)["naming_persistent_service"]["leader"],
             Value::Null
         );
-        assert_eq!(raft_groups(&Status::default()), json!({}));
+        assert_eq!(raft_groups(&Status::default(), &health), json!({}));
     }
 
     #[test]

@@ -2,6 +2,7 @@
 
 use roster_auth::AuthMode;
 use roster_cluster::raft::GroupProblem;
+use roster_schema::HealthState;
 use serde_json::{Value, json};
 
 use super::{members::host_and_port, prelude::*};
@@ -172,7 +173,8 @@ fn readiness(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
         .iter()
         .find(|problem| problem.stops_serving())
         .map(GroupProblem::kind);
-    let cause = cause.or((status.part == "broken").then_some("store_failed"));
+    let has_failed = call.api.own_health() == HealthState::StoreFailed;
+    let cause = cause.or(has_failed.then_some("store_failed"));
     let hint = cause
         .map(|kind| format!(" ({kind}; `roster doctor` and the log say what to do)"))
         .unwrap_or_default();

@@ -105,6 +105,7 @@ impl Watch {
             status_digest: 0,
             stale_for: 0,
             peer_count: 0,
+            health: None,
         };
         self.identify(&address(index), incarnation(index as u128, 1));
         self.hear(index, Some(&heartbeat));
@@ -592,6 +593,7 @@ impl TimedWatch {
                     status_digest: 0,
                     stale_for: 0,
                     peer_count: 0,
+                    health: None,
                 };
                 self.watch.identify(
                     &address(*index),

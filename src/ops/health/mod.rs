@@ -1,0 +1,193 @@
+//! One health state for each node, and one verdict for the cluster (`docs/design/health.md`).
+//!
+//! Each node sends a [`HealthReport`] with its heartbeats. [`Ops::health`] passes the reports and
+//! the view of the failure detector to [`assess`], a pure function. Probes, the address server,
+//! rebalancing, the commands, the console and the metrics all use its result. `stop.rs` decides
+//! from that result whether a node can be stopped.
+
+mod assess;
+mod lag;
+mod stop;
+#[cfg(test)]
+mod tests;
+
+use std::{sync::Arc, time::Duration};
+
+use compact_str::CompactString;
+use metrics::gauge;
+use roster_cluster::raft::{GroupProblem, Status};
+use roster_engine::{
+    membership::Cluster,
+    node::{Input, MemberDetail},
+};
+use roster_model::{HealthReport, LeaderContact};
+use roster_runtime::metrics::names;
+use roster_schema::{ClusterHealth, ClusterVerdict, HealthState};
+use roster_wire::peer::MemberState;
+use strum::VariantArray;
+use tokio::time::sleep;
+
+pub(crate) use self::lag::LagTracker;
+pub use self::{
+    assess::{Observation, assess},
+    stop::{StopBlocker, check_stop},
+};
+use crate::Ops;
+
+/// How often a node renews the report that its heartbeats carry.
+const REPORT_INTERVAL: Duration = Duration::from_millis(500);
+
+impl Ops {
+    /// The health of all members as this node sees it. Asks no other node, and waits neither for
+    /// the disk nor for Raft.
+    pub fn health(&self) -> ClusterHealth {
+        let cluster = self.cluster();
+        let members = self.connections.runtime().members();
+
+        let mut nodes = vec![self.observe_self(&cluster)];
+        nodes.extend(members.into_iter().map(observe_peer));
+        for report in nodes.iter_mut().filter_map(|node| node.report.as_mut()) {
+            if let LeaderContact::Follows(leader) = &mut report.leader {
+                use_advertised_address(&cluster, leader);
+            }
+        }
+
+        assess(&nodes, self.voter_sets(&cluster))
+    }
+
+    /// The state that [`Ops::health`] gives this node.
+    pub fn own_health(&self) -> HealthState {
+        self.observe_self(&self.cluster()).reported_state()
+    }
+
+    /// Whether [`Ops::health`] finds this node ready. Probes are frequent, so the other members are
+    /// assessed only if the answer depends on them.
+    pub fn is_ready_for_clients(&self) -> bool {
+        let this = self.observe_self(&self.cluster());
+        this.is_ready(|| assess::has_quorum_without(&self.health(), &this.address))
+    }
+
+    /// The state of the Raft group. Its problems include a missing quorum, if `health` finds one.
+    pub fn group_status(&self, health: &ClusterHealth) -> Status {
+        let mut status = self.group.status();
+
+        // A node that has never been a member says what it waits for instead.
+        if health.verdict == ClusterVerdict::NoQuorum && self.group.health_report().applied > 0 {
+            let missing = health.nodes.iter().filter(|node| {
+                health.is_voter(&node.address)
+                    && (!node.votes || node.state == HealthState::Suspect)
+            });
+            let mut missing: Vec<_> = missing.map(|node| node.address.clone()).collect();
+            missing.sort_unstable();
+            status.problems.push(GroupProblem::NoQuorum(missing));
+        }
+        status
+    }
+
+    /// Keeps the report in this node's heartbeats current. Never completes.
+    pub async fn report_health_regularly(self: Arc<Self>) {
+        let runtime = self.connections.runtime();
+        let mut changes = runtime.cluster_changes();
+        loop {
+            let reports = runtime.members().into_iter().filter_map(|peer| peer.health);
+            let newest = reports
+                .filter(|report| report.has_leader() && !report.is_untrusted)
+                .map(|report| report.applied)
+                .max()
+                .unwrap_or_default();
+            let applied = self.group.health_report().applied;
+            self.lag
+                .lock()
+                .observe(runtime.clock().tick(), applied, newest);
+
+            let cluster = self.cluster();
+            let reply = runtime.handle(Input::Health(self.own_report(&cluster)));
+            debug_assert!(reply.is_ok(), "the node never refuses `Input::Health`");
+
+            // A single node sends no heartbeats, so it needs no timer.
+            tokio::select! {
+                () = sleep(REPORT_INTERVAL), if !cluster.peers.is_empty() => {}
+                _ = changes.changed() => {}
+            }
+        }
+    }
+
+    fn own_report(&self, cluster: &Cluster) -> HealthReport {
+        let mut report = self.group.health_report();
+        report.is_lagging = self.lag.lock().is_lagging();
+        report.is_cut_off = cluster.is_cut_off();
+        report
+    }
+
+    fn observe_self(&self, cluster: &Cluster) -> Observation {
+        let missed = cluster
+            .peers
+            .iter()
+            .filter(|peer| peer.state != MemberState::Up);
+        Observation {
+            address: cluster.address.clone(),
+            liveness: MemberState::Up,
+            phase: cluster.phase,
+            silent_for: None,
+            report: Some(self.own_report(cluster)),
+            unreachable: missed.map(|peer| peer.address.clone()).collect(),
+        }
+    }
+
+    /// The voters of the Raft group, or those of the settings while this node knows no group.
+    fn voter_sets(&self, cluster: &Cluster) -> Vec<Vec<CompactString>> {
+        let mut sets = self.group.voter_sets();
+        for voter in sets.iter_mut().flatten() {
+            use_advertised_address(cluster, voter);
+        }
+
+        if sets.is_empty() {
+            let peers = cluster
+                .peers
+                .iter()
+                .map(|peer| (&peer.address, peer.suffrage));
+            let voters = peers
+                .chain([(&cluster.address, cluster.suffrage)])
+                .filter(|(_, suffrage)| suffrage.is_voter());
+            sets.push(voters.map(|(address, _)| address.clone()).collect());
+        }
+        sets
+    }
+}
+
+fn observe_peer(member: MemberDetail) -> Observation {
+    Observation {
+        address: member.peer.address,
+        liveness: member.peer.state,
+        phase: member.peer.phase,
+        silent_for: member.silent_for,
+        report: member.health,
+        unreachable: member.unreachable,
+    }
+}
+
+/// Replaces the address that Raft has stored for a member by the one that the member advertises.
+fn use_advertised_address(cluster: &Cluster, address: &mut CompactString) {
+    if let Some(peer) = cluster
+        .peers
+        .iter()
+        .find(|peer| peer.listed_address == *address)
+    {
+        address.clone_from(&peer.address);
+    }
+}
+
+/// Sets the gauges for the verdict, and for the state of the node that has computed it.
+pub fn publish_metrics(health: &ClusterHealth) {
+    gauge!(names::FAILURE_TOLERANCE).set(health.failure_tolerance as f64);
+    for verdict in ClusterVerdict::VARIANTS {
+        gauge!(names::CLUSTER_HEALTH, "verdict" => verdict.to_string())
+            .set(f64::from(*verdict == health.verdict));
+    }
+
+    let own_state = health.nodes.first().map(|node| node.state);
+    for state in HealthState::VARIANTS {
+        gauge!(names::NODE_HEALTH, "state" => state.to_string())
+            .set(f64::from(Some(*state) == own_state));
+    }
+}
