@@ -62,6 +62,12 @@ impl CloseReason {
         }
     }
 
+    /// Whether the instances get a lease although the client's death would look just the same. A
+    /// client that the node has sent away, in contrast, was alive a moment ago.
+    pub fn may_hide_death(self) -> bool {
+        matches!(self, Self::ProxyOutage | Self::Silent | Self::Stalled)
+    }
+
     /// Whether the client is probably alive and will register again. Its instances then get a
     /// lease.
     pub fn expects_reconnect(self) -> bool {
@@ -112,6 +118,8 @@ pub enum Cause {
     LeaseOver(NodeId),
     /// The client had registered the same again at another node, and ended that.
     Replaced,
+    /// The publication had a lease, and another program registered another service at its address.
+    AddressReused,
     /// The node of the client does not know it any more.
     Unknown,
     /// Raft committed it, on request. The requester is known if a person or a tool asked over HTTP.
@@ -151,6 +159,7 @@ impl Cause {
             Cause::LeaseOver(_)
             | Cause::ReconnectLeaseOver(_)
             | Cause::Replaced
+            | Cause::AddressReused
             | Cause::Unknown
             | Cause::Committed(_)
             | Cause::Reported(..)
@@ -162,6 +171,12 @@ impl Cause {
     /// connection.
     pub fn is_lease_over(&self) -> bool {
         matches!(self, Cause::LeaseOver(_) | Cause::ReconnectLeaseOver(_))
+    }
+
+    /// Whether a lease ended early because a newer client has its addresses. Unlike the mere end
+    /// of a lease, this counts on all nodes.
+    pub fn is_replacement(&self) -> bool {
+        matches!(self, Cause::Replaced | Cause::AddressReused)
     }
 
     /// Who asked for the change over HTTP, if that is known, even if another node took the request.
@@ -182,6 +197,7 @@ impl Cause {
             Cause::Silence(_) => "no_heartbeat",
             Cause::LeaseOver(_) => "node_down",
             Cause::Replaced => "replaced",
+            Cause::AddressReused => "address_reused",
             Cause::Unknown => "unknown_to_its_node",
             Cause::Committed(_) => "committed",
             Cause::Reported(..) => "told_by_its_node",

@@ -119,6 +119,8 @@ pub enum EventKind {
         lease: Millis,
         cause: Cause,
     },
+    /// Callers also get the instances of this standby site, because all local ones are held.
+    StandbyAdded(CompactString),
 }
 
 impl EventKind {
@@ -149,6 +151,7 @@ impl EventKind {
             EventKind::Lost(_) => "lost",
             EventKind::Failover(Some(_)) => "failover",
             EventKind::Failover(None) => "failback",
+            EventKind::StandbyAdded(_) => "standby_added",
         }
     }
 

@@ -96,7 +96,8 @@ pub struct PublicationState {
     /// None if the client does not publish for the service any more.
     pub publication: Option<Publication>,
     /// Why the publication was removed, if the sender knows. For a publication with a lease: the
-    /// cause with which it will end, unless its node was lost.
+    /// cause with which it will end, unless its node was lost. For one whose heartbeats are
+    /// missing: [`Cause::Silence`], with the time for which no owner has received any.
     pub ended: Option<Cause>,
     /// The client whose publication took over the addresses of this removed one. A message has its
     /// state before this one.
@@ -104,10 +105,10 @@ pub struct PublicationState {
 }
 
 impl PublicationState {
-    /// Whether this publication was removed because its client moved and a successor took over its
-    /// addresses. The successor may have ended as well.
+    /// Whether this publication was removed because a successor or another program took over its
+    /// addresses. The newer publication may have ended as well.
     pub fn is_replaced(&self) -> bool {
-        self.ended == Some(Cause::Replaced) || self.successor.is_some()
+        self.ended.as_ref().is_some_and(Cause::is_replacement) || self.successor.is_some()
     }
 }
 

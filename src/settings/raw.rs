@@ -262,8 +262,8 @@ settings! {
     /// How long instances stay after a node or a proxy ended their connection, by SDK; at most
     /// node_lease [default: java=10s,go=10s, python=40s,rust=25s,csharp=35s,other=35s]
     reconnect_lease: ListSetting<SdkLeaseSetting> = ListSetting::default();
-    /// How long an instance over HTTP may miss heartbeats while a node is silent, unless it sets
-    /// its own timeouts [default: 65s]
+    /// How long an instance over HTTP may miss heartbeats while a node is silent or most are down,
+    /// unless it sets its own timeouts [default: 65s]
     heartbeat_lease: DurationSetting =
         DurationSetting(Duration::from_millis(LeaseSettings::DEFAULT.heartbeat)), SHORT;
     /// Addresses for health checks: loopback, remote (all but loopback and link-local ones) or all

@@ -58,11 +58,8 @@ pub enum Excuse {
     NoQuorum,
     /// The node is cut off, and cannot see whether a client that left has reached the others.
     Evacuated,
-    /// A member was silent, and the heartbeat of an HTTP client may have waited there.
+    /// A member was silent or most were down, and the heartbeats of a client may have gone there.
     HeartbeatLease,
-    /// A node without a quorum takes an HTTP client over after 3 minutes, and then still gives it
-    /// the heartbeat lease.
-    HeartbeatLeaseAlone,
     /// Another node has taken an HTTP client over, which restarts its timeouts.
     HttpTakeover,
     /// The client deregistered before its new node knew that the old connection was lost.

@@ -33,6 +33,10 @@ pub struct Oracle {
     pub last_partition: Micros,
     /// The last moment at which a host was paused.
     pub last_pause: Micros,
+    /// The last moment at which more than half of the hosts did not serve.
+    pub last_minority: Micros,
+    /// The last moment at which no majority of the voters served.
+    pub last_quorum_loss: Micros,
     /// How many providers lost their connections in the last restart of the proxy.
     pub outage_providers: usize,
     /// The hosts that must have recognized the last restart of the proxy.
@@ -106,6 +110,8 @@ impl Oracle {
             disturbed_at: 0,
             last_partition: 0,
             last_pause: 0,
+            last_minority: 0,
+            last_quorum_loss: 0,
             outage_providers: 0,
             outage_witnesses: Vec::new(),
             move_requests: 0,
@@ -239,6 +245,15 @@ impl Oracle {
 
     /// Stores which pairs do not work together now.
     pub fn observe(&mut self, now: Micros, is_disrupted: impl Fn(usize, usize) -> bool) {
+        // A host that has just started may not have reached the others yet.
+        let is_down = |host: &usize| is_disrupted(*host, *host) || now < self.began[*host] + SECOND;
+        if 2 * (0..self.hosts).filter(is_down).count() > self.hosts {
+            self.last_minority = now;
+        }
+        if 2 * (0..self.voters).filter(is_down).count() >= self.voters {
+            self.last_quorum_loss = now;
+        }
+
         for a in 0..self.hosts {
             for b in 0..self.hosts {
                 let pair = &mut self.pairs[a * self.hosts + b];

@@ -154,6 +154,56 @@ fn http_clients_write_on_both_sides_of_a_cut() {
     });
 }
 
+/// Checks faults that last for `seconds`, with six providers over HTTP of which three die at once.
+fn check_dead_http_providers(seconds: u64, faults: impl Fn(&mut Plan)) {
+    check(3, &[Kind::Node; 6], |plan| {
+        for client in 0..plan.clients.len() {
+            let publish = Act::Publish {
+                service: 0,
+                ports: vec![80],
+                shared: false,
+            };
+            act(plan, at(0) - 3 * SECOND, client, publish);
+        }
+        (0..3).for_each(|client| act(plan, at(20_000), client, Act::Die));
+
+        plan.heal_at = at(20_000 + seconds * 1_000);
+        plan.ends_at = plan.heal_at + SETTLES;
+        faults(plan);
+    });
+}
+
+/// Each takeover restarted the timeouts, so the dead providers stayed until the faults ended.
+#[test]
+fn dead_http_providers_leave_while_one_node_after_the_other_crashes() {
+    check_dead_http_providers(200, |plan| {
+        for round in 0..20 {
+            let host = round as usize % 3;
+            fault(
+                plan,
+                at(20_000 + round * 10_000),
+                5 * SECOND,
+                Fault::Crash { host },
+            );
+        }
+    });
+}
+
+/// The node took the providers over after 3 minutes, and then still gave them the heartbeat lease.
+#[test]
+fn dead_http_providers_leave_a_node_that_is_cut_off() {
+    check_dead_http_providers(260, |plan| {
+        fault(plan, at(20_000), 260 * SECOND, Fault::Split { set: 1 });
+    });
+}
+
+#[test]
+fn dead_http_providers_leave_the_last_survivor() {
+    check_dead_http_providers(260, |plan| {
+        (1..3).for_each(|host| fault(plan, at(20_000), 260 * SECOND, Fault::Crash { host }));
+    });
+}
+
 /// The second client was taken for the first one, which had lost its node.
 #[test]
 fn one_of_two_clients_with_the_same_address_deregisters() {

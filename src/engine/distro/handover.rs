@@ -226,6 +226,33 @@ impl Distro {
         replaced
     }
 
+    /// The cause with which the lease of a publication will end. `None` if it has no lease.
+    pub(crate) fn lease_cause(&self, location: Location) -> Option<Cause> {
+        let number = self.records.at(location)?;
+        Some(
+            self.orphans
+                .get(number)?
+                .cause(self.records.get(number).owner()),
+        )
+    }
+
+    /// Ends the lease of a publication whose address another program has taken, and tells all
+    /// members. Returns what the caller must remove from the registry, or `None` if the publication
+    /// has a living owner.
+    pub(crate) fn end_reused(
+        &mut self,
+        now: Tick,
+        location: Location,
+        members: &mut Members,
+    ) -> Option<PublicationId> {
+        let number = self.records.at(location)?;
+        if members.cluster().is_alive(self.records.get(number).owner()) {
+            return None;
+        }
+        members.schedule_sync(now, number);
+        Some(self.end_lease(now, number, Cause::AddressReused.into(), members))
+    }
+
     /// The publications that the client of `own` probably made over earlier connections: they are
     /// older, share an address and the client attributes with `own`, and their owner is dead or
     /// unreachable. An owner with several candidates contributes none.

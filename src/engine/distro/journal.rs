@@ -5,7 +5,7 @@
 
 use std::collections::BTreeSet;
 
-use roster_model::{Incarnation, Millis, Tick, limits};
+use roster_model::{Cause, Incarnation, Millis, Tick, limits};
 use roster_wire::peer::{JournalEntry, JournalTime};
 
 use crate::{
@@ -121,6 +121,10 @@ impl Distro {
             // The journal has the end of a lease, not the time that is left.
             let mut state = self.publication_state(now, number, registry);
             state.lease = state.lease.map(|left| time.leases + left);
+            // A silence is not stored: the client may be heard again before the next write.
+            state
+                .ended
+                .take_if(|cause| matches!(cause, Cause::Silence(_)));
             if let Some(publication) = &state.publication {
                 size_units += publication.content.size_units();
             }

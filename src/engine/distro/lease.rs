@@ -4,7 +4,7 @@
 //! The defaults are the times that `tests/faults` measures with the official SDKs, with a
 //! margin. `docs/reference/clients.md` has them.
 
-use roster_model::{Millis, Sdk, limits};
+use roster_model::{Instance, Millis, Sdk, limits};
 use strum::VariantNames;
 
 /// A lease for each SDK, in milliseconds.
@@ -49,8 +49,8 @@ pub struct LeaseSettings {
     /// After a running node lost a connection, and expects the client to come back. Not longer than
     /// `node`.
     pub reconnect: SdkLeases,
-    /// How long a client over HTTP may be silent while a member is, in milliseconds. Its heartbeat
-    /// may be waiting for that member.
+    /// How long a client over HTTP may be silent while a member is, or while most are down, in
+    /// milliseconds. Its heartbeats may be going to those members.
     pub heartbeat: Millis,
 }
 
@@ -72,4 +72,17 @@ impl LeaseSettings {
             .with(Sdk::Rust, 25_000),
         heartbeat: 65_000,
     };
+
+    /// For how many milliseconds of a client's silence faults may restart its heartbeat timeouts.
+    ///
+    /// With the default timeout that follows, this makes two leases. A living client is heard
+    /// within the first. The second is for the case that the node that heard it fails before it
+    /// tells the others.
+    pub(crate) fn restart_window(&self) -> Millis {
+        let timeout = Instance::default().heart_beat().timeout;
+        self.heartbeat
+            .max(Self::DEFAULT.heartbeat)
+            .saturating_mul(2)
+            - timeout
+    }
 }

@@ -13,7 +13,8 @@
 //! `progress.rs` has the delayed sync tasks for each member, and `responsible_node.rs` hashes HTTP
 //! clients to their owners. `sync.rs` builds the messages, and `verify.rs` is anti-entropy.
 //! `ownership.rs` has leases and takeover, `lease.rs` the lengths of leases, and `handover.rs` the
-//! rules for clients that move. `journal.rs` selects what is persisted.
+//! rules for clients that move. `journal.rs` selects what is persisted. `unheard.rs` carries the
+//! silence of an HTTP client from one owner to the next.
 
 mod digest;
 mod handover;
@@ -26,6 +27,7 @@ pub(crate) mod responsible_node;
 mod sync;
 #[cfg(test)]
 mod tests;
+mod unheard;
 mod verify;
 
 use std::{
@@ -125,6 +127,9 @@ pub(crate) struct Distro {
     tombstones: DelayedTasks<RecordNo, Tombstone>,
     /// Replicas of HTTP clients, each due when this node must check whether to take it over.
     takeovers: DelayedTasks<RecordNo, ()>,
+    /// Publications of HTTP clients whose heartbeats are missing, each with the length that its
+    /// silence had at the due time. The start would not do, as it may be before this node's start.
+    unheard: DelayedTasks<RecordNo, Millis>,
     /// Disconnected clients whose publications are still to be detached.
     detaching: VecDeque<DetachingClient>,
     /// For each peer incarnation, when it last reported that it accepts clients.
@@ -165,6 +170,7 @@ impl Distro {
             orphans: DelayedTasks::default(),
             tombstones: DelayedTasks::default(),
             takeovers: DelayedTasks::default(),
+            unheard: DelayedTasks::default(),
             detaching: VecDeque::new(),
             served: BTreeMap::new(),
             ended: BTreeMap::new(),
@@ -310,7 +316,7 @@ impl Distro {
 
         // The sender still waits for a client that this node has seen move.
         let is_leased = state.publication.is_some() && state.lease.is_some();
-        if is_leased && self.end_cause(&state.id) == Some(&Cause::Replaced) {
+        if is_leased && self.end_cause(&state.id).is_some_and(Cause::is_replacement) {
             return StateComparison::Older;
         }
         StateComparison::Known
@@ -383,6 +389,7 @@ impl Distro {
         );
         self.tombstones.remove(number);
 
+        self.adopt_silence(now, number, state);
         self.reconcile_received(now, number, state, members);
 
         // A change that was still waiting to be sent from here is superseded.
@@ -449,6 +456,7 @@ impl Distro {
         let number = self.records.put(id, None, version, owner, None);
         self.orphans.remove(number);
         self.takeovers.remove(number);
+        self.unheard.remove(number);
         if members.is_alone() {
             // There is no member to tell of the removal.
             self.forget(number, members);
@@ -542,5 +550,6 @@ impl Distro {
         self.orphans.assert_invariants();
         self.tombstones.assert_invariants();
         self.takeovers.assert_invariants();
+        self.unheard.assert_invariants();
     }
 }

@@ -50,8 +50,8 @@ impl Lease {
 pub(crate) enum LeaseAction {
     /// Remove this replica from the registry, because its lease has ended.
     Gone(PublicationId, Cause),
-    /// Expect the heartbeats of a publication, which this node owns now.
-    TakenOver(Location),
+    /// Expect the heartbeats of a publication, which this node has taken from that owner.
+    TakenOver(Location, Incarnation),
 }
 
 impl Distro {
@@ -492,7 +492,7 @@ impl Distro {
         }
 
         self.claim(now, location, registry, members, next);
-        Some(LeaseAction::TakenOver(location))
+        Some(LeaseAction::TakenOver(location, owner))
     }
 
     /// When the earliest lease ends. None if no publication has a lease.
@@ -504,6 +504,7 @@ impl Distro {
     /// which no node served, must not count against clients.
     pub(crate) fn postpone_leases(&mut self, by: Millis) {
         self.orphans.postpone(by);
+        self.discount_silences(by);
         for since in self.ended.values_mut() {
             *since = *since + by;
         }

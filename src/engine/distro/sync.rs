@@ -274,7 +274,7 @@ impl Distro {
             // The receiver needs this cause when the lease ends there.
             lease.closed.map(Cause::ReconnectLeaseOver)
         } else {
-            None
+            self.silence(now, number).map(Cause::Silence)
         };
 
         PublicationState {

@@ -49,8 +49,16 @@ struct BeatState {
     last: Tick,
     /// The epoch in which it was last registered here. None if it came from another node.
     registered: Option<u32>,
-    /// Whether its current silence was reported as [`Silence::Held`].
-    is_held: bool,
+    hold: Hold,
+}
+
+/// Whether the current silence of an instance gets the lease of [`Beats::hold`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Hold {
+    Possible,
+    /// The silence was reported as [`Silence::Held`].
+    Begun,
+    Denied,
 }
 
 /// The heartbeats of a node.
@@ -109,7 +117,7 @@ impl Beats {
             BeatState {
                 last: now,
                 registered,
-                is_held: false,
+                hold: Hold::Possible,
             },
             due,
         );
@@ -149,6 +157,20 @@ impl Beats {
         self.hold_lease = lease;
     }
 
+    /// Lets [`Beats::poll`] check an instance no later than `at`.
+    pub(crate) fn check_at(&mut self, at: Tick, key: BeatKey) {
+        if let Some(&beating) = self.beating.get(key) {
+            self.beating.add(key, beating, at);
+        }
+    }
+
+    /// Excludes an instance from the lease of [`Beats::hold`] until its next heartbeat.
+    pub(crate) fn deny_hold(&mut self, key: BeatKey) {
+        if let Some(beating) = self.beating.get_mut(key) {
+            beating.hold = Hold::Denied;
+        }
+    }
+
     /// Whether another node may have accepted a newer registration of an instance, because the
     /// client has not registered here since the takeover or since [`Beats::mark_all_stale`]. False
     /// if no heartbeats are expected of it.
@@ -184,18 +206,24 @@ impl Beats {
             return false;
         };
         beating.last = now;
-        beating.is_held = false;
+        beating.hold = Hold::Possible;
         true
     }
 
     /// Checks one batch of due instances. Returns those whose timeout has a consequence, each with
     /// its silence in milliseconds. The caller must apply the consequences before it calls again.
     /// `may_remove` lets self-preservation delay a removal.
+    ///
+    /// `unheard_for` returns for how long no owner has heard an instance. If a heartbeat is
+    /// overdue, it is told when the silence began here. Restarts of the timeouts count only within
+    /// the first `restart_window` milliseconds of that time.
     pub(crate) fn poll(
         &mut self,
         now: Tick,
         registry: &Registry,
         mut may_remove: impl FnMut(ServiceNo) -> bool,
+        restart_window: Millis,
+        mut unheard_for: impl FnMut(BeatKey, Option<Tick>) -> Millis,
     ) -> Vec<(ServiceNo, ClientNo, Millis, Silence)> {
         self.last_poll = now;
 
@@ -208,24 +236,34 @@ impl Beats {
             let instance = &publisher.instances()[0];
             // Silence counts only from when this node could receive heartbeats again.
             let last = beating.last.max(self.restarted);
-            let silence = now.since(last);
             let (unhealthy_after, removed_after) = timeouts(instance);
+
+            // A series of faults must not restart the timeouts and the lease for ever.
+            let is_overdue = now >= deadline(instance, beating.last);
+            let unheard = unheard_for((service, client), is_overdue.then_some(last));
+            let silence = now.since(last).max(unheard.saturating_sub(restart_window));
+            let window_left = restart_window.saturating_sub(unheard.saturating_sub(silence));
+            let lease = self
+                .hold_lease
+                .min(window_left.saturating_add(unhealthy_after));
+            // Silence from before `last` brings the deadlines forward.
+            let earlier = |at: Tick| Tick(at.0.saturating_sub(silence - now.since(last)));
 
             // The heartbeat may be stuck at a member that does not answer. Then the instance is
             // held: it stays healthy beyond its timeout, until the lease ends.
-            let lease = self.hold_lease;
             let is_held = (unhealthy_after..lease).contains(&silence)
+                && beating.hold != Hold::Denied
                 && self.may_wait_at_silent_member(instance, last);
 
             // The heartbeat may also be queued at this node. It waits twice: once for its
             // connection, and once for the request itself.
-            let timeout = deadline(instance, last);
+            let timeout = earlier(deadline(instance, last));
             let queued_until = timeout + 2 * self.queue_delay;
             let may_be_queued = (timeout..queued_until).contains(&now);
 
             let next_check = if is_held {
-                if !beating.is_held {
-                    beating.is_held = true;
+                if beating.hold == Hold::Possible {
+                    beating.hold = Hold::Begun;
                     silent.push((service, client, silence, Silence::Held(lease - silence)));
                 }
                 // Not later than the timeout of a heartbeat that arrives now.
@@ -243,7 +281,7 @@ impl Beats {
             } else if instance.healthy && silence >= unhealthy_after {
                 self.counts.unhealthy += 1;
                 silent.push((service, client, silence, Silence::Unhealthy));
-                last + removed_after
+                earlier(last + removed_after)
             } else {
                 // No timeout has passed, usually because a heartbeat came after the timer was set.
                 timeout

@@ -408,6 +408,16 @@ impl Members {
         })
     }
 
+    /// Whether nothing arrives from more than half of all nodes. The Go SDK tries only two of three
+    /// addresses, or three of five, so it then loses heartbeats even if those nodes refuse at once.
+    pub(crate) fn are_most_absent(&self) -> bool {
+        let absent = self
+            .all
+            .iter()
+            .filter(|member| !member.contact().is_receiving());
+        2 * absent.count() > self.all.len() + 1
+    }
+
     /// Whether all members serve, and each receives the messages of all others. Only then may
     /// tombstones be forgotten early. Members that are long gone here, and that no other member
     /// hears, do not count.

@@ -1,7 +1,9 @@
 //! Heartbeats of instances that were registered over HTTP, and their expiry (Nacos
 //! `InstanceOperatorClientImpl.handleBeat`).
 
-use roster_model::{Cause, ClientId, Fingerprint, Instance, Millis, Now, Published, ServiceKey};
+use roster_model::{
+    Cause, ClientId, Fingerprint, Instance, Millis, Now, Published, ServiceKey, Tick,
+};
 
 use super::publish::Heartbeats;
 use crate::{
@@ -146,7 +148,29 @@ impl Node {
         let registry = &self.registry;
         let may_remove =
             |service| preservation.allows(now.tick, service, registry.direct_instances(service), 1);
-        for (service, client, silence, outcome) in self.beats.poll(now.tick, registry, may_remove) {
+        let restart_window = self.distro.leases.restart_window();
+        let unheard_for = |location, overdue_since: Option<Tick>| {
+            if let Some(since) = overdue_since {
+                self.distro.note_unheard(location, since, &self.members);
+            }
+            self.distro.unheard_for(now.tick, location)
+        };
+        let silent = self
+            .beats
+            .poll(now.tick, registry, may_remove, restart_window, unheard_for);
+
+        let node = self.cluster().this.node;
+        for (service, client, silence, outcome) in silent {
+            if let Silence::Held(_) = outcome {
+                // The instance does not change, but its next owner must know of the silence.
+                self.distro.record_write(
+                    now.tick,
+                    (service, client),
+                    &self.registry,
+                    &mut self.members,
+                    |before| before.after_timeout(node),
+                );
+            }
             self.change(now, Cause::Silence(silence), |registry| match outcome {
                 Silence::Held(lease) => {
                     registry.trace_lease_start((service, client), lease, Cause::Silence(silence));

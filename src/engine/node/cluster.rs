@@ -315,15 +315,18 @@ impl Node {
     /// Runs the failure detector, loading, leases and takeovers, and appends the messages for
     /// members to `out`. `elapsed` is the time since the last poll, without pauses.
     ///
-    /// While a member is silent, it also gives HTTP clients more time, because their heartbeats may
-    /// be going to that member.
+    /// While a member is silent or most are down, it also gives HTTP clients more time, because
+    /// their heartbeats may be going to those members.
     pub(super) fn poll_cluster(&mut self, now: Now, elapsed: Millis, out: &mut Vec<Output>) {
         self.members.poll(now.tick);
         self.apply_member_changes(now);
         self.advance_loading(now, elapsed);
         self.poll_evacuation(now.tick, out);
 
-        if self.members.has_silent_member() {
+        if self.loading.is_none() && !self.cluster().reaches_majority() {
+            self.distro.discount_silences(elapsed);
+        }
+        if self.members.has_silent_member() || self.members.are_most_absent() {
             self.beats.hold(now.tick, self.distro.leases.heartbeat);
         }
         self.expire_leases(now);
@@ -363,7 +366,9 @@ impl Node {
         for action in actions {
             match action {
                 LeaseAction::Gone(id, cause) => self.remove_replica(now, &id, cause),
-                LeaseAction::TakenOver(location) => self.expect_heartbeats(now.tick, location),
+                LeaseAction::TakenOver(location, owner) => {
+                    self.expect_heartbeats(now.tick, location, owner)
+                }
             }
         }
     }

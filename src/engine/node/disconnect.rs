@@ -155,9 +155,10 @@ impl Node {
         self.end_predecessors(now, service, &publisher);
     }
 
-    /// Gives the leases that have just begun to the flight recorder.
+    /// Gives the leases that have just begun to [`Self::lease_began`] and the flight recorder.
     pub(super) fn trace_leases(&mut self, now: Now) {
         for (location, lease, cause) in std::mem::take(&mut self.distro.begun_leases) {
+            self.lease_began(now.tick, location, &cause);
             self.registry
                 .advance(now.tick, HybridTime::at(self.time(now)));
             self.registry.trace_lease_start(location, lease, cause);

@@ -5,6 +5,7 @@
 //! reply. Time is an argument and nothing is random, so that tests can simulate a node. It has no
 //! sockets, files or clocks.
 
+mod address_reuse;
 mod beat;
 mod cluster;
 mod committed;
@@ -43,7 +44,7 @@ use roster_model::{
 };
 use strum::{IntoDiscriminant as _, VariantNames as _};
 
-use self::proxy_outage::ProxyOutages;
+use self::{address_reuse::AddressReuse, proxy_outage::ProxyOutages};
 use crate::{
     configs::ConfigLimits,
     distro::{ClientHold, Distro, DistroCounts, LeaseSettings},
@@ -171,6 +172,7 @@ pub struct Node {
     members: Members,
     distro: Distro,
     preservation: SelfPreservation,
+    address_reuse: AddressReuse,
     /// None once this node serves.
     loading: Option<Loading>,
     loading_limit: Millis,
@@ -238,6 +240,7 @@ impl Node {
             members: Members::new(settings.member, this, address, &peers, joins),
             distro: Distro::new(this, settings.leases),
             preservation: SelfPreservation::new(settings.self_preservation),
+            address_reuse: AddressReuse::default(),
             loading,
             pause: PauseDetector::new(now.tick),
             evacuator: Evacuator::default(),
@@ -437,6 +440,7 @@ impl Node {
         if self.beats.next_due().is_some_and(|due| due <= now.tick) {
             self.expire_silent(now);
         }
+        self.end_reused_leases(now);
         self.expire_unpolled(now);
         self.remove_dead_proxied_clients(now);
 
@@ -460,6 +464,7 @@ impl Node {
             self.registry.next_due(),
             self.beats.next_due(),
             self.polling.next_due(),
+            self.address_reuse.next_due(),
             self.push.next_due(),
             self.probes.next_due(),
             self.status_sync.next_due(),

@@ -18,6 +18,9 @@ use crate::{registry::Registry, task::DelayedTasks};
 const CORRELATION_MILLIS: Millis = 250;
 /// An outage ends when no connection of a provider has broken for so long.
 const OUTAGE_MILLIS: Millis = 1_000;
+/// An outage ends so long after its start, even if providers keep dying one by one. Behind a NAT
+/// address with many providers, there may never be a pause of [`OUTAGE_MILLIS`].
+const MAX_OUTAGE_MILLIS: Millis = 10_000;
 /// The most connections over which one process is expected to publish.
 const CONNECTIONS_PER_PROCESS: usize = 8;
 /// So many broken connections show an outage, even if they publish nothing. One process has fewer,
@@ -89,9 +92,9 @@ struct BrokenConnections {
 enum ProxyState {
     /// So far, the broken connections do not show an outage.
     Suspect(BrokenConnections),
-    /// `reported` is when the outage began, or when this node last told the others of a broken
+    /// `reported` is when the outage `began`, or when this node last told the others of a broken
     /// connection.
-    Failed { reported: Tick },
+    Failed { began: Tick, reported: Tick },
 }
 
 /// The proxies behind which connections have just broken, by their IP address.
@@ -106,7 +109,7 @@ impl ProxyOutages {
     /// is enough to keep the outage from ending at the other nodes while a proxy closes its
     /// connections one after the other.
     pub(super) fn claim_report(&mut self, now: Tick, client: &ClientId, is_provider: bool) -> bool {
-        let Some(ProxyState::Failed { reported }) = self.0.get_mut(client.host_port().0.into())
+        let Some(ProxyState::Failed { reported, .. }) = self.0.get_mut(client.host_port().0.into())
         else {
             return true;
         };
@@ -139,10 +142,13 @@ impl ProxyOutages {
 
         // Take the state of the proxy out, so that it can be put back with a later due time.
         let mut broken = match self.0.remove(proxy.clone()) {
-            Some(failed @ ProxyState::Failed { .. }) => {
+            Some(failed @ ProxyState::Failed { began, .. }) => {
                 // The usual coming and going of subscribers must not prolong an outage for ever.
                 if provider.is_some() {
-                    due = now + OUTAGE_MILLIS;
+                    // The fixed end does not split connections that break together. They would
+                    // begin a new outage anyway, but the last one alone would count as dead.
+                    let end = (now + OUTAGE_MILLIS).min(began + MAX_OUTAGE_MILLIS);
+                    due = end.max(now + CORRELATION_MILLIS);
                 }
                 self.0.add(proxy, failed, due);
                 return if awaits_verdict {
@@ -166,7 +172,10 @@ impl ProxyOutages {
         if is_other_process || broken.count >= OUTAGE_CONNECTIONS {
             self.0.add(
                 proxy,
-                ProxyState::Failed { reported: now },
+                ProxyState::Failed {
+                    began: now,
+                    reported: now,
+                },
                 now + OUTAGE_MILLIS,
             );
             return broken.waiting;

@@ -148,6 +148,9 @@ impl Node {
         let beating = heartbeats == Heartbeats::Expected;
         let registered_at = self.generate_ids(now, service, content.instances_mut());
         let rank = self.rank_of_registration(now, client, service, &content);
+        let numbers = self.registry.numbers(service, client);
+        let is_first = numbers
+            .is_none_or(|(service, client)| self.registry.publisher(service, client).is_none());
         let is_batch = matches!(content, Published::Batch(_));
         let publication = Publication {
             published: registered_at,
@@ -158,6 +161,10 @@ impl Node {
         let (service_no, client_no) = self.change(now, Cause::of_write(client), |registry| {
             registry.register(client, service, publication)
         })?;
+        if is_first {
+            self.address_reuse
+                .registered(now.tick, (service_no, client_no), &self.registry);
+        }
 
         // SDKs deregister a part of a batch by registering the rest. The whole batch may still be
         // held from their last connection.

@@ -1,10 +1,12 @@
 //! Replicas of publications that other nodes own. They enter the same registry as local ones.
 
 use roster_model::{
-    Cause, ClientId, Now, PublicationId, PublicationState, ServiceKey, Tick, Version, limits,
+    Cause, ClientId, Incarnation, Now, PublicationId, PublicationState, ServiceKey, Tick, Version,
+    limits,
 };
 
 use crate::{
+    membership::Contact,
     node::Node,
     registry::{ClientNo, Publisher, ServiceNo, SharedPublisher},
 };
@@ -45,6 +47,12 @@ impl Node {
         };
         self.distro
             .record_replica(now.tick, state, location, &self.registry, &mut self.members);
+        if let Some(location) = location
+            && !self.cluster().is_alive(state.owner)
+            && let Some(cause) = self.distro.lease_cause(location)
+        {
+            self.lease_began(now.tick, location, &cause);
+        }
 
         if let Some(overridden) = overridden {
             let cause = Cause::Reported(state.owner.node, None);
@@ -154,6 +162,7 @@ impl Node {
         by_client: bool,
     ) {
         for (service, ended) in publishers {
+            self.address_reuse.forget(service, &ended, &self.registry);
             self.distro.name_successor(
                 now.tick,
                 service,
@@ -179,21 +188,35 @@ impl Node {
         }
     }
 
-    /// Starts the heartbeat timeout of a publication that this node took over. Does nothing if it
-    /// needs no heartbeats.
+    /// Starts the heartbeat timeout of a publication that this node took over from `owner` without
+    /// hearing its client. Does nothing if it needs no heartbeats.
     pub(super) fn expect_heartbeats(
         &mut self,
         now: Tick,
-        (service, client): (ServiceNo, ClientNo),
+        location: (ServiceNo, ClientNo),
+        owner: Incarnation,
     ) {
-        if self.registry.beats(service, client) {
-            self.beats.watch(now, service, client, &self.registry);
+        if !self.registry.beats(location.0, location.1) {
+            return;
+        }
+        self.distro.note_unheard(location, now, &self.members);
+        self.beats
+            .watch(now, location.0, location.1, &self.registry);
+        if self.distro.unheard_for(now, location) > self.distro.leases.restart_window() {
+            self.beats.check_at(now, location);
+        }
+
+        // Without a quorum the takeover comes so late that the client has had its lease already.
+        if let Some(Contact::Silent(since)) = self.members.contact(owner)
+            && now.since(since) >= self.distro.leases.restart_window()
+        {
+            self.beats.deny_hold(location);
         }
     }
 
     /// Takes over the publication of an HTTP client whose request this node handles, and starts its
-    /// heartbeat timeout. Does nothing if there is no such publication, or this node already owns
-    /// it.
+    /// heartbeat timeout. If this node already owns the publication, only ends its recorded
+    /// silence, if any.
     pub(super) fn claim(&mut self, now: Now, client: &ClientId, service: &ServiceKey) {
         let Some(location) = self.registry.numbers(service, client) else {
             return;
@@ -202,11 +225,17 @@ impl Node {
         let node = self.members.cluster().this.node;
         let next =
             |before: Version| before.after_heartbeat(clock.lock().issue(now, before.heard), node);
-        if self
+        if self.distro.note_heard(location) && self.distro.owns(location) {
+            // The members know of the silence, and only a new version ends it there.
+            self.distro
+                .record_write(now.tick, location, &self.registry, &mut self.members, next);
+        } else if self
             .distro
             .claim(now.tick, location, &self.registry, &mut self.members, next)
+            && self.registry.beats(location.0, location.1)
         {
-            self.expect_heartbeats(now.tick, location);
+            self.beats
+                .watch(now.tick, location.0, location.1, &self.registry);
         }
     }
 }

@@ -30,7 +30,7 @@ pub struct Client {
     attributes: Option<Box<Attributes>>,
     /// When this node added it.
     pub since: Tick,
-    pub(super) number: ClientNo,
+    pub(crate) number: ClientNo,
     activity: Mutex<Activity>,
 }
 

@@ -130,6 +130,10 @@ impl Registry {
         (number, client): (ServiceNo, ClientNo),
         new: Option<&SharedPublisher>,
     ) -> Option<SharedPublisher> {
+        if new.is_none() {
+            self.failover.held.remove(&(number, client));
+        }
+
         let now = self.now;
         let old = self.commit(number, |commit| {
             commit.replace_publisher(now, (number, client), new)

@@ -10,20 +10,23 @@ use std::{
 
 use compact_str::CompactString;
 use roster_model::{
-    Address, Cause, ClientId, ClusterFilter, EventKind, Fingerprint, Instance, Millis, Origin,
-    ServiceKey, SitePolicy, Tick,
+    Address, Cause, ClientId, CloseReason, ClusterFilter, EventKind, Fingerprint, Instance, Millis,
+    Origin, ServiceKey, SitePolicy, Tick,
 };
 
 use crate::{
     registry::{
-        Registry, Service, ServiceNo, ServiceView, Views, address, commit::ServiceCommit,
-        history::ServiceDelta,
+        ClientNo, Publisher, Registry, Service, ServiceNo, ServiceView, Views, address,
+        commit::ServiceCommit, history::ServiceDelta,
     },
     task::DelayedTasks,
 };
 
 /// The name of the own site.
 const OWN: &str = "";
+/// How long all callable instances of the own site must be held until callers also get a standby
+/// site. If only a proxy has restarted, the first provider is often back by then.
+const ALL_HELD_MILLIS: Millis = 3_000;
 
 /// The sites whose instances callers get.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -31,6 +34,8 @@ pub(super) enum ServedSites {
     #[default]
     Own,
     Standby(Arc<CompactString>),
+    /// All callable instances of the own site are held after broken connections, and may be dead.
+    OwnAndStandby(Arc<CompactString>),
     All,
 }
 
@@ -44,11 +49,19 @@ impl ServedSites {
     }
 
     /// The standby site that callers get instead of the own site, if any.
-    fn standby_site(&self) -> Option<&str> {
+    fn replacement(&self) -> Option<&str> {
         if let Self::Standby(site) = self {
             Some(site)
         } else {
             None
+        }
+    }
+
+    /// The standby site that callers get, instead of the own site or beside it.
+    fn standby_site(&self) -> Option<&str> {
+        match self {
+            Self::Standby(site) | Self::OwnAndStandby(site) => Some(site),
+            Self::Own | Self::All => None,
         }
     }
 
@@ -61,13 +74,16 @@ impl ServedSites {
         let mut hash = Fingerprint::default();
         hash.service(service);
         hash.text(site);
+        if let Self::OwnAndStandby(_) = self {
+            hash.number(1);
+        }
         hash.finish()
     }
 }
 
 impl ServiceView {
-    /// The standby site that callers get instead of their own. `None` unless the service has failed
-    /// over.
+    /// The standby site that callers get instead of their own, or beside its held instances. `None`
+    /// unless the service has failed over.
     pub fn standby_site(&self) -> Option<&str> {
         self.sites.standby_site()
     }
@@ -102,7 +118,7 @@ impl ServiceView {
             self.at(instance.address())
                 .any(|(publisher, _)| publisher.client.id.site() == Some(site))
         };
-        instance.enabled && self.standby_site().is_none_or(has_it)
+        instance.enabled && self.sites.replacement().is_none_or(has_it)
     }
 }
 
@@ -140,6 +156,8 @@ pub(super) struct Failover {
     services: BTreeMap<ServiceNo, ServiceSites>,
     /// Services whose site may change without a change of their own.
     pub(super) due: DelayedTasks<ServiceNo, ()>,
+    /// The publications that are held after their connections broke.
+    pub(super) held: BTreeSet<(ServiceNo, ClientNo)>,
 }
 
 #[derive(Debug, PartialEq, Eq)]
@@ -160,6 +178,10 @@ struct ServiceSites {
     /// A site that is better than the standby site in use, and since when. The failback delay
     /// counts from that time.
     failback_candidate: Option<(CompactString, Tick)>,
+    /// The callable addresses of the own site whose publications are all in [`Failover::held`].
+    held: BTreeSet<Address>,
+    /// Since when `held` has all callable addresses of the own site.
+    all_held_since: Option<Tick>,
 }
 
 impl ServiceSites {
@@ -190,11 +212,63 @@ impl ServiceSites {
         }
     }
 
+    /// Updates whether `address` is in `held`. Call it after [`Self::recount`].
+    fn recount_held(
+        &mut self,
+        view: &ServiceView,
+        address: &Address,
+        is_held: &dyn Fn(&Publisher) -> bool,
+    ) {
+        let is_callable = self
+            .callable
+            .get(OWN)
+            .is_some_and(|own| own.contains(address));
+        let mut own = view
+            .at(address.parts())
+            .filter(|(by, _)| by.client.id.site().is_none());
+        if is_callable && own.all(|(by, _)| is_held(by)) {
+            self.held.insert(address.clone());
+        } else {
+            self.held.remove(address);
+        }
+    }
+
+    /// Chooses the sites for callers that get the own site: adds the best standby site if all own
+    /// instances are held. Also returns when to decide again, while the delay for that runs.
+    fn choose_addition(
+        &mut self,
+        now: Tick,
+        sites: &[LinkedSite],
+        min_instances: usize,
+        current: &ServedSites,
+    ) -> (ServedSites, Option<Tick>) {
+        if !self.are_all_held() {
+            return (ServedSites::Own, None);
+        }
+
+        // Callers that already get a standby site do not lose it for the length of the delay.
+        let due = *self.all_held_since.get_or_insert(now) + ALL_HELD_MILLIS;
+        if now < due && current.standby_site().is_none() {
+            return (ServedSites::Own, Some(due));
+        }
+
+        match self.best_site(sites, min_instances, 0) {
+            (OWN, _) => (ServedSites::Own, None),
+            (site, _) => (ServedSites::OwnAndStandby(Arc::new(site.into())), None),
+        }
+    }
+
     /// Updates the callable addresses of all sites after the service has changed by `deltas`.
-    fn recount_changed(&mut self, view: &ServiceView, deltas: Vec<ServiceDelta>) {
+    fn recount_changed(
+        &mut self,
+        view: &ServiceView,
+        deltas: Vec<ServiceDelta>,
+        is_held: &dyn Fn(&Publisher) -> bool,
+    ) {
         let mut changed = BTreeSet::new();
         if self.callable.is_empty() || deltas.contains(&ServiceDelta::Everything) {
             self.callable.clear();
+            self.held.clear();
             for publisher in view.publications.values() {
                 changed.extend(publisher.instances().iter().map(address));
             }
@@ -207,7 +281,16 @@ impl ServiceSites {
 
         for address in &changed {
             self.recount(view, address);
+            self.recount_held(view, address, is_held);
         }
+        if !self.are_all_held() {
+            self.all_held_since = None;
+        }
+    }
+
+    /// Whether the own site has callable addresses, and all of them are held.
+    fn are_all_held(&self) -> bool {
+        !self.held.is_empty() && self.held.len() == self.count(OWN)
     }
 
     /// How many callable instances count for a linked site: at most `min_instances`, and at most
@@ -230,7 +313,7 @@ impl ServiceSites {
         current: Option<&str>,
     ) -> (&'a str, Option<Tick>) {
         let previous_candidate = self.failback_candidate.take();
-        let (best, best_supply) = self.best_site(sites, min_instances);
+        let (best, best_supply) = self.best_site(sites, min_instances, self.count(OWN));
 
         // Callers that use no standby site go to the best site at once.
         let Some(current_site) = sites.iter().find(|site| current == Some(&site.name)) else {
@@ -257,10 +340,16 @@ impl ServiceSites {
         (&current_site.name, Some(failback))
     }
 
-    /// The first site with the highest [`Self::supply`], and that supply. The own site comes first.
-    fn best_site<'a>(&self, sites: &'a [LinkedSite], min_instances: usize) -> (&'a str, usize) {
+    /// The first site with the highest [`Self::supply`], and that supply. The own site comes first,
+    /// and counts with `own_instances`.
+    fn best_site<'a>(
+        &self,
+        sites: &'a [LinkedSite],
+        min_instances: usize,
+        own_instances: usize,
+    ) -> (&'a str, usize) {
         let mut best = OWN;
-        let mut best_supply = self.count(OWN).min(min_instances);
+        let mut best_supply = own_instances.min(min_instances);
         for site in sites {
             let supply = self.supply(site, min_instances);
             if supply > best_supply {
@@ -296,7 +385,9 @@ impl Failover {
             .of_service(last_change, view.last_change)
             .unwrap_or_else(|| vec![ServiceDelta::Everything]);
         let service = self.services.entry(number).or_default();
-        service.recount_changed(view, deltas);
+        service.recount_changed(view, deltas, &|by| {
+            self.held.contains(&(number, by.client.number))
+        });
 
         self.due.remove(number);
         if view.site_imports == 0 {
@@ -315,17 +406,18 @@ impl Failover {
                 let current = if is_loading {
                     None
                 } else {
-                    view.standby_site()
+                    view.sites.replacement()
                 };
                 let (site, failback) = service.choose(now, &self.sites, min_instances, current);
-                if let Some(failback) = failback {
-                    self.due.add(number, (), failback);
-                }
-                if site == OWN {
-                    ServedSites::Own
+                let (chosen, due) = if site == OWN {
+                    service.choose_addition(now, &self.sites, min_instances, &view.sites)
                 } else {
-                    ServedSites::Standby(Arc::new(site.into()))
+                    (ServedSites::Standby(Arc::new(site.into())), failback)
+                };
+                if let Some(due) = due {
+                    self.due.add(number, (), due);
                 }
+                chosen
             }
         };
         commit.serve_sites(chosen);
@@ -338,7 +430,9 @@ impl ServiceCommit<'_> {
         if sites == self.view.sites {
             return;
         }
-        if sites.standby_site() != self.view.standby_site() {
+        if let ServedSites::OwnAndStandby(site) = &sites {
+            self.trace_event(None, EventKind::StandbyAdded(site.as_str().into()));
+        } else if sites.standby_site().is_some() || self.view.standby_site().is_some() {
             let site = sites.standby_site().map(Into::into);
             self.trace_event(None, EventKind::Failover(site));
         }
@@ -351,6 +445,39 @@ impl ServiceCommit<'_> {
 }
 
 impl Registry {
+    /// Records that a publication is held after its connection ended for `reason`. If the provider
+    /// may be dead, its service chooses its sites again at the next poll.
+    pub(crate) fn note_held(
+        &mut self,
+        now: Tick,
+        (number, client): (ServiceNo, ClientNo),
+        reason: CloseReason,
+    ) {
+        let Failover {
+            services,
+            held,
+            due,
+            ..
+        } = &mut self.failover;
+        let view = self.services[number.slot()].lock();
+        let Some(publisher) = view.publications.get(&client) else {
+            return;
+        };
+        if !reason.may_hide_death() {
+            return;
+        }
+
+        held.insert((number, client));
+        if let Some(service) = services.get_mut(&number) {
+            for instance in publisher.instances() {
+                service.recount_held(&view, &address(instance), &|by| {
+                    held.contains(&(number, by.client.number))
+                });
+            }
+            due.add(number, (), now);
+        }
+    }
+
     /// Updates the linked sites from the origins, ordered by priority with stale sites last. If
     /// they changed, each service with instances of other sites chooses its site again.
     pub(crate) fn set_origins<'a>(&mut self, now: Tick, origins: impl Iterator<Item = &'a Origin>) {

@@ -31,6 +31,9 @@ use crate::registry::{
 pub struct ServiceNo(NonZeroU32);
 
 impl ServiceNo {
+    /// The smallest number, as a bound for range queries.
+    pub(crate) const FIRST: Self = Self(NonZeroU32::MIN);
+
     /// The number of the service at this index of the table. It is one higher, so that it is never
     /// zero.
     pub(super) fn of(slot: usize) -> Self {

@@ -246,7 +246,9 @@ fn identity_hash(event: &Event) -> Option<u64> {
             cause,
             ..
         } => match cause.original() {
-            Cause::LeaseOver(_) | Cause::Replaced => (12, client.as_str(), published.0),
+            Cause::LeaseOver(_) | Cause::Replaced | Cause::AddressReused => {
+                (12, client.as_str(), published.0)
+            }
             _ => (3, client.as_str(), published.0),
         },
         EventKind::Health {
@@ -264,6 +266,7 @@ fn identity_hash(event: &Event) -> Option<u64> {
         EventKind::Configured(_) => (10, "", 0),
         EventKind::Member(address, change) => (11, address.as_str(), *change as u64),
         EventKind::Failover(site) => (13, site.as_deref().unwrap_or_default(), 0),
+        EventKind::StandbyAdded(site) => (15, site.as_str(), 0),
         EventKind::Held { client, .. } => (14, client.as_str(), 0),
         EventKind::Inherited(_)
         | EventKind::Pushed { .. }
@@ -305,6 +308,7 @@ fn certainty(kind: &EventKind) -> u8 {
             Cause::LeaseOver(_)
             | Cause::ReconnectLeaseOver(_)
             | Cause::Replaced
+            | Cause::AddressReused
             | Cause::Committed(_),
         ) => 2,
         _ => 0,

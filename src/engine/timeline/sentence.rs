@@ -94,6 +94,7 @@ impl Timeline {
             }
             EventKind::Ended { cause, .. } => self.describe_end(cause),
             EventKind::Held { lease, cause, .. } => self.describe_hold(*lease, cause),
+            EventKind::StandbyAdded(site) => phrase!(language, "callers-also-get-site", site),
             EventKind::Failover(site) => describe_failover(language, site.as_deref()),
             EventKind::Checked {
                 healthy,
@@ -184,6 +185,7 @@ impl Timeline {
                 let node = self.name(*node);
                 phrase!(language, "client-connected-which-down", node)
             }
+            Cause::AddressReused => phrase!(language, "address-reused"),
             Cause::Replaced => phrase!(language, "client-had-reconnected-then"),
             Cause::Unknown => phrase!(language, "node-does-not-know"),
             Cause::Committed(by) => {

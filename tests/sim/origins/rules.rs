@@ -9,8 +9,9 @@ use roster_engine::{
     registry::{ServiceView, StateHash, WatchScope, Watcher, address},
 };
 use roster_model::{
-    ClientId, CommittedChange, CommittedKey, CommittedValue, HybridTime, Instance, Millis, NodeId,
-    Now, Origin, PersistentOperation, Proposal, Published, ServiceKey, Tick,
+    Attributes, ClientId, CloseReason, CommittedChange, CommittedKey, CommittedValue, HybridTime,
+    Instance, Millis, NodeId, Now, Origin, PersistentOperation, Proposal, Published, ServiceKey,
+    Tick,
 };
 
 use super::{HOLD, RULES, SERVICES, checks::query, key, linked, policy, put};
@@ -209,6 +210,61 @@ fn three_sites() -> Site {
     site.hear("west", &[11, 12]);
     site.got(&[&[1]]);
     site
+}
+
+impl Site {
+    /// Registers an instance over a new connection.
+    fn connect(&mut self, client: &str, port: u16) {
+        self.feed(Input::Connect(client.into(), Attributes::default()));
+        let operation = WriteOperation::Register(Published::One(instance(port)));
+        self.feed(Input::write(client.into(), service(), operation));
+    }
+}
+
+/// Like [`three_sites`], with two providers over gRPC here. The connections in `closed` have ended.
+fn with_closed_connections(closed: &[&str], reason: CloseReason) -> Site {
+    let mut site = three_sites();
+    site.connect("a", 1);
+    site.connect("b", 2);
+    site.deregister(1);
+    site.got(&[&[1, 2]]);
+    for client in closed {
+        site.feed(Input::Disconnect((*client).into(), reason));
+    }
+    site
+}
+
+#[test]
+fn a_standby_site_is_added_when_all_local_instances_have_been_held_for_three_seconds() {
+    let mut site = with_closed_connections(&["a", "b"], CloseReason::ProxyOutage);
+    site.wait(2_999);
+    site.got(&[]);
+    site.wait(1);
+    site.got(&[&[1, 2, 11, 12]]);
+    site.wait(60_000);
+    site.got(&[&[11, 12]]);
+}
+
+#[test]
+fn an_added_standby_site_leaves_as_soon_as_one_provider_is_back() {
+    let mut site = with_closed_connections(&["a", "b"], CloseReason::ProxyOutage);
+    site.wait(4_000);
+    site.connect("a again", 1);
+    site.got(&[&[1, 2, 11, 12], &[1, 2]]);
+}
+
+#[test]
+fn no_standby_site_is_added_while_a_local_provider_is_known_to_live() {
+    let mut reconnected = with_closed_connections(&["a", "b"], CloseReason::ProxyOutage);
+    reconnected.wait(2_000);
+    reconnected.connect("a again", 1);
+
+    let connected = with_closed_connections(&["a"], CloseReason::ProxyOutage);
+    let moving = with_closed_connections(&["a", "b"], CloseReason::Moved);
+    for mut site in [reconnected, connected, moving] {
+        site.wait(20_000);
+        site.got(&[]);
+    }
 }
 
 #[test]

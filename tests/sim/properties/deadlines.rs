@@ -29,8 +29,10 @@ const PROXY_WAIT: Micros = 250 * MILLI;
 /// The silence after which the instance of an HTTP client is unhealthy, and is removed.
 const UNHEALTHY_AFTER: Micros = 15 * SECOND;
 const REMOVED_AFTER: Micros = 30 * SECOND;
-/// What replaces both while a member is silent.
+/// What replaces both while a member is silent, or most are down.
 const HEARTBEAT_LEASE: Micros = 65 * SECOND;
+/// For how long after the last heartbeat faults may restart the timeouts.
+const RESTARTS_END: Micros = 135 * SECOND;
 /// How long the nodes may need after a fault to agree on the owner of an HTTP client.
 const TAKEOVER: Micros = 15 * SECOND;
 
@@ -180,12 +182,20 @@ pub fn overdue_after_heartbeat(
     let missed_member = (0..world.hosts.len()).any(|other| oracle.had_trouble(host, other, last));
     let is_unconfirmed = missed_member && !oracle.has_majority(host, last);
 
+    let were_most_down = oracle.last_minority + RECOVERY > last;
+
+    // The fixed end does not count the time in which a node is paused or lacks a quorum.
+    let had_quorum = !was_silent && oracle.last_quorum_loss + RECOVERY <= last;
+    if had_quorum && !world.plan.wild && now > last + RESTARTS_END + timeout + MARGIN {
+        return Some(late);
+    }
+
     let taken_over = last.max(oracle.disturbed_at) + TAKEOVER;
     let within = |limit: Micros| now <= taken_over + limit + MARGIN;
     let is_excused = world.try_excuses(&[
         (
             Excuse::HeartbeatLease,
-            was_silent && within(HEARTBEAT_LEASE),
+            (was_silent || were_most_down) && within(HEARTBEAT_LEASE),
         ),
         (Excuse::HttpTakeover, missed_member && within(timeout)),
         (
@@ -195,10 +205,6 @@ pub fn overdue_after_heartbeat(
         (
             Excuse::NoQuorum,
             is_unconfirmed && within(WITHOUT_QUORUM + timeout),
-        ),
-        (
-            Excuse::HeartbeatLeaseAlone,
-            is_unconfirmed && was_silent && within(WITHOUT_QUORUM + HEARTBEAT_LEASE),
         ),
     ]);
     (!is_excused).then_some(late)

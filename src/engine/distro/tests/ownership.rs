@@ -171,7 +171,7 @@ fn a_takeover_needs_a_dead_owner_or_a_matching_digest() {
     );
     let due = side.expire_until(side.now + limits::REPAIR_MILLIS);
     assert!(
-        matches!(due[..], [(_, LeaseAction::TakenOver(_))]),
+        matches!(due[..], [(_, LeaseAction::TakenOver(..))]),
         "{due:?}"
     );
     assert_eq!(side.counts().claimed, 1);
@@ -190,7 +190,7 @@ fn a_takeover_needs_a_dead_owner_or_a_matching_digest() {
     side.note(Transition::Confirmed(OTHER));
     let due = side.expire_until(side.now + limits::REPAIR_MILLIS);
     assert!(
-        matches!(due[..], [(_, LeaseAction::TakenOver(_))]),
+        matches!(due[..], [(_, LeaseAction::TakenOver(..))]),
         "{due:?}"
     );
     assert_eq!(

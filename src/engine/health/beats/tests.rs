@@ -66,7 +66,9 @@ impl Scene {
 
     /// Polls the timers, and applies the outcomes to the registry.
     fn poll(&mut self, now: u64) -> Vec<Silence> {
-        let silent = self.beats.poll(Tick(now), &self.registry, |_| true);
+        let silent = self
+            .beats
+            .poll(Tick(now), &self.registry, |_| true, Millis::MAX, |_, _| 0);
         for (service, client, _, outcome) in &silent {
             self.change(|registry| match outcome {
                 Silence::Held(_) => {}

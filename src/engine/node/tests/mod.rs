@@ -11,6 +11,7 @@ mod drain;
 mod evacuation;
 mod fuzzy_watch;
 mod history;
+mod holds;
 mod hour;
 mod loading;
 mod membership;

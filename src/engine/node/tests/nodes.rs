@@ -141,7 +141,7 @@ impl Nodes {
         self.files[index].clear();
     }
 
-    fn index_of(&self, node: NodeId) -> usize {
+    pub(super) fn index_of(&self, node: NodeId) -> usize {
         self.ids
             .iter()
             .position(|id| *id == node)
