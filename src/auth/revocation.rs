@@ -178,7 +178,7 @@ impl Authorizer {
     }
 
     /// Ends the UDP subscriptions whose session or permission is gone, and forgets subscriptions
-    /// that are no longer polled.
+    /// that have expired.
     fn review_udp(&self, rules: &AccessRules, now: Tick) {
         for (address, service) in self.take_forbidden_udp(rules, now) {
             let client = ClientId::reached_at(address);
@@ -192,11 +192,16 @@ impl Authorizer {
         }
     }
 
-    /// Removes and returns the UDP subscriptions that `rules` no longer allow. Those that are no
-    /// longer polled are only removed, because they expire in the registry by themselves.
+    /// Removes and returns the UDP subscriptions that `rules` no longer allow. Those that have
+    /// expired in the registry are only removed.
     fn take_forbidden_udp(&self, rules: &AccessRules, now: Tick) -> Vec<(SocketAddr, ServiceKey)> {
         let mut subscriptions = self.udp.lock();
-        subscriptions.retain(|_, (_, polled)| now.since(*polled) <= limits::POLLED_MILLIS);
+        // Acknowledged pushes keep a subscription without any poll, and it must stay revocable.
+        let views = self.runtime.reader().views();
+        subscriptions.retain(|(address, service), (_, polled)| {
+            now.since(*polled) <= limits::POLLED_MILLIS
+                || views.is_subscribed(&ClientId::reached_at(*address), service)
+        });
 
         let forbidden = subscriptions.extract_if(|(_, service), (session, _)| {
             !rules.is_valid(session)

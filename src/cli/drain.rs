@@ -132,15 +132,32 @@ fn describe_remaining_clients(progress: &DrainProgress) -> Vec<String> {
         ));
     }
 
+    if progress
+        .waiting
+        .iter()
+        .any(|client| client.ignores_empty_list)
+    {
+        lines.push(
+            "it was the last instance, and some SDKs ignore an empty list by default; start \
+             another instance, and drain again"
+                .to_owned(),
+        );
+    }
+
     if !progress.waiting.is_empty() {
-        let mut table = table(&["CLIENT", "SDK", "APPLICATION", "NODE", "NO ACK FOR"]);
+        let mut table = table(&["CLIENT", "SDK", "APPLICATION", "NODE", "REASON"]);
         for waiting in &progress.waiting {
+            let reason = if waiting.ignores_empty_list {
+                "ignores an empty list".to_owned()
+            } else {
+                format!("no ack for {} s", waiting.millis / 1_000)
+            };
             table.add_row(row(&[
                 &waiting.client,
                 &waiting.agent,
                 &waiting.app,
                 &waiting.node,
-                &format!("{} s", waiting.millis / 1_000),
+                &reason,
             ]));
         }
         lines.push(table.to_string());

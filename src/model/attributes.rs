@@ -2,7 +2,7 @@
 
 use compact_str::CompactString;
 
-use crate::limits;
+use crate::{Millis, limits};
 
 /// How a client describes itself (Nacos `ClientAttributes`). Used for lists, message limits and
 /// leases, and to recognize a client after it reconnected.
@@ -98,6 +98,22 @@ impl Attributes {
             .split('.')
             .map_while(|part| part.parse::<u32>().ok());
         numbers.ge([3, 2])
+    }
+
+    /// Whether the SDK, with its default settings, keeps its last list when it gets an empty one.
+    pub fn ignores_empty_lists(&self) -> bool {
+        // The SDK for Node.js gives this name as its own.
+        let is_node = self.agent == "Nacos-Java-Client:v1.0.0";
+        is_node || matches!(self.sdk(), Sdk::Go | Sdk::Python | Sdk::Rust)
+    }
+
+    /// For how many milliseconds a client over HTTP may use a list, if it is told to poll every
+    /// `interval`. The Go SDK looks for expired lists only once a second.
+    pub fn list_lifetime(&self, interval: Millis) -> Millis {
+        match self.sdk() {
+            Sdk::Go => interval.saturating_add(1_000),
+            _ => interval,
+        }
     }
 
     /// Largest gRPC message that the client accepts, in bytes. After a larger one SDKs reconnect

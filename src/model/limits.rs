@@ -88,7 +88,7 @@ pub const DATAGRAM_BYTES: usize = 65_507;
 pub const UDP_LIST_BYTES: usize = 1024 * 1024;
 /// Timeout for the ack of a UDP push (Nacos `Constants.ACK_TIMEOUT_NANOS`).
 pub const UDP_ACK_MILLIS: u64 = 10_000;
-/// How long a subscription by polling lasts after a poll. Clients poll every 10 s.
+/// How long a subscription by polling lasts after a poll or an ack. Clients poll every 10 s.
 pub const POLLED_MILLIS: u64 = 30_000;
 /// Parallel calls on one gRPC connection. SDKs share one among all threads.
 pub const STREAMS_PER_CONNECTION: u32 = 1024;

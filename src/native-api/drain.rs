@@ -91,6 +91,7 @@ async fn describe_progress(context: &Context, report: DrainReport) -> DrainProgr
             agent: entry.agent,
             app: entry.app,
             millis: entry.millis,
+            ignores_empty_list: entry.ignores_empty_list,
         });
     }
 

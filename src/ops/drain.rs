@@ -3,15 +3,18 @@
 //! Each node knows which list its subscribers have acknowledged. So the node that is asked also
 //! asks the others. Programs that read lists over HTTP or DNS acknowledge nothing. They may use a
 //! list for a fixed time.
+//!
+//! Several SDKs acknowledge an empty list, and then keep the previous one. So the last instance is
+//! not drained until their lists have another one.
 
-use std::time::Duration;
+use std::{collections::BTreeSet, time::Duration};
 
 use compact_str::CompactString;
 use futures_util::future::BoxFuture;
 use roster_auth::{AuthError, Authorized};
 use roster_engine::{
     node::{NodeError, Reply},
-    registry::address,
+    registry::{ServiceView, Subscription, address},
 };
 use roster_model::{Address, HybridTime, MetadataOperation, Millis, Proposal, ServiceKey};
 use roster_wire::{
@@ -74,6 +77,8 @@ pub struct DrainReport {
     /// The number of all readers that may still use the instance, including those that are not
     /// named.
     pub waiting_count: u64,
+    /// How many of them have an empty list, which their SDKs ignore.
+    pub empty_lists: u64,
     /// Milliseconds until programs that read lists over HTTP or DNS have read again.
     pub readers_millis: Millis,
     /// Nodes that do not respond, or do not hide the instance yet. Their subscribers may use the
@@ -88,6 +93,7 @@ impl DrainReport {
     fn add_progress(&mut self, node: &CompactString, progress: DrainAnswer) {
         self.drained &= is_complete(&progress);
         self.waiting_count += progress.count;
+        self.empty_lists += progress.empty_lists;
         self.readers_millis = self.readers_millis.max(progress.readers);
 
         let room = MAX_LISTED - self.waiting.len();
@@ -101,6 +107,53 @@ impl DrainReport {
 /// acknowledged a list without the instance, and that the lists read over HTTP or DNS have expired.
 fn is_complete(progress: &DrainAnswer) -> bool {
     progress.known && progress.count == 0 && progress.readers == 0
+}
+
+/// Counts a subscriber that may still use the instance. Returns its entry, if there is room for it.
+fn add_waiting<'a>(
+    progress: &'a mut DrainAnswer,
+    subscription: &Subscription,
+) -> Option<&'a mut Waiting> {
+    progress.count += 1;
+    if progress.waiting.len() >= MAX_LISTED {
+        return None;
+    }
+
+    let attributes = subscription.attributes();
+    progress.waiting.push(Waiting {
+        client: subscription.client.id.to_string(),
+        agent: attributes.agent.to_string(),
+        app: attributes.app.to_string(),
+        ..Waiting::default()
+    });
+    progress.waiting.last_mut()
+}
+
+/// The subscribers that keep a drained instance of `cluster`, because their lists are empty without
+/// it, and their SDKs ignore empty lists.
+fn subscribers_ignoring_drain<'a>(view: &'a ServiceView, cluster: &str) -> Vec<&'a Subscription> {
+    let mut subscribers: Vec<&Subscription> = Vec::new();
+    for subscription in view.subscribers.values() {
+        if subscription.attributes().ignores_empty_lists()
+            && subscription.subscriber.filter.matches(cluster)
+        {
+            subscribers.push(subscription);
+        }
+    }
+    if subscribers.is_empty() {
+        return subscribers;
+    }
+
+    // Only the cluster filter can empty a list. A selector that matches nothing is not applied.
+    let served = view.visible().filter(|(_, instance)| view.serves(instance));
+    let clusters: BTreeSet<_> = served
+        .map(|(_, instance)| instance.cluster.clone())
+        .collect();
+    subscribers.retain(|subscription| {
+        let filter = &subscription.subscriber.filter;
+        !clusters.iter().any(|cluster| filter.matches(cluster))
+    });
+    subscribers
 }
 
 /// The Raft proposal that drains an instance as of `at`, or undrains it if `at` is `None`.
@@ -199,7 +252,7 @@ impl Ops {
     }
 
     /// Hides the instance through Raft, unless an earlier drain already covers its registration at
-    /// `published`.
+    /// `published`, and is the last change of the service.
     async fn begin_drain(
         &self,
         propose: Proposer<'_>,
@@ -207,9 +260,12 @@ impl Ops {
         address: Address,
         published: HybridTime,
     ) -> Result<ActiveDrain, OpsError> {
-        let earlier_drain = self
-            .service(service)?
-            .and_then(|(_, view)| view.drained(&address));
+        let earlier_drain = self.service(service)?.and_then(|(_, view)| {
+            let earlier = view.drained(&address)?;
+            // A later change may have refilled an empty list, which subscribers had acknowledged
+            // but ignored. Then only a new drain waits for the right list.
+            (view.revision <= earlier.before.next()).then_some(earlier)
+        });
         if let Some(earlier) = earlier_drain
             && earlier.at >= published
         {
@@ -277,6 +333,7 @@ impl Ops {
         drain: &mut ActiveDrain,
         deadline: Instant,
     ) -> Result<DrainReport, OpsError> {
+        let mut had_empty_lists = false;
         loop {
             let request = DrainRequest {
                 service: Some(encode_service(&drain.service)),
@@ -289,14 +346,30 @@ impl Ops {
             let (own, answers) =
                 tokio::join!(self.local_drain_progress(drain), others.gather(request));
 
-            let report = self.merge_drain_progress(&others, own?, answers);
+            let own = own?;
+            // An operator may have undone the drain meanwhile, and it must then not be renewed.
+            let is_in_force = own.known;
+            let report = self.merge_drain_progress(&others, own, answers);
+            if is_in_force
+                && had_empty_lists
+                && report.empty_lists == 0
+                && report.silent_nodes.is_empty()
+            {
+                // The lists have another instance now. The acks of the empty lists prove nothing,
+                // so a new drain waits for the next ones.
+                had_empty_lists = false;
+                drain.at = drain_time(self.connections.runtime().time(), drain.at);
+                propose(proposal(&drain.service, &drain.address, Some(drain.at))).await?;
+                continue;
+            }
+            had_empty_lists |= report.empty_lists > 0;
             if report.drained || Instant::now() >= deadline {
                 return Ok(report);
             }
 
-            // A node delays its answer while it waits for clients, which paces this loop. If only
-            // silent nodes hold up the drain, a round may end at once, so pause to avoid spinning.
-            if !report.silent_nodes.is_empty() {
+            // A node delays its answer while it waits for clients, which paces this loop. With
+            // silent nodes or empty lists a round may end at once, so pause to avoid spinning.
+            if !report.silent_nodes.is_empty() || had_empty_lists {
                 tokio::time::sleep(MAX_PAUSE).await;
             }
 
@@ -356,7 +429,7 @@ impl Ops {
     }
 
     /// Reports which clients of this node may still use the drained instance. Returns as soon as
-    /// none does, and at the latest after [`ROUND`].
+    /// none does or one ignores an empty list, and at the latest after [`ROUND`].
     pub(super) fn local_drain_progress<'a>(
         &'a self,
         drain: &'a ActiveDrain,
@@ -366,7 +439,10 @@ impl Ops {
             let mut pause = FIRST_PAUSE;
             loop {
                 let progress = self.drain_progress_now(drain)?;
-                if is_complete(&progress) || Instant::now() + pause >= deadline {
+                if is_complete(&progress)
+                    || progress.empty_lists > 0
+                    || Instant::now() + pause >= deadline
+                {
                     return Ok(progress);
                 }
                 tokio::time::sleep(pause).await;
@@ -423,19 +499,22 @@ impl Ops {
         }
 
         // Subscribers over the Nacos protocol.
+        let mut ignoring = BTreeSet::new();
+        for subscription in subscribers_ignoring_drain(&view, &drain.address.cluster) {
+            ignoring.insert(&subscription.client.id);
+            progress.empty_lists += 1;
+            if let Some(waiting) = add_waiting(&mut progress, subscription) {
+                waiting.ignores_empty_list = true;
+            }
+        }
         self.for_each_unacked(
             &drain.service,
             revision_before_drain,
             &mut |subscription, millis| {
-                progress.count += 1;
-                if progress.waiting.len() < MAX_LISTED {
-                    let attributes = subscription.attributes();
-                    progress.waiting.push(Waiting {
-                        client: subscription.client.id.to_string(),
-                        agent: attributes.agent.to_string(),
-                        app: attributes.app.to_string(),
-                        millis,
-                    });
+                if !ignoring.contains(&subscription.client.id)
+                    && let Some(waiting) = add_waiting(&mut progress, subscription)
+                {
+                    waiting.millis = millis;
                 }
             },
         )?;

@@ -376,7 +376,7 @@ pub struct DrainResponse {
 pub struct DrainProgress {
     /// How many milliseconds the drain took.
     pub millis: Millis,
-    /// The first clients that have not acknowledged a list without the instance.
+    /// The first clients that have not acknowledged a list without the instance, or ignore it.
     pub waiting: Vec<WaitingClient>,
     /// The number of all such clients.
     pub waiting_count: u64,
@@ -408,4 +408,7 @@ pub struct WaitingClient {
     pub app: String,
     /// For how many milliseconds its acknowledgement has been missing.
     pub millis: Millis,
+    /// Whether its list is empty now. By default its SDK ignores that, and keeps the instance.
+    #[serde(default)]
+    pub ignores_empty_list: bool,
 }

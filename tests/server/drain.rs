@@ -4,7 +4,7 @@ use serde_json::{Value, json};
 use tokio::time::{Instant, timeout};
 
 use crate::{
-    support::{DEADLINE, HttpRequest, Node, Session},
+    support::{DEADLINE, HttpRequest, Node, Session, Subscriber},
     xds::Stream,
 };
 
@@ -142,6 +142,90 @@ async fn a_subscriber_without_an_ack_is_named() {
         "{result}"
     );
     assert_eq!(result["waiting"][0]["client"], client.id().await.as_str());
+    node.stop().await;
+}
+
+async fn subscribe(node: &Node, agent: &str, clusters: &str) -> Session {
+    let session = Session::of_sdk(node, agent).await;
+    let request = json!({"serviceName": "orders", "subscribe": true, "clusters": clusters});
+    let response = session
+        .client
+        .call("SubscribeServiceRequest", request.to_string());
+    response.await.expect("subscribes");
+    session
+}
+
+#[tokio::test]
+async fn the_last_instance_is_not_drained_while_a_subscriber_ignores_empty_lists() {
+    let (node, _publisher) = start().await;
+    let _go = subscribe(&node, "Nacos-Go-Client:v2.3.5", "DEFAULT").await;
+    node.instance("POST", "orders", 81, "&clusterName=east")
+        .await;
+
+    let result = drain(&node, 1, false).await;
+    assert_eq!(result["drained"], false, "{result}");
+    assert_eq!(result["waitingCount"], 1, "{result}");
+    assert_eq!(result["waiting"][0]["ignoresEmptyList"], true, "{result}");
+
+    let (result, ()) = tokio::join!(
+        drain(&node, 20, false),
+        node.instance("POST", "orders", 82, "")
+    );
+    assert_eq!(result["drained"], true, "{result}");
+    node.stop().await;
+}
+
+#[tokio::test]
+async fn the_last_instance_is_drained_if_its_subscribers_follow_empty_lists() {
+    let (node, _publisher) = start().await;
+    let _java = subscribe(&node, "Nacos-Java-Client:v2.5.1", "").await;
+    let _elsewhere = subscribe(&node, "Nacos-Go-Client:v2.3.5", "east").await;
+    assert_eq!(drain(&node, 20, false).await["drained"], true);
+    node.stop().await;
+}
+
+#[tokio::test]
+async fn a_drain_of_the_last_instance_waits_anew_when_its_replacement_has_come() {
+    let (node, _publisher) = start().await;
+    assert_eq!(drain(&node, 20, false).await["drained"], true);
+    // This reader gets an empty list. If it ignores that, it keeps the instance until it polls.
+    node.ok("GET", "/nacos/v1/ns/instance/list?serviceName=orders")
+        .await;
+    node.instance("POST", "orders", 81, "").await;
+
+    assert_ne!(drain(&node, 0, false).await["readersMillis"], 0);
+    node.stop().await;
+}
+
+#[tokio::test]
+async fn a_waiting_drain_of_the_last_instance_can_be_undone() {
+    let (node, _publisher) = start().await;
+    let _go = subscribe(&node, "Nacos-Go-Client:v2.3.5", "").await;
+    let undo = async {
+        while count(&node).await > 0 {}
+        drain(&node, 0, true).await
+    };
+
+    let (result, _) = tokio::join!(drain(&node, 3, false), undo);
+    assert_eq!(result["drained"], false, "{result}");
+    assert_eq!(count(&node).await, 1);
+    node.stop().await;
+}
+
+#[tokio::test]
+async fn the_go_sdk_gets_one_more_second_to_poll() {
+    let (node, _publisher) = start().await;
+    let began = Instant::now();
+    let list = "/nacos/v1/ns/instance/list?serviceName=orders";
+    let agent = ("User-Agent", "Nacos-Go-Client:v1.0.1");
+    Subscriber::new().await.poll(&node, list, agent).await;
+
+    let result = drain(&node, 0, false).await;
+    let left = result["readersMillis"].as_u64().expect("a number");
+    assert!(
+        began.elapsed().as_millis() + u128::from(left) > 10_990,
+        "{result}"
+    );
     node.stop().await;
 }
 

@@ -7,7 +7,7 @@ use tokio::net::UdpSocket;
 
 use crate::{
     auth::{ask, closed, done, log_in, signed, start_as_recorded, user},
-    support::{HttpRequest, Node, Session, Watch},
+    support::{HttpRequest, JAVA, Node, Session, Subscriber, Watch},
     xds,
 };
 
@@ -142,6 +142,31 @@ async fn a_logout_ends_only_its_own_token() {
         done(node, "GET", LIST, &other).await;
     })
     .await;
+}
+
+#[tokio::test]
+#[ignore = "outlasts a UDP subscription, which takes over 30 s"]
+async fn a_logout_ends_a_udp_subscription_that_only_acks_have_renewed() {
+    let (node, admin) = start_as_recorded("an admin").await;
+    let token = user(&node, &admin, "ann", "public:*:*", "r").await;
+    let subscriber = Subscriber::new().await;
+    let list = format!("{LIST}&udpPort=UDP_PORT&accessToken={token}");
+    assert_eq!(subscriber.poll(&node, &list, JAVA).await.0, 200);
+
+    let mut pace = tokio::time::interval(std::time::Duration::from_secs(1));
+    for weight in 1..=35 {
+        pace.tick().await;
+        subscriber
+            .acknowledge(&subscriber.receive().await, true)
+            .await;
+        let change =
+            format!("/nacos/v1/ns/instance?serviceName=orders&ip=10.0.0.1&port=1&weight={weight}");
+        done(&node, "POST", &change, &admin).await;
+    }
+
+    assert_eq!(post(&node, "logout", &token, json!({})).await, 200);
+    node.until(|node| node.stats().size.subscribers == 0).await;
+    node.stop().await;
 }
 
 #[tokio::test]

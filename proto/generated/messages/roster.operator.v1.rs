@@ -145,6 +145,9 @@ pub struct DrainAnswer {
     /// Milliseconds until all have read again who read a list over HTTP or DNS.
     #[prost(uint64, tag = "4")]
     pub readers: u64,
+    /// How many of the `count` clients have an empty list, which their SDKs ignore.
+    #[prost(uint64, tag = "5")]
+    pub empty_lists: u64,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ReadersRequest {
@@ -188,6 +191,9 @@ pub struct Waiting {
     /// For how many milliseconds.
     #[prost(uint64, tag = "4")]
     pub millis: u64,
+    /// Whether its list is empty, which its SDK ignores.
+    #[prost(bool, tag = "5")]
+    pub ignores_empty_list: bool,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ClientsRequest {

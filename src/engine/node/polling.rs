@@ -1,6 +1,6 @@
 //! Subscribers that are reached over UDP (Nacos `EphemeralIpPortClientManager` with `PushClient`).
 //! They subscribe by polling a service, and their subscription ends `limits::POLLED_MILLIS` after
-//! the last poll.
+//! the last poll or acknowledged push.
 
 use std::net::{IpAddr, SocketAddr};
 
@@ -11,7 +11,7 @@ use roster_wire::Compression;
 use crate::{
     node::{Node, NodeError, Reply},
     push::PushNo,
-    registry::{Selection, Subscriber},
+    registry::{Selection, Subscriber, Topic},
 };
 
 /// A client that is reached over UDP polls a service.
@@ -81,6 +81,19 @@ impl Node {
             // The port may differ behind an address translator.
             address.is_some_and(|address| address.ip() == from)
         });
+
+        // The push counts as a poll. The Go SDK 1.x restarts its polling timer with each push, so
+        // it does not poll at all while the service keeps changing.
+        if let Some(client) = client
+            && let Some(Topic::Service(service)) = self.push.topic_in_flight(client, push)
+            && let Some(subscription) = self.registry.subscriber(service, client)
+        {
+            self.polling
+                .add((service, client), now, now + limits::POLLED_MILLIS);
+            let interval = self.reader.switches().push_cache();
+            let lifetime = subscription.attributes().list_lifetime(interval);
+            self.registry.service(service).note_read(now + lifetime);
+        }
         Reply::Acked(client.and_then(|client| self.push.acked(now, client, Some(push), true)))
     }
 

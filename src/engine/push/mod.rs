@@ -388,6 +388,11 @@ impl PushEngine {
         self.udp_flights.get(&number).copied()
     }
 
+    /// What the push `number` to a client is about. `None` if it does not wait for an ack.
+    pub(crate) fn topic_in_flight(&self, client: ClientNo, number: PushNo) -> Option<Topic> {
+        self.flights.get((client, number)).copied()
+    }
+
     /// Handles a client's answer to a push. Without a number (from the Node SDK) it is for the
     /// oldest push to the client. A success releases the changes that waited for it, and a refusal
     /// leads to a retry.

@@ -393,6 +393,15 @@ impl Views {
         })
     }
 
+    /// Whether a client subscribes to a service at this node.
+    pub fn is_subscribed(&self, client: &ClientId, service: &ServiceKey) -> bool {
+        let Some(client) = self.index.read().clients.get(client).cloned() else {
+            return false;
+        };
+        self.find(service)
+            .is_some_and(|service| service.lock().subscribers.contains_key(&client.number))
+    }
+
     /// The services that a client publishes, sorted by name.
     pub fn published_by(&self, client: &Client) -> Vec<Arc<Service>> {
         let numbers = client.lock().publishes.clone();

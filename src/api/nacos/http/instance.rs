@@ -271,7 +271,8 @@ fn list(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
     // A drain waits until the list in the caller's cache has expired.
     let now = call.api.connections.runtime().clock().now();
     if let Some((entry, _)) = call.api.service(&service)? {
-        entry.note_read(now.tick + call.api.switches().push_cache());
+        let interval = call.api.switches().push_cache();
+        entry.note_read(now.tick + call.attributes().list_lifetime(interval));
     }
 
     let list = match call.udp_address()? {

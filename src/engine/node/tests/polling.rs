@@ -1,5 +1,5 @@
 //! Subscriptions by polling: each rule, and random histories against a model that stores only the
-//! last poll.
+//! last poll or ack.
 
 use std::{
     collections::BTreeMap,
@@ -176,6 +176,7 @@ fn a_subscription_ends_a_while_after_its_last_poll_and_its_client_with_it() {
     scene.polls(A, "s", "");
     scene.until(49_999);
     assert_eq!(scene.size(), (1, 1));
+    scene.answering = false;
     scene.register("s", instance(1, "c1"));
     assert_eq!(scene.until(49_999).len(), 1, "pushed until it ends");
     scene.until(50_000);
@@ -187,8 +188,37 @@ fn a_subscription_ends_a_while_after_its_last_poll_and_its_client_with_it() {
 }
 
 #[test]
+fn an_acknowledged_push_renews_the_subscription_and_counts_as_a_read() {
+    for (agent, lifetime) in [
+        ("Nacos-Java-Client:v1.4.8", 10_000),
+        ("Nacos-Go-Client:v1.0.1", 11_000),
+    ] {
+        let mut scene = Scene::new();
+        scene.handle(Input::Poll(Poll {
+            attributes: Attributes::new(agent, ""),
+            ..poll(A.into(), "s")
+        }));
+        scene.until(3_000);
+        for port in 1..=20 {
+            scene.register("s", instance(port, "c1"));
+            assert_eq!(scene.until(scene.now.tick.0 + 3_000).len(), 1, "{port}");
+        }
+
+        let service = scene.node.reader().views().find(&key("s")).expect("exists");
+        assert_eq!(service.read_until(), Tick(60_000 + lifetime));
+        scene.until(60_000 + limits::POLLED_MILLIS);
+        assert_eq!(
+            scene.size(),
+            (20, 0),
+            "without pushes the subscription ends"
+        );
+    }
+}
+
+#[test]
 fn a_client_that_publishes_outlives_its_subscriptions_and_the_other_way_round() {
     let mut scene = Scene::new();
+    scene.answering = false;
     let own = Instance {
         ip: "10.0.0.1".into(),
         port: 55_000,
@@ -320,7 +350,7 @@ fn step() -> impl Strategy<Value = Step> {
 
 proptest! {
     #[test]
-    fn only_clients_that_polled_recently_are_subscribed_and_get_pushes(
+    fn only_clients_that_polled_or_acked_recently_are_subscribed_and_get_pushes(
         steps in prop::collection::vec(step(), 1..80),
     ) {
         let mut scene = Scene::new();
@@ -357,6 +387,10 @@ proptest! {
                         prop_assert!(
                             at < last + limits::POLLED_MILLIS && push.listed().clusters == clusters
                         );
+                        if scene.answering {
+                            let service = ServiceKey::clone(push.listed().service);
+                            model.insert((push.client.clone(), service), (at, clusters));
+                        }
                     }
                 }
             }
