@@ -204,13 +204,18 @@ fn format_hosts(hosts: &[&ListedHost]) -> String {
             .collect();
         // The debug format keeps the decimal point: `1.0` instead of `1`.
         let weight = format!("{:?}", host.weight);
+        let health = if listed.not_checked {
+            "not checked".to_owned()
+        } else {
+            host.healthy.to_string()
+        };
 
         let mut cells = row(&[
             &host.ip,
             &host.port,
             &host.cluster_name,
             &weight,
-            &host.healthy,
+            &health,
             &labels.join(" "),
         ]);
         if has_checks {

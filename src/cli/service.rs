@@ -206,6 +206,10 @@ fn describe_health(hit: &FoundService) -> String {
     match hit.instances {
         0 if hit.failing => "all lost".to_owned(),
         0 if hit.vanished => "vanished".to_owned(),
+        total if hit.not_checked > 0 => {
+            let healthy = hit.healthy.saturating_sub(hit.not_checked);
+            format!("{healthy} of {total}, {} not checked", hit.not_checked)
+        }
         total if hit.lost > 0 => format!("{} of {total}, {} lost", hit.healthy, hit.lost),
         total => format!("{} of {total}", hit.healthy),
     }

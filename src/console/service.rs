@@ -23,11 +23,17 @@ pub(super) fn instance_key(host: &Host) -> String {
     format!("{}:{}/{}", host.ip, host.port, host.cluster_name)
 }
 
-/// The state of an instance: disabled, unhealthy or healthy, whichever applies first.
-pub(super) fn instance_state(frame: &Frame<'_>, enabled: bool, healthy: bool) -> Badge {
+/// The state of an instance: disabled, unhealthy, not checked or healthy, whichever applies first.
+pub(super) fn instance_state(
+    frame: &Frame<'_>,
+    enabled: bool,
+    healthy: bool,
+    not_checked: bool,
+) -> Badge {
     match (enabled, healthy) {
         (false, _) => Badge::idle(frame.t("disabled")),
         (_, false) => Badge::bad(frame.t("unhealthy")),
+        _ if not_checked => Badge::idle(frame.t("not-checked")),
         _ => Badge::good(frame.t("healthy")),
     }
 }
@@ -35,12 +41,17 @@ pub(super) fn instance_state(frame: &Frame<'_>, enabled: bool, healthy: bool) ->
 /// Like [`instance_state`], but says so if the instance is drained.
 pub(super) fn detailed_state(
     frame: &Frame<'_>,
-    InstanceDetail { host, drained, .. }: &InstanceDetail,
+    InstanceDetail {
+        host,
+        drained,
+        not_checked,
+        ..
+    }: &InstanceDetail,
 ) -> Badge {
     if *drained {
         Badge::idle(frame.t("drained"))
     } else {
-        instance_state(frame, host.enabled, host.healthy)
+        instance_state(frame, host.enabled, host.healthy, *not_checked)
     }
 }
 
@@ -121,7 +132,11 @@ pub(super) async fn show(visit: &Visit) -> PageResult {
 fn key_figures(visit: &Visit, totals: &InstanceTotals, subscribers: usize) -> [KeyFigure; 5] {
     [
         KeyFigure::new(visit.t("instances"), totals.instances, "#instances"),
-        KeyFigure::new(visit.t("healthy"), totals.healthy, "#instances"),
+        KeyFigure::new(
+            visit.t("healthy"),
+            totals.healthy - totals.not_checked,
+            "#instances",
+        ),
         KeyFigure::new(visit.t("callable"), totals.callable, "#instances"),
         KeyFigure::of_failures(visit.t("missing"), totals.missing, "#instances"),
         KeyFigure::new(visit.t("subscribers"), subscribers, "#subscribers"),

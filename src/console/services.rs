@@ -60,6 +60,8 @@ pub(super) fn service_state(language: Language, totals: &InstanceTotals) -> Badg
         Badge::weak(language.t("some-lost"))
     } else if totals.healthy < totals.instances {
         Badge::weak(language.t("some-healthy"))
+    } else if totals.not_checked > 0 {
+        Badge::idle(language.t("not-checked"))
     } else {
         Badge::good(language.t("healthy"))
     }
@@ -74,6 +76,7 @@ pub(super) fn found_state(frame: &Frame<'_>, found: &FoundService) -> Badge {
     let totals = InstanceTotals {
         instances: found.instances,
         healthy: found.healthy,
+        not_checked: found.not_checked,
         callable: found.callable,
         missing: found.lost,
         ..Default::default()

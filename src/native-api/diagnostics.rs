@@ -80,6 +80,7 @@ pub(crate) async fn explain(
             port: address.port,
             cluster_name: address.cluster.clone(),
             healthy: instance.healthy,
+            not_checked: instance.not_checked,
             enabled: instance.enabled,
             origin: instance.origin.clone(),
             weight: instance.weight,

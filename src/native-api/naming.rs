@@ -3,7 +3,7 @@
 //! An instance that is registered here needs no heartbeats and no connection. It stays until it is
 //! deregistered.
 
-use std::marker::PhantomData;
+use std::{collections::BTreeSet, marker::PhantomData};
 
 use roster_api::http::{ApiError, ApiResult, bad_request, context::Context};
 use roster_engine::{
@@ -79,14 +79,21 @@ pub(crate) async fn instances(
     .to_json();
 
     // `encoded` is what Nacos clients get. It lacks only the health statuses from probes, if any.
-    match api.service(&service)? {
-        Some((_, view)) if view.has_statuses() => Ok(add_health_statuses(&encoded, &view)),
-        _ => Ok(EncodedJson(encoded, PhantomData)),
+    if let Some((_, view)) = api.service(&service)? {
+        let not_checked = api.not_checked(&view);
+        if view.has_statuses() || !not_checked.is_empty() {
+            return Ok(add_health_statuses(&encoded, &view, &not_checked));
+        }
     }
+    Ok(EncodedJson(encoded, PhantomData))
 }
 
-/// Adds the results of probes to an encoded list of instances.
-fn add_health_statuses(encoded: &[u8], view: &ServiceView) -> EncodedJson<InstanceList> {
+/// Adds the results of probes to an encoded list of instances, and marks those without probes.
+fn add_health_statuses(
+    encoded: &[u8],
+    view: &ServiceView,
+    not_checked: &BTreeSet<Address>,
+) -> EncodedJson<InstanceList> {
     let mut list = endpoints::LIST_INSTANCES
         .decode(encoded)
         .expect("both types describe the same JSON");
@@ -97,6 +104,7 @@ fn add_health_statuses(encoded: &[u8], view: &ServiceView) -> EncodedJson<Instan
             port: listed.host.port,
             cluster: listed.host.cluster_name.clone(),
         };
+        listed.not_checked = not_checked.contains(&address);
         if let Some(status) = view.status_at(&address) {
             listed.health_reason = Some(status.reason.clone());
             listed.health_since = Some(status.since.millis());

@@ -42,7 +42,11 @@ pub(crate) async fn search(
         .map_err(|CursorError| ApiError::invalid(ErrorCode::InvalidCursor))?;
 
     Ok(ServiceSearchResult {
-        services: page.found.into_iter().map(found_service).collect(),
+        services: page
+            .found
+            .into_iter()
+            .map(|hit| found_service(context, hit))
+            .collect(),
         next: page.next,
         totals,
     })
@@ -103,7 +107,19 @@ fn may_list(principal: &Principal, namespace: &str) -> bool {
         .is_some()
 }
 
-fn found_service(hit: SearchHit) -> FoundService {
+/// How many instances of a found service are not checked. The index cannot know that, because it
+/// also depends on the switches.
+fn count_not_checked(context: &Context, hit: &SearchHit) -> Option<usize> {
+    let readable = context
+        .principal
+        .filter(OperationId::Subscribe, &*hit.service)?;
+    let (_, view) = context.api.service(&readable).ok()??;
+    // The view may be newer than the index.
+    Some(context.api.not_checked(&view).len().min(hit.healthy))
+}
+
+fn found_service(context: &Context, hit: SearchHit) -> FoundService {
+    let not_checked = count_not_checked(context, &hit).unwrap_or(0);
     let unhealthy = hit
         .unhealthy
         .into_iter()
@@ -112,6 +128,7 @@ fn found_service(hit: SearchHit) -> FoundService {
         service: (&*hit.service).into(),
         instances: hit.instances,
         healthy: hit.healthy,
+        not_checked,
         callable: hit.callable,
         failing: hit.is_failing,
         lost: hit.lost,

@@ -1,7 +1,10 @@
 //! `GET /roster/v1/services/instances`: the instances of a service for operators, in pages: also
 //! disabled ones, and where each comes from.
 
-use std::{collections::BTreeMap, sync::Arc};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
 
 use roster_api::http::{Api, ApiError, ApiResult, context::Context};
 use roster_engine::{
@@ -150,11 +153,19 @@ pub(crate) async fn list(context: &Context, params: InstancePageParams) -> ApiRe
     lost.retain(|(departure, _)| view.instance(&departure.address).is_none());
 
     let selected = filter.select(&view);
+    let not_checked = api.not_checked(&view);
     let cluster = api.cluster();
     let owners = find_owners(api, &service, &selected.on_page)?;
     let mut instances = Vec::new();
     for paged in &selected.on_page {
-        instances.push(instance_detail(&service, &view, &cluster, &owners, paged));
+        instances.push(instance_detail(
+            &service,
+            &view,
+            &cluster,
+            &owners,
+            &not_checked,
+            paged,
+        ));
     }
 
     let detail = view.detail();
@@ -168,6 +179,7 @@ pub(crate) async fn list(context: &Context, params: InstancePageParams) -> ApiRe
         selector: transcode(&SelectorJson(&detail.metadata.selector)),
         totals: InstanceTotals {
             missing: lost.len(),
+            not_checked: not_checked.len(),
             ..selected.totals
         },
         count: selected.matching,
@@ -185,6 +197,7 @@ fn instance_detail(
     view: &ServiceView,
     cluster: &Cluster,
     owners: &BTreeMap<&ClientId, Incarnation>,
+    not_checked: &BTreeSet<Address>,
     paged: &PagedInstance,
 ) -> InstanceDetail {
     let PagedInstance {
@@ -203,6 +216,7 @@ fn instance_detail(
         host: Host::new(service, instance, is_ephemeral),
         health_reason: status.map(|status| status.reason.clone()),
         health_since: status.map(|status| status.since.millis()),
+        not_checked: not_checked.contains(address),
         drained: view.is_drained(address),
         client: client.as_str().into(),
         registered_at: is_ephemeral.then_some(published_at.millis()),

@@ -304,13 +304,16 @@ impl Ops {
                 continue;
             };
 
+            let not_checked = self.not_checked(&view);
             for (address, registered) in registration_times(&view, filter) {
                 let since = match registered.millis() {
                     // The time of the registration is unknown.
                     0 => None,
                     millis => Some(millis.saturating_sub(clock_lead)),
                 };
-                if let Some(state) = instance_state(key, &view, &address, since, &origins, leased) {
+                if let Some(state) =
+                    instance_state(key, &view, &address, since, &origins, leased, &not_checked)
+                {
                     instances.insert((key.clone(), address), state);
                 }
             }
@@ -344,6 +347,7 @@ fn instance_state(
     since: Option<Millis>,
     origins: &[Origin],
     leased: &BTreeSet<PublicationId>,
+    not_checked: &BTreeSet<Address>,
 ) -> Option<InstanceState> {
     let (client, instance) = view.instance(address)?;
     let origin = origins
@@ -368,6 +372,7 @@ fn instance_state(
         healthy: instance.healthy,
         is_held: leased.contains(&publication),
         enabled: instance.enabled,
+        not_checked: not_checked.contains(address),
         weight: instance.weight,
         origin: client.origin().map(Into::into),
         stale_since: origin.and_then(|origin| origin.stale_since),

@@ -41,6 +41,7 @@ pub mod health;
 pub mod losses;
 pub mod name_patterns;
 mod namespaces;
+mod not_checked;
 mod operator_client;
 mod operator_service;
 pub mod origins;
@@ -62,7 +63,7 @@ use roster_auth::{AuthError, Authorizer};
 use roster_bridge::Bridges;
 use roster_cluster::{peer::Peers, raft::Consensus};
 use roster_engine::{membership::Cluster, node::NodeError};
-use roster_runtime::{FairQueue, connection::Connections, metrics::Metrics};
+use roster_runtime::{FairQueue, connection::Connections, metrics::Metrics, probe::ProbeTargets};
 use thiserror::Error;
 
 use crate::{
@@ -90,6 +91,7 @@ pub struct Ops {
     pub refused_certificates: Mutex<BTreeMap<&'static str, String>>,
     /// `None` if the flight recorder is off.
     recorder: Option<Arc<FlightRecorder>>,
+    probe_targets: ProbeTargets,
     search: SearchCache,
     load: LoadSamples,
     lag: Mutex<LagTracker>,
@@ -132,6 +134,7 @@ pub struct Gathered<T> {
 impl Ops {
     /// Creates the operations of a node. `recorder` is `None` if the flight recorder is switched
     /// off.
+    #[expect(clippy::too_many_arguments, reason = "each is a part of the node")]
     pub fn new(
         connections: Arc<Connections>,
         metrics: Arc<Metrics>,
@@ -140,6 +143,7 @@ impl Ops {
         authorizer: Arc<Authorizer>,
         bridges: Arc<Bridges>,
         recorder: Option<Arc<FlightRecorder>>,
+        probe_targets: ProbeTargets,
     ) -> Arc<Self> {
         Arc::new(Self {
             bridges,
@@ -150,6 +154,7 @@ impl Ops {
             authorizer,
             refused_certificates: Mutex::default(),
             recorder,
+            probe_targets,
             search: SearchCache::default(),
             load: LoadSamples::default(),
             lag: Mutex::default(),

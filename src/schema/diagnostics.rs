@@ -76,6 +76,9 @@ pub struct RegisteredInstance {
     pub cluster_name: CompactString,
     /// Whether it is healthy.
     pub healthy: bool,
+    /// True for a persistent instance that counts as healthy although no node probes it.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub not_checked: bool,
     /// Whether clients get it in their lists.
     pub enabled: bool,
     /// The other registry from which it is imported.

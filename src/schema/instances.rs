@@ -112,6 +112,9 @@ pub struct ListedHost {
     /// Since when the health check has this result, in milliseconds since 1970.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub health_since: Option<Millis>,
+    /// True for a persistent instance that counts as healthy although no node probes it.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub not_checked: bool,
 }
 
 /// One page of the instances of a service for operators, the unhealthy ones first.
@@ -171,6 +174,9 @@ pub struct InstanceTotals {
     pub instances: usize,
     /// The healthy instances.
     pub healthy: usize,
+    /// How many of the healthy instances are persistent, and probed by no node.
+    #[serde(default)]
+    pub not_checked: usize,
     /// The enabled instances.
     pub enabled: usize,
     /// The instances that are healthy and enabled, and have a weight.
@@ -190,6 +196,9 @@ pub struct InstanceDetail {
     pub health_reason: Option<CompactString>,
     /// Since when the health check has this result, in milliseconds since 1970.
     pub health_since: Option<Millis>,
+    /// True for a persistent instance that counts as healthy although no node probes it.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub not_checked: bool,
     /// Whether it was drained.
     pub drained: bool,
     /// The id of the client that registered it.

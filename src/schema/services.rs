@@ -98,6 +98,9 @@ pub struct FoundService {
     pub instances: usize,
     /// The number of its healthy instances.
     pub healthy: usize,
+    /// How many of the healthy instances are persistent, and probed by no node.
+    #[serde(default)]
+    pub not_checked: usize,
     /// The number of instances that are healthy and enabled, and have a weight.
     pub callable: usize,
     /// Whether it has lost all instances, or none of them is callable.

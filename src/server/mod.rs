@@ -257,6 +257,7 @@ impl Server {
             authorizer.clone(),
             bridges.clone(),
             recorder.clone(),
+            settings.probe_targets,
         );
 
         // The protocols.

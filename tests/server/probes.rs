@@ -311,3 +311,66 @@ async fn illegal_checks_are_refused() {
     }
     node.stop().await;
 }
+
+/// Checks that all views for operators agree on whether the only instance of `ledger` is probed.
+async fn assert_not_checked(node: &Node, expected: bool) {
+    for (path, list) in [
+        ("instances", "hosts"),
+        ("services/instances", "instances"),
+        ("explain", "instances"),
+    ] {
+        let response = node.get(&format!("/roster/v1/{path}?service=ledger")).await;
+        assert_eq!(
+            response[list][0]["notChecked"] == true,
+            expected,
+            "{response}"
+        );
+    }
+    for path in [
+        "/roster/v1/explain?service=ledger",
+        "/console/service?service=ledger",
+        "/console/services",
+    ] {
+        let text = node.ok("GET", path).await.to_lowercase();
+        assert_eq!(text.contains("not checked"), expected, "{path}");
+    }
+
+    let mut command = tokio::process::Command::from(crate::support::roster());
+    let server = format!("127.0.0.1:{}", node.http_port());
+    command.args(["instance", "list", "ledger", "--server", &server]);
+    let table = command.output().await.expect("runs").stdout;
+    assert_eq!(
+        String::from_utf8_lossy(&table).contains("not checked"),
+        expected
+    );
+
+    let for_clients = node
+        .get("/nacos/v1/ns/instance/list?serviceName=ledger")
+        .await;
+    assert_eq!(for_clients["hosts"][0]["healthy"], true);
+    assert_eq!(for_clients["hosts"][0].get("notChecked"), None);
+}
+
+#[tokio::test]
+async fn an_instance_at_an_excluded_address_is_shown_as_not_checked() {
+    // The nodes of these tests probe no host names.
+    let node = Node::start().await;
+    let target = "/nacos/v2/ns/instance?serviceName=ledger&ip=localhost&port=1&ephemeral=false";
+    node.ok("POST", target).await;
+    assert_not_checked(&node, true).await;
+    node.stop().await;
+}
+
+#[tokio::test]
+async fn an_instance_is_shown_as_not_checked_once_its_check_is_off() {
+    let node = Node::start().await;
+    let (socket, port) = closed();
+    let _listener = socket.listen(128).expect("listens");
+    register(&node, "ledger", port).await;
+    assert_not_checked(&node, false).await;
+
+    let check = json!({"service": "ledger", "checker": {"type": "NONE"}});
+    post(&node, "check", check).await;
+    assert_not_checked(&node, true).await;
+    node.stop().await;
+}

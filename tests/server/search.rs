@@ -30,6 +30,7 @@ async fn services_are_found_by_name_address_and_metadata() {
         assert_eq!(node.http("POST", &target).await, (200, "ok".into()));
     }
     let expected = json!({"namespace": "public", "group": "DEFAULT_GROUP", "name": "orders", "instances": 1, "healthy": 1, "callable": 1,
+        "notChecked": 0,
         "failing": false, "lost": 0, "vanished": false, "matching": "zone=b"});
     assert_eq!(
         search(&node, "text=zone%3Db+ord").await["services"],

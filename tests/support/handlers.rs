@@ -66,6 +66,7 @@ impl Handlers {
             authorizer,
             bridges,
             None,
+            roster_runtime::probe::ProbeTargets::Loopback,
         );
 
         let process = Process {

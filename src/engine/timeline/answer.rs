@@ -40,6 +40,8 @@ pub struct InstanceState {
     pub is_held: bool,
     /// Whether lists have it.
     pub enabled: bool,
+    /// Whether it is persistent and counts as healthy, although no node probes it.
+    pub not_checked: bool,
     /// Programs call instances with a greater weight more often, and those with weight 0 never.
     pub weight: f64,
     /// Where it is imported from.
@@ -175,6 +177,9 @@ fn describe_state(timeline: &Timeline, place: &InstanceKey, shown: &InstanceStat
         InstanceCondition::Unhealthy => phrase!(language, "unhealthy", name),
         InstanceCondition::Leased => phrase!(language, "held", name),
         InstanceCondition::WithoutWeight => phrase!(language, "registered-but-gets-no", name),
+        InstanceCondition::Healthy if shown.not_checked => {
+            return phrase!(language, "registered-not-checked", name);
+        }
         InstanceCondition::Healthy => {
             let since = shown.since.or(explanation.map(TimelineEvent::clock));
             return match since.map(time) {

@@ -86,6 +86,7 @@ no-instances = No instances
 some-lost = Lost instances
 some-healthy = Partly healthy
 healthy = Healthy
+not-checked = Not checked
 vanished = Vanished
 name = Name
 state = State

@@ -17,6 +17,7 @@ held = { $name } is held
 registered-but-gets-no = { $name } is registered, but gets no calls because its weight is 0
 registered-and-healthy-since = { $name } is registered and healthy. It was registered at { $since }.
 registered-healthy = { $name } is registered and healthy.
+registered-not-checked = { $name } is registered, but not checked: clients get it as healthy even if it is dead. Its health check is off or has no port, or the setting probe_targets excludes its address.
 of-service = {" "}of { $name }
 no-instance-at-address = No instance { $address }{ $of } is registered, and none was since { $since }.
 no-instance-on-host = No instance on { $ip }{ $of } is registered, and none was since { $since }.

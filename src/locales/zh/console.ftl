@@ -86,6 +86,7 @@ no-instances = 无实例
 some-lost = 部分实例丢失
 some-healthy = 部分健康
 healthy = 健康
+not-checked = 未检查
 vanished = 已消失
 name = 名称
 state = 状态

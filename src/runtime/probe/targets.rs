@@ -46,6 +46,16 @@ impl ProbeTargets {
         }
     }
 
+    /// Whether probes of this IP address or host name are forbidden, as far as that is known
+    /// without a lookup.
+    pub fn excludes(self, host: &str) -> bool {
+        match super::connect::parse_ip(host) {
+            Some(ip) => !self.allows(ip),
+            None if host.eq_ignore_ascii_case("localhost") => self != Self::All,
+            None => self == Self::Loopback,
+        }
+    }
+
     /// Whether a probe may connect to this address.
     pub(super) fn allows(self, ip: IpAddr) -> bool {
         match (self, ip.to_canonical()) {
