@@ -53,9 +53,11 @@ pub(crate) struct RunSample {
     pub disk: u64,
 }
 
-/// A persistent write of the ledger that a node has acknowledged.
+/// A persistent write that a node has acknowledged.
 #[derive(Clone, Copy)]
 pub(crate) struct AcknowledgedWrite {
+    /// When its first attempt was sent.
+    pub sent: f64,
     pub at: f64,
     pub node: usize,
 }
@@ -79,7 +81,10 @@ pub(crate) struct RunRecords {
     /// When a sequence had each node stopped.
     pub requested: Vec<Outage>,
     pub judge: Judge,
+    /// The writes of the ledgers.
     pub writes: Vec<AcknowledgedWrite>,
+    /// The writes of the callers. In a local cluster they are frequent enough to show short pauses.
+    pub caller_writes: Vec<AcknowledgedWrite>,
     pub verified: Vec<VerifiedWrite>,
     /// When a client lost its connection.
     pub moves: Vec<f64>,
@@ -120,6 +125,7 @@ impl RunRecords {
             requested: Vec::new(),
             judge: Judge::default(),
             writes: Vec::new(),
+            caller_writes: Vec::new(),
             verified: Vec::new(),
             moves: Vec::new(),
             absences: BTreeMap::new(),

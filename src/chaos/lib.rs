@@ -19,6 +19,7 @@
 
 mod args;
 mod checker;
+mod control;
 mod data_files;
 mod deployed;
 mod explanation;
@@ -44,6 +45,7 @@ mod sequence;
 pub mod shim;
 mod stall;
 mod target;
+mod wait;
 mod workload;
 
 use std::{fs, process::ExitCode};

@@ -15,7 +15,7 @@ use crate::{
     promise::Promise,
     report::{ChaosReport, Verdict},
     run::{COOL_DOWN, ChaosRun, FINAL_CHECKS, WARM_UP},
-    sequence::{NodeControl, Sequence},
+    sequence::Sequence,
 };
 
 /// After a storm, dead providers over HTTP mostly have the heartbeat lease, which ends later.
@@ -172,16 +172,5 @@ impl FaultPlan {
             Self::Storm(storm) => storm.inject(nodes, run, seed).await?,
         }
         run.cool_down_and_check().await
-    }
-}
-
-impl NodeControl for ChaosCluster {
-    async fn stop(&self, node: usize) -> Result<()> {
-        self.all[node].kill().map(drop)
-    }
-
-    async fn start(&self, node: usize) -> Result<()> {
-        self.launch(node)?;
-        self.target.ready(node).await
     }
 }

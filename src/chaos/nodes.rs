@@ -4,13 +4,14 @@
 
 use std::{
     net::{Ipv4Addr, SocketAddr},
+    os::unix::process::ExitStatusExt,
     path::PathBuf,
     process::{Command, ExitStatus},
     sync::Arc,
     time::Duration,
 };
 
-use anyhow::{Context, Result, bail};
+use anyhow::{Context, Result, bail, ensure};
 use parking_lot::Mutex;
 use roster_harness::proxy::ProxyLinks;
 use roster_model::PEER_OFFSET;
@@ -20,10 +21,12 @@ use roster_schema::{TransferRequest, endpoints};
 use rustix::process::{Pid, Signal, WaitId, WaitIdOptions, waitid};
 use tokio::{
     sync::Semaphore,
+    task::spawn_blocking,
     time::{Instant, sleep, timeout},
 };
 
 use super::{
+    control::NodeControl,
     http_client::HttpClient,
     platform::Platform,
     shim::Shim,
@@ -57,6 +60,7 @@ pub(crate) struct ChaosNode {
     /// The binary for the next start of the node.
     pub release: Mutex<Release>,
     child: Mutex<Option<ChildProcess>>,
+    links: Arc<ProxyLinks>,
 }
 
 /// All nodes.
@@ -101,7 +105,7 @@ impl ChaosCluster {
                     .context("cannot listen for connections between nodes")?;
             }
             target.nodes.push(node);
-            all.push(ChaosNode::new(number, port, platform)?);
+            all.push(ChaosNode::new(number, port, platform, &links)?);
         }
 
         let voters = &target.nodes[..size.voters];
@@ -161,7 +165,7 @@ impl ChaosCluster {
         }
 
         *node.child.lock() = Some(launcher.start()?);
-        Ok(())
+        Ok(self.links.resume(number)?)
     }
 
     /// Transfers the leadership to a node. Returns whether that worked within `wait`.
@@ -186,9 +190,20 @@ impl ChaosCluster {
     }
 }
 
+impl NodeControl for ChaosCluster {
+    async fn stop(&self, node: usize) -> Result<()> {
+        self.all[node].kill().await
+    }
+
+    async fn start(&self, node: usize) -> Result<()> {
+        self.launch(node)?;
+        self.target.ready(node).await
+    }
+}
+
 impl ChaosNode {
     /// Chooses the files of a node, without starting it.
-    fn new(number: usize, port: u16, platform: &Platform) -> Result<Self> {
+    fn new(number: usize, port: u16, platform: &Platform, links: &Arc<ProxyLinks>) -> Result<Self> {
         let release = match platform.previous {
             Some(_) => Release::Previous,
             None => Release::This,
@@ -209,6 +224,7 @@ impl ChaosNode {
             data,
             release: Mutex::new(release),
             child: Mutex::default(),
+            links: links.clone(),
         })
     }
 
@@ -247,16 +263,26 @@ impl ChaosNode {
         self.child.lock().as_mut()?.0.try_wait().ok().flatten()
     }
 
-    /// Kills the process with SIGKILL, waits for its end, and returns its exit status. Fails if the
-    /// node is not running.
-    pub(crate) fn kill(&self) -> Result<ExitStatus> {
+    /// Kills the process with SIGKILL, and waits for its end. Fails if the node is not running.
+    pub(crate) async fn kill(&self) -> Result<()> {
+        // Peers connect again as soon as their connections end, and must be refused by then.
+        self.links.refuse(self.number).await;
+
         let mut child = self
             .child
             .lock()
             .take()
             .context("the node is not running")?;
         child.0.kill()?;
-        Ok(child.0.wait()?)
+
+        // The proxy must pass on the end of the connections meanwhile.
+        let status = spawn_blocking(move || child.0.wait()).await??;
+        ensure!(
+            status.signal() == Some(Signal::KILL.as_raw()),
+            "node {} had exited by itself: {status}",
+            self.number + 1
+        );
+        Ok(())
     }
 
     /// Sends SIGTERM and waits for the process to exit. Kills it if it takes too long, and returns
@@ -271,6 +297,7 @@ impl ChaosNode {
         let until = Instant::now() + STOPPING;
         while Instant::now() < until {
             if let Some(status) = child.0.try_wait()? {
+                self.links.refuse(self.number).await;
                 return Ok(status);
             }
             sleep(POLL_INTERVAL).await;

@@ -20,6 +20,7 @@ use crate::{
     sample::Sampler,
     stall,
     target::{Target, TargetKind},
+    wait::wait_until,
     workload::{ChaosWorkload, stop_tasks},
 };
 
@@ -33,7 +34,6 @@ const SHORTEST_COOL_DOWN: Duration = Duration::from_secs(35);
 const LONGEST_COOL_DOWN: Duration = Duration::from_secs(75);
 /// About how long the final checks take.
 pub(crate) const FINAL_CHECKS: Duration = Duration::from_secs(3);
-const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// The promises that only the final checks can confirm.
 const CHECKED_AT_THE_END: [Promise; 5] = [
     Promise::Durable,
@@ -207,16 +207,4 @@ fn find_invisible_promises(kind: TargetKind) -> BTreeMap<Promise, &'static str> 
         promises.insert(Promise::Linearizable, "it needs Roster's strong reads");
     }
     promises
-}
-
-/// Waits for a condition, and returns whether it became true within `limit`.
-pub(crate) async fn wait_until(limit: Duration, condition: &dyn Fn() -> bool) -> bool {
-    let until = Instant::now() + limit;
-    while !condition() {
-        if Instant::now() > until {
-            return false;
-        }
-        sleep(POLL_INTERVAL).await;
-    }
-    true
 }

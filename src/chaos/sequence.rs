@@ -5,17 +5,18 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, bail};
 use fastrand::Rng;
-use futures_util::future::try_join_all;
 use tokio::time::{Instant, sleep};
 
 use crate::{
+    control::{NodeControl, stop_during},
     fault::{FaultKind, LONG_FAULT, TargetedFault, name},
     journal::InjectedFault,
     judge::{Effect, Outage, Period},
     promise::{Promise, WRITE_DEADLINE},
     random::seeded_rng,
-    run::{ChaosRun, wait_until},
+    run::ChaosRun,
     target::{TargetKind, name_nodes},
+    wait::wait_until,
 };
 
 /// The shortest time for which a node stays down.
@@ -31,14 +32,6 @@ const PAUSE: Duration = Duration::from_secs(1);
 const TYPICAL_STEP: Duration = Duration::from_secs(6);
 /// A node that is silent for fewer seconds may just have missed one probe.
 const SHORTEST_OUTAGE: f64 = 3.0;
-
-/// A way to stop and start nodes.
-pub(crate) trait NodeControl {
-    async fn stop(&self, node: usize) -> Result<()>;
-
-    /// Starts a stopped node, and waits until it is ready.
-    async fn start(&self, node: usize) -> Result<()>;
-}
 
 /// The sequence cannot go on, for a reason that breaks no further promise.
 #[derive(Debug, thiserror::Error)]
@@ -86,16 +79,14 @@ impl Sequence {
 
             if kind == FaultKind::RollingRestart {
                 for node in 0..count {
+                    wait_for_health(run).await?;
                     restart(run, control, kind, &[node]).await?;
                 }
             } else {
-                restart(
-                    run,
-                    control,
-                    kind,
-                    &choose_nodes(run, kind, &mut rng).await?,
-                )
-                .await?;
+                // The wait comes first, because the leader may change during it.
+                wait_for_health(run).await?;
+                let nodes = choose_nodes(run, kind, &mut rng).await?;
+                restart(run, control, kind, &nodes).await?;
             }
         }
         Ok(())
@@ -137,22 +128,17 @@ async fn restart(
     kind: FaultKind,
     nodes: &[usize],
 ) -> Result<()> {
-    // With another node away, this fault could take a majority down.
-    run.target
-        .healthy()
-        .await
-        .context("the cluster is not healthy enough for the next fault")?;
-    if run.target.kind != TargetKind::Local {
-        check_safe_to_stop(run).await?;
+    let from = run.journal.seconds();
+    for &node in nodes {
+        run.journal.records().requested.push(Outage {
+            node,
+            effect: Effect::Down,
+            period: Period::new(from, f64::INFINITY),
+        });
     }
 
-    let from = run.journal.seconds();
-    let result = try_join_all(
-        nodes
-            .iter()
-            .map(|node| restart_node(run, control, kind, *node)),
-    )
-    .await;
+    let downtime = wait_while_stopped(run, kind, nodes, from);
+    let result = stop_during(control, &run.journal, nodes, downtime).await;
     let until = run.journal.seconds();
     for stop in &mut run.journal.records().requested {
         stop.period.until = stop.period.until.min(until);
@@ -162,7 +148,7 @@ async fn restart(
         .iter()
         .all(|node| run.monitor.has_failed_since(*node, from));
     let evidence = match result {
-        Ok(_) => format!("stopped, and ready again after {:.1} s", until - from),
+        Ok(()) => format!("stopped, and ready again after {:.1} s", until - from),
         Err(_) => "stopped, and not ready again".to_owned(),
     };
     run.journal.injected(InjectedFault {
@@ -187,6 +173,18 @@ async fn restart(
     })
     .await;
     sleep(PAUSE).await;
+    Ok(())
+}
+
+/// Waits until the cluster is whole. With a node away, the next fault could take a majority down.
+async fn wait_for_health(run: &ChaosRun) -> Result<()> {
+    run.target
+        .healthy()
+        .await
+        .context("the cluster is not healthy enough for the next fault")?;
+    if run.target.kind != TargetKind::Local {
+        check_safe_to_stop(run).await?;
+    }
     Ok(())
 }
 
@@ -239,38 +237,27 @@ pub(crate) fn check_no_other_fault(run: &ChaosRun) -> Result<()> {
     Ok(())
 }
 
-/// Stops one node, makes sure that it really stopped, and starts it again.
-async fn restart_node(
+/// Makes sure that these nodes have really stopped since `began`, and waits until they may start.
+async fn wait_while_stopped(
     run: &ChaosRun,
-    control: &impl NodeControl,
     kind: FaultKind,
-    node: usize,
+    nodes: &[usize],
+    began: f64,
 ) -> Result<()> {
-    // The monitor notices when a deployed node is down. A supervisor may end that sooner.
-    let is_local = run.target.kind == TargetKind::Local;
-    let _outage = is_local.then(|| run.journal.outage(node, Effect::Down));
-
-    let began = run.journal.seconds();
-    let period = Period::new(began, f64::INFINITY);
-    run.journal.records().requested.push(Outage {
-        node,
-        effect: Effect::Down,
-        period,
-    });
-
-    control.stop(node).await?;
-    if !wait_until(STOP_WAIT, &|| run.monitor.has_failed_since(node, began)).await {
-        let main = &run.target.nodes[node].main;
-        bail!(ControlError(format!(
-            "--stop reported success, but {main} kept answering"
-        )));
+    for &node in nodes {
+        if !wait_until(STOP_WAIT, &|| run.monitor.has_failed_since(node, began)).await {
+            let main = &run.target.nodes[node].main;
+            bail!(ControlError(format!(
+                "--stop reported success, but {main} kept answering"
+            )));
+        }
     }
     sleep(if kind.is_long() { LONG_FAULT } else { DOWNTIME }).await;
 
     // A remaining quorum must take writes without this node, so the node stays down until then.
     if !matches!(kind, FaultKind::KillMajority | FaultKind::KillAll) {
         let now = run.journal.seconds();
-        let others = (0..run.target.nodes.len()).filter(|other| *other != node);
+        let others = (0..run.target.nodes.len()).filter(|other| !nodes.contains(other));
         wait_until(CLIENT_WAIT, &|| {
             others
                 .clone()
@@ -278,7 +265,7 @@ async fn restart_node(
         })
         .await;
     }
-    control.start(node).await
+    Ok(())
 }
 
 /// Whether a node has acknowledged a persistent write after this time.

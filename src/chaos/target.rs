@@ -7,14 +7,15 @@ use reqwest::Method;
 use roster_harness::client::{ListedService, ServerEndpoint};
 use roster_model::{GRPC_OFFSET, RaftRole};
 use roster_schema::{ClusterStatus, NoInput, PeerState, RaftMemberStatus, endpoints};
-use tokio::time::{Instant, sleep};
 
-use crate::http_client::{HttpClient, encode};
+use crate::{
+    http_client::{HttpClient, encode},
+    wait::retry,
+};
 
 /// Longest wait for a node to be ready. Nodes may wait 30 s for the data of other nodes.
 pub(crate) const READY: Duration = Duration::from_secs(60);
 pub(crate) const READINESS_PATH: &str = "/v1/console/health/readiness";
-const POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// Timeout of a gRPC call.
 const CALL_TIMEOUT: Duration = Duration::from_secs(3);
 
@@ -67,16 +68,9 @@ impl Target {
 
     /// Waits until a node is ready. Fails after [`READY`].
     pub(crate) async fn ready(&self, node: usize) -> Result<()> {
-        let until = Instant::now() + READY;
-        while !self.is_ready(node).await {
-            ensure!(
-                Instant::now() < until,
-                "node {} is not ready in {READY:?}",
-                node + 1
-            );
-            sleep(POLL_INTERVAL).await;
-        }
-        Ok(())
+        retry(READY, || self.check_ready(node))
+            .await
+            .with_context(|| format!("node {} is not ready in {READY:?}", node + 1))
     }
 
     /// Waits for one node after the other until it is ready.
@@ -88,11 +82,15 @@ impl Target {
     }
 
     pub(crate) async fn is_ready(&self, node: usize) -> bool {
+        self.check_ready(node).await.is_ok()
+    }
+
+    async fn check_ready(&self, node: usize) -> Result<()> {
         let main = &self.nodes[node].main;
         self.http
             .require(Method::GET, main, READINESS_PATH, "")
-            .await
-            .is_ok()
+            .await?;
+        Ok(())
     }
 
     /// The cluster as one node sees it. `None` if the request fails, or the registry is no Roster.
@@ -119,28 +117,20 @@ impl Target {
     /// Waits until a node calls itself the Raft leader, and returns its index. Fails after
     /// [`READY`].
     pub(crate) async fn leader(&self) -> Result<usize> {
-        let until = Instant::now() + READY;
-        while Instant::now() < until {
+        retry(READY, || async {
             for node in 0..self.nodes.len() {
                 if self.is_leader(node).await {
                     return Ok(node);
                 }
             }
-            sleep(POLL_INTERVAL).await;
-        }
-        bail!("there is no leader after {READY:?}")
+            bail!("there is no leader after {READY:?}")
+        })
+        .await
     }
 
     /// Waits until the cluster is whole. Fails after [`READY`].
     pub(crate) async fn healthy(&self) -> Result<()> {
-        let until = Instant::now() + READY;
-        while let Err(error) = self.check_health().await {
-            if Instant::now() > until {
-                return Err(error);
-            }
-            sleep(POLL_INTERVAL).await;
-        }
-        Ok(())
+        retry(READY, || self.check_health()).await
     }
 
     /// Fails with the first reason why the cluster is not whole. Of a foreign registry, only the
@@ -205,13 +195,10 @@ impl Target {
         let target = format!("/v1/ns/cluster?{query}");
 
         // A registry may acknowledge the service before it has it.
-        let until = Instant::now() + CALL_TIMEOUT;
-        while let Err(error) = self.http.require(Method::PUT, main, &target, "").await {
-            if Instant::now() > until {
-                return Err(error);
-            }
-            sleep(POLL_INTERVAL).await;
-        }
+        retry(CALL_TIMEOUT, || {
+            self.http.require(Method::PUT, main, &target, "")
+        })
+        .await?;
         Ok(())
     }
 }

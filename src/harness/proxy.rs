@@ -4,12 +4,16 @@
 //! Each node is known to the others by an address of this proxy. While a link is cut, its data
 //! waits and is delivered later, as with TCP. New connections over a cut link are accepted but get
 //! no data. Data is never lost, reordered or changed. This needs no privileges.
+//!
+//! The address of a dead node refuses connections, as its own port would. Unlike in a real network,
+//! that refusal also crosses a cut link.
 
 use std::{
+    collections::BTreeMap,
     io,
     net::{IpAddr, Ipv4Addr, SocketAddr},
     sync::{
-        Arc,
+        Arc, Weak,
         atomic::{AtomicU64, Ordering::Relaxed},
     },
     time::Duration,
@@ -21,9 +25,10 @@ use prost::Message as _;
 use roster_wire::proto::peer::{Handshake, Hello, handshake::Step};
 use tokio::{
     io::{AsyncRead, AsyncReadExt, AsyncWriteExt},
-    net::{TcpListener, TcpStream, tcp},
+    net::{TcpSocket, TcpStream, tcp},
     sync::{mpsc, watch},
-    time::{Instant, sleep_until},
+    task::JoinSet,
+    time::{Instant, sleep, sleep_until},
 };
 use tokio_util::sync::CancellationToken;
 
@@ -32,6 +37,9 @@ const CHUNK: usize = 16 * 1024;
 const QUEUED_CHUNKS: usize = 64;
 /// How long data is delayed if it is "lost" and must be sent again.
 const SENT_AGAIN: Duration = Duration::from_millis(200);
+/// How often the port of a starting node is tried.
+const START_POLL: Duration = Duration::from_millis(5);
+const BACKLOG: u32 = 1_024;
 
 /// The condition of a link in one direction.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -65,9 +73,20 @@ struct ProxyLink {
     busy_until: Mutex<Instant>,
 }
 
+/// The proxy's port for one node.
+struct ProxyPort {
+    /// It is bound but never listens. So the port stays taken while it refuses connections.
+    reservation: TcpSocket,
+    /// Where the node itself listens.
+    real: SocketAddr,
+    /// The task that accepts connections. Empty while the node is dead.
+    listener: JoinSet<io::Result<()>>,
+}
+
 /// The links between all nodes, by sender and receiver.
 pub struct ProxyLinks {
     links: Vec<Vec<ProxyLink>>,
+    ports: Mutex<BTreeMap<usize, ProxyPort>>,
     stop: CancellationToken,
 }
 
@@ -84,6 +103,7 @@ impl ProxyLinks {
             links: (0..nodes)
                 .map(|_| (0..nodes).map(|_| link()).collect())
                 .collect(),
+            ports: Mutex::default(),
             stop: CancellationToken::new(),
         })
     }
@@ -127,26 +147,68 @@ impl ProxyLinks {
             .collect()
     }
 
-    /// Listens on `port` of the proxy's address for `node`, and returns. A background task forwards
-    /// the connections to `real` until these links are dropped.
+    /// Takes `port` of the proxy's address for `node`, and returns. Once the node listens at
+    /// `real`, a background task forwards connections to it until these links are dropped.
     pub async fn serve(
         self: &Arc<Self>,
         node: usize,
         port: u16,
         real: SocketAddr,
     ) -> io::Result<()> {
-        let listener = TcpListener::bind((Self::host(node), port)).await?;
-        let links = Arc::downgrade(self);
-        let stop = self.stop.clone();
-        tokio::spawn(async move {
-            while let Some(accepted) = stop.run_until_cancelled(listener.accept()).await {
-                let (Ok((socket, _)), Some(links)) = (accepted, links.upgrade()) else {
-                    continue;
-                };
+        let reservation = bind_shared((Self::host(node), port).into())?;
+        // With this option, any server could take the port while nothing listens on it.
+        reservation.set_reuseaddr(false)?;
+
+        let port = ProxyPort {
+            reservation,
+            real,
+            listener: JoinSet::new(),
+        };
+        self.ports.lock().insert(node, port);
+        self.resume(node)
+    }
+
+    /// Refuses new connections to `node`, as the port of a dead process does. Open connections end
+    /// when the node closes them. Does nothing for a node that the proxy does not serve.
+    pub async fn refuse(&self, node: usize) {
+        let mut listener = match self.ports.lock().get_mut(&node) {
+            Some(port) => std::mem::take(&mut port.listener),
+            None => return,
+        };
+        listener.shutdown().await;
+    }
+
+    /// Ends [`Self::refuse`] as soon as the node listens again.
+    pub fn resume(self: &Arc<Self>, node: usize) -> io::Result<()> {
+        if let Some(port) = self.ports.lock().get_mut(&node)
+            && port.listener.is_empty()
+        {
+            let socket = bind_shared(port.reservation.local_addr()?)?;
+            port.listener
+                .spawn(Self::accept(Arc::downgrade(self), node, socket, port.real));
+        }
+        Ok(())
+    }
+
+    /// Waits until `node` listens at `real`, and then forwards the connections of `socket` to it.
+    async fn accept(
+        links: Weak<Self>,
+        node: usize,
+        socket: TcpSocket,
+        real: SocketAddr,
+    ) -> io::Result<()> {
+        while TcpStream::connect(real).await.is_err() {
+            sleep(START_POLL).await;
+        }
+
+        let listener = socket.listen(BACKLOG)?;
+        loop {
+            if let Ok((socket, _)) = listener.accept().await
+                && let Some(links) = links.upgrade()
+            {
                 tokio::spawn(links.pass(node, socket, real));
             }
-        });
-        Ok(())
+        }
     }
 
     /// Reads the first message of the handshake between nodes. Returns the index of the calling
@@ -267,5 +329,47 @@ impl ProxyLink {
 impl Drop for ProxyLinks {
     fn drop(&mut self) {
         self.stop.cancel();
+    }
+}
+
+/// Binds a socket so that the reservation and the listener of a port can share it.
+fn bind_shared(address: SocketAddr) -> io::Result<TcpSocket> {
+    let socket = TcpSocket::new_v4()?;
+    socket.set_reuseaddr(true)?;
+    #[cfg(unix)]
+    socket.set_reuseport(true)?;
+    socket.bind(address)?;
+    Ok(socket)
+}
+
+#[cfg(all(test, target_os = "linux"))]
+mod tests {
+    use tokio::{net::TcpListener, time::timeout};
+
+    use super::*;
+
+    #[tokio::test]
+    async fn the_port_of_a_dead_node_refuses_and_stays_taken() {
+        let node = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let links = ProxyLinks::new(1);
+        links.serve(0, 0, node.local_addr().unwrap()).await.unwrap();
+        let address = links.ports.lock()[&0].reservation.local_addr().unwrap();
+
+        for _ in 0..2 {
+            let accepted = async {
+                while TcpStream::connect(address).await.is_err() {
+                    sleep(START_POLL).await;
+                }
+            };
+            timeout(Duration::from_secs(60), accepted).await.unwrap();
+
+            links.refuse(0).await;
+            let error = TcpStream::connect(address).await.unwrap_err();
+            assert_eq!(error.kind(), io::ErrorKind::ConnectionRefused);
+            let error = TcpListener::bind(address).await.unwrap_err();
+            assert_eq!(error.kind(), io::ErrorKind::AddrInUse);
+
+            links.resume(0).unwrap();
+        }
     }
 }

@@ -19,11 +19,7 @@ use tokio::{
     time::{Instant, timeout},
 };
 
-use crate::{
-    http_client::quote,
-    sequence::{ControlError, NodeControl},
-    target::Target,
-};
+use crate::{control::NodeControl, http_client::quote, sequence::ControlError, target::Target};
 
 /// The longest time for a command, and for a node to become ready after it.
 const TIMEOUT: Duration = Duration::from_secs(120);

@@ -26,9 +26,10 @@ use crate::{
     fault::{FaultKind, LONG_RUN, name},
     promise::Promise,
     report::ChaosReport,
-    run::{COOL_DOWN, ChaosRun, FINAL_CHECKS, WARM_UP, wait_until},
+    run::{COOL_DOWN, ChaosRun, FINAL_CHECKS, WARM_UP},
     sequence::{ControlError, Sequence, check_no_other_fault},
     target::{Target, TargetKind},
+    wait::wait_until,
 };
 
 /// Ends the message for a fault that commands cannot inject.

@@ -3,14 +3,15 @@
 
 use std::{fs, time::Duration};
 
-use anyhow::{Context, Result};
-use tokio::time::{sleep, timeout};
+use anyhow::{Context, Result, ensure};
+use tokio::time::sleep;
 
 use crate::{
     data_files::{copy_directory, files_below, flip_bit},
-    inject::{Injection, Injector, name, processes::POLL_INTERVAL},
+    inject::{Injection, Injector, name},
     judge::Effect,
     target::READY,
+    wait::retry,
 };
 
 /// How long a node acknowledges entries that its rollback takes away.
@@ -121,19 +122,19 @@ impl Injector {
         let leader = self.target.leader().await?;
         let committed = self.target.raft(leader).await.unwrap_or_default().committed;
 
-        let all_current = async {
-            for node in 0..count {
+        for node in 0..count {
+            retry(READY, || async {
                 // A node that reports no applied index is behind, because `None` sorts first.
-                while self.member_id(node).await.is_none()
-                    || self.target.raft(node).await.unwrap_or_default().applied < committed
-                {
-                    sleep(POLL_INTERVAL).await;
-                }
-            }
-        };
-        timeout(READY, all_current)
-            .await
-            .context("not all nodes catch up, although the network is healthy")?;
+                ensure!(
+                    self.member_id(node).await.is_some()
+                        && self.target.raft(node).await.unwrap_or_default().applied >= committed,
+                    "{} does not catch up, although the network is healthy",
+                    name(node)
+                );
+                Ok(())
+            })
+            .await?;
+        }
 
         if self.target.leader().await? == wanted {
             return Ok((wanted + 1) % count);

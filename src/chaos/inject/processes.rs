@@ -1,20 +1,21 @@
 //! Faults of processes, clocks and disks.
 
-use std::{os::unix::process::ExitStatusExt, time::Duration};
+use std::time::Duration;
 
-use anyhow::{Context, Result, ensure};
-use bytes::Bytes;
-use futures_util::future::try_join_all;
+use anyhow::{Context, Result, bail, ensure};
+use futures_util::FutureExt;
 use reqwest::Method;
 use roster_process::CpuLimit;
 use rustix::process::Signal;
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::sleep;
 
 use super::{Injection, Injector, name};
 use crate::{
+    control::stop_during,
     judge::Effect,
     shim::{Shim, ShimFault},
     target::{READY, name_nodes},
+    wait::retry,
 };
 
 pub(super) const PAUSED: Duration = Duration::from_secs(6);
@@ -29,7 +30,7 @@ const JUMPED: Duration = Duration::from_secs(6);
 /// How long a node may take to notice its broken disk, and how long the disk stays broken.
 const NOTICED: Duration = Duration::from_secs(20);
 const BROKEN: Duration = Duration::from_secs(3);
-pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(100);
+const KILLED: &str = "killed with SIGKILL, and ready again";
 
 impl Injector {
     /// Kills `count` consecutive nodes of the first `among`, beginning at `first`, and restarts
@@ -46,7 +47,8 @@ impl Injector {
 
     /// Kills these nodes with SIGKILL, restarts them after `away`, and waits until they are ready.
     pub(super) async fn kill(&mut self, nodes: &[usize], away: Duration) -> Result<Injection> {
-        self.kill_during(nodes, sleep(away)).await
+        stop_during(&*self.nodes, &self.journal, nodes, sleep(away).map(Ok)).await?;
+        Ok(Injection::proven(name_nodes(nodes), KILLED.to_owned()))
     }
 
     /// Kills all non-voters and the node `voter`, and restarts them after a persistent write at
@@ -59,69 +61,29 @@ impl Injector {
             .collect();
         let survivor = &self.target.nodes[(voter + 1) % size.voters].main;
 
-        let mut is_written = false;
-        let meanwhile = async {
-            sleep(CONFIRMED).await;
-            is_written = timeout(WRITTEN, self.write_config(survivor)).await.is_ok();
-        };
-        let mut injection = self.kill_during(&nodes, meanwhile).await?;
+        let names = name_nodes(&nodes);
+        let meanwhile =
+            async {
+                sleep(CONFIRMED).await;
+                retry(WRITTEN, || self.write_config(survivor)).await.with_context(|| {
+                format!("no persistent write succeeded within {WRITTEN:?} while {names} were dead")
+            })
+            };
+        stop_during(&*self.nodes, &self.journal, &nodes, meanwhile).await?;
 
-        ensure!(
-            is_written,
-            "no persistent write succeeded within {WRITTEN:?} while {} were dead",
-            injection.target
-        );
-        if let Some(evidence) = &mut injection.evidence {
-            evidence.push_str("; a write succeeded meanwhile");
-        }
-        Ok(injection)
+        let evidence = format!("{KILLED}; a write succeeded meanwhile");
+        Ok(Injection::proven(names, evidence))
     }
 
-    /// Publishes a config with a new content at the node `main`, and retries until that succeeds.
-    async fn write_config(&self, main: &str) {
-        let http = &self.target.http;
+    /// Publishes a config with a new content at the node `main`.
+    async fn write_config(&self, main: &str) -> Result<()> {
         let content = self.journal.seconds();
         let target = format!("/v1/cs/configs?dataId=quorum&group=chaos&content={content}");
-        loop {
-            match http.call(Method::POST, main, &target, Bytes::new()).await {
-                Ok((200, _)) => return,
-                _ => sleep(POLL_INTERVAL).await,
-            }
-        }
-    }
-
-    /// Kills these nodes with SIGKILL, restarts them when `meanwhile` has ended, and waits until
-    /// they are ready.
-    async fn kill_during(
-        &self,
-        nodes: &[usize],
-        meanwhile: impl Future<Output = ()>,
-    ) -> Result<Injection> {
-        let mut were_killed = true;
-        let mut outages = Vec::new();
-        for node in nodes {
-            outages.push(self.journal.outage(*node, Effect::Down));
-            let status = self.nodes.all[*node].kill()?;
-            were_killed &= status.signal() == Some(Signal::KILL.as_raw());
-        }
-
-        meanwhile.await;
-
-        // Start all nodes before waiting for any, because they may need each other.
-        for node in nodes {
-            self.nodes.launch(*node)?;
-        }
-        let returns = nodes.iter().zip(outages).map(|(node, outage)| async move {
-            let _outage = outage;
-            self.target.ready(*node).await
-        });
-        try_join_all(returns).await?;
-
-        if !were_killed {
-            return Ok(Injection::without_effect(name_nodes(nodes)));
-        }
-        let evidence = "killed with SIGKILL, and ready again".to_owned();
-        Ok(Injection::proven(name_nodes(nodes), evidence))
+        self.target
+            .http
+            .require(Method::POST, main, &target, "")
+            .await?;
+        Ok(())
     }
 
     /// Stops a node with SIGTERM, restarts it, and waits until it is ready. Fails if it did not
@@ -177,7 +139,7 @@ impl Injector {
             .context("the node is not a member yet")?;
 
         let _outage = self.journal.outage(node, Effect::DataLost);
-        self.nodes.all[node].kill()?;
+        self.nodes.all[node].kill().await?;
         self.nodes.all[node].empty()?;
         self.nodes.launch(node)?;
         self.target.ready(node).await?;
@@ -190,18 +152,18 @@ impl Injector {
     /// Waits until `node` is a Raft member with another id than its old id `before`. Returns a
     /// sentence with both ids, as evidence for the report. Fails after `READY`.
     pub(super) async fn wait_for_rejoin(&self, node: usize, before: u64) -> Result<String> {
-        let until = Instant::now() + READY;
-        loop {
-            if let Some(now) = self.member_id(node).await.filter(|now| *now != before) {
-                return Ok(format!("member {before} came back as the new member {now}"));
+        retry(READY, || async {
+            match self.member_id(node).await {
+                Some(now) if now != before => {
+                    Ok(format!("member {before} came back as the new member {now}"))
+                }
+                _ => bail!(
+                    "{} did not become a member again within {READY:?}",
+                    name(node)
+                ),
             }
-            ensure!(
-                Instant::now() < until,
-                "{} did not become a member again within {READY:?}",
-                name(node)
-            );
-            sleep(POLL_INTERVAL).await;
-        }
+        })
+        .await
     }
 
     /// Shifts the wall clock of a node by `seconds` through the preloaded library, and sets it
@@ -227,17 +189,12 @@ impl Injector {
         let _outage = self.journal.outage(node, Effect::NoVote);
         self.shim(node)?.set(fault)?;
 
-        let until = Instant::now() + NOTICED;
-        let mut evidence = None;
-        while evidence.is_none() && Instant::now() < until {
-            sleep(POLL_INTERVAL).await;
-            if let Some(cluster) = self.target.cluster(node).await
-                && cluster.raft.part == "broken"
-            {
-                let why = cluster.raft.why.unwrap_or_default();
-                evidence = Some(format!("it reported: {why:?}"));
-            }
-        }
+        let report = retry(NOTICED, || async {
+            let raft = self.target.cluster(node).await.context("no answer")?.raft;
+            ensure!(raft.part == "broken");
+            Ok(format!("it reported: {:?}", raft.why.unwrap_or_default()))
+        });
+        let evidence = report.await.ok();
         sleep(BROKEN).await;
 
         // A node uses a failed disk again only after a restart.

@@ -4,17 +4,16 @@ use std::time::Duration;
 
 use anyhow::{Result, ensure};
 use roster_model::ClusterVersion;
-use tokio::time::{Instant, sleep};
+use tokio::time::sleep;
 
 use super::{Injection, Injector, name};
-use crate::{nodes::Release, target::READY};
+use crate::{nodes::Release, target::READY, wait::retry};
 
 /// How long a node leads after it got another release. Only a leader sends its log and its
 /// snapshots to the others.
 const LEADS: Duration = Duration::from_secs(2);
 /// How long a transfer of the leadership is tried while other faults go on, which may prevent it.
 const TRANSFER: Duration = Duration::from_secs(3);
-const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 impl Injector {
     /// Upgrades or rolls back a node to the release `to`. A node that already runs `to` is first
@@ -62,23 +61,20 @@ impl Injector {
             ensure!(has_led, "{} cannot become the leader", name(node));
         }
 
-        let until = Instant::now() + READY;
         for node in 0..self.nodes.all.len() {
-            while !self.has_newest_version(node).await {
-                ensure!(
-                    Instant::now() < until,
-                    "{} does not have the new cluster version",
-                    name(node)
-                );
-                sleep(POLL_INTERVAL).await;
-            }
+            retry(READY, || self.check_newest_version(node)).await?;
         }
         Ok(())
     }
 
-    /// Whether a node reports the newest cluster version. False if it does not answer.
-    async fn has_newest_version(&self, node: usize) -> bool {
-        let raft = self.target.raft(node).await;
-        raft.is_some_and(|raft| raft.version == Some(ClusterVersion::NEWEST.0))
+    /// Fails unless a node reports the newest cluster version.
+    async fn check_newest_version(&self, node: usize) -> Result<()> {
+        let raft = self.target.raft(node).await.unwrap_or_default();
+        ensure!(
+            raft.version == Some(ClusterVersion::NEWEST.0),
+            "{} does not have the new cluster version",
+            name(node)
+        );
+        Ok(())
     }
 }

@@ -163,6 +163,12 @@ impl FaultHistory {
         })
     }
 
+    /// Whether a node had an outage at some time in `period`.
+    pub(crate) fn had_fault(&self, node: usize, period: Period) -> bool {
+        let mut outages = self.outages.iter();
+        outages.any(|outage| outage.node == node && outage.period.overlaps(period))
+    }
+
     /// The parts of `period` in which no majority of the voters was free of faults.
     pub(crate) fn without_quorum(&self, period: Period) -> Vec<Period> {
         // The quorum changes only where an outage begins or ends.

@@ -12,6 +12,11 @@ use crate::{
     workload::WRITE_INTERVAL,
 };
 
+/// A write may take so many seconds without any fault.
+const SHORTEST_PAUSE: f64 = 0.05;
+/// The longest time without a write that the writers' own pauses explain.
+const IDLE_GAP: f64 = 1.5 * WRITE_INTERVAL.as_secs_f64();
+
 /// A fault that was injected or noticed, and what clients saw from its start to the next fault.
 #[derive(Serialize)]
 pub(super) struct FaultCost {
@@ -56,13 +61,47 @@ pub(super) fn measure_faults(records: &RunRecords, kind: TargetKind, end: f64) -
     }
     faults.sort_unstable_by(|a, b| a.period.from.total_cmp(&b.period.from));
 
+    let pauses = find_write_pauses(records, end);
     let starts: Vec<f64> = faults.iter().map(|fault| fault.period.from).collect();
     for fault in &mut faults {
         let next_start = starts.iter().find(|start| **start > fault.period.until);
         let window = Period::new(fault.period.from, next_start.copied().unwrap_or(end));
-        fault.measure(records, window, end);
+        fault.measure(records, window, &pauses);
     }
     faults
+}
+
+/// The periods up to `end` in which no node acknowledged a persistent write.
+///
+/// Writers also pause by themselves. So a short gap counts only from the moment when a write was
+/// waiting at a node without a fault.
+fn find_write_pauses(records: &RunRecords, end: f64) -> Vec<Period> {
+    let mut writes = [&records.writes[..], &records.caller_writes[..]].concat();
+    writes.sort_by(|a, b| b.at.total_cmp(&a.at));
+
+    // Go back in time, so that all writes that were waiting during a gap are known.
+    let mut pauses = Vec::new();
+    let mut next_write = end;
+    let mut waiting_since = f64::INFINITY;
+    for write in writes {
+        pauses.extend(pause_in(Period::new(write.at, next_write), waiting_since));
+        next_write = write.at;
+
+        let waited = Period::new(write.sent, write.at);
+        if waited.length() >= SHORTEST_PAUSE && !records.history.had_fault(write.node, waited) {
+            waiting_since = waiting_since.min(write.sent);
+        }
+    }
+    pauses.extend(pause_in(Period::new(0.0, next_write), waiting_since));
+    pauses
+}
+
+/// The part of a gap between two writes that is a pause of the cluster.
+fn pause_in(mut gap: Period, waiting_since: f64) -> Option<Period> {
+    if gap.length() <= IDLE_GAP {
+        gap.from = gap.from.max(waiting_since);
+    }
+    (gap.length() >= SHORTEST_PAUSE).then_some(gap)
 }
 
 /// The outages that no injected fault explains. Those that overlap are one fault.
@@ -122,17 +161,12 @@ impl FaultCost {
     }
 
     /// Counts what happened in `window`, which lasts until the next fault.
-    fn measure(&mut self, records: &RunRecords, window: Period, end: f64) {
-        // Writers pause by themselves, so only a clearly longer gap is a pause of the cluster. It
-        // must touch the fault, or the gap before the next fault would count.
-        let shortest_pause = 1.5 * WRITE_INTERVAL.as_secs_f64();
-        let mut last_write = 0.0;
-        for at in records.writes.iter().map(|write| write.at).chain([end]) {
-            let gap = Period::new(last_write, at);
-            if gap.length() > shortest_pause && gap.overlaps(self.period.extend(shortest_pause)) {
-                self.write_pause = self.write_pause.max(gap.length());
+    fn measure(&mut self, records: &RunRecords, window: Period, pauses: &[Period]) {
+        // A pause must touch the fault, or the pause of the next fault would count.
+        for pause in pauses {
+            if pause.overlaps(self.period.extend(IDLE_GAP)) {
+                self.write_pause = self.write_pause.max(pause.length());
             }
-            last_write = at;
         }
 
         for write in records
@@ -159,7 +193,8 @@ impl FaultCost {
 impl fmt::Display for FaultCost {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         if self.write_pause > 0.0 {
-            write!(out, "writes paused {:.1} s, ", self.write_pause)?;
+            let digits = if self.write_pause < 1.0 { 2 } else { 1 };
+            write!(out, "writes paused {:.digits$} s, ", self.write_pause)?;
         } else {
             write!(out, "a quorum kept writing, ")?;
         }

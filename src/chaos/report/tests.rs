@@ -87,6 +87,7 @@ fn each_noticed_fault_gets_its_own_cost() {
     }
     for tenth in (0..=310).chain(345..600) {
         records.writes.push(AcknowledgedWrite {
+            sent: f64::from(tenth) / 10.0,
             at: f64::from(tenth) / 10.0,
             node: 0,
         });
@@ -114,4 +115,32 @@ fn each_noticed_fault_gets_its_own_cost() {
             "nodes 2, 3: writes paused 3.5 s, 1 of 2 lost, 1 instance missing, 2 clients moved",
         ]
     );
+}
+
+#[test]
+fn a_short_gap_is_a_pause_only_while_a_write_waits_at_a_working_node() {
+    for (node, cost) in [(1, "writes paused 0.10 s"), (0, "a quorum kept writing")] {
+        let mut records = records();
+        records.history.outages.push(Outage {
+            node: 0,
+            effect: Effect::Down,
+            period: Period::new(10.0, 13.0),
+        });
+        for quarter in 0..240 {
+            let at = f64::from(quarter) / 4.0;
+            records.writes.push(AcknowledgedWrite {
+                sent: at,
+                at,
+                node: 2,
+            });
+        }
+        records.caller_writes.push(AcknowledgedWrite {
+            sent: 10.05,
+            at: 10.15,
+            node,
+        });
+
+        let line = report(records, 60.0).faults[0].to_string();
+        assert!(line.starts_with(cost), "{line}");
+    }
 }

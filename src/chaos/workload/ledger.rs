@@ -32,7 +32,7 @@ use crate::{
 
 /// The service of the instances, and the group of the configs.
 pub(super) const LEDGER: &str = "chaos-ledger";
-/// The pause between two entries of one writer. Shorter pauses of a cluster cannot be measured.
+/// The pause between two entries of one writer.
 pub(crate) const WRITE_INTERVAL: Duration = Duration::from_millis(250);
 /// How many seconds an entry stays before it is read back.
 const RETENTION: f64 = 20.0;
@@ -84,6 +84,7 @@ impl Ledger {
                 // This condition also holds for a config that does not exist, and for a retry.
                 target += &format!("&casMd5={}", md5_of(&content(number)));
             }
+            let sent = journal.seconds();
             self.writer
                 .write(deadline(kind), Method::POST, &target)
                 .await;
@@ -94,10 +95,11 @@ impl Ledger {
                 number,
                 acknowledged: at,
             });
-            journal
-                .records()
-                .writes
-                .push(AcknowledgedWrite { at, node: *node });
+            journal.records().writes.push(AcknowledgedWrite {
+                sent,
+                at,
+                node: *node,
+            });
             sleep(WRITE_INTERVAL).await;
         }
     }

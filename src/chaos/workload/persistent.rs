@@ -30,7 +30,7 @@ use tokio_util::sync::CancellationToken;
 use super::compare_and_set::Appends;
 use crate::{
     http_client::HttpClient,
-    journal::RunJournal,
+    journal::{AcknowledgedWrite, RunJournal},
     linearizability::{Histories, RegisterOperation},
     promise::Promise,
     random::{jitter, seeded_rng},
@@ -150,7 +150,7 @@ impl PersistentWorkload {
             };
             let number = 1 + rng.usize(..INSTANCES) as u16;
             let key = (kind, self.era(), number);
-            let node = &self.nodes[rng.usize(..self.nodes.len())];
+            let node = rng.usize(..self.nodes.len());
 
             // Of ten calls, five write, two delete and three read.
             let outcome = match rng.usize(..10) {
@@ -162,7 +162,7 @@ impl PersistentWorkload {
                     self.write(node, key, caller, RegisterOperation::Delete)
                         .await
                 }
-                _ => self.read(node, key, caller).await,
+                _ => self.read(&self.nodes[node], key, caller).await,
             };
 
             // The call stays open in the history, and a caller can have only one open call.
@@ -219,7 +219,7 @@ impl PersistentWorkload {
     /// certainly failed is removed again, and a call with an unknown outcome stays unanswered.
     async fn write(
         &self,
-        node: &str,
+        node: usize,
         key: RegisterKey,
         caller: usize,
         operation: RegisterOperation,
@@ -239,7 +239,12 @@ impl PersistentWorkload {
         };
 
         self.histories.called(key, caller, operation);
-        let outcome = match self.http.call(method, node, &target, body).await {
+        let sent = self.journal.seconds();
+        let outcome = match self
+            .http
+            .call(method, &self.nodes[node], &target, body)
+            .await
+        {
             Ok((200, _)) => CallOutcome::Done,
             Ok((400 | 403 | 503, _)) => CallOutcome::NotDone,
             Ok(_) => CallOutcome::Unknown,
@@ -248,7 +253,12 @@ impl PersistentWorkload {
         };
 
         match outcome {
-            CallOutcome::Done => self.histories.answered(key, caller, operation),
+            CallOutcome::Done => {
+                self.histories.answered(key, caller, operation);
+                let at = self.journal.seconds();
+                let write = AcknowledgedWrite { sent, at, node };
+                self.journal.records().caller_writes.push(write);
+            }
             // The history goes on without the call. If it had an effect after all, no order of
             // calls explains the later reads.
             CallOutcome::NotDone => self.histories.take_back(key, caller),
