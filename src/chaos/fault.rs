@@ -10,6 +10,9 @@ use serde::Serialize;
 
 /// The length of the long faults. It outlasts every default lease.
 pub(crate) const LONG_FAULT: Duration = Duration::from_secs(75);
+/// The `non_voter_timeout` of local nodes. It is shorter than the default, so that a run can wait
+/// for it, but outlasts the faults from which a node returns.
+pub(crate) const NON_VOTER_TIMEOUT: Duration = Duration::from_secs(90);
 /// Runs of this `--duration` or more get long faults without asking for them.
 pub(crate) const LONG_RUN: Duration = Duration::from_secs(5 * 60);
 /// The largest jump of a clock, in seconds.
@@ -62,8 +65,15 @@ pub(crate) enum FaultKind {
     LongOutage,
     /// Pause a node until every lease has ended.
     LongFreeze,
-    /// Cut a node off from all others until every lease has ended.
+    /// Cut a node off from all others until every lease has ended. Its clients must move in time.
     LongCutOff,
+    /// Lose the machine of a voter for good. It must stay a member until a new machine replaces it.
+    LostVoter,
+    /// Lose the machine of a non-voter for good. The cluster must remove it. Needs --non-voters.
+    LostNonVoter,
+    /// Start a copy of a node's data directory at another address. It must not serve, or disturb
+    /// the others.
+    CopiedDirectory,
     /// Kill a node, remove its data, and start it again. It must come back as a new member.
     EmptiedDisk,
     /// Set the clock of a node up to ten minutes forward or back.
@@ -72,6 +82,11 @@ pub(crate) enum FaultKind {
     FullDisk,
     /// Let fsync fail for the log of a node.
     FailingSync,
+    /// Let fsync hang at a follower. It must stay current, forward writes, and recover without a
+    /// restart.
+    HangingDisk,
+    /// Let fsync hang at the leader. Another node must take over.
+    HangingLeaderDisk,
     /// Stop a follower, and flip a bit in one of its Raft files. It must have all data or report
     /// the damage.
     DamagedFile,
@@ -142,6 +157,11 @@ impl FaultKind {
             | Self::LongOutage
             | Self::LongFreeze
             | Self::LongCutOff
+            | Self::LostVoter
+            | Self::LostNonVoter
+            | Self::CopiedDirectory
+            | Self::HangingDisk
+            | Self::HangingLeaderDisk
             | Self::SlowRestart
             | Self::EmptiedDisk
             | Self::ClockJump
@@ -198,7 +218,14 @@ impl FaultKind {
 
     /// Whether the fault outlasts every lease.
     pub(crate) fn is_long(self) -> bool {
-        matches!(self, Self::LongOutage | Self::LongFreeze | Self::LongCutOff)
+        matches!(
+            self,
+            Self::LongOutage
+                | Self::LongFreeze
+                | Self::LongCutOff
+                | Self::LostVoter
+                | Self::LostNonVoter
+        )
     }
 
     /// Whether the fault must not overlap with a fault of the network:
@@ -208,23 +235,29 @@ impl FaultKind {
     ///   client.
     /// - The last two voters need each other to commit a write.
     /// - A second fault would start the leases anew that a long fault is meant to outlast.
+    /// - The health verdict must show this fault alone.
     pub(crate) fn takes_network_turn(self) -> bool {
         self.group() == FaultGroup::Network
             || self.changes_files()
             || matches!(self, Self::ProxyReset | Self::KillNonVoters)
             || self.is_long()
+            || self.checks_verdict()
     }
 
     /// About how long the fault and its repair take, to announce the length of a run.
     pub(crate) fn typical_length(self) -> Duration {
         let seconds = match self {
+            Self::LostVoter => 120,
+            Self::LostNonVoter => 140,
             _ if self.is_long() => LONG_FAULT.as_secs(),
+            Self::CopiedDirectory => 42,
             Self::Freeze => 22,
-            Self::SlowRestart => 14,
+            Self::HangingDisk | Self::HangingLeaderDisk => 18,
+            Self::SlowRestart | Self::FullDisk | Self::FailingSync => 14,
             Self::ProxyReset => 10,
             Self::CpuLimit | Self::Flood | Self::SlowSubscriber | Self::RolledBackDisk => 8,
             _ if self.group() == FaultGroup::Network => 8,
-            Self::Pause | Self::ClockJump | Self::FullDisk | Self::FailingSync => 6,
+            Self::Pause | Self::ClockJump => 6,
             Self::EmptiedDisk | Self::MoveClients | Self::Upgrade | Self::Rollback => 5,
             _ => 3,
         };
@@ -242,6 +275,23 @@ impl FaultKind {
         matches!(self, Self::Freeze | Self::ProxyReset | Self::MoveClients)
     }
 
+    /// Whether the fault begins and ends with a healthy verdict, which earlier releases lack.
+    pub(crate) fn checks_verdict(self) -> bool {
+        matches!(
+            self,
+            Self::LostVoter
+                | Self::LostNonVoter
+                | Self::CopiedDirectory
+                | Self::HangingDisk
+                | Self::HangingLeaderDisk
+        )
+    }
+
+    /// Whether the fault needs a cluster with non-voters.
+    pub(crate) fn needs_non_voters(self) -> bool {
+        matches!(self, Self::KillNonVoters | Self::LostNonVoter)
+    }
+
     /// Whether the fault overloads a node.
     pub(crate) fn overloads(self) -> bool {
         matches!(self, Self::CpuLimit | Self::Flood)
@@ -254,7 +304,14 @@ impl FaultKind {
 
     /// Whether the fault needs the preloaded library of `shim/mod.rs`.
     pub(crate) fn needs_shim(self) -> bool {
-        matches!(self, Self::ClockJump | Self::FullDisk | Self::FailingSync)
+        matches!(
+            self,
+            Self::ClockJump
+                | Self::FullDisk
+                | Self::FailingSync
+                | Self::HangingDisk
+                | Self::HangingLeaderDisk
+        )
     }
 }
 

@@ -4,7 +4,10 @@ use std::{sync::Arc, time::Duration};
 
 use anyhow::{Context, Result, ensure};
 use bytes::Bytes;
-use reqwest::{Client, ClientBuilder, Method, header::CONTENT_TYPE};
+use reqwest::{
+    Client, ClientBuilder, Method,
+    header::{CONTENT_TYPE, USER_AGENT},
+};
 use roster_harness::client::AccessToken;
 use roster_schema::{Endpoint, EndpointInput, EndpointMethod};
 use serde_json::Value;
@@ -26,6 +29,8 @@ pub(crate) struct HttpClient {
     /// The namespace of all requests to the Nacos API. `None` for the default one.
     pub namespace: Option<String>,
     pub timeout: Duration,
+    /// The name of the SDK that the client imitates.
+    pub agent: Option<&'static str>,
     pub token: AccessToken,
     /// Notified when a node refuses the token.
     pub token_refused: Arc<Notify>,
@@ -40,6 +45,7 @@ impl HttpClient {
             context_path: "/nacos".to_owned(),
             namespace: None,
             timeout: TIMEOUT,
+            agent: None,
             token: AccessToken::default(),
             token_refused: Arc::default(),
         })
@@ -124,6 +130,9 @@ impl HttpClient {
         let mut request = self.client.request(method, url).timeout(self.timeout);
         if let Some(token) = self.token.get() {
             request = request.bearer_auth(token);
+        }
+        if let Some(agent) = self.agent {
+            request = request.header(USER_AGENT, agent);
         }
         if body.starts_with(b"{") {
             request = request.header(CONTENT_TYPE, "application/json").body(body);

@@ -165,6 +165,7 @@ impl RunJournal {
         let votes: Vec<bool> = target.nodes.iter().map(|node| node.votes).collect();
         let mut records = RunRecords::new(&votes);
         records.history.is_local = target.kind == TargetKind::Local;
+        records.history.is_current_release = target.is_current_release;
 
         Self {
             began: Instant::now(),
@@ -275,7 +276,7 @@ impl RunJournal {
             .as_deref()
             .unwrap_or("it did not take effect");
         let line = format_args!(
-            "{:<17}{}: {evidence}",
+            "{:<19} {}: {evidence}",
             name(&injected.fault.kind),
             injected.target
         );

@@ -40,6 +40,13 @@ pub(crate) async fn test(args: &ChaosArgs, dir: &Path) -> Result<ChaosReport> {
             args.nodes,
             args.non_voters
         );
+
+        let votes = scheduled.fault.node < size.voters;
+        match scheduled.fault.kind {
+            FaultKind::LostVoter => ensure!(votes, "{scheduled} must name a voter"),
+            FaultKind::LostNonVoter => ensure!(!votes, "{scheduled} must name a non-voter"),
+            _ => {}
+        }
     }
 
     let data = dir.join("nodes");

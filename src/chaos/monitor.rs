@@ -1,4 +1,4 @@
-//! Asks each node how it is: whether it is ready, whether it leads, and what `doctor` finds.
+//! Asks each node how it is: whether it is ready, whether it leads, and what its verdict is.
 //!
 //! In a deployed cluster, this is also how faults of the operator are noticed. In a local cluster,
 //! only injected faults count, so that a node cannot excuse itself by not being ready.
@@ -7,7 +7,7 @@ use std::{sync::Arc, time::Duration};
 
 use parking_lot::Mutex;
 use roster_model::RaftRole;
-use roster_schema::{ClusterStatus, DoctorParams, PeerState, endpoints};
+use roster_schema::{ClusterStatus, PeerState};
 use tokio::time::{sleep, timeout};
 
 use crate::{
@@ -19,7 +19,6 @@ use crate::{
 
 const READINESS_INTERVAL: Duration = Duration::from_millis(200);
 const STATUS_INTERVAL: Duration = Duration::from_millis(500);
-const DOCTOR_INTERVAL: Duration = Duration::from_secs(1);
 /// A node that does not answer within this time counts as frozen.
 const PROBE_TIMEOUT: Duration = Duration::from_millis(1_500);
 /// How many seconds the nodes need to report a cut, or to hear a node that has returned.
@@ -27,19 +26,6 @@ const PEER_DELAY: f64 = 3.5;
 /// How many seconds a node must look cut off. Nodes report a cut one after the other, and the first
 /// report blames both ends of the link.
 const CUT_CONFIRMATION: f64 = 1.5;
-/// The findings of `doctor` that blame applications, or warn of the future. A node with only these
-/// still claims that it works.
-const UNRELATED_FINDINGS: [&str; 9] = [
-    "not_registered",
-    "none_callable",
-    "flapping",
-    "long_name",
-    "refused",
-    "pushes_ignored",
-    "certificate",
-    "upgrade_unfinished",
-    "quarantine",
-];
 
 /// The latest answers of one node.
 #[derive(Clone, Default)]
@@ -99,11 +85,7 @@ impl Monitor {
         if self.target.kind == TargetKind::Foreign {
             self.watch_readiness(node).await;
         } else {
-            tokio::join!(
-                self.watch_readiness(node),
-                self.watch_status(node),
-                self.watch_doctor(node)
-            );
+            tokio::join!(self.watch_readiness(node), self.watch_status(node));
         }
     }
 
@@ -166,7 +148,7 @@ impl Monitor {
         Some(self.journal.outage_since(node, effect, from))
     }
 
-    /// Follows the role, the incarnation and the Raft id of a node.
+    /// Follows the role, the verdict, the incarnation and the Raft id of a node.
     async fn watch_status(&self, node: usize) {
         let mut incarnation = None;
         let mut member_id = None;
@@ -202,9 +184,12 @@ impl Monitor {
 
     fn record_status(&self, node: usize, status: &ClusterStatus, now: f64) {
         let role = status.raft.member.as_ref().map(|member| member.role);
-        self.journal.records().history.nodes[node]
-            .leading
-            .report(now, role == Some(RaftRole::Leader));
+        let claims_health = self.target.check_status(node, status).is_ok();
+        {
+            let history = &mut self.journal.records().history.nodes[node];
+            history.leading.report(now, role == Some(RaftRole::Leader));
+            history.claims_health.report(now, claims_health);
+        }
 
         let state = &mut self.states.lock()[node];
         state.is_out_of_raft = role.is_none();
@@ -258,30 +243,6 @@ impl Monitor {
         self.journal.records().history.outages.push(outage);
         self.journal.say(format_args!("{what}"));
         self.journal.observe(Observation::Rejoin { node, period });
-    }
-
-    /// Records when a node claims full health: it is ready, and `doctor` finds nothing.
-    async fn watch_doctor(&self, node: usize) {
-        let main = &self.target.nodes[node].main;
-        let params = DoctorParams {
-            here: true.into(),
-            recorded: false.into(),
-        };
-        loop {
-            let report = self.target.http.ask(main, endpoints::DOCTOR, &params).await;
-            let is_ready = self.states.lock()[node].ready_since.is_some();
-            let claims_health = is_ready
-                && report.is_some_and(|report| {
-                    let mut kinds = report.findings.iter().map(|finding| finding.kind.as_str());
-                    kinds.all(|kind| UNRELATED_FINDINGS.contains(&kind))
-                });
-
-            let now = self.journal.seconds();
-            self.journal.records().history.nodes[node]
-                .claims_health
-                .report(now, claims_health);
-            sleep(DOCTOR_INTERVAL).await;
-        }
     }
 }
 

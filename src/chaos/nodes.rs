@@ -5,7 +5,7 @@
 use std::{
     net::{Ipv4Addr, SocketAddr},
     os::unix::process::ExitStatusExt,
-    path::PathBuf,
+    path::{Path, PathBuf},
     process::{Command, ExitStatus},
     sync::Arc,
     time::Duration,
@@ -27,6 +27,7 @@ use tokio::{
 
 use super::{
     control::NodeControl,
+    fault::NON_VOTER_TIMEOUT,
     http_client::HttpClient,
     platform::Platform,
     shim::Shim,
@@ -71,7 +72,8 @@ pub(crate) struct ChaosCluster {
     pub links: Arc<ProxyLinks>,
     pub target: Arc<Target>,
     /// Taken by faults of the network, and by faults that need a healthy network.
-    pub network_turn: Semaphore,
+    pub network_turn: Arc<Semaphore>,
+    has_proxy: bool,
     /// The advertised addresses of the voters, separated by commas.
     peers: String,
     pub previous: Option<PathBuf>,
@@ -85,11 +87,13 @@ impl ChaosCluster {
     pub(crate) async fn start(size: ClusterSize, platform: &Platform) -> Result<Self> {
         let count = size.nodes();
         let ports = free_ports(count)?;
-        let links = ProxyLinks::new(count);
+        // The last place is for an outsider.
+        let links = ProxyLinks::new(count + 1);
 
         let mut all = Vec::new();
         let mut target = Target {
             kind: TargetKind::Local,
+            is_current_release: platform.previous.is_none(),
             nodes: Vec::new(),
             http: HttpClient::new(plaintext_client_builder())?,
         };
@@ -97,12 +101,7 @@ impl ChaosCluster {
             let mut node = TargetNode::new("127.0.0.1", port);
             node.votes = number < size.voters;
             if platform.proxy.is_ok() {
-                node.advertised = format!("{}:{port}", ProxyLinks::host(number));
-                let real = SocketAddr::from((Ipv4Addr::LOCALHOST, port + PEER_OFFSET));
-                links
-                    .serve(number, real.port(), real)
-                    .await
-                    .context("cannot listen for connections between nodes")?;
+                node.advertised = put_behind_proxy(&links, number, port).await?;
             }
             target.nodes.push(node);
             all.push(ChaosNode::new(number, port, platform, &links)?);
@@ -117,7 +116,8 @@ impl ChaosCluster {
             links,
             peers,
             target: Arc::new(target),
-            network_turn: Semaphore::new(1),
+            network_turn: Arc::new(Semaphore::new(1)),
+            has_proxy: platform.proxy.is_ok(),
             previous: platform.previous.clone(),
             first_version: 0,
         };
@@ -160,12 +160,35 @@ impl ChaosCluster {
         let command = &mut launcher.command;
         command.args(["--context-path", "/nacos", "--log-format", "json"]);
         command.args(["--max-cluster-version", &max_version.to_string()]);
+        if self.target.is_current_release {
+            command.arg(format!(
+                "--non-voter-timeout={}s",
+                NON_VOTER_TIMEOUT.as_secs()
+            ));
+        }
         if let Some(shim) = &node.shim {
             shim.preload_into(command);
         }
 
         *node.child.lock() = Some(launcher.start()?);
         Ok(self.links.resume(number)?)
+    }
+
+    /// Starts a further process with the cluster's `peers` at a new address. Returns its main
+    /// address, and the process, which ends when it is dropped.
+    pub(crate) async fn launch_outsider(&self, data: &Path) -> Result<(String, ChildProcess)> {
+        let port = free_ports(1)?[0];
+        let mut node = TargetNode::new("127.0.0.1", port);
+        if self.has_proxy {
+            node.advertised = put_behind_proxy(&self.links, self.all.len(), port).await?;
+        }
+
+        let peers = format!("{},{}", self.peers, node.advertised);
+        let mut launcher = NodeLauncher::new(Command::new(this_program()?), port, data)
+            .log_to(&data.with_extension("log"))?
+            .member_of(&peers, &node.advertised);
+        launcher.command.args(["--context-path", "/nacos"]);
+        Ok((node.main, launcher.start()?))
     }
 
     /// Transfers the leadership to a node. Returns whether that worked within `wait`.
@@ -188,6 +211,16 @@ impl ChaosCluster {
         };
         timeout(wait, transfer).await.is_ok()
     }
+}
+
+/// Lets the proxy serve the node with this main port, and returns the address to advertise.
+async fn put_behind_proxy(links: &Arc<ProxyLinks>, number: usize, port: u16) -> Result<String> {
+    let real = SocketAddr::from((Ipv4Addr::LOCALHOST, port + PEER_OFFSET));
+    links
+        .serve(number, real.port(), real)
+        .await
+        .context("cannot listen for connections between nodes")?;
+    Ok(format!("{}:{port}", ProxyLinks::host(number)))
 }
 
 impl NodeControl for ChaosCluster {
@@ -267,7 +300,11 @@ impl ChaosNode {
     pub(crate) async fn kill(&self) -> Result<()> {
         // Peers connect again as soon as their connections end, and must be refused by then.
         self.links.refuse(self.number).await;
+        self.kill_silently().await
+    }
 
+    /// Kills the process, but its peers get no refusal, as if its machine were gone.
+    pub(crate) async fn kill_silently(&self) -> Result<()> {
         let mut child = self
             .child
             .lock()

@@ -89,7 +89,7 @@ impl Platform {
             kinds.retain(|kind| !kind.needs_previous());
         }
         if !self.has_non_voters {
-            kinds.retain(|kind| *kind != FaultKind::KillNonVoters);
+            kinds.retain(|kind| !kind.needs_non_voters());
         }
 
         // An earlier release gets these faults only on request.
@@ -117,8 +117,10 @@ impl Platform {
         if self.previous.is_none() && kinds.iter().any(|kind| kind.needs_previous()) {
             bail!("upgrade and rollback need --previous");
         }
-        if !self.has_non_voters && kinds.contains(&FaultKind::KillNonVoters) {
-            bail!("kill-non-voters needs --non-voters");
+        if !self.has_non_voters
+            && let Some(kind) = kinds.iter().find(|kind| kind.needs_non_voters())
+        {
+            bail!("{} needs --non-voters", name(kind));
         }
 
         for Obstacle { reason, prevents } in self.obstacles() {
@@ -154,7 +156,7 @@ impl Platform {
         if self.previous.is_some() {
             obstacles.push(Obstacle {
                 reason: TOO_OLD.to_owned(),
-                prevents: FaultKind::changes_files,
+                prevents: |kind| kind.changes_files() || kind.checks_verdict(),
             });
         }
         obstacles
@@ -218,7 +220,7 @@ mod tests {
         assert!(kinds.contains(&FaultKind::KillLeader));
         assert_eq!(
             skipped[0],
-            "clock-jump, full-disk, failing-sync: no library"
+            "clock-jump, full-disk, failing-sync, hanging-disk, hanging-leader-disk: no library"
         );
         for kind in FaultKind::value_variants() {
             if *kind == FaultKind::RollingRestart {

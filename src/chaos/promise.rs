@@ -18,8 +18,16 @@ const RECONNECT_LEASE: f64 = 10.0;
 /// `connection_idle`, `connection_scan` and `connection_detection_timeout`.
 const SILENCE_DETECTION: f64 = 20.0 + 3.0 + 5.0;
 /// Until an instance without heartbeats is unhealthy, and the same while a node is silent.
-const HEARTBEAT_TIMEOUT: f64 = 15.0;
+pub(crate) const HEARTBEAT_TIMEOUT: f64 = 15.0;
 pub(crate) const HEARTBEAT_LEASE: f64 = 65.0;
+/// Until an instance without heartbeats is unhealthy, however many faults follow each other.
+pub(crate) const LONGEST_HEARTBEAT_HOLD: f64 = 150.0;
+/// How long a cut-off node keeps the instances of the other nodes.
+pub(crate) const CUT_OFF_HOLD: f64 = 180.0;
+/// `suspicion_timeout`, and the wait of a node with few clients until it has heard another one.
+const SUSPICION: f64 = 8.0 + 4.0;
+/// Until a node has noticed that a suspected provider answers again.
+const SUSPICION_SCAN: f64 = 1.0;
 
 /// The promises that a cluster must keep. The report prints their descriptions.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, ValueEnum)]
@@ -81,6 +89,10 @@ pub(crate) enum Deadline {
     HeartbeatsStopped,
     /// A frozen provider is gone.
     Frozen,
+    /// A frozen provider is unhealthy.
+    Suspected,
+    /// A resumed provider is healthy.
+    Resumed,
 }
 
 impl Deadline {
@@ -97,6 +109,8 @@ impl Deadline {
             Self::Killed => GHOST_MARGIN,
             Self::HeartbeatsStopped => HEARTBEAT_TIMEOUT + GHOST_MARGIN,
             Self::Frozen => SILENCE_DETECTION + RECONNECT_LEASE + GHOST_MARGIN,
+            Self::Suspected => SUSPICION + GHOST_MARGIN,
+            Self::Resumed => SUSPICION_SCAN + PUSH_DEADLINE,
         }
     }
 
@@ -109,8 +123,16 @@ impl Deadline {
             Self::EphemeralPush | Self::PersistentPush | Self::ConfigPush | Self::Deregistered => {
                 Promise::Fresh
             }
-            Self::Killed | Self::HeartbeatsStopped | Self::Frozen => Promise::NoGhosts,
+            Self::Killed | Self::HeartbeatsStopped | Self::Frozen | Self::Suspected => {
+                Promise::NoGhosts
+            }
+            Self::Resumed => Promise::Callable,
         }
+    }
+
+    /// Whether only a registry that marks silent providers as unhealthy can meet the deadline.
+    pub(crate) fn needs_suspicion(self) -> bool {
+        matches!(self, Self::Suspected | Self::Resumed)
     }
 
     /// Whether the change goes through Raft, and so depends on a leader and a quorum.

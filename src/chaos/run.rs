@@ -131,11 +131,19 @@ impl ChaosRun {
         sleep(SHORTEST_COOL_DOWN).await;
         wait_until(LONGEST_COOL_DOWN - SHORTEST_COOL_DOWN, &|| {
             !self.load.checker.has_ghost_from_before(repaired_at)
-                && self.journal.records().judge.has_seen(Deadline::Frozen)
+                && self.has_followed_frozen_providers()
         })
         .await;
 
         self.check_final_state(repaired).await
+    }
+
+    /// Whether the slowest deadlines have been seen without a fault in between.
+    fn has_followed_frozen_providers(&self) -> bool {
+        let judge = &self.journal.records().judge;
+        let has_seen_suspicion =
+            judge.has_seen(Deadline::Suspected) && judge.has_seen(Deadline::Resumed);
+        judge.has_seen(Deadline::Frozen) && (has_seen_suspicion || !self.target.is_current_release)
     }
 
     /// Stops the changes, and compares the nodes with what the clients were told. Fails if the
@@ -203,7 +211,7 @@ fn find_invisible_promises(kind: TargetKind) -> BTreeMap<Promise, &'static str> 
         promises.insert(Promise::Healthy, "it needs the logs of the nodes");
     }
     if kind == TargetKind::Foreign {
-        promises.insert(Promise::Honest, "it needs Roster's doctor");
+        promises.insert(Promise::Honest, "it needs Roster's health verdict");
         promises.insert(Promise::Linearizable, "it needs Roster's strong reads");
     }
     promises

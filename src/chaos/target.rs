@@ -6,7 +6,10 @@ use anyhow::{Context, Result, bail, ensure};
 use reqwest::Method;
 use roster_harness::client::{ListedService, ServerEndpoint};
 use roster_model::{GRPC_OFFSET, RaftRole};
-use roster_schema::{ClusterStatus, NoInput, PeerState, RaftMemberStatus, endpoints};
+use roster_schema::{
+    ClusterHealth, ClusterStatus, ClusterVerdict, HealthState, NoInput, PeerState,
+    RaftMemberStatus, endpoints,
+};
 
 use crate::{
     http_client::{HttpClient, encode},
@@ -16,6 +19,8 @@ use crate::{
 /// Longest wait for a node to be ready. Nodes may wait 30 s for the data of other nodes.
 pub(crate) const READY: Duration = Duration::from_secs(60);
 pub(crate) const READINESS_PATH: &str = "/v1/console/health/readiness";
+/// How long the verdict of a node may lag behind the recovery of another node.
+const VERDICT_DELAY: Duration = Duration::from_secs(3);
 /// Timeout of a gRPC call.
 const CALL_TIMEOUT: Duration = Duration::from_secs(3);
 
@@ -54,6 +59,9 @@ impl TargetNode {
 
 pub(crate) struct Target {
     pub kind: TargetKind,
+    /// Whether the cluster makes all promises of this release. Before cluster version 5 there is no
+    /// health verdict, no suspicion of providers, and no help for the clients of a cut-off node.
+    pub is_current_release: bool,
     pub nodes: Vec<TargetNode>,
     pub http: HttpClient,
 }
@@ -130,46 +138,57 @@ impl Target {
 
     /// Waits until the cluster is whole. Fails after [`READY`].
     pub(crate) async fn healthy(&self) -> Result<()> {
-        retry(READY, || self.check_health()).await
+        retry(READY, || self.check_each_node()).await
     }
 
     /// Fails with the first reason why the cluster is not whole. Of a foreign registry, only the
     /// readiness is known.
     pub(crate) async fn check_health(&self) -> Result<()> {
+        retry(VERDICT_DELAY, || self.check_each_node()).await
+    }
+
+    async fn check_each_node(&self) -> Result<()> {
         for (node, TargetNode { main, .. }) in self.nodes.iter().enumerate() {
             ensure!(self.is_ready(node).await, "{main} is not ready");
-            if self.kind == TargetKind::Foreign {
-                continue;
-            }
-
-            let status = self
-                .cluster(node)
-                .await
-                .with_context(|| format!("{main} reports no status"))?;
-            for peer in &status.members {
-                ensure!(
-                    peer.state == PeerState::Up,
-                    "{main} cannot reach {}",
-                    peer.address
-                );
-            }
-
-            let Some(raft) = status.raft.member else {
-                bail!(
-                    "{main} takes no part in Raft: {}",
-                    status.raft.why.unwrap_or_default()
-                );
-            };
-            ensure!(raft.leader.is_some(), "{main} knows no leader");
-            for member in &raft.voters {
-                ensure!(
-                    member.votes || member.non_voter,
-                    "{} does not vote yet",
-                    member.address
-                );
+            if self.kind != TargetKind::Foreign {
+                let status = self.cluster(node).await;
+                let status = status.with_context(|| format!("{main} reports no status"))?;
+                self.check_status(node, &status)?;
             }
         }
         Ok(())
+    }
+
+    /// Fails unless this status of a node says that the cluster is healthy.
+    pub(crate) fn check_status(&self, node: usize, status: &ClusterStatus) -> Result<()> {
+        let main = &self.nodes[node].main;
+        if !self.is_current_release {
+            return check_without_verdict(main, status);
+        }
+
+        let Some(health) = &status.health else {
+            bail!("{main} reports no health verdict");
+        };
+        for member in &health.nodes {
+            ensure!(
+                member.state == HealthState::Healthy,
+                "{main} reports {} as {}",
+                member.address,
+                member.state
+            );
+        }
+        ensure!(
+            health.verdict == ClusterVerdict::Healthy,
+            "{main} reports the verdict {}",
+            health.verdict
+        );
+        Ok(())
+    }
+
+    /// The health of the cluster, as one node reports it.
+    pub(crate) async fn health(&self, node: usize) -> Result<ClusterHealth> {
+        let health = self.cluster(node).await.and_then(|status| status.health);
+        health.with_context(|| format!("node {} reports no health verdict", node + 1))
     }
 
     /// Reads the instances of a service at one node.
@@ -201,6 +220,33 @@ impl Target {
         .await?;
         Ok(())
     }
+}
+
+/// Fails unless the node `main`, whose cluster has no verdict yet, reaches all peers and a leader.
+fn check_without_verdict(main: &str, status: &ClusterStatus) -> Result<()> {
+    for peer in &status.members {
+        ensure!(
+            peer.state == PeerState::Up,
+            "{main} cannot reach {}",
+            peer.address
+        );
+    }
+
+    let Some(raft) = &status.raft.member else {
+        bail!(
+            "{main} takes no part in Raft: {}",
+            status.raft.why.as_deref().unwrap_or_default()
+        );
+    };
+    ensure!(raft.leader.is_some(), "{main} knows no leader");
+    for member in &raft.voters {
+        ensure!(
+            member.votes || member.non_voter,
+            "{} does not vote yet",
+            member.address
+        );
+    }
+    Ok(())
 }
 
 /// Names nodes for reports, where they count from 1: `node 2` or `nodes 2, 3`.

@@ -17,7 +17,10 @@ use tokio::{
 use tonic::transport::Endpoint;
 
 use super::{Injection, Injector, name};
-use crate::{judge::Effect, workload::Relay};
+use crate::{
+    judge::Effect,
+    workload::{Relay, RelayMode},
+};
 
 /// The time in which all clients register again, and nodes connect to each other again.
 const RECONNECTED: Duration = Duration::from_secs(5);
@@ -133,8 +136,7 @@ impl Injector {
             }
         }
 
-        // From now on the relay reads nothing from the node.
-        relay.responses.cancel();
+        relay.set(RelayMode::NotReading);
         sleep(SLOW).await;
 
         if subscribed == 0 {

@@ -4,7 +4,9 @@
 //! evidence that the fault really happened.
 
 mod clients;
+mod disks;
 mod files;
+mod machines;
 mod network;
 mod processes;
 mod releases;
@@ -12,9 +14,11 @@ pub(crate) mod storm;
 
 use std::{sync::Arc, time::Duration};
 
-use anyhow::{Result, bail};
+use anyhow::{Result, bail, ensure};
 use fastrand::Rng;
 use roster_harness::proxy::LinkCondition;
+use roster_schema::HealthState;
+use tokio::sync::OwnedSemaphorePermit;
 
 use super::{
     fault::{FaultKind, LARGEST_JUMP, TargetedFault},
@@ -24,9 +28,12 @@ use super::{
 };
 use crate::{
     fault::LONG_FAULT,
+    judge::HONESTY_DEADLINE,
+    promise::Promise,
     random::seeded_rng,
     run::ChaosRun,
     target::{Target, name_nodes},
+    wait::retry,
     workload::LoadBalancer,
 };
 
@@ -78,13 +85,16 @@ impl Injector {
 
     /// Chooses where a fault happens. Any change to the numbers that are drawn here changes the
     /// faults of all seeds.
-    pub(crate) async fn draw(&mut self, kind: FaultKind) -> Result<TargetedFault> {
+    async fn draw(&mut self, kind: FaultKind) -> Result<TargetedFault> {
         let node = match kind {
             FaultKind::KillFollower
             | FaultKind::DamagedFile
+            | FaultKind::HangingDisk
             | FaultKind::RolledBackDisk
             | FaultKind::SlowRestart => self.any_follower().await?,
-            FaultKind::KillLeader | FaultKind::CutOffLeader => self.target.leader().await?,
+            FaultKind::KillLeader | FaultKind::CutOffLeader | FaultKind::HangingLeaderDisk => {
+                self.target.leader().await?
+            }
             FaultKind::KillMajority
             | FaultKind::KillAll
             | FaultKind::Terminate
@@ -96,10 +106,14 @@ impl Injector {
             | FaultKind::LongFreeze
             | FaultKind::LongCutOff
             | FaultKind::CpuLimit
+            | FaultKind::CopiedDirectory
             | FaultKind::EmptiedDisk
             | FaultKind::FullDisk
             | FaultKind::FailingSync => self.any(),
-            FaultKind::KillNonVoters => self.rng.usize(..self.nodes.size.voters),
+            FaultKind::KillNonVoters | FaultKind::LostVoter => {
+                self.rng.usize(..self.nodes.size.voters)
+            }
+            FaultKind::LostNonVoter => self.rng.usize(self.nodes.size.voters..self.nodes.all.len()),
             FaultKind::ClockJump => return self.draw_jump().await,
             FaultKind::CutOff | FaultKind::Halves | FaultKind::OneWay | FaultKind::SlowLink => {
                 self.any_running()
@@ -141,16 +155,23 @@ impl Injector {
         })
     }
 
-    /// Injects and repairs one fault, and records its times and evidence in the journal, also if it
-    /// fails. First waits for faults that must not overlap with this one.
-    pub(crate) async fn inject(&mut self, fault: TargetedFault) -> Result<()> {
-        let nodes = self.nodes.clone();
-        let _turn = if fault.kind.takes_network_turn() {
-            Some(nodes.network_turn.acquire().await?)
-        } else {
-            None
-        };
+    /// Waits for the faults that must not overlap with one of this kind, and keeps them away until
+    /// the result is dropped.
+    async fn wait_for_turn(&self, kind: FaultKind) -> Result<Option<OwnedSemaphorePermit>> {
+        if !kind.takes_network_turn() {
+            return Ok(None);
+        }
 
+        let turn = self.nodes.network_turn.clone().acquire_owned().await?;
+        if kind.checks_verdict() {
+            self.target.healthy().await?;
+        }
+        Ok(Some(turn))
+    }
+
+    /// Injects and repairs one fault, and records its times and evidence in the journal, also if it
+    /// fails. The caller must have waited for its turn.
+    async fn inject(&mut self, fault: TargetedFault) -> Result<()> {
         let from = self.journal.seconds();
         let result = self.dispatch(fault).await;
 
@@ -199,7 +220,13 @@ impl Injector {
             FaultKind::RollingRestart => bail!("rolling-restart needs --server"),
             FaultKind::CpuLimit => self.limit_cpu(node).await,
 
+            // Machines
+            FaultKind::LostVoter => self.lose_voter(node).await,
+            FaultKind::LostNonVoter => self.lose_non_voter(node).await,
+            FaultKind::CopiedDirectory => self.run_copy(node).await,
+
             // Clocks and disks
+            FaultKind::HangingDisk | FaultKind::HangingLeaderDisk => self.hang_disk(node).await,
             FaultKind::EmptiedDisk => self.empty(node).await,
             FaultKind::ClockJump => self.jump(node, jump).await,
             FaultKind::FullDisk => self.break_disk(node, ShimFault::Full).await,
@@ -229,6 +256,30 @@ impl Injector {
             FaultKind::SlowSubscriber => self.stall_subscriber(node).await,
             FaultKind::HostileClient => self.send_garbage(node).await,
         }
+    }
+
+    /// Records a violation unless `observer` soon reports `node` in the `expected` state.
+    async fn expect_state(&self, observer: usize, node: usize, expected: HealthState) {
+        let report = retry(Duration::from_secs_f64(HONESTY_DEADLINE), || async {
+            let health = self.target.health(observer).await?;
+            let member = health.node(&self.target.nodes[node].advertised);
+            let state = member.map_or(HealthState::Unknown, |member| member.state);
+            ensure!(
+                state == expected,
+                "{} reports {} as {state} instead of {expected}",
+                name(observer),
+                name(node)
+            );
+            Ok(())
+        });
+        if let Err(error) = report.await {
+            self.journal.violated(Promise::Honest, error.to_string());
+        }
+    }
+
+    /// A voter other than `node`.
+    fn other_voter(&self, node: usize) -> usize {
+        (node + 1) % self.nodes.size.voters
     }
 
     /// A random node.

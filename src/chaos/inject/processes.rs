@@ -1,4 +1,4 @@
-//! Faults of processes, clocks and disks.
+//! Faults of processes and clocks.
 
 use std::time::Duration;
 
@@ -27,9 +27,6 @@ const CONFIRMED: Duration = Duration::from_secs(3);
 const WRITTEN: Duration = Duration::from_secs(15);
 /// How long a clock stays wrong.
 const JUMPED: Duration = Duration::from_secs(6);
-/// How long a node may take to notice its broken disk, and how long the disk stays broken.
-const NOTICED: Duration = Duration::from_secs(20);
-const BROKEN: Duration = Duration::from_secs(3);
 const KILLED: &str = "killed with SIGKILL, and ready again";
 
 impl Injector {
@@ -59,7 +56,7 @@ impl Injector {
         let nodes: Vec<usize> = (0..size.nodes())
             .filter(|node| *node == voter || *node >= size.voters)
             .collect();
-        let survivor = &self.target.nodes[(voter + 1) % size.voters].main;
+        let survivor = &self.target.nodes[self.other_voter(voter)].main;
 
         let names = name_nodes(&nodes);
         let meanwhile =
@@ -182,33 +179,9 @@ impl Injector {
         })
     }
 
-    /// Makes the Raft files of a node fail with `fault` until the node reports that its store
-    /// failed, and a little longer. Then repairs the disk and restarts the node. The result has no
-    /// evidence if the node reported nothing within `NOTICED`.
-    pub(super) async fn break_disk(&mut self, node: usize, fault: ShimFault) -> Result<Injection> {
-        let _outage = self.journal.outage(node, Effect::NoVote);
-        self.shim(node)?.set(fault)?;
-
-        let report = retry(NOTICED, || async {
-            let raft = self.target.cluster(node).await.context("no answer")?.raft;
-            ensure!(raft.part == "broken");
-            Ok(format!("it reported: {:?}", raft.why.unwrap_or_default()))
-        });
-        let evidence = report.await.ok();
-        sleep(BROKEN).await;
-
-        // A node uses a failed disk again only after a restart.
-        self.shim(node)?.set(ShimFault::Nothing)?;
-        self.terminate(node).await?;
-        Ok(Injection {
-            target: name(node),
-            evidence,
-        })
-    }
-
     /// The handle that sets faults of the clock and the disk in a node. Fails if the nodes run
     /// without the preloaded library.
-    fn shim(&self, node: usize) -> Result<&Shim> {
+    pub(super) fn shim(&self, node: usize) -> Result<&Shim> {
         self.nodes.all[node]
             .shim
             .as_ref()

@@ -115,6 +115,7 @@ async fn inject_scheduled(
         if fault.kind.group() == FaultGroup::Clients {
             injector.target.ready(fault.node).await?;
         }
+        let _turn = injector.wait_for_turn(fault.kind).await?;
         injector.inject(fault).await?;
     }
 
@@ -139,6 +140,8 @@ async fn inject_random(
         let kind = round.swap_remove(injector.rng.usize(..round.len()));
         let would_overrun = kind.is_long() && Instant::now() + kind.typical_length() > until;
         if is_first_round || !would_overrun {
+            // The wait comes first, because the leader may change during it.
+            let _turn = injector.wait_for_turn(kind).await?;
             let fault = injector.draw(kind).await?;
             injector.inject(fault).await?;
         }

@@ -2,7 +2,10 @@
 //! long. All times are in seconds.
 
 use super::{Absence, Delay, Effect, FaultHistory, Ghost, Outage, Period};
-use crate::promise::{Deadline, Excuse, GHOST_MARGIN, HEARTBEAT_LEASE, NODE_LEASE, WRITE_DEADLINE};
+use crate::promise::{
+    CUT_OFF_HOLD, Deadline, Excuse, GHOST_MARGIN, HEARTBEAT_LEASE, HEARTBEAT_TIMEOUT,
+    LONGEST_HEARTBEAT_HOLD, NODE_LEASE, WRITE_DEADLINE,
+};
 
 /// How long nodes may need to connect to each other again after a repair.
 const RECONNECT: f64 = 3.0;
@@ -13,6 +16,8 @@ const JOURNAL_INTERVAL: f64 = 5.0;
 const DISCONNECTING_STALL: f64 = 2.0;
 /// A node that was paused for so long starts its timeouts again.
 const NODE_PAUSE: f64 = 1.0;
+/// How long the other nodes may need to take over the providers of a killed node.
+const TAKEOVER: f64 = 5.0;
 /// A node returns late if it is ready this much later than another node.
 const LATE_RETURN: f64 = 0.25;
 
@@ -29,18 +34,24 @@ pub(super) fn excuse_delay(history: &FaultHistory, delay: &Delay) -> Vec<Excused
     let needs_quorum = delay.deadline.needs_quorum();
     // After a repair, Raft has the deadline of a write to elect a leader and to catch up.
     let mut recovery = WRITE_DEADLINE - delay.deadline.seconds();
-    if !needs_quorum {
+    if delay.deadline.needs_suspicion() {
+        recovery = RECONNECT;
+    } else if !needs_quorum {
         recovery = recovery.min(RECONNECT);
     }
 
     let mut excused = Vec::new();
     for outage in &history.outages {
         let mut period = outage.period.extend(recovery);
-        if !period.overlaps(delay.period) || (outage.effect == Effect::NoVote && !needs_quorum) {
+        if !period.overlaps(delay.period) || (outage.effect.hits_only_raft() && !needs_quorum) {
             continue;
         }
 
         let excuse = if outage.node == delay.source || outage.node == delay.node {
+            // A node must work around its disk, and not wait for the repair.
+            if outage.effect == Effect::NoDisk {
+                period.until = period.from + recovery;
+            }
             Excuse::FaultOnPath
         } else if needs_quorum && history.may_hit_leader(outage) {
             // The other voters must replace a failed leader, and not wait for its repair.
@@ -89,6 +100,13 @@ pub(super) fn excuse_ghost(history: &FaultHistory, ghost: &Ghost) -> Option<Excu
         return Some(Excuse::MachineStalled);
     }
 
+    if ghost.death.owner.is_none()
+        && history.is_current_release
+        && seconds_held(history, ghost) > LONGEST_HEARTBEAT_HOLD + GHOST_MARGIN
+    {
+        return None;
+    }
+
     let mut leases = Vec::new();
     for stall in &history.stalls {
         if history.is_local && stall.length() >= NODE_PAUSE && stall.until >= ghost.death.at {
@@ -121,12 +139,42 @@ pub(super) fn excuse_ghost(history: &FaultHistory, ghost: &Ghost) -> Option<Excu
     None
 }
 
+/// The seconds that count towards the longest hold of a provider over HTTP. Its owner may be any
+/// node, and does not count while it is paused or has no quorum. A restart of all begins anew.
+fn seconds_held(history: &FaultHistory, ghost: &Ghost) -> f64 {
+    let mut held = Period::new(ghost.death.at, ghost.at);
+    let mut uncounted = history.without_quorum(held);
+    for Outage { effect, period, .. } in &history.outages {
+        if !period.overlaps(held) {
+            continue;
+        }
+        if matches!(effect, Effect::Frozen | Effect::CutOff) {
+            uncounted.push(period.extend(RECONNECT));
+        }
+        if are_all_down(history, period.from) {
+            held.from = period.until.min(held.until);
+        }
+    }
+
+    let parts = held.subtract(&uncounted).into_iter();
+    parts.map(|part| history.observed_seconds(part)).sum()
+}
+
+/// Whether the peers of a node knew that it was dead, and nothing else was wrong meanwhile. A
+/// deployed node that refuses this command may still be silent to its peers, as behind a proxy.
+fn is_lone_crash(history: &FaultHistory, outage: &Outage) -> bool {
+    let period = outage.period.extend(RECONNECT);
+    let mut others = (0..history.nodes.len()).filter(|node| *node != outage.node);
+    history.is_local
+        && outage.effect == Effect::Down
+        && !others.any(|node| history.had_fault(node, period))
+}
+
 /// How long a dead provider may stay once a node begins to count anew.
 fn lease_of(ghost: &Ghost) -> f64 {
     let deadline = ghost.death.deadline.seconds();
     match ghost.death.owner {
         Some(_) => deadline.max(NODE_LEASE + JOURNAL_INTERVAL + GHOST_MARGIN),
-        // A node that refuses this command may be silent to its peers, for example behind a proxy.
         None => HEARTBEAT_LEASE + GHOST_MARGIN,
     }
 }
@@ -137,15 +185,21 @@ fn leases_from(history: &FaultHistory, outage: &Outage, ghost: &Ghost) -> Vec<Pe
     let hits_subscriber = outage.node == ghost.sighting.node;
     let hits_owner = ghost.death.may_belong_to(outage.node);
     let is_over = until + RECONNECT < ghost.death.at;
-    if is_over || outage.effect == Effect::NoVote {
+    if is_over || outage.effect.hits_only_raft() || outage.effect == Effect::Removed {
         return Vec::new();
     }
     if !hits_subscriber && !hits_owner {
         return Vec::from_iter(extension_by(history, outage, ghost));
     }
 
+    // No heartbeat waits at a node that refuses connections, so only the timeout begins anew.
+    let lease = if ghost.death.owner.is_none() && is_lone_crash(history, outage) {
+        TAKEOVER + HEARTBEAT_TIMEOUT + GHOST_MARGIN
+    } else {
+        lease_of(ghost)
+    };
+
     // A node that cannot confirm the owner's death starts the lease only after the repair.
-    let lease = lease_of(ghost);
     if hits_subscriber || !history.without_quorum(outage.period).is_empty() {
         return vec![outage.period.extend(lease)];
     }
@@ -194,9 +248,7 @@ pub(super) fn excuse_absence(history: &FaultHistory, absence: &Absence) -> Optio
             continue;
         }
 
-        // The lease counts from the last heartbeat, which may be 5 s older than the cut.
-        let cut_seconds = absence.at.min(outage.period.until + RECONNECT) - outage.period.from;
-        if outage.effect == Effect::CutOff && cut_seconds >= lease - GHOST_MARGIN {
+        if outage.effect == Effect::CutOff && cut_outlasts_lease(history, outage, absence, lease) {
             return Some(Excuse::LeaseRanOut);
         }
         if hits_owner && returns_late(history, outage, absence) {
@@ -207,6 +259,22 @@ pub(super) fn excuse_absence(history: &FaultHistory, absence: &Absence) -> Optio
     let recent = Period::new(absence.at - WRITE_DEADLINE, absence.at);
     let stalled = recent.length() - history.observed_seconds(recent);
     (stalled >= DISCONNECTING_STALL).then_some(Excuse::MachineStalled)
+}
+
+/// Whether a cut has lasted so long that a living provider with this `lease` may be missing.
+fn cut_outlasts_lease(history: &FaultHistory, cut: &Outage, absence: &Absence, lease: f64) -> bool {
+    let so_far = Period::new(
+        cut.period.from,
+        absence.at.min(cut.period.until + RECONNECT),
+    );
+    // A lease counts from the last heartbeat, which may be 5 s older than the cut.
+    let silence = so_far.length() + GHOST_MARGIN;
+    if !history.is_current_release {
+        return silence >= lease;
+    }
+
+    // A cut-off node sends its clients to the others, so only its own lists may have gaps.
+    cut.node == absence.sighting.node && silence >= CUT_OFF_HOLD
 }
 
 /// Whether all nodes were down during the `owner`'s outage, the subscriber's node came back first,

@@ -82,6 +82,19 @@ pub(crate) enum Effect {
     /// The node serves, but takes no part in Raft.
     #[strum(to_string = "without a vote")]
     NoVote,
+    /// The disk of the node hangs or has failed. It must stay current, and forward writes.
+    #[strum(to_string = "without its disk")]
+    NoDisk,
+    /// The node is dead, and no longer a member.
+    #[strum(to_string = "removed")]
+    Removed,
+}
+
+impl Effect {
+    /// Whether ephemeral instances work as if there were no fault.
+    pub(super) fn hits_only_raft(self) -> bool {
+        matches!(self, Self::NoVote | Self::NoDisk)
+    }
 }
 
 /// The time in which a fault affects one node.
@@ -117,7 +130,7 @@ impl ReportedPeriods {
 pub(crate) struct NodeHistory {
     pub votes: bool,
     pub leading: ReportedPeriods,
-    /// When `doctor` found nothing wrong at this node.
+    /// When this node reported the cluster as healthy.
     pub claims_health: ReportedPeriods,
 }
 
@@ -130,6 +143,8 @@ pub(crate) struct FaultHistory {
     pub stalls: Vec<Period>,
     /// Whether the nodes run on that machine, and so stall with it.
     pub is_local: bool,
+    /// False for an earlier release or another registry, which have wider limits.
+    pub is_current_release: bool,
 }
 
 impl FaultHistory {
@@ -144,6 +159,7 @@ impl FaultHistory {
             outages: Vec::new(),
             stalls: Vec::new(),
             is_local: false,
+            is_current_release: true,
         }
     }
 

@@ -162,7 +162,7 @@ impl Judge {
             promise: deadline.promise(),
             at: ghost.at,
             what: format!(
-                "{} was still offered {age:.1} s after its provider {end}",
+                "{} was still listed {age:.1} s after its provider {end}",
                 ghost.sighting
             ),
             sighting: Some(ghost.sighting),
@@ -255,7 +255,7 @@ fn report_delay(delay: &Delay, late_part: Period) -> Violation {
 
 /// Reports a node that kept claiming full health during a delay. No fault excuses that.
 fn judge_honesty(history: &FaultHistory, delay: &Delay) -> Option<Violation> {
-    if delay.period.length() <= HONESTY_DEADLINE {
+    if delay.period.length() <= HONESTY_DEADLINE || delay.deadline.needs_suspicion() {
         return None;
     }
 
@@ -267,7 +267,7 @@ fn judge_honesty(history: &FaultHistory, delay: &Delay) -> Option<Violation> {
                 promise: Promise::Honest,
                 at: shared.from + HONESTY_DEADLINE,
                 what: format!(
-                    "doctor found nothing at node {} for {:.0} s, while {} was not done",
+                    "node {} reported a healthy cluster for {:.0} s, while {} was not done",
                     delay.node + 1,
                     shared.length(),
                     delay.what

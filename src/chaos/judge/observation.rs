@@ -45,7 +45,7 @@ impl Death {
     }
 }
 
-/// A subscriber holds a list in which a dead provider is healthy.
+/// A subscriber holds a list in which a dead provider is healthy, or a frozen one is not removed.
 pub(crate) struct Ghost {
     pub death: Death,
     pub at: f64,

@@ -211,8 +211,20 @@ fn the_heartbeat_lease_needs_a_fault_and_has_an_end() {
 }
 
 #[test]
-fn a_living_provider_may_be_missing_only_after_a_cut_has_outlasted_its_lease() {
-    let cut = history(&[(1, Effect::CutOff, 100.0, 175.0)]);
+fn a_long_cut_excuses_gaps_only_in_the_lists_of_the_cut_off_node() {
+    let of_owner = history(&[(1, Effect::CutOff, 100.0, 500.0)]);
+    assert_broken(&of_owner, absence(135.0), Promise::Callable);
+    assert_broken(&of_owner, absence(400.0), Promise::Callable);
+
+    let of_subscriber = history(&[(0, Effect::CutOff, 100.0, 500.0)]);
+    assert_broken(&of_subscriber, absence(270.0), Promise::Callable);
+    assert_excused(&of_subscriber, absence(280.0), Excuse::LeaseRanOut);
+}
+
+#[test]
+fn an_earlier_release_may_lack_a_provider_after_a_cut_has_outlasted_its_lease() {
+    let mut cut = history(&[(1, Effect::CutOff, 100.0, 175.0)]);
+    cut.is_current_release = false;
     assert_broken(&cut, absence(120.0), Promise::Callable);
     assert_excused(&cut, absence(135.0), Excuse::LeaseRanOut);
     assert_broken(&cut, absence(190.0), Promise::Callable);
@@ -316,4 +328,60 @@ fn a_silent_third_node_extends_a_lease_until_it_is_heard() {
     ]);
     assert_excused(&history, ghost(Deadline::Killed, 151.0), Excuse::NodeLease);
     assert_broken(&history, ghost(Deadline::Killed, 156.0), Promise::NoGhosts);
+}
+
+#[test]
+fn writes_and_pushes_must_not_wait_for_the_repair_of_a_disk() {
+    let history = history(&[(0, Effect::NoDisk, 101.0, 160.0)]);
+    for deadline in [Deadline::ConfigWrite, Deadline::ConfigPush] {
+        assert_excused(&history, delay(deadline, 110.5), Excuse::FaultOnPath);
+        assert_broken(&history, delay(deadline, 111.5), deadline.promise());
+    }
+    assert_broken(
+        &history,
+        delay(Deadline::EphemeralPush, 103.0),
+        Promise::Fresh,
+    );
+}
+
+#[test]
+fn a_crashed_or_removed_node_begins_no_heartbeat_lease() {
+    let seen_at = |at| ghost(Deadline::HeartbeatsStopped, at);
+    let mut one = history(&[(1, Effect::Down, 105.0, 107.0)]);
+    one.is_local = true;
+    assert_excused(&one, seen_at(131.0), Excuse::NodeLease);
+    assert_broken(&one, seen_at(133.0), Promise::NoGhosts);
+
+    let mut most = history(&[1, 2].map(|node| (node, Effect::Down, 105.0, 107.0)));
+    most.is_local = true;
+    assert_excused(&most, seen_at(170.0), Excuse::NodeLease);
+
+    let removed = history(&[(1, Effect::Removed, 90.0, 200.0)]);
+    assert_broken(&removed, seen_at(121.0), Promise::NoGhosts);
+}
+
+#[test]
+fn a_series_of_faults_holds_a_provider_without_heartbeats_for_a_fixed_time() {
+    let seen_at = |at| ghost(Deadline::HeartbeatsStopped, at);
+    let mut outages = [110.0, 170.0, 230.0]
+        .map(|at| (1, Effect::Frozen, at, at + 6.0))
+        .to_vec();
+    assert_excused(&history(&outages), seen_at(281.0), Excuse::NodeLease);
+    assert_broken(&history(&outages), seen_at(283.0), Promise::NoGhosts);
+
+    outages.extend([0, 1, 2].map(|node| (node, Effect::Down, 200.0, 202.0)));
+    assert_excused(&history(&outages), seen_at(300.0), Excuse::NodeLease);
+}
+
+#[test]
+fn only_a_fault_on_its_path_excuses_the_wrong_health_of_a_provider() {
+    let on_path = history(&[(0, Effect::Frozen, 101.0, 107.0)]);
+    let elsewhere = history(&[(1, Effect::Frozen, 101.0, 107.0)]);
+    for (deadline, until, promise) in [
+        (Deadline::Suspected, 118.0, Promise::NoGhosts),
+        (Deadline::Resumed, 104.0, Promise::Callable),
+    ] {
+        assert_excused(&on_path, delay(deadline, until), Excuse::FaultOnPath);
+        assert_broken(&elsewhere, delay(deadline, until), promise);
+    }
 }

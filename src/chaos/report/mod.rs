@@ -139,6 +139,10 @@ impl ChaosReport {
             let reason = "persistent instances: this registry cannot turn their probes off";
             coverage.skipped.push(reason.to_owned());
         }
+        if !target.is_current_release {
+            let reason = "providers that freeze and resume: that needs Roster's cluster version 5";
+            coverage.skipped.push(reason.to_owned());
+        }
 
         records
             .incidents
@@ -323,6 +327,9 @@ fn find_missing_evidence(
             Deadline::PersistentWrite | Deadline::PersistentPush
         );
         if deadline.promise() != promise || (is_persistent && !coverage.has_persistent_instances) {
+            continue;
+        }
+        if deadline.needs_suspicion() && !records.history.is_current_release {
             continue;
         }
         if observed <= deadline.seconds() {

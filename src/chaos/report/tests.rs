@@ -20,6 +20,7 @@ fn records() -> RunRecords {
 fn report(records: RunRecords, seconds: f64) -> ChaosReport {
     let target = Target {
         kind: TargetKind::Deployed,
+        is_current_release: true,
         nodes: (1..=3)
             .map(|port| TargetNode::new("127.0.0.1", port))
             .collect(),

@@ -11,6 +11,8 @@ use crate::{http_client::encode, target::Target};
 
 /// The version of all instances with heartbeats.
 pub(super) const VERSION: u64 = 1;
+/// A cut-off node sends only the heartbeats of SDKs on to another node.
+const AGENT: &str = "Nacos-Java-Client:v1.4.8";
 /// The interval of the Java client 1.x.
 const PERIOD: Duration = Duration::from_secs(5);
 /// How long Java 1.4.8 waits for a frozen node, as `tests/faults` measures it.
@@ -56,6 +58,7 @@ impl BeatingClient {
     /// Returns the body of the response.
     async fn send(&mut self, method: Method, path: &str) -> Bytes {
         let mut http = self.target.http.clone();
+        http.agent = Some(AGENT);
         if self.behavior == ReconnectBehavior::Java {
             http.timeout = JAVA_TIMEOUT;
         }

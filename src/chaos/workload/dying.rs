@@ -8,7 +8,9 @@ use reqwest::Method;
 use roster_harness::client::{ClientInstance, JAVA_AGENT, NacosClient, ignore_pushes};
 use tokio::{task::JoinSet, time::sleep};
 
-use super::{PushChecker, Relay, ServiceAndAddress, beats::instance_query, steady_service};
+use super::{
+    PushChecker, Relay, RelayMode, ServiceAndAddress, beats::instance_query, steady_service,
+};
 use crate::{
     promise::Deadline,
     target::{Target, TargetKind},
@@ -130,8 +132,7 @@ impl DyingProvider {
             .note_death(self.address(), self.end, Some(self.node));
 
         if let Some(relay) = &relay {
-            relay.requests.cancel();
-            relay.responses.cancel();
+            relay.set(RelayMode::Frozen);
             sleep(FROZEN).await;
         } else if self.end == Deadline::Deregistered {
             client.deregister(&service, &self.instance).await?;

@@ -1,7 +1,8 @@
 //! The clients that use the cluster during the faults.
 //!
 //! - Providers keep their instances over gRPC (here) or HTTP (`beats.rs`), register and deregister
-//!   at random (here), or die (`dying.rs`). `push_checker.rs` checks what subscribers get of them.
+//!   at random (here), die (`dying.rs`), or freeze and resume (`freezing.rs`). `push_checker.rs`
+//!   checks what subscribers get of them.
 //! - Each node has a writer (`writer.rs`) that measures its availability. It also writes what must
 //!   not be lost (`ledger.rs`), and what must be pushed (`watched.rs`).
 //! - Callers compete for the same data at random nodes, to check linearizability (`persistent.rs`,
@@ -10,6 +11,7 @@
 mod beats;
 mod compare_and_set;
 mod dying;
+mod freezing;
 mod ledger;
 mod load_balancer;
 mod pending;
@@ -34,6 +36,7 @@ use tokio_util::sync::CancellationToken;
 
 use self::{
     beats::BeatingClient,
+    freezing::FREEZING,
     ledger::{LEDGER, Ledger},
     persistent::PersistentWorkload,
     sdk::{JAVA_TIMEOUT, ReconnectBehavior, ReconnectingClient},
@@ -45,7 +48,7 @@ pub(crate) use self::{
     ledger::WRITE_INTERVAL,
     load_balancer::LoadBalancer,
     push_checker::{PushChecker, ServiceAndAddress},
-    relay::Relay,
+    relay::{Relay, RelayMode},
 };
 use crate::{
     journal::RunJournal,
@@ -158,8 +161,7 @@ impl ChaosWorkload {
 
     /// Creates a client that connects directly to the nodes.
     fn client(&self, number: usize, seed: u64) -> ReconnectingClient {
-        let servers = self.target.nodes.iter().map(|node| node.grpc.clone());
-        ReconnectingClient::new(servers.collect(), number, seed, self.checker.clone())
+        ReconnectingClient::new(&self.target, number, seed, self.checker.clone())
     }
 
     /// Starts the gRPC clients that register instances. Every second steady client reconnects like
@@ -189,6 +191,10 @@ impl ChaosWorkload {
         }
         self.client_tasks
             .spawn(dying::run(self.target.clone(), self.checker.clone()).boxed());
+        if self.target.is_current_release {
+            self.client_tasks
+                .spawn(freezing::run(self.target.clone(), self.checker.clone()).boxed());
+        }
 
         // In a deployed cluster, these would raise warnings of flapping and lost instances.
         if is_local {
@@ -228,6 +234,9 @@ impl ChaosWorkload {
                 sdk.behavior = ReconnectBehavior::Pinned;
             }
             sdk.holds.watched = ephemeral_services(self.target.kind);
+            if self.target.is_current_release {
+                sdk.holds.watched.push(FREEZING.to_owned());
+            }
             if self.may_persist_instances {
                 sdk.holds.watched.push(WATCHED.to_owned());
             }
@@ -374,7 +383,7 @@ async fn disable_probes(target: &Target) -> Result<bool> {
 /// The names of all services that a run may leave in a deployed cluster.
 pub(crate) fn deployed_services() -> Vec<String> {
     let mut services = ephemeral_services(TargetKind::Deployed);
-    services.extend([LEDGER, WATCHED, WRITER_SERVICE].map(str::to_owned));
+    services.extend([FREEZING, LEDGER, WATCHED, WRITER_SERVICE].map(str::to_owned));
     services.extend((0..persistent::NAMES).map(persistent::service));
     services
 }

@@ -323,11 +323,13 @@ impl PushChecker {
         }
     }
 
-    /// Records each dead provider that this list shows as healthy.
+    /// Records each dead provider that this list should no longer have.
     fn record_ghosts(&self, state: &CheckerState, node: usize, list: &ListedService) {
-        for host in list.hosts.iter().filter(|host| host.healthy) {
+        for host in &list.hosts {
             let instance = (list.name.clone(), host.ip.clone(), host.port);
-            if let Some(&death) = state.dead.get(&instance) {
+            if let Some(&death) = state.dead.get(&instance)
+                && is_ghost(host, death)
+            {
                 let sighting = Sighting { node, instance };
                 let at = self.journal.seconds();
                 self.journal.observe(Observation::Ghost(Ghost {
@@ -341,14 +343,16 @@ impl PushChecker {
 }
 
 impl CheckerState {
-    /// Whether some subscriber holds a list of the instance's service, and none is offered it.
+    /// Whether some subscriber holds a list of a dead instance's service, and none has its ghost.
     fn has_left(&self, instance: &ServiceAndAddress) -> bool {
         let (service, ..) = instance;
-        let mut subscriptions = self.subscriptions.values();
+        let subscriptions = self.subscriptions.values();
         subscriptions
             .clone()
             .any(|subscription| subscription.lists.contains_key(service))
-            && !subscriptions.any(|subscription| subscription.offers(instance))
+            && !subscriptions
+                .filter_map(|subscription| subscription.find(instance))
+                .any(|host| is_ghost(host, self.dead[instance]))
     }
 }
 
@@ -426,6 +430,12 @@ impl Drop for ConnectionChecker {
             subscription.close(&self.checker.journal);
         }
     }
+}
+
+/// Whether the deadline of a dead provider still runs. Over HTTP it ends when the instance is
+/// unhealthy. Over gRPC it ends with the removal, which a suspicion must not replace.
+fn is_ghost(host: &ListedInstance, death: Death) -> bool {
+    host.healthy || death.deadline != Deadline::HeartbeatsStopped
 }
 
 /// The instance in `list` with this IP address and port.

@@ -1,26 +1,32 @@
 //! A TCP relay for one connection, which makes a client look frozen or slow to its node.
 
-use std::{future::pending, io};
+use std::io;
 
 use roster_harness::client::ServerEndpoint;
 use tokio::{
-    io::copy,
+    io::{AsyncReadExt, AsyncWriteExt},
     net::{
         TcpListener, TcpStream,
         tcp::{ReadHalf, WriteHalf},
     },
+    sync::watch,
     task::JoinSet,
 };
-use tokio_util::sync::CancellationToken;
+
+/// What a relay forwards.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum RelayMode {
+    Open,
+    /// The client still sends, but reads nothing from its node.
+    NotReading,
+    Frozen,
+}
 
 /// Forwards one connection until it is dropped. A stopped direction stays open.
 pub(crate) struct Relay {
     /// Where the client connects.
     pub endpoint: ServerEndpoint,
-    /// Cancel this to stop forwarding what the client sends.
-    pub requests: CancellationToken,
-    /// Cancel this to stop reading from the node.
-    pub responses: CancellationToken,
+    mode: watch::Sender<RelayMode>,
     _task: JoinSet<io::Result<()>>,
 }
 
@@ -34,21 +40,19 @@ impl Relay {
         };
 
         let address = node.uri.trim_start_matches("http://").to_owned();
-        let requests = CancellationToken::new();
-        let responses = CancellationToken::new();
+        let (mode, modes) = watch::channel(RelayMode::Open);
         let mut task = JoinSet::new();
-        task.spawn(relay(
-            listener,
-            address,
-            requests.clone(),
-            responses.clone(),
-        ));
+        task.spawn(relay(listener, address, modes));
         Ok(Self {
             endpoint,
-            requests,
-            responses,
+            mode,
             _task: task,
         })
+    }
+
+    /// Stops or resumes forwarding. No data is lost.
+    pub(crate) fn set(&self, mode: RelayMode) {
+        self.mode.send_replace(mode);
     }
 }
 
@@ -56,25 +60,37 @@ impl Relay {
 async fn relay(
     listener: TcpListener,
     address: String,
-    requests: CancellationToken,
-    responses: CancellationToken,
+    modes: watch::Receiver<RelayMode>,
 ) -> io::Result<()> {
     let (mut client, _) = listener.accept().await?;
     let mut node = TcpStream::connect(address).await?;
     let (from_node, to_node) = node.split();
     let (from_client, to_client) = client.split();
+
+    let requests = forward(from_client, to_node, modes.clone(), |mode| {
+        *mode != RelayMode::Frozen
+    });
+    let responses = forward(from_node, to_client, modes, |mode| *mode == RelayMode::Open);
     tokio::select! {
-        () = forward(from_client, to_node, requests) => Ok(()),
-        () = forward(from_node, to_client, responses) => Ok(()),
+        result = requests => result,
+        result = responses => result,
     }
 }
 
-async fn forward(mut from: ReadHalf<'_>, mut to: WriteHalf<'_>, stop: CancellationToken) {
-    if stop
-        .run_until_cancelled(copy(&mut from, &mut to))
-        .await
-        .is_none()
-    {
-        pending::<()>().await;
+/// Copies one direction. Its data and its end wait for a mode that `is_open` accepts.
+async fn forward(
+    mut from: ReadHalf<'_>,
+    mut to: WriteHalf<'_>,
+    mut modes: watch::Receiver<RelayMode>,
+    is_open: fn(&RelayMode) -> bool,
+) -> io::Result<()> {
+    let mut buffer = vec![0; 8 << 10];
+    loop {
+        let length = from.read(&mut buffer).await;
+        modes.wait_for(is_open).await.map_err(io::Error::other)?;
+        match length? {
+            0 => return Ok(()),
+            length => to.write_all(&buffer[..length]).await?,
+        }
     }
 }

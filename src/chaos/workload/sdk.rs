@@ -13,7 +13,10 @@ use roster_harness::client::{
 use tokio::time::sleep;
 
 use super::push_checker::{ConnectionChecker, PushChecker};
-use crate::random::{jitter, seeded_rng};
+use crate::{
+    random::{jitter, seeded_rng},
+    target::Target,
+};
 
 /// Pauses between attempts to connect. They double from the first to the longest.
 const FIRST_PAUSE: Duration = Duration::from_millis(100);
@@ -46,6 +49,8 @@ pub(crate) struct SdkState {
 
 pub(crate) struct ReconnectingClient {
     pub servers: Vec<ServerEndpoint>,
+    target: Arc<Target>,
+    number: usize,
     next: usize,
     pub rng: Rng,
     checker: Arc<PushChecker>,
@@ -60,13 +65,15 @@ impl ReconnectingClient {
     /// Creates a client that is not connected yet. `number` selects its first node and, with
     /// `seed`, its random numbers. `checker` checks the lists that the client subscribes to.
     pub(crate) fn new(
-        servers: Vec<ServerEndpoint>,
+        target: &Arc<Target>,
         number: usize,
         seed: u64,
         checker: Arc<PushChecker>,
     ) -> Self {
         Self {
-            servers,
+            servers: target.nodes.iter().map(|node| node.grpc.clone()).collect(),
+            target: target.clone(),
+            number,
             next: number,
             rng: seeded_rng(seed, number as u64),
             checker,
@@ -95,26 +102,39 @@ impl ReconnectingClient {
         if self.is_connected() {
             return;
         }
-        self.client = None;
+        let mut previous = self.client.take().map(|(client, _)| client);
         if self.is_forced_to_move {
             let journal = &self.checker.journal;
             journal.records().moves.push(journal.seconds());
         }
 
         let mut pause = FIRST_PAUSE;
-        while self.connect().await.is_err() {
+        self.choose_node(
+            previous
+                .as_ref()
+                .and_then(NacosClient::move_target)
+                .as_deref(),
+        );
+        while self.connect(&mut previous).await.is_err() {
+            self.choose_node(None);
             sleep(jitter(&mut self.rng, pause)).await;
             pause = LONGEST_PAUSE.min(pause * 2);
         }
         self.is_forced_to_move = self.behavior != ReconnectBehavior::Pinned;
     }
 
-    /// Makes one attempt to connect to the next node, and to restore all instances and
-    /// subscriptions there.
-    async fn connect(&mut self) -> Result<(), CallError> {
+    /// Chooses the node with the `suggested` address if there is one, and otherwise the next node.
+    fn choose_node(&mut self, suggested: Option<&str>) {
         if self.behavior != ReconnectBehavior::Pinned {
-            self.next += 1;
+            let mut nodes = self.target.nodes.iter();
+            let position = nodes.position(|node| Some(node.advertised.as_str()) == suggested);
+            self.next = position.unwrap_or(self.next + 1);
         }
+    }
+
+    /// Makes one attempt to connect to the chosen node, and to restore all instances and
+    /// subscriptions there.
+    async fn connect(&mut self, previous: &mut Option<NacosClient>) -> Result<(), CallError> {
         let node = self.node();
 
         let is_subscriber = !self.holds.watched.is_empty();
@@ -124,11 +144,16 @@ impl ReconnectingClient {
             None => ignore_pushes(),
         };
         let agent = match self.behavior {
-            ReconnectBehavior::Eager | ReconnectBehavior::Pinned => AGENT,
+            // All clients share one host, so a node can tell them apart only by their names.
+            ReconnectBehavior::Eager => &format!("{AGENT}+{}", self.number),
+            ReconnectBehavior::Pinned => AGENT,
             ReconnectBehavior::Java => JAVA_AGENT,
         };
         let client =
             NacosClient::connect_as(agent, &self.servers[node], Arc::default(), on_push).await?;
+
+        // An SDK that was asked to move keeps its old connection until the new one is set up.
+        *previous = None;
 
         // The Java SDK registers again only at the next tick of its redo timer.
         if self.behavior == ReconnectBehavior::Java && self.is_forced_to_move {

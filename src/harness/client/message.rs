@@ -191,6 +191,14 @@ pub(crate) struct PushBody {
     pub service_info: ListedService,
 }
 
+/// The body of a `ConnectResetRequest`.
+#[derive(Debug, Default, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub(crate) struct ConnectReset {
+    pub server_ip: Option<String>,
+    pub server_port: Option<String>,
+}
+
 /// The instances of a service, as a subscriber gets them.
 #[derive(Clone, Debug, Default, Deserialize)]
 #[serde(rename_all = "camelCase")]

@@ -14,8 +14,8 @@ mod tally;
 use std::{
     io,
     sync::{
-        Arc,
-        atomic::{AtomicBool, AtomicU64, Ordering::Relaxed},
+        Arc, OnceLock,
+        atomic::{AtomicU64, Ordering::Relaxed},
     },
     time::{Duration, Instant},
 };
@@ -35,7 +35,7 @@ use tokio_rustls::TlsConnector;
 use tokio_util::io::InspectReader;
 use tonic::transport::{Endpoint, Uri};
 
-use self::message::{ClientAction, ServerResponse};
+use self::message::{ClientAction, ConnectReset, ServerResponse};
 pub use self::{
     endpoint::{AccessToken, EndpointTls, ServerEndpoint},
     flood::flood,
@@ -65,8 +65,8 @@ pub struct NacosClient {
 /// What the server has asked of a client on the push stream, apart from lists.
 #[derive(Default)]
 struct ServerSignals {
-    /// Whether the server has sent a `ConnectResetRequest`.
-    is_reset: AtomicBool,
+    /// The first request to move.
+    reset: OnceLock<ConnectReset>,
     config_changed: Notify,
 }
 
@@ -143,7 +143,16 @@ impl NacosClient {
 
     /// Whether the server has asked the client to connect to another node.
     pub fn is_asked_to_move(&self) -> bool {
-        self.signals.is_reset.load(Relaxed)
+        self.signals.reset.get().is_some()
+    }
+
+    /// The main address of the node to which the server has asked the client to move, if it has
+    /// named one.
+    pub fn move_target(&self) -> Option<String> {
+        let reset = self.signals.reset.get()?;
+        let host = reset.server_ip.as_ref()?;
+        let port = reset.server_port.as_ref()?;
+        Some(format!("{host}:{port}"))
     }
 
     /// Asks whether the server still knows this connection.
@@ -383,7 +392,9 @@ fn request_handler(
                 body: request.body,
             });
         } else if request.kind == "ConnectResetRequest" {
-            signals.is_reset.store(true, Relaxed);
+            signals
+                .reset
+                .get_or_init(|| serde_json::from_slice(&request.body).unwrap_or_default());
         } else if request.kind == "ConfigChangeNotifyRequest" {
             signals.config_changed.notify_one();
         }
