@@ -3,7 +3,7 @@
 import pytest
 
 from clients.pairs import EMPTY, OBSERVER, PUSH, UNKNOWN, UP, Pair, publishers_and_watchers
-from harness.sdks import ALL, GO, JAVA_1, JAVA_2, JAVA_3, NODE, PYTHON, PYTHON_HTTP
+from harness.sdks import ALL, GO, GO_HTTP, JAVA_1, JAVA_2, JAVA_3, NODE, PYTHON, PYTHON_HTTP
 
 GONE = 6  # seconds until the list of a killed publisher is empty
 FIRST_BEAT = 12  # seconds until a client over HTTP sends a heartbeat
@@ -22,7 +22,7 @@ def test_ephemeral_instance(stage, node, publisher, watcher):
 
     pair.publisher.command("update 2")
     pair.expect_next_list(pair.first(2))
-    if watcher in (NODE, JAVA_1):
+    if watcher in (NODE, JAVA_1, GO_HTTP):
         check_udp_pushes(pair)
 
     pair.publisher.command("deregister")

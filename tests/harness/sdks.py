@@ -65,6 +65,7 @@ class RustSdk(Sdk):
 
 
 GO = GoSdk("go")
+GO_HTTP = GoSdk("go-http", beats=Beats(1, 5, 8))
 JAVA_1 = JavaSdk("1.4.8", beats=Beats(1, 5, 8))
 JAVA_2 = JavaSdk("2.5.1")
 # Only this version can compile the classes that watch names.
@@ -79,7 +80,7 @@ RUST = RustSdk("rust")
 MAINTAINER = JavaSdk("3.1.0", "java-maintainer")
 
 OVER_GRPC = [PYTHON, JAVA_2, GO, JAVA_3]
-OVER_HTTP = [PYTHON_HTTP, NODE, JAVA_1]
+OVER_HTTP = [PYTHON_HTTP, NODE, JAVA_1, GO_HTTP]
 ALL = OVER_GRPC + OVER_HTTP
 
 
