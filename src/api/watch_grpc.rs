@@ -124,6 +124,7 @@ fn instance(watched: &WatchedInstance) -> proto::Instance {
         address: Some(address(&instance.ip, instance.port, &instance.cluster)),
         weight: instance.weight,
         healthy: instance.healthy,
+        suspected: watched.suspected,
         enabled: instance.enabled,
         ephemeral: watched.ephemeral,
         metadata: labels(&instance.metadata),

@@ -386,7 +386,8 @@ fn decode_instance(instance: &proto::Instance) -> Option<Instance> {
         port,
         cluster,
         weight: instance.weight,
-        healthy: instance.healthy,
+        // A suspicion at the other site must cause no failover or protection here.
+        healthy: instance.healthy || instance.suspected,
         enabled: instance.enabled,
         metadata,
         ..Instance::default()

@@ -116,6 +116,13 @@ impl Attributes {
         }
     }
 
+    /// Whether the client is known to answer each detection request at once, so that it can be
+    /// suspected if it does not. The load generator must cost a node as much as these SDKs do.
+    pub fn answers_detection(&self) -> bool {
+        matches!(self.sdk(), Sdk::Java | Sdk::Go | Sdk::Python | Sdk::Rust)
+            || self.agent.starts_with("Roster-Bench:")
+    }
+
     /// Largest gRPC message that the client accepts, in bytes. After a larger one SDKs reconnect
     /// again and again.
     pub fn message_limit(&self) -> usize {

@@ -135,6 +135,13 @@ pub enum Cause {
     Origin(Box<CompactString>),
     /// The connection of the client ended for this reason, and the lease that followed is over.
     ReconnectLeaseOver(CloseReason),
+    /// The client is suspected, because it has not answered a detection request.
+    Unanswered,
+    /// The client is no longer suspected.
+    Answered,
+    /// The client is still suspected, but its instance is beyond the limit of what suspicion may
+    /// make unhealthy.
+    SuspicionLimit,
 }
 
 impl Cause {
@@ -155,7 +162,7 @@ impl Cause {
             | Cause::Closed(_)
             | Cause::Heard
             | Cause::Silence(_) => false,
-            Cause::Instead | Cause::Origin(_) => false,
+            Cause::Instead | Cause::Origin(_) | Cause::Unanswered | Cause::Answered => false,
             Cause::LeaseOver(_)
             | Cause::ReconnectLeaseOver(_)
             | Cause::Replaced
@@ -163,6 +170,7 @@ impl Cause {
             | Cause::Unknown
             | Cause::Committed(_)
             | Cause::Reported(..)
+            | Cause::SuspicionLimit
             | Cause::Loaded => true,
         }
     }
@@ -195,6 +203,9 @@ impl Cause {
             Cause::Closed(reason) | Cause::ReconnectLeaseOver(reason) => reason.name(),
             Cause::Heard => "heartbeat",
             Cause::Silence(_) => "no_heartbeat",
+            Cause::Unanswered => "suspected",
+            Cause::Answered => "suspicion_ended",
+            Cause::SuspicionLimit => "suspicion_limit",
             Cause::LeaseOver(_) => "node_down",
             Cause::Replaced => "replaced",
             Cause::AddressReused => "address_reused",

@@ -51,7 +51,7 @@ pub enum EventKind {
         changes: InstanceDiff,
         cause: Cause,
     },
-    /// Heartbeats of an instance are missing, or it sends them again.
+    /// The heartbeats or answers of an instance's client are missing, or it sends them again.
     Health {
         client: ClientId,
         healthy: bool,

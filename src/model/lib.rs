@@ -100,7 +100,7 @@ pub use probe::{
 pub use proposal::{
     ExpiredValue, MetadataOperation, Outcome, PersistentOperation, Proposal, ProposalId,
 };
-pub use publication::{Publication, PublicationId, PublicationState, Version};
+pub use publication::{Publication, PublicationId, PublicationState, SuspicionTime, Version};
 pub use quota::{NamespaceQuotas, QuotaTable};
 pub use raft_role::RaftRole;
 pub use service_metadata::{

@@ -1,7 +1,7 @@
 //! What a client publishes for a service, as nodes send it to each other (Nacos `ClientSyncData`,
 //! which has all of a client).
 
-use std::{fmt, sync::Arc};
+use std::{fmt, num::NonZeroU32, sync::Arc};
 
 use crate::{
     Attributes, Cause, ClientId, HybridTime, Incarnation, Millis, NodeId, Published, ServiceKey,
@@ -112,6 +112,24 @@ impl PublicationState {
     }
 }
 
+/// When a client became suspected, in seconds of the hybrid clock. With this precision it needs no
+/// more memory in a publication than a flag.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct SuspicionTime(pub NonZeroU32);
+
+impl SuspicionTime {
+    /// Converts milliseconds since 1970.
+    pub fn at(millis: Millis) -> Self {
+        let seconds = u32::try_from(millis / 1_000).unwrap_or(u32::MAX);
+        Self(NonZeroU32::new(seconds).unwrap_or(NonZeroU32::MIN))
+    }
+
+    /// The time in milliseconds since 1970.
+    pub fn millis(self) -> Millis {
+        Millis::from(self.0.get()) * 1_000
+    }
+}
+
 /// What a client publishes for one service.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Publication {
@@ -123,6 +141,8 @@ pub struct Publication {
     pub rank: SteadyTime,
     /// Whether it expires without heartbeats.
     pub beating: bool,
+    /// When the owner found that the client's connection does not answer. `None` while it answers.
+    pub suspected_at: Option<SuspicionTime>,
     /// The instances.
     pub content: Published,
 }
@@ -154,6 +174,7 @@ impl Publication {
             published: HybridTime(LAST.fetch_add(1, Ordering::Relaxed)),
             rank: SteadyTime::default(),
             beating: false,
+            suspected_at: None,
             content,
         }
     }

@@ -54,6 +54,9 @@ struct WatchedHostJson<'a> {
     /// Milliseconds since 1970.
     #[serde(skip_serializing_if = "Option::is_none")]
     health_since: Option<Millis>,
+    /// Whether it is unhealthy only because its client does not answer.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    suspected: bool,
 }
 
 /// An instance that is gone.
@@ -111,6 +114,7 @@ impl<'a> From<&'a ServiceUpdate> for ServiceUpdateJson<'a> {
                 ),
                 health_reason: status.map(|status| &*status.reason),
                 health_since: status.map(|status| status.since.millis()),
+                suspected: watched.suspected,
             });
         }
 

@@ -370,6 +370,7 @@ fn instance_state(
     Some(InstanceState {
         since,
         healthy: instance.healthy,
+        is_suspected: view.publisher_at(address)?.is_suspected(),
         is_held: leased.contains(&publication),
         enabled: instance.enabled,
         not_checked: not_checked.contains(address),

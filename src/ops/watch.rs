@@ -118,6 +118,8 @@ pub struct WatchedInstance {
     pub ephemeral: bool,
     /// Its health status from probes, if that is of interest.
     pub status: Option<HealthStatus>,
+    /// Whether it is unhealthy only because its client does not answer.
+    pub suspected: bool,
 }
 
 /// Begins watches.
@@ -492,6 +494,7 @@ impl ServiceInTransit {
                     let ephemeral = !client.is_persistent();
                     let status = self.view.status_at(&address).cloned();
                     instances.push(WatchedInstance {
+                        suspected: self.view.is_ejected(&instance),
                         instance,
                         ephemeral,
                         status,

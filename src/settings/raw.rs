@@ -27,7 +27,8 @@ use roster_auth::{
 use roster_bridge::KubernetesScope;
 use roster_cluster::{encryption::KeyRing, raft};
 use roster_engine::{
-    configs::ConfigLimits, distro::LeaseSettings, membership::MemberSettings, node, push, registry,
+    configs::ConfigLimits, distro::LeaseSettings, health::SuspicionDetector,
+    membership::MemberSettings, node, push, registry,
 };
 use roster_model::{
     ClusterVersion, ContextPath, DEFAULT_NAMESPACE, HostPort, Millis, NamespaceQuotas, PEER_OFFSET,
@@ -298,6 +299,10 @@ settings! {
     /// Disconnect a probed client that does not respond within this time [default: 5s]
     connection_detection_timeout: DurationSetting =
         DurationSetting(Duration::from_secs(5)), POSITIVE;
+    /// Mark the instances of a gRPC provider as unhealthy after it was silent for this long; a
+    /// pause below a third of it changes nothing; 0s for never [default: 8s]
+    suspicion_timeout: DurationSetting =
+        DurationSetting(Duration::from_millis(SuspicionDetector::DEFAULT_TIMEOUT_MILLIS)), SHORT;
     /// When a request arrives before its connection is set up, wait up to this long for the set-up
     /// [default: 300ms]
     setup_hold: DurationSetting = DurationSetting(Duration::from_millis(300)), SHORT;
@@ -763,6 +768,8 @@ impl CompleteSettings {
                 scan: millis(self.connection_scan),
                 idle: millis(self.connection_idle),
                 detection_timeout: millis(self.connection_detection_timeout),
+                suspicion_timeout: Some(millis(self.suspicion_timeout))
+                    .filter(|timeout| *timeout > 0),
             },
             limits: Limits {
                 total: limit(self.max_connections),

@@ -50,4 +50,5 @@ mod sites;
 mod size;
 mod slips;
 mod support;
+mod suspicion;
 mod watch;

@@ -34,6 +34,7 @@ use crate::support::{
     Cluster, DEADLINE, LONG_WRITE_DEADLINE, Launch, MACHINE, Node, Ports, RawClient, all_show,
     client, eventually, metric, roster, same_state, subscribe, until,
 };
+use crate::suspicion::{self, FreezableClient, wait_for_healthy};
 
 const AGENT: &str = "Nacos-Java-Client:v3.1.1";
 
@@ -277,6 +278,35 @@ async fn resolve(port: u16) -> Ports {
     );
     assert_eq!(services.iter().map(Srv::port).collect::<Ports>(), ports);
     ports
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_suspicion_reaches_dns_and_xds_but_changes_no_choice_of_a_site() {
+    let data = tempdir().expect("a directory");
+    let dns = free_ports(1).expect("a free port")[0];
+    let settings = suspicion::SETTINGS.join(" ");
+    let east = start(&data, &format!("--dns {dns} {settings}")).await;
+    let west = start(&data, &settings).await;
+    let frozen_east = FreezableClient::connect(&east, AGENT).await;
+    let frozen_west = FreezableClient::connect(&west, AGENT).await;
+    publish(&frozen_east.client, "orders", [1]).await;
+    publish(&frozen_west.client, "orders", [11]).await;
+    let living_east = provider(&east, [2]).await;
+    let living_west = provider(&west, [12]).await;
+    site(&east, "policy orders reserve:2").await;
+    link(&east, &west.address, "").await;
+
+    frozen_east.freeze();
+    wait_for_healthy(&east, [2]).await;
+    assert_eq!(resolve(dns).await, Ports::from([2]));
+    assert_eq!(Endpoints::of(&east).await.next().await, 1);
+
+    // The new instance arrives after the suspicion, which must not count at the other site.
+    frozen_west.freeze();
+    wait_for_healthy(&west, [12]).await;
+    publish(&living_west, "orders", [12, 13]).await;
+    drop(living_east);
+    wait_for_healthy(&east, [11, 12, 13]).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -328,6 +328,9 @@ pub struct Publication {
     /// Steady time. Of two instances with the same address, lists show the one with the higher rank.
     #[prost(fixed64, tag = "4")]
     pub rank: u64,
+    /// When the owner found that the client does not answer, in seconds since 1970. Zero while it answers. Since cluster version 5.
+    #[prost(uint32, tag = "5")]
+    pub suspected_at: u32,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Service {

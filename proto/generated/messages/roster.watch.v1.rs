@@ -118,4 +118,7 @@ pub struct Instance {
     /// When they found that out, in milliseconds since 1970.
     #[prost(uint64, tag = "8")]
     pub health_since: u64,
+    /// It is unhealthy only because its client does not answer. Such an instance counts as healthy for `protect_threshold`.
+    #[prost(bool, tag = "9")]
+    pub suspected: bool,
 }

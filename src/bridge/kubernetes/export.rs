@@ -295,7 +295,7 @@ impl KubernetesSession<'_> {
         if let Some(binding) = binding
             && let Some(registered) = self.task.views().find(&binding.key)
         {
-            let view = registered.view();
+            let view = registered.view().without_suspicion();
             let callable = view.callable();
             let instances = callable
                 .iter()

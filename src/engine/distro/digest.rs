@@ -33,6 +33,9 @@ pub(super) fn fingerprint(state: &PublicationState) -> u64 {
         for instance in publication.content.instances() {
             hash.instance(instance);
         }
+        if let Some(suspected_at) = publication.suspected_at {
+            hash.number(suspected_at.millis());
+        }
     }
     hash.finish().max(1)
 }
@@ -83,7 +86,7 @@ mod tests {
 
     use roster_model::{
         Attributes, ClientId, HybridTime, Incarnation, Instance, NodeId, Publication, ServiceKey,
-        SteadyTime, Version,
+        SteadyTime, SuspicionTime, Version,
     };
 
     use super::*;
@@ -116,6 +119,7 @@ mod tests {
                 published: HybridTime::at(6),
                 rank: SteadyTime(0),
                 beating: true,
+                suspected_at: None,
                 content: Published::One(instance),
             }),
             ended: None,
@@ -137,7 +141,8 @@ mod tests {
         fn publication(state: &mut PublicationState) -> &mut Publication {
             state.publication.as_mut().expect("there is one")
         }
-        let changes: [fn(&mut PublicationState); 7] = [
+        let changes: [fn(&mut PublicationState); 8] = [
+            |state| publication(state).suspected_at = Some(SuspicionTime::at(7)),
             |state| state.version.time = SteadyTime(8),
             |state| state.version.node = NodeId(2),
             |state| state.publication = None,

@@ -136,6 +136,7 @@ pub fn may_export(instance: &Instance, to: &str) -> bool {
 /// that did not come from Nacos. Each gets `own_label` as its origin label, so that it is not
 /// imported back.
 pub fn mirrored(view: &ServiceView, own_label: &str) -> Vec<Instance> {
+    let view = view.without_suspicion();
     let own = view
         .visible()
         .filter(|(client, _)| !client.is_persistent() && client.site().is_none());

@@ -149,6 +149,7 @@ impl Node {
                 published: HybridTime::default(),
                 rank: self.steady_time(now.tick),
                 beating: false,
+                suspected_at: None,
                 content: Published::One(instance),
             },
         };

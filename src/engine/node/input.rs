@@ -42,6 +42,10 @@ pub enum Input {
     /// A client answered a detection request, see
     /// [`Output::Resumed`](crate::node::Output::Resumed).
     DetectionAnswered { client: ClientId, sent: Tick },
+    /// A client has stopped answering, see [`SuspicionDetector`](crate::health::SuspicionDetector).
+    Suspect(ClientId),
+    /// A client is no longer suspected.
+    ClearSuspicion(ClientId),
     /// A registration, heartbeat or deregistration.
     Write(Write),
     /// This node has received a heartbeat over HTTP, which was applied here or by the responsible

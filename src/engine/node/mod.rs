@@ -26,6 +26,7 @@ mod reader;
 mod replicas;
 mod self_preservation;
 mod subscribe;
+mod suspicion;
 #[cfg(test)]
 mod tests;
 
@@ -39,8 +40,8 @@ pub use polling::Poll;
 pub use publish::{Write, WriteOperation};
 pub use reader::{ListSnapshot, Namespaces, Reader};
 use roster_model::{
-    Cause, ClusterVersion, HybridClock, HybridTime, Incarnation, Millis, NodeId, Now, Sdk,
-    SharedClock, SteadyTime, Tick, Version, WatchedName, limits,
+    Cause, ClientId, ClusterVersion, HybridClock, HybridTime, Incarnation, Millis, NodeId, Now,
+    Sdk, SharedClock, SteadyTime, Tick, Version, WatchedName, limits,
 };
 use strum::{IntoDiscriminant as _, VariantNames as _};
 
@@ -160,6 +161,7 @@ pub struct Node {
     /// Fuzzy watches.
     fuzzy_watches: FuzzyWatches,
     beats: Beats,
+    pending_suspicions: BTreeMap<ClientId, suspicion::PendingSuspicion>,
     /// What was deregistered a moment ago: hashes of service and client.
     recent_deregistrations: DelayedTasks<u64, ()>,
     probes: ProbeScheduler,
@@ -260,6 +262,7 @@ impl Node {
             fuzzy_watches: FuzzyWatches::new(settings.push),
             recent_deregistrations: DelayedTasks::default(),
             beats: Beats::default(),
+            pending_suspicions: BTreeMap::new(),
             probes: ProbeScheduler::new(),
             status_sync: StatusSync::default(),
             polling: DelayedTasks::default(),
@@ -285,6 +288,8 @@ impl Node {
             Input::Watching(client) => self.evacuator.connected(now.tick, client, &self.registry),
             Input::Disconnect(client, reason) => self.disconnect(now, &client, reason),
             Input::DetectionAnswered { client, sent } => self.detection_answered(&client, sent),
+            Input::Suspect(client) => self.suspect(now, client),
+            Input::ClearSuspicion(client) => self.schedule_suspicion(client, None),
 
             // Registrations and health.
             Input::Write(write) => return self.write(now, write),
@@ -441,6 +446,7 @@ impl Node {
             self.expire_silent(now);
         }
         self.end_reused_leases(now);
+        self.apply_suspicions(now);
         self.expire_unpolled(now);
         self.remove_dead_proxied_clients(now);
 
@@ -463,6 +469,7 @@ impl Node {
         let deadlines = [
             self.registry.next_due(),
             self.beats.next_due(),
+            (!self.pending_suspicions.is_empty()).then_some(Tick(0)),
             self.polling.next_due(),
             self.address_reuse.next_due(),
             self.push.next_due(),
@@ -656,7 +663,9 @@ impl Node {
             .unwrap_or(self.steady_time(now.tick));
         let next_version = |before: Version| match cause {
             Cause::Silence(_) => before.after_timeout(node),
-            Cause::Heard => before.after_heartbeat(clock.lock().issue(now, before.heard), node),
+            Cause::Heard | Cause::Unanswered | Cause::Answered => {
+                before.after_heartbeat(clock.lock().issue(now, before.heard), node)
+            }
             _ => before.after_write(written_at, clock.lock().issue(now, before.heard), node),
         };
 

@@ -156,6 +156,7 @@ impl Node {
             published: registered_at,
             rank,
             beating,
+            suspected_at: None,
             content,
         };
         let (service_no, client_no) = self.change(now, Cause::of_write(client), |registry| {

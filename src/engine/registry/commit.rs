@@ -79,8 +79,8 @@ impl ServiceCommit<'_> {
 }
 
 impl Registry {
-    /// Runs `change` on a locked service, chooses the site for its callers again, and notes whether
-    /// subscribers or only watchers must be notified.
+    /// Runs `change` on a locked service, chooses its ejected instances and the site for its
+    /// callers again, and notes whether subscribers or only watchers must be notified.
     ///
     /// No reader sees the changed service before the history has the change. Readers of the history
     /// may see a part of a commit, and can resume from there.
@@ -106,6 +106,8 @@ impl Registry {
         };
         let result = change(&mut commit);
 
+        self.suspects
+            .update_ejections(number, &mut commit, last_change);
         self.failover
             .update_served_sites(self.now, number, &mut commit, last_change);
         if view.standby_site().is_some() {

@@ -132,6 +132,7 @@ impl Registry {
                 published,
                 rank: Default::default(),
                 beating: false,
+                suspected_at: None,
                 content,
             },
         );

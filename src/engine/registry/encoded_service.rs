@@ -89,6 +89,8 @@ struct EncodedHost {
     address: Address,
     hash: u64,
     healthy: bool,
+    /// Whether it is unhealthy for another reason than a suspicion.
+    has_failed: bool,
     /// Its values of the labels that the selector of the service compares.
     labels: RequiredLabels,
 }
@@ -108,7 +110,7 @@ type HostEntry = (usize, Box<EncodedHost>);
 #[derive(Debug, Default, PartialEq)]
 struct HostTotals {
     hash: u64,
-    unhealthy: usize,
+    failed: usize,
     /// The memory that their entries take.
     bytes: usize,
 }
@@ -119,7 +121,7 @@ impl HostTotals {
     /// Adds the hash, the health and the memory of a host that enters the list to the totals.
     fn add(&mut self, (_, host): &HostEntry) {
         self.hash = self.hash.wrapping_add(host.hash);
-        self.unhealthy += usize::from(!host.healthy);
+        self.failed += usize::from(host.has_failed);
         self.bytes += Self::ENTRY_BYTES + host.labels.bytes();
     }
 
@@ -127,7 +129,7 @@ impl HostTotals {
     /// totals.
     fn subtract(&mut self, (_, host): &HostEntry) {
         self.hash = self.hash.wrapping_sub(host.hash);
-        self.unhealthy -= usize::from(!host.healthy);
+        self.failed -= usize::from(host.has_failed);
         self.bytes -= Self::ENTRY_BYTES + host.labels.bytes();
     }
 }
@@ -175,6 +177,7 @@ impl ListWriter {
             address: address(instance),
             hash: FixedState::default().hash_one(&json[start..]),
             healthy: instance.healthy,
+            has_failed: !instance.healthy && !view.is_ejected(instance),
             labels: RequiredLabels::new(view.common_labels(), [instance]),
         };
         Some((json.len() - start, Box::new(host)))
@@ -330,7 +333,7 @@ impl EncodedService {
     /// threshold, its unhealthy hosts are shown as healthy, as in Nacos.
     pub(super) fn select(&self, selection: &Selection) -> SelectedHosts<'_> {
         let count = self.hosts.len();
-        let healthy = count - self.totals.unhealthy;
+        let healthy = count - self.totals.failed;
         if *selection != Selection::default() || is_protected(self.threshold, healthy, count) {
             return self.filter_hosts(selection);
         }
@@ -359,6 +362,7 @@ impl EncodedService {
         let mut runs = Vec::<Range<usize>>::new();
         let mut unhealthy = Vec::new();
         let mut count = 0;
+        let mut failed = 0;
         let mut end = 0;
         let mut hash = 0_u64;
         for (bytes, host) in &self.hosts {
@@ -370,6 +374,7 @@ impl EncodedService {
             }
 
             count += 1;
+            failed += usize::from(host.has_failed);
             hash = hash.wrapping_add(host.hash);
             if !host.healthy {
                 unhealthy.push(range.clone());
@@ -381,7 +386,7 @@ impl EncodedService {
         }
 
         // If too few hosts are healthy, the protection shows the others as healthy too.
-        let protected = is_protected(self.threshold, count - unhealthy.len(), count);
+        let protected = is_protected(self.threshold, count - failed, count);
         let shown_as_healthy = if protected { unhealthy } else { Vec::new() };
 
         let bytes = Self::joined_len(&runs, shown_as_healthy.len());

@@ -105,7 +105,7 @@ impl ServiceView {
         !usable.any(|by| {
             by.instances()
                 .iter()
-                .any(|one| is_asked(one) && self.shown(by, one).is_callable())
+                .any(|one| is_asked(one) && self.shown_without_suspicion(by, one).is_callable())
         }) && self.visible().any(|(client, one)| {
             client.origin() == Some(origin) && is_asked(&one) && self.serves(&one)
         })
@@ -206,7 +206,10 @@ impl ServiceSites {
                 .callable
                 .entry(found.0.client.id.site().unwrap_or(OWN).into())
                 .or_default();
-            if view.shown(publisher, instance).is_callable() {
+            if view
+                .shown_without_suspicion(publisher, instance)
+                .is_callable()
+            {
                 addresses.insert(address.clone());
             }
         }
@@ -377,13 +380,8 @@ impl Failover {
             return;
         }
 
-        // If the history no longer has the changes of this commit, count all addresses again.
         let view = &*commit.view;
-        let deltas = commit
-            .history
-            .lock()
-            .of_service(last_change, view.last_change)
-            .unwrap_or_else(|| vec![ServiceDelta::Everything]);
+        let deltas = commit.deltas_since(last_change);
         let service = self.services.entry(number).or_default();
         service.recount_changed(view, deltas, &|by| {
             self.held.contains(&(number, by.client.number))

@@ -215,6 +215,16 @@ impl ChangeHistory {
 }
 
 impl ServiceCommit<'_> {
+    /// The changes of the service after its change `number`. `Everything` if the history no longer
+    /// has them.
+    pub(super) fn deltas_since(&self, number: u64) -> Vec<ServiceDelta> {
+        let deltas = self
+            .history
+            .lock()
+            .of_service(number, self.view.last_change);
+        deltas.unwrap_or_else(|| vec![ServiceDelta::Everything])
+    }
+
     /// Records in the history that a client publishes `new` instead of `old`. Call it after
     /// updating the view. `ended_statuses_hash` is the sum of the hashes of the health statuses
     /// that ended with this change.
@@ -236,6 +246,15 @@ impl ServiceCommit<'_> {
                 .iter()
                 .map(|instance| ServiceDelta::Standby(address(instance).into()))
                 .collect()
+        } else if let Some((old, new)) = old.zip(new)
+            && old.publication.suspected_at != new.publication.suspected_at
+        {
+            // A suspicion also concerns the instances that have stayed the same.
+            let mut changes = self.view.deltas_between(&[], new.instances());
+            if old.instances() != new.instances() {
+                changes.extend(self.view.deltas_between(old.instances(), &[]));
+            }
+            changes
         } else {
             self.view
                 .deltas_between(instances_of(old), instances_of(new))
@@ -291,6 +310,9 @@ fn hash_publisher(service: &ServiceKey, publisher: Option<&Publisher>) -> u64 {
     hash.number(publication.published.0);
     for instance in publication.content.instances() {
         hash.instance(instance);
+    }
+    if let Some(suspected_at) = publication.suspected_at {
+        hash.number(suspected_at.millis());
     }
     hash.finish()
 }

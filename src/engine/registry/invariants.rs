@@ -155,6 +155,7 @@ impl Registry {
 
             Self::assert_override_invariants(&view);
             view.assert_address_invariants();
+            view.assert_ejection_invariants();
             self.views.assert_encoding_invariants(service);
 
             let counted: usize = view

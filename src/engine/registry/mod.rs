@@ -8,6 +8,7 @@
 //! - `client.rs`: clients connect and disconnect.
 //! - `publish.rs`: clients register and deregister instances, over gRPC and HTTP.
 //! - `health_status.rs`: what health checks found out about instances.
+//! - `suspects.rs`: which instances are unhealthy because their clients do not answer.
 //! - `subscribe.rs`: clients subscribe to services.
 //! - `config_listeners.rs`: clients listen to configs.
 //! - `committed.rs`: persistent instances, and what operators set. `proposals.rs` checks both
@@ -42,6 +43,7 @@ mod record;
 mod selector;
 mod service;
 mod subscribe;
+mod suspects;
 #[cfg(test)]
 mod tests;
 mod trace;
@@ -164,6 +166,7 @@ pub struct Registry {
     /// What health checks found out.
     statuses: health_status::HealthStatuses,
     failover: failover::Failover,
+    suspects: suspects::Suspects,
     /// The last revision of a service.
     revision: HybridTime,
     trace: trace::Trace,
@@ -195,6 +198,7 @@ impl Registry {
             selecting: BTreeSet::new(),
             statuses: health_status::HealthStatuses::default(),
             failover: failover::Failover::default(),
+            suspects: suspects::Suspects::default(),
             revision: HybridTime::default(),
             trace: trace::Trace::default(),
             quota: InstanceQuota::default(),

@@ -1,6 +1,8 @@
 //! What clients publish: registrations and deregistrations of instances, and their health.
 
-use roster_model::{Attributes, ClientId, Publication, Published, RegistryError, ServiceKey};
+use roster_model::{
+    Attributes, ClientId, Publication, Published, RegistryError, ServiceKey, SuspicionTime,
+};
 
 use crate::registry::{
     Change, ClientNo, Publisher, Registry, ServiceNo, SharedPublisher,
@@ -125,7 +127,12 @@ impl Registry {
             && previous.publication.published == publisher.publication.published
             && previous.publication.content == publisher.publication.content
         {
-            if previous.publication.beating != publisher.publication.beating {
+            if previous.publication.suspected_at != publisher.publication.suspected_at {
+                // Only a suspicion has begun or ended, which is no registration.
+                drop(service);
+                self.changes.events.push(changed);
+                self.commit_publisher((number, client), Some(&publisher));
+            } else if previous.publication.beating != publisher.publication.beating {
                 service.replace(client, Some(&publisher));
                 publisher.client.lock().updated = self.now;
                 self.changes.events.push(changed);
@@ -183,6 +190,25 @@ impl Registry {
                 .add(number, (), self.now + self.limits.empty_service_expiry);
             self.changes.events.push(Change::ServiceDisappeared(number));
         }
+    }
+
+    /// Marks a publication as suspected, or for `None` removes the mark. Returns the number of its
+    /// instances, as a measure of the work.
+    pub(crate) fn set_suspected(
+        &mut self,
+        number: ServiceNo,
+        client: ClientNo,
+        suspected_at: Option<SuspicionTime>,
+    ) -> usize {
+        let Some(publisher) = self.publisher(number, client) else {
+            return 0;
+        };
+        let publication = Publication {
+            suspected_at,
+            ..publisher.publication.clone()
+        };
+        self.publish(number, client, publication);
+        publisher.instances().len()
     }
 
     /// Sets the health of all instances that a client publishes for a service, after its heartbeats

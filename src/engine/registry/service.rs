@@ -13,7 +13,7 @@ use std::{
 };
 
 use compact_str::CompactString;
-use imbl::OrdMap;
+use imbl::{OrdMap, OrdSet};
 use parking_lot::{Mutex, MutexGuard};
 use roster_model::{
     Address, Attributes, ClientId, ClusterFilter, HybridTime, Instance, Millis, Publication,
@@ -111,6 +111,12 @@ impl Publisher {
     /// The instances, in the order of the client.
     pub fn instances(&self) -> &[Instance] {
         self.publication.content.instances()
+    }
+
+    /// Whether the client has stopped answering. Lists may still show its instances as healthy,
+    /// see [`ServiceView::is_ejected`].
+    pub fn is_suspected(&self) -> bool {
+        self.publication.suspected_at.is_some()
     }
 
     /// The precedence among publishers of the same address: lists show the greatest, on all nodes
@@ -235,6 +241,10 @@ pub struct ServiceView {
     is_stamped: bool,
     /// What health checks found out about its instances.
     pub(super) statuses: OrdMap<(ClientNo, Address), HashedStatus>,
+    /// How many publications are suspected.
+    pub(super) suspected_publications: u32,
+    /// The suspected instances that lists show as unhealthy.
+    pub(super) ejected: OrdSet<Address>,
     /// What operators set on it.
     pub(super) record: Option<Arc<ServiceRecord>>,
     pub(super) addresses: Addresses,
@@ -300,6 +310,7 @@ impl ServiceView {
 
         if let Some(added) = publisher {
             self.instances += added.instances().len();
+            self.suspected_publications += u32::from(added.is_suspected());
             self.size_units += added.publication.content.size_units();
             if added.client.id.origin().is_some() {
                 self.imports += 1;
@@ -308,6 +319,7 @@ impl ServiceView {
         }
         if let Some(removed) = &replaced {
             self.instances -= removed.instances().len();
+            self.suspected_publications -= u32::from(removed.is_suspected());
             self.size_units -= removed.publication.content.size_units();
             if removed.client.id.origin().is_some() {
                 self.imports -= 1;

@@ -75,12 +75,14 @@ impl ServiceView {
         newest.map(|(publisher, instance)| (&publisher.client.id, self.shown(publisher, instance)))
     }
 
-    /// The instances that are healthy by heartbeats and probes, one for each address, each with the
-    /// time of its registration. Overrides are not applied. Disabled instances are included, and
-    /// those of linked sites are not.
+    /// The instances that are healthy by heartbeats, probes and suspicion, one for each address,
+    /// each with the time of its registration. Overrides are not applied. Disabled instances are
+    /// included, and those of linked sites are not.
     pub fn healthy(&self) -> impl Iterator<Item = (&Instance, HybridTime)> {
         let healthy = self.newest().into_values().filter(|(publisher, instance)| {
-            publisher.client.id.site().is_none() && self.is_healthy(publisher, instance)
+            publisher.client.id.site().is_none()
+                && self.is_healthy(publisher, instance)
+                && !self.is_ejected(instance)
         });
         healthy.map(|(publisher, instance)| (instance, publisher.publication.published))
     }
@@ -122,7 +124,10 @@ impl ServiceView {
 
     /// The instance that readers see at an address, with its publisher. If a batch repeats the
     /// address, its last instance counts.
-    fn newest_at<'a>(&'a self, address: &'a Address) -> Option<(&'a Publisher, &'a Instance)> {
+    pub(super) fn newest_at<'a>(
+        &'a self,
+        address: &'a Address,
+    ) -> Option<(&'a Publisher, &'a Instance)> {
         self.at(address.parts())
             .filter(|(publisher, _)| self.sites.shows(&publisher.client.id))
             .max_by_key(|(publisher, _)| publisher.order())
@@ -146,9 +151,17 @@ impl ServiceView {
         })
     }
 
-    /// The instance as readers see it: with its override, drain and probe result applied. Borrowed
-    /// if none applies.
-    pub(super) fn shown<'a>(
+    /// A visible instance as readers see it.
+    fn shown<'a>(&'a self, publisher: &Publisher, instance: &'a Instance) -> Cow<'a, Instance> {
+        let mut shown = self.shown_without_suspicion(publisher, instance);
+        if publisher.is_suspected() && self.is_ejected(instance) {
+            shown.to_mut().healthy = false;
+        }
+        shown
+    }
+
+    /// The instance with its override, drain and probe result applied. Borrowed if none applies.
+    pub(super) fn shown_without_suspicion<'a>(
         &'a self,
         publisher: &Publisher,
         instance: &'a Instance,
@@ -231,7 +244,10 @@ impl ServiceView {
             .collect();
         let protected = is_protected(
             self.threshold(),
-            shown.iter().filter(|one| one.healthy).count(),
+            shown
+                .iter()
+                .filter(|one| one.healthy || self.is_ejected(one))
+                .count(),
             shown.len(),
         );
         shown.retain(|instance| (instance.healthy || protected) && instance.weight > 0.0);
@@ -241,6 +257,7 @@ impl ServiceView {
 
 /// Whether the share `healthy / all` is at or below the protection threshold, so that all instances
 /// count as healthy. False without a threshold, and for an empty list.
+/// `healthy` must include the ejected instances, because a suspicion triggers no protection.
 pub(super) fn is_protected(threshold: Option<f64>, healthy: usize, all: usize) -> bool {
     threshold.is_some_and(|threshold| all > 0 && healthy as f64 / all as f64 <= threshold)
 }

@@ -36,6 +36,8 @@ pub struct InstanceState {
     pub since: Option<Millis>,
     /// Whether lists show it as healthy.
     pub healthy: bool,
+    /// Whether its client has stopped answering.
+    pub is_suspected: bool,
     /// Whether it has a lease, because its client has lost its connection.
     pub is_held: bool,
     /// Whether lists have it.
@@ -108,6 +110,11 @@ fn describe_missing(timeline: &Timeline, place: &InstanceKey, end: &InstanceEnd)
 fn describe_present(timeline: &Timeline, place: &InstanceKey, shown: &InstanceState) -> String {
     let language = timeline.language;
     let mut sentences = vec![describe_state(timeline, place, shown)];
+    match (shown.is_suspected, shown.healthy) {
+        (true, true) => sentences.push(phrase!(language, "healthy-although-suspected")),
+        (true, false) => sentences.push(phrase!(language, "suspected-until-answer")),
+        (false, _) => {}
+    }
     if let Some(origin) = &shown.origin {
         sentences.push(phrase!(language, "origin", origin));
     }

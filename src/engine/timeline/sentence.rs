@@ -201,7 +201,11 @@ impl Timeline {
             Cause::Origin(origin) => {
                 phrase!(language, "no-longer-imported", origin)
             }
-            Cause::Heard | Cause::Loaded => phrase!(language, "ended"),
+            Cause::Heard
+            | Cause::Loaded
+            | Cause::Unanswered
+            | Cause::Answered
+            | Cause::SuspicionLimit => phrase!(language, "ended"),
         }
     }
 
@@ -268,7 +272,7 @@ pub(super) fn describe_failover(language: Language, site: Option<&str>) -> Strin
     }
 }
 
-/// Describes why an instance became healthy or unhealthy: heartbeats, an operator or its origin.
+/// Describes why an instance's health changed: heartbeats, suspicion, an operator or its origin.
 fn describe_health(language: Language, healthy: bool, cause: &Cause) -> String {
     match cause.original() {
         Cause::Committed(by) => match (person(language, by.as_deref()), healthy) {
@@ -279,6 +283,9 @@ fn describe_health(language: Language, healthy: bool, cause: &Cause) -> String {
             phrase!(language, "lists-healthy", origin)
         }
         Cause::Origin(origin) => phrase!(language, "lists-unhealthy", origin),
+        Cause::Unanswered => phrase!(language, "became-unhealthy-suspected"),
+        Cause::Answered => phrase!(language, "healthy-again-not-suspected"),
+        Cause::SuspicionLimit => phrase!(language, "healthy-although-suspected"),
         _ if healthy => phrase!(language, "healthy-again-sent-heartbeat"),
         Cause::Silence(millis) => {
             let silence = span(language, *millis);

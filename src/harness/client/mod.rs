@@ -345,6 +345,9 @@ impl UnaryCalls {
             if let Err(error) = self.health_check().await {
                 self.tally.failure(&error);
             }
+            // A health check is no activity. Otherwise one that is a little late would suppress
+            // the next.
+            self.last_call.store(0, Relaxed);
         }
     }
 }

@@ -167,6 +167,14 @@ impl Connection {
         Some(client.clone())
     }
 
+    /// Whether the connection is set up by an SDK that reliably answers detection requests.
+    fn answers_detection(&self) -> bool {
+        match &*self.phase.lock() {
+            ConnectionPhase::Registered { client, .. } => client.answers_detection(),
+            ConnectionPhase::New | ConnectionPhase::Closed(_) => false,
+        }
+    }
+
     /// Whether the client has never acknowledged a push with success, although its first push is at
     /// least `FIRST_ACK_MILLIS` old. `roster doctor` reports such clients.
     pub fn ignores_pushes(&self, now: Tick) -> bool {

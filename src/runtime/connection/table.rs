@@ -14,6 +14,7 @@ use std::{
 use parking_lot::{Mutex, RwLock};
 use roster_engine::{
     acl::Session,
+    health::{IdleScan, OverdueProvider, SuspicionAction, SuspicionDetector},
     node::{Input, NodeError, Reply},
     push::Push,
     registry::ListenerTable,
@@ -599,8 +600,89 @@ impl Connections {
         self.table.read().connections.values().cloned().collect()
     }
 
-    /// Sends detection requests to idle clients, and disconnects silent ones. Never completes.
+    /// Looks after silent clients: suspects providers within seconds, and later disconnects any
+    /// client. Never completes.
     pub async fn detect(self: Arc<Self>) {
+        tokio::join!(self.suspect_silent(), self.disconnect_silent());
+    }
+
+    /// Runs the [`SuspicionDetector`]. Completes only if suspicion is off.
+    async fn suspect_silent(&self) {
+        let Some(timeout) = self.settings.liveness.suspicion_timeout else {
+            return;
+        };
+        let clock = self.runtime.clock();
+        let mut detector = SuspicionDetector::new(clock.tick(), timeout);
+
+        loop {
+            let now = clock.tick();
+            let scan = self.find_overdue(now, &detector);
+            for (client, action) in detector.scan(now, scan) {
+                self.act_on_suspicion(client, action);
+            }
+            clock
+                .sleep_until(Some(now + SuspicionDetector::SCAN_MILLIS))
+                .await;
+        }
+    }
+
+    /// Finds the providers whose health checks are overdue. Of a connection that is on time, it
+    /// reads only the time of the last message.
+    fn find_overdue(&self, now: Tick, detector: &SuspicionDetector) -> IdleScan {
+        let mut scan = IdleScan {
+            is_saturated: self.runtime.admission().is_saturated(),
+            ..IdleScan::default()
+        };
+        let mut overdue = Vec::new();
+        for connection in self.table.read().connections.values() {
+            let last_message = connection.activity.last_message();
+            scan.connections += 1;
+            scan.last_message = scan.last_message.max(last_message);
+            if detector.is_overdue(now, last_message) {
+                overdue.push((connection.clone(), last_message));
+            }
+        }
+
+        // The table is unlocked by now, because a set-up locks its connection before the table.
+        let views = self.runtime.reader().views();
+        for (connection, last_message) in overdue {
+            if connection.answers_detection() && views.count_publications(&connection.id) > 0 {
+                let host = connection.recipient().address;
+                let provider = OverdueProvider { host, last_message };
+                scan.overdue.insert(connection.id.clone(), provider);
+            }
+        }
+        scan
+    }
+
+    /// Carries out a decision of the [`SuspicionDetector`], unless the connection has ended.
+    fn act_on_suspicion(&self, client: ClientId, action: SuspicionAction) {
+        let Some(connection) = self.table.read().connections.get(&client).cloned() else {
+            return;
+        };
+        let input = match action {
+            SuspicionAction::Ask => {
+                return self.send_detection(&connection, self.next_request_id());
+            }
+            SuspicionAction::Suspect => {
+                tracing::info!(connection = %client, "suspected a provider that does not answer");
+                ::metrics::counter!(names::SUSPICIONS).increment(1);
+                Input::Suspect(client)
+            }
+            SuspicionAction::Clear => {
+                tracing::info!(connection = %client, "a provider is no longer suspected");
+                Input::ClearSuspicion(client)
+            }
+        };
+        let reply = self.runtime.handle(input);
+        debug_assert!(
+            reply.is_ok(),
+            "the node never refuses a suspicion or its end"
+        );
+    }
+
+    /// Sends detection requests to idle clients, and disconnects silent ones. Never completes.
+    async fn disconnect_silent(&self) {
         loop {
             let now = self.runtime.clock().tick();
             let next = self

@@ -48,6 +48,8 @@ metrics! {
     pub(crate) CONNECTIONS: Gauge "roster_connections" [];
     /// Closed client connections, by reason.
     pub DISCONNECTIONS: Counter "roster_disconnections_total" ["reason"];
+    /// How often this node suspected a gRPC provider because it had stopped answering.
+    pub(crate) SUSPICIONS: Counter "roster_suspicions_total" [];
     /// Clients in the registry.
     pub(crate) CLIENTS: Gauge "roster_clients" [];
     /// Services that the list of services shows.

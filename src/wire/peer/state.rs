@@ -1,10 +1,11 @@
 //! States of publications, and the parts that forwarded writes consist of too.
 
-use std::sync::Arc;
+use std::{num::NonZeroU32, sync::Arc};
 
 use roster_model::{
     Attributes, ClientId, HybridTime, Incarnation, Instance, InstanceId, Metadata, NodeId,
-    Publication, PublicationId, PublicationState, Published, ServiceKey, SteadyTime, Version,
+    Publication, PublicationId, PublicationState, Published, ServiceKey, SteadyTime, SuspicionTime,
+    Version,
 };
 
 use crate::{
@@ -199,6 +200,7 @@ fn encode_publication(publication: &Publication) -> proto::Publication {
         published: publication.published.0,
         rank: publication.rank.0,
         beating: publication.beating,
+        suspected_at: publication.suspected_at.map_or(0, |time| time.0.get()),
         content: Some(encode_content(&publication.content)),
     }
 }
@@ -228,6 +230,7 @@ fn decode_publication(
         published: HybridTime(publication.published),
         rank: SteadyTime(publication.rank),
         beating: publication.beating,
+        suspected_at: NonZeroU32::new(publication.suspected_at).map(SuspicionTime),
         content,
     })
 }

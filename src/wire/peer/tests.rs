@@ -141,6 +141,7 @@ fn state() -> impl Strategy<Value = PublicationState> {
                 published,
                 rank: SteadyTime(since),
                 beating: beating && can_beat(&content),
+                suspected_at: lease.map(roster_model::SuspicionTime::at),
                 content,
             });
             let ended = publication.is_none().then_some(Cause::Reported(
@@ -382,6 +383,7 @@ proptest! {
             published: HybridTime::at(1),
             rank: SteadyTime(0),
             beating: false,
+            suspected_at: None,
             content,
         });
         let states = encode_states(&[PublicationState { publication, ..example() }]);
@@ -424,6 +426,7 @@ fn example() -> PublicationState {
             published: HybridTime::at(1_760_000_000_000),
             rank: SteadyTime(0),
             beating: true,
+            suspected_at: None,
             content,
         }),
         ended: None,
@@ -453,6 +456,7 @@ fn examples() -> [PublicationState; 3] {
         published: HybridTime::at(1_760_000_000_000),
         rank: SteadyTime(0),
         beating: false,
+        suspected_at: None,
         content: Published::Batch([given].into()),
     };
     [example(), of("carts", Some(batch)), of("gone", None)]

@@ -131,6 +131,7 @@ fn sample_state(client: ClientId, owner: Incarnation) -> PublicationState {
         published: HybridTime::at(EPOCH),
         rank: SteadyTime(0),
         beating: client.is_address(),
+        suspected_at: None,
         content: Published::One(instance),
     };
 
@@ -228,6 +229,7 @@ impl Choices<'_> {
             published: self.time(),
             rank: self.time(),
             beating: self.pick(&[false, true]),
+            suspected_at: self.pick(&[0, 0, 1, u32::MAX]),
             content: Some(proto::Content { batch, instances }),
         }
     }

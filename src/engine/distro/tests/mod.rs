@@ -58,6 +58,7 @@ pub(super) fn state_of(id: &str, time: u64, owner: Incarnation, port: u16) -> Pu
         published: HybridTime(time),
         rank: SteadyTime(0),
         beating: false,
+        suspected_at: None,
         content: instances([port]),
     };
     PublicationState {

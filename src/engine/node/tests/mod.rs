@@ -27,5 +27,6 @@ mod replaced;
 mod selector;
 mod standalone;
 mod steps;
+mod suspicion;
 
 use super::*;

@@ -228,6 +228,7 @@ impl Counted {
                     published: time,
                     rank: SteadyTime(0),
                     beating,
+                    suspected_at: None,
                     content,
                 }),
                 ended: None,

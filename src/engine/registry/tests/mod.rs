@@ -4,6 +4,7 @@
 mod committed;
 mod encodings;
 mod health_status;
+mod suspects;
 mod views;
 mod watch;
 

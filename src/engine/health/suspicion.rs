@@ -1,0 +1,416 @@
+//! Decides which gRPC providers have stopped answering (`docs/design/liveness.md`).
+//!
+//! SDKs send a health check every 5 s. A provider whose health check is overdue gets a detection
+//! request, and is *suspected* if it does not answer. The idle scan runs this detector outside the
+//! node's lock, and passes only its verdicts to the node. `registry/suspects.rs` decides what
+//! lists make of them.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use compact_str::CompactString;
+use roster_model::{ClientId, Millis, Tick, limits};
+
+/// A living client on a working path answers a detection request within this time.
+const ROUND_TRIP_MILLIS: Millis = 500;
+/// The node doubts itself if so many hosts fall silent together...
+const MANY_HOSTS: usize = 3;
+/// ...and their providers have at least this share of the node's connections.
+const MANY_CONNECTIONS_PERCENT: usize = 5;
+/// For how long a provider's recoveries count after its last long silence.
+const DAMPING_MILLIS: Millis = 600_000;
+/// After so many recoveries, a provider's time to answer stops doubling.
+const MOST_DOUBLINGS: u32 = 3;
+
+/// What one scan of a node's connections has found.
+#[derive(Debug, Default)]
+pub struct IdleScan {
+    /// The number of connections, including those that publish nothing.
+    pub connections: usize,
+    /// The time of the newest message on any of them.
+    pub last_message: Tick,
+    /// Whether the node is saturated, so that answers may be waiting in its sockets.
+    pub is_saturated: bool,
+    /// The providers that are [overdue](SuspicionDetector::is_overdue), if their SDKs answer
+    /// detection requests.
+    pub overdue: BTreeMap<ClientId, OverdueProvider>,
+}
+
+/// A provider whose health check is overdue.
+#[derive(Debug, PartialEq, Eq)]
+pub struct OverdueProvider {
+    /// The address of the machine on which the provider runs.
+    pub host: CompactString,
+    /// When the provider last sent something.
+    pub last_message: Tick,
+}
+
+/// What the node must do about a provider.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum SuspicionAction {
+    /// Send a detection request.
+    Ask,
+    /// Mark the provider's publications as suspected.
+    Suspect,
+    /// End the suspicion.
+    Clear,
+}
+
+/// A detection request that has no answer yet.
+#[derive(Debug)]
+struct PendingRequest {
+    provider: OverdueProvider,
+    sent: Tick,
+    /// The time since then, without the times in which the node was paused or saturated.
+    waited: Millis,
+    verdict: Verdict,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Verdict {
+    Undecided,
+    Suspected,
+    /// The node or its network may have caused this silence, so only the idle timeout applies.
+    Excused,
+}
+
+/// How often a provider has come back from a suspicion, and when that is forgotten.
+#[derive(Debug, Default)]
+struct Damping {
+    recoveries: u32,
+    until: Tick,
+}
+
+/// The failure detector for the providers of one node. It stores nothing about a provider whose
+/// health checks arrive in time.
+#[derive(Debug)]
+pub struct SuspicionDetector {
+    timeout: Millis,
+    last_scan: Tick,
+    /// The end of the last pause that was long enough for clients to leave this node.
+    resumed: Tick,
+    pending: BTreeMap<ClientId, PendingRequest>,
+    damping: BTreeMap<ClientId, Damping>,
+}
+
+impl SuspicionDetector {
+    /// The default timeout. Two thirds of it are just above the interval of the SDKs' health
+    /// checks, so providers at rest are not asked. The last third outlasts a pause of 2 s.
+    pub const DEFAULT_TIMEOUT_MILLIS: Millis = 8_000;
+    /// The interval at which [`Self::scan`] must be called. A later call reveals a pause.
+    pub const SCAN_MILLIS: Millis = 250;
+
+    /// A detector that suspects providers after `timeout` of silence.
+    pub fn new(now: Tick, timeout: Millis) -> Self {
+        Self {
+            timeout,
+            last_scan: now,
+            resumed: now,
+            pending: BTreeMap::new(),
+            damping: BTreeMap::new(),
+        }
+    }
+
+    /// Whether a provider has been silent for so long that it must be asked.
+    pub fn is_overdue(&self, now: Tick, last_message: Tick) -> bool {
+        now.since(last_message) >= self.timeout - self.time_to_answer()
+    }
+
+    /// How long a provider that is not damped may take to answer.
+    fn time_to_answer(&self) -> Millis {
+        self.timeout / 3
+    }
+
+    /// Judges the result of a scan, and returns the actions in the order in which to take them.
+    /// They may name connections that have ended.
+    pub fn scan(&mut self, now: Tick, scan: IdleScan) -> Vec<(ClientId, SuspicionAction)> {
+        let mut actions = Vec::new();
+        self.remove_answered(now, &scan, &mut actions);
+
+        // A node that was paused or is saturated may not have read the answers, so this time does
+        // not count. Further requests would only add to its load.
+        let elapsed = now.since(std::mem::replace(&mut self.last_scan, now));
+        if elapsed > limits::ABANDONED_MILLIS {
+            self.resumed = now;
+        }
+        if scan.is_saturated || elapsed > 2 * Self::SCAN_MILLIS {
+            return actions;
+        }
+        for request in self.pending.values_mut() {
+            request.waited += elapsed;
+        }
+
+        self.excuse_shared_silence(now, &scan, &mut actions);
+        self.suspect_unanswered(&scan, &mut actions);
+
+        for (client, provider) in scan.overdue {
+            if !self.pending.contains_key(&client) {
+                let request = PendingRequest {
+                    provider,
+                    sent: now,
+                    waited: 0,
+                    verdict: Verdict::Undecided,
+                };
+                self.pending.insert(client.clone(), request);
+                actions.push((client, SuspicionAction::Ask));
+            }
+        }
+        actions
+    }
+
+    /// Forgets the requests to providers that have sent anything since, and ends their suspicions.
+    fn remove_answered(
+        &mut self,
+        now: Tick,
+        scan: &IdleScan,
+        actions: &mut Vec<(ClientId, SuspicionAction)>,
+    ) {
+        let time_to_answer = self.time_to_answer();
+        self.damping.retain(|_, damping| now < damping.until);
+
+        self.pending.retain(|client, request| {
+            if scan.overdue.get(client) == Some(&request.provider) {
+                return true;
+            }
+            if request.verdict == Verdict::Suspected {
+                let damping = self.damping.entry(client.clone()).or_default();
+                damping.recoveries = MOST_DOUBLINGS.min(damping.recoveries + 1);
+                actions.push((client.clone(), SuspicionAction::Clear));
+            }
+
+            // The damping lasts for as long as the provider keeps pausing.
+            if request.waited >= time_to_answer
+                && let Some(damping) = self.damping.get_mut(client)
+            {
+                damping.until = now + DAMPING_MILLIS;
+            }
+            false
+        });
+    }
+
+    /// Excuses the providers that fell silent together, if a fault near this node is the likelier
+    /// cause. They stay excused until they are heard, because the connections of a repaired network
+    /// recover one by one.
+    fn excuse_shared_silence(
+        &mut self,
+        now: Tick,
+        scan: &IdleScan,
+        actions: &mut Vec<(ClientId, SuspicionAction)>,
+    ) {
+        let hears_nobody = self.is_overdue(now, scan.last_message + ROUND_TRIP_MILLIS);
+        let recent = ROUND_TRIP_MILLIS..=self.timeout;
+        let silent: Vec<_> = self
+            .pending
+            .iter_mut()
+            .filter(|(_, request)| recent.contains(&request.waited))
+            .collect();
+
+        let hosts: BTreeSet<&str> = silent
+            .iter()
+            .map(|(_, request)| request.provider.host.as_str())
+            .collect();
+        let are_many = hosts.len() >= MANY_HOSTS
+            && silent.len() * 100 >= scan.connections * MANY_CONNECTIONS_PERCENT;
+        let is_unreachable = hears_nobody && silent.len() > 1;
+        if !are_many && !is_unreachable {
+            return;
+        }
+
+        for (client, request) in silent {
+            if request.verdict == Verdict::Suspected {
+                actions.push((client.clone(), SuspicionAction::Clear));
+            }
+            request.verdict = Verdict::Excused;
+        }
+    }
+
+    /// Suspects the providers whose time to answer is over.
+    fn suspect_unanswered(
+        &mut self,
+        scan: &IdleScan,
+        actions: &mut Vec<(ClientId, SuspicionAction)>,
+    ) {
+        let time_to_answer = self.time_to_answer();
+        for (client, request) in &mut self.pending {
+            let recoveries = self
+                .damping
+                .get(client)
+                .map_or(0, |damping| damping.recoveries);
+            let is_late = request.waited >= time_to_answer << recoveries;
+            if request.verdict != Verdict::Undecided || !is_late {
+                continue;
+            }
+
+            // A provider that has not been heard since a long pause of this node may have moved.
+            let may_have_moved = request.provider.last_message < self.resumed;
+            // A message of another client shows that an answer could have arrived.
+            let is_reachable =
+                scan.connections == 1 || scan.last_message >= request.sent + ROUND_TRIP_MILLIS;
+            if is_reachable && !may_have_moved {
+                request.verdict = Verdict::Suspected;
+                actions.push((client.clone(), SuspicionAction::Suspect));
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::ops::Range;
+
+    use compact_str::ToCompactString as _;
+
+    use super::{
+        SuspicionAction::{Ask, Clear, Suspect},
+        *,
+    };
+
+    /// A node whose providers send a health check every 5 s, each at another moment.
+    struct Scene {
+        detector: SuspicionDetector,
+        now: Tick,
+        last_messages: Vec<Tick>,
+        providers_per_host: usize,
+        is_saturated: bool,
+    }
+
+    impl Scene {
+        fn new(providers: u64) -> Self {
+            let mut scene = Self {
+                detector: SuspicionDetector::new(
+                    Tick(0),
+                    SuspicionDetector::DEFAULT_TIMEOUT_MILLIS,
+                ),
+                now: Tick(0),
+                last_messages: (0..providers)
+                    .map(|n| Tick(n * 5_000 / providers))
+                    .collect(),
+                providers_per_host: 1,
+                is_saturated: false,
+            };
+            assert_eq!(scene.pass(20_000, 0..0), [], "nobody is asked at rest");
+            scene
+        }
+
+        /// Lets time pass, in which the `silent` providers send nothing.
+        fn pass(&mut self, millis: Millis, silent: Range<usize>) -> Vec<SuspicionAction> {
+            let mut actions = Vec::new();
+            for _ in 0..millis / SuspicionDetector::SCAN_MILLIS {
+                self.now = self.now + SuspicionDetector::SCAN_MILLIS;
+                let mut scan = IdleScan {
+                    connections: self.last_messages.len(),
+                    is_saturated: self.is_saturated,
+                    ..IdleScan::default()
+                };
+
+                for (number, last_message) in self.last_messages.iter_mut().enumerate() {
+                    if !silent.contains(&number) && self.now >= *last_message + 5_000 {
+                        *last_message = self.now;
+                    }
+                    scan.last_message = scan.last_message.max(*last_message);
+                    if self.detector.is_overdue(self.now, *last_message) {
+                        let provider = OverdueProvider {
+                            host: (number / self.providers_per_host).to_compact_string(),
+                            last_message: *last_message,
+                        };
+                        scan.overdue
+                            .insert(number.to_string().as_str().into(), provider);
+                    }
+                }
+                let decided = self.detector.scan(self.now, scan);
+                actions.extend(decided.into_iter().map(|(_, action)| action));
+            }
+            actions
+        }
+    }
+
+    fn count(actions: &[SuspicionAction], wanted: SuspicionAction) -> usize {
+        actions.iter().filter(|action| **action == wanted).count()
+    }
+
+    #[test]
+    fn a_silent_provider_is_asked_once_suspected_and_cleared_by_its_first_message() {
+        for providers in [1, 10] {
+            let mut scene = Scene::new(providers);
+            assert_eq!(scene.pass(8_000, 0..1), [Ask]);
+            assert_eq!(scene.pass(250, 0..1), [Suspect]);
+            assert_eq!(scene.pass(15_000, 0..1), []);
+            assert_eq!(scene.pass(250, 0..0), [Clear]);
+        }
+    }
+
+    #[test]
+    fn a_pause_of_two_seconds_that_begins_with_the_request_changes_nothing() {
+        let mut scene = Scene::new(10);
+        assert_eq!(scene.pass(5_500, 0..1), [Ask]);
+        assert_eq!(scene.pass(2_500, 0..1), []);
+        assert_eq!(scene.pass(20_000, 0..0), []);
+    }
+
+    #[test]
+    fn a_provider_that_comes_and_goes_is_damped_until_it_has_been_steady() {
+        let mut scene = Scene::new(10);
+        let mut actions = Vec::new();
+        for _ in 0..100 {
+            actions.extend(scene.pass(12_000, 0..1));
+            actions.extend(scene.pass(250, 0..0));
+        }
+        assert_eq!((count(&actions, Suspect), count(&actions, Clear)), (2, 2));
+
+        scene.pass(DAMPING_MILLIS, 0..0);
+        assert_eq!(scene.pass(8_250, 0..1), [Ask, Suspect]);
+    }
+
+    #[test]
+    fn the_time_of_a_saturation_or_a_short_pause_does_not_count() {
+        let mut scene = Scene::new(10);
+        assert_eq!(scene.pass(5_500, 0..1), [Ask]);
+        scene.is_saturated = true;
+        assert_eq!(scene.pass(10_000, 0..2), []);
+
+        scene.is_saturated = false;
+        scene.now = scene.now + 1_500;
+        assert_eq!(scene.pass(2_750, 0..1), []);
+        assert_eq!(scene.pass(250, 0..1), [Suspect]);
+    }
+
+    #[test]
+    fn after_a_long_pause_only_providers_that_stayed_can_be_suspected() {
+        let mut scene = Scene::new(10);
+        scene.now = scene.now + 10_000;
+        assert_eq!(scene.pass(20_000, 0..1), [Ask]);
+        assert_eq!(scene.pass(12_000, 0..2), [Ask, Suspect]);
+    }
+
+    #[test]
+    fn a_node_that_hears_nobody_suspects_nobody_even_while_its_network_recovers() {
+        for providers in [2, 50] {
+            let mut scene = Scene::new(providers);
+            scene.providers_per_host = 50;
+            assert!(!scene.pass(10_000, 0..50).contains(&Suspect));
+            assert_eq!(scene.pass(15_000, 1..50), []);
+        }
+    }
+
+    #[test]
+    fn many_silent_hosts_are_excused() {
+        assert!(!Scene::new(100).pass(25_000, 1..31).contains(&Suspect));
+
+        // The first of three is suspected before the node sees the pattern.
+        let mut scene = Scene::new(10);
+        assert_eq!(scene.pass(8_250, 0..1), [Ask, Suspect]);
+        assert_eq!(scene.pass(15_000, 0..3), [Ask, Ask, Clear]);
+    }
+
+    #[test]
+    fn one_host_with_many_providers_and_few_hosts_among_many_are_not_excused() {
+        for (providers_per_host, silent) in [(30, 30), (1, 4)] {
+            let mut scene = Scene::new(100);
+            scene.providers_per_host = providers_per_host;
+            let actions = scene.pass(25_000, 0..silent);
+            assert_eq!(
+                (count(&actions, Suspect), count(&actions, Clear)),
+                (silent, 0)
+            );
+        }
+    }
+}
