@@ -68,6 +68,28 @@ fn a_reconnect_lease_that_is_too_long_fails() {
 }
 
 #[test]
+fn a_suspicion_that_is_early_late_or_endless_fails() {
+    let mut plan = short_plan(1, 3, &[Kind::Java; 2]);
+    for client in 0..2 {
+        let publish = Act::Publish {
+            service: 0,
+            ports: vec![80],
+            shared: false,
+        };
+        act(&mut plan, FAULTS_FROM, client, publish);
+    }
+    act(&mut plan, START, 0, Act::Freeze(18 * SECOND));
+
+    for bug in [
+        DeliberateBug::SuspectsEarly,
+        DeliberateBug::SuspectsLate,
+        DeliberateBug::KeepsSuspicions,
+    ] {
+        assert_found(&plan, bug, "suspected");
+    }
+}
+
+#[test]
 fn a_node_lease_that_is_too_long_fails() {
     let (plan, host) = one_provider(Kind::Java);
     for loss in [Fault::Crash { host }, Fault::Pause { host }] {

@@ -64,6 +64,12 @@ pub enum DeliberateBug {
     ForgetsResets,
     /// A node that is cut off does not move its clients.
     KeepsItsClients,
+    /// A provider is suspected after 3 s instead of 8 s.
+    SuspectsEarly,
+    /// A provider is suspected after 20 s.
+    SuspectsLate,
+    /// A provider stays suspected although it answers again.
+    KeepsSuspicions,
 }
 
 /// The last state of each publication that was sent.
@@ -206,6 +212,7 @@ impl DeliberateBug {
     /// Whether the node does not get this input.
     pub fn withholds(self, input: &Input) -> bool {
         match input {
+            Input::ClearSuspicion(_) => self == DeliberateBug::KeepsSuspicions,
             Input::Leave => self == DeliberateBug::LeavesSilently,
             Input::Learn(_) => self == DeliberateBug::LearnsNothing,
             Input::Restore { .. } => self == DeliberateBug::KeepsNothing,

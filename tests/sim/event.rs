@@ -53,6 +53,9 @@ pub enum AtHost {
     Duty {
         incarnation: u32,
     },
+    IdleScan {
+        incarnation: u32,
+    },
     /// The disk has a higher ceiling of the clock.
     CeilingStored {
         incarnation: u32,

@@ -66,6 +66,12 @@ pub enum Excuse {
     PredecessorUnknown,
     /// The lost node had two connections of the client, which count as two programs.
     TwinConnections,
+    /// Half of the instances are already taken out by suspicion.
+    SuspicionLimit,
+    /// The provider has come back from an earlier silence, so it has more time to answer.
+    SuspicionDamped,
+    /// Other clients of the node were silent too, so the node may have doubted itself.
+    SilentTogether,
 
     // An older state follows a newer one.
     /// Two nodes took writes of one HTTP client within the delay of a message.

@@ -13,6 +13,9 @@ use crate::{
 impl World {
     pub fn begin(&mut self, action: usize) {
         match self.plan.actions[action].deed.clone() {
+            Deed::Act { client, .. } if self.now < self.clients[client].frozen_until => {
+                self.at(self.clients[client].frozen_until, Event::Begin(action));
+            }
             Deed::Act { client, act } => {
                 self.note(|| format!("client {client}: {act:?}"));
                 self.act(client, act);

@@ -8,12 +8,13 @@ use std::{
 use bytes::Bytes;
 use compact_str::CompactString;
 use roster_engine::{
+    health::SuspicionDetector,
     node::{Input, Membership, Node, NodeError, NodeSettings, Output, Reader, Reply},
     timeline::NodeEvents,
 };
 use roster_model::{
-    ClientId, Event, EventKind, HybridTime, Instance, Millis, NodeId, Now, PublicationState, Tick,
-    WatchedName,
+    ClientId, ClusterVersion, CommittedChange, CommittedValue, Event, EventKind, HybridTime,
+    Instance, Millis, NodeId, Now, PublicationState, Tick, WatchedName,
 };
 use roster_wire::peer::{JournalTime, Phase};
 
@@ -83,6 +84,7 @@ pub struct Disk {
 #[derive(Debug)]
 pub struct Process {
     pub node: Node,
+    pub detector: SuspicionDetector,
     /// When the dispatcher runs next.
     pub alarm: Option<Micros>,
     ceiling: Millis,
@@ -104,6 +106,8 @@ pub struct Session {
     pub id: ClientId,
     /// When its last message arrives. Later messages must not arrive earlier.
     pub last_arrival: Micros,
+    /// When the host last heard the client.
+    pub last_message: Tick,
     /// The last pushed list of each service.
     pub sent: BTreeMap<u8, (Millis, Bytes)>,
     /// When the host continued after a long pause, if the client has answered no probe since.
@@ -194,9 +198,15 @@ impl Host {
             bug.misconfigure(&mut settings);
         }
         let node = Node::new(settings, membership, self.now(now), self.disk.ceiling);
+        let suspicion_timeout = match bug {
+            Some(DeliberateBug::SuspectsEarly) => 3_000,
+            Some(DeliberateBug::SuspectsLate) => 20_000,
+            _ => SuspicionDetector::DEFAULT_TIMEOUT_MILLIS,
+        };
         self.incarnation += 1;
         self.process = Some(Process {
             node,
+            detector: SuspicionDetector::new(self.now(now).tick, suspicion_timeout),
             alarm: None,
             ceiling: self.disk.ceiling,
             keeps: false,
@@ -222,6 +232,8 @@ impl Host {
 
         // Load what is on the disk: the persistent instances, and the journal.
         self.take(now, databases::registered());
+        let version = CommittedValue::ClusterVersion(ClusterVersion::NEWEST);
+        self.take(now, Input::Committed(vec![CommittedChange::Put(version)]));
         let input = Input::Restore {
             at: self.disk.kept_at,
             states: self.disk.entries.values().cloned().collect(),

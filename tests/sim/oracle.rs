@@ -15,6 +15,9 @@ pub const RECOVERY: Micros = 7 * SECOND;
 /// it.
 pub const MEMBERSHIP_DELAY: Micros = 3 * SECOND;
 
+/// A pause of a client that must change nothing: 2 s, plus the error of observing it in scans.
+pub const HARMLESS_PAUSE: Micros = 2 * SECOND + SECOND / 4;
+
 #[derive(Debug)]
 pub struct Oracle {
     pub connections: BTreeMap<ClientId, Connection>,
@@ -78,6 +81,12 @@ pub struct Connection {
     pub services: BTreeSet<u8>,
     /// The services of its [`Oracle::unreported_twins`] that other nodes still had at that time.
     pub twin_services: Vec<u8>,
+    /// Since when its client cannot answer, because it is frozen or dead, or has left.
+    pub silent_since: Option<Micros>,
+    /// The last moment at which that was so.
+    pub last_silent: Micros,
+    /// When the last silence ended that was longer than [`HARMLESS_PAUSE`].
+    pub recovered: Option<Micros>,
 }
 
 /// The relation between two hosts. They work together if both run and serve, and hear each other.
@@ -139,8 +148,26 @@ impl Oracle {
                 is_evacuated: false,
                 services: BTreeSet::new(),
                 twin_services: Vec::new(),
+                silent_since: None,
+                last_silent: 0,
+                recovered: None,
             },
         );
+    }
+
+    /// Stores whether the client of an open connection could answer now.
+    pub fn observe_answers(&mut self, id: &ClientId, answers: bool, now: Micros) {
+        let connection = self.connections.get_mut(id).expect("it was opened");
+        if !answers {
+            connection.silent_since.get_or_insert(now);
+            connection.last_silent = now;
+        } else if connection
+            .silent_since
+            .take()
+            .is_some_and(|since| now - since > HARMLESS_PAUSE)
+        {
+            connection.recovered = Some(now);
+        }
     }
 
     pub fn registered(&mut self, id: &ClientId, service: u8) {

@@ -124,6 +124,8 @@ pub enum Act {
     Quit,
     /// Ends without closing its connection.
     Die,
+    /// Does nothing for this long, and then continues.
+    Freeze(Micros),
     /// Starts again without any registrations.
     Begin,
     /// Loses its connection without being told.

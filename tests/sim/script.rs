@@ -34,6 +34,7 @@ pub fn write(plan: &mut Plan, chance: &mut Chance) {
     write_membership(plan, &mut Chance::new(plan.seed, 4));
     write_reborn(plan, &mut Chance::new(plan.seed, 5));
     write_reconnects(plan, &mut Chance::new(plan.seed, 8));
+    write_freezes(plan, &mut Chance::new(plan.seed, 20));
     plan.actions.sort_by_key(|action| action.at);
 }
 
@@ -164,6 +165,28 @@ fn write_reconnects(plan: &mut Plan, chance: &mut Chance) {
             fault(plan, at, 0, Fault::ProxyRestart);
         } else {
             act(plan, at, client, Act::Move);
+        }
+    }
+}
+
+/// Clients with a connection freeze, but not for so long that their node closes it. [`Act::Die`]
+/// stands for the longer freezes.
+fn write_freezes(plan: &mut Plan, chance: &mut Chance) {
+    // There no client may miss its lease.
+    if plan.theme == Theme::Everyday {
+        return;
+    }
+    for client in 0..plan.clients.len() {
+        if plan.clients[client].beats() || chance.percent(60) {
+            continue;
+        }
+        let mut at = chance.within(FAULTS_FROM, plan.heal_at);
+        for _ in 0..chance.within(1, 3) {
+            let lasts = [2, 5, 10, 18][chance.index(4)] * SECOND;
+            if at + lasts < plan.heal_at {
+                act(plan, at, client, Act::Freeze(lasts));
+            }
+            at += lasts + chance.within(SECOND, 20 * SECOND);
         }
     }
 }

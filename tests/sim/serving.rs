@@ -47,6 +47,7 @@ impl World {
             // The timers and tasks of a process end with it.
             AtHost::Alarm { incarnation }
             | AtHost::Duty { incarnation }
+            | AtHost::IdleScan { incarnation }
             | AtHost::CeilingStored { incarnation, .. }
             | AtHost::Terminate { incarnation }
             | AtHost::Drain { incarnation, .. }
@@ -92,6 +93,7 @@ impl World {
     fn run_task(&mut self, host: usize, what: AtHost) {
         match what {
             AtHost::Alarm { .. } => self.alarm(host),
+            AtHost::IdleScan { incarnation } => self.scan_idle(host, incarnation),
             AtHost::Duty { incarnation } => {
                 self.hosts[host].raise_ceiling(self.now, 0);
                 self.hosts[host].keep_entries(self.now);
@@ -181,6 +183,7 @@ impl World {
             .on_host(&client_ip(client));
         self.feed(host, Input::Connect(id.clone(), attributes));
 
+        let last_message = self.hosts[host].now(self.now).tick;
         let process = self.hosts[host].process.as_mut().expect("it serves");
         let incarnation = process.node.cluster().this;
         self.oracle.opened(id.clone(), client, (host, incarnation));
@@ -188,6 +191,7 @@ impl World {
             client,
             id: id.clone(),
             last_arrival: self.now + after,
+            last_message,
             sent: BTreeMap::new(),
             names: BTreeSet::new(),
             unanswered: None,
@@ -214,12 +218,12 @@ impl World {
     }
 
     fn handle_request(&mut self, host: usize, connection: u64, request: &Request) {
-        let Some((client, id)) = self
-            .session(host, connection)
-            .map(|session| (session.client, session.id.clone()))
-        else {
+        let tick = self.hosts[host].now(self.now).tick;
+        let Some(session) = self.session(host, connection) else {
             return;
         };
+        session.last_message = tick;
+        let (client, id) = (session.client, session.id.clone());
         let input = session_input(id.clone(), client, request);
         let answer = match self.feed(host, input) {
             Some(Ok(Reply::InDoubt(_))) => {

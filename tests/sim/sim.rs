@@ -18,6 +18,7 @@ mod exhaustive;
 mod faults;
 mod forwarding;
 mod host;
+mod idle_scan;
 mod large_clusters;
 mod membership;
 mod names;

@@ -234,6 +234,7 @@ impl World {
 
         self.schedule_members(host);
         self.later_at_host(DUTY_PERIOD, host, AtHost::Duty { incarnation });
+        self.scan_idle(host, incarnation);
         self.arm(host);
         self.observe();
     }

@@ -127,6 +127,8 @@ pub struct Client {
     pub kind: Kind,
     pub number: usize,
     pub alive: bool,
+    /// Until then, its actions and its messages wait.
+    pub frozen_until: Micros,
     pub link: Link,
     pub route: Route,
     pub publishes: BTreeMap<u8, Publishing>,
@@ -214,6 +216,7 @@ impl Client {
             kind,
             number,
             alive: false,
+            frozen_until: 0,
             link: Link::None,
             route: Route::NextNode,
             publishes: BTreeMap::new(),

@@ -129,6 +129,7 @@ impl Client {
             }
             Act::Mute(mute) => self.answers = (!mute).then(|| self.answers.unwrap_or(now)),
             Act::Roam(roams) => self.roams = *roams,
+            Act::Freeze(lasts) => self.frozen_until = now + lasts,
             Act::Quit | Act::Die | Act::Begin | Act::Blip | Act::Move | Act::KeepUpdating => {}
         }
     }
@@ -272,6 +273,13 @@ impl World {
     }
 
     pub fn at_client(&mut self, client: usize, what: AtClient) {
+        // A frozen client takes lists at once, because checkers compare them with the present.
+        let may_have_list = matches!(what, AtClient::Pushed { .. } | AtClient::Answered { .. });
+        let frozen_until = self.clients[client].frozen_until;
+        if self.now < frozen_until && !may_have_list {
+            return self.at(frozen_until, Event::Client { client, what });
+        }
+
         let is_current = |connection| self.clients[client].connection() == Some(connection);
         match what {
             AtClient::Opened { connection } if is_current(connection) => {
@@ -509,7 +517,7 @@ impl World {
             return;
         };
         if caller.answering_since().is_some() {
-            let after = caller.delay();
+            let after = caller.delay() + caller.frozen_until.saturating_sub(self.now);
             self.later_at_host(
                 after,
                 host,

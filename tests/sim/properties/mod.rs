@@ -13,6 +13,7 @@ mod probes;
 mod pushed;
 mod restored;
 mod stamps;
+mod suspected;
 mod versions;
 mod watched;
 mod written;
@@ -70,6 +71,7 @@ impl Properties {
 
         properties.presence.check(world, &views);
         ghosts::check(world, &views);
+        suspected::check(world, &views);
         restored::check(world, &views);
         properties.pushed.check(world);
         properties.watchers.check(world, properties.checks);
