@@ -1,6 +1,6 @@
 # Common commands. Every change must pass `make verify`.
 
-.PHONY: run verify verify-all test fix book manifests origins-measure bench bench-baseline fuzz sim chaos release audit
+.PHONY: run verify verify-all test fix book manifests origins-measure liveness-measure bench bench-baseline fuzz sim chaos release audit
 
 run: ## start a node on this machine
 	cargo run --release -- server
@@ -30,6 +30,10 @@ manifests: ## generate deploy/kubernetes.yaml from the Helm chart
 origins-measure: ## measure a migration and a link; BASELINE names the binary of an older release
 	cargo build --release --features load
 	tests/run pytest tests/origins/measure.py --log-cli-level=INFO $(if $(BASELINE),--baseline=$(BASELINE))
+
+liveness-measure: ## measure how soon frozen providers stop getting calls; BASELINE names an older binary
+	cargo build --release --features load
+	tests/run pytest tests/liveness/test_table.py $(if $(BASELINE),--baseline=$(BASELINE))
 
 bench: ## compare this server with minimal servers
 	cargo bench --features load --bench floor

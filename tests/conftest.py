@@ -22,6 +22,7 @@ def pytest_addoption(parser):
         default=ROOT / "target/release/roster",
         help="the binary to test (default: the release build)",
     )
+    group.addoption("--baseline", type=Path, help="an older binary, for the tests that compare")
     group.addoption(
         "--install",
         action="store_true",

@@ -3,7 +3,6 @@ from pathlib import Path
 
 def pytest_addoption(parser):
     group = parser.getgroup("measure", "tests/origins/measure.py")
-    group.addoption("--baseline", type=Path, help="an older binary, to compare registrations with")
     group.addoption(
         "--generator",
         type=Path,

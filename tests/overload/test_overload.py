@@ -12,9 +12,13 @@ WITNESSES = [PYTHON, JAVA_2, GO, JAVA_1]
 @pytest.mark.timeout(870)
 @pytest.mark.needs(*available(WITNESSES))
 def test_overload(stage, select_sdks, pytestconfig):
+    run_overload(stage, select_sdks(WITNESSES), pytestconfig.option.bench_args)
+
+
+def run_overload(stage, witnesses, arguments):
     home = stage.directory
-    argv = [stage.roster, "bench", "overload", *pytestconfig.option.bench_args]
-    for sdk in select_sdks(WITNESSES):
+    argv = [stage.roster, "bench", "overload", *arguments]
+    for sdk in witnesses:
         command = " ".join(map(str, sdk.argv(home / sdk.name)))
         argv.append(f"--witness=env HOME={home} {command}")
 

@@ -5,6 +5,7 @@ import base64
 import hashlib
 import os
 import sys
+import time
 
 from v2.nacos import (
     BatchRegisterInstanceParam,
@@ -117,6 +118,10 @@ class Publisher:
             )
         )
 
+    async def block(self, seconds):
+        time.sleep(float(seconds))
+        return True
+
     async def batch(self):
         both = [self.instance(self.port), self.second()]
         return await self.naming.batch_register_instances(
@@ -138,7 +143,7 @@ async def publish(naming, service, address, ephemeral=True):
     if not await publisher.register():
         raise RuntimeError("register returned False")
     say("READY")
-    await obey({"update", "register", "deregister", "batch", "unbatch"}, publisher)
+    await obey({"update", "register", "deregister", "batch", "unbatch", "block"}, publisher)
 
 
 async def watch(naming, service):
