@@ -68,6 +68,41 @@ groups:
 
 - name: roster-consensus
   rules:
+  - alert: RosterNoQuorum
+    expr: min by (job) (roster_cluster_health{verdict="no-quorum"}) == 1
+    for: 30s
+    labels: {severity: critical}
+    annotations:
+      summary: "read-only: no quorum"
+      description: Too few voters run, reach each other and can write to their disks. roster cluster status shows which ones.
+  - alert: RosterNoFailureTolerance
+    expr: max by (job) (roster_failure_tolerance) == 0 and max by (job) (roster_raft_members{votes="yes"}) >= 3
+    for: 10m
+    labels: {severity: warning}
+    annotations:
+      summary: "the cluster survives no further failure"
+      description: Restart no healthy voter. roster cluster status shows what to repair.
+  - alert: RosterStoreStalled
+    expr: avg_over_time(roster_node_health{state="store-stalled"}[2m]) > 0.5
+    for: 30s
+    labels: {severity: critical}
+    annotations:
+      summary: "the disk of {{ $labels.instance }} does not answer"
+      description: The node does not vote meanwhile. Check the disk and its load.
+  - alert: RosterNodeUnhealthy
+    expr: roster_node_health{state="healthy"} == 0
+    for: 5m
+    labels: {severity: warning}
+    annotations:
+      summary: "{{ $labels.instance }} has not been healthy for 5 min"
+      description: Its persistent data may be old. roster cluster status shows its state, and roster doctor says what to do.
+  - alert: RosterOldKey
+    expr: roster_raft_problem{kind="old_key"} == 1
+    for: 1m
+    labels: {severity: warning}
+    annotations:
+      summary: "the store of {{ $labels.instance }} does not have the new key"
+      description: Keep the old key. Make room for a copy of the store, and restart the node.
   - alert: RosterNoLeader
     expr: sum by (job) (roster_raft_leader) == 0
     for: 30s

@@ -19,6 +19,50 @@ tests:
         summary: there is no Raft leader
         description: Persistent instances cannot be changed, because most nodes are down or cannot reach each other. Ephemeral instances work.
 
+# Only node a is cut off. Later no node has a quorum.
+- interval: 1m
+  input_series:
+  - {series: 'roster_cluster_health{job="roster",instance="a",verdict="no-quorum"}', values: '1x9'}
+  - {series: 'roster_cluster_health{job="roster",instance="b",verdict="no-quorum"}', values: '0x4 1x4'}
+  alert_rule_test:
+  - {eval_time: 4m, alertname: RosterNoQuorum, exp_alerts: []}
+  - eval_time: 7m
+    alertname: RosterNoQuorum
+    exp_alerts:
+    - exp_labels: {severity: critical, job: roster}
+      exp_annotations:
+        summary: "read-only: no quorum"
+        description: Too few voters run, reach each other and can write to their disks. roster cluster status shows which ones.
+
+# A single node has no voter to spare, which is no news. Three voters should have one.
+- interval: 1m
+  input_series:
+  - {series: 'roster_failure_tolerance{job="roster",instance="a"}', values: '0x30'}
+  - {series: 'roster_raft_members{job="roster",instance="a",votes="yes"}', values: '1x14 3x15'}
+  alert_rule_test:
+  - {eval_time: 14m, alertname: RosterNoFailureTolerance, exp_alerts: []}
+  - eval_time: 27m
+    alertname: RosterNoFailureTolerance
+    exp_alerts:
+    - exp_labels: {severity: warning, job: roster}
+      exp_annotations:
+        summary: "the cluster survives no further failure"
+        description: Restart no healthy voter. roster cluster status shows what to repair.
+
+# One slow sync, and later a disk that hangs.
+- interval: 1m
+  input_series:
+  - {series: 'roster_node_health{job="roster",instance="a",state="store-stalled"}', values: '0 0 1 0 0 1x5'}
+  alert_rule_test:
+  - {eval_time: 2m45s, alertname: RosterStoreStalled, exp_alerts: []}
+  - eval_time: 8m
+    alertname: RosterStoreStalled
+    exp_alerts:
+    - exp_labels: {severity: critical, job: roster, instance: a, state: store-stalled}
+      exp_annotations:
+        summary: "the disk of a does not answer"
+        description: The node does not vote meanwhile. Check the disk and its load.
+
 # Node a is restarted once, as for an upgrade. Node b is restarted again and again.
 - interval: 1m
   input_series:
