@@ -49,3 +49,10 @@ def test_late_detection_leaves_ghosts_over_grpc(stage):
 
     assert "no-ghosts" in promises(report, "broken")
     assert_missed(report, "frozen", 43)
+
+
+def test_frozen_providers_stay_healthy_without_suspicion(stage):
+    report = run_control(stage, f"{HARMLESS}@0s", suspicion_timeout="0s")
+
+    assert "no-ghosts" in promises(report, "broken")
+    assert_missed(report, "suspected", 17)
