@@ -478,3 +478,33 @@ async fn kills_during_rotations_lose_nothing_and_a_node_with_another_key_can_joi
     assert!(containing(dir.path(), &contents[5]).is_empty());
     status(&joined).expect_err("the nodes have different keys");
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_node_without_a_key_joins_only_if_its_operator_says_so() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let keys = dir.path().join("keys");
+    add_key(&keys);
+    let launch = Launch {
+        port: free_ports(1).expect("a free port")[0],
+        data: dir.path().join("data"),
+        ..Launch::default()
+    };
+    let encrypted = Node::start(with_keys(launch, &keys));
+    let secret = random_text(200);
+    publish_with_retries(&encrypted, "db", &secret).await;
+
+    let mut plain = Node::start_in(dir.path().join("plain"), Some(&encrypted.address));
+    eventually("it says why it waits", async || {
+        plain.log().contains("has no key")
+    })
+    .await;
+    let refused = backup::run(&["join", &plain.address, "--server", &encrypted.address])
+        .expect_err("the leader refuses it too");
+    assert!(refused.contains("encryption_key_file"), "{refused}");
+    assert!(containing(dir.path(), &secret).is_empty());
+
+    plain.kill();
+    plain.launch.more.push("--join-unencrypted".into());
+    plain.start_again();
+    has_config(&plain, "db", &secret).await;
+}

@@ -30,6 +30,7 @@ mod explain;
 mod foreign_nodes;
 mod full_restart;
 mod health;
+mod identity;
 mod incidents;
 mod killed_node;
 mod large_values;

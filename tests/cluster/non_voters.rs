@@ -10,7 +10,7 @@ use crate::support::{
     eventually, group, leader, put, put_done, read, roster, run_command, same_state, voters,
 };
 
-fn start_non_voter(cluster: &Cluster, data: &Path) -> Node {
+pub fn start_non_voter(cluster: &Cluster, data: &Path) -> Node {
     let port = free_ports(1).expect("a free port")[0];
     let (members, address) = (cluster.addresses(), format!("127.0.0.1:{port}"));
     let more = ["--join", &members, "--non-voter", "--advertise", &address];
@@ -58,7 +58,7 @@ async fn members_in(node: &Node, state: &str) -> Option<usize> {
     )
 }
 
-async fn wait_for_role(node: &Node, role: &str) {
+pub async fn wait_for_role(node: &Node, role: &str) {
     let what = format!("{} is a {role}", node.address);
     eventually(&what, async || {
         group(node).await.is_some_and(|raft| raft["role"] == role)

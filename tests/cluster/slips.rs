@@ -76,7 +76,7 @@ async fn a_removal_that_leaves_no_living_quorum_is_refused_and_a_lost_quorum_is_
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn restored_nodes_beside_each_other_are_not_ready_and_stop_no_healthy_cluster() {
+async fn restored_nodes_beside_each_other_raise_an_alert_and_stop_no_healthy_cluster() {
     let mut cluster = Cluster::start().await;
     publish_with_retries(&cluster.nodes[0], "app", "first").await;
     same_state(&cluster.all(), DEADLINE).await;
@@ -96,7 +96,7 @@ async fn restored_nodes_beside_each_other_are_not_ready_and_stop_no_healthy_clus
         node.start_again();
     };
     restore(&mut cluster.nodes[2]);
-    check_is_stray(&cluster.nodes[2]).await;
+    first_finding(&cluster.nodes[2], "foreign_nodes").await;
     for healthy in &cluster.nodes[..2] {
         publish_with_retries(healthy, "app", "second").await;
         assert!(!healthy.log().contains("does not serve"));
@@ -111,7 +111,8 @@ async fn restored_nodes_beside_each_other_are_not_ready_and_stop_no_healthy_clus
 
     cluster.nodes[..2].iter_mut().for_each(restore);
     for node in &cluster.nodes {
-        check_is_stray(node).await;
+        first_finding(node, "foreign_nodes").await;
+        has_config(node, "app", "first").await;
     }
     let [_, second, third] = &mut cluster.nodes[..] else {
         unreachable!()
@@ -134,9 +135,8 @@ async fn a_node_that_began_alone_or_at_another_address_is_told_so() {
     let dir = tempfile::tempdir().expect("a directory");
     let [mut first, mut second] =
         ["first", "second"].map(|name| Node::start_in(dir.path().join(name), None));
-    for node in [&first, &second] {
-        publish_with_retries(node, "app", "own").await;
-    }
+    publish_with_retries(&first, "app", "own").await;
+    leader(std::slice::from_ref(&second)).await;
     let address = second.address.clone();
     restart_with(
         &mut second,
@@ -178,7 +178,7 @@ async fn a_node_that_began_alone_or_at_another_address_is_told_so() {
     first.kill();
     second.kill();
     let moved = Node::start_in(second.launch.data.clone(), None);
-    let finding = first_finding(&moved, "address_changed").await;
+    let finding = first_finding(&moved, "wrong_address").await;
     assert!(
         finding.contains(&second.address) && finding.contains(&moved.address),
         "{finding}"

@@ -1,4 +1,5 @@
 //! Tests of the whole Raft group, and of the commands for a stopped node.
 
+mod formation;
 mod offline;
 mod sim;

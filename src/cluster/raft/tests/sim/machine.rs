@@ -36,6 +36,8 @@ use crate::{
 pub(super) const PORT: u16 = 8848;
 /// The simulated time of day when a simulation starts.
 pub(super) const EPOCH: Duration = Duration::from_secs(1_800_000_000);
+/// Shorter than in the product, because simulated minutes take real time too.
+pub(super) const NON_VOTER_TIMEOUT: Duration = Duration::from_secs(15);
 /// Capacity of the queue of requests.
 const WAITING: usize = 64;
 
@@ -125,6 +127,7 @@ impl Machine {
             // one.
             snapshot_entries: 60,
             kept_entries: 20,
+            non_voter_timeout: NON_VOTER_TIMEOUT,
             seed: Some(seed ^ (self.data.id as u64) << 32 ^ self.incarnations),
             newest_version: self.versions.0,
             max_version: self.versions.1,

@@ -7,7 +7,7 @@ use roster_model::{ClusterVersion, Suffrage};
 use super::{
     cluster::Cluster,
     faults::is_whole,
-    machine::address,
+    machine::{NON_VOTER_TIMEOUT, address},
     requests::{Answer, Request},
 };
 use crate::raft::MemberChange;
@@ -137,7 +137,7 @@ fn a_dead_non_voter_costs_no_quorum_and_is_not_promoted() {
 }
 
 #[test]
-fn a_promoted_node_keeps_its_vote_with_an_emptied_disk_although_its_setting_is_unchanged() {
+fn an_empty_non_voter_at_the_address_of_a_dead_voter_gets_no_vote() {
     let mut cluster = started();
     let node = add_non_voter(&mut cluster);
     assert_is_non_voter(&mut cluster, node, 3);
@@ -152,7 +152,83 @@ fn a_promoted_node_keeps_its_vote_with_an_emptied_disk_although_its_setting_is_u
     cluster.crash(node, true, false);
     cluster.machines[node].lock().wipe();
     cluster.start(node);
-    cluster.until("it votes again", BOUND, |cluster| {
-        cluster.seen[node].id != before && is_whole(cluster, &all)
+    assert_is_non_voter(&mut cluster, node, 3);
+    assert_ne!(cluster.seen[node].id, before);
+}
+
+fn wait_for_members(cluster: &mut Cluster, count: usize) -> Duration {
+    cluster.until("the leader has so many members", 3 * BOUND, |cluster| {
+        cluster
+            .leader()
+            .is_some_and(|leader| cluster.seen[leader].members.len() == count)
+    })
+}
+
+#[test]
+fn a_non_voter_is_evicted_only_if_no_member_reaches_it_and_returns_without_a_restart() {
+    let mut cluster = started();
+    let node = add_non_voter(&mut cluster);
+    assert_is_non_voter(&mut cluster, node, 3);
+    let id = cluster.seen[node].id;
+
+    let leader = cluster.leader().expect("was elected");
+    let last = cluster.seen[leader].last;
+    cluster.part(&[node], &[leader]);
+    cluster.pass(2 * NON_VOTER_TIMEOUT);
+    assert_eq!(cluster.seen[leader].last, last, "the followers reach it");
+
+    cluster.part(&[node], &VOTERS);
+    wait_for_members(&mut cluster, 3);
+    cluster.pass(Duration::from_secs(1));
+    cluster.mend(&[node], &VOTERS);
+    wait_for_members(&mut cluster, 4);
+    cluster.until("it has caught up", BOUND, |cluster| {
+        cluster.seen[node].applied == cluster.seen[leader].last
     });
+    assert_is_non_voter(&mut cluster, node, 3);
+    assert_eq!(cluster.seen[node].id, id);
+}
+
+#[test]
+fn a_new_leader_evicts_no_voter_and_an_operator_makes_an_eviction_final() {
+    let mut cluster = started();
+    let node = add_non_voter(&mut cluster);
+    assert_is_non_voter(&mut cluster, node, 3);
+    let dead_voter = cluster.leader().expect("was elected");
+    cluster.crash(node, false, false);
+    cluster.crash(dead_voter, false, false);
+
+    assert!(wait_for_members(&mut cluster, 3) > NON_VOTER_TIMEOUT / 2);
+    cluster.pass(NON_VOTER_TIMEOUT);
+    let leader = cluster.leader().expect("was elected");
+    assert_eq!(cluster.seen[leader].voters, 3);
+
+    let removal = MemberChange::Remove(address(&cluster.name(node)).to_string());
+    assert_eq!(change(&mut cluster, leader, removal), Answer::Done);
+    cluster.start(node);
+    cluster.until("it stays out", BOUND, |cluster| {
+        cluster.seen[node].part == "removed"
+    });
+}
+
+#[test]
+fn a_dead_non_voter_does_not_hold_back_the_version_for_good() {
+    let mut cluster = Cluster::new(1, 1);
+    cluster.machines[0].lock().versions.1 = Some(ClusterVersion::OLDEST);
+    let node = cluster.add(vec![address("n1")], false);
+    cluster.machines[node].lock().suffrage = Suffrage::NonVoter;
+    assert_is_non_voter(&mut cluster, node, 1);
+    cluster.crash(node, false, false);
+    cluster.pass(2 * NON_VOTER_TIMEOUT);
+    assert_eq!(
+        cluster.seen[0].members.len(),
+        2,
+        "an eviction needs version 5"
+    );
+
+    cluster.crash(0, false, false);
+    cluster.machines[0].lock().versions.1 = None;
+    cluster.start(0);
+    wait_for_members(&mut cluster, 1);
+    assert_eq!(cluster.seen[0].version, ClusterVersion::NEWEST);
 }
