@@ -173,11 +173,11 @@ groups:
       summary: "the persistent data of {{ $labels.instance }} differs from that of other members"
       description: It does not serve this data. Keep its data directory. roster doctor says what to do.
   - alert: RosterSeparateCluster
-    expr: roster_raft_problem{kind=~"separate_cluster|foreign_nodes"} == 1
+    expr: roster_raft_problem{kind=~"separate_cluster|foreign_nodes|wrong_address"} == 1
     labels: {severity: critical}
     annotations:
       summary: "peers of {{ $labels.instance }} belong to another cluster"
-      description: A node was restored, recovered or started alone. roster doctor says what to do.
+      description: A node was restored, recovered, moved, copied or started alone. roster doctor says what to do.
   - alert: RosterDiskNearlyFull
     expr: roster_raft_problem{kind="disk_nearly_full"} == 1
     for: 5m
