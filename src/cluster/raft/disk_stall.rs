@@ -10,7 +10,10 @@ use std::{collections::BTreeSet, time::Duration};
 use futures_util::{StreamExt, stream::FuturesUnordered};
 use tokio::time::{sleep, timeout};
 
-use crate::raft::group::{Group, RunningRaft};
+use crate::raft::{
+    bootstrap::NodeStatus,
+    group::{Group, RunningRaft},
+};
 
 /// When a sync has waited this long, the node fetches entries from the leader. That does no harm,
 /// so it begins early enough for a write through this node to meet its deadline.
@@ -101,6 +104,13 @@ impl Group {
         faster
             .into_iter()
             .max_by_key(|id| replicated.get(id).copied())
+    }
+}
+
+impl NodeStatus {
+    /// Whether its disk is stalled, or was a moment ago. It answers, but no quorum can count on it.
+    pub(super) fn is_stalled(&self) -> bool {
+        self.sync_latency >= STALLED_AFTER
     }
 }
 

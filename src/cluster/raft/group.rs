@@ -426,11 +426,14 @@ impl Group {
             .filter(|running| running.identity == leader.identity)
     }
 
-    /// Returns when Raft learns of another leader than this one. Never returns on a read replica.
-    pub(super) async fn leader_replaced(&self, leader: &Leader) {
+    /// Returns when Raft learns of another leader than `known`, or than its present one for `None`.
+    /// Never returns on a read replica.
+    pub(super) async fn leader_replaced(&self, known: Option<&Leader>) {
         match self.running() {
             Ok(running) if !self.is_read_replica() => {
-                running.wait_for_other_leader(leader.identity.id).await
+                running
+                    .wait_for_other_leader(known.map(|leader| leader.identity.id))
+                    .await;
             }
             _ => std::future::pending().await,
         }
@@ -515,11 +518,13 @@ impl RunningRaft {
         Some((id, metrics.membership_config.get_node(&id).cloned()?))
     }
 
-    /// Returns when this node learns of a leader whose member id differs from `than`.
-    async fn wait_for_other_leader(&self, than: u64) {
+    /// Returns when this node learns of a leader whose member id differs from `than`, or from that
+    /// of its present leader for `None`.
+    async fn wait_for_other_leader(&self, than: Option<u64>) {
         // Unlike `metrics()`, these do not change with each log entry.
         let mut changes = self.raft.server_metrics();
-        let is_other = |leader: Option<u64>| leader.is_some_and(|leader| leader != than);
+        let than = than.or(changes.borrow_watched().current_leader);
+        let is_other = |leader: Option<u64>| leader.is_some() && leader != than;
         while !is_other(changes.borrow_watched().current_leader) {
             if changes.changed().await.is_err() {
                 // Raft stopped, so this node learns of no other leader.

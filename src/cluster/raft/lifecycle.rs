@@ -319,13 +319,14 @@ impl Group {
     /// member again.
     pub(super) fn set_removed(&self) {
         tracing::warn!("the group removed this node; it needs a new data directory to join again");
+        // This comes first, so that the clients move even if the disk hangs.
+        self.set_participation(Participation::Removed);
+
         if let Err(error) = self.identity_file().retire() {
             tracing::error!(
                 %error,
-                "cannot store that this node was removed; after a restart it would not know"
-            );
+                "cannot store that this node was removed; after a restart it would not know");
         }
-        self.set_participation(Participation::Removed);
     }
 
     /// Opens and checks the store, and gives its state to the registry.
@@ -571,7 +572,10 @@ impl Group {
                 running.raft.runtime_config().tick(ticks);
             }
 
-            if member_count > 0 && !members.nodes().eq(connected.nodes()) {
+            // While the store catches up after a stall, the node already knows later members.
+            let applied = running.shared.current().meta.last_membership;
+            let is_newest = metrics.membership_config.log_id() >= applied.log_id();
+            if member_count > 0 && is_newest && !members.nodes().eq(connected.nodes()) {
                 self.set_cluster_members(members);
                 connected = members.clone();
             }

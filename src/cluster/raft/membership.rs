@@ -20,7 +20,7 @@ use openraft::{
     errors::{ChangeMembershipError, ClientWriteError, ForwardToLeader, RaftError},
 };
 use roster_model::{
-    BinaryTooOld, ClusterVersion, EvictionOperation, Suffrage,
+    BinaryTooOld, ClusterVersion, EvictionOperation, StoreState, Suffrage,
     limits::{CLUSTER_SIZE, OPERATION_TIMEOUT},
 };
 use roster_wire::{
@@ -197,15 +197,20 @@ impl Group {
         }
     }
 
-    /// The main addresses of the other members that the failure detector sees as up, and that so
-    /// could take over as leader.
+    /// The main addresses of the other members that the failure detector sees as up, and that
+    /// report no fault of their store. They could take over as leader.
     fn members_up(&self) -> BTreeSet<CompactString> {
-        let cluster = self.runtime.cluster();
-        let up = cluster
-            .peers
-            .iter()
-            .filter(|peer| peer.state == MemberState::Up);
-        up.map(|peer| peer.listed_address.clone()).collect()
+        let mut up = BTreeSet::new();
+        for member in self.runtime.members().iter() {
+            let is_writable = member
+                .health
+                .as_ref()
+                .is_none_or(|report| report.store == StoreState::Writable);
+            if member.peer.state == MemberState::Up && is_writable {
+                up.insert(member.peer.listed_address.clone());
+            }
+        }
+        up
     }
 
     /// As the leader: adds the node at `address` as a learner, in place of any former member at
@@ -357,6 +362,14 @@ impl Group {
         }
     }
 
+    /// Fails with the reason if the node at `address` does not answer, or its disk is stalled.
+    async fn check_disk_of(&self, address: &str) -> Result<(), String> {
+        if self.fetch_status(address).await?.is_stalled() {
+            return Err("its disk is stalled".into());
+        }
+        Ok(())
+    }
+
     /// Whether the node at `address` answers as the member `id`.
     async fn answers_as_member(&self, running: &RunningRaft, id: u64, address: &str) -> bool {
         self.fetch_status(address)
@@ -385,6 +398,9 @@ impl Group {
             )
             .into());
         }
+        self.check_disk_of(address)
+            .await
+            .map_err(|why| format!("{address} cannot vote: {why}"))?;
         if !running.has_caught_up(id, deadline).await {
             return Err(format!(
                 "{address} is still receiving the data; promote it when it has all"
@@ -484,6 +500,7 @@ impl Group {
             if let Ok(node) = answer
                 && let Some(theirs) = node.identity
                 && theirs.group == own.group
+                && !node.is_stalled()
             {
                 alive.insert(theirs.id);
             }
@@ -535,8 +552,7 @@ impl Group {
         }
         if !to_any {
             // Openraft steps down even if that member is dead.
-            let answered = self.fetch_status(address).await;
-            answered.map_err(|why| {
+            self.check_disk_of(address).await.map_err(|why| {
                 MemberChangeError::Refused(format!("{address} cannot lead: {why}"))
             })?;
         }

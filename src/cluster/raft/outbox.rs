@@ -308,7 +308,7 @@ impl Group {
             attempts = proposed => attempts,
             // The old leader may be dead. The caller asks the new one, which knows whether the
             // proposals were applied.
-            () = self.leader_replaced(&leader) => {
+            () = self.leader_replaced(Some(&leader)) => {
                 Err(Attempt::Unknown("another member became the leader".into()))
             }
         }

@@ -391,7 +391,9 @@ impl Group {
             }
 
             tracing::debug!(reason, "retrying a proposal");
-            sleep(pause.mul_f64(self.jitter())).await;
+            // The end of an election cuts the pause short.
+            let elected = Box::pin(self.leader_replaced(None));
+            let _ = timeout(pause.mul_f64(self.jitter()), elected).await;
             pause = LONGEST_PAUSE.min(pause * 2);
         }
     }
@@ -440,7 +442,7 @@ impl Group {
         tokio::select! {
             biased;
             read = asked => read,
-            () = self.leader_replaced(&leader) => Err(Attempt::NotLeader(None)),
+            () = self.leader_replaced(Some(&leader)) => Err(Attempt::NotLeader(None)),
         }
     }
 

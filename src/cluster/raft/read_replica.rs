@@ -79,9 +79,10 @@ impl Group {
     }
 
     /// While the disk hangs: keeps applying the committed entries of another member that leads.
-    /// Raft still runs, and remains in charge of the members and of checking the data. Never
-    /// returns, and may be dropped at any time.
+    /// Raft still runs, and remains in charge of checking the data. Never returns, and
+    /// may be dropped at any time.
     pub(super) async fn read_ahead_of_store(&self, running: &RunningRaft) {
+        let mut members_at = None;
         loop {
             if let Some(source) = self.find_source(Some(running.identity.group)).await
                 && source.identity != running.identity
@@ -93,6 +94,14 @@ impl Group {
                         self.fetch_next(&mut client, &source, &running.shared).await
                     {
                         break status;
+                    }
+
+                    let members = running.shared.current().meta.last_membership;
+                    if *members.log_id()
+                        > members_at.max(*running.metrics().membership_config.log_id())
+                    {
+                        members_at = *members.log_id();
+                        self.set_cluster_members(members.membership());
                     }
                 };
                 tracing::debug!(leader = %source.address, %status, "cannot fetch entries");
@@ -250,6 +259,17 @@ impl Group {
         };
 
         if answer.needs_download {
+            // The leader's state would hide from the cross-check that the store has diverged.
+            if self.running().is_ok() {
+                let request = proto::StatusRequest {
+                    applied: Some(shared.checkpoint().encode()),
+                    ..proto::StatusRequest::default()
+                };
+                let leader = self.send_status_request(&source.address, request).await;
+                if leader.map_err(Status::unavailable)?.contradicts {
+                    return Err(Status::aborted("the data differs from that of the leader"));
+                }
+            }
             self.download(client, source, shared.clone()).await?;
         } else {
             self.apply_fetched(shared.clone(), answer.entries).await?;

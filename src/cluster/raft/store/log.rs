@@ -38,7 +38,7 @@ use crate::raft::{
         log_meta::{COMMITTED, LogMeta, PURGED, VOTE, Witness, encode_entry_id},
         log_sizes::LogSizes,
         record, runs,
-        sync_latency::SyncLatency,
+        sync_latency::{PendingSync, SyncLatency},
     },
     types::{Entry, LogId, TypeConfig, Vote},
 };
@@ -316,10 +316,14 @@ impl LogStore {
 
     /// Queues a sync, without waiting for it. When it succeeds, the entries before index `end`
     /// count as durable, unless the log was truncated meanwhile. `done` gets the result.
-    async fn flush(&self, end: u64, done: impl FnOnce(Result<(), StoreError>) + Send + 'static) {
+    async fn flush(
+        &self,
+        pending: PendingSync,
+        end: u64,
+        done: impl FnOnce(Result<(), StoreError>) + Send + 'static,
+    ) {
         let inner = self.inner.clone();
         let truncations = self.inner.tail.lock().truncations;
-        let pending = inner.sync_latency.begin();
         let flushed = move |result: Result<(), StoreError>| {
             drop(pending);
             inner.durable.send_modify(|durable| {
@@ -561,6 +565,8 @@ impl RaftLogStorage<TypeConfig> for LogStore {
         I: IntoIterator<Item = Entry> + OptionalSend,
         I::IntoIter: OptionalSend,
     {
+        // A frozen file system may already block the write.
+        let pending = self.inner.sync_latency.begin();
         let entries: Vec<_> = entries.into_iter().collect();
         let sizes = runs::append(&*self.inner.disk, &entries)?;
 
@@ -576,7 +582,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
             tail.meta.end()
         };
 
-        self.flush(end, move |result| {
+        self.flush(pending, end, move |result| {
             callback.io_completed(result.map_err(io::Error::from));
         })
         .await;
@@ -610,7 +616,8 @@ impl RaftLogStorage<TypeConfig> for LogStore {
         runs::truncate(&*self.inner.disk, end.max(first), before.end())?;
 
         // Barriers that are under way no longer count, so the rest of the log needs a new one.
-        self.flush(end, |_| ()).await;
+        self.flush(self.inner.sync_latency.begin(), end, |_| ())
+            .await;
         Ok(())
     }
 
@@ -624,7 +631,8 @@ impl RaftLogStorage<TypeConfig> for LogStore {
             tail.meta.end()
         };
         // If this fails the store is broken, and the next write reports it.
-        self.flush(end, |_| ()).await;
+        self.flush(self.inner.sync_latency.begin(), end, |_| ())
+            .await;
         tokio::spawn(delete_purged(Arc::downgrade(&self.inner)));
         Ok(())
     }

@@ -59,8 +59,9 @@ impl SyncLatency {
     /// [`Self::current`], it also shows a slow disk between two of its syncs.
     pub(crate) fn recent_peak(&self) -> Duration {
         let mut peak = self.current();
-        for (finished, waited) in &self.0.lock().finished {
-            if finished.elapsed() < RECENT_AGE {
+        for (position, (finished, waited)) in self.0.lock().finished.iter().enumerate() {
+            // On an idle node, the last sync is all that is known of the disk.
+            if position == 0 || finished.elapsed() < RECENT_AGE {
                 peak = peak.max(*waited);
             }
         }

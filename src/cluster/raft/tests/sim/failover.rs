@@ -5,9 +5,11 @@ use std::time::Duration;
 use super::{
     cluster::Cluster,
     faults::is_whole,
+    machine::address,
     non_voters::started,
     requests::{Answer, Request},
 };
+use crate::raft::MemberChange;
 
 const ALL: [usize; 3] = [0, 1, 2];
 const BOUND: Duration = Duration::from_secs(30);
@@ -215,4 +217,26 @@ fn a_stalled_leader_stays_if_no_successor_could_be_elected() {
 
     drop(hang);
     write(&mut cluster, leader, 2);
+}
+
+#[test]
+fn no_change_of_the_members_counts_on_a_stalled_voter() {
+    let (mut cluster, leader, stalled) = serving();
+    let _hang = cluster.machines[stalled].lock().disk.hang();
+    write(&mut cluster, leader, 2);
+    cluster.pass(Duration::from_secs(3));
+
+    let healthy = address(&cluster.name((stalled + 1) % 3)).to_string();
+    let stalled = address(&cluster.name(stalled)).to_string();
+    for change in [
+        MemberChange::Remove(healthy),
+        MemberChange::Transfer(Some(stalled.clone())),
+    ] {
+        let answer = cluster.ask(leader, Request::Members(change));
+        assert!(
+            matches!(&answer, Some(Answer::NotDone(why)) if why.contains(&stalled)),
+            "{answer:?}"
+        );
+    }
+    assert_eq!(cluster.ask(leader, Request::Put(1, 3)), Some(Answer::Done));
 }
