@@ -26,6 +26,7 @@ mod dev;
 mod doctor;
 mod drain;
 mod encryption;
+mod evacuation;
 mod explain;
 mod foreign_nodes;
 mod full_restart;

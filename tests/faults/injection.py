@@ -3,7 +3,7 @@
 import signal
 import subprocess
 import time
-from contextlib import contextmanager
+from contextlib import ExitStack, contextmanager
 
 from faults.installation import RECOVERY, START, connections
 from harness.node import GRPC, PEER
@@ -47,6 +47,33 @@ def unreachable(node, offsets=(0, GRPC)):
         yield
     finally:
         subprocess.run(["nft", f"delete {table}"], check=True)
+
+
+@contextmanager
+def cut_off(node, nodes):
+    """Drops all packets between the node and the other nodes. Clients still reach all of them."""
+    table = f"table ip cut{node.port}"
+    ports = ", ".join(str(other.port + PEER) for other in nodes)
+    # All nodes have one IP address, and only the output hook knows the sender. But a drop there
+    # would be reported to the sender.
+    mark = f"meta skgid {node.group} tcp dport {{ {ports} }} meta mark set 1;"
+    drop = f"meta mark 1 drop; tcp dport {node.port + PEER} drop;"
+    chains = f"chain output {{ type filter hook output priority 0; {mark} }};"
+    chains += f"chain input {{ type filter hook input priority 0; {drop} }};"
+
+    subprocess.run(["nft", f"add {table} {{ {chains} }}"], check=True)
+    try:
+        yield
+    finally:
+        subprocess.run(["nft", f"delete {table}"], check=True)
+
+
+@contextmanager
+def together(*faults):
+    with ExitStack() as stack:
+        for fault in faults:
+            stack.enter_context(fault)
+        yield
 
 
 @contextmanager

@@ -2,6 +2,7 @@
 
 import itertools
 import json
+import os
 import re
 import socket
 import time
@@ -65,7 +66,7 @@ class Installation:
     def __init__(self, stage, sdks, *, behind_proxy):
         self.stage = stage
         self.sdks = sdks
-        self.nodes = stage.start_cluster(START)
+        self.nodes = stage.start_cluster(START, own_groups="ISOLATED_NETWORK" in os.environ)
         self.servers = ",".join(node.address for node in self.nodes)
 
         self.proxy = None

@@ -4,6 +4,8 @@ import logging
 import os
 import shutil
 import time
+from contextlib import nullcontext
+from functools import partial
 
 import pytest
 
@@ -20,6 +22,8 @@ SILENCE = 60
 # Seconds that a dead provider may stay listed during a fault: 28 s until the node notices dropped
 # packets, and then the `reconnect_lease` of its SDK. Over HTTP it is the `heartbeat_lease`.
 LEASES = {JAVA_1: 65, JAVA_2: 38, JAVA_3: 38, GO: 38, PYTHON: 68, RUST: 53}
+# Seconds that a node stays without its peers. It is more than any lease.
+LONG_CUT = 80
 # Seconds for a slow machine. It is less than any lease, so an unwanted lease is noticed.
 ROOM = 9
 
@@ -80,6 +84,45 @@ def test_dropped_packets(observer, subtests):
 @changes_firewall
 def test_power_loss(observer, subtests):
     observer.hit_each_sdk(injection.powered_off, at_least=SILENCE)
+    check_measurements(observer, subtests)
+
+
+@changes_firewall
+def test_short_cut(installation, observer, subtests):
+    nodes = installation.nodes
+    node = max(nodes, key=lambda node: len(connections(node)))
+    before = connections(node)
+    with injection.cut_off(node, nodes):
+        time.sleep(5)
+    observer.observe(nullcontext(), [], node, at_least=15)
+
+    check_measurements(observer, subtests)
+    assert before <= connections(node)
+
+
+@changes_firewall
+def test_long_cut(installation, observer, subtests):
+    fault = partial(injection.cut_off, nodes=installation.nodes)
+    observer.hit_each_sdk(fault, at_least=LONG_CUT)
+    check_measurements(observer, subtests)
+
+
+@changes_firewall
+def test_all_cut(installation, observer, subtests):
+    nodes = installation.nodes
+    fault = injection.together(*(injection.cut_off(node, nodes) for node in nodes))
+    # After `heartbeat_lease`, a node may by chance have missed all heartbeats of Java 1.4.
+    observer.observe(fault, [], nodes[0], at_least=SILENCE - 10)
+    check_measurements(observer, subtests)
+
+
+@pytest.mark.parametrize(
+    "loss", [injection.killed, pytest.param(injection.powered_off, marks=changes_firewall)]
+)
+def test_last_survivor(installation, observer, subtests, loss):
+    survivor, *others = installation.nodes
+    fault = injection.together(*(loss(node) for node in others))
+    observer.observe(fault, list(installation.providers), survivor, kills=False, at_least=LONG_CUT)
     check_measurements(observer, subtests)
 
 

@@ -47,6 +47,7 @@ class Node:
     """A single node. It keeps its port and its data when it is restarted."""
 
     env = None  # settings in the environment
+    group = None  # the group id of the process, by which a firewall can tell its packets
     headers = {}  # the login of requests
     trust = None  # with TLS: which certificates are trusted
 
@@ -77,7 +78,7 @@ class Node:
         ]
         argv += ["--probe-targets", "loopback", *more]  # the addresses of instances are made up
         quiet = {"stdin": subprocess.DEVNULL, "stdout": subprocess.DEVNULL}
-        self.process = Process("node", argv, self.directory, self.env, **quiet)
+        self.process = Process("node", argv, self.directory, self.env, group=self.group, **quiet)
 
     def wait_until_ready(self, seconds=15):
         deadline = time.monotonic() + seconds

@@ -24,6 +24,7 @@ pub struct RawClient {
     calls: RequestClient<Channel>,
     pushed: Arc<Mutex<Vec<Ports>>>,
     redirected: Arc<AtomicBool>,
+    token: Option<String>,
     _stream: PushStream,
 }
 
@@ -72,18 +73,26 @@ impl RawClient {
             calls,
             pushed,
             redirected,
+            token: None,
             _stream: channel
                 .handshake(options, Box::new(on_request), Box::new(drop))
                 .await?,
         })
     }
 
+    /// Sends this token with each request.
+    pub fn with_token(mut self, token: String) -> Self {
+        self.token = Some(token);
+        self
+    }
+
     pub async fn call(&self, kind: &str, body: Value) -> Result<Value, Status> {
-        let answer = self
-            .calls
-            .clone()
-            .request(envelope::payload(kind, body.to_string()))
-            .await?;
+        let mut request = envelope::payload(kind, body.to_string());
+        if let Some(token) = &self.token {
+            let headers = &mut request.metadata.as_mut().expect("metadata").headers;
+            headers.insert("accessToken".into(), token.clone());
+        }
+        let answer = self.calls.clone().request(request).await?;
         Ok(serde_json::from_slice(&envelope::open(answer.into_inner()).1).expect("JSON"))
     }
 
