@@ -26,7 +26,7 @@ use crate::{AuthMode, Authorizer, Principal};
 /// number of users or connections.
 const PAUSE: Duration = Duration::from_millis(200);
 
-/// How long a token must still be valid for its client to reconnect and register again.
+/// How long tokens and certificates must still be valid for a client to reconnect and register.
 const RECONNECT_MILLIS: u64 = 120_000;
 
 /// Subscriptions with pushes over UDP, each with its login and its last poll. They have no
@@ -139,14 +139,20 @@ impl Authorizer {
 
     /// Whether the client of a connection would be accepted if it had to reconnect now. A
     /// connection outlives its token, and only an SDK with a password is sure to get a new one.
-    pub fn can_log_in_again(&self, connection: &Connection) -> bool {
+    /// It also outlives the certificates of both sides. `tls_expires` is the end of this node's.
+    pub fn can_log_in_again(&self, connection: &Connection, tls_expires: Option<Duration>) -> bool {
+        let needed_until = self.now() + RECONNECT_MILLIS;
+        if let Some((client, node)) = connection.login().tls_expires.zip(tls_expires)
+            && client.min(node) <= Duration::from_millis(needed_until)
+        {
+            return false;
+        }
         if self.mode != AuthMode::On {
             return true;
         }
 
         let rules = self.rules();
         let is_sdk = connection.is_registered();
-        let needed_until = self.now() + RECONNECT_MILLIS;
         connection.login().sessions.iter().all(|session| {
             let renews_token = is_sdk && session.password.is_some();
             let token_lasts = session

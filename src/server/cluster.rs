@@ -184,11 +184,9 @@ impl OutputDelivery {
 
     /// Sends a client to another node, unless it could not log in again.
     fn evacuate(&self, client: &ClientId) {
-        // A certificate is checked only when a connection opens.
-        let now = self.connections.runtime().clock().now().wall;
-        let has_expired = self.tls.as_ref().is_some_and(|tls| tls.has_expired(now));
+        let expires = self.tls.as_deref().map(ClientTls::expires);
         self.connections.evacuate(client, |connection| {
-            !has_expired && self.authorizer.can_log_in_again(connection)
+            self.authorizer.can_log_in_again(connection, expires)
         });
     }
 

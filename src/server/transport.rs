@@ -178,6 +178,11 @@ impl App {
     ) {
         let transport = self.connections.accept(peer, local);
         let connection = transport.connection();
+        if let ClientStream::Right(tls) = &stream {
+            let chain = tls.get_ref().1.peer_certificates().unwrap_or_default();
+            connection.login().tls_expires = Some(roster_net::tls::chain_expiry(chain));
+        }
+
         let shared = Arc::new(ConnectionContext {
             connection: connection.clone(),
             open_until: AtomicU64::new(0),

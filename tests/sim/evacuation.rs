@@ -204,3 +204,18 @@ fn nobody_moves_unless_the_others_could_have_a_quorum() {
     let pause = |plan: &mut Plan| fault(plan, START, lasts, Fault::Pause { host: 0 });
     assert_eq!(check(3, 1..3, lasts, Route::NextNode, pause), 0);
 }
+
+#[test]
+fn many_nodes_without_a_quorum_do_not_keep_passing_clients_around() {
+    let mut plan = providers(1, 9, LONG);
+    plan.voters = 3;
+    plan.clients.fill(Kind::Java);
+    for host in 0..2 {
+        fault(&mut plan, START, LONG, Fault::Crash { host });
+    }
+
+    let mut world = World::new(&plan, false, None);
+    assert!(lists_all(&mut world, 2..9, START));
+    let moves = world.oracle.move_requests;
+    assert!(moves < 10 * plan.clients.len(), "{moves}");
+}

@@ -12,7 +12,7 @@ use std::{
 };
 
 use roster_model::{ClientId, Fingerprint, Millis, Sdk, ServiceKey, Tick};
-use roster_wire::peer::Phase;
+use roster_wire::peer::{MemberState, Phase};
 
 use crate::{
     node::{Node, Output, Reply},
@@ -38,9 +38,15 @@ const NEW_CLIENT_MILLIS: Millis = 3_000;
 /// The pause after the first returns of a client, which may be the bad luck of a load balancer.
 const FAST_RETRY_MILLIS: Millis = 1_000;
 /// The pauses after further returns. The last one is repeated.
-const BACKOFF_MILLIS: [Millis; 4] = [15_000, 60_000, 240_000, 300_000];
+const BACKOFF_MILLIS: [Millis; 4] = [15_000, 60_000, 240_000, MAX_BACKOFF_MILLIS];
+const MAX_BACKOFF_MILLIS: Millis = 300_000;
 /// So many clients must have returned before their share says that there is no other node.
 const MIN_RETURNS: usize = 32;
+/// A node that reaches so many other members is part of a large minority. Its new clients mostly
+/// come from those members, and would go round all of them before any saw them return.
+const LARGE_MINORITY_PEERS: usize = 2;
+/// For so long, even a large minority passes new clients on at once, to save their leases.
+const URGENT_MILLIS: Millis = 20_000;
 /// The most departures that are remembered.
 const MAX_DEPARTURES: usize = 200_000;
 /// At the slowest, one of so many heartbeats in a row is redirected.
@@ -66,6 +72,8 @@ enum State {
 /// One evacuation. It lasts as long as the node is cut off.
 #[derive(Debug)]
 struct Evacuation {
+    began: Tick,
+    is_in_large_minority: bool,
     next_batch: Tick,
     /// Where the scan of the connections from before the evacuation continues. None at its end.
     scan_from: Option<Bound<ClientId>>,
@@ -170,6 +178,8 @@ struct BeatStreak {
 impl Evacuation {
     fn new(now: Tick) -> Self {
         Self {
+            began: now,
+            is_in_large_minority: false,
             next_batch: now,
             scan_from: Some(Bound::Unbounded),
             scheduled: DelayedTasks::default(),
@@ -190,13 +200,18 @@ impl Evacuation {
 
         // A load balancer that has other nodes would not send three quarters of the clients back.
         let do_most_return = self.returned >= MIN_RETURNS && 4 * self.returned >= 3 * self.asked;
-        let pause = if evacuee.attempts == 0 {
+        let mut pause = if evacuee.attempts == 0 {
             NEW_CLIENT_MILLIS
         } else if evacuee.attempts <= evacuee.fast_retries && !do_most_return {
             FAST_RETRY_MILLIS
         } else {
             evacuee.back_off()
         };
+
+        let age = now.since(self.began);
+        if self.is_in_large_minority && age > URGENT_MILLIS {
+            pause = pause.max(age.min(MAX_BACKOFF_MILLIS));
+        }
         self.scheduled.add(id, evacuee, now + pause);
     }
 
@@ -224,17 +239,15 @@ impl Evacuation {
         self.scan_from = rest.next().cloned().map(Bound::Included);
     }
 
-    /// Takes the connection to ask now, and schedules another attempt in case it stays.
-    fn next_move(&mut self, now: Tick, registry: &Registry) -> Option<ClientId> {
-        let (id, mut evacuee) = match self.scheduled.pop_due(now) {
-            Some(due) => due,
-            None => {
-                let id = self.consumers.pop_first()?;
-                let evacuee = Evacuee::new(&id, registry);
-                (id, evacuee)
-            }
-        };
+    /// Takes the next connection that publishes nothing.
+    fn pop_consumer(&mut self, registry: &Registry) -> Option<(ClientId, Evacuee)> {
+        let id = self.consumers.pop_first()?;
+        let evacuee = Evacuee::new(&id, registry);
+        Some((id, evacuee))
+    }
 
+    /// Counts an attempt to move a connection, and schedules another one in case it stays.
+    fn record_attempt(&mut self, now: Tick, id: ClientId, mut evacuee: Evacuee) {
         if evacuee.attempts == 0 {
             self.asked += 1;
         }
@@ -246,8 +259,7 @@ impl Evacuation {
         }
 
         let pause = evacuee.back_off();
-        self.scheduled.add(id.clone(), evacuee, now + pause);
-        Some(id)
+        self.scheduled.add(id, evacuee, now + pause);
     }
 
     /// Records a heartbeat, and returns whether its sender should try another node: after the
@@ -345,39 +357,54 @@ impl Node {
             return;
         }
 
-        match self.evacuator.state {
-            State::Connected => self.evacuator.state = State::Waiting(now + START_MILLIS),
-            State::Waiting(start) if start <= now => {
-                self.evacuator.state = State::Evacuating(Box::new(Evacuation::new(now)));
+        self.evacuator.state = match std::mem::take(&mut self.evacuator.state) {
+            State::Connected => State::Waiting(now + START_MILLIS),
+            State::Waiting(start) if now < start => State::Waiting(start),
+            State::Waiting(_) => {
                 out.push(Output::Evacuating);
+                State::Evacuating(Box::new(Evacuation::new(now)))
             }
-            State::Waiting(_) => {}
-            State::Evacuating(_) => self.move_batch(now, out),
-        }
+            State::Evacuating(mut evacuation) => {
+                self.move_batch(now, &mut evacuation, out);
+                State::Evacuating(evacuation)
+            }
+        };
     }
 
-    fn move_batch(&mut self, now: Tick, out: &mut Vec<Output>) {
-        let State::Evacuating(evacuation) = &mut self.evacuator.state else {
-            return;
-        };
+    fn move_batch(&self, now: Tick, evacuation: &mut Evacuation, out: &mut Vec<Output>) {
         if now < evacuation.next_batch {
             return;
         }
         evacuation.next_batch = now + BATCH_MILLIS;
 
+        let peers = &self.cluster().peers;
+        let reached = peers.iter().filter(|peer| peer.state == MemberState::Up);
+        evacuation.is_in_large_minority = reached.count() >= LARGE_MINORITY_PEERS;
         evacuation.scan(now, &self.evacuator.connections, &self.registry);
-        let batch: Vec<ClientId> = std::iter::from_fn(|| evacuation.next_move(now, &self.registry))
-            .take(MOVES_PER_BATCH)
-            .collect();
-
         // A node that refuses reads could not serve the clients that return.
         if self.reader.complete().is_err() {
             return;
         }
-        for id in batch {
+
+        // Moves add to the load, so a saturated node makes only the first attempts of providers
+        // and of new clients.
+        let is_saturated = self.beats.queue_delay > 0;
+        for _ in 0..MOVES_PER_BATCH {
+            let mut next = evacuation.scheduled.pop_due(now);
+            if next.is_none() && !is_saturated {
+                next = evacuation.pop_consumer(&self.registry);
+            }
+            let Some((id, evacuee)) = next else { return };
+
             // After a pause, the end of a connection in doubt may leave its instances no lease.
             let client = self.registry.client_no(&id);
-            if !client.is_some_and(|client| self.is_in_doubt(client)) {
+            let is_in_doubt = client.is_some_and(|client| self.is_in_doubt(client));
+            if is_in_doubt || (is_saturated && evacuee.attempts > 0) {
+                evacuation
+                    .scheduled
+                    .add(id, evacuee, now + FAST_RETRY_MILLIS);
+            } else {
+                evacuation.record_attempt(now, id.clone(), evacuee);
                 out.push(Output::Move(id));
             }
         }

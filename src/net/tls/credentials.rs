@@ -202,6 +202,14 @@ fn expiry(certificate: &CertificateDer<'_>) -> Result<Duration, rustls::Error> {
     }
 }
 
+/// When the first of these certificates expires, since 1970. The maximum if there are none.
+pub fn chain_expiry(chain: &[CertificateDer<'_>]) -> Duration {
+    let ends = chain
+        .iter()
+        .map(|certificate| expiry(certificate).unwrap_or_default());
+    ends.min().unwrap_or(Duration::MAX)
+}
+
 #[cfg(test)]
 mod tests {
     use rcgen::{CertificateParams, KeyPair, date_time_ymd};
@@ -215,6 +223,11 @@ mod tests {
         params.not_after = date_time_ymd(2031, 2, 3);
         let key = KeyPair::generate().expect("a key");
         let certificate = params.self_signed(&key).expect("signed").der().clone();
+        assert_eq!(
+            chain_expiry(std::slice::from_ref(&certificate)).as_secs(),
+            1_927_843_200
+        );
+        assert_eq!(chain_expiry(&[]), Duration::MAX);
         let key = PrivateKeyDer::try_from(key.serialize_der()).expect("a key");
         let credentials = TlsCredentials::new(vec![certificate], key, None).expect("usable");
         assert_eq!(credentials.expires().as_secs(), 1_927_843_200);

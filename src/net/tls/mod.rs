@@ -9,7 +9,9 @@ mod files;
 use std::sync::Arc;
 
 pub use args::ClientTlsArgs;
-pub use credentials::{NODE_NAME, NodeCertificateError, TlsCredentials, client, is_node};
+pub use credentials::{
+    NODE_NAME, NodeCertificateError, TlsCredentials, chain_expiry, client, is_node,
+};
 pub use files::{Renewal, TlsError, TlsFiles, roots, roots_in, system_roots};
 pub use tokio_rustls::rustls::RootCertStore;
 use tokio_rustls::rustls::crypto::{CryptoProvider, ring};

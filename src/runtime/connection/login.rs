@@ -1,7 +1,7 @@
 //! Who uses a connection. Only requests contain a login, so the node has to remember it to act on a
 //! change of permissions.
 
-use std::sync::Arc;
+use std::{sync::Arc, time::Duration};
 
 use roster_engine::acl::{AccessRules, AccessTarget, OperationId, Session};
 
@@ -18,6 +18,9 @@ pub struct ConnectionLogin {
     pub refused: Vec<(OperationId, AccessTarget)>,
     /// Whether the client listens to configs.
     pub listens: bool,
+    /// When the client's certificate expires, since 1970: the maximum if it has shown none. `None`
+    /// without TLS.
+    pub tls_expires: Option<Duration>,
     /// The rules at the first login, or at the last review. Earlier changes do not affect the
     /// connection.
     pub rules: Option<Arc<AccessRules>>,

@@ -92,9 +92,9 @@ impl ClientTls {
         Ok(())
     }
 
-    /// Whether the certificate has expired at `now`, in milliseconds since 1970.
-    pub(super) fn has_expired(&self, now: u64) -> bool {
-        *self.expires.read() <= Duration::from_millis(now)
+    /// When the certificate for new connections expires, since 1970.
+    pub(super) fn expires(&self) -> Duration {
+        *self.expires.read()
     }
 
     /// Peeks at the first byte of a client, and does the handshake if it is TLS. Otherwise returns

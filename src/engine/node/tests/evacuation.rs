@@ -104,7 +104,7 @@ fn a_node_that_could_not_serve_returning_clients_moves_none() {
     assert!(nodes.moves.is_empty());
 
     nodes.handle(0, Input::Recovering(false));
-    nodes.pass(10_000);
+    nodes.pass(100);
     assert_eq!(nodes.moves.len(), 1);
 }
 
@@ -127,4 +127,18 @@ fn heartbeats_that_keep_coming_are_redirected_less_often() {
         nodes.pass(5_000);
     }
     assert_eq!(redirected, [2, 4, 8, 16]);
+}
+
+#[test]
+fn a_saturated_node_asks_only_providers_and_only_once() {
+    let mut nodes = Nodes::start(3);
+    nodes.publish(0, "provider", "s", 1);
+    nodes.handle(0, Input::Watching("watcher".into()));
+    nodes.handle(0, Input::QueueDelay(1_000));
+    cut_off(&mut nodes);
+    assert_eq!(return_for(&mut nodes, 60_000).len(), 1);
+
+    nodes.handle(0, Input::QueueDelay(0));
+    nodes.pass(1_100);
+    assert_eq!(nodes.moves.len(), 2);
 }
