@@ -92,7 +92,7 @@ pub struct NodeHealth {
     pub unreachable: Vec<CompactString>,
 }
 
-/// The state of a member. If several apply, it has the first.
+/// The state of a member. If several apply, it has the most serious one.
 #[derive(
     Clone,
     Copy,

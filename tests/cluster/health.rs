@@ -205,8 +205,8 @@ async fn bad_disks_are_shown_and_halt_a_rollout_but_never_take_all_nodes_out_of_
     publish(first, "app", "never").await;
     for node in &cluster.nodes {
         wait_for_verdict(node, "no-quorum").await;
-        assert!(node.is_ready().await);
-        assert_eq!(listed_servers(node).await, 3);
+        node.wait_until_ready().await;
+        eventually("all are listed", async || listed_servers(node).await == 3).await;
     }
 
     // The repair, as the guide rolls it out.

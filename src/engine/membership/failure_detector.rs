@@ -860,9 +860,13 @@ impl Members {
         if !member.contact().is_receiving() {
             return Vec::new();
         }
-        self.all
-            .iter()
-            .filter(|other| other.peer.id().is_some_and(|id| member.needs_relay_of(id)))
+
+        let mut missed = member.reports_silent.clone();
+        let requests = member.progress.relay_requests.iter();
+        missed.extend(requests.filter_map(|request| Some(request.incarnation?.node)));
+        missed
+            .into_iter()
+            .filter_map(|id| self.all.iter().find(|other| other.peer.id() == Some(id)))
             .map(|other| other.peer.address.clone())
             .collect()
     }

@@ -9,6 +9,9 @@ use roster_wire::peer::{MemberState, Phase};
 /// and keep a list for 30 s, so a restart or a short cut must not change it.
 pub(super) const UNLIST_MILLIS: Millis = 30_000;
 
+/// A silent voter may be back within this time, so a rollout that has halted stays halted.
+const RETURN_MILLIS: Millis = 30_000;
+
 /// What the observing node knows of one member, or of itself.
 #[derive(Clone, Debug, Default)]
 pub struct Observation {
@@ -38,8 +41,11 @@ impl Observation {
             || (self.phase == Phase::Serving
                 && witnesses.any(|other| !other.unreachable.contains(&self.address)));
 
+        let reported = self.reported_state();
         match self.liveness {
-            MemberState::Up => self.reported_state(),
+            MemberState::Up => reported,
+            // A member that is heard, but does not hear the observer, still sends its reports.
+            _ if !can_vote(reported) => reported,
             _ if is_heard => HealthState::Suspect,
             MemberState::Suspect => HealthState::Unreachable,
             MemberState::Down => HealthState::Down,
@@ -125,7 +131,7 @@ pub fn assess(nodes: &[Observation], voter_sets: Vec<Vec<CompactString>>) -> Clu
     // A minority cannot tell who is dead, and would draw all clients to itself.
     let is_minority = is_cut_off || health.verdict == ClusterVerdict::NoQuorum;
     for (index, observed) in nodes.iter().enumerate() {
-        let ready = observed.is_ready(|| has_quorum_without(&health, &observed.address));
+        let ready = observed.is_ready(|| has_quorum_without(nodes, &health, &observed.address));
         let node = &mut health.nodes[index];
         node.ready = ready;
         node.listed = is_listed(node, observed) || (is_minority && node.state == HealthState::Down);
@@ -206,8 +212,17 @@ fn find_verdict(health: &ClusterHealth, has_leader: bool, is_cut_off: bool) -> C
 }
 
 /// Whether the member at `address`, which cannot vote, is a voter that the others do without.
-pub(super) fn has_quorum_without(health: &ClusterHealth, address: &str) -> bool {
-    health.is_voter(address) && health.verdict != ClusterVerdict::NoQuorum
+///
+/// A short cut or a slow sync does not end that. A moment of readiness would let a rollout go on.
+fn has_quorum_without(nodes: &[Observation], health: &ClusterHealth, address: &str) -> bool {
+    let may_vote_soon = |voter: &NodeHealth| {
+        let observed = nodes.iter().find(|node| node.address == voter.address);
+        let silence = observed.and_then(|node| node.silent_for);
+        voter.votes
+            || voter.state == HealthState::StoreStalled
+            || silence.is_some_and(|silence| silence < RETURN_MILLIS)
+    };
+    health.is_voter(address) && is_quorum(health, may_vote_soon)
 }
 
 /// Whether clients should know the member. A state that passes by itself does not change the list.

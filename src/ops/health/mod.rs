@@ -64,7 +64,7 @@ impl Ops {
     /// assessed only if the answer depends on them.
     pub fn is_ready_for_clients(&self) -> bool {
         let this = self.observe_self(&self.cluster());
-        this.is_ready(|| assess::has_quorum_without(&self.health(), &this.address))
+        this.is_ready(|| !self.health().nodes[0].ready)
     }
 
     /// The state of the Raft group. Its problems include a missing quorum, if `health` finds one.

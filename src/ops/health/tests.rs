@@ -227,11 +227,15 @@ fn a_bad_store_costs_readiness_only_at_the_start_and_only_while_a_quorum_remains
         let health = cluster.health();
         let has_quorum = stores.iter().filter(|store| **store == Writable).count() >= 2;
         assert_eq!(health.verdict != NoQuorum, has_quorum, "{stores:?}");
+        let may_vote = stores
+            .iter()
+            .filter(|store| matches!(store, Writable | Stalled))
+            .count();
         for (node, store) in health.nodes.iter().zip(stores) {
             assert_eq!(node.votes, store == Writable, "{stores:?}");
             assert_eq!(
                 node.ready,
-                store != FailedAtStart || !has_quorum,
+                store != FailedAtStart || may_vote < 2,
                 "{stores:?}"
             );
             assert_eq!(node.listed, node.ready, "{stores:?}");
@@ -240,6 +244,24 @@ fn a_bad_store_costs_readiness_only_at_the_start_and_only_while_a_quorum_remains
             }
         }
     }
+}
+
+#[test]
+fn a_short_cut_does_not_release_a_halted_rollout() {
+    let mut cluster = Scenario::healthy("abc", "b");
+    cluster.report(0).store = StoreState::FailedAtStart;
+    cluster.kill(1, MemberState::Suspect);
+    assert_eq!(cluster.select(|node| node.ready), "ac");
+    cluster.nodes[1].silent_for = Some(5_000);
+    assert_eq!(cluster.select(|node| node.ready), "c");
+}
+
+#[test]
+fn a_link_that_fails_in_one_direction_hides_no_failed_store() {
+    let mut cluster = Scenario::healthy("abc", "a");
+    cluster.nodes[1].liveness = MemberState::Suspect;
+    cluster.report(1).store = StoreState::Failed;
+    assert_eq!(cluster.select(|node| node.votes), "ac");
 }
 
 #[test]
