@@ -197,14 +197,21 @@ async fn neither_a_copied_directory_nor_its_recovery_disturbs_the_cluster() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_cluster_with_only_ephemeral_instances_does_not_yield() {
+async fn a_cluster_that_has_had_only_ephemeral_instances_does_not_yield() {
     let dir = tempfile::tempdir().expect("a directory");
-    let [used, mut stray] =
+    let [mut used, mut stray] =
         ["used", "stray"].map(|name| Node::start_in(dir.path().join(name), None));
     used.wait_until_ready().await;
     let provider = used.connect("provider").await;
     provider.register("orders", 1).await;
     publish_with_retries(&stray, "app", "stray").await;
+
+    let marker = used.launch.data.join("raft/in-use");
+    eventually("the use is recorded", async || marker.exists()).await;
+    drop(provider);
+    all_show(&[&used], "orders", &Ports::new(), DEADLINE).await;
+    used.stop().await;
+    used.start_again();
 
     stray.kill();
     stray.launch.more = ["--join", &used.address, "--advertise", &stray.address]
@@ -219,7 +226,7 @@ async fn a_cluster_with_only_ephemeral_instances_does_not_yield() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_non_voter_joins_again_after_its_eviction_and_at_a_new_address() {
-    let cluster = Cluster::start_with(&["--non-voter-timeout", "2s"]).await;
+    let mut cluster = Cluster::start_with(&["--non-voter-timeout", "2s"]).await;
     let voter = &cluster.nodes[0];
     let is_member = async |address: &str| {
         let members = &group(voter).await.expect("answers")["voters"];
@@ -248,7 +255,7 @@ async fn a_non_voter_joins_again_after_its_eviction_and_at_a_new_address() {
     launch.port = free_ports(1).expect("a free port")[0];
     let advertised = launch.more.iter_mut().find(|flag| **flag == node.address);
     *advertised.expect("an address") = format!("127.0.0.1:{}", launch.port);
-    let moved = Node::start(launch);
+    let mut moved = Node::start(launch);
     eventually("it has the current config", async || {
         let (_, content) = config(&moved, "app").await;
         assert_ne!(content, "first");
@@ -261,4 +268,23 @@ async fn a_non_voter_joins_again_after_its_eviction_and_at_a_new_address() {
         !is_member(&node.address).await
     })
     .await;
+
+    // It gets the address of a voter that is down, and must not replace that voter.
+    moved.kill();
+    cluster.nodes[2].kill();
+    let mut launch = moved.launch.clone();
+    launch.port = cluster.nodes[2].launch.port;
+    let advertised = launch.more.iter_mut().find(|flag| **flag == moved.address);
+    advertised
+        .expect("an address")
+        .clone_from(&cluster.nodes[2].address);
+    let misplaced = Node::start(launch);
+    eventually("its last address is evicted", async || {
+        group(&cluster.nodes[0])
+            .await
+            .is_some_and(|raft| !raft["voters"].to_string().contains(&moved.address))
+    })
+    .await;
+    assert_refuses(&misplaced, "wrong_address").await;
+    assert_eq!(voters(&cluster.nodes[0]).await, Some(3));
 }

@@ -75,6 +75,7 @@ impl Group {
 
             if self.check_membership(running, &answers).await {
                 self.cross_check(running, &answers);
+                self.remember_use(running);
                 self.evict_dead_non_voters(running).await;
                 self.end_invitations(running).await;
             }
@@ -132,10 +133,18 @@ impl Group {
     /// the data of this node. Never returns if an operator has removed the node.
     pub(super) async fn wait_until_replaceable(&self, running: &RunningRaft) {
         let own = running.identity;
+        let address = self.address().to_string();
+        // Joining replaces the member at this address, which must not cost the group a voter.
+        let may_replace = running
+            .members()
+            .nodes()
+            .any(|(_, member)| member.address == address && member.suffrage.is_non_voter());
+
         loop {
             let answers = self.ask_contacts(running).await;
             if let Some(other) = newest_of_group(own.group, &answers)
                 && !other.is_leaderless
+                && (may_replace || !other.addresses.contains(&address))
                 && (other.members.contains(&own.id) || other.evicted.contains(&own.id))
             {
                 return;

@@ -12,6 +12,7 @@
 //! somebody empties the whole directory, the node gets another disk id and joins as another member.
 //!
 //! After a recovery, the file `former-members` has the addresses that this node invites to join.
+//! The file `in-use` says that the group has had ephemeral instances.
 
 use std::{
     collections::BTreeSet,
@@ -35,6 +36,7 @@ const NAME: &str = "identity";
 const RETIRED: &str = "identity-retired";
 const DISK: &str = "disk";
 const FORMER_MEMBERS: &str = "former-members";
+const IN_USE: &str = "in-use";
 
 /// A member of a group.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -252,6 +254,16 @@ impl IdentityFile {
     /// Records that this node no longer waits for its former members.
     pub(super) fn forget_former_members(&self) -> io::Result<()> {
         durable::remove(&self.dir.join(FORMER_MEMBERS))
+    }
+
+    /// Records that the group has had ephemeral instances.
+    pub(super) fn mark_in_use(&self) -> io::Result<()> {
+        self.replace(IN_USE, "roster-in-use 1")
+    }
+
+    /// Whether the group has had ephemeral instances.
+    pub(super) fn is_in_use(&self) -> bool {
+        self.dir.join(IN_USE).exists()
     }
 
     /// Whether the group removed this node.

@@ -418,7 +418,7 @@ impl Group {
         if stored.nodes().next().is_some() {
             self.set_cluster_members(&stored);
         }
-        self.load_invitations();
+        self.load_group_history();
         self.set_participation(Participation::Running(running.clone()));
         Ok(running)
     }

@@ -303,10 +303,9 @@ impl Group {
         }
 
         // Neither a forgotten setting nor a reused address gives a node a vote.
-        let replaces_non_voter = match &existing {
-            Some((_, former)) => former.suffrage.is_non_voter(),
-            None => !evicted.is_empty(),
-        };
+        let replaces_non_voter = existing
+            .as_ref()
+            .is_some_and(|(_, former)| former.suffrage.is_non_voter());
         let suffrage = Suffrage::from_non_voter(replaces_non_voter || node.suffrage.is_non_voter());
         let member = RaftMember {
             address: address.into(),

@@ -51,6 +51,8 @@ pub(super) struct Outsiders {
     /// Whether this node yields because its group has no users' data. It still accepts ephemeral
     /// instances, and a client that registers one must not bring it back into service.
     yields_as_unused: bool,
+    /// Whether this node has ever had ephemeral instances while it served.
+    had_instances: bool,
 }
 
 impl Outsiders {
@@ -108,7 +110,7 @@ impl Outsiders {
 }
 
 impl Group {
-    /// Whether this node has instances, or persistent data that a new cluster lacks.
+    /// Whether this node has had instances, or has persistent data that a new cluster lacks.
     pub(super) fn has_user_data(&self) -> bool {
         if self
             .applied()
@@ -116,8 +118,30 @@ impl Group {
         {
             return true;
         }
+        if self.outsiders.lock().had_instances {
+            return true;
+        }
+
         let yields_as_unused = self.outsiders.lock().yields_as_unused;
         !yields_as_unused && self.runtime.stats().size.instances > 0
+    }
+
+    /// Records on disk that a group without persistent data is in use. Otherwise it would look
+    /// like a new one after an outage, until its providers have registered again.
+    pub(super) fn remember_use(&self, running: &RunningRaft) {
+        let is_recorded = self.outsiders.lock().had_instances;
+        if is_recorded || running.shared.current().state.has_user_data() || !self.has_user_data() {
+            return;
+        }
+
+        self.outsiders.lock().had_instances = true;
+        let file = self.identity_file();
+        // The regular check must not wait for the disk.
+        tokio::spawn(async move {
+            if let Ok(Err(error)) = off_thread(move || file.mark_in_use()).await {
+                tracing::warn!(%error, "cannot store that this cluster is in use");
+            }
+        });
     }
 
     /// Returns a problem if nodes of another group than `group` are in contact with this node, and
@@ -254,8 +278,12 @@ impl Group {
         }
     }
 
-    /// Reads whom this node invites, if it was recovered: its former members and its seeds.
-    pub(super) fn load_invitations(&self) {
+    /// Reads whether the group is in use, and whom this node invites if it was recovered: its
+    /// former members and its seeds.
+    pub(super) fn load_group_history(&self) {
+        let had_instances = self.identity_file().is_in_use();
+        self.outsiders.lock().had_instances = had_instances;
+
         match self.identity_file().former_members() {
             Ok(None) => {}
             Ok(Some(mut invited)) => {
