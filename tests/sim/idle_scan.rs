@@ -23,7 +23,10 @@ impl World {
         let tick = self.hosts[host].now(self.now).tick;
         let process = self.hosts[host].process.as_mut().expect("it runs");
 
-        let mut scan = IdleScan::default();
+        let mut scan = IdleScan {
+            is_one_process: process.sessions.len() == 1,
+            ..IdleScan::default()
+        };
         for (connection, session) in &mut process.sessions {
             let client = &self.clients[session.client];
             let answers =

@@ -5,7 +5,10 @@
 //! node's lock, and passes only its verdicts to the node. `registry/suspects.rs` decides what
 //! lists make of them.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    ops::RangeInclusive,
+};
 
 use compact_str::CompactString;
 use roster_model::{ClientId, Millis, Tick, limits};
@@ -28,6 +31,8 @@ pub struct IdleScan {
     pub connections: usize,
     /// The time of the newest message on any of them.
     pub last_message: Tick,
+    /// Whether all connections may belong to one process, so that no other client can be heard.
+    pub is_one_process: bool,
     /// Whether the node is saturated, so that answers may be waiting in its sockets.
     pub is_saturated: bool,
     /// The providers that are [overdue](SuspicionDetector::is_overdue), if their SDKs answer
@@ -139,8 +144,12 @@ impl SuspicionDetector {
             request.waited += elapsed;
         }
 
-        self.excuse_shared_silence(now, &scan, &mut actions);
-        self.suspect_unanswered(&scan, &mut actions);
+        // The first signs of a shared silence only delay verdicts: they may be short pauses.
+        if self.is_silence_shared(now, &scan, self.time_to_answer()) {
+            self.excuse_recent(&mut actions);
+        } else if !self.is_silence_shared(now, &scan, ROUND_TRIP_MILLIS) {
+            self.suspect_unanswered(&scan, &mut actions);
+        }
 
         for (client, provider) in scan.overdue {
             if !self.pending.contains_key(&client) {
@@ -187,35 +196,39 @@ impl SuspicionDetector {
         });
     }
 
-    /// Excuses the providers that fell silent together, if a fault near this node is the likelier
-    /// cause. They stay excused until they are heard, because the connections of a repaired network
-    /// recover one by one.
-    fn excuse_shared_silence(
-        &mut self,
-        now: Tick,
-        scan: &IdleScan,
-        actions: &mut Vec<(ClientId, SuspicionAction)>,
-    ) {
-        let hears_nobody = self.is_overdue(now, scan.last_message + ROUND_TRIP_MILLIS);
-        let recent = ROUND_TRIP_MILLIS..=self.timeout;
-        let silent: Vec<_> = self
-            .pending
-            .iter_mut()
-            .filter(|(_, request)| recent.contains(&request.waited))
-            .collect();
+    /// The waits of the requests that are unanswered for at least `least`, and are so recent that
+    /// their providers count as having fallen silent together.
+    fn recent_waits(&self, least: Millis) -> RangeInclusive<Millis> {
+        least..=self.timeout + self.time_to_answer()
+    }
 
-        let hosts: BTreeSet<&str> = silent
-            .iter()
-            .map(|(_, request)| request.provider.host.as_str())
-            .collect();
-        let are_many = hosts.len() >= MANY_HOSTS
-            && silent.len() * 100 >= scan.connections * MANY_CONNECTIONS_PERCENT;
-        let is_unreachable = hears_nobody && silent.len() > 1;
-        if !are_many && !is_unreachable {
-            return;
+    /// Whether so many recent requests are unanswered for at least `least` that a fault near this
+    /// node is the likelier cause.
+    fn is_silence_shared(&self, now: Tick, scan: &IdleScan, least: Millis) -> bool {
+        let recent = self.recent_waits(least);
+        let mut silent = 0;
+        let mut hosts = BTreeSet::new();
+        for request in self.pending.values() {
+            if recent.contains(&request.waited) {
+                silent += 1;
+                hosts.insert(&request.provider.host);
+            }
         }
 
-        for (client, request) in silent {
+        let are_many = hosts.len() >= MANY_HOSTS
+            && silent * 100 >= scan.connections * MANY_CONNECTIONS_PERCENT;
+        let hears_nobody = self.is_overdue(now, scan.last_message + ROUND_TRIP_MILLIS);
+        are_many || (hears_nobody && silent > 1 && !scan.is_one_process)
+    }
+
+    /// Excuses the providers that fell silent together. They stay excused until they are heard,
+    /// because the connections of a repaired network recover one by one.
+    fn excuse_recent(&mut self, actions: &mut Vec<(ClientId, SuspicionAction)>) {
+        let recent = self.recent_waits(ROUND_TRIP_MILLIS);
+        for (client, request) in &mut self.pending {
+            if !recent.contains(&request.waited) {
+                continue;
+            }
             if request.verdict == Verdict::Suspected {
                 actions.push((client.clone(), SuspicionAction::Clear));
             }
@@ -244,7 +257,7 @@ impl SuspicionDetector {
             let may_have_moved = request.provider.last_message < self.resumed;
             // A message of another client shows that an answer could have arrived.
             let is_reachable =
-                scan.connections == 1 || scan.last_message >= request.sent + ROUND_TRIP_MILLIS;
+                scan.is_one_process || scan.last_message >= request.sent + ROUND_TRIP_MILLIS;
             if is_reachable && !may_have_moved {
                 request.verdict = Verdict::Suspected;
                 actions.push((client.clone(), SuspicionAction::Suspect));
@@ -270,6 +283,7 @@ mod tests {
         now: Tick,
         last_messages: Vec<Tick>,
         providers_per_host: usize,
+        is_one_process: bool,
         is_saturated: bool,
     }
 
@@ -285,6 +299,7 @@ mod tests {
                     .map(|n| Tick(n * 5_000 / providers))
                     .collect(),
                 providers_per_host: 1,
+                is_one_process: providers == 1,
                 is_saturated: false,
             };
             assert_eq!(scene.pass(20_000, 0..0), [], "nobody is asked at rest");
@@ -298,6 +313,7 @@ mod tests {
                 self.now = self.now + SuspicionDetector::SCAN_MILLIS;
                 let mut scan = IdleScan {
                     connections: self.last_messages.len(),
+                    is_one_process: self.is_one_process,
                     is_saturated: self.is_saturated,
                     ..IdleScan::default()
                 };
@@ -399,6 +415,21 @@ mod tests {
         let mut scene = Scene::new(10);
         assert_eq!(scene.pass(8_250, 0..1), [Ask, Suspect]);
         assert_eq!(scene.pass(15_000, 0..3), [Ask, Ask, Clear]);
+    }
+
+    #[test]
+    fn short_pauses_of_other_hosts_excuse_nobody() {
+        let mut scene = Scene::new(10);
+        assert_eq!(scene.pass(8_250, 0..1), [Ask, Suspect]);
+        assert_eq!(scene.pass(4_750, 0..3), [Ask, Ask]);
+        assert_eq!(scene.pass(10_000, 0..1), []);
+    }
+
+    #[test]
+    fn the_only_process_of_a_node_is_suspected_on_all_its_connections() {
+        let mut scene = Scene::new(2);
+        scene.is_one_process = true;
+        assert_eq!(scene.pass(25_000, 0..2), [Ask, Ask, Suspect, Suspect]);
     }
 
     #[test]

@@ -386,7 +386,9 @@ impl EncodedService {
         }
 
         // If too few hosts are healthy, the protection shows the others as healthy too.
-        let protected = is_protected(self.threshold, count - failed, count);
+        let is_widened_by_suspicion = !uses_labels && self.has_ejected_with_labels(selection);
+        let protected =
+            !is_widened_by_suspicion && is_protected(self.threshold, count - failed, count);
         let shown_as_healthy = if protected { unhealthy } else { Vec::new() };
 
         let bytes = Self::joined_len(&runs, shown_as_healthy.len());
@@ -400,6 +402,15 @@ impl EncodedService {
             bytes,
             fingerprint: hash ^ u64::from(protected),
         }
+    }
+
+    /// Whether an ejected host has the labels of a selection, which would count without suspicion.
+    fn has_ejected_with_labels(&self, selection: &Selection) -> bool {
+        !selection.labels.is_empty()
+            && self.hosts.iter().any(|(_, host)| {
+                let is_ejected = !host.healthy && !host.has_failed;
+                is_ejected && host.labels == selection.labels && host.matches(selection)
+            })
     }
 
     /// The length of the JSON array that joins `runs`, once `"healthy":false` has become

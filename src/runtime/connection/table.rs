@@ -652,7 +652,28 @@ impl Connections {
                 scan.overdue.insert(connection.id.clone(), provider);
             }
         }
+        scan.is_one_process = !scan.overdue.is_empty() && self.may_be_one_process();
         scan
+    }
+
+    /// Whether all connections may belong to one process. A framework often has one for instances
+    /// and one for configs, which name the same SDK and host.
+    fn may_be_one_process(&self) -> bool {
+        const MOST_CONNECTIONS: usize = 4;
+        if self.len() > MOST_CONNECTIONS {
+            return false;
+        }
+
+        let mut clients = self
+            .all()
+            .into_iter()
+            .filter_map(|connection| connection.attributes());
+        let Some(first) = clients.next() else {
+            return false;
+        };
+        clients.all(|other| {
+            !other.host.is_empty() && other.host == first.host && other.agent == first.agent
+        })
     }
 
     /// Carries out a decision of the [`SuspicionDetector`], unless the connection has ended.

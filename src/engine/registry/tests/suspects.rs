@@ -1,6 +1,6 @@
 //! The limit on ejections, and what a suspicion must not trigger.
 
-use roster_model::{Amended, Amendment, CommittedValue, ServiceMetadata, SuspicionTime};
+use roster_model::{Amended, Amendment, CommittedValue, Selector, ServiceMetadata, SuspicionTime};
 use roster_wire::Compression;
 
 use super::*;
@@ -111,6 +111,38 @@ fn suspicion_does_not_reach_the_protection_threshold() {
     checked.change(|registry| publish(registry, 3, Published::One(failed), None));
     assert!(list(&checked, &Selection::default()).protected);
     assert_eq!(view(&checked).callable().len(), 4);
+}
+
+#[test]
+fn callers_whose_zone_is_ejected_get_the_other_zones_without_protection() {
+    let in_zone = |port: u16| Instance {
+        metadata: [("zone".into(), port.min(1).to_string().into())]
+            .into_iter()
+            .collect(),
+        healthy: port < 2,
+        ..instance(port)
+    };
+    let mut checked = Checked::new();
+    for port in 0..5 {
+        let second = (port == 0).then_some(1);
+        checked.change(|registry| publish(registry, port, Published::One(in_zone(port)), second));
+    }
+    let metadata = ServiceMetadata {
+        protect_threshold: Some(0.5),
+        selector: Selector::Label {
+            expression: None,
+            labels: vec!["zone".into()],
+        },
+        ..ServiceMetadata::default()
+    };
+    configure(&mut checked, metadata);
+
+    let selection = Selection {
+        labels: RequiredLabels::new(&["zone".into()], [&in_zone(0)]),
+        ..Selection::default()
+    };
+    let widened = list(&checked, &selection);
+    assert_eq!((widened.count, widened.protected), (5, false));
 }
 
 #[test]
