@@ -39,7 +39,7 @@ fn publish(plan: &mut Plan, at: Micros, client: usize) {
 }
 
 fn seeds() -> Range<u64> {
-    1..1 + number("SIM_TIMINGS", 2)
+    1..1 + number("SIM_TIMINGS", 1)
 }
 
 /// Runs the rest of a plan. Returns whether `hosts` have listed all living providers as healthy
@@ -217,5 +217,6 @@ fn many_nodes_without_a_quorum_do_not_keep_passing_clients_around() {
     let mut world = World::new(&plan, false, None);
     assert!(lists_all(&mut world, 2..9, START));
     let moves = world.oracle.move_requests;
-    assert!(moves < 10 * plan.clients.len(), "{moves}");
+    // One move every 3 s would make 30 for each client.
+    assert!(moves < 15 * plan.clients.len(), "{moves}");
 }

@@ -486,7 +486,10 @@ impl Distro {
         let is_synced = members
             .get_mut(owner.node)
             .is_some_and(|member| member.replicas_verified.is_some());
-        if cluster.phase != Phase::Serving || (is_alive && !is_synced) {
+        // A node that hears the others but is not heard gets no heartbeats forwarded. It would
+        // expire the instance, and spread that removal after the cut.
+        let stays_with_owner = is_alive && (!is_synced || cluster.is_cut_off());
+        if cluster.phase != Phase::Serving || stays_with_owner {
             self.takeovers.add(number, (), now + limits::REPAIR_MILLIS);
             return None;
         }
