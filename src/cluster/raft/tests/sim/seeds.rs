@@ -105,10 +105,10 @@ pub(super) fn hold(seeds: RangeInclusive<u64>) {
 pub(super) fn repeat(seed: u64) {
     let ran = run_all([seed, seed].into_iter());
     let lines = |ran: &Ran| -> Vec<String> {
-        // This line has the real duration, which differs.
+        // The lines of the test harness depend on the real duration, which differs.
         ran.says
             .lines()
-            .filter(|line| !line.starts_with("test result"))
+            .filter(|line| !line.starts_with("test "))
             .map(str::to_owned)
             .collect()
     };
