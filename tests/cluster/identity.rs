@@ -256,10 +256,11 @@ async fn a_non_voter_joins_again_after_its_eviction_and_at_a_new_address() {
     let advertised = launch.more.iter_mut().find(|flag| **flag == node.address);
     *advertised.expect("an address") = format!("127.0.0.1:{}", launch.port);
     let mut moved = Node::start(launch);
-    eventually("it has the current config", async || {
+    // The node starts twice.
+    until("it has the current config", 2 * DEADLINE, async || {
         let (_, content) = config(&moved, "app").await;
         assert_ne!(content, "first");
-        content == "second"
+        (content == "second").then_some(())
     })
     .await;
     wait_for_role(&moved, "non-voter").await;
