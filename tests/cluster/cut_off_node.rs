@@ -9,8 +9,8 @@ use roster_harness::proxy::LinkCondition;
 use tokio::time::timeout;
 
 use crate::support::{
-    Cluster, DEADLINE, MACHINE, Node, Ports, TIMEOUT_FACTOR, client, group, instance, register,
-    same_state, subscribe, until,
+    Cluster, DEADLINE, MACHINE, Node, Ports, TIMEOUT_FACTOR, all_show, client, eventually, group,
+    instance, register, same_state, until,
 };
 
 const PROVIDERS: usize = 3;
@@ -103,9 +103,10 @@ async fn a_subscriber_at_a_cut_off_node_loses_no_living_instance() {
     };
     let providers = connect_providers(first, second).await;
     let living: Ports = (1..).take(providers.len()).collect();
-    let subscriber = client(&third.address).await;
-    let listener = subscribe(&subscriber, "orders").await;
-    listener.wait_for(&living, DEADLINE).await;
+    all_show(&[&*third], "orders", &living, DEADLINE).await;
+    // This client ignores the requests to move, so it is subscribed all the time.
+    let subscriber = third.connect("subscriber").await;
+    assert_eq!(subscriber.subscribe("orders").await, living);
 
     let around = [(0, 2), (2, 0), (1, 2), (2, 1)];
     links.set(
@@ -139,8 +140,16 @@ async fn a_subscriber_at_a_cut_off_node_loses_no_living_instance() {
     )
     .await;
     update(&providers, "healed", third).await;
-    // The listener gets lists in their order. So after this one it has all earlier ones.
-    register(&subscriber, "orders", LAST_PORT).await;
-    listener.wait_for(&Ports::from([LAST_PORT]), DEADLINE).await;
-    listener.never_lost(&living);
+    // The subscriber gets lists in their order. So after this one it has all earlier ones.
+    subscriber.register("orders", LAST_PORT).await;
+    eventually("the last list arrives", async || {
+        subscriber
+            .lists()
+            .iter()
+            .any(|list| list.contains(&LAST_PORT))
+    })
+    .await;
+    for list in subscriber.lists() {
+        assert!(list.is_superset(&living), "{list:?}");
+    }
 }

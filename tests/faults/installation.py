@@ -98,6 +98,16 @@ class Installation:
         while late := self.late_subscribers():
             assert time.monotonic() < deadline, f"{late} have wrong lists after {RECOVERY} s"
             time.sleep(PAUSE)
+        wait_until(self.is_whole, RECOVERY, "the whole cluster")
+
+    def is_whole(self):
+        """Whether all nodes have reconnected after the last fault, and list all providers."""
+        living = {provider.address for provider in self.providers}
+        for node in self.nodes:
+            status = node.get("/roster/v1/cluster")
+            if not status or any(peer["state"] != "up" for peer in json.loads(status)["members"]):
+                return False
+        return all(healthy_addresses(node) == living for node in self.nodes)
 
     def late_subscribers(self):
         living = {provider.address for provider in self.providers}
