@@ -101,13 +101,16 @@ class Installation:
         wait_until(self.is_whole, RECOVERY, "the whole cluster")
 
     def is_whole(self):
-        """Whether all nodes have reconnected after the last fault, and list all providers."""
+        """Whether all nodes and providers have reconnected, and all lists are right."""
         living = {provider.address for provider in self.providers}
         for node in self.nodes:
             status = node.get("/roster/v1/cluster")
             if not status or any(peer["state"] != "up" for peer in json.loads(status)["members"]):
                 return False
-        return all(healthy_addresses(node) == living for node in self.nodes)
+
+        at_nodes = itertools.chain.from_iterable(map(self.providers_at, self.nodes))
+        connected = {provider.address for provider in at_nodes}
+        return connected == living and all(healthy_addresses(node) == living for node in self.nodes)
 
     def late_subscribers(self):
         living = {provider.address for provider in self.providers}

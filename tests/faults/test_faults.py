@@ -122,7 +122,11 @@ def test_all_cut(installation, observer, subtests):
 def test_last_survivor(installation, observer, subtests, loss):
     survivor, *others = installation.nodes
     fault = injection.together(*(loss(node) for node in others))
-    observer.observe(fault, list(installation.providers), survivor, kills=False, at_least=LONG_CUT)
+    returning = list(installation.providers)
+    if loss is injection.powered_off and not installation.proxy:
+        # This SDK waits minutes for each silent machine. It must stay listed all the same.
+        returning = [provider for provider in returning if provider.sdk is not RUST]
+    observer.observe(fault, returning, survivor, kills=False, at_least=LONG_CUT)
     check_measurements(observer, subtests)
 
 

@@ -3,8 +3,8 @@
 use std::sync::Arc;
 
 use roster_model::{
-    Attributes, Cause, CloseReason, Incarnation, Millis, PublicationId, PublicationState, Tick,
-    Version, limits,
+    Attributes, Cause, CloseReason, Incarnation, Millis, PublicationId, PublicationState, Sdk,
+    Tick, Version, limits,
 };
 use roster_wire::peer::Phase;
 
@@ -16,6 +16,10 @@ use crate::{
     membership::{ALONE_MILLIS, Cluster, Members, Transition},
     registry::Registry,
 };
+
+/// How long the lease of an evacuated Rust client is extended. Rust 0.8.3 has no timeout for
+/// connecting, so before it returns it waits for minutes for each machine that is switched off.
+const EVACUATED_RUST_MILLIS: Millis = 3_600_000;
 
 /// The lease of a publication without a living owner.
 #[derive(Debug, Default)]
@@ -386,13 +390,21 @@ impl Distro {
         // A replica does not say why its connection ended.
         let may_have_moved =
             record.owner().is_detached() && matches!(lease.closed, None | Some(CloseReason::Moved));
-        if !may_have_moved || now >= self.keeps_evacuated_until || lease.extended >= ALONE_MILLIS {
+        if !may_have_moved || now >= self.keeps_evacuated_until {
             return false;
         }
 
         let Some((service, client)) = record.location else {
             return false;
         };
+        let limit = match registry.client(client).attributes().sdk() {
+            Sdk::Rust => EVACUATED_RUST_MILLIS,
+            _ => ALONE_MILLIS,
+        };
+        if lease.extended >= limit {
+            return false;
+        }
+
         registry
             .publisher(service, client)
             .is_some_and(|publisher| Self::find_successor(service, &publisher, registry).is_none())

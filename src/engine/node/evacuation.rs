@@ -40,6 +40,10 @@ const FAST_RETRY_MILLIS: Millis = 1_000;
 /// The pauses after further returns. The last one is repeated.
 const BACKOFF_MILLIS: [Millis; 4] = [15_000, 60_000, 240_000, MAX_BACKOFF_MILLIS];
 const MAX_BACKOFF_MILLIS: Millis = 300_000;
+/// A client of the Rust SDK that was away for so long has waited for silent machines. Each attempt
+/// takes it offline for minutes, so it gets the long pause.
+const SLOW_RETURN_MILLIS: Millis = 120_000;
+const SLOW_RETURN_PAUSE_MILLIS: Millis = 3_600_000;
 /// So many clients must have returned before their share says that there is no other node.
 const MIN_RETURNS: usize = 32;
 /// A node that reaches so many other members is part of a large minority. Its new clients mostly
@@ -95,8 +99,8 @@ struct Evacuee {
     /// Recognizes the client if it returns. The protocol has no id for a program, so this is a hash
     /// of its SDK, application and host, or of the source address of a watcher.
     program: u64,
-    /// How many attempts follow the first one without a backoff.
-    fast_retries: u8,
+    /// None for a watcher.
+    sdk: Option<Sdk>,
     /// How often the program was asked to move, over this connection and earlier ones.
     attempts: u8,
     /// Whether it was asked over this connection.
@@ -106,58 +110,64 @@ struct Evacuee {
 impl Evacuee {
     fn new(id: &ClientId, registry: &Registry) -> Self {
         let mut program = Fingerprint::default();
-        // An attempt costs a watcher a snapshot, and leaves the Rust SDK offline for up to 10 s.
-        let mut fast_retries = 2;
+        let mut sdk = None;
         if let Some(client) = registry.client_no(id) {
             let attributes = registry.client(client).attributes();
             for text in [&attributes.agent, &attributes.app, &attributes.host] {
                 program.text(text);
             }
-            if attributes.sdk() != Sdk::Rust {
-                fast_retries = 6;
-            }
+            sdk = Some(attributes.sdk());
         } else {
             program.text(id.host_port().0);
         }
 
         Self {
             program: program.finish(),
-            fast_retries,
+            sdk,
             attempts: 0,
             is_asked: false,
         }
     }
 
+    /// How many attempts follow the first one without a backoff.
+    fn fast_retries(&self) -> u8 {
+        match self.sdk {
+            // An attempt costs a watcher a snapshot, and leaves Rust offline for up to 10 s.
+            None | Some(Sdk::Rust) => 2,
+            Some(_) => 6,
+        }
+    }
+
     /// Gives up the fast retries, and returns the pause before the next attempt.
     fn back_off(&mut self) -> Millis {
-        let first_slow_attempt = self.fast_retries + 1;
+        let first_slow_attempt = self.fast_retries() + 1;
         self.attempts = self.attempts.max(first_slow_attempt);
         let step = usize::from(self.attempts - first_slow_attempt);
         BACKOFF_MILLIS[step.min(BACKOFF_MILLIS.len() - 1)]
     }
 }
 
-/// The attempts of the clients that have left, by [`Evacuee::program`]. One program may have
-/// several connections.
+/// The attempts of the clients that have left, and when they left, by [`Evacuee::program`]. One
+/// program may have several connections.
 #[derive(Debug, Default)]
 struct Departures {
-    attempts: BTreeMap<u64, Vec<u8>>,
+    attempts: BTreeMap<u64, Vec<(u8, Tick)>>,
     len: usize,
 }
 
 impl Departures {
-    fn record(&mut self, evacuee: Evacuee) {
+    fn record(&mut self, now: Tick, evacuee: Evacuee) {
         // Nearly all of so many clients have found another node, and will never return.
         if self.len == MAX_DEPARTURES {
             *self = Self::default();
         }
         let attempts = self.attempts.entry(evacuee.program).or_default();
-        attempts.push(evacuee.attempts);
+        attempts.push((evacuee.attempts, now));
         self.len += 1;
     }
 
-    /// Forgets the last departure of a program, and returns its attempts.
-    fn take(&mut self, program: u64) -> Option<u8> {
+    /// Forgets the last departure of a program, and returns its attempts and its time.
+    fn take(&mut self, program: u64) -> Option<(u8, Tick)> {
         let attempts = self.attempts.get_mut(&program)?;
         let last = attempts.pop();
         if attempts.is_empty() {
@@ -193,7 +203,8 @@ impl Evacuation {
 
     /// Schedules the move of a connection that has opened during the evacuation.
     fn admit(&mut self, now: Tick, id: ClientId, mut evacuee: Evacuee) {
-        evacuee.attempts = self.departures.take(evacuee.program).unwrap_or(0);
+        let (attempts, left) = self.departures.take(evacuee.program).unwrap_or((0, now));
+        evacuee.attempts = attempts;
         if evacuee.attempts == 1 {
             self.returned += 1;
         }
@@ -202,7 +213,9 @@ impl Evacuation {
         let do_most_return = self.returned >= MIN_RETURNS && 4 * self.returned >= 3 * self.asked;
         let mut pause = if evacuee.attempts == 0 {
             NEW_CLIENT_MILLIS
-        } else if evacuee.attempts <= evacuee.fast_retries && !do_most_return {
+        } else if evacuee.sdk == Some(Sdk::Rust) && now.since(left) >= SLOW_RETURN_MILLIS {
+            SLOW_RETURN_PAUSE_MILLIS
+        } else if evacuee.attempts <= evacuee.fast_retries() && !do_most_return {
             FAST_RETRY_MILLIS
         } else {
             evacuee.back_off()
@@ -255,7 +268,7 @@ impl Evacuation {
         // The departure counts from now, because SDKs may return before they close this connection.
         if !evacuee.is_asked {
             evacuee.is_asked = true;
-            self.departures.record(evacuee);
+            self.departures.record(now, evacuee);
         }
 
         let pause = evacuee.back_off();
@@ -294,7 +307,7 @@ impl Evacuator {
     }
 
     /// Forgets a connection that has ended.
-    pub(super) fn disconnected(&mut self, id: &ClientId) {
+    pub(super) fn disconnected(&mut self, now: Tick, id: &ClientId) {
         self.connections.remove(id);
         let State::Evacuating(evacuation) = &mut self.state else {
             return;
@@ -306,7 +319,7 @@ impl Evacuator {
             && evacuee.attempts > 0
             && !evacuee.is_asked
         {
-            evacuation.departures.record(evacuee);
+            evacuation.departures.record(now, evacuee);
         }
     }
 

@@ -7,6 +7,7 @@
 use roster_model::CloseReason;
 
 use crate::{
+    client::Kind,
     event::{MILLI, Micros, SECOND},
     excuse::Excuse,
     host::{DUTY_PERIOD, Entry},
@@ -103,6 +104,10 @@ pub fn overdue_after_connection(
     let may_have_moved = connection.close_reason == Some(CloseReason::Moved)
         || was_paused
         || ((host != owner || has_restarted) && !is_node_lost && hold.length > 0);
+    let evacuation_hold = match world.clients[connection.client].kind {
+        Kind::Rust => 3_600 * SECOND,
+        _ => WITHOUT_QUORUM,
+    };
     let is_cut_off = oracle.was_cut_off(host, now.saturating_sub(AFTER_EVACUATION));
 
     // A lease that a fault has delayed begins when the nodes have reconnected, at the latest.
@@ -140,7 +145,7 @@ pub fn overdue_after_connection(
         ),
         (
             Excuse::Evacuated,
-            may_have_moved && is_cut_off && before(recovered + node_lease + WITHOUT_QUORUM),
+            may_have_moved && is_cut_off && before(recovered + node_lease + evacuation_hold),
         ),
     ]);
     (!is_excused).then_some(late)

@@ -142,3 +142,21 @@ fn a_saturated_node_asks_only_providers_and_only_once() {
     nodes.pass(1_100);
     assert_eq!(nodes.moves.len(), 2);
 }
+
+#[test]
+fn a_rust_client_that_waits_for_two_silent_machines_stays_listed_and_is_then_left_alone() {
+    let mut nodes = Nodes::start(3);
+    let rust = Attributes::new("Nacos-Rust-Client:0.8.3", "");
+    nodes.handle(0, Input::Connect("first".into(), rust.clone()));
+    nodes.publish(0, "first", "s", 1);
+    cut_off(&mut nodes);
+    nodes.pass(10_000);
+    nodes.handle(0, Input::Disconnect("first".into(), CloseReason::Moved));
+
+    nodes.pass(900_000);
+    assert_eq!(nodes.count(0, "s"), 1);
+    nodes.handle(0, Input::Connect("second".into(), rust));
+    nodes.pass(2_800_000);
+    assert_eq!(nodes.moves.len(), 1);
+    assert_eq!(nodes.count(0, "s"), 0, "it has not registered again");
+}
