@@ -5,10 +5,13 @@
 //! and tells the others. The protocol has no id for a program, so the lease stays unless there is
 //! evidence that the two differ.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
 
 use roster_model::{
-    Cause, CloseReason, Fingerprint, Instance, Millis, Now, PublicationId, Tick, limits,
+    Cause, CloseReason, Fingerprint, Instance, Millis, Now, PublicationId, ServiceKey, Tick, limits,
 };
 
 use crate::{
@@ -24,6 +27,8 @@ const UNNOTICED_MILLIS: Millis = 30_000;
 const MAX_RECENT: usize = 4_096;
 /// The most leases that one registration ends.
 const MAX_ENDED: usize = 1_024;
+/// The most former services of an endpoint. With so many, no service counts as new there.
+const MAX_FORMER: usize = 1_024;
 
 type Location = (ServiceNo, ClientNo);
 
@@ -36,6 +41,9 @@ pub(super) struct AddressReuse {
     /// The publications that got a lease, each with the earliest time of its program's death. An
     /// entry stays until the publication changes, even if its owner has returned.
     leased: BTreeMap<(EndpointHash, ClientNo, ServiceNo), Tick>,
+    /// The services that have left an endpoint of `leased`. They are not new when they return, as
+    /// that of a sidecar with a shorter lease does.
+    former: BTreeMap<EndpointHash, BTreeSet<Arc<ServiceKey>>>,
     /// The local publications that have just brought a new service to an endpoint.
     recent: DelayedTasks<EndpointHash, PublicationId>,
     /// The keys of `leased` that must be compared with `recent`.
@@ -78,6 +86,12 @@ impl AddressReuse {
             client: id.clone(),
             service: registry.service(service).key.clone(),
         };
+        if let Some(former) = self.former.get(&hash)
+            && (former.len() == MAX_FORMER || former.contains(&publication.service))
+        {
+            return;
+        }
+
         self.recent.remove(hash);
         self.recent.add(hash, publication, now + UNNOTICED_MILLIS);
         // Dropping two old entries for each new one shrinks the table without a timer.
@@ -101,6 +115,18 @@ impl AddressReuse {
             && let Some(hash) = endpoint_hash(service, ended, registry)
         {
             self.leased.remove(&(hash, ended.client.number, service));
+
+            let mut rest = self
+                .leased
+                .range((hash, ClientNo::FIRST, ServiceNo::FIRST)..);
+            if rest.next().is_some_and(|(key, _)| key.0 == hash) {
+                let former = self.former.entry(hash).or_default();
+                if former.len() < MAX_FORMER {
+                    former.insert(registry.service(service).key.clone());
+                }
+            } else {
+                self.former.remove(&hash);
+            }
         }
     }
 }

@@ -93,8 +93,12 @@ enum ProxyState {
     /// So far, the broken connections do not show an outage.
     Suspect(BrokenConnections),
     /// `reported` is when the outage `began`, or when this node last told the others of a broken
-    /// connection.
-    Failed { began: Tick, reported: Tick },
+    /// connection. `last` is the latest provider whose connection broke, with the time.
+    Failed {
+        began: Tick,
+        reported: Tick,
+        last: Option<(Tick, Provider)>,
+    },
 }
 
 /// The proxies behind which connections have just broken, by their IP address.
@@ -142,15 +146,34 @@ impl ProxyOutages {
 
         // Take the state of the proxy out, so that it can be put back with a later due time.
         let mut broken = match self.0.remove(proxy.clone()) {
-            Some(failed @ ProxyState::Failed { began, .. }) => {
+            Some(ProxyState::Failed {
+                mut began,
+                reported,
+                mut last,
+            }) => {
                 // The usual coming and going of subscribers must not prolong an outage for ever.
-                if provider.is_some() {
-                    // The fixed end does not split connections that break together. They would
-                    // begin a new outage anyway, but the last one alone would count as dead.
+                if let Some(provider) = provider {
+                    // Two providers that break together begin a new outage, as at any other time.
+                    if let Some((at, previous)) = &last
+                        && now.since(*at) < CORRELATION_MILLIS
+                        && !provider.may_share_process(std::slice::from_ref(previous))
+                    {
+                        began = now;
+                    }
+                    // Even at the fixed end, this provider may be the first of such a pair.
                     let end = (now + OUTAGE_MILLIS).min(began + MAX_OUTAGE_MILLIS);
                     due = end.max(now + CORRELATION_MILLIS);
+                    last = Some((now, provider));
                 }
-                self.0.add(proxy, failed, due);
+                self.0.add(
+                    proxy,
+                    ProxyState::Failed {
+                        began,
+                        reported,
+                        last,
+                    },
+                    due,
+                );
                 return if awaits_verdict {
                     vec![client.clone()]
                 } else {
@@ -175,6 +198,7 @@ impl ProxyOutages {
                 ProxyState::Failed {
                     began: now,
                     reported: now,
+                    last: None,
                 },
                 now + OUTAGE_MILLIS,
             );

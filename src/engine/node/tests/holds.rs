@@ -70,6 +70,23 @@ fn the_restart_of_one_of_two_proxies_drops_nobody_however_long_it_takes() {
     }
 }
 
+#[test]
+fn a_proxy_that_restarts_late_in_an_outage_begins_a_new_one() {
+    let mut nodes = nat_cluster(24);
+    break_connection(&mut nodes, 1);
+    for port in 2..16 {
+        break_connection(&mut nodes, port);
+        nodes.pass(700);
+    }
+
+    break_connection(&mut nodes, 18);
+    break_connection(&mut nodes, 21);
+    nodes.pass(600);
+    break_connection(&mut nodes, 24);
+    nodes.pass(1_000);
+    assert_eq!(nodes.counts("s"), [24; 3]);
+}
+
 /// A program that registers `10.0.0.1`.
 #[derive(Clone, Copy, Debug)]
 struct Program {
@@ -225,6 +242,23 @@ fn a_program_that_reconnects_its_connections_one_by_one_loses_nothing() {
 
     USERS.register(&mut nodes, 1, "second again", "users");
     nodes.pass(5_000);
+    assert_eq!(nodes.counts("orders"), [1; 3]);
+}
+
+#[test]
+fn a_sidecar_that_returns_after_its_shorter_lease_ends_no_hold() {
+    let mut nodes = Program {
+        agent: "Nacos-Python-Client:v3.2.0",
+        ..ORDERS
+    }
+    .start();
+    USERS.register(&mut nodes, 0, "sidecar", "users");
+    hold(&mut nodes, "old");
+    hold(&mut nodes, "sidecar");
+    nodes.pass(12_000);
+    assert_eq!(nodes.counts("users"), [0; 3]);
+
+    USERS.register(&mut nodes, 1, "sidecar again", "users");
     assert_eq!(nodes.counts("orders"), [1; 3]);
 }
 
