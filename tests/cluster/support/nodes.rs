@@ -328,12 +328,19 @@ impl Cluster {
         Some(self)
     }
 
-    /// Whether all nodes are ready and connected to each other.
+    /// Whether all nodes are ready, have a leader, and are connected to each other.
     pub async fn is_whole(&self) -> bool {
         for node in &self.nodes {
             let Some(cluster) = node.cluster().await else {
                 return false;
             };
+            // A node that finds no leader within `recovery_limit` is ready, but refuses reads again
+            // while it catches up. On a busy machine, founding the group takes that long.
+            let own_state = cluster["health"]["nodes"][0]["state"].as_str();
+            if matches!(own_state, Some("joining" | "no-leader" | "catching-up")) {
+                return false;
+            }
+
             let members = cluster["members"].as_array().expect("members");
             let is_there = |member: &Value| {
                 member["linked"] == true && member["state"] == "up" && member["phase"] == "serving"
