@@ -29,7 +29,7 @@ use crate::{
     raft::{
         blocking::off_thread,
         checkpoint::Checkpoint,
-        formation::{Caller, Decision, EmptyNode, GroupFacts, SeedState},
+        formation::{Caller, Decision, EmptyNode, GroupFacts, SeedState, WaitReason},
         group::{Group, Participation, RunningRaft, STARTING},
         identity::MemberIdentity,
         membership::{ANSWER_MARGIN, MemberChangeError},
@@ -268,7 +268,14 @@ impl Group {
         if self.lacks_key() && answers.iter().any(|other| other.has_key) {
             return BootstrapStep::Wait(format!("this node {NEEDS_KEY}"));
         }
-        match node.decide() {
+        let decision = node.decide();
+        if matches!(
+            decision,
+            Ok(Decision::Found) | Err(WaitReason::OtherFounder(_))
+        ) {
+            self.recovery.note_founding();
+        }
+        match decision {
             Ok(Decision::Found) => self.plan_bootstrap(&answers),
             Ok(Decision::Join(at)) => match answers.iter().find(|other| other.address == at) {
                 Some(member) => plan_join(member, running),

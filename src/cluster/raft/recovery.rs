@@ -26,6 +26,8 @@ use crate::raft::{
 
 /// How often the leader is asked until this node has caught up.
 const PAUSE: Duration = Duration::from_millis(100);
+/// A node waits at least this long for the first leader of a group that is being founded.
+const FOUNDING_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Whether this node answers from its persistent data.
 #[derive(Clone, Default, PartialEq, Eq)]
@@ -44,6 +46,8 @@ pub(super) struct Recovery {
     leader_timeout_start: Mutex<Instant>,
     /// Whether another node has said that it has data of a group.
     group_found: AtomicBool,
+    /// Whether all initial members have answered as empty nodes while this node was still waiting.
+    is_founding: AtomicBool,
 }
 
 impl Default for Recovery {
@@ -52,6 +56,7 @@ impl Default for Recovery {
             availability: watch::Sender::default(),
             leader_timeout_start: Mutex::new(Instant::now()),
             group_found: AtomicBool::new(false),
+            is_founding: AtomicBool::new(false),
         }
     }
 }
@@ -85,6 +90,14 @@ impl Recovery {
     /// joined, it keeps waiting for a leader instead of serving its own data.
     pub(super) fn note_existing_group(&self) {
         self.group_found.store(true, Relaxed);
+    }
+
+    /// Records that a group is about to be founded. On slow disks that takes longer than the usual
+    /// wait for a leader. The node would become ready meanwhile, and then not ready while it joins.
+    pub(super) fn note_founding(&self) {
+        if self.availability.borrow().is_catching_up {
+            self.is_founding.store(true, Relaxed);
+        }
     }
 
     /// Restarts the timeout after which a starting node gives up finding a leader, and serves the
@@ -208,8 +221,12 @@ impl Group {
     /// Decides what a node serves that has not caught up yet, by how long it has been without a
     /// leader. `last_leader_contact` is its last contact with one.
     fn check_recovery_timeout(&self, last_leader_contact: Instant) {
-        let keeps_waiting =
-            self.recovery.leader_timeout_start.lock().elapsed() < self.settings.recovery;
+        let mut limit = self.settings.recovery;
+        if self.recovery.is_founding.load(Relaxed) {
+            limit = limit.max(FOUNDING_TIMEOUT);
+        }
+
+        let keeps_waiting = self.recovery.leader_timeout_start.lock().elapsed() < limit;
         let gives_up_now = !keeps_waiting && self.recovery.availability.borrow().is_catching_up;
         if gives_up_now {
             self.warn_of_stale_data();
@@ -217,9 +234,8 @@ impl Group {
 
         // A joining node restarts its timeout even without a leader, so only `last_leader_contact`
         // tells for how long it has had none.
-        let is_stalled = keeps_waiting
-            && last_leader_contact.elapsed() >= self.settings.recovery
-            && self.is_joining();
+        let is_stalled =
+            keeps_waiting && last_leader_contact.elapsed() >= limit && self.is_joining();
         self.change_availability(|now| {
             now.is_catching_up = keeps_waiting;
             now.is_stalled = is_stalled;

@@ -67,7 +67,15 @@ fn nodes_whose_disks_need_three_seconds_for_their_identity_become_members() {
     cluster.until(
         "all follow one leader",
         Duration::from_secs(30),
-        |cluster| faults::is_whole(cluster, &[0, 1, 2]),
+        |cluster| {
+            // The founding outlasts the usual wait for a leader, but nobody may give up on it.
+            for (machine, seen) in cluster.machines.iter().zip(&cluster.seen) {
+                let group = machine.lock().group.upgrade();
+                let serves = group.is_some_and(|group| group.recovery.is_finished());
+                assert!(!serves || seen.leader.is_some(), "{seen:?}");
+            }
+            faults::is_whole(cluster, &[0, 1, 2])
+        },
     );
 }
 
