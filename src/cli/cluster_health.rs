@@ -99,7 +99,7 @@ async fn check_once(args: &OkToStopArgs) -> anyhow::Result<CompactString> {
     Ok(address)
 }
 
-/// The health in a status. A node of release 0.2.0 sends none, so it is assessed from the rest of
+/// The health in a status. A node of an older build sends none, so it is assessed from the rest of
 /// the status. An upgrade needs that before its first node.
 pub(super) fn health_of(cluster: &ClusterStatus) -> ClusterHealth {
     if let Some(health) = &cluster.health {
@@ -152,7 +152,7 @@ pub(super) fn health_of(cluster: &ClusterStatus) -> ClusterHealth {
     assess(&nodes, vec![voters])
 }
 
-/// The report that a node of release 0.2.0 would give of itself.
+/// The report that a node of an older build would give of itself.
 fn report_of(ClusterStatus { raft, .. }: &ClusterStatus) -> HealthReport {
     let mut report = HealthReport::default();
     let Some(member) = &raft.member else {

@@ -13,7 +13,7 @@ use crate::ClusterHealth;
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct ClusterStatus {
-    /// The verdict, and the health of each member. Release 0.2.0 leaves it out.
+    /// The verdict, and the health of each member. Older builds leave it out.
     pub health: Option<ClusterHealth>,
     /// The node that was asked.
     pub node: LocalNodeStatus,

@@ -12,7 +12,7 @@ use crate::{ClusterHealth, ServiceName};
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct DoctorReport {
-    /// The verdict of the node that was asked. Release 0.2.0 leaves it out.
+    /// The verdict of the node that was asked. Older builds leave it out.
     pub health: Option<ClusterHealth>,
     /// The findings, beginning with serious ones and with causes.
     pub findings: Vec<DoctorFinding>,

@@ -119,7 +119,7 @@ pub struct Heartbeat {
     /// How many other members the sender has.
     #[prost(uint32, tag = "11")]
     pub peer_count: u32,
-    /// Absent if the sender has release 0.2.0.
+    /// Absent if the sender has an older release.
     #[prost(message, optional, tag = "20")]
     pub health: ::core::option::Option<HealthReport>,
 }
