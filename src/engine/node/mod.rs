@@ -30,7 +30,7 @@ mod suspicion;
 #[cfg(test)]
 mod tests;
 
-use std::{collections::BTreeMap, sync::Arc, time::Duration};
+use std::{collections::BTreeMap, net::IpAddr, sync::Arc, time::Duration};
 
 use compact_str::CompactString;
 pub use error::NodeError;
@@ -167,8 +167,9 @@ pub struct Node {
     probes: ProbeScheduler,
     /// Replicates health statuses.
     status_sync: StatusSync,
-    /// Subscriptions that last only while they are polled, each with the time of its last poll.
-    polling: DelayedTasks<(ServiceNo, ClientNo), Tick>,
+    /// Subscriptions that last only while they are polled, each with the time of its last poll or
+    /// ack, and the source address of that poll.
+    polling: DelayedTasks<(ServiceNo, ClientNo), (Tick, IpAddr)>,
     clock: SharedClock,
     reader: Arc<Reader>,
     members: Members,
@@ -372,7 +373,9 @@ impl Node {
                 push,
                 success,
             } => return Ok(self.acked(now, &client, push, success)),
-            Input::AckedByUdp { from, push } => return Ok(self.acked_by_udp(now.tick, from, push)),
+            Input::AckedByUdp { from, push } => {
+                return Ok(Reply::Acked(self.acked_by_udp(now.tick, from, push)));
+            }
             Input::FindUnacked {
                 service,
                 before,

@@ -5,7 +5,9 @@
 use std::net::{IpAddr, SocketAddr};
 
 use compact_str::CompactString;
-use roster_model::{Attributes, Cause, ClientId, ClusterFilter, Now, ServiceKey, Tick, limits};
+use roster_model::{
+    Attributes, Cause, ClientId, ClusterFilter, Millis, Now, ServiceKey, Tick, limits,
+};
 use roster_wire::Compression;
 
 use crate::{
@@ -19,6 +21,8 @@ use crate::{
 pub struct Poll {
     /// Where datagrams reach it.
     pub from: SocketAddr,
+    /// The IP address that the request came from.
+    pub source: IpAddr,
     /// What it says of itself.
     pub attributes: Attributes,
     /// The service.
@@ -35,6 +39,7 @@ impl Node {
     pub(super) fn answer_poll(&mut self, now: Now, poll: Poll) -> Result<Reply, NodeError> {
         let Poll {
             from,
+            source,
             attributes,
             service,
             clusters,
@@ -69,44 +74,49 @@ impl Node {
         };
 
         let expiry = now.tick + limits::POLLED_MILLIS;
-        self.polling.add((service_no, client_no), now.tick, expiry);
+        self.polling.add(
+            (service_no, client_no),
+            (now.tick, source.to_canonical()),
+            expiry,
+        );
         Ok(self.answer_subscriber(now, service_no, client_no, selection))
     }
 
-    /// Handles the acknowledgement of a UDP push, and replies with the time since the change.
-    /// Ignores it unless the push is in flight and was sent to the IP address `from`.
-    pub(super) fn acked_by_udp(&mut self, now: Tick, from: IpAddr, push: PushNo) -> Reply {
-        let client = self.push.udp_subscriber(push).filter(|client| {
-            let address = self.registry.client(*client).id.udp_address();
-            // The port may differ behind an address translator.
-            address.is_some_and(|address| address.ip() == from)
-        });
+    /// Handles the acknowledgement of a UDP push, and returns the time since the change.
+    /// `None` unless the push is in flight, and `from` is an IP address of its subscriber.
+    pub(super) fn acked_by_udp(&mut self, now: Tick, from: IpAddr, push: PushNo) -> Option<Millis> {
+        let client = self.push.udp_subscriber(push)?;
+        let Topic::Service(service) = self.push.topic_in_flight(client, push)? else {
+            return None;
+        };
+        let subscription = self.registry.subscriber(service, client)?;
+        let (last, source) = self.polling.get_mut((service, client))?;
+
+        // A client with several addresses, or behind an address translator, answers from where its
+        // polls come. The port may differ in any case.
+        if from != subscription.client.id.udp_address()?.ip() && from != *source {
+            return None;
+        }
 
         // The push counts as a poll. The Go SDK 1.x restarts its polling timer with each push, so
         // it does not poll at all while the service keeps changing.
-        if let Some(client) = client
-            && let Some(Topic::Service(service)) = self.push.topic_in_flight(client, push)
-            && let Some(subscription) = self.registry.subscriber(service, client)
-        {
-            self.polling
-                .add((service, client), now, now + limits::POLLED_MILLIS);
-            let interval = self.reader.switches().push_cache();
-            let lifetime = subscription.attributes().list_lifetime(interval);
-            self.registry.service(service).note_read(now + lifetime);
-        }
-        Reply::Acked(client.and_then(|client| self.push.acked(now, client, Some(push), true)))
+        *last = now;
+        let interval = self.reader.switches().push_cache();
+        let lifetime = subscription.attributes().list_lifetime(interval);
+        self.registry.service(service).note_read(now + lifetime);
+        self.push.acked(now, client, Some(push), true)
     }
 
     /// Ends one batch of the UDP subscriptions whose clients have not polled for
     /// [`limits::POLLED_MILLIS`].
     pub(super) fn expire_unpolled(&mut self, now: Now) {
         for _ in 0..limits::SILENT_PER_POLL {
-            let Some(((service, client), last)) = self.polling.pop_due(now.tick) else {
+            let Some(((service, client), (last, source))) = self.polling.pop_due(now.tick) else {
                 return;
             };
             let end = last + limits::POLLED_MILLIS;
             if end > now.tick {
-                self.polling.add((service, client), last, end);
+                self.polling.add((service, client), (last, source), end);
                 continue;
             }
             self.end_subscription(now, service, client);
@@ -126,7 +136,7 @@ impl Node {
                 "a connection keeps its subscriptions by itself"
             );
 
-            let last = self
+            let (last, _) = self
                 .polling
                 .get((service, client))
                 .expect("what is due has a last poll");

@@ -281,6 +281,7 @@ fn list(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
             call.principal.subscribed_over_udp(from, &service, now.tick);
             let poll = Poll {
                 from,
+                source: call.principal.address(),
                 attributes: call.attributes(),
                 service: ServiceKey::clone(&service),
                 clusters: clusters.into(),

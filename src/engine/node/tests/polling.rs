@@ -114,6 +114,7 @@ fn poll(from: SocketAddr, service: &str) -> Poll {
     };
     Poll {
         from,
+        source: from.ip(),
         attributes,
         service: key(service),
         clusters: "".into(),
@@ -319,6 +320,18 @@ fn an_ack_counts_only_from_where_the_push_went() {
         !scene.acknowledge(B.0, &to_b),
         "the resend has a number of its own"
     );
+}
+
+#[test]
+fn an_ack_also_counts_from_where_the_poll_came() {
+    let mut scene = Scene::new();
+    scene.answering = false;
+    scene.handle(Input::Poll(Poll {
+        source: B.0.into(),
+        ..poll(A.into(), "s")
+    }));
+    let left = scene.until(WINDOW);
+    assert!(scene.acknowledge(B.0, &left[0].1));
 }
 
 #[test]
