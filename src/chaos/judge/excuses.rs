@@ -273,8 +273,13 @@ fn cut_outlasts_lease(history: &FaultHistory, cut: &Outage, absence: &Absence, l
         return silence >= lease;
     }
 
-    // A cut-off node sends its clients to the others, so only its own lists may have gaps.
-    cut.node == absence.sighting.node && silence >= CUT_OFF_HOLD
+    // A cut-off node sends its clients to the others, so only its own lists may have gaps. It
+    // cannot tell a provider over HTTP that beats elsewhere from a dead one.
+    let hold = match absence.owner {
+        Some(_) => CUT_OFF_HOLD,
+        None => lease,
+    };
+    cut.node == absence.sighting.node && silence >= hold
 }
 
 /// Whether all nodes were down during the `owner`'s outage, the subscriber's node came back first,

@@ -219,6 +219,19 @@ fn a_long_cut_excuses_gaps_only_in_the_lists_of_the_cut_off_node() {
     let of_subscriber = history(&[(0, Effect::CutOff, 100.0, 500.0)]);
     assert_broken(&of_subscriber, absence(270.0), Promise::Callable);
     assert_excused(&of_subscriber, absence(280.0), Excuse::LeaseRanOut);
+
+    let over_http = |at| {
+        Observation::Absence(Absence {
+            at,
+            sighting: sighting(),
+            is_listed: false,
+            owner: None,
+            last_contact: at,
+        })
+    };
+    assert_broken(&of_owner, over_http(400.0), Promise::Callable);
+    assert_broken(&of_subscriber, over_http(155.0), Promise::Callable);
+    assert_excused(&of_subscriber, over_http(165.0), Excuse::LeaseRanOut);
 }
 
 #[test]
