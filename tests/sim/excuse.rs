@@ -60,6 +60,9 @@ pub enum Excuse {
     Evacuated,
     /// A member was silent or most were down, and the heartbeats of a client may have gone there.
     HeartbeatLease,
+    /// A node without a quorum takes an HTTP client over after 3 minutes, and then still gives it
+    /// the heartbeat lease.
+    HeartbeatLeaseAlone,
     /// Another node has taken an HTTP client over, which restarts its timeouts.
     HttpTakeover,
     /// The client deregistered before its new node knew that the old connection was lost.

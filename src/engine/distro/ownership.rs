@@ -54,8 +54,8 @@ impl Lease {
 pub(crate) enum LeaseAction {
     /// Remove this replica from the registry, because its lease has ended.
     Gone(PublicationId, Cause),
-    /// Expect the heartbeats of a publication, which this node has taken from that owner.
-    TakenOver(Location, Incarnation),
+    /// Expect the heartbeats of a publication, which this node owns now.
+    TakenOver(Location),
 }
 
 impl Distro {
@@ -507,7 +507,7 @@ impl Distro {
         }
 
         self.claim(now, location, registry, members, next);
-        Some(LeaseAction::TakenOver(location, owner))
+        Some(LeaseAction::TakenOver(location))
     }
 
     /// When the earliest lease ends. None if no publication has a lease.

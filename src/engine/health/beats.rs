@@ -49,16 +49,8 @@ struct BeatState {
     last: Tick,
     /// The epoch in which it was last registered here. None if it came from another node.
     registered: Option<u32>,
-    hold: Hold,
-}
-
-/// Whether the current silence of an instance gets the lease of [`Beats::hold`].
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Hold {
-    Possible,
-    /// The silence was reported as [`Silence::Held`].
-    Begun,
-    Denied,
+    /// Whether its current silence was reported as [`Silence::Held`].
+    is_held: bool,
 }
 
 /// The heartbeats of a node.
@@ -117,7 +109,7 @@ impl Beats {
             BeatState {
                 last: now,
                 registered,
-                hold: Hold::Possible,
+                is_held: false,
             },
             due,
         );
@@ -164,13 +156,6 @@ impl Beats {
         }
     }
 
-    /// Excludes an instance from the lease of [`Beats::hold`] until its next heartbeat.
-    pub(crate) fn deny_hold(&mut self, key: BeatKey) {
-        if let Some(beating) = self.beating.get_mut(key) {
-            beating.hold = Hold::Denied;
-        }
-    }
-
     /// Whether another node may have accepted a newer registration of an instance, because the
     /// client has not registered here since the takeover or since [`Beats::mark_all_stale`]. False
     /// if no heartbeats are expected of it.
@@ -206,7 +191,7 @@ impl Beats {
             return false;
         };
         beating.last = now;
-        beating.hold = Hold::Possible;
+        beating.is_held = false;
         true
     }
 
@@ -252,7 +237,6 @@ impl Beats {
             // The heartbeat may be stuck at a member that does not answer. Then the instance is
             // held: it stays healthy beyond its timeout, until the lease ends.
             let is_held = (unhealthy_after..lease).contains(&silence)
-                && beating.hold != Hold::Denied
                 && self.may_wait_at_silent_member(instance, last);
 
             // The heartbeat may also be queued at this node. It waits twice: once for its
@@ -262,8 +246,8 @@ impl Beats {
             let may_be_queued = (timeout..queued_until).contains(&now);
 
             let next_check = if is_held {
-                if beating.hold == Hold::Possible {
-                    beating.hold = Hold::Begun;
+                if !beating.is_held {
+                    beating.is_held = true;
                     silent.push((service, client, silence, Silence::Held(lease - silence)));
                 }
                 // Not later than the timeout of a heartbeat that arrives now.

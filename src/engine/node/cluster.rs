@@ -366,9 +366,7 @@ impl Node {
         for action in actions {
             match action {
                 LeaseAction::Gone(id, cause) => self.remove_replica(now, &id, cause),
-                LeaseAction::TakenOver(location, owner) => {
-                    self.expect_heartbeats(now.tick, location, owner)
-                }
+                LeaseAction::TakenOver(location) => self.expect_heartbeats(now.tick, location),
             }
         }
     }

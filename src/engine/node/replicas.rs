@@ -1,12 +1,10 @@
 //! Replicas of publications that other nodes own. They enter the same registry as local ones.
 
 use roster_model::{
-    Cause, ClientId, Incarnation, Now, PublicationId, PublicationState, ServiceKey, Tick, Version,
-    limits,
+    Cause, ClientId, Now, PublicationId, PublicationState, ServiceKey, Tick, Version, limits,
 };
 
 use crate::{
-    membership::Contact,
     node::Node,
     registry::{ClientNo, Publisher, ServiceNo, SharedPublisher},
 };
@@ -188,14 +186,9 @@ impl Node {
         }
     }
 
-    /// Starts the heartbeat timeout of a publication that this node took over from `owner` without
-    /// hearing its client. Does nothing if it needs no heartbeats.
-    pub(super) fn expect_heartbeats(
-        &mut self,
-        now: Tick,
-        location: (ServiceNo, ClientNo),
-        owner: Incarnation,
-    ) {
+    /// Starts the heartbeat timeout of a publication that this node took over without hearing its
+    /// client. Does nothing if it needs no heartbeats.
+    pub(super) fn expect_heartbeats(&mut self, now: Tick, location: (ServiceNo, ClientNo)) {
         if !self.registry.beats(location.0, location.1) {
             return;
         }
@@ -204,13 +197,6 @@ impl Node {
             .watch(now, location.0, location.1, &self.registry);
         if self.distro.unheard_for(now, location) > self.distro.leases.restart_window() {
             self.beats.check_at(now, location);
-        }
-
-        // Without a quorum the takeover comes so late that the client has had its lease already.
-        if let Some(Contact::Silent(since)) = self.members.contact(owner)
-            && now.since(since) >= self.distro.leases.restart_window()
-        {
-            self.beats.deny_hold(location);
         }
     }
 

@@ -211,6 +211,12 @@ pub fn overdue_after_heartbeat(
             Excuse::NoQuorum,
             is_unconfirmed && within(WITHOUT_QUORUM + timeout),
         ),
+        (
+            Excuse::HeartbeatLeaseAlone,
+            is_unconfirmed
+                && (was_silent || were_most_down)
+                && within(WITHOUT_QUORUM + HEARTBEAT_LEASE),
+        ),
     ]);
     (!is_excused).then_some(late)
 }

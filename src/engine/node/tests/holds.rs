@@ -319,11 +319,11 @@ fn heartbeats_may_be_lost_for_one_lease_while_most_nodes_are_down() {
 }
 
 #[test]
-fn a_node_without_a_quorum_adds_no_heartbeat_lease_to_its_long_wait() {
+fn a_node_without_a_quorum_keeps_unheard_providers_for_its_long_wait_and_one_heartbeat_lease() {
     let mut nodes = http_cluster();
     nodes.cut(0, 1);
     nodes.cut(0, 2);
-    nodes.pass(ALONE_MILLIS + 14_000);
+    nodes.pass(ALONE_MILLIS + 64_000);
     assert!(healthy(&nodes, 0) > 0);
     nodes.pass(2_000);
     assert_eq!(healthy(&nodes, 0), 0);
