@@ -186,8 +186,16 @@ async fn a_node_whose_disk_hangs_takes_writes_and_serves_current_configs() {
 async fn write_while_disk_hangs(cluster: &Cluster, index: usize) {
     let stalled = &cluster.nodes[index];
     stalled.start_fault(ShimFault::Hang);
+
+    // A large value takes several keys, so its write blocks behind the sync of the small one.
+    let large = random_text(600_000);
+    tokio::join!(
+        publish_with_retries(stalled, "small", "1"),
+        publish_with_retries(stalled, "large", &large),
+    );
+
     for node in &cluster.nodes {
-        let content = random_text(100_000);
+        let content = random_text(8);
         publish_with_retries(node, "while-hanging", &content).await;
         has_config(stalled, "while-hanging", &content).await;
     }

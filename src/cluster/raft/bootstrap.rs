@@ -29,6 +29,7 @@ use crate::{
     raft::{
         blocking::off_thread,
         checkpoint::Checkpoint,
+        client_pool::ClientPool,
         formation::{Caller, Decision, EmptyNode, GroupFacts, SeedState, WaitReason},
         group::{Group, Participation, RunningRaft, STARTING},
         identity::MemberIdentity,
@@ -319,21 +320,18 @@ impl Group {
         decode_status(address.into(), answer.into_inner())
     }
 
-    /// Asks the node at `address` for its Raft status, on a pooled connection. Only for the thread
-    /// of Raft.
+    /// Asks the node at `address` for its Raft status, on a pooled connection.
     pub(super) async fn ask(&self, address: &str) -> Result<NodeStatus, String> {
-        self.send_status_request(address, proto::StatusRequest::default())
-            .await
+        Self::send_status_request(&self.clients, address, proto::StatusRequest::default()).await
     }
 
     /// Like [`Self::ask`], but with a request that may introduce this node, or have its checkpoint.
     pub(super) async fn send_status_request(
-        &self,
+        pool: &ClientPool,
         address: &str,
         request: proto::StatusRequest,
     ) -> Result<NodeStatus, String> {
-        let answer = self
-            .control
+        let answer = pool
             .hedged(
                 address,
                 |mut client| async move { client.status(request).await },
@@ -346,7 +344,7 @@ impl Group {
     }
 
     /// Asks the nodes at `addresses` concurrently for their Raft status. Returns the answers, and
-    /// the address and error of each node that gave none. Only for the thread of Raft.
+    /// the address and error of each node that gave none.
     pub(super) async fn ask_all(
         &self,
         addresses: Vec<CompactString>,
@@ -366,6 +364,11 @@ impl Group {
     /// Asks the node at the address `at` to add this node to its group. A failure is logged and
     /// shown in the status; the caller retries.
     pub(super) async fn ask_to_join(&self, at: &str) {
+        // Until the next election, the others may name the dead leader that this node replaces.
+        if at == self.address() {
+            return;
+        }
+
         let join = proto::Join {
             address: self.address().to_string(),
         };

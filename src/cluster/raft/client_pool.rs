@@ -6,7 +6,7 @@ use std::{collections::BTreeMap, sync::Arc, time::Duration};
 use compact_str::CompactString;
 use parking_lot::Mutex;
 use roster_net::grpc::raft_client::RaftClient;
-use tokio::time::sleep;
+use tokio::{runtime::Handle, time::sleep};
 use tonic::{Response, Status};
 
 use crate::{
@@ -20,13 +20,16 @@ const HEDGE_DELAY: Duration = Duration::from_millis(400);
 /// One client for each main address.
 pub(super) struct ClientPool {
     dialer: Arc<dyn PeerDialer>,
+    /// Runs the tasks of the connections. If `None`, the runtime of the first caller does.
+    runtime: Option<Handle>,
     clients: Mutex<BTreeMap<CompactString, MemberClient>>,
 }
 
 impl ClientPool {
-    pub(super) fn new(dialer: Arc<dyn PeerDialer>) -> Self {
+    pub(super) fn new(dialer: Arc<dyn PeerDialer>, runtime: Option<Handle>) -> Self {
         Self {
             dialer,
+            runtime,
             clients: Mutex::default(),
         }
     }
@@ -35,6 +38,7 @@ impl ClientPool {
     /// The client has a connection of its own, which opens with the first request. Fails only for
     /// an illegal address.
     pub(super) fn connect(&self, address: &str) -> Result<MemberClient, Status> {
+        let _context = self.runtime.as_ref().map(Handle::enter);
         let channel = self
             .dialer
             .channel(address)

@@ -5,10 +5,14 @@
 //! leader hands over, and both go on as read replicas. Raft keeps running meanwhile: unlike a
 //! failed sync, a late one loses nothing, so the member needs no restart when its disk returns.
 
-use std::{collections::BTreeSet, time::Duration};
+use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
 use futures_util::{StreamExt, stream::FuturesUnordered};
-use tokio::time::{sleep, timeout};
+use roster_runtime::propagate_panic;
+use tokio::{
+    task::JoinSet,
+    time::{sleep, timeout},
+};
 
 use crate::raft::{
     bootstrap::NodeStatus,
@@ -32,8 +36,23 @@ const HAND_OVER_INTERVAL: Duration = Duration::from_millis(250);
 const HAND_OVER_TIMEOUT: Duration = Duration::from_secs(2);
 
 impl Group {
-    /// Works around this node's disk whenever its syncs are late. Never returns.
-    pub(super) async fn handle_disk_stalls(&self, running: &RunningRaft) {
+    /// Works around this node's disk whenever its syncs are late, until this is dropped. The work
+    /// runs outside the thread of Raft, which sled blocks if it writes a batch during a flush.
+    pub(super) async fn handle_disk_stalls(&self, running: &Arc<RunningRaft>) {
+        let group = self.arc();
+        let running = running.clone();
+        let mut task = JoinSet::new();
+        task.spawn_on(
+            async move { group.watch_disk(&running).await },
+            &self.workers,
+        );
+
+        if let Some(ended) = task.join_next().await {
+            propagate_panic(ended);
+        }
+    }
+
+    async fn watch_disk(&self, running: &RunningRaft) {
         loop {
             let waited = running.log.sync_latency().current();
             if waited < READ_AHEAD_AFTER {

@@ -18,6 +18,7 @@ use parking_lot::Mutex;
 use roster_model::{BinaryTooOld, ClusterVersion, Millis, NodeId, Suffrage};
 use roster_runtime::{Runtime, random_bits};
 use tokio::{
+    runtime::Handle,
     sync::{Notify, Semaphore, SetOnce, watch},
     time::Instant,
 };
@@ -220,7 +221,10 @@ pub struct Group {
     pub(super) proposals: Semaphore,
     /// One permit for each further proposal that this node may handle as the leader.
     pub(super) leader_proposals: Semaphore,
-    /// For the proposals and reads of callers.
+    /// The async runtime of the server. All that must go on while the disk hangs runs there,
+    /// because the thread of Raft may block in the database.
+    pub(super) workers: Handle,
+    /// For the proposals and reads of callers, and for a read replica. It runs on the `workers`.
     pub(super) clients: ClientPool,
     /// For heartbeats, votes and status requests. Only the thread of raft uses them, so they never
     /// wait for other threads.
@@ -246,7 +250,7 @@ pub struct Group {
 
 impl Group {
     /// Creates the group without starting raft. Fails if `roster cluster restore` or `recover` was
-    /// interrupted in the directory.
+    /// interrupted in the directory. Must be called within the async runtime of the server.
     pub fn new(
         runtime: Arc<Runtime>,
         peers: Arc<Peers>,
@@ -307,8 +311,9 @@ impl Group {
             ids: ProposalIds::new(run_id),
             proposals: Semaphore::new(PROPOSALS),
             leader_proposals: Semaphore::new(LEADER_PROPOSALS),
-            clients: ClientPool::new(calls.clone()),
-            control: Arc::new(ClientPool::new(calls)),
+            workers: Handle::current(),
+            clients: ClientPool::new(calls.clone(), Some(Handle::current())),
+            control: Arc::new(ClientPool::new(calls, None)),
             reads: ReadBatcher::new(),
             applied: Mutex::default(),
             replica_source: Mutex::default(),

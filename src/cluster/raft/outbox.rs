@@ -211,7 +211,7 @@ impl Group {
         let batch = self.outbox.0.lock().take_batch(Instant::now());
         if let Some(batch) = batch {
             let under_way = InFlightGuard(self.arc());
-            tokio::spawn(self.arc().send(batch, under_way));
+            self.workers.spawn(self.arc().send(batch, under_way));
         }
     }
 

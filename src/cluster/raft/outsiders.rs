@@ -208,7 +208,7 @@ impl Group {
                 applied,
                 ..self.introduction(running, address)
             };
-            self.send_status_request(address, request)
+            Self::send_status_request(&self.control, address, request)
         });
         let mut answers: Vec<NodeStatus> = join_all(requests).await.into_iter().flatten().collect();
 

@@ -85,7 +85,6 @@ impl Group {
         let mut members_at = None;
         loop {
             if let Some(source) = self.find_source(Some(running.identity.group)).await
-                && source.identity != running.identity
                 && let Ok(mut client) = self.clients.connect(&source.address)
             {
                 let _source = ReplicaSourceGuard::new(self, &source);
@@ -187,7 +186,8 @@ impl Group {
     /// request fails.
     async fn ask_leader_of<'a>(&self, address: &'a str) -> Option<(&'a str, NodeStatus)> {
         let other = self.ask(address).await.ok()?;
-        let leader = if other.is_leaderless || other.leader.is_empty() {
+        let follows_this_node = other.leader == self.address();
+        let leader = if other.is_leaderless || other.leader.is_empty() || follows_this_node {
             other
         } else {
             self.ask(&other.leader).await.ok()?
@@ -265,7 +265,8 @@ impl Group {
                     applied: Some(shared.checkpoint().encode()),
                     ..proto::StatusRequest::default()
                 };
-                let leader = self.send_status_request(&source.address, request).await;
+                let leader =
+                    Self::send_status_request(&self.clients, &source.address, request).await;
                 if leader.map_err(Status::unavailable)?.contradicts {
                     return Err(Status::aborted("the data differs from that of the leader"));
                 }
