@@ -349,7 +349,7 @@ impl Group {
         let state = AppliedState { state, meta };
         shared
             .replace(EntrySource::Leader, state, move |changes| {
-                runtime.committed(changes)
+                runtime.committed(changes);
             })
             .await?;
         Ok(())

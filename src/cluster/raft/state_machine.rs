@@ -197,7 +197,7 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
         self.shared
             .clone()
             .replace(EntrySource::Store, new, move |changes| {
-                listener.show(changes)
+                listener.show(changes);
             })
             .await
     }

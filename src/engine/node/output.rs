@@ -20,6 +20,10 @@ use crate::{
 
 /// The answer to an input.
 #[derive(Clone, Debug)]
+#[expect(
+    clippy::large_enum_variant,
+    reason = "a reply is only returned, and a box would cost each poll an allocation"
+)]
 pub enum Reply {
     /// The write was not done, because its client may have left during a pause. Bring it again when
     /// the client has answered a detection request.

@@ -320,7 +320,7 @@ impl Model for Formation {
                 world.fenced |= 1 << machine;
             }
             Action::StartRecovered(machine) => {
-                world.add_member(machine, 1 << machine, 1 << machine)
+                world.add_member(machine, 1 << machine, 1 << machine);
             }
             Action::Decide(machine) => self.decide(&mut world, machine)?,
             Action::Kill(machine) => {
