@@ -41,10 +41,21 @@ impl Injector {
         );
 
         // With a damaged store the node becomes a read replica, and the callers check its answers.
+        // As a voter it does not become ready then, so that a rollout would stop.
         self.nodes.launch(node)?;
-        self.target.ready(node).await?;
-        let cluster = self.target.cluster(node).await;
-        if cluster.is_some_and(|cluster| cluster.raft.part == "member") {
+        let has_noticed = retry(READY, || async {
+            let is_ready = self.target.is_ready(node).await;
+            let cluster = self.target.cluster(node).await;
+            let is_broken = cluster.is_some_and(|cluster| cluster.raft.part == "broken");
+            ensure!(
+                is_ready || is_broken,
+                "{} is not ready, and reports no damage",
+                name(node)
+            );
+            Ok(is_broken)
+        })
+        .await?;
+        if !has_noticed {
             let evidence = format!("{damage} was not in use");
             return Ok(Injection::proven(name(node), evidence));
         }
