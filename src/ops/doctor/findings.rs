@@ -151,13 +151,13 @@ fn check_member(language: Language, member: &MemberDetail, state: HealthState) -
     Some(finding)
 }
 
-/// Reports that this node is not in the Raft group. `None` otherwise, and for a diverged node,
-/// which `report_group_problem` reports.
+/// Reports that this node is not in the Raft group. `None` otherwise, and for a node that does not
+/// trust its data, which `report_group_problem` reports.
 fn check_group(language: Language, group: &Status) -> Option<Finding> {
     // `part` is the state of this node in the Raft group.
     let advice = match group.part {
         "member" => return None,
-        "broken" if group.problems.contains(&GroupProblem::Diverged) => return None,
+        "broken" if group.problems.iter().any(GroupProblem::stops_serving) => return None,
         "broken" => phrase!(language, "if-disk-full-or"),
         "removed" => phrase!(language, "node-removed-cluster-stop"),
         // "waiting": the node has not joined a group yet.

@@ -71,8 +71,10 @@ impl Ops {
     pub fn group_status(&self, health: &ClusterHealth) -> Status {
         let mut status = self.group.status();
 
-        // A node that has never been a member says what it waits for instead.
-        if health.verdict == ClusterVerdict::NoQuorum && self.group.health_report().applied > 0 {
+        // A node that has never been a member says what it waits for instead. One that does not
+        // trust its data must not advise to recover from it, because the real cluster may be fine.
+        let own = self.group.health_report();
+        if health.verdict == ClusterVerdict::NoQuorum && own.applied > 0 && !own.is_untrusted {
             let missing = health.nodes.iter().filter(|node| {
                 health.is_voter(&node.address)
                     && (!node.votes || node.state == HealthState::Suspect)
