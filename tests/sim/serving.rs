@@ -224,6 +224,8 @@ impl World {
         };
         session.last_message = tick;
         let (client, id) = (session.client, session.id.clone());
+        // A client that thaws may register before the next scan has seen that it is back.
+        self.oracle.observe_answers(&id, true, self.now);
         let input = session_input(id.clone(), client, request);
         let answer = match self.feed(host, input) {
             Some(Ok(Reply::InDoubt(_))) => {
