@@ -373,3 +373,29 @@ fn a_forwarded_write_is_not_repeated_when_its_answer_is_overtaken() {
     fault(plan, 31_325_597, 4_290_688, Fault::Pause { host: 2 });
     assert_eq!(run::run(plan).failure, None);
 }
+
+#[test]
+fn a_provider_that_answers_and_then_moves_at_once_is_no_longer_suspected() {
+    let clients = [Go, Python, Java, Java, Rust, Rust];
+    let plan = &mut empty_plan(
+        8_100_364,
+        Theme::Cuts,
+        &[6_598, -427, 2_520],
+        &clients,
+        3,
+        67_000_000,
+    );
+    let publish = |service, ports: &[u16], shared| Act::Publish {
+        service,
+        ports: ports.to_vec(),
+        shared,
+    };
+
+    act(plan, 11_238_000, 0, Act::Begin);
+    act(plan, 11_379_000, 0, publish(1, &[80, 82], false));
+    fault(plan, 22_595_000, 44_400_000, Fault::Split { set: 2 });
+    fault(plan, 41_448_000, 25_550_000, Fault::Split { set: 1 });
+    act(plan, 47_849_000, 0, Act::Freeze(10_000_000));
+    act(plan, 55_908_000, 0, publish(2, &[80], true));
+    assert_eq!(run::run(plan).failure, None);
+}

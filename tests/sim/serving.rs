@@ -7,6 +7,7 @@ use std::{
 };
 
 use roster_engine::{
+    health::SuspicionDetector,
     node::{Input, NodeError, Reply, WriteOperation},
     push::PushNo,
 };
@@ -214,6 +215,13 @@ impl World {
         let pause = session.unanswered.and(Some(self.hosts[host].paused_at));
         self.oracle.closed(&session.id, reason, pause, self.now);
         properties::closing(self, host, connection, reason, &session);
+
+        let tick = self.hosts[host].now(self.now).tick;
+        if reason != CloseReason::TransportEnded
+            && SuspicionDetector::was_just_heard(tick, session.last_message)
+        {
+            self.feed(host, Input::ClearSuspicion(session.id.clone()));
+        }
         self.feed(host, Input::Disconnect(session.id, reason));
     }
 

@@ -120,6 +120,12 @@ impl SuspicionDetector {
         now.since(last_message) >= self.timeout - self.time_to_answer()
     }
 
+    /// Whether a provider whose connection closes was heard so lately that no scan may have seen
+    /// it. Its suspicion must end before the connection does, or it would last through the lease.
+    pub fn was_just_heard(now: Tick, last_message: Tick) -> bool {
+        now.since(last_message) <= 4 * Self::SCAN_MILLIS
+    }
+
     /// How long a provider that is not damped may take to answer.
     fn time_to_answer(&self) -> Millis {
         self.timeout / 3

@@ -290,7 +290,7 @@ impl Node {
             Input::Disconnect(client, reason) => self.disconnect(now, &client, reason),
             Input::DetectionAnswered { client, sent } => self.detection_answered(&client, sent),
             Input::Suspect(client) => self.suspect(now, client),
-            Input::ClearSuspicion(client) => self.schedule_suspicion(client, None),
+            Input::ClearSuspicion(client) => self.clear_suspicion(now, client),
 
             // Registrations and health.
             Input::Write(write) => return self.write(now, write),

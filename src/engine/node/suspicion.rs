@@ -23,12 +23,15 @@ impl Node {
         }
     }
 
+    /// Ends the suspicion of a client, if there is one. The first batch is written at once, because
+    /// the connection may be about to close, and then nothing could change its publications.
+    pub(super) fn clear_suspicion(&mut self, now: Now, client: ClientId) {
+        self.schedule_suspicion(client, None);
+        self.apply_suspicions(now);
+    }
+
     /// Schedules the start of a suspicion, or its end for `None`. Replaces an unfinished verdict.
-    pub(super) fn schedule_suspicion(
-        &mut self,
-        client: ClientId,
-        suspected_at: Option<SuspicionTime>,
-    ) {
+    fn schedule_suspicion(&mut self, client: ClientId, suspected_at: Option<SuspicionTime>) {
         let pending = PendingSuspicion {
             suspected_at,
             after: None,

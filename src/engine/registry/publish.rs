@@ -203,6 +203,10 @@ impl Registry {
         let Some(publisher) = self.publisher(number, client) else {
             return 0;
         };
+        if publisher.publication.suspected_at == suspected_at {
+            return 0;
+        }
+
         let publication = Publication {
             suspected_at,
             ..publisher.publication.clone()

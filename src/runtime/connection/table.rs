@@ -372,6 +372,16 @@ impl Connections {
             self.table.write().remove(connection);
             // Otherwise the flight recorder would say that the client left without its last ack.
             self.acks.flush();
+
+            let now = self.runtime.clock().tick();
+            if reason != CloseReason::TransportEnded
+                && SuspicionDetector::was_just_heard(now, connection.activity.last_message())
+            {
+                let cleared = self
+                    .runtime
+                    .handle(Input::ClearSuspicion(connection.id.clone()));
+                debug_assert!(cleared.is_ok(), "the node never refuses that");
+            }
             let gone = self
                 .runtime
                 .handle(Input::Disconnect(connection.id.clone(), reason));
