@@ -23,6 +23,9 @@ static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 /// A service registry that speaks the Nacos naming protocol.
 #[derive(Parser)]
 #[command(name = "roster", version, about)]
+#[command(after_help = "\
+--server, -n, --json and the options for TLS may stand before or after the command:
+  roster --server n1,n2,n3 -n prod instance list orders")]
 struct Cli {
     #[command(subcommand)]
     command: Subcommands,
@@ -54,8 +57,8 @@ fn main() -> ExitCode {
     // the library again.
     let commit = option_env!("BUILD_COMMIT").unwrap_or("development build");
     let version: &str = format!("{} ({commit})", env!("CARGO_PKG_VERSION")).leak();
-    let cli = Cli::from_arg_matches(&Cli::command().version(version).get_matches())
-        .unwrap_or_else(|error| error.exit());
+    let matches = roster_cli::parse_arguments(Cli::command().version(version));
+    let cli = Cli::from_arg_matches(&matches).unwrap_or_else(|error| error.exit());
     run(cli).unwrap_or_else(|error| fail(&error))
 }
 

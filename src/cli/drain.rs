@@ -6,7 +6,7 @@ use clap::Args;
 use roster_model::HostPort;
 use roster_schema::{DrainProgress, DrainRequest, DrainResponse, endpoints};
 
-use crate::{ApiArgs, ServiceGroup, joined, row, success_if, table};
+use crate::{ApiArgs, ServiceGroup, grammar, joined, row, success_if, table};
 
 /// How much longer than its timeout and its grace period a drain may take: the change itself needs
 /// a majority of the nodes.
@@ -16,7 +16,8 @@ const TIMEOUT_MARGIN: Duration = Duration::from_secs(20);
 pub(super) struct DrainArgs {
     /// Name of the service, without its group.
     service: String,
-    /// IP and port of the instance.
+    /// Address of the instance.
+    #[arg(value_name = "IP:PORT", value_parser = grammar::instance_address)]
     address: HostPort,
     /// How long to wait for the clients.
     #[arg(long, default_value = "60s", value_parser = humantime::parse_duration)]

@@ -9,7 +9,7 @@ use roster_schema::{
     OverrideResponse, RegistrationRequest, ServiceName, ServiceSearchParams, endpoints,
 };
 
-use crate::{ApiArgs, ServiceGroup, address, drain, moment, row, service, table};
+use crate::{ApiArgs, ServiceGroup, address, drain, grammar, moment, row, service, table};
 
 #[derive(Subcommand)]
 pub(super) enum InstanceCommand {
@@ -18,7 +18,8 @@ pub(super) enum InstanceCommand {
     /// List the unhealthy instances of all services.
     Unhealthy {
         /// Namespace of the services [default: all of them]
-        #[arg(long, default_value = "*", hide_default_value = true)]
+        #[arg(long, short, default_value = "*", hide_default_value = true)]
+        #[arg(value_parser = grammar::namespace_or_all)]
         namespace: String,
         #[command(flatten)]
         target: ApiArgs,
@@ -49,20 +50,11 @@ pub(super) enum InstanceCommand {
 }
 
 #[derive(Args)]
-pub(super) struct InstanceArgs {
-    /// IP or host name of the instance.
-    #[arg(long)]
-    ip: String,
-    /// Port of the instance.
-    #[arg(long)]
-    port: u16,
-}
-
-#[derive(Args)]
 pub(super) struct OverrideArgs {
     /// Name of the service, without its group.
     service: String,
-    /// IP and port of the instance.
+    /// Address of the instance.
+    #[arg(value_name = "IP:PORT", value_parser = grammar::instance_address)]
     address: HostPort,
     /// Cluster of the instance, if several have this address.
     #[arg(long, default_value = "", hide_default_value = true)]
@@ -77,8 +69,9 @@ pub(super) struct OverrideArgs {
 pub(super) struct RegisterArgs {
     /// Name of the service, without its group.
     service: String,
-    #[command(flatten)]
-    address: InstanceArgs,
+    /// Address of the instance.
+    #[arg(value_name = "IP:PORT", value_parser = grammar::instance_address)]
+    address: HostPort,
     /// Cluster of the instance.
     #[arg(long, default_value = roster_model::DEFAULT_CLUSTER)]
     cluster: String,
@@ -118,8 +111,9 @@ pub(super) struct ListArgs {
 pub(super) struct DeregisterArgs {
     /// Name of the service, without its group.
     service: String,
-    #[command(flatten)]
-    address: InstanceArgs,
+    /// Address of the instance.
+    #[arg(value_name = "IP:PORT", value_parser = grammar::instance_address)]
+    address: HostPort,
     /// The instance is persistent.
     #[arg(long)]
     persistent: bool,
@@ -313,11 +307,11 @@ async fn register(args: RegisterArgs) -> anyhow::Result<ExitCode> {
     // JSON has no NaN or infinity, so they would arrive as the default weight.
     anyhow::ensure!(args.weight.is_finite(), "the weight must be a number");
 
-    let InstanceArgs { ip, port } = args.address;
+    let address = &args.address;
     let mut request = RegistrationRequest {
         service: args.place.reference(&args.service),
-        ip: ip.as_str().into(),
-        port,
+        ip: address.host.as_str().into(),
+        port: address.port,
         cluster: args.cluster.into(),
         weight: Some(args.weight),
         ephemeral: Some(!args.persistent),
@@ -331,7 +325,7 @@ async fn register(args: RegisterArgs) -> anyhow::Result<ExitCode> {
         .call(endpoints::REGISTER_INSTANCE, &request)
         .await?;
 
-    let done = format!("registered {ip}:{port} for {}", args.service);
+    let done = format!("registered {address} for {}", args.service);
     args.target.report(&answer, &done)
 }
 
@@ -339,11 +333,11 @@ async fn register(args: RegisterArgs) -> anyhow::Result<ExitCode> {
 /// succeeds.
 async fn deregister(args: DeregisterArgs) -> anyhow::Result<ExitCode> {
     let service = &args.service;
-    let InstanceArgs { ip, port } = args.address;
+    let address = &args.address;
     let params = DeregistrationParams {
         service: args.place.reference(service),
-        ip: ip.as_str().into(),
-        port: i64::from(port).into(),
+        ip: address.host.as_str().into(),
+        port: i64::from(address.port).into(),
         ephemeral: (!args.persistent).into(),
     };
     let answer = args
@@ -351,7 +345,6 @@ async fn deregister(args: DeregisterArgs) -> anyhow::Result<ExitCode> {
         .call(endpoints::DEREGISTER_INSTANCE, &params)
         .await?;
 
-    let address = format!("{ip}:{port}");
     let done = if answer.deregistered {
         format!("deregistered {address} from {service}")
     } else if args.persistent {

@@ -28,6 +28,7 @@ mod doctor;
 mod drain;
 mod encryption;
 mod explain;
+mod grammar;
 mod health;
 mod insight;
 mod instance;
@@ -48,6 +49,7 @@ use std::{process::ExitCode, time::Duration};
 use clap::{Args, Subcommand};
 use compact_str::CompactString;
 use futures_util::future::LocalBoxFuture;
+pub use grammar::parse_arguments;
 use node_address::NodeAddress;
 use roster_model::{HostPort, Millis, moment};
 use roster_process::terminal::{print, say};
@@ -134,7 +136,8 @@ impl ApiArgs {
 #[derive(Args)]
 struct ServiceGroup {
     /// Namespace of the service.
-    #[arg(long, default_value = roster_model::DEFAULT_NAMESPACE)]
+    #[arg(long, short, default_value = roster_model::DEFAULT_NAMESPACE)]
+    #[arg(env = grammar::NAMESPACE_VARIABLE, value_parser = grammar::one_namespace)]
     namespace: String,
     /// Group of the service.
     #[arg(long, default_value = roster_model::DEFAULT_GROUP)]

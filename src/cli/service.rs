@@ -10,7 +10,7 @@ use roster_schema::{
 };
 
 use crate::{
-    ApiArgs, ServiceGroup, insight,
+    ApiArgs, ServiceGroup, grammar, insight,
     probe::{self, CheckArgs},
     row, table,
 };
@@ -20,7 +20,8 @@ pub(super) enum ServiceCommand {
     /// List the services of a namespace.
     List {
         /// Namespace of the services.
-        #[arg(long, default_value = roster_model::DEFAULT_NAMESPACE)]
+        #[arg(long, short, default_value = roster_model::DEFAULT_NAMESPACE)]
+        #[arg(env = grammar::NAMESPACE_VARIABLE, value_parser = grammar::one_namespace)]
         namespace: String,
         #[command(flatten)]
         target: ApiArgs,
@@ -31,7 +32,8 @@ pub(super) enum ServiceCommand {
         /// Services must match all of these words. Without words, all services are listed.
         words: Vec<String>,
         /// Namespace to search [default: all of them]
-        #[arg(long, default_value = "*", hide_default_value = true)]
+        #[arg(long, short, default_value = "*", hide_default_value = true)]
+        #[arg(value_parser = grammar::namespace_or_all)]
         namespace: String,
         /// Only list services that lost all instances, or whose instances are all unhealthy,
         /// disabled or without a weight.
@@ -39,7 +41,7 @@ pub(super) enum ServiceCommand {
         failing: bool,
         /// Number of services to list.
         #[arg(long, default_value_t = 50)]
-        most: usize,
+        limit: usize,
         #[command(flatten)]
         target: ApiArgs,
     },
@@ -89,7 +91,7 @@ pub(super) async fn run(command: ServiceCommand) -> anyhow::Result<ExitCode> {
             words,
             namespace,
             failing,
-            most,
+            limit,
             target,
         } => {
             let params = ServiceSearchParams {
@@ -98,7 +100,7 @@ pub(super) async fn run(command: ServiceCommand) -> anyhow::Result<ExitCode> {
                 failing: failing.into(),
                 ..Default::default()
             };
-            search(params, most, &target).await
+            search(params, limit, &target).await
         }
         ServiceCommand::Protect {
             service,
@@ -196,7 +198,7 @@ async fn search(
 
     let mut text = table.to_string();
     if has_more {
-        text += "\nThere are more. Use more words, or --most.";
+        text += "\nThere are more. Use more words, or --limit.";
     }
     target.report(&services, &text)
 }

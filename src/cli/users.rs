@@ -154,7 +154,7 @@ pub(super) enum RoleCommand {
     /// Let the users of a role read or change services.
     Allow(PermissionArgs),
     /// Take a permission from a role.
-    Deny(PermissionArgs),
+    Revoke(PermissionArgs),
 }
 
 #[derive(clap::Args)]
@@ -300,7 +300,7 @@ pub(super) async fn run_role(command: RoleCommand) -> anyhow::Result<ExitCode> {
         RoleCommand::Add { role, user, target } => add_role(&role, &user, &target).await,
         RoleCommand::Remove { role, user, target } => remove_role(&role, &user, &target).await,
         RoleCommand::Allow(args) => add_permission(args).await,
-        RoleCommand::Deny(args) => remove_permission(args).await,
+        RoleCommand::Revoke(args) => remove_permission(args).await,
     }
 }
 

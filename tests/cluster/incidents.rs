@@ -144,12 +144,7 @@ async fn changes_name_their_author_and_both_values_on_all_nodes() {
     let [one, other, ..] = cluster.all()[..] else {
         unreachable!("three nodes")
     };
-    says(
-        one,
-        "instance register orders --ip 127.0.0.5 --port 80 --weight 2",
-        &[],
-    )
-    .await;
+    says(one, "instance register orders 127.0.0.5:80 --weight 2", &[]).await;
     says(
         one,
         "instance weight orders 127.0.0.5:80 100",
@@ -173,12 +168,7 @@ async fn changes_name_their_author_and_both_values_on_all_nodes() {
         &["and is 2.0; enabled was false, and is true"],
     )
     .await;
-    says(
-        one,
-        "instance register orders --ip 127.0.0.5 --port 80 --weight 3",
-        &[],
-    )
-    .await;
+    says(one, "instance register orders 127.0.0.5:80 --weight 3", &[]).await;
     says(one, "instance list orders", &["DEFAULT 3.0"]).await;
     for (words, error) in [
         ("orders 127.0.0.6:80 1", "no instance"),
@@ -206,7 +196,7 @@ async fn changes_name_their_author_and_both_values_on_all_nodes() {
 
     says(
         one,
-        "instance register ledger --ip 127.0.0.1 --port 1 --persistent --namespace implicit",
+        "instance register ledger 127.0.0.1:1 --persistent --namespace implicit",
         &[],
     )
     .await;
@@ -218,7 +208,7 @@ async fn changes_name_their_author_and_both_values_on_all_nodes() {
     .await;
     says(
         one,
-        "instance register far --ip 127.0.0.5 --port 80 --cluster west",
+        "instance register far 127.0.0.5:80 --cluster west",
         &[],
     )
     .await;

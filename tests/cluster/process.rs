@@ -260,10 +260,7 @@ fn commands_register_list_and_deregister_instances() {
         "instance",
         "register",
         "orders",
-        "--ip",
-        "10.0.0.1",
-        "--port",
-        "8080",
+        "10.0.0.1:8080",
         "--metadata",
         "zone=a",
     ];
@@ -275,10 +272,7 @@ fn commands_register_list_and_deregister_instances() {
         "instance",
         "register",
         "orders",
-        "--ip",
-        "10.0.0.2",
-        "--port",
-        "8080",
+        "10.0.0.2:8080",
         "--cluster",
         "c2",
     ]);
@@ -302,15 +296,7 @@ fn commands_register_list_and_deregister_instances() {
     assert_eq!(services[0]["name"], "orders");
     assert_eq!(services[0]["instances"], 2);
 
-    let gone = [
-        "instance",
-        "deregister",
-        "orders",
-        "--ip",
-        "10.0.0.1",
-        "--port",
-        "8080",
-    ];
+    let gone = ["instance", "deregister", "orders", "10.0.0.1:8080"];
     assert_eq!(node.cli_json(&gone)["deregistered"], true);
     assert_eq!(node.cli_json(&gone)["deregistered"], false);
     assert_eq!(
@@ -332,7 +318,7 @@ fn pipe_without_reader() -> io::PipeWriter {
 fn commands_succeed_without_a_reader_of_their_output() {
     let data = data();
     let node = start(data.path());
-    let instance = ["orders", "--ip", "10.0.0.1", "--port", "8080"];
+    let instance = ["orders", "10.0.0.1:8080"];
     for args in [
         &["service", "list"][..],
         &["service", "list", "--json"],
@@ -413,29 +399,18 @@ fn cluster_status_shows_the_node() {
 fn commands_print_the_errors_of_the_node() {
     let data = data();
     let node = start(data.path());
+    let long_address = format!("{}:1", "a".repeat(200));
     for (args, words) in [
         (
-            &[
-                "instance", "register", "a b", "--ip", "10.0.0.1", "--port", "1",
-            ][..],
+            &["instance", "register", "a b", "10.0.0.1:1"][..],
             "Param 'serviceName' is illegal",
         ),
         (
-            &["instance", "register", "s", "--ip", "a b", "--port", "1"][..],
+            &["instance", "register", "s", &long_address][..],
             "Param 'ip' is illegal",
         ),
         (
-            &[
-                "instance",
-                "register",
-                "s",
-                "--ip",
-                "i",
-                "--port",
-                "1",
-                "--cluster",
-                "c_1",
-            ][..],
+            &["instance", "register", "s", "i:1", "--cluster", "c_1"][..],
             "clusterName",
         ),
         (
@@ -471,9 +446,7 @@ fn commands_print_the_errors_of_the_node() {
 fn a_protected_service_reports_when_its_threshold_is_reached() {
     let data = data();
     let node = start(data.path());
-    node.cli_text(&[
-        "instance", "register", "orders", "--ip", "10.0.0.1", "--port", "1",
-    ]);
+    node.cli_text(&["instance", "register", "orders", "10.0.0.1:1"]);
     let reached = |node: &RunningNode| {
         node.cli_json(&["instance", "list", "orders"])["reachProtectionThreshold"] == true
     };
@@ -607,7 +580,7 @@ fn commands_use_tls_and_the_log_says_why_a_client_is_refused() {
 fn what_happened_is_known_after_a_kill() {
     let data = data();
     let node = start(data.path());
-    let address = ["--ip", "10.0.0.5", "--port", "8080"];
+    let address = ["10.0.0.5:8080"];
     node.cli_text(&[&["instance", "register", "orders"], &address[..]].concat());
     node.cli_text(&[&["instance", "deregister", "orders"], &address[..]].concat());
     let why = "It was deregistered over HTTP from 127.0.0.1.";
@@ -641,10 +614,7 @@ fn an_override_that_ended_is_not_back_after_a_kill() {
             "instance",
             "register",
             "other",
-            "--ip",
-            "10.0.0.6",
-            "--port",
-            port,
+            &format!("10.0.0.6:{port}"),
             "--persistent",
         ]);
     }
@@ -654,10 +624,7 @@ fn an_override_that_ended_is_not_back_after_a_kill() {
         "instance",
         "register",
         "other",
-        "--ip",
-        "10.0.0.6",
-        "--port",
-        "3",
+        "10.0.0.6:3",
         "--persistent",
     ]);
     assert_eq!(node.ask("POST", instance).0, 200);
@@ -680,16 +647,7 @@ fn no_other_account_can_read_data_or_backups() {
     };
     for run in ["new", "existing"] {
         let node = start(data.path());
-        node.cli_text(&[
-            "instance",
-            "register",
-            run,
-            "--ip",
-            "10.0.0.5",
-            "--port",
-            "80",
-            "--persistent",
-        ]);
+        node.cli_text(&["instance", "register", run, "10.0.0.5:80", "--persistent"]);
         let backup = backups.path().join(run);
         node.cli_text(&["cluster", "backup", backup.to_str().expect("UTF-8")]);
         drop(node);

@@ -32,7 +32,7 @@ async function noticed(page, node, text, cause) {
 
 async function firstInstance(page, node) {
   await logInAs(page, node, "nacos", PASSWORD);
-  const advice = page.getByText(`roster instance register orders --ip 127.0.0.1 --port 8080 --server ${node.url.slice(7)}`);
+  const advice = page.getByText(`roster instance register orders 127.0.0.1:8080 --server ${node.url.slice(7)}`);
   await advice.waitFor();
   await accessible(page);
   await node.registerMany(1_000);

@@ -53,5 +53,5 @@ def test_services_become_healthy_and_form_a_cluster(network):
 
     first, last = machines[0], machines[-1]
     first.sh("until roster cluster status | grep -q 'leader roster'; do sleep 0.2; done")
-    first.sh("roster instance register ledger --ip 127.0.0.9 --port 5432 --persistent")
+    first.sh("roster instance register ledger 127.0.0.9:5432 --persistent")
     last.sh("until roster instance list ledger | grep 127.0.0.9; do sleep 0.2; done")

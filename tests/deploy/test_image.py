@@ -113,12 +113,12 @@ def test_nodes_run_as_their_own_user_and_have_cas(services):
 
 def test_data_outlives_the_containers(services, config):
     first, second, third = services
-    first.expect("roster instance register ledger --ip 127.0.0.9 --port 5432 --persistent")
+    first.expect("roster instance register ledger 127.0.0.9:5432 --persistent")
     third.expect("roster instance list ledger", "127.0.0.9")
 
     # The others accept writes while a node is killed, and it catches up in a new container.
     first.stop(signal.SIGKILL)
-    second.expect("roster instance register ledger --ip 127.0.0.10 --port 5432 --persistent")
+    second.expect("roster instance register ledger 127.0.0.10:5432 --persistent")
     first.start()
     first.expect("roster instance list ledger", "127.0.0.10")
 

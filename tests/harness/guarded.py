@@ -79,7 +79,7 @@ class GuardedNode(Node):
         self.command("role", "allow", USER, SERVICES, "rw")
 
     def deny(self):
-        self.command("role", "deny", USER, SERVICES, "rw")
+        self.command("role", "revoke", USER, SERVICES, "rw")
 
     def restart(self):
         self.stop()

@@ -17,7 +17,7 @@ use roster_schema::{
 use serde_json::{Value, json};
 
 use super::sql_dump;
-use crate::{ApiArgs, client::download, namespace, printable, row, table, variant_name};
+use crate::{ApiArgs, client::download, grammar, namespace, printable, row, table, variant_name};
 
 /// The export of the Nacos API. Nodes serve it without a context path too, so the command need not
 /// know the context path.
@@ -28,7 +28,8 @@ pub(crate) struct ExportArgs {
     /// The zip file. It must not exist.
     file: PathBuf,
     /// Namespace of the configs.
-    #[arg(long, default_value = DEFAULT_NAMESPACE)]
+    #[arg(long, short, default_value = DEFAULT_NAMESPACE)]
+    #[arg(env = grammar::NAMESPACE_VARIABLE, value_parser = grammar::one_namespace)]
     namespace: String,
     /// Only configs of this group; * is a wildcard.
     #[arg(long)]
@@ -46,7 +47,8 @@ pub(crate) struct ImportArgs {
     dry_run: bool,
     /// Namespace that gets the configs of a zip, or those of the default namespace in a dump. It
     /// must exist.
-    #[arg(long, default_value = DEFAULT_NAMESPACE)]
+    #[arg(long, short, default_value = DEFAULT_NAMESPACE)]
+    #[arg(env = grammar::NAMESPACE_VARIABLE, value_parser = grammar::one_namespace)]
     namespace: String,
     /// What happens to a config that exists.
     #[arg(long, value_enum, default_value = "skip")]

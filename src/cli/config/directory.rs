@@ -23,7 +23,7 @@ use roster_schema::{
 use serde_json::json;
 
 use super::{ChangeOptions, format_diff, read};
-use crate::{ApiArgs, success_if};
+use crate::{ApiArgs, grammar, success_if};
 
 #[derive(Args)]
 pub(crate) struct DirectoryArgs {
@@ -31,7 +31,8 @@ pub(crate) struct DirectoryArgs {
     /// ignored.
     dir: PathBuf,
     /// Namespace of the configs.
-    #[arg(long, default_value = DEFAULT_NAMESPACE)]
+    #[arg(long, short, default_value = DEFAULT_NAMESPACE)]
+    #[arg(env = grammar::NAMESPACE_VARIABLE, value_parser = grammar::one_namespace)]
     namespace: String,
     /// Also remove the configs without a file, in the groups that have a directory.
     #[arg(long)]

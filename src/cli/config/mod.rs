@@ -24,7 +24,7 @@ use roster_schema::{
     RemoveConfigParams, RestoreConfigRequest, endpoints,
 };
 
-use crate::{ApiArgs, moment, printable, row, table};
+use crate::{ApiArgs, grammar, moment, printable, row, table};
 
 #[derive(Subcommand)]
 pub(super) enum ConfigCommand {
@@ -102,7 +102,8 @@ pub(super) struct ConfigArgs {
     /// Name of the config (Nacos dataId).
     data_id: String,
     /// Namespace of the config.
-    #[arg(long, default_value = DEFAULT_NAMESPACE)]
+    #[arg(long, short, default_value = DEFAULT_NAMESPACE)]
+    #[arg(env = grammar::NAMESPACE_VARIABLE, value_parser = grammar::one_namespace)]
     namespace: String,
     /// Group of the config.
     #[arg(long, default_value = DEFAULT_GROUP)]
@@ -187,8 +188,9 @@ pub(super) struct ListConfigsArgs {
     /// Only configs whose content has this text.
     #[arg(long, value_name = "TEXT")]
     containing: Option<String>,
-    /// Namespace of the configs.
-    #[arg(long, default_value = DEFAULT_NAMESPACE)]
+    /// Namespace of the configs; * for all.
+    #[arg(long, short, default_value = DEFAULT_NAMESPACE)]
+    #[arg(env = grammar::NAMESPACE_VARIABLE, value_parser = grammar::namespace_or_all)]
     namespace: String,
     #[command(flatten)]
     target: ApiArgs,
