@@ -11,6 +11,7 @@ mod acks;
 mod activity;
 mod budget;
 mod idle_ejector;
+mod idle_queue;
 mod listen;
 mod load;
 mod login;

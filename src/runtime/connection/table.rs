@@ -34,6 +34,7 @@ use crate::{
         activity::ClientActivity,
         budget::Budget,
         idle_ejector::{IdleAction, idle_action},
+        idle_queue::IdleQueue,
         log_push, request_id,
     },
     metrics::{Metrics, names},
@@ -46,6 +47,9 @@ const NEXT_SERVER: (&str, &str) = ("next.invalid", "8848");
 /// How long an evacuated client may need to obey. All other nodes may be silent, and it tries each
 /// of them before it returns and closes its old connection.
 const EVACUATION_MILLIS: Millis = 60_000;
+
+/// A scan reads so many connections that are not due, to learn whether the node hears anybody.
+const SAMPLED_CONNECTIONS: usize = 64;
 
 /// `Connection::first_ack_due` before the first push.
 const NO_PUSH_YET: u64 = 0;
@@ -101,6 +105,8 @@ pub struct Connections {
     runtime: Arc<Runtime>,
     settings: ConnectionSettings,
     table: RwLock<ConnectionTable>,
+    /// Locked before `table`.
+    idle_queue: Mutex<IdleQueue<ClientId>>,
     acks: AckQueue,
     /// Number of request ids used so far for messages other than pushes.
     numbered: AtomicU64,
@@ -160,6 +166,7 @@ impl Connections {
             runtime,
             settings,
             table: RwLock::default(),
+            idle_queue: Mutex::new(IdleQueue::new()),
             numbered: AtomicU64::new(0),
             accepted: AtomicU32::new(0),
             detection_of_all: Mutex::default(),
@@ -280,6 +287,9 @@ impl Connections {
         self.table
             .write()
             .accept(connection, &self.settings.limits)?;
+        self.idle_queue
+            .lock()
+            .insert(connection.id.clone(), connection.accepted);
         let connected = self
             .runtime
             .handle(Input::Connect(connection.id.clone(), client.clone()));
@@ -357,7 +367,10 @@ impl Connections {
             ::metrics::counter!(names::DISCONNECTIONS, "reason" => reason.name()).increment(1);
         }
 
-        let was_watcher = self.table.write().watchers.remove(&connection.id).is_some();
+        let was_watcher = self.table.read().watchers.contains_key(&connection.id);
+        if was_watcher {
+            self.table.write().watchers.remove(&connection.id);
+        }
         if was_watcher && !was_set_up {
             let gone = self
                 .runtime
@@ -613,55 +626,91 @@ impl Connections {
     /// Looks after silent clients: suspects providers within seconds, and later disconnects any
     /// client. Never completes.
     pub async fn detect(self: Arc<Self>) {
-        tokio::join!(self.suspect_silent(), self.disconnect_silent());
-    }
-
-    /// Runs the [`SuspicionDetector`]. Completes only if suspicion is off.
-    async fn suspect_silent(&self) {
-        let Some(timeout) = self.settings.liveness.suspicion_timeout else {
-            return;
-        };
         let clock = self.runtime.clock();
-        let mut detector = SuspicionDetector::new(clock.tick(), timeout);
+        let liveness = self.settings.liveness;
+        let mut detector = liveness
+            .suspicion_timeout
+            .map(|timeout| SuspicionDetector::new(clock.tick(), timeout));
+        let mut next_idle_check = clock.tick();
 
         loop {
             let now = clock.tick();
-            let scan = self.find_overdue(now, &detector);
-            for (client, action) in detector.scan(now, scan) {
-                self.act_on_suspicion(client, action);
+            let (silent, last_message) = self.find_silent(|heard| {
+                now.since(heard) >= liveness.idle
+                    || detector
+                        .as_ref()
+                        .is_some_and(|detector| detector.is_overdue(now, heard))
+            });
+
+            if now >= next_idle_check {
+                let timeouts = silent
+                    .iter()
+                    .filter_map(|connection| self.check_idle(connection, now));
+                next_idle_check = timeouts.fold(now + liveness.scan, Tick::min);
             }
-            clock
-                .sleep_until(Some(now + SuspicionDetector::SCAN_MILLIS))
-                .await;
+
+            let mut next_scan = next_idle_check;
+            if let Some(detector) = &mut detector {
+                let scan = self.find_overdue(now, detector, &silent, last_message);
+                for (client, action) in detector.scan(now, scan) {
+                    self.act_on_suspicion(client, action);
+                }
+                next_scan = next_scan.min(now + SuspicionDetector::SCAN_MILLIS);
+            }
+            clock.sleep_until(Some(next_scan)).await;
         }
     }
 
-    /// Finds the providers whose health checks are overdue. Of a connection that is on time, it
-    /// reads only the time of the last message.
-    fn find_overdue(&self, now: Tick, detector: &SuspicionDetector) -> IdleScan {
+    /// Returns the connections whose last message `is_old`, and the time of the newest message that
+    /// the search has seen. Another connection may have a newer one, which can only delay a
+    /// suspicion.
+    fn find_silent(&self, is_old: impl Fn(Tick) -> bool) -> (Vec<Arc<Connection>>, Tick) {
+        let mut queue = self.idle_queue.lock();
+        let table = self.table.read();
+
+        let mut newest = Tick::default();
+        for connection in table.connections.values().take(SAMPLED_CONNECTIONS) {
+            newest = newest.max(connection.activity.last_message());
+        }
+
+        let silent = queue.find_silent(is_old, |id| {
+            let heard = table.connections.get(id)?.activity.last_message();
+            newest = newest.max(heard);
+            Some(heard)
+        });
+        let silent = silent.iter().filter_map(|id| table.connections.get(id));
+        (silent.cloned().collect(), newest)
+    }
+
+    /// Finds the providers among the `silent` connections whose health checks are overdue.
+    /// `last_message` is when the node last heard any client.
+    fn find_overdue(
+        &self,
+        now: Tick,
+        detector: &SuspicionDetector,
+        silent: &[Arc<Connection>],
+        last_message: Tick,
+    ) -> IdleScan {
         let mut scan = IdleScan {
+            connections: self.len(),
+            last_message,
             is_saturated: self.runtime.admission().is_saturated(),
             ..IdleScan::default()
         };
-        let mut overdue = Vec::new();
-        for connection in self.table.read().connections.values() {
-            let last_message = connection.activity.last_message();
-            scan.connections += 1;
-            scan.last_message = scan.last_message.max(last_message);
-            if detector.is_overdue(now, last_message) {
-                overdue.push((connection.clone(), last_message));
-            }
-        }
 
-        // The table is unlocked by now, because a set-up locks its connection before the table.
         let views = self.runtime.reader().views();
-        for (connection, last_message) in overdue {
-            if connection.answers_detection() && views.count_publications(&connection.id) > 0 {
+        for connection in silent {
+            let last_message = connection.activity.last_message();
+            if detector.is_overdue(now, last_message)
+                && connection.answers_detection()
+                && views.count_publications(&connection.id) > 0
+            {
                 let host = connection.recipient().address;
                 let provider = OverdueProvider { host, last_message };
                 scan.overdue.insert(connection.id.clone(), provider);
             }
         }
+
         scan.is_one_process = !scan.overdue.is_empty() && self.may_be_one_process();
         scan
     }
@@ -712,33 +761,8 @@ impl Connections {
         );
     }
 
-    /// Sends detection requests to idle clients, and disconnects silent ones. Never completes.
-    async fn disconnect_silent(&self) {
-        loop {
-            let now = self.runtime.clock().tick();
-            let next = self
-                .scan(now)
-                .unwrap_or(Tick(u64::MAX))
-                .min(now + self.settings.liveness.scan);
-            self.runtime.clock().sleep_until(Some(next)).await;
-        }
-    }
-
-    /// Sends detection requests to idle clients, and disconnects clients that did not answer
-    /// theirs, unless this node is behind with reading from them. Returns the earliest tick at
-    /// which a pending request times out, if there is one.
-    fn scan(&self, now: Tick) -> Option<Tick> {
-        let mut earliest: Option<Tick> = None;
-        for connection in self.all() {
-            if let Some(timeout) = self.check_idle(&connection, now) {
-                earliest = Some(earliest.unwrap_or(timeout).min(timeout));
-            }
-        }
-        earliest
-    }
-
-    /// The part of [`Self::scan`] for one connection. Returns when its detection request times out,
-    /// if one is pending.
+    /// Sends a detection request to an idle client, and disconnects one that did not answer, unless
+    /// this node is behind with reading from it. Returns when a pending request times out.
     fn check_idle(&self, connection: &Connection, now: Tick) -> Option<Tick> {
         let last_active = connection.activity.last_message();
         let detection_sent_at = match connection.detection_sent_at.load(Ordering::Relaxed) {
