@@ -7,6 +7,7 @@ never-responded = has never responded
 not-responded-s = has not responded for { $seconds } s
 down = { $address } is down: it { $silence }
 check-machine-runs-other = Check that its machine runs and that the other nodes reach its cluster port. If it is gone for good, use `roster cluster remove { $address }`.
+bring-node-back = Check that its machine runs and that the other nodes reach its cluster port. Only if most voters are lost for good, use `roster cluster recover` on one remaining node.
 check-network-between-nodes = Check the network between the nodes, and the load of that machine.
 clock-differs-much-clock = the clock of { $address } differs much from the clock of this node
 set-clocks-all-machines = Set the clocks of all machines with NTP.

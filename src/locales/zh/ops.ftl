@@ -7,6 +7,7 @@ never-responded = 从未响应
 not-responded-s = 已有 { $seconds } 秒没有响应
 down = { $address } 故障：{ $silence }
 check-machine-runs-other = 检查它的机器是否运行，以及其他节点能否访问它的集群端口。如果它不再回来，请使用 `roster cluster remove { $address }`。
+bring-node-back = 检查它的机器是否运行，以及其他节点能否访问它的集群端口。只有在多数投票节点永久丢失时，才在一个剩余节点上使用 `roster cluster recover`。
 check-network-between-nodes = 检查节点之间的网络和那台机器的负载。
 clock-differs-much-clock = { $address } 的时钟与本节点相差很大
 set-clocks-all-machines = 使用 NTP 同步所有机器的时钟。

@@ -115,7 +115,12 @@ fn report_refused_renewal(language: Language, users: &str, why: &str) -> Finding
 
 /// Reports what a member cannot report itself: that it is not heard, that its clock is skewed, or
 /// that its health is unknown. `None` otherwise.
-fn check_member(language: Language, member: &MemberDetail, state: HealthState) -> Option<Finding> {
+fn check_member(
+    language: Language,
+    member: &MemberDetail,
+    state: HealthState,
+    verdict: ClusterVerdict,
+) -> Option<Finding> {
     let address = &member.peer.address;
     let silence = match member.heard {
         Some(ago) => {
@@ -126,11 +131,18 @@ fn check_member(language: Language, member: &MemberDetail, state: HealthState) -
     };
 
     let finding = match state {
-        HealthState::Down => Finding::serious(
-            "node_down",
-            phrase!(language, "down", address, silence),
-            phrase!(language, "check-machine-runs-other", address),
-        ),
+        HealthState::Down => {
+            // Removing a member is a write, so it needs a quorum.
+            let advice = match verdict {
+                ClusterVerdict::NoQuorum => phrase!(language, "bring-node-back"),
+                _ => phrase!(language, "check-machine-runs-other", address),
+            };
+            Finding::serious(
+                "node_down",
+                phrase!(language, "down", address, silence),
+                advice,
+            )
+        }
         HealthState::Suspect | HealthState::Unreachable => Finding::warning(
             "node_silent",
             format!("{address} {silence}"),
@@ -696,7 +708,7 @@ impl Ops {
         let mut findings = Vec::new();
         for member in self.connections.runtime().members() {
             if let Some(node) = health.node(&member.peer.address) {
-                findings.extend(check_member(language, &member, node.state));
+                findings.extend(check_member(language, &member, node.state, health.verdict));
             }
         }
         for (address, why) in self.peers.failed_handshakes() {
@@ -847,8 +859,13 @@ mod tests {
     #[test]
     fn members_are_judged_by_their_state_and_clock() {
         let problem = |state, skewed| {
-            check_member(Language::English, &member(skewed), state)
-                .map(|finding| (finding.serious, finding.problem))
+            check_member(
+                Language::English,
+                &member(skewed),
+                state,
+                ClusterVerdict::Degraded,
+            )
+            .map(|finding| (finding.serious, finding.problem))
         };
         assert_eq!(problem(HealthState::Healthy, false), None);
         let down = "n2:8848 is down: it has not responded for 3 s".to_owned();
@@ -861,6 +878,22 @@ mod tests {
             problem(HealthState::Healthy, true)
                 .is_some_and(|(_, problem)| problem.contains("clock"))
         );
+    }
+
+    #[test]
+    fn a_removal_is_advised_only_with_a_quorum() {
+        for (verdict, command) in [
+            (ClusterVerdict::Degraded, "cluster remove"),
+            (ClusterVerdict::NoQuorum, "cluster recover"),
+        ] {
+            let finding = check_member(
+                Language::English,
+                &member(false),
+                HealthState::Down,
+                verdict,
+            );
+            assert!(finding.expect("it is down").advice.contains(command));
+        }
     }
 
     #[test]
