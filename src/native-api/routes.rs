@@ -173,6 +173,7 @@ const fn route_params<const N: usize>(declared: &[QueryParam]) -> [Param; N] {
             QueryParamKind::Boolean => Param::boolean(param.name, param.example, param.about),
         };
         params[index].required = param.required;
+        params[index].is_secret = param.is_secret;
         index += 1;
     }
     params

@@ -109,6 +109,7 @@ pub struct CreateUserRequest {
     pub user: CompactString,
     /// At least 8 characters.
     #[schemars(example = &"a new password")]
+    #[schemars(extend("writeOnly" = true))]
     pub password: String,
 }
 
@@ -118,6 +119,7 @@ pub struct CreateUserRequest {
 pub struct FirstAdminRequest {
     /// At least 8 characters.
     #[schemars(example = &"a new password")]
+    #[schemars(extend("writeOnly" = true))]
     pub password: String,
 }
 
@@ -130,10 +132,12 @@ pub struct PasswordRequest {
     pub user: CompactString,
     /// At least 8 characters.
     #[schemars(example = &"a new password")]
+    #[schemars(extend("writeOnly" = true))]
     pub password: String,
     /// The current password. It is required for the caller's own account.
     #[serde(default)]
     #[schemars(example = &"a password")]
+    #[schemars(extend("writeOnly" = true))]
     pub old_password: String,
 }
 
@@ -156,6 +160,7 @@ pub struct GrantRequest {
     pub user: CompactString,
     /// Creates the user with this password.
     #[serde(default)]
+    #[schemars(extend("writeOnly" = true))]
     pub password: String,
 }
 
@@ -166,6 +171,7 @@ pub struct TokenKeyRequest {
     /// The key in Base64, as in the settings of Nacos. Default: a random one.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(example = &"VGhpcyBpcyBvbmx5IGFuIGV4YW1wbGUsIGRvIG5vdCB1c2UgaXQu")]
+    #[schemars(extend("writeOnly" = true))]
     pub key: Option<String>,
     /// Ends all tokens of earlier keys at once.
     #[serde(default)]
@@ -206,6 +212,7 @@ pub struct LoginRequest {
     pub user: String,
     /// Its password, or a token of the provider of single sign-on.
     #[schemars(example = &"a password")]
+    #[schemars(extend("writeOnly" = true))]
     pub password: String,
 }
 
@@ -243,6 +250,7 @@ pub struct DeviceLogin {
 pub struct DevicePollRequest {
     /// The device code of the sign-in.
     #[schemars(example = &"GmRhmhcxhwAzkoEq")]
+    #[schemars(extend("writeOnly" = true))]
     pub device_code: String,
 }
 

@@ -280,6 +280,7 @@ pub struct RestoreNamespaceRequest {
     pub namespace: String,
     /// The values: a MessagePack list in Base64.
     #[schemars(example = &"kA==")]
+    #[schemars(extend("writeOnly" = true))]
     pub content: String,
     /// Writes the values that differ. Without it, they are only compared.
     #[serde(default)]

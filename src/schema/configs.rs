@@ -230,6 +230,7 @@ pub struct PublishRequest {
     pub config: ConfigReference,
     /// The new content.
     #[schemars(example = &"port: 80")]
+    #[schemars(extend("writeOnly" = true))]
     pub content: String,
     /// The format of the content. Default: as before, or by the extension of the name.
     #[serde(default)]
@@ -257,6 +258,7 @@ pub struct PublishRequest {
     /// Changes the config only if its content has this MD5. Empty: only if the config does not
     /// exist.
     #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(extend("writeOnly" = true))]
     pub expected_md5: Option<CompactString>,
     /// The reason for the change.
     #[serde(default)]
@@ -289,10 +291,12 @@ pub struct PromoteRequest {
     pub gray: CompactString,
     /// Promotes the gray release only if its content has this MD5.
     #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(extend("writeOnly" = true))]
     pub expected_md5: Option<CompactString>,
     /// Promotes it only if the content that it replaces has this MD5. Empty: only if the config
     /// does not exist.
     #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(extend("writeOnly" = true))]
     pub replaced_md5: Option<CompactString>,
     /// The reason for the change.
     #[serde(default)]
@@ -312,6 +316,7 @@ pub struct RestoreConfigRequest {
     /// Changes the config only if its content has this MD5. Empty: only if the config does not
     /// exist.
     #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(extend("writeOnly" = true))]
     pub expected_md5: Option<CompactString>,
     /// The reason for the change.
     #[serde(default)]
@@ -345,6 +350,7 @@ pub struct CompareRequest {
     pub config: ConfigReference,
     /// The draft.
     #[schemars(example = &"port: 80")]
+    #[schemars(extend("writeOnly" = true))]
     pub content: String,
     /// The format by which the syntax is checked. Default: as for a new content.
     #[serde(default)]
@@ -476,6 +482,7 @@ pub struct ImportRequest {
     pub namespace: CompactString,
     /// The zip file in Base64.
     #[schemars(example = EXAMPLE_ZIP)]
+    #[schemars(extend("writeOnly" = true))]
     pub content: String,
     /// Replaces the configs that exist. Without it, they are skipped.
     #[serde(default)]

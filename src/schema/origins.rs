@@ -12,9 +12,11 @@ use crate::{ServiceName, ServiceReference};
 pub struct RemoteServers {
     /// The main addresses of its servers, separated by commas.
     #[schemars(example = &"http://127.0.0.1:1")]
+    #[schemars(extend("writeOnly" = true))]
     pub urls: String,
     /// `user:password` for these servers.
     #[serde(default)]
+    #[schemars(extend("writeOnly" = true))]
     pub login: String,
     /// The CA of their certificates, as PEM. Default: those that the nodes trust.
     #[serde(default)]

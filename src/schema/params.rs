@@ -162,7 +162,8 @@ queries! {
             "expectedMd5",
             "",
             "Only if the content has this MD5. Empty: only if there is none.",
-        );
+        )
+        .secret();
         message: QueryText =
             param("message", "More time for the bank", "The reason for the change.");
     }

@@ -32,6 +32,8 @@ pub struct QueryParam {
     pub kind: QueryParamKind,
     /// Whether each request must have the parameter.
     pub required: bool,
+    /// Whether the value must stay out of the audit trail.
+    pub is_secret: bool,
     /// A valid value, which the OpenAPI description and its test use.
     pub example: &'static str,
     /// The text for the OpenAPI description.
@@ -48,12 +50,21 @@ pub(crate) const fn param(
         name,
         kind: QueryParamKind::Text,
         required: false,
+        is_secret: false,
         example,
         about,
     }
 }
 
 impl QueryParam {
+    /// Keeps the value out of the audit trail.
+    pub(crate) const fn secret(self) -> Self {
+        Self {
+            is_secret: true,
+            ..self
+        }
+    }
+
     /// Makes the parameter required.
     pub(crate) const fn required(self) -> Self {
         Self {

@@ -18,10 +18,6 @@ use crate::http::{
     Api, ApiVersion, caller::CallerHeaders, context::Context, params::Params, route::RouteHandler,
 };
 
-/// Of a request with more parameters, only those of its operation are recorded. The others could
-/// push them out of the entry.
-const PARAMETERS: usize = 20;
-
 /// A change that the node is about to make.
 pub(crate) struct AuditedChange {
     target: AccessTarget,
@@ -211,18 +207,12 @@ impl AuditedChange {
     }
 }
 
-/// The parameters of a request as the audit trail records them: without secrets, and not too many.
+/// The parameters of a request as the audit trail records them: those that its operation declares,
+/// without the secret ones. Any other parameter may be a token, under a name that a client chose.
 fn recorded_params(context: &Context) -> Value {
-    let mut request = context.params.without_secrets();
+    let names = context.api.routes.recorded_names(context.operation);
+    let mut request = context.params.select(names);
     hide_passwords(&mut request);
-
-    if let Some(sent_params) = request.as_object_mut()
-        && sent_params.len() > PARAMETERS
-    {
-        let routes = context.api.routes.of_operation(context.operation);
-        let declared_params: Vec<_> = routes.flat_map(|route| route.params).collect();
-        sent_params.retain(|name, _| declared_params.iter().any(|param| param.name == name));
-    }
     request
 }
 

@@ -20,24 +20,6 @@ use crate::http::{ApiError, bad_request};
 
 /// Limit for the number of parameters. No operation has more than twenty.
 const MAX_PARAMS: usize = 1_000;
-/// Parameters that nobody may read. The text of a config may contain passwords, and its MD5 lets
-/// somebody test guesses of them.
-const SECRETS: [&str; 14] = [
-    "md5",
-    "casMd5",
-    "expectedMd5",
-    "replacedMd5",
-    "encryptedDataKey",
-    "password",
-    "oldPassword",
-    "newPassword",
-    "accessToken",
-    "key",
-    "content",
-    "text",
-    "login",
-    "urls",
-];
 /// Most requests have at most this many parameters.
 const EXPECTED: usize = 16;
 
@@ -161,22 +143,19 @@ impl Params {
         self.pairs.iter().map(|(name, _)| name.as_str())
     }
 
-    /// The parameters and the members of the JSON body as one object, for the audit trail. Leaves
-    /// out the top-level names in [`SECRETS`]: passwords, tokens, keys, URLs, and the contents of
-    /// configs with their MD5.
-    pub(crate) fn without_secrets(&self) -> Value {
-        let mut all = match self.json() {
-            Ok(Some(Value::Object(body))) => body.clone(),
-            _ => serde_json::Map::new(),
-        };
-        all.extend(
-            self.pairs
-                .iter()
-                .rev()
-                .map(|(name, value)| (name.to_string(), Value::from(value.as_str()))),
-        );
-        all.retain(|name, _| !SECRETS.contains(&name.as_str()));
-        all.into()
+    /// The parameters and the members of the JSON body that have these names, as one object.
+    pub(crate) fn select(&self, names: &[String]) -> Value {
+        let body = self.json().ok().flatten();
+
+        let mut selected = serde_json::Map::new();
+        for name in names {
+            if let Some(value) = self.get(name) {
+                selected.insert(name.clone(), value.into());
+            } else if let Some(member) = body.and_then(|body| body.get(name)) {
+                selected.insert(name.clone(), member.clone());
+            }
+        }
+        selected.into()
     }
 
     /// Reads the parameters in the path and in the query of a request. Fails if there are too many.

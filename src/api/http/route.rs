@@ -1,27 +1,84 @@
 //! The description of an HTTP route: method, path, operation, parameters and handler. The router
 //! and the OpenAPI description are derived from it.
 
-use std::time::Duration;
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::OnceLock,
+    time::Duration,
+};
 
 use axum::{body::Bytes, extract::Request, response::Response, routing::MethodFilter};
 use futures_util::future::BoxFuture;
 use roster_engine::acl::OperationId;
 use schemars::{Schema, SchemaGenerator, generate::SchemaSettings};
+use serde_json::Value;
 
 use crate::http::{Api, ApiResult, ApiVersion, BODY_BYTES, context::Context};
 
 /// The routes of all HTTP APIs. [`crate::router::http_routes`] collects them.
-pub struct RouteTable(pub(crate) Vec<&'static Route>);
+pub struct RouteTable {
+    routes: Vec<&'static Route>,
+    /// Caches [`Self::recorded_names`] by the name of the operation, because schemas are slow to
+    /// derive.
+    recorded_names: BTreeMap<&'static str, OnceLock<Vec<String>>>,
+}
 
 impl RouteTable {
+    pub(crate) fn new(routes: Vec<&'static Route>) -> Self {
+        let recorded_names = routes
+            .iter()
+            .map(|route| (route.operation.name(), OnceLock::new()))
+            .collect();
+        Self {
+            routes,
+            recorded_names,
+        }
+    }
+
     /// All routes, also those that the settings switch off.
     pub fn iter(&self) -> impl Iterator<Item = &'static Route> {
-        self.0.iter().copied()
+        self.routes.iter().copied()
     }
 
     /// The routes of one operation.
     pub(crate) fn of_operation(&self, id: OperationId) -> impl Iterator<Item = &'static Route> {
         self.iter().filter(move |route| route.operation == id)
+    }
+
+    /// The parameters of an operation that the audit trail may record. All its routes count,
+    /// because they accept each other's spellings.
+    pub(crate) fn recorded_names(&self, id: OperationId) -> &[String] {
+        match self.recorded_names.get(id.name()) {
+            Some(names) => names.get_or_init(|| self.names_without_secrets(id)),
+            None => &[],
+        }
+    }
+
+    /// The names that a route of this operation declares, and that none declares as secret. In a
+    /// JSON body, the keyword `writeOnly` of JSON Schema marks a secret.
+    fn names_without_secrets(&self, id: OperationId) -> Vec<String> {
+        let mut plain = BTreeSet::new();
+        let mut secret = BTreeSet::new();
+        for route in self.of_operation(id) {
+            for param in route.params {
+                let names = if param.is_secret {
+                    &mut secret
+                } else {
+                    &mut plain
+                };
+                names.insert(param.name.to_owned());
+                names.extend(param.alias.map(str::to_owned));
+            }
+
+            let schema = route.request_schema().unwrap_or_default();
+            let members = schema.get("properties").and_then(Value::as_object);
+            for (name, member) in members.into_iter().flatten() {
+                let is_secret = member.get("writeOnly").is_some();
+                let names = if is_secret { &mut secret } else { &mut plain };
+                names.insert(name.clone());
+            }
+        }
+        plain.difference(&secret).cloned().collect()
     }
 }
 
@@ -199,6 +256,11 @@ pub struct Param {
     pub only: &'static [ApiVersion],
     /// Whether another value than the example changes the schema of the response.
     pub reshapes: bool,
+    /// Whether the value must stay out of the audit trail. That includes the text of a config,
+    /// which may contain passwords, and its MD5, which lets somebody test guesses of them.
+    pub is_secret: bool,
+    /// An older name that handlers also read, so that the audit trail must record it.
+    pub alias: Option<&'static str>,
 }
 
 /// Defines a constructor for each type of parameter.
@@ -210,8 +272,17 @@ macro_rules! constructors {
             example: &'static str,
             about: &'static str,
         ) -> Self {
-            let kind = ParamKind::$kind;
-            Self { name, kind, required: false, about, example, only: &[], reshapes: false }
+            Self {
+                name,
+                kind: ParamKind::$kind,
+                required: false,
+                about,
+                example,
+                only: &[],
+                reshapes: false,
+                is_secret: false,
+                alias: None,
+            }
         }
     )*};
 }
@@ -225,6 +296,22 @@ impl Param {
     pub(crate) const fn required(self) -> Self {
         Self {
             required: true,
+            ..self
+        }
+    }
+
+    /// Keeps the value out of the audit trail.
+    pub(crate) const fn secret(self) -> Self {
+        Self {
+            is_secret: true,
+            ..self
+        }
+    }
+
+    /// Declares an older name of the parameter.
+    pub(crate) const fn or_named(self, alias: &'static str) -> Self {
+        Self {
+            alias: Some(alias),
             ..self
         }
     }
@@ -268,13 +355,13 @@ pub(crate) mod param {
     pub(crate) const PORT: Param =
         Param::integer("port", "8080", "Port of the instance, 0 to 65535.").required();
     pub(crate) const CLUSTER: Param =
-        Param::text("clusterName", "DEFAULT", "Cluster of the instance.");
+        Param::text("clusterName", "DEFAULT", "Cluster of the instance.").or_named("cluster");
     pub(crate) const WEIGHT: Param =
         Param::number("weight", "1.0", "Weight for load balancing, 0 to 10000.");
     pub(crate) const HEALTHY: Param =
-        Param::boolean("healthy", "true", "Whether the instance is healthy.");
+        Param::boolean("healthy", "true", "Whether the instance is healthy.").or_named("valid");
     pub(crate) const ENABLED: Param =
-        Param::boolean("enabled", "true", "Whether clients see the instance.");
+        Param::boolean("enabled", "true", "Whether clients see the instance.").or_named("enable");
     pub(crate) const EPHEMERAL: Param = Param::boolean(
         "ephemeral",
         "true",

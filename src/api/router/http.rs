@@ -40,7 +40,7 @@ pub fn http_routes(native: &'static [Route]) -> RouteTable {
     let mut routes: Vec<&Route> = nacos::routes().collect();
     routes.extend(native);
     routes.extend(pages::ROUTES);
-    RouteTable(routes)
+    RouteTable::new(routes)
 }
 
 /// The router of the HTTP API. Each request is counted in the metrics.

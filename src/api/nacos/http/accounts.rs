@@ -55,10 +55,11 @@ const MEMBER: Param = Param {
     example: "bob",
     ..USER
 };
-const PASSWORD: Param = Param::text("password", "a password", "Password, 1 to 72 bytes.");
+const PASSWORD: Param = Param::text("password", "a password", "Password, 1 to 72 bytes.").secret();
 /// The response has no data if there is an admin already.
 const FIRST_PASSWORD: Param = PASSWORD.reshaping();
-const NEW_PASSWORD: Param = Param::text("newPassword", "a password", "Password, 1 to 72 bytes.");
+const NEW_PASSWORD: Param =
+    Param::text("newPassword", "a password", "Password, 1 to 72 bytes.").secret();
 const ROLE: Param = Param::text("role", "shop", "Name of the role.");
 const NEW_ROLE: Param = Param {
     example: "testers",

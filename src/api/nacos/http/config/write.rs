@@ -9,7 +9,9 @@ use serde_json::json;
 
 use super::{super::prelude::*, TAG, batch, with_key};
 
-const TEXT: Param = Param::text("content", "port: 80", "Content of the config.").required();
+const TEXT: Param = Param::text("content", "port: 80", "Content of the config.")
+    .required()
+    .secret();
 const FORMAT: Param = Param::text(
     "type",
     "yaml",
@@ -30,12 +32,14 @@ const OLD_TAGS: Param = Param {
     name: "config_tags",
     ..TAGS
 };
-const AUTHOR: Param = Param::text("srcUser", "ann", "Author of the change. Also `src_user`.");
+const AUTHOR: Param =
+    Param::text("srcUser", "ann", "Author of the change. Also `src_user`.").or_named("src_user");
 const DATA_KEY: Param = Param::text(
     "encryptedDataKey",
     "",
     "The key of a content that a plug-in of the client encrypts.",
-);
+)
+.secret();
 const BETA: Param = Param::text(
     "betaIps",
     "",
@@ -45,7 +49,8 @@ const EXPECTED: Param = Param::text(
     "casMd5",
     "",
     "Change the config only if it does not exist, or has this MD5. Also a header.",
-);
+)
+.secret();
 
 pub(super) const PUBLISH: Operation = Operation::new(OperationId::PublishConfig, publish)
     .params(with_key![
