@@ -3,6 +3,9 @@
 //! `roster user reset-admin` leaves a file there with the user and the hash of the new password.
 //! The node proposes that change like any other, and removes the file. So authentication stays on
 //! all the time.
+//!
+//! An admin can read all data. So a node that encrypts its data takes only a request that is sealed
+//! with its key.
 
 use std::{
     fs,
@@ -12,6 +15,8 @@ use std::{
     time::Duration,
 };
 
+use anyhow::Context;
+use roster_cluster::{encryption::KeyRing, raft::check_keys};
 use roster_engine::acl::{AccessTarget, Account, OperationId};
 use roster_model::{ADMIN_ROLE, AccessOperation, Proposal, RoleMember, User};
 use roster_runtime::{DataDir, durable};
@@ -26,10 +31,18 @@ const INTERVAL: Duration = Duration::from_secs(2);
 
 /// Asks the node with this data directory to make `user` an admin with this password. Returns the
 /// file of the request, which exists until the change is committed. Fails if the directory is not
-/// that of a node, or the password is too long.
-pub fn request_admin_reset(data: &Path, user: &str, password: &str) -> anyhow::Result<PathBuf> {
+/// that of a node, if `keys` lack the key of its data, or if the password is too long.
+pub fn request_admin_reset(
+    data: &Path,
+    keys: &KeyRing,
+    user: &str,
+    password: &str,
+) -> anyhow::Result<PathBuf> {
     let dir = DataDir::raft_in(data);
     let request = serde_json::to_vec(&User::new(user, &hash_password(password)?))?;
+    // The key file may have a newer primary key, which the running node does not know yet.
+    let request = check_keys(&dir, keys)?.seal(NAME, request)?;
+
     durable::replace(&dir, NAME, |file| {
         // The command may run as root, and the node must be able to read the file.
         roster_platform::files::copy_owner(&dir, file)?;
@@ -41,12 +54,12 @@ pub fn request_admin_reset(data: &Path, user: &str, password: &str) -> anyhow::R
 impl Authorizer {
     /// Polls the data directory every 2 s for the file that `request_admin_reset` leaves there, and
     /// resets that admin's password through Raft. A failure is logged and retried. Never returns.
-    pub async fn apply_admin_resets(self: Arc<Self>, data: PathBuf) {
+    pub async fn apply_admin_resets(self: Arc<Self>, data: PathBuf, keys: KeyRing) {
         let file = DataDir::raft_in(&data).join(NAME);
         loop {
             self.group.recovered().await;
             if file.exists()
-                && let Err(error) = self.apply_admin_reset(&file).await
+                && let Err(error) = self.apply_admin_reset(&file, &keys).await
             {
                 tracing::warn!(
                     %error,
@@ -60,9 +73,17 @@ impl Authorizer {
 
     /// Commits the request in `file`: creates the user or sets the password, and grants the admin
     /// role. Then audits the reset and removes the file.
-    async fn apply_admin_reset(self: &Arc<Self>, file: &Path) -> anyhow::Result<()> {
+    async fn apply_admin_reset(
+        self: &Arc<Self>,
+        file: &Path,
+        keys: &KeyRing,
+    ) -> anyhow::Result<()> {
         let request = fs::read(file)?;
-        let user: User = serde_json::from_slice(&request)?;
+        let json = keys.unseal(NAME, &request).context(
+            "the request was made without this node's encryption key; remove the file, or run \
+             `roster user reset-admin` with --encryption-key-file",
+        )?;
+        let user: User = serde_json::from_slice(&json)?;
         let name = user.name.clone();
 
         self.group.catch_up().await?;

@@ -19,7 +19,7 @@ use roster_schema::{
 use serde_json::json;
 use tokio::time::{sleep, timeout};
 
-use crate::{ApiArgs, printable, row, table};
+use crate::{ApiArgs, encryption::KeyFileArgs, printable, row, table};
 
 #[derive(Subcommand)]
 pub(super) enum UserCommand {
@@ -55,6 +55,8 @@ pub(super) enum UserCommand {
         /// Data directory of the node.
         #[arg(long)]
         data: PathBuf,
+        #[command(flatten)]
+        keys: KeyFileArgs,
         #[command(flatten)]
         password: PasswordSource,
     },
@@ -197,8 +199,9 @@ pub(super) async fn run_user(command: UserCommand) -> anyhow::Result<ExitCode> {
         UserCommand::ResetAdmin {
             name,
             data,
+            keys,
             password,
-        } => reset_admin(&name, &data, &password).await,
+        } => reset_admin(&name, &data, &keys, &password).await,
         UserCommand::Refused { target } => list_refused(&target).await,
         UserCommand::TokenKey {
             stdin,
@@ -257,7 +260,12 @@ async fn delete_user(name: &str, target: &ApiArgs) -> anyhow::Result<ExitCode> {
 /// Replaces a lost admin password without authentication: leaves a request file in the data
 /// directory, and waits until the node has applied and removed it. After a timeout the request
 /// stays in place.
-async fn reset_admin(name: &str, data: &Path, source: &PasswordSource) -> anyhow::Result<ExitCode> {
+async fn reset_admin(
+    name: &str,
+    data: &Path,
+    keys: &KeyFileArgs,
+    source: &PasswordSource,
+) -> anyhow::Result<ExitCode> {
     const TIMEOUT: Duration = Duration::from_secs(20);
     // In `ROSTER_LOGIN`, a colon separates the name from the password.
     anyhow::ensure!(
@@ -266,12 +274,13 @@ async fn reset_admin(name: &str, data: &Path, source: &PasswordSource) -> anyhow
     );
 
     let password = source.read()?;
-    let request_file = request_admin_reset(data, name, &password).with_context(|| {
-        format!(
-            "cannot leave the request in the data directory {}",
-            data.display()
-        )
-    })?;
+    let request_file =
+        request_admin_reset(data, &keys.load()?, name, &password).with_context(|| {
+            format!(
+                "cannot leave the request in the data directory {}",
+                data.display()
+            )
+        })?;
 
     // The node removes the file when it has applied the request.
     let applied = async {

@@ -116,7 +116,8 @@ impl NodeParts {
         tasks.spawn_until(stop, "first-admin", first_admin.create());
 
         let authorizer = self.authorizer.clone();
-        let resets = authorizer.apply_admin_resets(settings.data.clone());
+        let resets =
+            authorizer.apply_admin_resets(settings.data.clone(), settings.encryption_keys.clone());
         tasks.spawn_until(stop, "admin-resets", resets);
 
         let authorizer = self.authorizer.clone();

@@ -508,3 +508,49 @@ async fn a_node_without_a_key_joins_only_if_its_operator_says_so() {
     plain.start_again();
     has_config(&plain, "db", &secret).await;
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn resetting_an_admin_needs_the_key() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let [keys, other_keys] = ["keys", "other"].map(|name| dir.path().join(name));
+    add_key(&keys);
+    add_key(&other_keys);
+    let cluster = Cluster::start_with(&["--encryption-key-file", path(&keys)]).await;
+    let node = &cluster.nodes[0];
+    crate::support::leader(&cluster.nodes).await;
+    let reset = |key_file: Option<&PathBuf>| {
+        run_command(
+            roster()
+                .args([
+                    "user",
+                    "reset-admin",
+                    "rescuer",
+                    "--data",
+                    path(&node.launch.data),
+                ])
+                .envs(key_file.map(|file| ("ROSTER_ENCRYPTION_KEY_FILE", file))),
+        )
+    };
+
+    for key_file in [None, Some(&other_keys)] {
+        let error = reset(key_file).expect_err("refused");
+        assert!(error.contains("--encryption-key-file"), "{error}");
+    }
+
+    // Whoever can write the directory does not need the command.
+    let forged = json!(roster_model::User::new("intruder", "a hash")).to_string();
+    fs::write(node.launch.data.join("raft/admin-reset"), forged).expect("written");
+    eventually("the node refuses the request", async || {
+        node.log().contains("without this node's encryption key")
+    })
+    .await;
+
+    // The node does not know this newer key yet.
+    add_key(&keys);
+    reset(Some(&keys)).expect("resets");
+    let accounts = node.ok("GET", "/roster/v1/access/accounts", "").await;
+    assert!(
+        accounts.contains("rescuer") && !accounts.contains("intruder"),
+        "{accounts}"
+    );
+}

@@ -148,6 +148,30 @@ impl KeyRing {
         self.primary().map(|key| key.id)
     }
 
+    /// Encrypts the content of the small file `name`, which proves that its writer has the key.
+    /// Without keys, the content stays as it is.
+    pub fn seal(&self, name: &str, content: Vec<u8>) -> io::Result<Vec<u8>> {
+        match self.primary() {
+            Some(key) => key.encrypt_for(name.as_bytes(), &[&content]),
+            None => Ok(content),
+        }
+    }
+
+    /// Reverses [`Self::seal`]. `None` if the ring has keys, and none of them has sealed this
+    /// content under this name.
+    pub fn unseal(&self, name: &str, sealed: &[u8]) -> Option<Vec<u8>> {
+        if self.0.is_empty() {
+            return Some(sealed.to_vec());
+        }
+        self.keys()
+            .find_map(|key| key.decrypt_for(name.as_bytes(), sealed))
+    }
+
+    /// A ring with just the key that [`Self::find`] returns.
+    pub(crate) fn only(&self, id: KeyId, path: &Path) -> Result<Self, MissingKey> {
+        Ok(Self(Arc::from([self.find(id, path)?.clone()])))
+    }
+
     /// The key with which the data in `path` says that it is encrypted.
     pub(crate) fn find(&self, id: KeyId, path: &Path) -> Result<&EncryptionKey, MissingKey> {
         let problem = if self.0.is_empty() {
@@ -183,6 +207,17 @@ impl KeyRing {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_sealed_file_needs_its_key_and_its_name() {
+        let ring = KeyRing::of(&[2, 1]);
+        let seal = |keys: &[u8]| KeyRing::of(keys).seal("a", vec![7]).expect("sealed");
+
+        assert_eq!(ring.unseal("a", &seal(&[1])), Some(vec![7]));
+        assert_eq!(ring.unseal("b", &seal(&[1])), None);
+        assert_eq!(ring.unseal("a", &seal(&[3])), None);
+        assert_eq!(ring.unseal("a", &seal(&[])), None);
+    }
 
     #[test]
     fn a_line_is_a_key_with_or_without_its_id() {

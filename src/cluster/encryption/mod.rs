@@ -55,6 +55,11 @@ impl EncryptionKey {
     /// Encrypts the concatenation of `parts`. The result has [`VALUE_MAGIC`], the salt, the
     /// ciphertext and the tag.
     pub(crate) fn encrypt_value(&self, parts: &[&[u8]]) -> std::io::Result<Vec<u8>> {
+        self.encrypt_for(b"value", parts)
+    }
+
+    /// Encrypts in the format of a value, so that it can be decrypted only for this purpose.
+    fn encrypt_for(&self, purpose: &[u8], parts: &[&[u8]]) -> std::io::Result<Vec<u8>> {
         const HEAD: usize = VALUE_MAGIC.len() + SALT_BYTES;
         let salt = random()?;
         let mut value = Vec::with_capacity(
@@ -63,7 +68,7 @@ impl EncryptionKey {
         for part in [&VALUE_MAGIC[..], &salt].iter().chain(parts) {
             value.extend_from_slice(part);
         }
-        let tag = self.derive(b"value", &salt).seal_in_place_separate_tag(
+        let tag = self.derive(purpose, &salt).seal_in_place_separate_tag(
             nonce(0, true),
             Aad::empty(),
             &mut value[HEAD..],
@@ -75,9 +80,13 @@ impl EncryptionKey {
     /// Decrypts a value. `None` if another key has encrypted it, or if any of its bytes was
     /// changed.
     pub(crate) fn decrypt_value(&self, value: &[u8]) -> Option<Vec<u8>> {
+        self.decrypt_for(b"value", value)
+    }
+
+    fn decrypt_for(&self, purpose: &[u8], value: &[u8]) -> Option<Vec<u8>> {
         let (salt, ciphertext) = value.strip_prefix(&VALUE_MAGIC)?.split_first_chunk()?;
         decrypt(
-            &self.derive(b"value", salt),
+            &self.derive(purpose, salt),
             nonce(0, true),
             ciphertext.to_vec(),
         )

@@ -22,11 +22,13 @@ pub enum KeyCheckError {
 
 /// Checks before a start that `keys` can decrypt the Raft data in `dir`. Changes nothing. Missing
 /// or damaged data passes, because opening it gives the better error.
-pub fn check_keys(dir: &Path, keys: &KeyRing) -> Result<(), KeyCheckError> {
-    if let Ok(Some(id)) = stored_key(&dir.join("store")) {
-        keys.find(id, dir)?;
+///
+/// Returns a ring with just the key of the data, or an empty ring if the data names no key.
+pub fn check_keys(dir: &Path, keys: &KeyRing) -> Result<KeyRing, KeyCheckError> {
+    match stored_key(&dir.join("store")) {
+        Ok(Some(id)) => Ok(keys.only(id, dir)?),
+        _ => Ok(KeyRing::default()),
     }
-    Ok(())
 }
 
 /// With which keys the data of a node is encrypted.
