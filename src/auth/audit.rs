@@ -16,7 +16,7 @@ use std::{
 use compact_str::CompactString;
 use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
-use roster_model::{Language, Millis, phrase};
+use roster_model::{Language, Millis, account_label, phrase};
 use roster_platform::files::FileCursor;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -37,6 +37,13 @@ pub struct AuditEntry {
     pub at: Millis,
     /// The user. None if nobody had to log in.
     pub user: Option<CompactString>,
+    /// What the provider of single sign-on called the user. Only `user` identifies the person.
+    #[serde(
+        rename = "displayName",
+        default,
+        skip_serializing_if = "Option::is_none"
+    )]
+    pub display_name: Option<CompactString>,
     /// Address of the client.
     pub from: IpAddr,
     /// Name and version of the client software. May be empty.
@@ -45,7 +52,7 @@ pub struct AuditEntry {
     pub operation: CompactString,
     /// What it was for, such as `public:DEFAULT_GROUP:naming/orders`.
     pub target: CompactString,
-    /// The parameters of the request, without passwords and keys.
+    /// The parameters of the request that its operation declares, without the secret ones.
     pub request: Value,
     /// What was there before, as far as it changed. Null if that is unknown.
     pub before: Value,
@@ -58,6 +65,12 @@ pub struct AuditEntry {
 }
 
 impl AuditEntry {
+    /// The user with its display name. Empty if nobody had to log in.
+    pub fn user_label(&self) -> CompactString {
+        let user = self.user.as_deref().unwrap_or_default();
+        account_label(user, self.display_name.as_deref())
+    }
+
     /// Describes the entry in one line: the old and new values if they are known, and otherwise
     /// what was requested and how that ended.
     pub fn summary(&self, language: Language) -> String {
@@ -425,6 +438,7 @@ mod tests {
         AuditEntry {
             at,
             user: Some("ann".into()),
+            display_name: None,
             from: IpAddr::from([10, 0, 0, 1]),
             agent: "roster".into(),
             operation: "updateService".into(),

@@ -122,8 +122,8 @@ pub enum AuthError {
     #[error(transparent)]
     Oidc(#[from] OidcError),
     /// The user has no permission.
-    #[error("authorization failed! User '{0}' has no permission for this.")]
-    Denied(CompactString),
+    #[error("authorization failed! User '{}' has no permission for this.", .0.label())]
+    Denied(Account),
     /// The password cannot be checked now.
     #[error(transparent)]
     Password(#[from] PasswordError),
@@ -144,6 +144,8 @@ pub struct IssuedToken {
     pub is_admin: bool,
     /// The name of the user, or of the external identity.
     pub user: CompactString,
+    /// What the provider calls an external identity.
+    pub display_name: Option<CompactString>,
     /// For how many seconds the token is valid.
     pub lifetime: u64,
 }
@@ -239,7 +241,7 @@ impl Authorizer {
     /// otherwise never.
     pub async fn follow_provider(&self) {
         if let Some(provider) = &self.oidc {
-            provider.follow().await;
+            provider.follow(&self.runtime).await;
         }
     }
 
@@ -592,6 +594,7 @@ impl Authorizer {
                 token: NO_TOKEN.into(),
                 is_admin: true,
                 user: user.into(),
+                display_name: None,
                 lifetime: LIFETIME,
             }),
             login => login,
@@ -649,6 +652,7 @@ impl Authorizer {
             token: token::issue(&keys, session, nonce, expires)?,
             is_admin: rules.is_admin(&session.user),
             user: session.user.name().clone(),
+            display_name: session.user.display_name(),
             lifetime: expires.saturating_sub(now) / 1_000,
         })
     }

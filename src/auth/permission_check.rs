@@ -178,7 +178,7 @@ impl Principal {
         if !rules.is_valid(session) {
             Err(TokenError::Invalid.into())
         } else if !rules.allows(&session.user, operation, &value.target()) {
-            Err(AuthError::Denied(session.user.name().clone()))
+            Err(AuthError::Denied(session.user.clone()))
         } else {
             Ok(())
         }
@@ -232,6 +232,16 @@ impl Principal {
     /// senders, for cluster nodes, and while authentication is off.
     pub fn user(&self) -> Option<CompactString> {
         self.session().map(|session| session.user.name().clone())
+    }
+
+    /// What the provider of single sign-on calls the sender. It identifies nobody.
+    pub fn display_name(&self) -> Option<CompactString> {
+        self.session()?.user.display_name()
+    }
+
+    /// Like [`Self::user`], with the display name in front. For histories that people read.
+    fn label(&self) -> Option<CompactString> {
+        self.session().map(|session| session.user.label())
     }
 
     /// The address of the sender.
@@ -372,6 +382,7 @@ impl Principal {
         AuditEntry {
             at,
             user,
+            display_name: self.display_name(),
             from,
             agent: CompactString::default(),
             operation,
@@ -388,7 +399,7 @@ impl Principal {
     pub fn requester(&self) -> Requester {
         Requester {
             address: self.address,
-            user: self.user(),
+            user: self.label(),
         }
     }
 
@@ -397,7 +408,7 @@ impl Principal {
     pub fn author(&self) -> ChangedBy {
         ChangedBy::new(
             self.authorizer.runtime.clock().now().wall,
-            self.user(),
+            self.label(),
             self.address,
         )
     }

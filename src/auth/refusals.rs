@@ -4,7 +4,7 @@ use std::{cmp::Reverse, collections::BTreeMap, net::IpAddr};
 
 use compact_str::CompactString;
 use parking_lot::Mutex;
-use roster_engine::acl::{AccessTarget, OperationId};
+use roster_engine::acl::{AccessTarget, Account, OperationId};
 use roster_model::{Millis, Now, Tick};
 use serde_json::{Value, json};
 
@@ -60,7 +60,7 @@ pub(super) struct Refusals(Mutex<BTreeMap<RefusalKey, Refusal>>);
 
 /// The user who was denied. `None` if the request was refused for another reason than a missing
 /// permission.
-fn denied_user(why: &AuthError) -> Option<CompactString> {
+fn denied_user(why: &AuthError) -> Option<Account> {
     if let AuthError::Denied(user) = why {
         Some(user.clone())
     } else {
@@ -71,7 +71,7 @@ fn denied_user(why: &AuthError) -> Option<CompactString> {
 /// Frees one place in the full table: forgets the oldest refusal of the caller that has the most,
 /// so that one caller cannot push out the refusals of others. Returns the address and the user of
 /// that caller.
-fn make_room(table: &mut BTreeMap<RefusalKey, Refusal>) -> Option<(IpAddr, Option<CompactString>)> {
+fn make_room(table: &mut BTreeMap<RefusalKey, Refusal>) -> Option<(IpAddr, Option<Account>)> {
     let mut callers = BTreeMap::new();
     for (kind, refusal) in &*table {
         let age = Reverse((refusal.last_tick, kind));
@@ -168,9 +168,11 @@ impl Refusals {
 
 impl From<&Refusal> for AuditEntry {
     fn from(refusal: &Refusal) -> Self {
+        let user = denied_user(&refusal.why);
         Self {
             at: refusal.last,
-            user: denied_user(&refusal.why),
+            user: user.as_ref().map(|user| user.name().clone()),
+            display_name: user.as_ref().and_then(Account::display_name),
             from: refusal.from,
             agent: CompactString::default(),
             operation: refusal.operation.name().into(),

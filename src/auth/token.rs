@@ -41,6 +41,9 @@ pub enum TokenError {
 struct Claims {
     /// Name of the user.
     sub: CompactString,
+    /// See [`Account::display_name`].
+    #[serde(skip_serializing_if = "Option::is_none")]
+    name: Option<CompactString>,
     /// The end, in seconds since 1970.
     exp: u64,
     /// See [`Session::password`].
@@ -64,6 +67,7 @@ pub(crate) fn issue(
     jwt_crypto::install();
     let claims = Claims {
         sub: session.user.name().clone(),
+        name: session.user.display_name(),
         exp: expires / 1_000,
         pwd: session.password,
         sid: nonce,
@@ -178,7 +182,7 @@ pub fn verify(keys: &TokenKeys, token: &str, now: Millis) -> Result<(Session, Mi
             nonce: claims.sid,
         };
         let session = Session {
-            user: Account::new(claims.sub, claims.roles),
+            user: Account::new(claims.sub, claims.roles).with_display_name(claims.name),
             password: claims.pwd,
             token: Some((id, Session::fingerprint(key))),
         };

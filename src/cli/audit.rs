@@ -70,7 +70,7 @@ pub(super) async fn run(args: AuditArgs) -> anyhow::Result<ExitCode> {
     for NodeAuditEntry { entry, .. } in &report.changes {
         table.add_row(row(&[
             &moment(entry.at),
-            &entry.user.as_deref().unwrap_or_default(),
+            &entry.user_label(),
             &entry.from,
             &entry.operation,
             &entry.target,

@@ -11,6 +11,7 @@ use std::{
 
 use anyhow::{Context, bail, ensure};
 use clap::Args;
+use roster_model::account_label;
 use roster_platform::files::{create_directory, set_private_umask};
 use roster_process::{
     login_of_commands,
@@ -104,7 +105,7 @@ pub(super) async fn log_in(LoginArgs { user, server }: LoginArgs) -> anyhow::Res
     print(format_args!(
         "logged in to {} as {}, for {lifetime}",
         target.server,
-        printable(&login.user)
+        printable(&account_label(&login.user, login.display_name.as_deref()))
     ))?;
     let has_login_variable = login_of_commands().is_some();
     if has_login_variable {

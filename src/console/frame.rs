@@ -103,6 +103,8 @@ pub(super) struct Frame<'a> {
     /// Why the cluster is read-only, if it is. Each page begins with this.
     pub(super) outage: Option<Label>,
     pub(super) user: &'a str,
+    /// What the provider of single sign-on calls the visitor.
+    pub(super) display_name: Option<compact_str::CompactString>,
     pub(super) is_admin: bool,
     pub(super) sections: Vec<NavLink>,
     /// The first page of this page's section. The namespace switch leads there.
@@ -137,6 +139,7 @@ impl Visit {
                 _ => None,
             },
             user: self.user.as_deref().unwrap_or_default(),
+            display_name: self.principal.display_name(),
             is_admin: self.is_admin,
             sections: self.navigation(section, named),
             section_path: section.path(),

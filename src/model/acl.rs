@@ -368,6 +368,14 @@ impl AccessOperation {
     }
 }
 
+/// The name of an account for people to read, with its display name in front if it has one.
+pub fn account_label(name: &str, display_name: Option<&str>) -> CompactString {
+    match display_name {
+        Some(display_name) => compact_str::format_compact!("{display_name} ({name})"),
+        None => name.into(),
+    }
+}
+
 /// Fails if the name of a new user or role is blank or too long, or has a colon or a newline. The
 /// error is a message for people, which calls the parameter `what`.
 pub fn check_account_name(what: &str, name: &str) -> Result<(), String> {

@@ -60,7 +60,7 @@ mod time;
 pub use acl::{
     ADMIN_ROLE, AccessError, AccessOperation, Action, ActionError, FIRST_ADMIN, Logouts,
     Permission, Resource, ResourceError, ResourceKind, RoleMember, TokenId, TokenKeys, User,
-    check_account_name, matches_pattern,
+    account_label, check_account_name, matches_pattern,
 };
 pub use attributes::{Attributes, Sdk};
 pub use cause::{Cause, CloseReason, Requester};

@@ -102,6 +102,7 @@ fn login_response(issued: IssuedToken) -> LoginResponse {
     LoginResponse {
         token: issued.token,
         user: issued.user,
+        display_name: issued.display_name,
         expires_in: issued.lifetime,
     }
 }
@@ -118,7 +119,7 @@ pub(crate) async fn log_in(context: &Context, request: LoginRequest) -> ApiResul
 
 /// `POST /roster/v1/access/login/device`: begins a sign-in at the provider of single sign-on.
 pub(crate) async fn begin_device_login(context: &Context, _: NoInput) -> ApiResult<DeviceLogin> {
-    let begun = context
+    let (begun, device_code) = context
         .api
         .authorizer
         .begin_device_login(&context.principal)
@@ -127,7 +128,7 @@ pub(crate) async fn begin_device_login(context: &Context, _: NoInput) -> ApiResu
         .verification_uri_complete()
         .map_or(&**begun.verification_uri(), |with_code| with_code.secret());
     Ok(DeviceLogin {
-        device_code: begun.device_code().secret().clone(),
+        device_code,
         user_code: begun.user_code().secret().clone(),
         verification_uri: page.clone(),
         interval: begun.interval().as_secs(),

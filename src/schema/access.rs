@@ -224,6 +224,9 @@ pub struct LoginResponse {
     pub token: String,
     /// The name of the user, or the issuer and the subject of an external identity.
     pub user: CompactString,
+    /// What the provider calls an external identity. Only `user` identifies the person.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub display_name: Option<CompactString>,
     /// For how many seconds the token is valid.
     pub expires_in: u64,
 }

@@ -44,7 +44,10 @@ use roster_api::{
     nacos::udp::UdpPusher,
     router::{Grpc, http_router, http_routes},
 };
-use roster_auth::{Authorizer, oidc::OidcProvider};
+use roster_auth::{
+    Authorizer,
+    oidc::{OidcProvider, ProviderCache},
+};
 use roster_bridge::Bridges;
 use roster_cluster::{
     peer::AddressError,
@@ -486,7 +489,12 @@ fn create_authorizer(
         group.clone(),
         &settings.data,
     )?;
-    let provider = settings.oidc.clone().map(OidcProvider::new).transpose()?;
+    let cache = ProviderCache::new(&settings.data, settings.encryption_keys.clone());
+    let provider = settings
+        .oidc
+        .clone()
+        .map(|oidc| OidcProvider::new(oidc, cache))
+        .transpose()?;
     Ok(Arc::new(authorizer.with_single_sign_on(provider)))
 }
 

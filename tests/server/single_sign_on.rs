@@ -125,7 +125,10 @@ async fn each_fault_of_a_token_is_refused_with_its_reason() {
             with("iss", "https://other.example".into()),
             "Its issuer is not",
         ),
-        (with("aud", "other".into()), "Its audience is not"),
+        (
+            with("aud", "other".into()),
+            r#"Its audience is not Roster (aud: \"other\")"#,
+        ),
         (with("aud", Value::Null), "Its audience is not"),
         (with("exp", claims["iat"].clone()), "token expired!"),
         (with("exp", Value::Null), "claim exp"),
@@ -133,9 +136,10 @@ async fn each_fault_of_a_token_is_refused_with_its_reason() {
         (with("sub", "".into()), "claim sub"),
         (
             with("groups", json!(["guests", "ROLE_ADMIN"])),
-            "has no role",
+            r#"has no role in Roster. Its claim groups has [\"guests\",\"ROLE_ADMIN\"]"#,
         ),
         (with("groups", Value::Null), "has no role"),
+        (with("groups", "x".repeat(2_000).into()), "xxx..."),
         (
             Issuer::start().await.sign(&claims),
             "signature matches no key",
@@ -307,6 +311,120 @@ async fn a_node_starts_without_the_provider_follows_its_keys_and_keeps_them_whil
         assert_eq!(status(&node, SERVICES, token).await, 200);
     }
     node.stop().await;
+}
+
+#[tokio::test]
+async fn a_node_that_restarts_while_the_provider_is_down_uses_the_stored_keys() {
+    let issuer = Issuer::start().await;
+    let data = tempfile::tempdir().expect("a directory");
+    let start = || {
+        Node::start_with(|raw| {
+            auth_on(raw);
+            issuer.configure(raw, "platform=ROLE_ADMIN");
+            raw.data = Some(data.path().to_owned());
+        })
+    };
+    let token = issuer.token("ann", "platform");
+
+    let node = start().await;
+    log_in(&node, "nacos", ADMIN).await;
+    node.until(|_| data.path().join("raft/provider-keys").exists())
+        .await;
+    node.stop().await;
+
+    issuer.set_down(true);
+    let node = start().await;
+    assert_eq!(verdict(&node, &token).await.0, 200);
+    node.stop().await;
+
+    issuer.rotate_key();
+    issuer.set_down(false);
+    let node = start().await;
+    assert_eq!(verdict(&node, &token).await.0, 403, "its key was withdrawn");
+    node.stop().await;
+}
+
+#[tokio::test]
+async fn the_roles_claim_may_have_dots_in_its_names() {
+    let issuer = Issuer::start().await;
+    let node = Node::start_with(|raw| {
+        auth_on(raw);
+        issuer.configure(raw, "shop=ROLE_ADMIN");
+        raw.oidc_roles_claim = Some("kubernetes.io.namespace".into());
+    })
+    .await;
+
+    for (name, value, expected) in [
+        ("kubernetes.io", json!({"namespace": "shop"}), 200),
+        ("kubernetes.io.namespace", json!("shop"), 200),
+        ("kubernetes", json!({"io": {"namespace": ["shop"]}}), 200),
+        ("kubernetes.io", json!({"namespace": "other"}), 403),
+        ("kubernetes.io", json!("shop"), 403),
+    ] {
+        let mut claims = issuer.claims("system:serviceaccount:shop:orders", "shop");
+        claims[name] = value;
+        assert_eq!(
+            verdict(&node, &issuer.sign(&claims)).await.0,
+            expected,
+            "{claims}"
+        );
+    }
+    node.stop().await;
+}
+
+#[tokio::test]
+async fn a_display_name_is_shown_next_to_the_identity_and_never_replaces_it() {
+    let issuer = Issuer::start().await;
+    let (node, admin) = start(&issuer).await;
+    let read = async |path: &str| ask(&node, "GET", path, &admin, None).await.1;
+    let identity = format!("{}#5f0c", issuer.url);
+
+    for (chosen, shown) in [
+        ("nacos", "nacos"),
+        ("张伟", "张伟"),
+        ("bob (https://login.example.com#bob)", "ann@example.com"),
+        ("bob\u{202e}", "ann@example.com"),
+    ] {
+        let mut claims = issuer.claims("5f0c", "shop-team");
+        claims["preferred_username"] = chosen.into();
+        claims["email"] = "ann@example.com".into();
+        let token = log_in(&node, "any", &issuer.sign(&claims)).await;
+        let label = format!("{shown} ({identity})");
+
+        let content = encoded(&[("content", chosen)]);
+        let publish = format!("/nacos/v1/cs/configs?dataId=a&group=shop&{content}");
+        done(&node, "POST", &publish, &token).await;
+        let trail = parsed(&read("/roster/v1/access/audit?operation=publishConfig").await);
+        assert_eq!(trail["changes"][0]["user"], identity);
+        assert_eq!(trail["changes"][0]["displayName"], shown);
+        assert!(read("/roster/v1/configs").await.contains(&label));
+
+        let takeover = "/v3/auth/user?username=nacos&newPassword=taken-over";
+        let (status, refusal) = ask(&node, "PUT", takeover, &token, None).await;
+        assert!(status == 403 && refusal.contains(&label), "{refusal}");
+    }
+
+    let of_local_user = read("/roster/v1/access/audit?user=nacos").await;
+    assert!(!of_local_user.contains(&identity), "{of_local_user}");
+    node.stop().await;
+}
+
+#[tokio::test]
+async fn doctor_warns_of_the_audience_that_keycloak_gives_to_all_applications() {
+    let issuer = Issuer::start().await;
+    for (audiences, warns) in [("roster,account", true), ("roster,accounting", false)] {
+        let node = Node::start_with(|raw| {
+            auth_on(raw);
+            issuer.configure(raw, "platform=ROLE_ADMIN");
+            raw.oidc_audiences = audiences.parse().ok();
+        })
+        .await;
+        let admin = log_in(&node, "nacos", ADMIN).await;
+
+        let (_, findings) = ask(&node, "GET", "/roster/v1/doctor", &admin, None).await;
+        assert_eq!(findings.contains("shared_audience"), warns, "{findings}");
+        node.stop().await;
+    }
 }
 
 /// Runs a command with `home` as the home directory. Returns whether it succeeded, and all that it

@@ -295,7 +295,9 @@ impl From<AuthError> for ApiError {
             AuthError::Token(TokenError::Expired) | AuthError::Oidc(OidcError::Expired) => {
                 forbidden(ErrorCode::TokenExpired)
             }
-            AuthError::Denied(user) => forbidden(ErrorCode::PermissionDenied).with("user", user),
+            AuthError::Denied(user) => {
+                forbidden(ErrorCode::PermissionDenied).with("user", user.name().clone())
+            }
             AuthError::Oidc(OidcError::Off) => Self::not_found(ErrorCode::SingleSignOnOff),
             AuthError::Oidc(OidcError::Unavailable(_)) => Self::unavailable(error),
             AuthError::Oidc(_) => forbidden(ErrorCode::SingleSignOnRefused).because(error),
@@ -397,7 +399,7 @@ mod tests {
         );
         assert_eq!(error.details["user"], "ann");
         let all: [ApiError; 17] = [
-            AuthError::Denied("ann".into()).into(),
+            AuthError::Denied(roster_engine::acl::Account::Local("ann".into())).into(),
             AccessError::UserExists("ann".into()).into(),
             AccessError::NoUser("ann".into()).into(),
             AccessError::NoRole("shop".into()).into(),

@@ -1,6 +1,6 @@
 //! Verifies the provider's tokens (RFC 7519), and maps their claims to an external identity.
 
-use compact_str::format_compact;
+use compact_str::{CompactString, format_compact};
 use jsonwebtoken::{
     AlgorithmFamily, Header, Validation, dangerous::insecure_decode, errors::ErrorKind,
 };
@@ -10,7 +10,7 @@ use serde_json::{Map, Value};
 
 use crate::{
     jwt_crypto,
-    oidc::{OidcError, OidcProvider},
+    oidc::{OidcError, OidcProvider, UnmappedClaim},
 };
 
 /// The claims of a token, or the response of the UserInfo endpoint.
@@ -20,6 +20,11 @@ pub(super) type ClaimSet = Map<String, Value>;
 const CLOCK_SKEW: Millis = 60_000;
 /// The longest subject that OpenID Connect allows.
 const SUBJECT_BYTES: usize = 255;
+/// The claims that may give a display name, the best first.
+const NAME_CLAIMS: [&str; 3] = ["preferred_username", "email", "name"];
+const DISPLAY_NAME_BYTES: usize = 96;
+/// A refusal shows this much of a claim. A person can be in hundreds of groups.
+const SHOWN_BYTES: usize = 512;
 
 /// A claim with a time in seconds since 1970, as milliseconds.
 fn time(claims: &ClaimSet, name: &str) -> Option<Millis> {
@@ -42,6 +47,49 @@ fn check_times(claims: &ClaimSet, now: Millis) -> Result<(), OidcError> {
 
 fn is_legal_subject(subject: &str) -> bool {
     (1..=SUBJECT_BYTES).contains(&subject.len()) && !subject.contains(char::is_control)
+}
+
+/// The first readable name in the claims. People may choose it, so it must have no character with
+/// which it could imitate or hide the issuer and the subject next to it.
+fn display_name(claims: &ClaimSet) -> Option<CompactString> {
+    NAME_CLAIMS
+        .iter()
+        .filter_map(|claim| claims.get(*claim)?.as_str())
+        .map(str::trim)
+        .filter(|name| (1..=DISPLAY_NAME_BYTES).contains(&name.len()))
+        .find(|name| {
+            name.chars()
+                .all(|c| c.is_alphanumeric() || " .,-_@+'".contains(c))
+        })
+        .map(CompactString::from)
+}
+
+/// Finds a claim by its path. Each dot may lead into an object or belong to a name, as in
+/// `kubernetes.io.namespace`. Longer names are tried first.
+fn find_claim<'a>(claims: &'a ClaimSet, path: &str) -> Option<&'a Value> {
+    if let Some(value) = claims.get(path) {
+        return Some(value);
+    }
+    path.rmatch_indices('.').find_map(|(dot, _)| {
+        let object = claims.get(&path[..dot])?.as_object()?;
+        find_claim(object, &path[dot + 1..])
+    })
+}
+
+/// The value of a verified claim as JSON, for a refusal.
+fn show_claim(value: &Value) -> String {
+    let mut json = value.to_string();
+    if json.len() > SHOWN_BYTES {
+        json.truncate(json.floor_char_boundary(SHOWN_BYTES));
+        json.push_str("...");
+    }
+    json
+}
+
+/// The refusal of a verified token whose claim `name` says that it is for another application.
+pub(super) fn wrong_audience(claims: &ClaimSet, name: &str) -> OidcError {
+    let values = show_claim(claims.get(name).unwrap_or(&Value::Null));
+    OidcError::WrongAudience(format!("{name}: {values}"))
 }
 
 impl OidcProvider {
@@ -92,7 +140,10 @@ impl OidcProvider {
                     return Ok(verified.claims);
                 }
                 Err(ErrorKind::InvalidAudience | ErrorKind::MissingRequiredClaim(_)) => {
-                    return Err(OidcError::WrongAudience);
+                    // The library checks the signature first, so these claims are the provider's.
+                    let signed =
+                        insecure_decode::<ClaimSet>(token).map_err(|_| OidcError::Unsigned)?;
+                    return Err(wrong_audience(&signed.claims, "aud"));
                 }
                 // Another key may fit.
                 Err(_) => {}
@@ -122,15 +173,9 @@ impl OidcProvider {
         Ok(header)
     }
 
-    /// The roles claim. Its name is first taken as a whole, because some providers name claims by
-    /// URLs.
+    /// The claim whose values give roles.
     pub(super) fn roles_claim<'a>(&self, claims: &'a ClaimSet) -> Option<&'a Value> {
-        let name = &self.settings.roles_claim;
-        let (first, rest) = name.split_once('.').unwrap_or((name, ""));
-        claims.get(name).or_else(|| {
-            rest.split('.')
-                .try_fold(claims.get(first)?, |value, member| value.get(member))
-        })
+        find_claim(claims, &self.settings.roles_claim)
     }
 
     /// Whether this is the name of an identity of this provider.
@@ -163,11 +208,16 @@ impl OidcProvider {
             }
         }
         if roles.is_empty() {
-            return Err(OidcError::NoRole(name));
+            return Err(OidcError::NoRole(Box::new(UnmappedClaim {
+                identity: name,
+                display_name: display_name(claims),
+                claim: self.settings.roles_claim.clone(),
+                values: self.roles_claim(claims).map(show_claim),
+            })));
         }
 
         Ok(Session {
-            user: Account::new(name, roles),
+            user: Account::new(name, roles).with_display_name(display_name(claims)),
             password: None,
             token: None,
         })

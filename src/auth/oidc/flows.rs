@@ -31,13 +31,15 @@ use crate::{
     AuthError, Authorizer, IssuedToken, Principal,
     oidc::{
         CALLBACK_PATH, OidcError, OidcProvider, SecureUrl,
-        claims::ClaimSet,
+        claims::{ClaimSet, wrong_audience},
         provider::{EXCHANGE_WINDOW, ProviderClient, ProviderMetadata},
     },
 };
 
 /// The pause between two polls of the device flow, unless the provider names another one.
 const DEFAULT_INTERVAL: Duration = Duration::from_secs(5);
+/// Separates the provider's device code from the PKCE verifier, in the code that a caller keeps.
+const VERIFIER_SEPARATOR: &str = ":pkce:";
 
 /// What OpenID Connect adds to the response of the token endpoint.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -216,7 +218,7 @@ impl OidcProvider {
 
         let authorized_party = claims.get("azp").and_then(Value::as_str);
         if authorized_party.is_some_and(|party| party != client_id) {
-            return Err(OidcError::WrongAudience);
+            return Err(wrong_audience(&claims, "azp"));
         }
         if let Some(nonce) = nonce
             && claims.get("nonce").and_then(Value::as_str) != Some(nonce.secret())
@@ -252,7 +254,7 @@ impl OidcProvider {
             if info.get("sub") != claims.get("sub") {
                 return Err(OidcError::InvalidClaim("sub".into()));
             }
-            claims = info;
+            claims.extend(info);
         }
 
         self.session(&claims)
@@ -339,9 +341,12 @@ impl Authorizer {
             return Err(OidcError::WrongIssuer);
         }
         let Some(code) = param(callback, "code") else {
-            let why = param(callback, "error").unwrap_or("no code");
-            // Anybody can send this text, so keep only its first 64 characters.
-            return Err(OidcError::Refused(format!("{why:.64}")));
+            let mut why = param(callback, "error").unwrap_or("no code").to_owned();
+            if let Some(description) = param(callback, "error_description") {
+                why = format!("{why}: {description}");
+            }
+            // Anybody can send this text, so keep only its beginning.
+            return Err(OidcError::Refused(format!("{why:.200}")));
         };
 
         provider.check_rate_limit(sender)?;
@@ -360,11 +365,11 @@ impl Authorizer {
     }
 
     /// Begins a device flow. The node talks to the provider, so that a command needs neither its
-    /// address nor a secret.
+    /// address nor a secret. Also returns the code for [`Self::poll_device_login`].
     pub fn begin_device_login<'a>(
         &'a self,
         sender: &'a Principal,
-    ) -> BoxFuture<'a, Result<DeviceAuthorization, AuthError>> {
+    ) -> BoxFuture<'a, Result<(DeviceAuthorization, String), AuthError>> {
         Box::pin(async move {
             let provider = self.provider()?;
             provider.check_rate_limit(sender)?;
@@ -373,11 +378,21 @@ impl Authorizer {
             let url = endpoint(metadata.endpoints.device_authorization_endpoint.as_ref())?;
             let client = client.set_device_authorization_url(DeviceAuthorizationUrl::from_url(url));
 
-            let request = client.exchange_device_code().add_scopes(provider.scopes());
-            request
+            // RFC 8628 has no PKCE, but Keycloak demands it here too if the client must use it.
+            // Other providers must ignore parameters that they do not know.
+            let (challenge, verifier) = PkceCodeChallenge::new_random_sha256();
+            let begun: DeviceAuthorization = client
+                .exchange_device_code()
+                .add_scopes(provider.scopes())
+                .add_extra_param("code_challenge", challenge.as_str())
+                .add_extra_param("code_challenge_method", challenge.method().as_str())
                 .request_async(&provider.http)
                 .await
-                .map_err(|error| self.refuse_sign_in(to_oidc_error(error), sender))
+                .map_err(|error| self.refuse_sign_in(to_oidc_error(error), sender))?;
+
+            let device_code = begun.device_code().secret();
+            let code = format!("{device_code}{VERIFIER_SEPARATOR}{}", verifier.secret());
+            Ok((begun, code))
         })
     }
 
@@ -385,13 +400,16 @@ impl Authorizer {
     /// token.
     pub fn poll_device_login<'a>(
         &'a self,
-        device_code: &'a str,
+        code: &'a str,
         sender: &'a Principal,
     ) -> BoxFuture<'a, Result<DevicePoll, AuthError>> {
         Box::pin(async move {
             let provider = self.provider()?;
             provider.check_rate_limit(sender)?;
             let (_, client) = provider.client().await?;
+            // A code from a node of an older release has no verifier.
+            let (device_code, verifier) =
+                code.rsplit_once(VERIFIER_SEPARATOR).unwrap_or((code, ""));
             let authorization = provider.device_authorization(device_code);
             let http = PollingClient {
                 http: provider.http.clone(),
@@ -407,9 +425,11 @@ impl Authorizer {
                 pending()
             };
             let timeout = None;
-            let polling = client
-                .exchange_device_access_token(&authorization)
-                .request_async(&http, sleep_for_ever, timeout);
+            let mut request = client.exchange_device_access_token(&authorization);
+            if !verifier.is_empty() {
+                request = request.add_extra_param("code_verifier", verifier);
+            }
+            let polling = request.request_async(&http, sleep_for_ever, timeout);
             let response = tokio::select! {
                 response = polling => response,
                 length = first_pause.wait() => return http.status_from_pause(*length),

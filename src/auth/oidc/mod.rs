@@ -2,20 +2,23 @@
 //!
 //! `provider.rs` keeps the provider's endpoints and public keys up to date. `claims.rs` verifies a
 //! token with these keys, and maps its claims to an external identity with roles. `flows.rs` gets
-//! such a token for a person, in a browser or for the command line.
+//! such a token for a person, in a browser or for the command line. `cache.rs` keeps the keys on
+//! disk, for a restart while the provider is down.
 
+mod cache;
 mod claims;
 mod flows;
 mod provider;
 
 use std::{fmt, net::IpAddr, path::PathBuf, str::FromStr};
 
+pub use cache::ProviderCache;
 use compact_str::CompactString;
 pub use flows::{DeviceAuthorization, DevicePoll, SignInAttempt};
 pub use oauth2::ClientSecret;
 use oauth2::url::Url;
 pub use provider::OidcProvider;
-use roster_model::{Language, check_account_name, phrase};
+use roster_model::{Language, account_label, check_account_name, phrase};
 
 /// The path of the console to which the provider sends the browser back.
 pub const CALLBACK_PATH: &str = "/console/login/callback";
@@ -35,7 +38,7 @@ pub struct OidcSettings {
     pub audiences: Vec<String>,
     /// The scopes that a sign-in asks for, besides `openid`.
     pub scopes: Vec<String>,
-    /// The claim whose values give roles. A dot leads into an object.
+    /// The claim whose values give roles. A dot leads into an object, or is a part of a name.
     pub roles_claim: String,
     /// Which value gives which role.
     pub roles: Vec<RoleMapping>,
@@ -133,8 +136,8 @@ pub enum OidcError {
     WrongSignature,
     /// Another provider has issued the token.
     WrongIssuer,
-    /// The token is for another application.
-    WrongAudience,
+    /// The token is for another application. The text has the claim that says so, and its values.
+    WrongAudience(String),
     /// The token has expired.
     Expired,
     /// The token's `nbf` is in the future.
@@ -146,7 +149,30 @@ pub enum OidcError {
     /// The ID token belongs to another sign-in.
     WrongNonce,
     /// The claims of this identity give no role.
-    NoRole(CompactString),
+    NoRole(Box<UnmappedClaim>),
+}
+
+/// The roles claim of a verified token that gives no role.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct UnmappedClaim {
+    /// The issuer and the subject.
+    pub identity: CompactString,
+    display_name: Option<CompactString>,
+    /// The name of the claim.
+    claim: String,
+    /// Its values as JSON, cut if they are long. `None` if the token lacks the claim.
+    values: Option<String>,
+}
+
+impl UnmappedClaim {
+    fn message(&self, language: Language) -> String {
+        let name = account_label(&self.identity, self.display_name.as_deref());
+        let claim = &self.claim;
+        match &self.values {
+            Some(values) => phrase!(language, "oidc-no-role", name, claim, values),
+            None => phrase!(language, "oidc-no-roles-claim", name, claim),
+        }
+    }
 }
 
 impl OidcError {
@@ -160,13 +186,13 @@ impl OidcError {
             Self::Unsigned => phrase!(language, "oidc-unsigned"),
             Self::WrongSignature => phrase!(language, "oidc-wrong-signature"),
             Self::WrongIssuer => phrase!(language, "oidc-wrong-issuer"),
-            Self::WrongAudience => phrase!(language, "oidc-wrong-audience"),
+            Self::WrongAudience(claim) => phrase!(language, "oidc-wrong-audience", claim),
             Self::Expired => phrase!(language, "oidc-expired"),
             Self::NotYetValid => phrase!(language, "oidc-not-yet-valid"),
             Self::InvalidClaim(claim) => phrase!(language, "oidc-invalid-claim", claim),
             Self::WrongState => phrase!(language, "oidc-wrong-state"),
             Self::WrongNonce => phrase!(language, "oidc-wrong-nonce"),
-            Self::NoRole(name) => phrase!(language, "oidc-no-role", name),
+            Self::NoRole(claim) => claim.message(language),
         }
     }
 

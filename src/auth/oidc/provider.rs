@@ -2,7 +2,7 @@
 //!
 //! A task fetches both regularly, and when a token has an unknown signature. If that fails, the
 //! last ones stay. So a node starts while the provider is down, and follows a rotation of its keys
-//! without a restart.
+//! without a restart. If the first fetch fails, the node takes the ones that it has stored.
 
 use std::{
     error::Error,
@@ -19,12 +19,13 @@ use jsonwebtoken::{
     jwk::{Jwk, PublicKeyUse},
 };
 use oauth2::{AsyncHttpClient, HttpRequest, HttpResponse};
+use roster_model::Millis;
 use roster_net::{
     http::client_builder,
     tls::{self, RootCertStore, TlsError},
 };
-use roster_runtime::Quota;
-use serde::{Deserialize, de::DeserializeOwned};
+use roster_runtime::{Quota, Runtime};
+use serde::{Deserialize, Serialize, de::DeserializeOwned};
 use serde_json::Value;
 use tokio::{
     sync::{Notify, watch},
@@ -32,7 +33,7 @@ use tokio::{
 };
 
 use crate::{
-    oidc::{OidcError, OidcSettings, SecureUrl},
+    oidc::{OidcError, OidcSettings, ProviderCache, SecureUrl},
     token::VerifiedTokens,
 };
 
@@ -52,9 +53,9 @@ const EXCHANGES: usize = 128;
 pub(super) const EXCHANGE_WINDOW: Duration = Duration::from_secs(10);
 
 /// The members of the discovery document that Roster needs.
-#[derive(Deserialize)]
+#[derive(Clone, PartialEq, Serialize, Deserialize)]
 pub(super) struct DiscoveryDocument {
-    issuer: String,
+    pub(super) issuer: String,
     jwks_uri: String,
     pub(super) authorization_endpoint: Option<String>,
     pub(super) token_endpoint: Option<String>,
@@ -71,10 +72,26 @@ struct KeySet {
 }
 
 /// What a provider publishes.
+#[derive(Clone, PartialEq, Serialize, Deserialize)]
+pub(super) struct ProviderDocuments {
+    pub(super) endpoints: DiscoveryDocument,
+    keys: Vec<Value>,
+}
+
+/// What a provider publishes, with its keys parsed.
 pub(super) struct ProviderMetadata {
     pub(super) endpoints: DiscoveryDocument,
     /// Its public keys for signatures, each with its `kid`.
     pub(super) keys: Vec<(Option<String>, DecodingKey)>,
+}
+
+impl From<ProviderDocuments> for ProviderMetadata {
+    fn from(ProviderDocuments { endpoints, keys }: ProviderDocuments) -> Self {
+        Self {
+            endpoints,
+            keys: keys.into_iter().filter_map(parse_signing_key).collect(),
+        }
+    }
 }
 
 /// The results of the fetches so far.
@@ -137,6 +154,7 @@ pub struct OidcProvider {
     pub(super) http: ProviderClient,
     pub(super) tokens: VerifiedTokens<ProviderMetadata>,
     pub(super) exchanges: Arc<Quota>,
+    cache: Arc<ProviderCache>,
     fetches_begun: AtomicU64,
     fetched: watch::Sender<FetchState>,
     wanted: Notify,
@@ -145,7 +163,7 @@ pub struct OidcProvider {
 impl OidcProvider {
     /// Prepares the client without contacting the provider. Fails if the file with its CAs cannot
     /// be used.
-    pub fn new(settings: OidcSettings) -> Result<Self, TlsError> {
+    pub fn new(settings: OidcSettings, cache: ProviderCache) -> Result<Self, TlsError> {
         let roots = match &settings.ca {
             Some(file) => tls::roots(file)?,
             None => tls::system_roots().unwrap_or_else(RootCertStore::empty),
@@ -160,6 +178,7 @@ impl OidcProvider {
             http: ProviderClient(http),
             tokens: VerifiedTokens::default(),
             exchanges: Quota::new(EXCHANGES),
+            cache: Arc::new(cache),
             fetches_begun: AtomicU64::new(0),
             fetched: watch::Sender::default(),
             wanted: Notify::new(),
@@ -168,28 +187,53 @@ impl OidcProvider {
 
     /// Keeps the endpoints and the keys up to date. Logs when that begins or ceases to fail. Never
     /// returns.
-    pub(crate) fn follow(&self) -> BoxFuture<'_, ()> {
+    pub(crate) fn follow<'a>(&'a self, runtime: &'a Runtime) -> BoxFuture<'a, ()> {
         Box::pin(async move {
-            loop {
-                let number = self.fetches_begun.fetch_add(1, SeqCst) + 1;
-                let fetched = self.fetch().await;
-                let pause = if fetched.is_ok() {
-                    REFRESH_PERIOD
-                } else {
-                    RETRY_PERIOD
-                };
-                self.fetched
-                    .send_modify(|state| state.record(number, fetched));
-
-                // A request for new keys cuts the second pause short, but never the first.
-                sleep(MIN_PAUSE).await;
-                let _ = timeout(pause, self.wanted.notified()).await;
-            }
+            tokio::join!(self.fetch_regularly(runtime), self.cache.write_updates());
         })
     }
 
+    async fn fetch_regularly(&self, runtime: &Runtime) {
+        loop {
+            let number = self.fetches_begun.fetch_add(1, SeqCst) + 1;
+            let fetched = self.fetch().await;
+            let now = runtime.clock().now().wall;
+            match &fetched {
+                Ok(documents) => self.cache.update(documents.clone(), now),
+                // Not before the fetch, because the provider may have withdrawn a stored key.
+                Err(_) if number == 1 => self.use_stored_keys(now).await,
+                Err(_) => {}
+            }
+
+            let pause = if fetched.is_ok() {
+                REFRESH_PERIOD
+            } else {
+                RETRY_PERIOD
+            };
+            self.fetched
+                .send_modify(|state| state.record(number, fetched.map(Into::into)));
+
+            // A request for new keys cuts the second pause short, but never the first.
+            sleep(MIN_PAUSE).await;
+            let _ = timeout(pause, self.wanted.notified()).await;
+        }
+    }
+
+    /// Takes the endpoints and the keys that an earlier run of this node has stored, if any.
+    async fn use_stored_keys(&self, now: Millis) {
+        let cache = self.cache.clone();
+        let issuer = self.settings.issuer.text.clone();
+        let stored = tokio::task::spawn_blocking(move || cache.load(&issuer, now)).await;
+
+        if let Ok(Some(documents)) = stored {
+            tracing::info!("using the stored keys of the provider of single sign-on");
+            self.fetched
+                .send_modify(|state| state.metadata = Some(Arc::new(documents.into())));
+        }
+    }
+
     /// Reads the discovery document, and then the keys that it points to.
-    async fn fetch(&self) -> Result<ProviderMetadata, String> {
+    async fn fetch(&self) -> Result<ProviderDocuments, String> {
         let issuer = &self.settings.issuer.text;
         let url = format!(
             "{}/.well-known/openid-configuration",
@@ -204,10 +248,7 @@ impl OidcProvider {
         }
 
         let KeySet { keys } = self.http.get(&endpoints.jwks_uri, None).await?;
-        Ok(ProviderMetadata {
-            endpoints,
-            keys: keys.into_iter().filter_map(parse_signing_key).collect(),
-        })
+        Ok(ProviderDocuments { endpoints, keys })
     }
 
     /// The last known endpoints and keys. Fails if there are none yet.

@@ -1,12 +1,12 @@
 //! The users, roles, permissions and token keys that Raft committed.
 
-use std::{fmt, sync::Arc};
+use std::{cmp::Ordering, fmt, sync::Arc};
 
 use compact_str::CompactString;
 use imbl::{OrdMap, OrdSet};
 use roster_model::{
     ADMIN_ROLE, Action, CommittedChange, CommittedKey, CommittedValue, Fingerprint, Logouts,
-    Permission, ResourceKind, RoleMember, TokenId, TokenKeys, User,
+    Permission, ResourceKind, RoleMember, TokenId, TokenKeys, User, account_label,
 };
 use roster_wire::raft::encode;
 use xxhash_rust::xxh3::xxh3_64;
@@ -30,6 +30,32 @@ pub struct ExternalIdentity {
     pub name: CompactString,
     /// The roles that followed from its claims when it signed in.
     pub roles: OrdSet<CompactString>,
+    display_name: DisplayName,
+}
+
+/// What the provider calls a person. People can often choose it, and it need not be unique. So all
+/// display names compare as equal: a renamed person is still the same account.
+#[derive(Clone, Debug)]
+struct DisplayName(Option<CompactString>);
+
+impl PartialEq for DisplayName {
+    fn eq(&self, _: &Self) -> bool {
+        true
+    }
+}
+
+impl Eq for DisplayName {}
+
+impl PartialOrd for DisplayName {
+    fn partial_cmp(&self, other: &Self) -> Option<Ordering> {
+        Some(self.cmp(other))
+    }
+}
+
+impl Ord for DisplayName {
+    fn cmp(&self, _: &Self) -> Ordering {
+        Ordering::Equal
+    }
 }
 
 impl Account {
@@ -42,6 +68,7 @@ impl Account {
             Self::External(Arc::new(ExternalIdentity {
                 name,
                 roles: external_roles.into_iter().collect(),
+                display_name: DisplayName(None),
             }))
         }
     }
@@ -52,6 +79,28 @@ impl Account {
             Self::Local(name) => name,
             Self::External(identity) => &identity.name,
         }
+    }
+
+    /// Gives an external identity a display name. A local user never has one.
+    pub fn with_display_name(mut self, display_name: Option<CompactString>) -> Self {
+        if let Self::External(identity) = &mut self {
+            Arc::make_mut(identity).display_name = DisplayName(display_name);
+        }
+        self
+    }
+
+    /// What the provider calls an external identity. It identifies nobody, so other people must
+    /// see it only next to [`Self::name`].
+    pub fn display_name(&self) -> Option<CompactString> {
+        match self {
+            Self::Local(_) => None,
+            Self::External(identity) => identity.display_name.0.clone(),
+        }
+    }
+
+    /// Both names, for people to read: `ann (https://login.example.com#5f0c)`.
+    pub fn label(&self) -> CompactString {
+        account_label(self.name(), self.display_name().as_deref())
     }
 
     /// The roles of an external identity, of which it has at least one. Empty for a local user.

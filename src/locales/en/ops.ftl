@@ -64,6 +64,8 @@ renew-files-node-loads = Renew its files. The node loads them without a restart.
 
 nodes-differ-setting-auth = nodes differ in the setting `auth`: { $modes }
 nodes-unencrypted = Some nodes encrypt their data, but these store it in the clear: { $nodes }
+shared-audience = Single sign-on accepts the audience `account`. Keycloak puts it into the tokens for all applications, so each of them can act in Roster as its users.
+add-audience-mapper = Give the clients of Roster an audience mapper, and remove `account` from oidc_audiences; see docs/guides/single-sign-on.md.
 give-key-file = Give all nodes the key file; see docs/guides/encryption.md.
 give-all-nodes-same = Give all nodes the same value. One node without `auth = on` lets everybody change the whole cluster.
 roster-migrate-status-names = `roster migrate status` names the cases.

@@ -64,6 +64,8 @@ renew-files-node-loads = 请更新证书文件。节点无需重启即可加载�
 
 nodes-differ-setting-auth = 节点的 `auth` 设置不一致：{ $modes }
 nodes-unencrypted = 部分节点加密了数据，但这些节点以明文存储：{ $nodes }
+shared-audience = 单点登录接受受众 `account`。Keycloak 会把它写入所有应用的令牌，因此任何应用都能以其用户的身份操作 Roster。
+add-audience-mapper = 请为 Roster 的客户端添加受众映射器，并从 oidc_audiences 中删除 `account`；参见 docs/guides/single-sign-on.md。
 give-key-file = 请为所有节点提供密钥文件；参见 docs/guides/encryption.md。
 give-all-nodes-same = 请为所有节点设置相同的值。只要有一个节点没有 `auth = on`，任何人都能修改整个集群。
 roster-migrate-status-names = `roster migrate status` 会列出具体内容。

@@ -687,6 +687,7 @@ impl Ops {
         findings.extend(self.check_clients(language));
         findings.extend(self.check_refusals(language));
         findings.extend(self.check_certificates(language));
+        findings.extend(self.check_audiences(language));
 
         match self.check_services(language).await {
             Ok(service_findings) => findings.extend(service_findings),
@@ -701,6 +702,18 @@ impl Ops {
 
         findings.sort_by_key(Finding::rank);
         Ok(findings)
+    }
+
+    /// Checks that single sign-on does not accept Keycloak's tokens for other applications.
+    fn check_audiences(&self, language: Language) -> Option<Finding> {
+        let audiences = &self.authorizer.single_sign_on()?.audiences;
+        if !audiences.iter().any(|audience| audience == "account") {
+            return None;
+        }
+
+        let problem = phrase!(language, "shared-audience");
+        let advice = phrase!(language, "add-audience-mapper");
+        Some(Finding::warning("shared_audience", problem, advice))
     }
 
     /// Checks that the other members respond, agree on the time, and complete the handshake.

@@ -137,7 +137,7 @@ mod tests {
     fn each_sdk_is_refused_in_the_form_from_which_it_recovers() {
         let (login, right) = (
             AuthError::Token(TokenError::Expired),
-            AuthError::Denied("ann".into()),
+            AuthError::Denied(roster_engine::acl::Account::Local("ann".into())),
         );
         for (agent, expected) in [
             (
