@@ -40,7 +40,8 @@ pub(super) async fn read_listeners(
     let params = ConfigParams {
         config: config.clone(),
     };
-    visit.ask(endpoints::LIST_CONFIG_LISTENERS, &params).await
+    let listeners = visit.ask(endpoints::LIST_CONFIG_LISTENERS, &params).await;
+    Ok(none_if(ErrorCode::ConfigNotFound, listeners)?.unwrap_or_default())
 }
 
 /// Whether the visitor may write a config. Without a valid name, any in its namespace will do.

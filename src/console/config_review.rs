@@ -126,7 +126,8 @@ async fn running_gray(
         ..Default::default()
     };
     let running = visit.ask(endpoints::GET_CONFIG, &params).await;
-    let Some(running) = none_if(ErrorCode::GrayReleaseNotFound, running)? else {
+    let running = none_if(ErrorCode::GrayReleaseNotFound, running);
+    let Some(running) = none_if(ErrorCode::ConfigNotFound, running)?.flatten() else {
         return Ok(None);
     };
 

@@ -203,7 +203,7 @@ impl Resource {
     /// Splits the resource into its patterns for the namespace, the group, and the kind with the
     /// name (`naming/orders`). Groups and names may contain `:`. In `*` and `namespace:*` the
     /// missing parts are `*`. In other texts with too few parts they are empty.
-    fn parts(&self) -> (&str, &str, &str) {
+    pub fn parts(&self) -> (&str, &str, &str) {
         let Some((namespace, rest)) = self.0.split_once(':') else {
             return if self.0 == "*" {
                 ("*", "*", "*")

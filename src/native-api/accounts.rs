@@ -3,24 +3,26 @@
 //! Unlike in the Nacos API, removing something that does not exist is an error. Otherwise access
 //! would stay unnoticed after a typing mistake.
 
-use std::sync::Arc;
-
 use axum::http::StatusCode;
 use compact_str::CompactString;
 use roster_api::http::{ApiError, ApiResult, bad_request, context::Context};
 use roster_auth::{AuthError, check_new_password};
-use roster_engine::acl::{AccessRules, AccessTarget};
+use roster_engine::acl::AccessTarget;
 use roster_model::{
     ADMIN_ROLE, AccessOperation, FIRST_ADMIN, Permission, Proposal, RoleMember, User,
     check_account_name, limits,
 };
+use roster_ops::names::nearest;
 use roster_schema::{
     AccountList, CHANGED, ChangeResponse, CreateUserRequest, DeleteUserParams, ErrorCode,
     ExternalRole, FirstAdminRequest, GrantRequest, NoInput, PasswordRequest,
     RemovePermissionParams, RemoveRoleParams, RoleAssignment, RolePermission,
 };
 
-use crate::{namespace_id, not_blank};
+use crate::{
+    not_blank,
+    resolve::{self, current_rules},
+};
 
 /// Authorizes a change of users, roles, permissions or tokens, proposes it to Raft, and waits
 /// until it is applied.
@@ -42,12 +44,6 @@ async fn user_with_password(context: &Context, name: &str, password: &str) -> Ap
         .authorizer
         .user_with_hashed_password(name, password, &context.principal)
         .await?)
-}
-
-/// The users, roles and permissions, including all changes that any node has acknowledged.
-async fn current_rules(context: &Context) -> ApiResult<Arc<AccessRules>> {
-    context.api.group.catch_up().await?;
-    Ok(context.reader()?.committed_access()?)
 }
 
 /// Validates the name of a new user or role. `what` is the name of the parameter.
@@ -133,9 +129,7 @@ pub(crate) async fn delete_user(
     params: DeleteUserParams,
 ) -> ApiResult<ChangeResponse> {
     let user = params.user.required()?;
-    if current_rules(context).await?.password(user).is_none() {
-        return Err(ApiError::not_found(ErrorCode::UserNotFound).with("user", user));
-    }
+    resolve::user(context, user).await?;
     change_access(context, AccessOperation::DeleteUser(user.into())).await
 }
 
@@ -148,6 +142,8 @@ pub(crate) async fn add_role(
         role: account_name("role", role)?,
         user: account_name("username", username)?,
     };
+    resolve::user(context, &member.user).await?;
+    resolve::new_role(context, &member.role).await?;
     change_access(context, AccessOperation::AddRole(member)).await
 }
 
@@ -158,6 +154,8 @@ pub(crate) async fn remove_role(
 ) -> ApiResult<ChangeResponse> {
     let role = params.role.required()?;
     let user = params.username.required()?;
+    resolve::user(context, user).await?;
+    resolve::role(context, role).await?;
 
     let is_assigned = current_rules(context)
         .await?
@@ -182,6 +180,12 @@ pub(crate) async fn add_permission(
     request: RolePermission,
 ) -> ApiResult<ChangeResponse> {
     let permission = parse_permission(&request.role, &request.resource, &request.action)?;
+    if permission.role == ADMIN_ROLE {
+        return Err(ApiError::invalid(ErrorCode::AdminRole).with("role", request.role));
+    }
+    resolve::role(context, &permission.role).await?;
+    resolve::resource(context, &permission.resource).await?;
+
     let operation = context.api.authorizer.add_permission(permission);
     change_access(context, operation).await
 }
@@ -192,15 +196,18 @@ pub(crate) async fn remove_permission(
     params: RemovePermissionParams,
 ) -> ApiResult<ChangeResponse> {
     let permission = parse_permission(&params.role, &params.resource, &params.action)?;
+    resolve::role(context, &permission.role).await?;
 
-    let is_granted = current_rules(context)
-        .await?
-        .permissions()
-        .any(|granted| *granted == permission);
-    if !is_granted {
-        return Err(
-            ApiError::not_found(ErrorCode::PermissionNotFound).with("role", permission.role)
-        );
+    let rules = current_rules(context).await?;
+    if !rules.permissions().any(|granted| *granted == permission) {
+        let describe =
+            |one: &Permission| format!("{} {}", one.resource.as_str(), one.action.text());
+        let of_role = rules
+            .permissions()
+            .filter(|granted| granted.role == permission.role);
+        return Err(ApiError::not_found(ErrorCode::PermissionNotFound)
+            .with("role", &permission.role)
+            .suggesting(nearest(&describe(&permission), of_role.map(describe))));
     }
 
     change_access(context, AccessOperation::RemovePermission(permission)).await
@@ -236,6 +243,8 @@ pub(crate) async fn set_password(
             }
             Err(error) => return Err(error.into()),
         }
+    } else {
+        resolve::user(context, &request.user).await?;
     }
 
     let user = user_with_password(context, &request.user, &request.password).await?;
@@ -250,15 +259,20 @@ pub(crate) async fn grant(context: &Context, request: GrantRequest) -> ApiResult
     if request.role == ADMIN_ROLE {
         return Err(ApiError::invalid(ErrorCode::AdminRole).with("role", request.role));
     }
-    let namespace = namespace_id(not_blank("namespace", &request.namespace)?)?;
+    let namespace =
+        resolve::namespace(context, not_blank("namespace", &request.namespace)?).await?;
     let permission = parse_permission(&request.role, &format!("{namespace}:*:*"), &request.action)?;
     let member = RoleMember {
         role: permission.role.clone(),
         user: account_name("user", request.user)?,
     };
 
+    resolve::new_role(context, &member.role).await?;
+
     let mut changes = Vec::new();
-    if !request.password.is_empty() {
+    if request.password.is_empty() {
+        resolve::user(context, &member.user).await?;
+    } else {
         let user = user_with_password(context, &member.user, &request.password).await?;
         changes.push(AccessOperation::CreateUser(user));
     }

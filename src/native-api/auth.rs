@@ -10,7 +10,7 @@ use roster_schema::{
     LoginRequest, LoginResponse, LogoutResponse, NoInput, RefusedRequests, TokenKeyRequest,
 };
 
-use crate::accounts::change_access;
+use crate::{accounts::change_access, resolve};
 
 /// `GET /roster/v1/access/refusals`: lists which requests were refused lately, the newest first.
 /// With `auth = observe`, these are the requests that would have been refused.
@@ -42,7 +42,11 @@ pub(crate) async fn changes(context: &Context, params: AuditParams) -> ApiResult
         within: params.within.parse()?.unwrap_or(0),
         limit: params.limit.parse()?.unwrap_or(0),
     };
-    Ok(context.api.audit_trail(filter).await?)
+    let report = context.api.audit_trail(filter.clone()).await?;
+    if report.changes.is_empty() {
+        resolve::audit_filter(context, &filter).await?;
+    }
+    Ok(report)
 }
 
 /// `POST /roster/v1/access/key`: signs tokens with another key from now on, either a random one or

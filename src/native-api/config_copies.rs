@@ -3,12 +3,10 @@
 use base64::prelude::{BASE64_STANDARD, Engine};
 use compact_str::CompactString;
 use roster_api::http::{ApiError, ApiResult, bad_request, context::Context};
-use roster_engine::acl::OperationId;
 use roster_model::ChangedBy;
 use roster_ops::configs::{
     archive::{self, ArchiveLimits, ConfigArchive},
     batch::{BatchSender, ConflictPolicy},
-    search::ConfigFilter,
 };
 use roster_schema::{
     CHANGED, ChangeResponse, CloneRequest, ErrorCode, ImportPreview, ImportRequest, ImportResponse,
@@ -16,8 +14,8 @@ use roster_schema::{
 };
 
 use crate::{
-    config_key,
     configs::{NO_GRAY, find_current},
+    resolve,
 };
 
 /// The sender of an operation on several values, which checks the permission for each of them.
@@ -45,9 +43,7 @@ fn policy(overwrite: bool) -> ConflictPolicy {
 /// `POST /roster/v1/configs/clone`: copies a config. The sender must be allowed to read it, and to
 /// write the copy.
 pub(crate) async fn clone(context: &Context, request: CloneRequest) -> ApiResult<ChangeResponse> {
-    let key = context
-        .principal
-        .authorize(OperationId::GetConfig, config_key(&request.config)?)?;
+    let key = resolve::source_config(context, &request.config).await?;
     context.api.group.catch_up().await?;
     let source = find_current(&context.api, &key, NO_GRAY)?;
 
@@ -56,6 +52,7 @@ pub(crate) async fn clone(context: &Context, request: CloneRequest) -> ApiResult
     } else {
         &request.to_namespace
     };
+    resolve::namespace(context, namespace).await?;
     let sender = batch_sender(context, &format!("cloned from {key}"));
     // A batch of one copy. An empty group or `dataId` means that of the source.
     let copies = vec![(source.serial, request.to_group, request.to_data_id)];
@@ -78,7 +75,7 @@ async fn unpack(
     sender: &BatchSender,
     request: ImportRequest,
 ) -> ApiResult<(CompactString, ConfigArchive)> {
-    let namespace = ConfigFilter::all_of(&request.namespace)?.namespace;
+    let namespace = resolve::namespace(context, &request.namespace).await?;
 
     // Unpacking takes too long for a worker of the runtime.
     let target_namespace = namespace.clone();

@@ -17,7 +17,7 @@ use roster_schema::{
     RestoreConfigRequest, RestoreConfigResponse, SyntaxError,
 };
 
-use crate::{EncodedJson, authorize_config, not_blank};
+use crate::{EncodedJson, not_blank, resolve};
 
 /// The gray name that selects the config itself, and none of its gray releases.
 pub(crate) const NO_GRAY: &str = "";
@@ -31,13 +31,18 @@ pub(crate) fn find_current(
 ) -> ApiResult<Config> {
     match api.config(key, gray)? {
         Some(config) => Ok(config),
-        None if gray.is_empty() => {
-            Err(ApiError::not_found(ErrorCode::ConfigNotFound).with("config", key))
-        }
-        None => Err(ApiError::not_found(ErrorCode::GrayReleaseNotFound)
-            .with("config", key)
-            .with("gray", gray)),
+        None => Err(missing_release(key, gray)),
     }
+}
+
+/// The error for a config that was removed, or that lacks the gray release `gray`.
+fn missing_release(key: &Authorized<ConfigKey>, gray: &str) -> ApiError {
+    if gray.is_empty() {
+        return ApiError::not_found(ErrorCode::ConfigNotFound).with("config", key);
+    }
+    ApiError::not_found(ErrorCode::GrayReleaseNotFound)
+        .with("config", key)
+        .with("gray", gray)
 }
 
 /// Finds a version in the history of a config. Fails with status 404 if there is none.
@@ -59,10 +64,20 @@ pub(crate) async fn list(
     params: ConfigListParams,
 ) -> ApiResult<EncodedJson<Vec<ConfigVersion>>> {
     let api = &context.api;
+    resolve::namespace_or_all(context, &params.namespace).await?;
     let filter = config_filter(&params)?;
     let principal = context.defer_authorization();
     let limit = params.limit.parse()?.unwrap_or(usize::MAX);
     let (_, configs) = api.find_configs(&principal, filter, 0..limit).await?;
+    if configs.is_empty() {
+        resolve::config_filter(
+            context,
+            &params.namespace,
+            params.group.trim(),
+            params.data_id.trim(),
+        )
+        .await?;
+    }
 
     // The list may be too long to encode on a worker of the runtime.
     let encoding = api.work_on_configs(&principal, move || {
@@ -102,7 +117,7 @@ pub(crate) async fn get(
     context: &Context,
     params: ConfigContentParams,
 ) -> ApiResult<ConfigDocument> {
-    let key = authorize_config(context, &params.config)?;
+    let key = resolve::config(context, &params.config).await?;
     let config = match params.revision.parse()? {
         Some(revision) => find_revision(&context.api, &key, revision)?,
         None => find_current(&context.api, &key, &params.gray)?,
@@ -119,9 +134,8 @@ pub(crate) async fn history(
     context: &Context,
     params: ConfigParams,
 ) -> ApiResult<Vec<HistoricalVersion>> {
-    let history = context
-        .api
-        .versions(&authorize_config(context, &params.config)?)?;
+    let key = resolve::config(context, &params.config).await?;
+    let history = context.api.versions(&key)?;
     let versions = history.into_iter().map(|(config, end)| HistoricalVersion {
         version: (&config).into(),
         current: end.is_none(),
@@ -139,7 +153,7 @@ pub(crate) async fn listeners(
     context: &Context,
     params: ConfigParams,
 ) -> ApiResult<ConfigListenerList> {
-    let key = authorize_config(context, &params.config)?;
+    let key = resolve::known_config(context, &params.config).await?;
     Ok(context.api.config_listeners(&key).await?)
 }
 
@@ -189,7 +203,7 @@ pub(crate) async fn publish(
     context: &Context,
     request: PublishRequest,
 ) -> ApiResult<PublishResponse> {
-    let key = authorize_config(context, &request.config)?;
+    let key = resolve::new_config(context, &request.config).await?;
     let author = changed_by(context, request.message.clone());
     let audience = parse_audience(&request.beta_ips, &request.tag)?;
     let attributes = published_attributes(&context.api, &key, &request)?;
@@ -262,7 +276,7 @@ pub(crate) async fn compare_draft(
     context: &Context,
     draft: CompareRequest,
 ) -> ApiResult<EncodedJson<DraftComparison>> {
-    let key = authorize_config(context, &draft.config)?;
+    let key = resolve::new_config(context, &draft.config).await?;
     let current = context.api.config(&key, NO_GRAY)?;
     let stored_format = match &current {
         Some(config) => config.attributes.format,
@@ -292,7 +306,7 @@ pub(crate) async fn restore(
     context: &Context,
     request: RestoreConfigRequest,
 ) -> ApiResult<RestoreConfigResponse> {
-    let key = authorize_config(context, &request.config)?;
+    let key = resolve::config(context, &request.config).await?;
     let revision = request.revision;
     let mut former = find_revision(&context.api, &key, revision)?;
     if former.audience != Audience::All {
@@ -322,7 +336,7 @@ pub(crate) async fn promote(
     context: &Context,
     request: PromoteRequest,
 ) -> ApiResult<PublishResponse> {
-    let key = authorize_config(context, &request.config)?;
+    let key = resolve::config(context, &request.config).await?;
     let author = changed_by(context, request.message);
     not_blank("gray", &request.gray)?;
 
@@ -367,13 +381,12 @@ fn promoted_attributes(gray: ConfigAttributes, replaced: ConfigAttributes) -> Co
 }
 
 /// `DELETE /roster/v1/configs/content`: removes a config, or only stops the gray release in `gray`.
-/// The history of versions stays. A missing config is answered with `removed: false`. `expectedMd5`
-/// makes the change a compare-and-set.
+/// The history of versions stays. `expectedMd5` makes the change a compare-and-set.
 pub(crate) async fn remove(
     context: &Context,
     params: RemoveConfigParams,
 ) -> ApiResult<RemoveConfigResponse> {
-    let key = authorize_config(context, &params.config)?;
+    let key = resolve::config(context, &params.config).await?;
     let gray = params.gray.as_str();
     let author = changed_by(context, params.message.as_str().into());
 
@@ -382,9 +395,12 @@ pub(crate) async fn remove(
         let is_current = end.is_none();
         is_current && (gray.is_empty() || config.audience.gray_name() == gray)
     });
+    if !existed {
+        return Err(missing_release(&key, gray));
+    }
 
     let operation = ConfigOperation::remove(ConfigKey::clone(&key), gray, author)
         .expecting(precondition(params.expected_md5.optional()));
     change_config(context, &key, operation).await?;
-    Ok(RemoveConfigResponse { removed: existed })
+    Ok(RemoveConfigResponse { removed: true })
 }

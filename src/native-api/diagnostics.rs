@@ -15,7 +15,7 @@ use roster_schema::{
     ServiceParams, ServiceSubscriber, SubscriberList,
 };
 
-use crate::authorize_service;
+use crate::resolve;
 
 /// By default, `explain` covers this time until now.
 const DAY: Millis = 24 * 3_600_000;
@@ -56,9 +56,10 @@ pub(crate) async fn explain(
     params: ExplainParams,
 ) -> ApiResult<ExplainResponse> {
     let service = if params.service.service.is_empty() {
+        resolve::namespace_or_all(context, &params.service.namespace).await?;
         None
     } else {
-        Some(authorize_service(context, &params.service)?)
+        Some(resolve::known_service(context, &params.service).await?)
     };
     let query = ExplainQuery {
         service,
@@ -193,7 +194,7 @@ pub(crate) async fn subscribers(
     context: &Context,
     params: ServiceParams,
 ) -> ApiResult<SubscriberList> {
-    let service = authorize_service(context, &params.service)?;
+    let service = resolve::known_service(context, &params.service).await?;
     let status = context.api.push_status(&service).await?;
 
     let mut subscribers = Vec::new();

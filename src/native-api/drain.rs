@@ -11,7 +11,7 @@ use roster_ops::{
 };
 use roster_schema::{DrainProgress, DrainRequest, DrainResponse, WaitingClient};
 
-use crate::authorize_service;
+use crate::resolve;
 
 /// The longest time that a caller can ask a drain to take.
 pub(crate) const LONGEST: Duration = MAX_TIMEOUT.saturating_add(MAX_GRACE);
@@ -23,8 +23,13 @@ const DEFAULT_GRACE: Duration = Duration::from_millis(200);
 /// Takes an instance out of all lists, and waits until no client uses it or the timeout ends. The
 /// response names the clients that still may. With `undo` it puts the instance back.
 pub(crate) async fn drain(context: &Context, request: DrainRequest) -> ApiResult<DrainResponse> {
+    let service = if request.undo {
+        resolve::instance(context, &request.service, &request.ip, request.port).await?
+    } else {
+        resolve::recent_instance(context, &request.service, &request.ip, request.port).await?
+    };
     let target = DrainTarget {
-        service: authorize_service(context, &request.service)?,
+        service,
         ip: &request.ip,
         port: request.port,
     };

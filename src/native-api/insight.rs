@@ -13,7 +13,7 @@ use roster_schema::{
     ServiceTrendParams, ServiceTrendPoint, ServiceTrendReport, TrendMark,
 };
 
-use crate::authorize_service;
+use crate::resolve;
 
 /// By default, a trend covers this time until now.
 const HOUR: Millis = 3_600_000;
@@ -83,7 +83,7 @@ pub(crate) async fn dependencies(
     context: &Context,
     params: ServiceParams,
 ) -> ApiResult<DependencyList> {
-    let service = authorize_service(context, &params.service)?;
+    let service = resolve::known_service(context, &params.service).await?;
     let (dependencies, silent_nodes) = context
         .api
         .dependencies(&context.principal, service)
@@ -113,7 +113,7 @@ pub(crate) async fn service_trend(
     context: &Context,
     params: ServiceTrendParams,
 ) -> ApiResult<ServiceTrendReport> {
-    let service = authorize_service(context, &params.service)?;
+    let service = resolve::known_service(context, &params.service).await?;
     let within = parse_period(&params.within)?;
     let trend = context
         .api

@@ -5,7 +5,7 @@
 //! Follow one request: an operator publishes a config. The router of `roster-api`, to which the
 //! server has passed [`ROUTES`], authenticates the sender and reads the body. The entry in
 //! `routes.rs` checks the names of the parameters, decodes them, and calls `configs::publish`. That
-//! handler gets an `Authorized` key from the permission check, and proposes the change to Raft. Its
+//! handler gets an `Authorized` key from `resolve.rs`, and proposes the change to Raft. Its
 //! output is encoded as JSON, and the router writes the audit entry.
 //!
 //! A POST has its parameters in a JSON object, and other requests have them in the query. Each has
@@ -27,6 +27,7 @@ mod openapi;
 mod origins;
 mod overrides;
 mod probes;
+mod resolve;
 mod routes;
 mod search;
 mod service_instances;
@@ -39,18 +40,14 @@ use std::{
 };
 
 use axum::{body::Bytes, response::Response};
-use compact_str::CompactString;
 use roster_api::http::{
     ApiError, ApiResult, bad_request,
     context::Context,
     json_bytes, json_response,
     route::{Method, Route},
 };
-use roster_auth::Authorized;
-use roster_model::{ConfigKey, ParamError, ServiceKey};
-use roster_schema::{
-    ConfigReference, Endpoint, EndpointInput, ErrorCode, RawBody, ServiceReference,
-};
+use roster_model::ParamError;
+use roster_schema::{Endpoint, EndpointInput, ErrorCode, RawBody};
 pub use routes::ROUTES;
 use serde::{Serialize, de::DeserializeOwned};
 use serde_json::{Map, Value};
@@ -176,11 +173,6 @@ fn check_declared(route: &Route, name: &str) -> ApiResult<()> {
         .with("known", declared_names.collect::<Vec<_>>().join(", ")))
 }
 
-/// Validates the id of a namespace. An empty id means the default namespace.
-fn namespace_id(id: &str) -> ApiResult<CompactString> {
-    Ok(ServiceKey::new(id, "", "")?.namespace)
-}
-
 /// Returns `value`, or the error that the parameter `name` is blank.
 fn not_blank<'a>(name: &'static str, value: &'a str) -> ApiResult<&'a str> {
     if value.trim().is_empty() {
@@ -209,30 +201,4 @@ fn decode_input<I: EndpointInput, O>(context: &Context, _: Endpoint<I, O>) -> Ap
 /// Finds parameters by name. Inside `decode_input`, it would be compiled for each endpoint.
 fn query_lookup<'a>(context: &'a Context) -> impl Fn(&str) -> Option<&'a str> {
     |name| context.params.get(name)
-}
-
-/// Validates the names of a service, and checks the sender's permission for it. The service
-/// need not exist.
-fn authorize_service(
-    context: &Context,
-    names: &ServiceReference,
-) -> ApiResult<Authorized<ServiceKey>> {
-    let name = not_blank("service", &names.service)?;
-    let key = ServiceKey::new(&names.namespace, &names.group, name)?;
-    Ok(context.authorize(key)?)
-}
-
-/// Validates the names of a config, and checks the sender's permission for it. The config need
-/// not exist.
-fn authorize_config(
-    context: &Context,
-    names: &ConfigReference,
-) -> ApiResult<Authorized<ConfigKey>> {
-    Ok(context.authorize(config_key(names)?)?)
-}
-
-/// Validates the names of a config.
-fn config_key(names: &ConfigReference) -> ApiResult<ConfigKey> {
-    let data_id = not_blank("dataId", &names.data_id)?;
-    Ok(ConfigKey::new(&names.namespace, &names.group, data_id)?)
 }

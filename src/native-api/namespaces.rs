@@ -5,13 +5,14 @@ use roster_model::{
     DEFAULT_NAMESPACE, Namespace, NamespaceOperation, ParamError, ParamName, Proposal, check_param,
     limits,
 };
+use roster_ops::names::{Presence, is_registered};
 use roster_schema::{
     CHANGED, ChangeResponse, CreateNamespaceRequest, DeleteNamespaceParams, ErrorCode,
     NamespaceEntry, NoInput,
 };
 use uuid::Uuid;
 
-use crate::not_blank;
+use crate::{not_blank, resolve};
 
 /// `GET /roster/v1/namespaces`: lists the namespaces in which the user may read something, the
 /// default one first.
@@ -64,6 +65,7 @@ pub(crate) async fn create(
     if description.chars().count() > limits::NAMESPACE_DESCRIPTION {
         return Err(ParamError::Length("description", limits::NAMESPACE_DESCRIPTION).into());
     }
+    resolve::new_namespace(context, &id, &name)?;
 
     let namespace = Namespace {
         id,
@@ -73,18 +75,47 @@ pub(crate) async fn create(
     change(context, NamespaceOperation::Create(namespace)).await
 }
 
-/// `DELETE /roster/v1/namespaces?id=`: removes a namespace that somebody created. Its services and
-/// configs stay.
+/// `DELETE /roster/v1/namespaces?id=`: removes a namespace that is empty and unused. Any other
+/// would go on to exist, without its name.
 pub(crate) async fn remove(
     context: &Context,
     params: DeleteNamespaceParams,
 ) -> ApiResult<ChangeResponse> {
-    let id = params.id.required()?;
+    let id = not_blank("id", params.id.required()?)?;
     context.api.group.catch_up().await?;
-    if !context.reader()?.namespaces()?.contains_key(id) {
+    let id = resolve::namespace(context, id).await?;
+    if id == DEFAULT_NAMESPACE {
+        return Err(ApiError::conflict(ErrorCode::Conflict)
+            .because("the default namespace cannot be removed"));
+    }
+
+    check_empty(context, &id)?;
+    if context.api.look_up_namespace_use(&id).await? == Presence::Found {
+        return Err(ApiError::conflict(ErrorCode::NamespaceInUse).with("namespace", id));
+    }
+    if !context.reader()?.namespaces()?.contains_key(&id) {
+        // Only a permission of the sender names it.
         return Err(ApiError::not_found(ErrorCode::NamespaceNotFound).with("namespace", id));
     }
-    change(context, NamespaceOperation::Delete(id.into())).await
+    change(context, NamespaceOperation::Delete(id)).await
+}
+
+/// Fails if a namespace has configs or services.
+fn check_empty(context: &Context, id: &str) -> ApiResult<()> {
+    let reader = context.reader()?;
+    let configs = reader.committed_configs()?.count_with_gray(id);
+    let services = reader
+        .complete()?
+        .services(Some(id))
+        .filter(|service| is_registered(&service.view()))
+        .count();
+    if configs == 0 && services == 0 {
+        return Ok(());
+    }
+    Err(ApiError::conflict(ErrorCode::NamespaceNotEmpty)
+        .with("namespace", id)
+        .with("configs", configs)
+        .with("services", services))
 }
 
 /// Authorizes a change of a namespace, proposes it to Raft, and waits until it is applied.

@@ -6,30 +6,32 @@
 use std::{collections::BTreeSet, marker::PhantomData};
 
 use roster_api::http::{ApiError, ApiResult, bad_request, context::Context};
+use roster_auth::Authorized;
 use roster_engine::{
     node::{Input, Reply, WriteOperation},
-    registry::{Selection, ServiceView},
+    registry::{Selection, ServiceView, address},
 };
 use roster_model::{
-    Address, ClientId, ClusterFilter, Instance, InstanceId, Metadata, MetadataOperation, ParamName,
-    PersistentOperation, Proposal, Published, check_param, check_port, limits,
+    Address, ClientId, ClusterFilter, HostPort, Instance, InstanceId, Metadata, MetadataOperation,
+    ParamName, PersistentOperation, Proposal, Published, ServiceKey, check_param, check_port,
+    limits,
 };
 use roster_ops::reads::AllServices;
 use roster_schema::{
-    DeregistrationParams, DeregistrationResponse, InstanceList, InstanceListParams,
+    DeregistrationParams, DeregistrationResponse, ErrorCode, InstanceList, InstanceListParams,
     ProtectionRequest, ProtectionResponse, RegistrationRequest, RegistrationResponse,
     ServiceListEntry, ServiceListParams, endpoints,
 };
 use roster_wire::ServiceInfo;
 
-use crate::{EncodedJson, authorize_service, namespace_id, not_blank, probes};
+use crate::{EncodedJson, not_blank, probes, resolve};
 
 /// `GET /roster/v1/services?namespace=`: lists all services of a namespace.
 pub(crate) async fn services(
     context: &Context,
     params: ServiceListParams,
 ) -> ApiResult<Vec<ServiceListEntry>> {
-    let namespace = namespace_id(&params.namespace)?;
+    let namespace = resolve::namespace(context, &params.namespace).await?;
     let namespace = context.authorize(AllServices(Some(namespace)))?;
 
     let mut entries = Vec::new();
@@ -54,10 +56,13 @@ pub(crate) async fn instances(
     params: InstanceListParams,
 ) -> ApiResult<EncodedJson<InstanceList>> {
     let api = &context.api;
-    let service = authorize_service(context, &params.service)?;
+    let service = resolve::queried_service(context, &params.service).await?;
     let clusters = params.clusters.as_str();
-    for cluster in clusters.split(',') {
+    for cluster in BTreeSet::from_iter(clusters.split(',')) {
         check_param(ParamName::Cluster, cluster)?;
+        if !cluster.is_empty() {
+            resolve::cluster(context, &service, cluster)?;
+        }
     }
     let healthy_only = params.healthy_only.parse_or(false)?;
     let consistency = params.consistency.parse().map_err(bad_request)?;
@@ -129,9 +134,10 @@ pub(crate) async fn register(
     context: &Context,
     request: RegistrationRequest,
 ) -> ApiResult<RegistrationResponse> {
-    let service = authorize_service(context, &request.service)?;
+    let service = resolve::new_service(context, &request.service).await?;
     let is_ephemeral = request.ephemeral.unwrap_or(true);
     let instance = build_instance(context, request)?;
+    resolve::new_instance(context, &service, &address(&instance))?;
 
     if is_ephemeral {
         let client = ClientId::address(&instance.ip, instance.port);
@@ -180,12 +186,14 @@ pub(crate) async fn deregister(
     context: &Context,
     params: DeregistrationParams,
 ) -> ApiResult<DeregistrationResponse> {
-    let service = authorize_service(context, &params.service)?;
     let ip = params.ip.required()?;
-    check_param(ParamName::Ip, ip)?;
     let port = check_port(params.port.parse_required()?)?;
 
-    let reply = if params.ephemeral.parse_or(true)? {
+    let is_ephemeral = params.ephemeral.parse_or(true)?;
+    let service = resolve::instance(context, &params.service, ip, port).await?;
+    check_owner(context, &service, (ip, port), is_ephemeral)?;
+
+    let reply = if is_ephemeral {
         let client = ClientId::address(ip, port);
         let requester = context.principal.requester();
         let input = service.map(|service| Input::deregister(client, service, requester));
@@ -206,13 +214,50 @@ pub(crate) async fn deregister(
     })
 }
 
+/// Fails if the instance at an address would stay after a deregistration of this kind.
+fn check_owner(
+    context: &Context,
+    service: &Authorized<ServiceKey>,
+    (ip, port): (&str, u16),
+    is_ephemeral: bool,
+) -> ApiResult<()> {
+    let Some((_, view)) = context.api.service(service)? else {
+        return Err(resolve::instance_not_found(service, ip, port));
+    };
+    let publishes = |client: ClientId| {
+        view.publications
+            .values()
+            .any(|publisher| publisher.client.id == client)
+    };
+    let has_ephemeral = publishes(ClientId::address(ip, port));
+    let has_persistent = publishes(ClientId::persistent(ip, port));
+    if (is_ephemeral && has_ephemeral) || (!is_ephemeral && has_persistent) {
+        return Ok(());
+    }
+
+    let code = if has_persistent {
+        ErrorCode::ServiceIsPersistent
+    } else if has_ephemeral {
+        ErrorCode::ServiceIsEphemeral
+    } else {
+        ErrorCode::InstanceHasOwner
+    };
+    Err(ApiError::conflict(code).with("service", service).with(
+        "address",
+        HostPort {
+            host: ip.into(),
+            port,
+        },
+    ))
+}
+
 /// `POST /roster/v1/services/protection`: sets the protection threshold of a service, or removes it
 /// if the threshold is null.
 pub(crate) async fn protect(
     context: &Context,
     ProtectionRequest { service, threshold }: ProtectionRequest,
 ) -> ApiResult<ProtectionResponse> {
-    let service = authorize_service(context, &service)?;
+    let service = resolve::service(context, &service).await?;
     if threshold.is_some_and(|threshold| !(0.0..=1.0).contains(&threshold)) {
         return Err(ApiError::out_of_range("threshold", 0, 1));
     }

@@ -17,7 +17,7 @@ use roster_schema::{
 };
 use strum::VariantNames;
 
-use crate::authorize_service;
+use crate::resolve;
 
 /// The longest `user:password` for an origin.
 const MAX_LOGIN_BYTES: usize = 1_024;
@@ -275,6 +275,7 @@ pub(crate) async fn unlink(
 ) -> ApiResult<ChangeResponse> {
     let waiver = waived_kinds(&params.waive)?;
     let site = params.site.required()?;
+    resolve::site(context, site).await?;
     let operation = context.api.unlink_site(site, &waiver).await?;
     propose(context, operation).await
 }
@@ -285,7 +286,7 @@ pub(crate) async fn set_policy(
     context: &Context,
     SitePolicyRequest { service, policy }: SitePolicyRequest,
 ) -> ApiResult<ChangeResponse> {
-    let service = authorize_service(context, &service)?;
+    let service = resolve::service(context, &service).await?;
     require(
         policy.len() <= MAX_POLICY_BYTES && SitePolicy::parse(&policy).is_some(),
         "the policy must be reserve, reserve:N, local or merge",

@@ -5,7 +5,6 @@ use std::collections::BTreeMap;
 
 use compact_str::CompactString;
 use roster_api::http::{ApiError, ApiResult, bad_request, context::Context};
-use roster_auth::Authorized;
 use roster_engine::registry::{ServiceView, address};
 use roster_model::{
     Address, Amended, AmendedMetadata, Amendment, Instance, Metadata, MetadataOperation, Proposal,
@@ -13,7 +12,7 @@ use roster_model::{
 };
 use roster_schema::{ErrorCode, OverridableValues, OverrideRequest, OverrideResponse};
 
-use crate::{authorize_service, naming::check_weight, probes};
+use crate::{naming::check_weight, resolve};
 
 /// Decides whether an override stays, is set to `wanted`, or is removed. In an undo, `restored` is
 /// the value that the client publishes. Returning to it removes the override, so that later values
@@ -60,7 +59,7 @@ pub(crate) async fn change(
     context: &Context,
     request: OverrideRequest,
 ) -> ApiResult<OverrideResponse> {
-    let service = authorize_service(context, &request.service)?;
+    let service = resolve::instance(context, &request.service, &request.ip, request.port).await?;
     if sets_nothing(&request) && !request.undo {
         return Err(bad_request("set weight, enabled or metadata"));
     }
@@ -68,15 +67,28 @@ pub(crate) async fn change(
         check_weight(weight)?;
     }
 
-    let target = resolve_address(context, &service, &request)?;
+    let target = resolve::address_in_cluster(
+        context,
+        &service,
+        (&request.ip, request.port),
+        &request.cluster,
+    )?;
     let Some((_, view)) = context.api.service(&service)? else {
-        return Err(instance_not_found(&target));
+        return Err(resolve::instance_not_found(
+            &service,
+            &target.ip,
+            target.port,
+        ));
     };
     let Some(before) = values_at(&view, &target) else {
-        return Err(instance_not_found(&target));
+        return Err(resolve::instance_not_found(
+            &service,
+            &target.ip,
+            target.port,
+        ));
     };
 
-    let amendment = build_amendment(context, &view, &target, request)?;
+    let amendment = build_amendment(context, &service, &view, &target, request)?;
     let amendments = vec![(target.clone(), amendment)];
     let proposal = service.clone().map(|service| {
         Proposal::Metadata(MetadataOperation::Override {
@@ -97,35 +109,6 @@ fn sets_nothing(request: &OverrideRequest) -> bool {
     request.weight.is_none() && request.enabled.is_none() && request.metadata.is_none()
 }
 
-fn instance_not_found(target: &Address) -> ApiError {
-    ApiError::not_found(ErrorCode::InstanceNotFound)
-        .with("address", target.host_port())
-        .with("cluster", &target.cluster)
-}
-
-/// The address that a request means. It need not name the cluster if only one instance has its IP
-/// address and port.
-fn resolve_address(
-    context: &Context,
-    service: &Authorized<ServiceKey>,
-    request: &OverrideRequest,
-) -> ApiResult<Address> {
-    let candidates = context
-        .api
-        .addresses_at(service, &request.ip, request.port)?;
-    if request.cluster.is_empty()
-        && let [(only, _)] = candidates.as_slice()
-    {
-        return Ok(only.clone());
-    }
-
-    Ok(Address {
-        ip: request.ip.clone(),
-        port: request.port,
-        cluster: probes::cluster_name(&request.cluster)?,
-    })
-}
-
 /// The instance at `target` as its client publishes it, without overrides.
 fn published_instance<'a>(view: &'a ServiceView, target: &'a Address) -> Option<&'a Instance> {
     let instances = view.publisher_at(target)?.instances();
@@ -137,6 +120,7 @@ fn published_instance<'a>(view: &'a ServiceView, target: &'a Address) -> Option<
 /// Decides which overrides of the instance at `target` a request sets, and which it removes.
 fn build_amendment(
     context: &Context,
+    service: &ServiceKey,
     view: &ServiceView,
     target: &Address,
     request: OverrideRequest,
@@ -167,7 +151,8 @@ fn build_amendment(
     amendment.enabled = amended(request.enabled, enabled_that_unsets);
 
     if let Some(wanted) = request.metadata {
-        let published = published.ok_or_else(|| instance_not_found(target))?;
+        let published = published
+            .ok_or_else(|| resolve::instance_not_found(service, &target.ip, target.port))?;
         let metadata = overriding_metadata(wanted, &published.metadata)?;
         metadata.check_length(context.api.connections.settings().metadata)?;
         amendment.metadata = AmendedMetadata::Replace(metadata);

@@ -14,7 +14,7 @@ use roster_schema::{
 use roster_wire::{CheckerJson, decode_checker};
 use serde_json::{Map, Value};
 
-use crate::{authorize_service, transcode};
+use crate::{resolve, transcode};
 
 /// Validates the name of a service's cluster. An empty name means the default cluster.
 pub(crate) fn cluster_name(given: &str) -> Result<CompactString, ApiError> {
@@ -33,8 +33,9 @@ pub(crate) async fn show(
     context: &Context,
     params: HealthCheckParams,
 ) -> ApiResult<ClusterHealthCheck> {
-    let service = authorize_service(context, &params.service)?;
+    let service = resolve::service(context, &params.service).await?;
     let cluster = cluster_name(&params.cluster)?;
+    resolve::cluster(context, &service, &cluster)?;
     let settings = match context.api.service(&service)? {
         Some((_, view)) if view.listed => view.settings(&cluster),
         _ => return Err(ApiError::not_found(ErrorCode::ServiceNotFound).with("service", service)),
@@ -65,9 +66,18 @@ pub(crate) async fn change(
     context: &Context,
     request: HealthCheckRequest,
 ) -> ApiResult<ChangeResponse> {
-    let service = authorize_service(context, &request.service)?;
+    let service = resolve::service(context, &request.service).await?;
     let cluster = cluster_name(request.cluster.as_deref().unwrap_or_default())?;
     let (checker, pace) = parse_checker(&request.checker)?;
+    resolve::cluster(context, &service, &cluster)?;
+
+    // Ephemeral instances are never probed, so the check would have no effect.
+    if resolve::is_strict(context)
+        && let Some((_, view)) = context.api.service(&service)?
+        && view.ephemeral
+    {
+        return Err(ApiError::conflict(ErrorCode::ServiceIsEphemeral).with("service", service));
+    }
 
     let defaults = ClusterMetadata::default();
     let metadata = ClusterMetadata {

@@ -1,5 +1,6 @@
 //! `GET /roster/v1/services/search`: finds services for people, page by page.
 
+use compact_str::CompactString;
 use roster_api::http::{ApiError, ApiResult, context::Context};
 use roster_auth::Principal;
 use roster_engine::acl::OperationId;
@@ -13,7 +14,7 @@ use roster_schema::{
     ServiceTotals,
 };
 
-use crate::namespace_id;
+use crate::resolve;
 
 /// Services on a page, unless the request says otherwise.
 const PAGE: usize = 50;
@@ -25,7 +26,8 @@ pub(crate) async fn search(
     context: &Context,
     params: ServiceSearchParams,
 ) -> ApiResult<ServiceSearchResult> {
-    let mut query = parse_query(&params)?;
+    let namespace = resolve::namespace_or_all(context, &params.namespace).await?;
+    let mut query = parse_query(&params, namespace)?;
     let has_words = !query.text.trim().is_empty();
 
     let principal = context.principal.clone();
@@ -63,11 +65,10 @@ fn skip_unreadable_namespaces(query: &mut SearchQuery, index: &SearchIndex, prin
 }
 
 /// Validates the parameters of a search, and fills in the defaults.
-fn parse_query(params: &ServiceSearchParams) -> ApiResult<SearchQuery> {
-    let namespace = match params.namespace.as_str() {
-        "*" => None,
-        id => Some(namespace_id(id)?),
-    };
+fn parse_query(
+    params: &ServiceSearchParams,
+    namespace: Option<CompactString>,
+) -> ApiResult<SearchQuery> {
     let query = SearchQuery {
         skipped: Default::default(),
         namespace,

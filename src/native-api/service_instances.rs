@@ -22,7 +22,7 @@ use roster_schema::{
 };
 use roster_wire::SelectorJson;
 
-use crate::{authorize_service, transcode};
+use crate::{resolve, transcode};
 
 /// The most instances on a page, and the default.
 const MAX_PAGE_SIZE: usize = 1_000;
@@ -139,7 +139,7 @@ impl<'a> InstancePageFilter<'a> {
 /// that the service lost.
 pub(crate) async fn list(context: &Context, params: InstancePageParams) -> ApiResult<InstancePage> {
     let api = &context.api;
-    let service = authorize_service(context, &params.service)?;
+    let service = resolve::known_service(context, &params.service).await?;
     let filter = InstancePageFilter::parse(&params)?;
 
     // A service that has vanished is still shown while it has lost instances.

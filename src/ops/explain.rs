@@ -161,6 +161,38 @@ impl Ops {
         })
     }
 
+    /// Whether any node has recorded an event of a service, or the end of its instance at
+    /// `address`, in the last `within` milliseconds. False if this node's flight recorder is off.
+    pub async fn has_events(
+        &self,
+        principal: &Principal,
+        service: &Authorized<ServiceKey>,
+        address: Option<(&str, u16)>,
+        within: Millis,
+    ) -> Result<bool, OpsError> {
+        if self.recorder.is_none() {
+            return Ok(false);
+        }
+
+        let filter = EventFilter {
+            service: Some(ServiceKey::clone(service)),
+            ip: address.map(|(ip, _)| ip.to_owned()),
+            port: address.map(|(_, port)| port),
+            since: self.connections.runtime().time().saturating_sub(within),
+            limit: MAX_EVENTS,
+        };
+        let responses = self
+            .gather_events(&self.other_nodes(), principal, &filter)
+            .await?;
+
+        // The events of nodes pass each filter.
+        let mut events = responses.iter().flat_map(|(_, (_, found))| &found.events);
+        Ok(events.any(|event| match address {
+            Some(_) => matches!(event.kind, EventKind::Ended { .. }),
+            None => event.service.is_some(),
+        }))
+    }
+
     /// Reads the matching events from the flight recorders of all nodes, including this one.
     async fn gather_events(
         &self,

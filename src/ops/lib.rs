@@ -21,6 +21,7 @@
 //! - `configs/` has searches, history, imports and listeners of configs.
 //! - `origins/` starts, shows and ends migrations and links. `restore.rs` restores a namespace from
 //!   a backup.
+//! - `names/` tells whether a name exists, and which one may have been meant.
 //! - `reads.rs` reads the registry for all of them and for the HTTP handlers. Each read takes an
 //!   authorization proof.
 //!
@@ -40,6 +41,7 @@ pub mod explain;
 pub mod health;
 pub mod losses;
 pub mod name_patterns;
+pub mod names;
 mod namespaces;
 mod not_checked;
 mod operator_client;
@@ -99,6 +101,8 @@ pub struct Ops {
     scan_queue: FairQueue,
     /// Allows one search, export or syntax check of configs at a time.
     config_work: FairQueue,
+    /// Allows one search for similar names at a time.
+    name_queue: FairQueue,
 }
 
 /// Why an operation failed.
@@ -160,6 +164,7 @@ impl Ops {
             lag: Mutex::default(),
             scan_queue: FairQueue::default(),
             config_work: FairQueue::default(),
+            name_queue: FairQueue::default(),
         })
     }
 

@@ -56,6 +56,7 @@ operator_methods! {
     Clients(ClientsRequest) -> ClientsAnswer;
     Dependencies(DependenciesRequest) -> DependenciesAnswer;
     Load(LoadRequest) -> LoadAnswer;
+    Lookup(LookupRequest) -> LookupAnswer;
     ConfigListeners(ConfigListenersRequest) -> ConfigListenersAnswer;
     Audit(AuditRequest) -> AuditAnswer;
     Examine(ExamineRequest) -> ExamineAnswer;

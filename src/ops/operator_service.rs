@@ -240,6 +240,18 @@ impl Operator for OperatorService {
         Ok(Response::new(self.0.local_load(request.into_inner())))
     }
 
+    /// Says whether this node has a name that the calling node lacks.
+    async fn lookup(
+        &self,
+        request: Request<proto::LookupRequest>,
+    ) -> Result<Response<proto::LookupAnswer>, Status> {
+        let found = self
+            .0
+            .local_lookup(request.get_ref())
+            .map_err(unavailable)?;
+        Ok(Response::new(proto::LookupAnswer { found }))
+    }
+
     /// Lists this node's listeners of a config, or those at an address, cut to what fits into one
     /// response.
     async fn config_listeners(

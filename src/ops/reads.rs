@@ -56,6 +56,14 @@ impl Ops {
         self.unchecked().complete()
     }
 
+    /// Like [`Ops::service`], without a permission check.
+    pub(crate) fn unfiltered_view(
+        &self,
+        key: &ServiceKey,
+    ) -> Result<Option<ServiceView>, NodeError> {
+        Ok(self.unchecked().service(key)?.map(|(_, view)| view))
+    }
+
     /// The cluster-wide settings that operators change at run time, which Nacos calls switches.
     pub fn switches(&self) -> Arc<Switches> {
         self.unchecked().switches()

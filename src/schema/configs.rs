@@ -337,7 +337,7 @@ pub struct RestoreConfigResponse {
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct RemoveConfigResponse {
-    /// Whether it existed.
+    /// Always true. An older release answers false instead of status 404.
     pub removed: bool,
 }
 

@@ -50,7 +50,7 @@ pub static LIST_NAMESPACES: Endpoint<NoInput, Vec<NamespaceEntry>> =
 pub static CREATE_NAMESPACE: Endpoint<CreateNamespaceRequest, ChangeResponse> =
     Endpoint::post("/roster/v1/namespaces");
 
-/// Deletes a namespace, but not its services and configs.
+/// Deletes a namespace that is empty and unused.
 pub static DELETE_NAMESPACE: Endpoint<DeleteNamespaceParams, ChangeResponse> =
     Endpoint::delete("/roster/v1/namespaces");
 

@@ -19,9 +19,15 @@ pub struct ErrorResponse {
     /// What is wrong and what to do, for people, in the language of `Accept-Language`. It may
     /// change in any release.
     pub message: String,
-    /// The values that the description of the reason names, such as `user` or `limit`.
+    /// The values that the description of the reason names, such as `user` or `limit`. A wrong
+    /// name may also have a `suggestion`, and `silentNodes` that may know it.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub details: BTreeMap<String, String>,
+}
+
+impl ErrorResponse {
+    /// The detail with the nodes that did not answer, and may know a name that was not found.
+    pub const SILENT_NODES: &str = "silentNodes";
 }
 
 /// The schema of a reason. It allows any text, so that a generated client accepts the codes of
@@ -108,16 +114,34 @@ pub enum ErrorCode {
     LimitReached,
     /// The `namespace` exists already.
     NamespaceExists,
-    /// Nobody created the `namespace`.
+    /// Nobody created the `namespace`, and no client uses it.
     NamespaceNotFound,
+    /// The `namespace` still has so many `configs` and `services`.
+    NamespaceNotEmpty,
+    /// Clients still subscribe or listen in the `namespace`.
+    NamespaceInUse,
+    /// The namespace has no configs in the `group`.
+    GroupNotFound,
+    /// The `site` is not linked.
+    SiteNotFound,
+    /// The new `name` resembles the existing `suggestion`. Only with strict handling.
+    SimilarName,
     /// The `service` does not exist.
     ServiceNotFound,
     /// The `service` takes no persistent instances.
     ServiceIsEphemeral,
     /// The `service` takes no ephemeral instances.
     ServiceIsPersistent,
-    /// The service has no instance with this `address` and `cluster`.
+    /// The `service` has no instance with this `address`.
     InstanceNotFound,
+    /// The `service` has no instance with this `address`, but the service in `suggestion` has.
+    InstanceElsewhere,
+    /// Only the client or the origin of the instance at `address` can deregister it.
+    InstanceHasOwner,
+    /// The `service` has no matching instance in the `cluster`.
+    ClusterNotFound,
+    /// The `ip` is neither an IP address nor a host name.
+    InvalidHost,
     /// The client of the instance publishes the metadata `key`, so an override cannot remove it.
     MetadataPublished,
     /// The `config` does not exist.

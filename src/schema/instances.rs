@@ -278,7 +278,7 @@ pub struct RegistrationResponse {
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct DeregistrationResponse {
-    /// Whether the instance existed.
+    /// False if the instance has left by itself during the request.
     pub deregistered: bool,
 }
 
@@ -372,7 +372,7 @@ pub struct DrainRequest {
 pub struct DrainResponse {
     /// Whether no client of this cluster uses the instance any more. False after an undo.
     pub drained: bool,
-    /// The number of instances at this address. 0 if there was nothing to do.
+    /// The number of instances at this address. 0 if the instance had just left.
     pub instances: usize,
     /// Who may still use the instance. It is missing after an undo.
     #[serde(flatten)]

@@ -39,6 +39,10 @@ pub use self::{
     instances::*, origins::*, params::*, query::*, services::*,
 };
 
+/// The name and the value of the header with which tools for people ask a node to refuse what is
+/// probably a slip. Unlike a parameter, a node of an older release ignores it.
+pub const STRICT_HANDLING: (&str, &str) = ("prefer", "handling=strict");
+
 /// Confirms a change that has no other result.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct ChangeResponse {

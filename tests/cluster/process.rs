@@ -461,7 +461,8 @@ fn a_protected_service_reports_when_its_threshold_is_reached() {
 fn list_timestamps_grow_after_a_kill() {
     let data = data();
     let stamp = |node: &RunningNode| {
-        node.cli_json(&["instance", "list", "orders"])["lastRefTime"]
+        let (_, list) = node.ask("GET", "/roster/v1/instances?service=orders");
+        serde_json::from_str::<serde_json::Value>(&list).expect("JSON")["lastRefTime"]
             .as_u64()
             .expect("a stamp")
     };

@@ -98,6 +98,16 @@ pub mod operator_server {
             tonic::Response<::roster_wire::proto::roster::operator::v1::LoadAnswer>,
             tonic::Status,
         >;
+        /// Whether the called node has a service, an instance, or anything in a namespace.
+        async fn lookup(
+            &self,
+            request: tonic::Request<
+                ::roster_wire::proto::roster::operator::v1::LookupRequest,
+            >,
+        ) -> std::result::Result<
+            tonic::Response<::roster_wire::proto::roster::operator::v1::LookupAnswer>,
+            tonic::Status,
+        >;
         /// Who listens to configs at the called node.
         async fn config_listeners(
             &self,
@@ -597,6 +607,54 @@ pub mod operator_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = LoadSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/roster.operator.v1.Operator/Lookup" => {
+                    #[allow(non_camel_case_types)]
+                    struct LookupSvc<T: Operator>(pub Arc<T>);
+                    impl<
+                        T: Operator,
+                    > tonic::server::UnaryService<
+                        ::roster_wire::proto::roster::operator::v1::LookupRequest,
+                    > for LookupSvc<T> {
+                        type Response = ::roster_wire::proto::roster::operator::v1::LookupAnswer;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<
+                                ::roster_wire::proto::roster::operator::v1::LookupRequest,
+                            >,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Operator>::lookup(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = LookupSvc(inner);
                         let codec = tonic_prost::ProstCodec::default();
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(

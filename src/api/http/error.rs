@@ -11,13 +11,16 @@ use axum::{
     http::StatusCode,
     response::{IntoResponse, Response},
 };
+use compact_str::CompactString;
 use roster_auth::{
     AuthError, PASSWORD_BYTES, PASSWORD_CHARACTERS, PasswordError, TokenError, oidc::OidcError,
 };
 use roster_bridge::remote::BridgeError;
 use roster_cluster::raft::GroupError;
 use roster_engine::node::NodeError;
-use roster_model::{AccessError, ConfigError, Language, ParamError, RegistryError, ResourceError};
+use roster_model::{
+    AccessError, ConfigError, Language, ParamError, RegistryError, ResourceError, phrase,
+};
 use roster_ops::{OpsError, configs::batch::BatchError, watch::WatchError};
 use roster_runtime::connection::BudgetError;
 use roster_schema::{ErrorCode, ErrorResponse, QueryParamError, SyntaxError};
@@ -29,6 +32,8 @@ pub type ApiResult<T> = Result<T, ApiError>;
 
 /// The detail of a general code that holds the English text of the error.
 const MESSAGE: &str = "message";
+/// The detail with the name that the sender may have meant.
+const SUGGESTION: &str = "suggestion";
 
 /// An error of Roster's own API.
 #[derive(Debug)]
@@ -90,6 +95,28 @@ impl ApiError {
         self.with(MESSAGE, text)
     }
 
+    /// Adds the name that the sender may have meant, if there is one.
+    pub fn suggesting(self, name: Option<impl ToString>) -> Self {
+        match name {
+            // Clients choose names, and the message may end up in a terminal.
+            Some(name) => self.with(SUGGESTION, name.to_string().replace(char::is_control, "?")),
+            None => self,
+        }
+    }
+
+    /// Adds the nodes that did not say whether they know a missing name.
+    pub fn unconfirmed_by(self, silent: &[CompactString]) -> Self {
+        if silent.is_empty() {
+            return self;
+        }
+        self.with(ErrorResponse::SILENT_NODES, silent.join(", "))
+    }
+
+    fn detail(&self, wanted: &str) -> Option<&str> {
+        let (_, value) = self.details.iter().find(|(name, _)| *name == wanted)?;
+        Some(value)
+    }
+
     /// The body of the response, with the message in `language`.
     pub fn body(self, language: Language) -> ErrorResponse {
         let values: Vec<_> = self
@@ -97,9 +124,16 @@ impl ApiError {
             .iter()
             .map(|(name, value)| (*name, value as &dyn Display))
             .collect();
-        let message = CATALOG
+        let mut message = CATALOG
             .format(language, self.code.into(), &values)
             .into_owned();
+        if let Some(nodes) = self.detail(ErrorResponse::SILENT_NODES) {
+            message = phrase!(language, "with-silent-nodes", message, nodes);
+        }
+        if let Some(suggestion) = self.detail(SUGGESTION) {
+            message.truncate(message.trim_end_matches('.').len());
+            message = phrase!(language, "with-suggestion", message, suggestion);
+        }
 
         let details = self
             .details
@@ -378,6 +412,7 @@ mod tests {
             let ids: Vec<&str> = file
                 .lines()
                 .filter_map(|line| Some(line.split_once(" = ")?.0))
+                .filter(|id| !id.starts_with("with-"))
                 .collect();
             assert_eq!(
                 ids,

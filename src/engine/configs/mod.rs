@@ -166,6 +166,11 @@ impl Configs {
         self.counts.get(namespace)
     }
 
+    /// Like [`Configs::count`], but includes the configs that have only gray releases.
+    pub fn count_with_gray(&self, namespace: &str) -> usize {
+        self.quota_usage.get(namespace)
+    }
+
     /// The namespaces with configs, whether or not somebody created them.
     pub fn namespaces(&self) -> impl Iterator<Item = &CompactString> {
         self.counts.0.keys()

@@ -107,6 +107,17 @@ fn truncate_md5(md5: &str) -> CompactString {
 }
 
 impl ListenerTable {
+    /// Whether any client listens to a config of this namespace.
+    pub fn has_namespace(&self, namespace: &str) -> bool {
+        let first = (
+            Arc::new(ConfigKey::first(namespace)),
+            ListenerId::LongPoll(0),
+        );
+        let index = self.0.lock();
+        let next = index.rows.range(first..).next();
+        next.is_some_and(|((key, _), _)| key.namespace == namespace)
+    }
+
     /// Adds or updates the row of a gRPC client. `describe` is called only for the first config of
     /// the client.
     pub(super) fn listen(

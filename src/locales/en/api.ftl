@@ -30,11 +30,20 @@ last-admin = cannot delete admin: { $user } is the last one
 admin-exists = the cluster has an admin already
 limit-reached = { $message }
 namespace-exists = the namespace { $namespace } exists already
-namespace-not-found = nobody created a namespace with the id { $namespace }
+namespace-not-found = there is no namespace with the id { $namespace }
+namespace-not-empty = the namespace { $namespace } is not empty (configs: { $configs }, services: { $services }); remove its configs and instances first, and wait until its empty services have expired
+namespace-in-use = clients still subscribe or listen in the namespace { $namespace }; stop them first
+group-not-found = this namespace has no configs in the group { $group }
+site-not-found = no site { $site } is linked
+similar-name = { $name } would be new here, and resembles a name that exists
 service-not-found = there is no service { $service }
 service-is-ephemeral = { $service } is an ephemeral service, so it takes no persistent instance
 service-is-persistent = { $service } is a persistent service, so it takes no ephemeral instance
-instance-not-found = there is no instance { $address } in the cluster { $cluster }
+instance-not-found = there is no instance { $address } of { $service }
+instance-elsewhere = there is no instance { $address } of { $service }, but another service has it
+instance-has-owner = { $address } belongs to a connected client or to another registry, and stays until that deregisters it; disable or drain it instead
+cluster-not-found = there is no such instance of { $service } in the cluster { $cluster }
+invalid-host = { $ip } is no IP address or host name; write it without a port, such as 10.0.0.5
 metadata-published = the instance was registered with the metadata { $key }, so you can change its value but not remove it
 config-not-found = there is no config { $config }
 revision-not-found = there is no config { $config } with revision { $revision }
@@ -51,3 +60,8 @@ no-quorum = { $message }
 unavailable = { $message }
 outcome-unknown = { $message }
 internal = { $message }
+
+## Additions to the error for a wrong name.
+
+with-suggestion = { $message }. Did you mean { $suggestion }?
+with-silent-nodes = { $message } (no answer from { $nodes }, which may know it)

@@ -419,7 +419,7 @@ step-finish = Finish
 
 new-namespace = New namespace
 id = Id
-sure-namespace = Remove the namespace { $name }? Its services and configurations stay.
+sure-namespace = Remove the namespace { $name }? It must be empty, and no client may use it.
 about-namespaces = A namespace keeps the services and configurations of one team or environment apart. Applications name it by its id.
 create = Create
 optional-id = Id (random if empty)

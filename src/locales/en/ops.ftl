@@ -1,3 +1,9 @@
+## Suggestions for a wrong name.
+
+name-in-group = { $name } of the group { $group }
+name-in-namespace = { $name } in the namespace { $namespace }
+id-of-namespace = { $id }, the id of "{ $name }"
+
 ## `roster doctor`: what each node finds
 
 all-nodes-need-same = All nodes need the same `cluster` and `peer_secret`, and valid certificates from one CA. `roster cert` uses the CA in its --dir, and creates a new one if there is none.

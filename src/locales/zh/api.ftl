@@ -30,11 +30,20 @@ last-admin = 不能删除最后一个管理员 { $user }。
 admin-exists = 已存在管理员。
 limit-reached = 已达到上限，请先删除不再使用的条目（{ $message }）
 namespace-exists = 命名空间 { $namespace } 已存在。
-namespace-not-found = 命名空间 { $namespace } 不存在，请先创建。
+namespace-not-found = 命名空间 { $namespace } 不存在。
+namespace-not-empty = 命名空间 { $namespace } 中还有 { $configs } 个配置和 { $services } 个服务。请先删除配置和实例，并等待空服务过期。
+namespace-in-use = 仍有客户端在命名空间 { $namespace } 中订阅或监听，请先停止它们。
+group-not-found = 此命名空间的分组 { $group } 中没有配置。
+site-not-found = 没有连接名为 { $site } 的站点。
+similar-name = { $name } 在此处是新名称，且与已有名称相近。
 service-not-found = 服务 { $service } 不存在。
 service-is-ephemeral = { $service } 是临时服务，不能注册持久实例。
 service-is-persistent = { $service } 是持久服务，不能注册临时实例。
-instance-not-found = 集群 { $cluster } 中没有实例 { $address }。
+instance-not-found = 服务 { $service } 没有实例 { $address }。
+instance-elsewhere = 服务 { $service } 没有实例 { $address }，但另一个服务有此实例。
+instance-has-owner = { $address } 属于已连接的客户端或其他注册中心，只能由其注销。请改为禁用或摘流。
+cluster-not-found = 服务 { $service } 的集群 { $cluster } 中没有相应的实例。
+invalid-host = { $ip } 不是 IP 地址或主机名。请不要带端口，例如 10.0.0.5。
 metadata-published = 实例注册时带有元数据 { $key }，只能修改其值，不能删除。
 config-not-found = 配置 { $config } 不存在。
 revision-not-found = 配置 { $config } 没有版本 { $revision }。
@@ -51,3 +60,8 @@ no-quorum = 集群目前无法写入，未做任何修改。多数节点必须�
 unavailable = 此节点暂时无法处理，未做任何修改。请稍后重试（{ $message }）
 outcome-unknown = 结果未知，修改可能仍会生效。请先查看再重试（{ $message }）
 internal = 服务器出错（{ $message }）
+
+## Additions to the error for a wrong name.
+
+with-suggestion = { $message }您是指 { $suggestion } 吗？
+with-silent-nodes = { $message }（节点 { $nodes } 没有应答，可能知道此名称）

@@ -1,3 +1,9 @@
+## Suggestions for a wrong name.
+
+name-in-group = { $name }（分组 { $group }）
+name-in-namespace = { $name }（命名空间 { $namespace }）
+id-of-namespace = { $id }（“{ $name }”的标识）
+
 ## `roster doctor`: what each node finds
 
 all-nodes-need-same = 所有节点需要相同的 `cluster` 和 `peer_secret`，以及由同一 CA 签发的有效证书。`roster cert` 使用 --dir 中的 CA，如果没有则会新建一个。

@@ -76,6 +76,12 @@ impl Ops {
         Ok(self.all_configs()?.served_md5(key, client) != md5)
     }
 
+    /// Whether a config exists, has a gray release, or has former versions.
+    pub fn has_versions(&self, key: &Authorized<ConfigKey>) -> Result<bool, NodeError> {
+        let configs = self.all_configs()?;
+        Ok(configs.get(key, "").is_some() || !configs.versions(key).is_empty())
+    }
+
     /// How many configs a namespace has.
     pub fn count_configs(&self, namespace: &str) -> Result<usize, NodeError> {
         Ok(self.all_configs()?.count(namespace))

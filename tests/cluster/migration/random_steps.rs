@@ -70,7 +70,10 @@ impl<'a> Walk<'a> {
             (Side::Nacos, Some(content)) => nacos.state().publish(name, content, &Value::Null),
             (Side::Nacos, None) => nacos.state().remove(name),
             (Side::Roster, Some(content)) => cli.set_config(name, content).await,
-            (Side::Roster, None) => cli.ok(&format!("config remove {name}"), &[]).await,
+            (Side::Roster, None) => {
+                cli.ok(&format!("config remove {name} --ignore-not-found"), &[])
+                    .await;
+            }
         }
         self.written
             .entry(name.to_owned())

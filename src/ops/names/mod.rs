@@ -1,0 +1,136 @@
+//! Finds out whether a name exists in the cluster, and which one may have been meant.
+//!
+//! Catching up with Raft is not enough for that. An ephemeral instance reaches the other nodes a
+//! moment after its registration, and a subscriber or listener is known only to its own node. So a
+//! node that lacks a name asks the others.
+
+mod similarity;
+mod suggestions;
+
+use std::time::Duration;
+
+use compact_str::CompactString;
+use roster_auth::Authorized;
+use roster_engine::{node::NodeError, registry::ServiceView};
+use roster_model::{DEFAULT_NAMESPACE, ServiceKey};
+use roster_wire::proto::operator::LookupRequest;
+pub use similarity::{is_typo, nearest};
+use tokio::time::{Instant, sleep};
+
+use crate::Ops;
+
+/// How long a node waits for an instance that another node has, and how often it looks.
+const REPLICATION_TIMEOUT: Duration = Duration::from_secs(3);
+const PAUSE: Duration = Duration::from_millis(50);
+
+/// Whether a name exists.
+#[derive(Debug, PartialEq, Eq)]
+pub enum Presence {
+    /// The name exists, and this node can work with it.
+    Found,
+    /// No node that has answered knows the name. These nodes are not down, and did not answer.
+    Missing(Vec<CompactString>),
+    /// The node with this address has the service or instance, but it has not arrived here.
+    OnlyAt(CompactString),
+}
+
+/// Whether a service exists for operators. Subscribers alone do not make one.
+pub fn is_registered(view: &ServiceView) -> bool {
+    view.listed || !view.publications.is_empty()
+}
+
+fn has_address(view: &ServiceView, ip: &str, port: u16) -> bool {
+    view.publications
+        .values()
+        .flat_map(|publisher| publisher.instances())
+        .any(|instance| instance.ip == ip && instance.port == port)
+}
+
+impl Ops {
+    /// Whether a namespace is the default one, was created, or is in use.
+    pub async fn look_up_namespace(&self, id: &str) -> Result<Presence, NodeError> {
+        if id == DEFAULT_NAMESPACE || self.has_namespace(id)? {
+            return Ok(Presence::Found);
+        }
+        self.look_up_namespace_use(id).await
+    }
+
+    /// Whether a namespace has a service, a config, a subscriber or a listener at any node.
+    pub async fn look_up_namespace_use(&self, id: &str) -> Result<Presence, NodeError> {
+        let request = LookupRequest {
+            namespace: id.into(),
+            ..LookupRequest::default()
+        };
+        match self.look_up(&request).await? {
+            Presence::OnlyAt(_) => Ok(Presence::Found),
+            presence => Ok(presence),
+        }
+    }
+
+    /// Whether a service exists, or with `address` an instance of it. While the nodes disagree, a
+    /// registration or a deregistration is on its way, and this waits for it.
+    pub async fn look_up_service(
+        &self,
+        service: &Authorized<ServiceKey>,
+        address: Option<(&str, u16)>,
+    ) -> Result<Presence, NodeError> {
+        let request = LookupRequest {
+            namespace: service.namespace.to_string(),
+            group: service.group.to_string(),
+            service: service.name.to_string(),
+            ip: address.map(|(ip, _)| ip.to_owned()),
+            port: address.map_or(0, |(_, port)| port.into()),
+        };
+
+        let deadline = Instant::now() + REPLICATION_TIMEOUT;
+        loop {
+            match self.look_up(&request).await? {
+                Presence::OnlyAt(_) if Instant::now() < deadline => sleep(PAUSE).await,
+                presence => return Ok(presence),
+            }
+        }
+    }
+
+    async fn look_up(&self, request: &LookupRequest) -> Result<Presence, NodeError> {
+        if self.local_lookup(request)? {
+            return Ok(Presence::Found);
+        }
+
+        let others = self.other_nodes();
+        let answers = others.gather(request.clone()).await;
+        if self.local_lookup(request)? {
+            return Ok(Presence::Found);
+        }
+        Ok(match answers.iter().find(|(_, answer)| answer.found) {
+            Some((node, _)) => Presence::OnlyAt(node.clone()),
+            None => Presence::Missing(others.missing_from(&answers)),
+        })
+    }
+
+    /// Whether this node has the service or the instance, or anything in the namespace.
+    pub(crate) fn local_lookup(&self, request: &LookupRequest) -> Result<bool, NodeError> {
+        let namespace = request.namespace.as_str();
+        if request.service.is_empty() {
+            let views = self.unfiltered_views()?;
+            return Ok(self.all_configs()?.count_with_gray(namespace) > 0
+                || views.listeners.has_namespace(namespace)
+                || views.services(Some(namespace)).any(|service| {
+                    let view = service.view();
+                    is_registered(&view) || !view.subscribers.is_empty()
+                }));
+        }
+
+        let key = ServiceKey {
+            namespace: namespace.into(),
+            group: request.group.as_str().into(),
+            name: request.service.as_str().into(),
+        };
+        let Some(view) = self.unfiltered_view(&key)? else {
+            return Ok(false);
+        };
+        Ok(match &request.ip {
+            Some(ip) => u16::try_from(request.port).is_ok_and(|port| has_address(&view, ip, port)),
+            None => is_registered(&view),
+        })
+    }
+}

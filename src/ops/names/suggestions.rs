@@ -1,0 +1,177 @@
+//! Searches for the name that somebody has meant, among those that this person may read.
+
+use std::{collections::BTreeSet, sync::Arc};
+
+use roster_auth::Principal;
+use roster_engine::acl::OperationId;
+use roster_model::{ConfigKey, Language, ServiceKey, WatchedName, phrase};
+
+use super::{
+    has_address, is_registered,
+    similarity::{NameParts, is_slip, is_typo, nearest, rank},
+};
+use crate::{Ops, blocking::run_blocking};
+
+/// A search compares at most so many names of the namespace, and as many of the whole registry.
+const MAX_CANDIDATES: usize = 10_000;
+
+fn parts(name: &WatchedName) -> NameParts<'_> {
+    match name {
+        WatchedName::Service(key) => [&key.namespace, &key.group, &key.name],
+        WatchedName::Config(key) => [&key.namespace, &key.group, &key.id],
+    }
+}
+
+/// The existing name, with its group and its namespace if these are not the typed ones.
+fn describe(language: Language, typed: NameParts<'_>, existing: NameParts<'_>) -> String {
+    let [namespace, group, name] = existing;
+    let mut name = name.to_owned();
+    if group != typed[1] {
+        name = phrase!(language, "name-in-group", name, group);
+    }
+    if namespace != typed[0] {
+        name = phrase!(language, "name-in-namespace", name, namespace);
+    }
+    name
+}
+
+impl Ops {
+    /// The id of the namespace whose id or display name is closest to `typed`.
+    pub fn nearest_namespace(
+        &self,
+        principal: &Principal,
+        language: Language,
+        typed: &str,
+    ) -> Option<String> {
+        let namespaces = self.visible_namespaces(principal).ok()?;
+        let mut created = namespaces.values().flatten();
+        let names = created.clone().map(|namespace| &namespace.name);
+        let name = nearest(typed, names.chain(namespaces.keys()).take(MAX_CANDIDATES))?;
+        if namespaces.contains_key(name) {
+            return Some(name.to_string());
+        }
+
+        let id = &created.find(|namespace| namespace.name == *name)?.id;
+        Some(phrase!(language, "id-of-namespace", id, name))
+    }
+
+    /// The service or config whose name is closest to `typed`.
+    pub async fn nearest_name(
+        self: &Arc<Self>,
+        principal: &Principal,
+        language: Language,
+        typed: WatchedName,
+    ) -> Option<String> {
+        self.search_names(principal, typed, move |typed, candidates| {
+            let (_, best) = candidates
+                .iter()
+                .filter_map(|name| Some((rank(typed, parts(name))?, parts(name))))
+                .min()?;
+            Some(describe(language, typed, best))
+        })
+        .await
+    }
+
+    /// The service, config or group for which the new name `typed` is probably a slip.
+    pub async fn similar_name(
+        self: &Arc<Self>,
+        principal: &Principal,
+        language: Language,
+        typed: WatchedName,
+    ) -> Option<String> {
+        self.search_names(principal, typed, move |typed, candidates| {
+            let [namespace, group, name] = typed;
+            let mut names = candidates.iter().map(parts);
+            let mut groups = BTreeSet::new();
+            for existing in names.clone().filter(|existing| existing[0] == namespace) {
+                if existing[2] == name && (group == "*" || group == existing[1]) {
+                    return None;
+                }
+                groups.insert(existing[1]);
+            }
+
+            if !groups.contains(group)
+                && let Some(meant) = groups.into_iter().find(|other| is_typo(group, other))
+            {
+                return Some(describe(language, typed, [namespace, meant, name]));
+            }
+            let meant = names.find(|existing| is_slip(typed, *existing))?;
+            Some(describe(language, typed, meant))
+        })
+        .await
+    }
+
+    /// Another service of almost the same name that has an instance at this address.
+    pub async fn service_with_address(
+        self: &Arc<Self>,
+        principal: &Principal,
+        language: Language,
+        typed: &ServiceKey,
+        (ip, port): (&str, u16),
+    ) -> Option<String> {
+        let ops = self.clone();
+        let ip = ip.to_owned();
+        let typed = WatchedName::Service(typed.clone().into());
+        self.search_names(principal, typed, move |typed, candidates| {
+            for candidate in candidates {
+                if let WatchedName::Service(key) = candidate
+                    && (key.name == typed[2] || is_typo(typed[2], &key.name))
+                    && let Some(service) = ops.unfiltered_views().ok()?.find(key)
+                    && has_address(&service.view(), &ip, port)
+                {
+                    return Some(describe(language, typed, parts(candidate)));
+                }
+            }
+            None
+        })
+        .await
+    }
+
+    /// Runs `search` on a blocking thread, one at a time. It gets only the names that the principal
+    /// may read, so no result can reveal another one.
+    async fn search_names(
+        self: &Arc<Self>,
+        principal: &Principal,
+        typed: WatchedName,
+        search: impl FnOnce(NameParts<'_>, &[WatchedName]) -> Option<String> + Send + 'static,
+    ) -> Option<String> {
+        let turn = self.name_queue.turn(principal.party()).await;
+        let ops = self.clone();
+        let principal = principal.clone();
+        let job = run_blocking(move || {
+            let _turn = turn;
+            let (operation, mut candidates) = match &typed {
+                WatchedName::Service(key) => {
+                    (OperationId::GetService, ops.service_candidates(key)?)
+                }
+                WatchedName::Config(key) => (OperationId::GetConfig, ops.config_candidates(key)?),
+            };
+            candidates.retain(|name| principal.filter(operation, name).is_some());
+            search(parts(&typed), &candidates)
+        });
+        job.await.ok()?
+    }
+
+    fn service_candidates(&self, typed: &ServiceKey) -> Option<Vec<WatchedName>> {
+        let views = self.unfiltered_views().ok()?;
+        let neighbours = views.services(Some(&typed.namespace)).take(MAX_CANDIDATES);
+        let others = views.services(None).take(MAX_CANDIDATES);
+        let candidates = neighbours
+            .chain(views.namesakes(&typed.name))
+            .chain(others.filter(|service| service.key.namespace != typed.namespace))
+            .filter(|service| is_registered(&service.view()))
+            .map(|service| WatchedName::Service(service.key.clone()));
+        Some(candidates.collect())
+    }
+
+    fn config_candidates(&self, typed: &ConfigKey) -> Option<Vec<WatchedName>> {
+        let configs = self.all_configs().ok()?;
+        let neighbours = configs.of_namespace(&typed.namespace).take(MAX_CANDIDATES);
+        let others = configs.keys().take(MAX_CANDIDATES);
+        let candidates = neighbours
+            .map(|config| &config.key)
+            .chain(others.filter(|key| key.namespace != typed.namespace))
+            .map(|key| WatchedName::Config(key.clone().into()));
+        Some(candidates.collect())
+    }
+}
