@@ -26,7 +26,7 @@ static_resources:
             - name: nodes
               domains: ["*"]
               routes:
-              - match: {prefix: /roster/v1/cluster}
+              - match: {safe_regex: {regex: ".*/roster/v1/cluster.*"}}
                 direct_response: {status: 403}
               - match: {safe_regex: {regex: ".*/ops/+raft.*"}}
                 direct_response: {status: 403}

@@ -29,6 +29,7 @@ pub(super) struct Asset {
 pub(super) struct Assets {
     pub(super) style: Asset,
     pub(super) icon: Asset,
+    pub(super) session: Asset,
     pub(super) live_updates: Asset,
     pub(super) forms: Asset,
     pub(super) charts: Asset,
@@ -52,6 +53,7 @@ const SCRIPT_TYPE: &str = "text/javascript; charset=utf-8";
 static ASSETS: LazyLock<Assets> = LazyLock::new(|| Assets {
     style: Asset::new("console.css", "text/css; charset=utf-8", STYLE),
     icon: Asset::new("icon.svg", "image/svg+xml", include_str!("assets/icon.svg")),
+    session: Asset::new("session.js", SCRIPT_TYPE, include_str!("assets/session.js")),
     live_updates: Asset::new("live.js", SCRIPT_TYPE, include_str!("assets/live.js")),
     forms: Asset::new("forms.js", SCRIPT_TYPE, include_str!("assets/forms.js")),
     charts: Asset::new("charts.js", SCRIPT_TYPE, include_str!("assets/charts.js")),
@@ -79,6 +81,7 @@ impl Assets {
         let assets = [
             &self.style,
             &self.icon,
+            &self.session,
             &self.live_updates,
             &self.forms,
             &self.charts,

@@ -11,7 +11,7 @@
 //! of the API in the same process, with the login of the visitor (`visit.rs`). So it can show and
 //! change nothing that the API does not allow. It calls the typed endpoints of
 //! `roster_schema`. Changes are requests of the browser to the API (`assets/forms.js`). Pages have
-//! no state: each one is in its URL.
+//! no state: each one is in its URL. URLs are written without the context path: `mount.rs` adds it.
 //!
 //! `templates/parts.html` has what several pages share, such as dialogs. The texts are in
 //! `src/locales/*/console.ftl`. `vendor/` has the stylesheet, the editor and the chart library,
@@ -32,6 +32,7 @@ mod frame;
 mod history;
 mod links;
 mod login;
+mod mount;
 mod namespaces;
 mod origins;
 mod overview;
@@ -191,33 +192,47 @@ pub fn router(mut router: Router, authorizer: Arc<Authorizer>, settings: &HttpSe
         timeout: settings.timeout,
     });
 
+    let mut routes = Vec::new();
     for (path, render) in PAGES {
-        router = console.page(render).mount(router, Get, path);
+        routes.push((Get, path, console.page(render)));
     }
     for (path, render) in PREVIEWS {
-        router = console.page(render).mount(router, Post, path);
+        routes.push((Post, path, console.page(render)));
     }
     for (method, path, respond) in SESSION_ROUTES {
-        router = console.handler(respond).mount(router, method, path);
+        routes.push((method, path, console.handler(respond)));
     }
+    let assets = BoxHandler::new(|request| Box::pin(ready(assets::serve(&request))));
+    routes.push((Get, "/console/assets/{name}", assets));
 
     // People also open the root, and the address where Nacos has its console.
-    let overview = console.page(OVERVIEW);
-    for prefix in settings.context.and_root() {
-        router = overview.mount(router, Get, &format!("{prefix}/"));
-        router = overview.mount(router, Get, &format!("{prefix}/index.html"));
+    for path in ["/", "/index.html"] {
+        routes.push((Get, path, console.handler(serve_index)));
     }
     // Without the final slash, the context path and `/console` redirect to the path with it.
-    for path in [settings.context.prefix(), "/console"] {
-        if !path.is_empty() {
-            router = redirect_to(format!("{path}/")).mount(router, Get, path);
-        }
+    routes.push((Get, "/console", redirect_to(ROOT.to_owned())));
+    let prefix = settings.context.prefix();
+    if !prefix.is_empty() {
+        router = redirect_to(format!("{prefix}/")).mount(router, Get, prefix);
     }
 
-    let assets = BoxHandler::new(|request| Box::pin(ready(assets::serve(&request))));
-    router = assets.mount(router, Get, "/console/assets/{name}");
+    router = mount::mount_all(router, &settings.context, routes);
     // This makes axum turn the handlers into services once, and not for each request.
     router.with_state(())
+}
+
+/// `GET /`: the overview, or the login form. It does not redirect to that form, because start
+/// scripts wait for status 200.
+fn serve_index(console: Arc<Console>, request: Request) -> PendingResponse {
+    let (head, body) = request.into_parts();
+    let is_admitted = visit::authenticate(&console, &head).is_ok();
+    let request = Request::from_parts(head, body);
+
+    if is_admitted {
+        Box::pin(visit::serve(console, request, OVERVIEW))
+    } else {
+        Box::pin(ready(login::show(&console, &request)))
+    }
 }
 
 fn redirect_to(location: String) -> BoxHandler {

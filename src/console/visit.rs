@@ -166,7 +166,7 @@ fn redirect_saving_preference(uri: &Uri, params: &[(String, String)]) -> Option<
 }
 
 /// Finds out from the session cookie who the visitor is. Fails if the visitor must log in first.
-fn authenticate(console: &Console, parts: &Parts) -> Result<Principal, AuthError> {
+pub(super) fn authenticate(console: &Console, parts: &Parts) -> Result<Principal, AuthError> {
     let token = session_token(&parts.headers);
     let credentials = token.map_or(Credentials::None, Credentials::Token);
     let principal = console

@@ -172,5 +172,8 @@ pub(crate) async fn watch(context: &Context, params: WatchParams) -> ApiResult<R
         let update = watch.next().await?;
         Some((Ok::<_, Infallible>(event(&update)), watch))
     });
-    Ok(RawResponse(Sse::new(events).into_response()))
+
+    // Without this header, nginx holds the events back until its buffer is full.
+    let unbuffered = [("x-accel-buffering", "no")];
+    Ok(RawResponse((unbuffered, Sse::new(events)).into_response()))
 }

@@ -660,13 +660,14 @@ impl CompleteSettings {
             audiences.push(self.oidc_client_id.clone());
         }
 
+        let console_url = self.oidc_console_url.0.as_ref();
         let secret = self.oidc_client_secret.0.as_ref();
         Ok(Some(OidcSettings {
             issuer,
             audiences,
             client_id: self.oidc_client_id.clone(),
             client_secret: secret.map(|secret| ClientSecret::new(secret.reveal().to_owned())),
-            console_url: self.oidc_console_url.0.clone(),
+            console_url: console_url.map(|url| url.console_base(&self.context_path)),
             scopes: self.oidc_scopes.0.clone(),
             roles_claim: self.oidc_roles_claim.clone(),
             roles: self.oidc_roles.0.clone(),

@@ -137,7 +137,7 @@ async fn people_find_the_console_and_its_first_page_is_small() {
     }
     let (_, first) = page(&node, "/console/", &[]).await;
     let mut bytes = first.len();
-    assert_eq!(assets(&first).len(), 6, "{first}");
+    assert_eq!(assets(&first).len(), 7, "{first}");
     for asset in assets(&first) {
         let answer = ask(
             &node,
@@ -526,6 +526,48 @@ async fn the_api_accepts_the_cookie_only_from_pages_of_the_console() {
             .0,
         303,
         "a copy of the cookie"
+    );
+    node.stop().await;
+}
+
+#[tokio::test]
+async fn each_url_of_each_page_stays_below_the_context_path() {
+    const PREFIX: &str = "/registry/nacos";
+    let node = Node::start_with(|raw| raw.context_path = PREFIX.parse().ok()).await;
+    for change in [
+        "ns/instance?serviceName=orders&ip=10.0.0.1&port=80&metadata=path%3D/kept",
+        "cs/configs?dataId=a.yaml&group=DEFAULT_GROUP&content=a+href%3D%22/kept%22",
+    ] {
+        node.ok("POST", &format!("{PREFIX}/v1/{change}")).await;
+    }
+    let config = format!("{PREFIX}/roster/v1/configs/content?dataId=a.yaml");
+    let revision = node.get(&config).await["revision"].to_string();
+
+    let mut targets = Vec::from(PAGES.map(|target| target.replace("REVISION", &revision)));
+    let mut pages_with_data = 0;
+    let mut seen_assets = std::collections::BTreeSet::new();
+    while let Some(target) = targets.pop() {
+        let shown = node.ok("GET", &format!("{PREFIX}{target}")).await;
+        for quote in ['"', '\'', '`', '('] {
+            for path in ["/console", "/roster/", "/nacos/", "/v1/", "/v2/", "/v3/"] {
+                assert!(
+                    !shown.contains(&format!("{quote}{path}")),
+                    "{target} has a URL {path}"
+                );
+            }
+        }
+
+        assert!(!shown.contains("nacos/kept"), "{target} changes data");
+        pages_with_data += usize::from(shown.contains("/kept"));
+        for asset in assets(&shown.replace(PREFIX, "")) {
+            if seen_assets.insert(asset.to_owned()) {
+                targets.push(asset.to_owned());
+            }
+        }
+    }
+    assert!(
+        pages_with_data >= 3 && seen_assets.len() >= 9,
+        "{seen_assets:?}"
     );
     node.stop().await;
 }

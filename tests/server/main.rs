@@ -32,6 +32,7 @@ mod overrides;
 mod pages;
 mod persistent;
 mod probes;
+mod proxies;
 mod quota;
 mod sdk;
 mod sdk_configs;

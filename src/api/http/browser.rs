@@ -12,10 +12,13 @@ use axum::http::{HeaderMap, HeaderName, Uri, header, uri::Authority};
 use roster_engine::acl::Need;
 use thiserror::Error;
 
-use crate::http::WebOrigin;
+use crate::http::{WebOrigin, caller::text};
 
 /// Says whether a page of the same site sent the request. Not all browsers send it.
 const SITE: HeaderName = HeaderName::from_static("sec-fetch-site");
+/// The scripts of the console add this header. A page of another origin can add it only after a
+/// CORS preflight, which `cors.rs` refuses.
+pub(super) const CONSOLE_HEADER: &str = "roster-console";
 /// Domains that nobody can register in the public DNS.
 const PRIVATE_DOMAINS: [&str; 4] = [".localhost", ".local", ".internal", ".test"];
 
@@ -59,27 +62,39 @@ impl BrowserRules {
             return Ok(());
         }
 
-        let host = host(uri, headers);
+        self.check_host(host(uri, headers))?;
+        // A proxy may have replaced `Host`. A page whose name was rebound to that proxy can send
+        // the console's header, but `Origin` still has its name.
+        if has_console_header(headers)
+            && let Some((_, page_host)) = text(headers, header::ORIGIN).split_once("://")
+        {
+            self.check_host(page_host)?;
+        }
+
+        let is_change = matches!(need, Need::Write(_) | Need::OwnAccount | Need::Admin);
+        if is_change && self.is_from_foreign_page(uri, headers) {
+            return Err(CrossSiteError::OtherSite);
+        }
+        Ok(())
+    }
+
+    /// Refuses a name that another site may have pointed to this machine.
+    fn check_host(&self, host: &str) -> Result<(), CrossSiteError> {
         let may_be_dns_rebinding = self.is_loopback
             && !is_private(host)
             && !self.origins.iter().any(|origin| origin.host() == host);
         if may_be_dns_rebinding {
             return Err(CrossSiteError::OtherHost(host.to_owned()));
         }
-
-        let is_change = matches!(need, Need::Write(_) | Need::OwnAccount | Need::Admin);
-        if is_change && self.is_from_foreign_page(host, headers) {
-            return Err(CrossSiteError::OtherSite);
-        }
         Ok(())
     }
 
-    /// Whether a browser has sent the request for a page that is neither at `host` nor of an
+    /// Whether a browser has sent the request for a page that is neither of this node nor of an
     /// allowed origin.
-    fn is_from_foreign_page(&self, host: &str, headers: &HeaderMap) -> bool {
+    pub(super) fn is_from_foreign_page(&self, uri: &Uri, headers: &HeaderMap) -> bool {
         // The browser says `none` if no page is behind the request, as for a typed address.
         let site = headers.get(SITE).and_then(|value| value.to_str().ok());
-        if let Some("same-origin" | "none") = site {
+        if matches!(site, Some("same-origin" | "none")) || has_console_header(headers) {
             return false;
         }
 
@@ -91,11 +106,11 @@ impl BrowserRules {
 
         let is_own = origin
             .split_once("://")
-            .is_some_and(|(_, origin_host)| origin_host == host);
+            .is_some_and(|(_, origin_host)| origin_host == host(uri, headers));
         let is_allowed = self
             .origins
             .iter()
-            .any(|allowed| allowed.as_str() == origin);
+            .any(|allowed| allowed.is_any() || allowed.as_str() == origin);
         !is_own && !is_allowed
     }
 }
@@ -114,9 +129,21 @@ fn host<'a>(uri: &'a Uri, headers: &'a HeaderMap) -> &'a str {
         .unwrap_or_default()
 }
 
-/// Whether a page of this node sent the request, judging by `Sec-Fetch-Site`, or else `Origin` or
-/// `Referer`. Pages cannot forge these headers. Browsers leave out the first one without TLS.
+/// Whether the request has the console's header, and that counts. It counts only where the browser
+/// itself does not say who sent the request, which is without TLS.
+fn has_console_header(headers: &HeaderMap) -> bool {
+    const NAME: HeaderName = HeaderName::from_static(CONSOLE_HEADER);
+    headers.contains_key(NAME) && !headers.contains_key(SITE)
+}
+
+/// Whether a page of this node sent the request, judging by `Sec-Fetch-Site`, or else the console's
+/// header, or else `Origin` or `Referer`. Other pages cannot forge any of them. The last two serve
+/// browsers without scripts, and only they need the `Host` that the browser has sent.
 pub fn is_from_own_page(uri: &Uri, headers: &HeaderMap) -> bool {
+    if has_console_header(headers) {
+        return true;
+    }
+
     let text = |name| headers.get(name).and_then(|value| value.to_str().ok());
     let host = host(uri, headers);
     let is_own = |page: &str| {

@@ -20,6 +20,8 @@ use crate::http::is_from_own_page;
 // again for each request.
 const CLIENT_VERSION: HeaderName = HeaderName::from_static("client-version");
 const ACCESS_TOKEN: HeaderName = HeaderName::from_static("accesstoken");
+const USER: HeaderName = HeaderName::from_static("username");
+const PASSWORD: HeaderName = HeaderName::from_static("password");
 const APP: HeaderName = HeaderName::from_static("app");
 const CLIENT_APP_NAME: HeaderName = HeaderName::from_static("client-appname");
 const POLL_TIMEOUT: HeaderName = HeaderName::from_static("long-pulling-timeout");
@@ -122,7 +124,13 @@ pub(crate) enum HeaderLogin {
     #[default]
     None,
     Token(String),
+    /// The headers `username` and `password`.
     Password {
+        user: String,
+        password: String,
+    },
+    /// `Authorization: Basic`. It may be meant for a proxy, so every other login is preferred.
+    Basic {
         user: String,
         password: String,
     },
@@ -131,10 +139,16 @@ pub(crate) enum HeaderLogin {
 impl HeaderLogin {
     /// Finds the credentials in the headers. Nacos clients send `accessToken` or
     /// `Authorization: Bearer`. Prometheus and people also use `Basic`. The cookie counts only in
-    /// requests of the console's own pages, to prevent CSRF.
+    /// requests of the console's own pages, to prevent CSRF. Those pages never send
+    /// `Authorization`, so beside the cookie that header belongs to a proxy.
     fn read(uri: &Uri, headers: &HeaderMap) -> Self {
         let token = text(headers, ACCESS_TOKEN);
         if !token.is_empty() {
+            return Self::Token(token.to_owned());
+        }
+        if let Some(token) = session_token(headers)
+            && is_from_own_page(uri, headers)
+        {
             return Self::Token(token.to_owned());
         }
 
@@ -142,16 +156,27 @@ impl HeaderLogin {
         if let Some(token) = authorization.strip_prefix("Bearer ") {
             return Self::Token(token.trim().to_owned());
         }
-        if let Some(login) = Self::read_basic(authorization) {
-            return login;
-        }
+        Self::read_password(headers)
+            .or_else(|| Self::read_basic(authorization))
+            .unwrap_or_default()
+    }
 
-        if let Some(token) = session_token(headers)
-            && is_from_own_page(uri, headers)
-        {
-            return Self::Token(token.to_owned());
+    /// Reads the headers `username` and `password`. `None` unless both have a value.
+    fn read_password(headers: &HeaderMap) -> Option<Self> {
+        let user = str::from_utf8(headers.get(USER)?.as_bytes()).ok()?;
+        let password = str::from_utf8(headers.get(PASSWORD)?.as_bytes()).ok()?;
+        if user.is_empty() || password.is_empty() {
+            return None;
         }
-        Self::None
+        Some(Self::Password {
+            user: user.to_owned(),
+            password: password.to_owned(),
+        })
+    }
+
+    /// Whether this is `Authorization: Basic`.
+    pub(crate) fn is_basic(&self) -> bool {
+        matches!(self, Self::Basic { .. })
     }
 
     /// Decodes `Authorization: Basic`. `None` for another scheme, or if it is malformed.
@@ -159,7 +184,7 @@ impl HeaderLogin {
         let encoded = authorization.strip_prefix("Basic ")?;
         let decoded = BASE64_STANDARD.decode(encoded.trim()).ok()?;
         let (user, password) = str::from_utf8(&decoded).ok()?.split_once(':')?;
-        Some(Self::Password {
+        Some(Self::Basic {
             user: user.to_owned(),
             password: password.to_owned(),
         })
@@ -170,7 +195,9 @@ impl HeaderLogin {
         match self {
             Self::None => Credentials::None,
             Self::Token(token) => Credentials::Token(token),
-            Self::Password { user, password } => Credentials::Password { user, password },
+            Self::Password { user, password } | Self::Basic { user, password } => {
+                Credentials::Password { user, password }
+            }
         }
     }
 }

@@ -30,7 +30,7 @@ use roster_schema::ErrorCode;
 use crate::http::{
     Api, ApiError, ApiVersion,
     audit::AuditedChange,
-    caller::{self, CallerHeaders, ClientAddress},
+    caller::{self, CallerHeaders, ClientAddress, HeaderLogin},
     enveloped, error_object,
     params::{BodyFormat, Params, ParamsError},
     route::{Route, RouteHandler},
@@ -143,11 +143,15 @@ impl Context {
         let params = Params::of_head(&mut head).await;
         let params =
             params.map_err(|error| unreadable_response(route, error, language(&head.headers)))?;
-        let caller = CallerHeaders::read(&head.uri, &head.headers);
+        let caller = read_caller(&api, &head);
         let address = ClientAddress::of(&head.extensions);
-        let login = credentials(&caller, &params, route);
         let has_form = format.is_some_and(|format| format != BodyFormat::Json);
-        let form_may_have_login = has_form && login == Credentials::None;
+        let form_may_have_login = has_form && preferred_login(&caller, &params, route).is_none();
+        let login = if form_may_have_login {
+            Credentials::None
+        } else {
+            credentials(&caller, &params, route)
+        };
         let principal = api
             .authorizer
             .authenticate(login, address)
@@ -173,7 +177,7 @@ impl Context {
             read.map_err(|error| unreadable_response(route, error, context.language()))?;
         }
 
-        // The head had no credentials. Authenticate again, now with those of the form.
+        // The head had at most a Basic header. Authenticate again, now also by the form.
         if form_may_have_login {
             let login = credentials(&context.caller, &context.params, route);
             let principal = context.api.authorizer.authenticate(login, address).await;
@@ -362,9 +366,19 @@ pub(crate) fn language(headers: &HeaderMap) -> Language {
     Language::accepted(caller::text(headers, "Accept-Language"))
 }
 
-/// The credentials of a request: from its headers, or else from its parameters, where the Node SDK
-/// sends the password each time. `username` and `password` do not count on routes that take them as
-/// data. Public operations get no credentials.
+/// Reads the sender from the headers. Browsers and proxies add a Basic header by themselves, like a
+/// cookie. So it does not count in a request that a page of another site has sent.
+fn read_caller(api: &Api, head: &Parts) -> CallerHeaders {
+    let mut caller = CallerHeaders::read(&head.uri, &head.headers);
+    let browsers = &api.settings.browsers;
+    if caller.login.is_basic() && browsers.is_from_foreign_page(&head.uri, &head.headers) {
+        caller.login = HeaderLogin::None;
+    }
+    caller
+}
+
+/// The credentials of a request. A Basic header comes last, because it may be meant for a proxy.
+/// Public operations get no credentials.
 fn credentials<'a>(
     caller: &'a CallerHeaders,
     params: &'a Params,
@@ -373,23 +387,34 @@ fn credentials<'a>(
     if route.operation.need() == Need::Nothing {
         return Credentials::None;
     }
+    preferred_login(caller, params, route).unwrap_or_else(|| caller.login.credentials())
+}
 
-    let in_headers = caller.login.credentials();
-    if in_headers != Credentials::None {
-        return in_headers;
+/// The credentials other than a Basic header: a token, or else a password, which the Node SDK sends
+/// each time. Headers come before parameters. The parameters `username` and `password` do not count
+/// on routes that take them as data.
+fn preferred_login<'a>(
+    caller: &'a CallerHeaders,
+    params: &'a Params,
+    route: &Route,
+) -> Option<Credentials<'a>> {
+    if let HeaderLogin::Token(token) = &caller.login {
+        return Some(Credentials::Token(token));
     }
-
     let token = params.text("accessToken");
     if !token.is_empty() {
-        return Credentials::Token(token);
+        return Some(Credentials::Token(token));
     }
 
+    if let HeaderLogin::Password { user, password } = &caller.login {
+        return Some(Credentials::Password { user, password });
+    }
     let user = params.text("username");
     let password = params.text("password");
     if user.is_empty() || password.is_empty() || is_about_users(route) {
-        return Credentials::None;
+        return None;
     }
-    Credentials::Password { user, password }
+    Some(Credentials::Password { user, password })
 }
 
 /// Whether a route takes `username` or `password` as data, and not as a login.

@@ -2,9 +2,11 @@
 
 use std::{fmt, str::FromStr, time::Duration};
 
-use axum::http::{HeaderValue, Method, Uri};
+use axum::http::{HeaderMap, Method, Uri, header::ACCESS_CONTROL_REQUEST_HEADERS};
 use thiserror::Error;
 use tower_http::cors::{AllowHeaders, AllowOrigin, CorsLayer};
+
+use crate::http::{browser::CONSOLE_HEADER, caller};
 
 /// How long a browser may cache the permission.
 const PREFLIGHT_MAX_AGE: Duration = Duration::from_secs(600);
@@ -110,15 +112,22 @@ pub fn cors(origins: &[WebOrigin]) -> Option<CorsLayer> {
         return Some(allowed.allow_origin(AllowOrigin::any()));
     }
 
-    let listed = origins
-        .iter()
-        .map(|origin| HeaderValue::from_str(&origin.0).expect("an origin is plain ASCII"));
+    let origins = origins.to_vec();
+    let listed = AllowOrigin::predicate(move |origin, request| {
+        let is_listed = origins
+            .iter()
+            .any(|listed| listed.0.as_bytes() == origin.as_bytes());
+        is_listed && !asks_for_console_header(&request.headers)
+    });
     // Credentials are allowed for proxies in front of the node. The node itself does not use them.
-    Some(
-        allowed
-            .allow_origin(AllowOrigin::list(listed))
-            .allow_credentials(true),
-    )
+    Some(allowed.allow_origin(listed).allow_credentials(true))
+}
+
+/// Whether a preflight asks for the header with which a page could use the visitor's session. The
+/// origin `*` needs no such check, because browsers send it no cookies.
+fn asks_for_console_header(headers: &HeaderMap) -> bool {
+    let mut names = caller::text(headers, ACCESS_CONTROL_REQUEST_HEADERS).split(',');
+    names.any(|name| name.trim().eq_ignore_ascii_case(CONSOLE_HEADER))
 }
 
 #[cfg(test)]

@@ -20,6 +20,11 @@ impl BoxHandler {
         Self(Arc::new(handler))
     }
 
+    /// Answers a request.
+    pub fn respond(&self, request: Request) -> BoxFuture<'static, Response> {
+        self.0(request)
+    }
+
     /// Makes `router` answer requests with this `method` and `path` with this handler.
     pub fn mount(&self, router: Router, method: Method, path: &str) -> Router {
         router.route(path, on(method.filter(), self.clone()))

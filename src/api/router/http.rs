@@ -75,8 +75,8 @@ pub fn http_router(api: &Arc<Api>) -> Router {
 fn full_paths(route: &Route, context: &ContextPath) -> Vec<String> {
     let prefixes = match route.handler {
         RouteHandler::Nacos(..) => nacos::prefixes(route, context),
-        RouteHandler::Public(_) if route.path != pages::METRICS => context.and_root().collect(),
-        RouteHandler::Public(_) | RouteHandler::Native(_) => vec![""],
+        RouteHandler::Public(_) if route.path == pages::METRICS => vec![""],
+        RouteHandler::Public(_) | RouteHandler::Native(_) => context.and_root().collect(),
     };
 
     let mut paths = Vec::new();

@@ -18,7 +18,7 @@ pub use flows::{DeviceAuthorization, DevicePoll, SignInAttempt};
 pub use oauth2::ClientSecret;
 use oauth2::url::Url;
 pub use provider::OidcProvider;
-use roster_model::{Language, account_label, check_account_name, phrase};
+use roster_model::{ContextPath, Language, account_label, check_account_name, phrase};
 
 /// The path of the console to which the provider sends the browser back.
 pub const CALLBACK_PATH: &str = "/console/login/callback";
@@ -59,9 +59,22 @@ impl SecureUrl {
         self.url.scheme() == "https"
     }
 
-    /// The URL of an absolute path on the same server.
+    /// Reduces the URL of any page of the console to its base: the context path if the page is
+    /// below it, and otherwise the root.
+    #[must_use]
+    pub fn console_base(&self, context: &ContextPath) -> Self {
+        let is_below = context.strip(&format!("{}/", self.url.path())).is_some();
+        let mut url = self.url.clone();
+        url.set_path(if is_below { context.prefix() } else { "" });
+        Self {
+            text: url.to_string(),
+            url,
+        }
+    }
+
+    /// The URL of `path`, which begins with a slash, below this URL.
     pub fn with_path(&self, path: &str) -> String {
-        self.url.origin().ascii_serialization() + path
+        self.url.origin().ascii_serialization() + self.url.path().trim_end_matches('/') + path
     }
 }
 

@@ -39,7 +39,7 @@ async function check(form, { doc }) {
   const { namespace, group, dataId, format } = Object.fromEntries(new FormData(form));
   const body = JSON.stringify({ namespace, group, dataId, format, content: doc.toString() });
   const mayCheck = dataId.trim() !== "" && doc.length > 0;
-  const response = mayCheck && (await fetch("/roster/v1/configs/compare", { method: "POST", body }).catch(() => false));
+  const response = mayCheck && (await fetch(box.dataset.checkUrl, { method: "POST", body }).catch(() => false));
   const mistake = response?.ok && (await response.json()).syntaxError;
   const notice = document.querySelector("#syntax");
   notice.textContent = mistake ? `${notice.dataset.message.replace("#", mistake.line)} ${mistake.problem}` : "";

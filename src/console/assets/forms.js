@@ -5,6 +5,7 @@
 //   data-review       The console first shows what the change would do, in a dialog that has the real request.
 //   data-extends      The id of another form whose fields are sent too. With data-complete, also those with data-if-changed.
 //   data-then         The page to open afterwards. Without it, this page is refreshed.
+//   data-download     On a button: the response of its `formaction` is saved as a file with this name.
 //
 // A field with data-literal is a number or a boolean. A field `a.b` is the member `b` of the object `a`.
 
@@ -242,6 +243,29 @@ function openDialog(button) {
   }
   dialog.showModal();
 }
+
+/** Saves a response of the API as a file. A refusal is shown instead. */
+async function download(url, name) {
+  report(toast, texts.working);
+  try {
+    const response = await fetch(url, { headers: HEADERS });
+    if (!response.ok) throw new Refusal((await response.json().catch(() => ({}))).message ?? `${response.status} ${response.statusText}`);
+    const href = URL.createObjectURL(await response.blob());
+    Object.assign(document.createElement("a"), { href, download: name }).click();
+    URL.revokeObjectURL(href);
+    report(toast, texts.done);
+  } catch (error) {
+    reportError(toast, error);
+  }
+}
+
+document.addEventListener("click", (event) => {
+  const source = event.target.closest("a[download], button[data-download]");
+  if (!source) return;
+  event.preventDefault();
+  if (source.href) download(source.href, source.download);
+  else download(`${source.formAction}?${new URLSearchParams(new FormData(source.form, source))}`, source.dataset.download);
+});
 
 const CLICKS = {
   "[data-open]": openDialog,

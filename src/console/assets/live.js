@@ -5,8 +5,9 @@ const main = document.querySelector("main");
 const language = document.documentElement.lang;
 const offline = document.querySelector("#offline");
 
-/** Shows times in the time zone of the visitor. */
+/** Shows times in the time zone of the visitor, and the address that the visitor has used. A proxy may have told the node another one. */
 function localize(root) {
+  for (const element of root.querySelectorAll("[data-host]")) element.textContent = location.host;
   if (!root.querySelector("time")) return;
   const time = { hour: "2-digit", minute: "2-digit", second: "2-digit", hourCycle: "h23" };
   const forms = [time, { year: "numeric", month: "short", day: "numeric", ...time }];
@@ -81,13 +82,15 @@ function refresh() {
 }
 
 async function load() {
+  // The login form has replaced the page, and says why the logout failed.
+  if (!main.isConnected) return;
   const begin = Date.now();
   try {
     const response = await fetch(location.href);
-    if (response.redirected) return location.reload(); // to the login
     if (!response.ok && response.status !== 404) return;
     offline.hidden = true;
     const page = new DOMParser().parseFromString(await response.text(), "text/html");
+    if (response.redirected || page.body.matches(".login")) return location.reload();
     localize(page);
     prepareTables(page);
     update(main, page.querySelector("main"));
@@ -104,34 +107,55 @@ async function load() {
   }
 }
 
-let source;
+/** The events of the watch, each as its name and its JSON. EventSource cannot send the header of `session.js`. */
+async function* watchEvents(signal) {
+  const response = await fetch(`${main.dataset.watchUrl}?revision=now&${new URLSearchParams(main.dataset.watch)}`, { signal, cache: "no-store" });
+  if (!response.ok) return;
+  const reader = response.body.pipeThrough(new TextDecoderStream()).getReader();
+  let unfinished = "";
+  for (let chunk = await reader.read(); !chunk.done; chunk = await reader.read()) {
+    const messages = (unfinished + chunk.value).split("\n\n");
+    unfinished = messages.pop();
+    for (const message of messages) {
+      const field = (name) => message.split("\n").find((line) => line.startsWith(name))?.slice(name.length).trim();
+      if (field("event:")) yield [field("event:"), JSON.parse(field("data:"))];
+    }
+  }
+}
+
+/** Whether the change of a service may alter this page. */
+function altersPage(event) {
+  const isShown = () => main.querySelector(`[data-key="${CSS.escape(`${event.namespace}@@${event.group}@@${event.service}`)}"]`);
+  const { onlyShown, ip } = main.dataset;
+  const isAbout = () => [...(event.hosts ?? []), ...(event.removed ?? [])].some((host) => host.ip === ip);
+  return event.replace || !event.hosts || (ip === undefined || isAbout()) && (onlyShown === undefined || isShown());
+}
+
+let watch;
 let retry;
 
 /** Follows changes while the page is visible. A browser allows only a few connections to a node, for all of its tabs. */
-function follow() {
-  source?.close();
+async function follow() {
+  watch?.abort();
   clearTimeout(retry);
   if (document.hidden) return;
-  const watch = new EventSource(`/roster/v1/watch?revision=now&${new URLSearchParams(main.dataset.watch)}`);
-  source = watch;
-  const changed = ({ data }) => {
-    const event = JSON.parse(data);
-    const isShown = () => main.querySelector(`[data-key="${CSS.escape(`${event.namespace}@@${event.group}@@${event.service}`)}"]`);
-    const { onlyShown, ip } = main.dataset;
-    const isAbout = () => [...(event.hosts ?? []), ...(event.removed ?? [])].some((host) => host.ip === ip);
-    if (event.replace || !event.hosts || (ip === undefined || isAbout()) && (onlyShown === undefined || isShown())) refresh();
-  };
-  watch.addEventListener("service", changed);
-  watch.addEventListener("gone", changed);
-  // The watch begins. What changed since the page was rendered is only in a new page.
-  watch.addEventListener("revision", refresh, { once: true });
-  // The node would send all services now. The page has what is needed.
-  watch.addEventListener("reset", follow);
-  watch.addEventListener("error", () => {
-    watch.close();
-    refresh();
-    if (watch === source) retry = setTimeout(follow, 5 * PAUSE);
-  });
+  watch = new AbortController();
+  const { signal } = watch;
+  let revisions = 0;
+  try {
+    for await (const [name, event] of watchEvents(signal)) {
+      // The node would send all services now. The page has what is needed.
+      if (name === "reset") return void follow();
+      // The watch begins. What changed since the page was rendered is only in a new page.
+      if (name === "revision" && ++revisions === 1) refresh();
+      if ((name === "service" || name === "gone") && altersPage(event)) refresh();
+    }
+  } catch {
+    // A broken watch is opened again, like one that has ended.
+  }
+  if (signal.aborted) return;
+  refresh();
+  retry = setTimeout(follow, 5 * PAUSE);
 }
 
 document.addEventListener("changed", load);
