@@ -15,6 +15,7 @@
 mod any_node;
 mod backup;
 mod broken_disk;
+mod catch_up;
 mod certificates;
 mod clocks;
 mod config_commands;

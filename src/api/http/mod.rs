@@ -7,6 +7,7 @@
 mod audit;
 pub(crate) mod browser;
 pub(crate) mod caller;
+pub(crate) mod catch_up;
 pub mod context;
 pub(crate) mod cors;
 mod dialect;
@@ -18,7 +19,7 @@ pub mod route;
 
 use std::{
     ops::Deref,
-    sync::{Arc, OnceLock},
+    sync::{Arc, OnceLock, atomic::AtomicBool},
     time::Duration,
 };
 
@@ -88,6 +89,8 @@ pub struct Api {
     pub routes: RouteTable,
     /// Lets one paged list be computed at a time, so that large pages do not starve other requests.
     pub(super) pages: FairQueue,
+    /// Whether the last attempt to catch up with the Raft leader has failed (`catch_up.rs`).
+    is_behind: AtomicBool,
     /// The OpenAPI description, created by the first request for it.
     pub description: OnceLock<Bytes>,
 }
@@ -116,6 +119,7 @@ impl Api {
             process,
             settings,
             pages: FairQueue::default(),
+            is_behind: AtomicBool::new(false),
             description: OnceLock::new(),
         })
     }

@@ -1,7 +1,7 @@
 //! Builds the router from the route tables, and takes a request through the steps that all routes
 //! share.
 
-use std::{sync::Arc, time::Duration};
+use std::sync::Arc;
 
 use axum::{
     Router,
@@ -9,7 +9,7 @@ use axum::{
     http::{Method, StatusCode, Uri},
     response::Response,
 };
-use roster_engine::acl::{Need, Scope};
+use roster_engine::acl::Need;
 use roster_model::{ContextPath, Language};
 use roster_runtime::metrics::UNKNOWN;
 use roster_schema::ErrorCode;
@@ -19,6 +19,7 @@ use tokio::time::timeout;
 use crate::{
     http::{
         Api, ApiError, ApiResult, ApiVersion, BoxHandler, STARTING, TIMED_OUT,
+        catch_up::CatchUp,
         context::{Context, language},
         params::BodyFormat,
         route::{Route, RouteHandler, RouteTable},
@@ -30,9 +31,6 @@ use crate::{
 
 /// Metrics label for paths that do not belong to a version of the Nacos API.
 const NO_API_VERSION: &str = "none";
-
-/// How long a read of configs waits for changes that other nodes have acknowledged.
-const LEADER_WAIT: Duration = Duration::from_millis(500);
 
 /// All routes of the HTTP API, for [`Api::new`]. The caller passes those of Roster's own API,
 /// because their crate depends on this one.
@@ -137,8 +135,7 @@ fn timeout_response(native_language: Option<Language>) -> Response {
 }
 
 /// Authenticates a request, reads its parameters, runs its handler, and writes the audit trail.
-/// Public pages skip all of this but their handler. A read of configs first waits briefly until
-/// this node has caught up with the Raft leader.
+/// Public pages skip all of this but their handler.
 async fn serve(api: Arc<Api>, route: &'static Route, request: Request) -> Response {
     let format = match route.handler {
         RouteHandler::Public(page) => return page(&api, &request),
@@ -148,18 +145,17 @@ async fn serve(api: Arc<Api>, route: &'static Route, request: Request) -> Respon
             Err(error) => return error.response(language(request.headers())),
         },
     };
+
+    // This comes before the authentication, because the sender's user or role may be new too.
+    let catch_up = CatchUp::of(route, request.headers());
+    if let Some(catch_up) = catch_up {
+        Box::pin(catch_up.wait(&api)).await;
+    }
+
     let context = match Context::open(api, route, request, format).await {
         Ok(context) => context,
         Err(refusal) => return refusal,
     };
-
-    if let Need::Read(Scope::Config | Scope::Configs) = route.operation.need()
-        && context.api.group.has_leader()
-    {
-        // Behind a load balancer, a tool may read here a config that it has just written at another
-        // node, so catch up with the leader first. If that fails, answer with what this node has.
-        let _ = Box::pin(timeout(LEADER_WAIT, context.api.group.catch_up())).await;
-    }
 
     let response = match route.handler {
         RouteHandler::Nacos(version, operation) => {
