@@ -820,6 +820,7 @@ impl CompleteSettings {
                     is_loopback: self.host.is_loopback(),
                 },
                 timeout: self.http_timeout.0,
+                config_bytes: self.config_bytes,
             },
             trusted_proxies: self.trusted_proxies.0,
             http_idle: self.http_idle.0,

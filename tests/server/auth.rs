@@ -209,6 +209,9 @@ async fn each_http_operation_needs_its_permission_and_a_refused_one_changes_noth
             } else {
                 &needs
             };
+            // Anybody is told that the first admin exists.
+            let is_first_admin = target.contains("/auth/user") && target.contains("/admin");
+            let needs = if is_first_admin { "nothing" } else { needs };
             // These examples name a config.
             let names_one = ["/roster/v1/configs/clone", "/roster/v1/configs/import"]
                 .iter()

@@ -1,9 +1,11 @@
 //! Requests as the proxies and the scripts around a Nacos send them. `tests/console/proxy.js` has
 //! a real nginx and a real browser.
 
+use serde_json::Value;
+
 use crate::{
     auth::{ADMIN, auth_on, log_in},
-    support::{HttpAnswer, HttpRequest, Node, encoded},
+    support::{HttpAnswer, HttpRequest, Node, Session, encoded, parsed},
 };
 
 type Header<'a> = (&'a str, &'a str);
@@ -144,6 +146,45 @@ async fn each_other_login_is_preferred_to_a_basic_header() {
             [status; 2],
             "{headers:?} {params}"
         );
+    }
+    node.stop().await;
+}
+
+#[tokio::test]
+async fn a_stranger_learns_that_the_admin_exists_and_sets_no_password() {
+    let node = Node::start_with(auth_on).await;
+    log_in(&node, "nacos", ADMIN).await;
+    for target in ["/nacos/v1/auth/users/admin", "/nacos/v3/auth/user/admin"] {
+        let answer = post(&node, target, &[], "password=taken-over").await;
+        assert_eq!(answer.status, 200, "{target}");
+        assert_eq!(parsed(&answer.text())["code"], 409, "{target}");
+    }
+
+    let login = "/nacos/v1/auth/login?username=nacos&password=taken-over";
+    assert_eq!(node.http("POST", login).await.0, 403);
+    log_in(&node, "nacos", ADMIN).await;
+    node.stop().await;
+}
+
+#[tokio::test]
+async fn the_server_state_and_the_connections_have_true_values() {
+    let node = Node::start_with(|raw| raw.config_bytes = Some(5_000)).await;
+    let state = node.get("/nacos/v1/console/server/state").await;
+    assert_eq!(state.get("function_mode"), Some(&Value::Null));
+    assert_eq!(state["maxContent"], "5000");
+
+    let _session = Session::connect(&node).await;
+    let v2 = node.get("/nacos/v2/core/loader/current").await;
+    let v3 = node.get("/nacos/v3/admin/core/loader/current").await;
+    for connections in [&v2, &v3["data"]] {
+        let connections = connections.as_object().expect("a map");
+        let (id, connection) = connections.iter().next().expect("a connection");
+        let info = &connection["metaInfo"];
+        assert_eq!(info["connectionId"], id.as_str());
+        assert_eq!(info["version"], "Raw-Client:v1");
+        assert_eq!(info["remoteIp"], "127.0.0.1");
+        assert_eq!(info["localPort"], node.grpc_port());
+        assert_eq!(info["labels"]["module"], "naming");
     }
     node.stop().await;
 }

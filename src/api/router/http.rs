@@ -151,6 +151,9 @@ async fn serve(api: Arc<Api>, route: &'static Route, request: Request) -> Respon
     if let Some(catch_up) = catch_up {
         Box::pin(catch_up.wait(&api)).await;
     }
+    if let Some(refusal) = nacos::refuse_second_admin(&api, route) {
+        return refusal;
+    }
 
     let context = match Context::open(api, route, request, format).await {
         Ok(context) => context,

@@ -62,7 +62,7 @@ impl NacosServer {
         let path = self.by_version("/v2/core/loader/current", "/v3/admin/core/loader/current");
         let connections: BTreeMap<String, ConnectionEntry> = self.remote.get(path, &[]).await?;
         for (id, connection) in &connections {
-            // Nacos nests the details in `meta_info`. Roster, which serves the same API, does not.
+            // Nacos nests the details in `meta_info`. Older releases of Roster do not.
             let about = connection.meta_info.as_deref().unwrap_or(connection);
             let agent = about.version.as_deref().unwrap_or_default();
             let app = about.app_name.as_deref().unwrap_or_default();

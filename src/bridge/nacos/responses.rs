@@ -123,7 +123,7 @@ pub(super) struct MemberEntry {
     pub(super) address: String,
 }
 
-/// A gRPC connection. Nacos describes it in `meta_info`, and Roster at the top.
+/// A gRPC connection. Nacos describes it in `meta_info`, and an older Roster at the top.
 #[derive(Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub(super) struct ConnectionEntry {

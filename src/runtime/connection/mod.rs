@@ -101,6 +101,8 @@ enum ConnectionPhase {
         client: Attributes,
         /// Chooses gray releases of configs. May be empty.
         tag: CompactString,
+        /// What the client uses the connection for, such as `naming`.
+        module: Option<&'static str>,
     },
     /// Closed. Requests are refused.
     Closed(CloseReason),
@@ -115,6 +117,29 @@ impl Connection {
     /// The remote address of the socket: that of the client, or of a proxy in between.
     pub fn peer(&self) -> SocketAddr {
         self.peer
+    }
+
+    /// The local address of the socket.
+    pub fn local(&self) -> SocketAddr {
+        self.local
+    }
+
+    /// When the connection was accepted.
+    pub fn accepted(&self) -> Tick {
+        self.accepted
+    }
+
+    /// When the client last sent something.
+    pub fn last_message(&self) -> Tick {
+        self.activity.last_message()
+    }
+
+    /// Whether the client has set the connection up for `naming` or for `config`.
+    pub fn module(&self) -> Option<&'static str> {
+        match *self.phase.lock() {
+            ConnectionPhase::Registered { module, .. } => module,
+            ConnectionPhase::New | ConnectionPhase::Closed(_) => None,
+        }
     }
 
     /// Records that the client sent something. If that ends a long silence, a disconnect in the

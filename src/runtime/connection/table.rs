@@ -19,7 +19,7 @@ use roster_engine::{
     push::Push,
     registry::ListenerTable,
 };
-use roster_model::{Attributes, ClientId, CloseReason, ConfigKey, Millis, Sdk, ServiceKey, Tick};
+use roster_model::{ClientId, CloseReason, ConfigKey, Millis, Sdk, ServiceKey, Tick};
 use roster_wire as wire;
 use thiserror::Error;
 use tokio::sync::Notify;
@@ -265,16 +265,22 @@ impl Connections {
     }
 
     /// Handles a client's set-up: adds the connection to the table, tells the engine, and sends
-    /// pushes to `outbound` from now on. `tag` selects gray releases of configs. Fails if the
-    /// connection is closed, or a limit for connections is reached. A second set-up changes
+    /// pushes to `outbound` from now on. `host` is the address that the client reports. Fails if
+    /// the connection is closed, or a limit for connections is reached. A second set-up changes
     /// nothing: pushes stay on the first stream.
     pub fn register(
         &self,
         connection: &Arc<Connection>,
-        client: Attributes,
-        tag: &str,
+        setup: &wire::Setup,
+        host: &str,
         outbound: &Arc<Outbound>,
     ) -> Result<(), SetupError> {
+        let client = setup.attributes().on_host(host);
+        let label = setup.labels.get("module");
+        let module = ["naming", "config"]
+            .into_iter()
+            .find(|known| label == Some(*known));
+
         // The lock is held throughout, so that the engine never learns of a close before the
         // set-up.
         let mut phase = connection.phase.lock();
@@ -305,7 +311,8 @@ impl Connections {
         *phase = ConnectionPhase::Registered {
             outbound: outbound.clone(),
             client,
-            tag: tag.into(),
+            tag: setup.tag().into(),
+            module,
         };
         drop(phase);
         connection.changed.notify_waiters();
@@ -607,15 +614,6 @@ impl Connections {
         for connection in all.iter().take(surplus) {
             self.reset(&connection.id, targets.next());
         }
-    }
-
-    /// The id of each connection that is set up, with the SDK and version of its client, such as
-    /// `Nacos-Java-Client:v2.5.1`.
-    pub fn list(&self) -> Vec<(ClientId, String)> {
-        self.all()
-            .iter()
-            .map(|connection| (connection.id.clone(), connection.agent().into()))
-            .collect()
     }
 
     /// All connections that are set up.

@@ -28,7 +28,7 @@ const LONG_NAME: &str = "Names may be as long as the check allows";
 const ONE_SERVER: &str =
     "One server serves all versions and the console, with and without the context path";
 const SERVED: &str = "The older versions are always served";
-const NAMING_ONLY: &str = "The server reports that it only has the naming module";
+const OWN_LIMITS: &str = "The server reports its own limits for configs";
 const PAGE: &str = "Roster has its own page for browsers";
 const NO_SUCH_PATH: &str = "An unknown path is answered with 404";
 const REPORT: &str = "Nodes do not report to each other over HTTP";
@@ -73,7 +73,6 @@ const OTHER_TOKEN: &str =
 const PASSWORD: &str = "A password has 1 to 72 bytes, because bcrypt ignores all others";
 const ADMIN_SETS: &str = "An admin sets any password. Tokens are announced as shorter than they \
                           are, so that clients recover sooner";
-const FIRST_ADMIN: &str = "If there is an admin, only admins may call this";
 const ADMINS: &str = "There may be several admins";
 const SILENT: &str = "A refused change has an error. Nacos 3.0.3 answers with 200 and nothing";
 
@@ -586,7 +585,7 @@ pub const DEVIATIONS: &[Deviation] = &[
     },
     Deviation {
         id: "v1-console-state/state-server-state",
-        why: NAMING_ONLY,
+        why: OWN_LIMITS,
     },
     Deviation {
         id: "v1-console-state/health-v1-post-liveness",
@@ -734,7 +733,7 @@ pub const DEVIATIONS: &[Deviation] = &[
     },
     Deviation {
         id: "v3-admin-core/state-state",
-        why: NAMING_ONLY,
+        why: OWN_LIMITS,
     },
     Deviation {
         id: "v3-admin-core/state-ops-readiness",
@@ -786,7 +785,7 @@ pub const DEVIATIONS: &[Deviation] = &[
     },
     Deviation {
         id: "v3-console-state/state-state",
-        why: NAMING_ONLY,
+        why: OWN_LIMITS,
     },
     Deviation {
         id: "v3-console-state/path-get-next",
@@ -1581,10 +1580,6 @@ pub const DEVIATIONS: &[Deviation] = &[
         why: ADMIN_SETS,
     },
     Deviation {
-        id: "auth-manage/user-init-admin-again",
-        why: FIRST_ADMIN,
-    },
-    Deviation {
         id: "auth-manage/role-create-role-admin",
         why: ADMINS,
     },
@@ -1682,7 +1677,7 @@ pub const DEVIATIONS: &[Deviation] = &[
     },
     Deviation {
         id: "auth-access/no-token-v3-admin-state",
-        why: NAMING_ONLY,
+        why: OWN_LIMITS,
     },
     Deviation {
         id: "auth-login/login--v3-auth-user-login-username-missing",

@@ -125,9 +125,9 @@ impl Node {
         self.until(|node| {
             node.server
                 .connections()
-                .list()
+                .all()
                 .iter()
-                .any(|(id, _)| id == connection)
+                .any(|open| open.id() == connection)
                 == set_up
         })
         .await;

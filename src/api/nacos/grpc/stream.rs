@@ -150,10 +150,9 @@ impl InboundStream {
         };
 
         let is_first_set_up = !self.connection.is_registered();
-        let client = setup.attributes().on_host(client_ip);
         if let Err(refused) =
             self.connections
-                .register(&self.connection, client, setup.tag(), &self.outbound)
+                .register(&self.connection, &setup, client_ip, &self.outbound)
         {
             tracing::info!(connection = %self.connection.id(), %refused, "set-up refused");
             self.outbound.end(None);

@@ -87,7 +87,7 @@ impl TestClient {
             negotiates: false,
         };
         connections
-            .register(connection, setup.attributes(), "", &outbound)
+            .register(connection, &setup, "", &outbound)
             .expect("set up");
         let group = Arc::new(PartitionedGroup {
             failure,

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use axum::response::Response;
 use roster_auth::{ANNOUNCED_LIFETIME, AuthError, Authorizer, PasswordError, oidc::OidcError};
 use roster_cluster::raft::GroupError;
 use roster_engine::{
@@ -16,6 +17,7 @@ use roster_wire::MASK;
 use serde_json::{Value, json};
 
 use super::{page::PagedList, prelude::*};
+use crate::http::{Api, route::RouteHandler};
 
 pub(super) const ROUTES: &[Route] = &[
     Route::nacos(Post, "/v1/auth/login", V1, &LOGIN),
@@ -298,16 +300,32 @@ fn create_first_admin(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
         match group.propose(proposal).await {
             Ok(_) => Ok(NacosAnswer::of(&created)),
             Err(GroupError::Rejected(NodeError::Registry(why))) if why == admin_exists => {
-                // The HTTP status is 200, and only the body tells of the conflict.
-                let body = match version {
-                    V1 => json!({"code": 409, "message": null, "data": why.to_string()}),
-                    _ => json!({"code": 409, "message": format!("{why}."), "data": null}),
-                };
-                Ok(NacosAnswer::bare(&body))
+                Ok(admin_exists_answer(version))
             }
             Err(error) => Err(error.into()),
         }
     }))
+}
+
+/// The response to a request for the first admin of a cluster that has one. Start scripts send it
+/// each time, without a login. It changes nothing, so anybody gets it. `None` for other requests.
+pub(crate) fn refuse_second_admin(api: &Api, route: &Route) -> Option<Response> {
+    if route.operation == OperationId::CreateFirstAdmin
+        && let RouteHandler::Nacos(version, _) = route.handler
+        && api.authorizer.rules().has_admin()
+    {
+        return Some(admin_exists_answer(version).render(version));
+    }
+    None
+}
+
+/// The HTTP status is 200, and only the body tells of the conflict.
+fn admin_exists_answer(version: ApiVersion) -> NacosAnswer {
+    let why = AccessError::AdminExists;
+    NacosAnswer::bare(&match version {
+        V1 => json!({"code": 409, "message": null, "data": why.to_string()}),
+        _ => json!({"code": 409, "message": format!("{why}."), "data": null}),
+    })
 }
 
 /// Gives a role to a user.

@@ -1,9 +1,13 @@
 //! Moves connected clients between nodes.
 
+use std::sync::Arc;
+
 use compact_str::CompactString;
-use roster_model::ClientId;
+use roster_model::{ClientId, Now, moment};
+use roster_runtime::connection::Connection;
 use roster_wire::proto::operator::ConnectionsAnswer;
-use serde_json::{Map, Value, json};
+use serde::{Serialize, Serializer};
+use serde_json::{Value, json};
 
 use super::prelude::*;
 
@@ -58,25 +62,82 @@ const BALANCE: Operation = Operation::new(OperationId::BalanceConnections, balan
     )])
     .faults(&[503]);
 
-/// Answers with the gRPC connections of this node and their SDK versions.
+/// Answers with the gRPC connections of this node.
 fn current(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
-    let shown = |(id, version): (ClientId, String)| {
-        let id = id.to_string();
-        (id.clone(), json!({"connectionId": id, "version": version}))
+    let list = ConnectionList {
+        connections: call.api.connections.all(),
+        now: call.api.connections.runtime().clock().now(),
     };
-    let all = Value::Object(
-        call.api
-            .connections
-            .list()
-            .into_iter()
-            .map(shown)
-            .collect::<Map<_, _>>(),
-    );
-    Ok(bare_in_v2(call.version, &all).into())
+    let version = call.version;
+
+    // A node may have too many connections to encode them on a worker.
+    Ok(NextStep::wait(async move {
+        let encoded = tokio::task::spawn_blocking(move || bare_in_v2(version, &list)).await;
+        encoded.map_err(|error| NacosError::server_error(error.to_string()))
+    }))
+}
+
+/// Connections as a JSON object, by their id. Only one of them is a `Value` at a time.
+struct ConnectionList {
+    connections: Vec<Arc<Connection>>,
+    now: Now,
+}
+
+impl Serialize for ConnectionList {
+    fn serialize<S: Serializer>(&self, out: S) -> Result<S::Ok, S::Error> {
+        out.collect_map(self.connections.iter().filter_map(|connection| {
+            Some((connection.id().to_string(), describe(connection, self.now)?))
+        }))
+    }
+}
+
+/// A connection in the form of Nacos, with what the node keeps of its set-up. `None` if it is
+/// closed.
+fn describe(connection: &Connection, now: Now) -> Option<Value> {
+    let client = connection.attributes()?;
+    let recipient = connection.recipient();
+    let wall_time = |tick| now.wall.saturating_sub(now.tick.since(tick));
+    let app = if client.app.is_empty() {
+        "-"
+    } else {
+        client.app.as_str()
+    };
+
+    let app_labels = json!({"ClientVersion": client.agent, "AppName": app});
+    let mut labels = json!({"source": "sdk", "AppName": app});
+    if let Some(module) = connection.module() {
+        labels["module"] = module.into();
+    }
+
+    let meta_info = json!({
+        "connectionId": connection.id().to_string(),
+        "connectType": "GRPC",
+        "clientIp": recipient.address,
+        "remoteIp": connection.peer().ip().to_canonical(),
+        "remotePort": connection.peer().port(),
+        "localPort": connection.local().port(),
+        "version": client.agent,
+        "appName": app,
+        "createTime": moment(wall_time(connection.accepted())).replace('Z', ".000+00:00"),
+        "lastActiveTime": wall_time(connection.last_message()),
+        "tag": Some(&recipient.tag).filter(|tag| !tag.is_empty()),
+        "labels": labels,
+        "appLabels": app_labels,
+        "sdkSource": true,
+        "clusterSource": false,
+    });
+    Some(json!({
+        "metaInfo": meta_info,
+        "connected": true,
+        "traced": false,
+        "abilityTable": null,
+        "labels": labels,
+        "appLabels": app_labels,
+    }))
 }
 
 /// Answers with `data`: as it is in the v2 API, and in the usual wrapper in v3.
-fn bare_in_v2(version: ApiVersion, data: &Value) -> NacosAnswer {
+fn bare_in_v2(version: ApiVersion, data: &impl Serialize) -> NacosAnswer {
     if version == V2 {
         NacosAnswer::bare(data)
     } else {

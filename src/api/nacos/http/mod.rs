@@ -36,6 +36,7 @@ mod subscribers;
 mod switches;
 mod udp_subscription;
 
+pub(crate) use accounts::refuse_second_admin;
 use answer::NacosAnswer;
 use axum::{
     body::Bytes,

@@ -96,7 +96,7 @@ impl ApiVersion {
 }
 
 /// The server state that Nacos consoles read: version, mode and whether authentication is on. All
-/// values are strings. Those about configs are the defaults of Nacos.
+/// values are strings. Those without a counterpart in Roster are the defaults of Nacos.
 fn state(call: &NacosCall<'_>) -> Value {
     let cluster = call.api.cluster();
     let mode = if cluster.peers.is_empty() {
@@ -105,12 +105,14 @@ fn state(call: &NacosCall<'_>) -> Value {
         "cluster"
     };
     let needs_login = (call.api.authorizer.mode() == AuthMode::On).to_string();
+    let config_bytes = call.api.settings.config_bytes.to_string();
 
     json!({
         "version": call.version.release(),
         "standalone_mode": mode,
         "startup_mode": mode,
-        "function_mode": "naming",
+        // Null means that both naming and configs are served.
+        "function_mode": null,
         "server_port": host_and_port(&cluster.address).1,
         "auth_enabled": needs_login,
         "auth_system_type": "nacos",
@@ -124,11 +126,11 @@ fn state(call: &NacosCall<'_>) -> Value {
         "defaultGroupQuota": "200",
         "defaultMaxAggrCount": "10000",
         "defaultMaxAggrSize": "1024",
-        "defaultMaxSize": "102400",
+        "defaultMaxSize": config_bytes,
         "isCapacityLimitCheck": "false",
         "isHealthCheck": "true",
-        "isManageCapacity": "true",
-        "maxContent": "10485760",
+        "isManageCapacity": "false",
+        "maxContent": config_bytes,
         "maxHealthCheckFailCount": "12",
         "notifyConnectTimeout": "100",
         "notifySocketTimeout": "200",
