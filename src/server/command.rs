@@ -12,7 +12,7 @@ use roster_runtime::Log;
 use roster_settings::{LogFormat, RawSettings, ServerSettings};
 use tokio_util::sync::CancellationToken;
 
-use crate::server::{Server, StopCause};
+use crate::server::{Server, StopCause, nacos_image};
 
 const SOURCES: &str = "A setting is a flag (--push-window 1s), an environment variable \
                        (ROSTER_PUSH_WINDOW=1s),
@@ -54,6 +54,7 @@ async fn execute(args: ServerArgs) -> anyhow::Result<ExitCode> {
     let settings = args.settings.load(args.config.as_deref())?;
     let is_json = settings.log_format == LogFormat::Json;
     let log = Arc::new(Log::install(&settings.log, is_json)?);
+    nacos_image::check_environment(&settings)?;
 
     // Install the signal handlers before the node opens its ports, so that no signal is missed.
     let mut signals = StopSignals::listen()?;

@@ -19,6 +19,7 @@ pub mod command;
 mod connection_job;
 mod executor;
 mod listen;
+mod nacos_image;
 mod own_entry;
 mod parts;
 mod ports;

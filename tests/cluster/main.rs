@@ -39,6 +39,7 @@ mod large_values;
 mod loading_node;
 mod members;
 mod migration;
+mod nacos_image;
 mod non_voters;
 mod operators;
 mod paused_node;
