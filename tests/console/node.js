@@ -42,7 +42,7 @@ const isFree = (port) => new Promise((resolve) => {
 let lastPort = 10_000 + (process.pid % 800) * 20;
 
 /** A main port that is free, together with its ports for gRPC and for other nodes. */
-async function freePort() {
+export async function freePort() {
   for (;;) {
     const port = (lastPort += 3);
     if ((await Promise.all([0, 1000, 1001].map((offset) => isFree(port + offset)))).every(Boolean)) return port;
@@ -50,11 +50,11 @@ async function freePort() {
 }
 
 export class RosterNode {
-  /** Starts a node that needs logins, and waits until it is ready. `settings` replace the free port. */
-  static async start(program, settings = ["--port", "0"]) {
+  /** Starts a node, and waits until it is ready. `settings` replace the free port. */
+  static async start(program, settings = ["--port", "0"], auth = "on") {
     const data = mkdtempSync(join(tmpdir(), "roster-console-"));
     const environment = { ...process.env, ROSTER_ADMIN_PASSWORD: PASSWORD, ROSTER_PROBE_TARGETS: "loopback", ROSTER_PEER_SECRET: PASSWORD.repeat(3) };
-    const child = spawn(program, ["server", ...settings, "--data", data, "--auth", "on"], {
+    const child = spawn(program, ["server", ...settings, "--data", data, "--auth", auth], {
       env: environment,
       stdio: ["ignore", "ignore", "pipe"],
     });

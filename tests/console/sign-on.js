@@ -11,7 +11,8 @@ import { createInterface } from "node:readline";
 import { promisify } from "node:util";
 import Provider from "oidc-provider";
 import { NacosClient } from "./client.js";
-import { PASSWORD, RosterNode } from "./node.js";
+import { startNginx } from "./nginx.js";
+import { freePort, PASSWORD, RosterNode } from "./node.js";
 import { inspect, logInAs, must, openPage, press, step } from "./steps.js";
 
 const SECRET = "a secret with = and &";
@@ -90,6 +91,30 @@ async function confirm(page, person) {
   await page.locator("[name=password]").fill("any");
   await press(page, "Sign-in");
   await press(page, "Continue");
+}
+
+export async function signOnThroughProxy(browser, program) {
+  const provider = new IdentityProvider();
+  await provider.listen();
+  const port = await freePort();
+  const base = `http://127.0.0.1:${port}/nacos`;
+  provider.start(`${base}/console/login/callback`, "ec", "ES256");
+  const node = await RosterNode.start(program, [
+    ...["--port", "0", "--oidc-issuer", provider.url, "--oidc-client-secret", SECRET, "--oidc-console-url", `${base}/console/`],
+    ...["--oidc-scopes", "groups", "--oidc-roles", "platform=ROLE_ADMIN"],
+  ]);
+  let stopNginx;
+  await step("behind nginx at /nacos/: signs in at a provider, and gets the page of the link", async () => {
+    stopNginx = await startNginx(port, "/nacos", node);
+    const page = await openPage(browser);
+    await page.goto(`${base}/console/users`);
+    await page.getByRole("link", { name: "Sign in with single sign-on" }).click();
+    await confirm(page, "ann");
+    await page.getByRole("cell", { name: "groups=platform" }).waitFor();
+  });
+  stopNginx?.();
+  node.stop();
+  provider.server.close().closeAllConnections();
 }
 
 export async function signOn(browser, program, pictures) {

@@ -8,7 +8,8 @@ import { workDaily } from "./daily.js";
 import { compareOverviews, rehearse } from "./incidents.js";
 import { PASSWORD, RosterNode } from "./node.js";
 import { migrate } from "./origins.js";
-import { signOn } from "./sign-on.js";
+import { useThroughProxy } from "./proxy.js";
+import { signOn, signOnThroughProxy } from "./sign-on.js";
 import { compareSpeed } from "./speed.js";
 import { accessible, DESKTOP, finish, inspect, logInAs, must, openPage, PHONE, scriptErrors, step, TABLET } from "./steps.js";
 
@@ -178,8 +179,8 @@ async function withNode(part) {
 }
 
 mkdirSync(pictures, { recursive: true });
-// Chromium calls its maker even without background networking, so it may resolve no name.
-const args = ["--disable-quic", "--disable-background-networking", "--host-resolver-rules=MAP * ~NOTFOUND, EXCLUDE 127.0.0.1"];
+// Chromium calls its maker even without background networking, so it may resolve no real name.
+const args = ["--disable-quic", "--disable-background-networking", "--host-resolver-rules=MAP *.test 127.0.0.1, MAP * ~NOTFOUND, EXCLUDE 127.0.0.1"];
 const browser = await chromium.launch({ executablePath, args });
 const PARTS = {
   daily: () => withNode((node) => workDaily(browser, node, pictures)),
@@ -187,6 +188,7 @@ const PARTS = {
   cluster: () => watchCluster(browser, program, pictures),
   origins: () => migrate(browser, program, pictures),
   "sign-on": () => signOn(browser, program, pictures),
+  proxy: () => useThroughProxy(browser, program, pictures).then(() => signOnThroughProxy(browser, program)),
   empty: () => withNode(async (node) => {
     for (const view of VIEWS) await look(browser, node, "empty", EMPTY_PAGES, view);
   }),
