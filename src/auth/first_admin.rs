@@ -1,4 +1,4 @@
-//! Creates the first admin of a new cluster, because there is no default password.
+//! Creates the signing key and the first admin of a new cluster, because neither has a default.
 
 use std::{
     fs, io,
@@ -8,7 +8,7 @@ use std::{
     time::Duration,
 };
 
-use roster_model::{AccessOperation, FIRST_ADMIN, Proposal};
+use roster_model::{AccessOperation, ClusterVersion, FIRST_ADMIN, Proposal};
 use roster_platform::files::{PRIVATE, create_with_mode};
 
 use crate::{AuthMode, Authorizer};
@@ -37,6 +37,10 @@ impl FirstAdmin {
         }
         // Before that, this node may not know the users of its cluster.
         self.authorizer.group.recovered().await;
+
+        // The key comes first in the log. So a node that knows the admin, and is therefore ready,
+        // accepts the first token that any node issues.
+        self.create_signing_key().await;
         if self.authorizer.rules().has_admin() {
             return;
         }
@@ -45,6 +49,22 @@ impl FirstAdmin {
                 %error,
                 "cannot create the first admin; restart this node to try again"
             );
+        }
+    }
+
+    /// Proposes a signing key until the cluster has one. During an upgrade that is left to the first
+    /// login, because older nodes disconnect the clients of single sign-on when the key appears.
+    async fn create_signing_key(&self) {
+        let authorizer = &self.authorizer;
+        let member = authorizer.group.status().member;
+        let is_upgraded = member.is_some_and(|member| member.version >= ClusterVersion::V5);
+        if authorizer.rules().has_admin() && !is_upgraded {
+            return;
+        }
+
+        while let Err(error) = authorizer.ensure_signing_key().await {
+            tracing::debug!(%error, "the signing key is not created yet; trying again");
+            tokio::time::sleep(PAUSE).await;
         }
     }
 

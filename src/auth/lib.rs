@@ -413,8 +413,7 @@ impl Authorizer {
         // Tie the session to Roster's current key, so that it ends when that key is dropped.
         let key_fingerprint = match rules.keys() {
             Some(keys) => Session::fingerprint(&keys.current),
-            // A placeholder: Roster has not created its first key yet.
-            None => 0,
+            None => Session::FIRST_KEY,
         };
         let session = Session {
             token: Some((TokenId { expires, nonce }, key_fingerprint)),
@@ -632,18 +631,14 @@ impl Authorizer {
             .unwrap_or(error)
     }
 
-    /// Signs a token that ends after [`LIFETIME`], or at `until` if that is earlier. The first
-    /// login in a cluster also creates the signing key, through Raft.
+    /// Signs a token that ends after [`LIFETIME`], or at `until` if that is earlier.
     async fn issue_token(
         &self,
         session: &Session,
         until: Millis,
     ) -> Result<IssuedToken, AuthError> {
         let rules = self.rules();
-        let keys = match rules.keys() {
-            Some(keys) => keys.clone(),
-            None => self.create_first_key().await?,
-        };
+        let keys = self.ensure_signing_key().await?;
 
         let nonce = getrandom::u64().map_err(PasswordError::from)?;
         let now = self.now();
@@ -657,9 +652,13 @@ impl Authorizer {
         })
     }
 
-    /// Proposes a random signing key, and returns the keys of the cluster. Another node's proposal
-    /// may have come first.
-    async fn create_first_key(&self) -> Result<Arc<TokenKeys>, AuthError> {
+    /// Returns the signing keys of the cluster. If there are none, first proposes a random one.
+    /// Another node's proposal may come first.
+    pub async fn ensure_signing_key(&self) -> Result<Arc<TokenKeys>, AuthError> {
+        if let Some(keys) = self.rules().keys() {
+            return Ok(keys.clone());
+        }
+
         let key = Self::random_key().map_err(PasswordError::from)?;
         let proposal = Proposal::Access(AccessOperation::FirstKey(key.into()));
         self.group.propose(proposal).await?;

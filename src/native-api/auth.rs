@@ -75,6 +75,10 @@ pub(crate) async fn change_key(
         ));
     }
 
+    if request.revoke {
+        // Sessions from before the first key end with that key, so the new one must be the second.
+        api.authorizer.ensure_signing_key().await?;
+    }
     change_access(context, api.authorizer.new_key(key, request.revoke)).await
 }
 

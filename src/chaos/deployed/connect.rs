@@ -210,15 +210,7 @@ pub(super) async fn renew_login(target: Arc<Target>) {
 /// The status of a node of Roster. `None` for another registry.
 async fn read_status(http: &HttpClient, main: &str) -> Result<Option<ClusterStatus>> {
     let path = endpoints::GET_CLUSTER.request(&NoInput).target();
-    let mut response = http.send(Method::GET, main, &path, Bytes::new()).await?;
-
-    // The first login of a cluster creates the signing key, which this node may not have yet.
-    if matches!(response, (403, _)) && http.token.get().is_some() {
-        sleep(LOGIN_PAUSE).await;
-        response = http.send(Method::GET, main, &path, Bytes::new()).await?;
-    }
-
-    match response {
+    match http.send(Method::GET, main, &path, Bytes::new()).await? {
         (200, body) => Ok(endpoints::GET_CLUSTER.decode(&body).ok()),
         (401 | 403, _) => {
             bail!("{main} needs the login of an admin; set ROSTER_LOGIN to user:password")

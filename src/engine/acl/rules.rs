@@ -143,6 +143,9 @@ pub struct Session {
 }
 
 impl Session {
+    /// Stands for the first signing key, in a session that began before that key existed.
+    pub const FIRST_KEY: u64 = 0;
+
     /// A hash of a token key or a password hash. A session stores it instead of the secret, to
     /// detect later that the key was dropped or the password changed. Each password hash has its
     /// own salt, so this says nothing about the password.
@@ -160,6 +163,8 @@ pub struct AccessRules {
     roles: OrdMap<CompactString, OrdSet<CompactString>>,
     permissions: OrdMap<CompactString, OrdSet<Permission>>,
     keys: Option<Arc<TokenKeys>>,
+    /// The fingerprint of the first signing key that this node has known.
+    first_key: Option<u64>,
     external_logouts: OrdMap<CompactString, Logouts>,
 }
 
@@ -207,7 +212,11 @@ impl AccessRules {
             }
 
             CommittedChange::Put(CommittedValue::TokenKeys(keys)) => {
-                Arc::make_mut(self).keys = Some(Arc::new(keys.clone()));
+                let rules = Arc::make_mut(self);
+                rules
+                    .first_key
+                    .get_or_insert(Session::fingerprint(&keys.current));
+                rules.keys = Some(Arc::new(keys.clone()));
             }
             CommittedChange::Gone(CommittedKey::TokenKeys) => Arc::make_mut(self).keys = None,
             CommittedChange::Put(CommittedValue::ExternalLogouts(name, logouts)) => {
@@ -269,6 +278,10 @@ impl AccessRules {
 
         // Only a token of the single sign-on provider can exist before the first key.
         let Some(keys) = &self.keys else { return true };
+        let signed_with = match self.first_key {
+            Some(first_key) if signed_with == Session::FIRST_KEY => first_key,
+            _ => signed_with,
+        };
         Session::fingerprint(&keys.current) == signed_with
             || keys
                 .previous
