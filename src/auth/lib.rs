@@ -555,6 +555,8 @@ impl Authorizer {
                 user: Account::Local(user.into()),
                 password: hash.map(Session::fingerprint),
                 token: None,
+                issued: 0,
+                expires: Millis::MAX,
             })
         } else {
             Err(AuthError::NoLogin)
@@ -640,7 +642,11 @@ impl Authorizer {
         let rules = self.rules();
         let keys = self.ensure_signing_key().await?;
 
-        let nonce = getrandom::u64().map_err(PasswordError::from)?;
+        // A token that is exchanged for the provider's takes its id, so one logout ends both.
+        let nonce = match session.token {
+            Some((exchanged, _)) => exchanged.nonce,
+            None => getrandom::u64().map_err(PasswordError::from)?,
+        };
         let now = self.now();
         let expires = until.min(now + LIFETIME * 1_000);
         Ok(IssuedToken {

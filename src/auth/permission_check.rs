@@ -1,6 +1,6 @@
 //! The permission check: the principal of a request, and the proof that it is authorized.
 
-use std::{fmt, net::IpAddr, ops::Deref, sync::Arc};
+use std::{fmt, net::IpAddr, ops::Deref, sync::Arc, time::Duration};
 
 use compact_str::CompactString;
 use roster_cluster::raft::{Consensus, GroupError, PROPOSALS, UNCOMMITTED_BYTES};
@@ -208,7 +208,7 @@ impl Principal {
                 .is_none_or(|session| !self.authorizer.rules().is_valid(session))
     }
 
-    /// Completes when the sender's session is revoked, so that a long-lived stream can end.
+    /// Completes when the sender's session is revoked, so that a long poll can end.
     pub async fn revoked(&self) {
         // The sender lives as long as this principal.
         let _ = self
@@ -217,6 +217,37 @@ impl Principal {
             .subscribe()
             .wait_for(|()| self.is_revoked())
             .await;
+    }
+
+    /// Waits for the next `message` of a watch or an xDS stream. `None` as soon as the sender's
+    /// session is revoked, or the token of an external identity expires.
+    pub async fn while_logged_in<T>(&self, message: impl Future<Output = T>) -> Option<T> {
+        let message = tokio::select! {
+            biased;
+            () = self.revoked() => return None,
+            () = self.expired() => return None,
+            message = message => message,
+        };
+
+        // Streams are woken a moment after a revocation. A message from that moment lacks all
+        // services, and the client must not take it for an empty list.
+        if self.is_revoked() {
+            None
+        } else {
+            Some(message)
+        }
+    }
+
+    /// Completes when the token of an external identity expires, and never for other senders.
+    async fn expired(&self) {
+        let session = match self.session() {
+            Some(session) if self.is_restricted() && session.user.is_external() => session,
+            _ => return std::future::pending().await,
+        };
+        while !self.authorizer.has_expired(session) {
+            let remaining = session.expires.saturating_sub(self.authorizer.now());
+            tokio::time::sleep(Duration::from_millis(remaining).min(CLOCK_CHECK_INTERVAL)).await;
+        }
     }
 
     /// The session of a logged-in user. `None` both for anonymous and for trusted senders, so do
@@ -413,6 +444,9 @@ impl Principal {
         )
     }
 }
+
+/// How often a stream compares the end of its token with the wall clock, which may jump.
+const CLOCK_CHECK_INTERVAL: Duration = Duration::from_secs(30);
 
 /// Configs above this size gain nothing from sharing a write to the disk.
 const LARGE_CONFIG_BYTES: usize = 128 << 10;

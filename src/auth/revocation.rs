@@ -20,7 +20,9 @@ use roster_engine::{
 use roster_model::{ClientId, CloseReason, Sdk, ServiceKey, Tick, limits};
 use roster_runtime::connection::{Connection, ConnectionLogin, Connections};
 
-use crate::{AuthMode, Authorizer, Principal};
+use crate::{
+    AuthError, AuthMode, Authorizer, Principal, oidc::OidcError, permission_check::PrincipalKind,
+};
 
 /// How often the node checks whether the permissions have changed. The cost does not depend on the
 /// number of users or connections.
@@ -46,6 +48,28 @@ impl Principal {
                 .lock()
                 .insert((address, service.clone()), (session.clone(), now));
         }
+    }
+}
+
+/// Acts on a token that the provider has signed, but that is refused.
+fn review_refused_token(connections: &Connections, connection: &Connection, why: &AuthError) {
+    match why {
+        AuthError::Oidc(OidcError::Expired) => connection.login().fetches_tokens = false,
+        AuthError::Oidc(OidcError::NoRole(claim)) => {
+            let replaces_session = connection
+                .login()
+                .external_session(&claim.identity)
+                .is_some_and(|session| session.issued <= claim.issued);
+            if replaces_session {
+                tracing::info!(
+                    connection = %connection.id(),
+                    user = %claim.identity,
+                    "disconnected a client whose renewed token gives no role"
+                );
+                connections.close(connection, CloseReason::PermissionsChanged);
+            }
+        }
+        _ => {}
     }
 }
 
@@ -113,11 +137,55 @@ impl Authorizer {
                 return true;
             }
             let permissions_changed = !rules.has_same_permissions(old_rules, &session.user);
-            permissions_changed && self.needs_reconnect(&rules, connection, &login, &session.user)
+            permissions_changed && self.needs_reconnect(&rules, connection, &login, session)
         });
-        let Some(Session { user, .. }) = affected else {
+        if let Some(session) = affected {
+            self.disconnect(connections, connection, &session.user);
+        }
+    }
+
+    /// Applies the provider's token in a finished request to all that its connection has done
+    /// before. Closes the connection if the newest token of that identity does not allow it.
+    pub fn review_token(
+        &self,
+        connections: &Connections,
+        connection: &Connection,
+        sender: &Principal,
+    ) {
+        if self.mode != AuthMode::On {
             return;
+        }
+        match &sender.identity {
+            PrincipalKind::User(session) if session.user.is_external() => {
+                self.review_roles(connections, connection, session);
+            }
+            PrincipalKind::Anonymous(why) => review_refused_token(connections, connection, why),
+            PrincipalKind::User(_) | PrincipalKind::Trusted => {}
+        }
+    }
+
+    /// Reviews a connection after a request with the session `used`, if it has seen tokens of that
+    /// identity with different roles. The newest token counts, whichever request ends last.
+    fn review_roles(&self, connections: &Connections, connection: &Connection, used: &Session) {
+        let (login, newest) = {
+            let mut login = connection.login();
+            let Some(newest) = login.external_session(used.user.name()).cloned() else {
+                return;
+            };
+            let has_new_roles = std::mem::take(&mut login.has_new_roles);
+            if !has_new_roles && newest.user == used.user {
+                return;
+            }
+            (login.clone(), newest)
         };
+
+        if login.watches_names || self.needs_reconnect(&self.rules(), connection, &login, &newest) {
+            self.disconnect(connections, connection, &newest.user);
+        }
+    }
+
+    /// Closes a connection because the login or the permissions of `user` have changed.
+    fn disconnect(&self, connections: &Connections, connection: &Connection, user: &Account) {
         tracing::info!(
             connection = %connection.id(),
             %user,
@@ -125,8 +193,9 @@ impl Authorizer {
         );
 
         // The reason decides whether the instances stay while the client reconnects.
-        let keeps_instances = login
-            .sessions
+        let rules = self.rules();
+        let sessions = connection.login().sessions.clone();
+        let keeps_instances = sessions
             .iter()
             .all(|session| self.may_still_publish(&rules, connection, session));
         let reason = if keeps_instances {
@@ -160,6 +229,28 @@ impl Authorizer {
                 .is_none_or(|(token, _)| token.expires > needed_until);
             rules.is_valid(session) && (renews_token || token_lasts)
         })
+    }
+
+    /// Whether the token of an external identity has expired. Roster knows whether a local user
+    /// still exists, but the provider vouches for an identity only until then.
+    pub(super) fn has_expired(&self, session: &Session) -> bool {
+        session.user.is_external() && session.expires <= self.now()
+    }
+
+    /// The external identity of a connection whose token has expired, unless the client is believed
+    /// to have a new one. Such a client would be refused after a reconnect.
+    pub fn expired_identity(&self, connection: &Connection) -> Option<Account> {
+        let login = connection.login();
+        if self.mode != AuthMode::On || login.fetches_tokens {
+            return None;
+        }
+
+        // The id has the end of the provider's token, with which an SDK can log in again.
+        let now = self.now();
+        let expired = login.sessions.iter().find(|session| {
+            session.user.is_external() && session.token.is_some_and(|(id, _)| id.expires <= now)
+        })?;
+        Some(expired.user.clone())
     }
 
     /// Whether a session is valid and may register all that the connection publishes. If so, the
@@ -211,12 +302,13 @@ impl Authorizer {
 
         let forbidden = subscriptions.extract_if(|(_, service), (session, _)| {
             !rules.is_valid(session)
+                || self.has_expired(session)
                 || !rules.allows(&session.user, OperationId::Subscribe, &service.target())
         });
         forbidden.map(|(subscription, _)| subscription).collect()
     }
 
-    /// Whether the client must reconnect for the changed permissions of `user` to take effect: it
+    /// Whether the client must reconnect for the changed permissions of a user to take effect: it
     /// uses something that is now forbidden, or would never retry a refused request that is now
     /// allowed. Always true for config listeners.
     fn needs_reconnect(
@@ -224,8 +316,10 @@ impl Authorizer {
         rules: &AccessRules,
         connection: &Connection,
         login: &ConnectionLogin,
-        user: &Account,
+        session: &Session,
     ) -> bool {
+        let user = &session.user;
+
         // Configs that the user may not read were left out when the client began to listen. SDKs
         // repeat their list only every few minutes, or after a reconnect. They have a separate
         // connection for configs, so closing it affects no instances.
@@ -233,9 +327,11 @@ impl Authorizer {
             return true;
         }
 
-        // A permission was granted, but the SDK would not ask again.
+        // A permission was granted, but the SDK would not ask again. With an expired token, a
+        // reconnect would only cost it its instances.
         let never_retries = matches!(Sdk::of(&connection.agent()), Sdk::Go | Sdk::Rust);
         if never_retries
+            && !self.has_expired(session)
             && login
                 .refused
                 .iter()

@@ -51,6 +51,12 @@ struct Claims {
     /// See [`TokenId::nonce`].
     #[serde(default)]
     sid: u64,
+    /// [`TokenId::expires`] of the provider's token for which this one was exchanged.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    sid_expires: Option<Millis>,
+    /// [`Session::issued`] of an external identity, in seconds.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    auth_time: Option<u64>,
     /// The roles of an external identity. A local user has none here.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     roles: Vec<CompactString>,
@@ -71,6 +77,8 @@ pub(crate) fn issue(
         exp: expires / 1_000,
         pwd: session.password,
         sid: nonce,
+        sid_expires: session.token.map(|(exchanged, _)| exchanged.expires),
+        auth_time: session.user.is_external().then_some(session.issued / 1_000),
         roles: session.user.external_roles(),
     };
 
@@ -177,18 +185,29 @@ pub fn verify(keys: &TokenKeys, token: &str, now: Millis) -> Result<(Session, Mi
             return Err(TokenError::Expired);
         }
 
+        let issued = match claims.auth_time {
+            Some(seconds) => seconds.saturating_mul(1_000),
+            None => assumed_issue_time(expires),
+        };
         let id = TokenId {
-            expires,
+            expires: claims.sid_expires.unwrap_or(expires),
             nonce: claims.sid,
         };
         let session = Session {
             user: Account::new(claims.sub, claims.roles).with_display_name(claims.name),
             password: claims.pwd,
             token: Some((id, Session::fingerprint(key))),
+            issued,
+            expires,
         };
         return Ok((session, expires.min(key_valid_until)));
     }
     Err(TokenError::Invalid)
+}
+
+/// When a token counts as issued that names only its end.
+pub(crate) fn assumed_issue_time(expires: Millis) -> Millis {
+    expires.saturating_sub(LIFETIME * 1_000)
 }
 
 /// The keys whose tokens are accepted at `now`, each with the time when that ends. The current key
@@ -228,6 +247,8 @@ mod tests {
                 user: Account::Local(user.into()),
                 password: Some(1),
                 token: None,
+                issued: 0,
+                expires: Millis::MAX,
             },
             2,
             now + LIFETIME * 1_000,

@@ -68,7 +68,8 @@ impl Logouts {
     }
 }
 
-/// Identifies a token of a user.
+/// Identifies a token of a user. A token of the provider of single sign-on shares its id with all
+/// tokens for which it was exchanged.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct TokenId {
     /// Its end, in milliseconds since 1970.

@@ -287,15 +287,11 @@ impl Watches {
 }
 
 impl Watch {
-    /// Waits for the next message. `None` when the node stops or the caller's authentication is
-    /// revoked. The client should then begin a new watch.
+    /// Waits for the next message. `None` when the node stops or the caller's login ends. The client
+    /// should then resume from its last revision.
     pub async fn next(&mut self) -> Option<WatchMessage> {
         let principal = self.principal.clone();
-        tokio::select! {
-            biased;
-            () = principal.revoked() => None,
-            update = self.next_update() => update,
-        }
+        principal.while_logged_in(self.next_update()).await?
     }
 
     /// Waits for the next message: a change, the revision after a batch of changes, or a

@@ -60,12 +60,11 @@ async fn next_while_logged_in<F: XdsVariant>(
     requests: &mut Streaming<F::Request>,
 ) -> Option<Result<F::Response, Status>> {
     let principal = variant.client().principal.clone();
-    tokio::select! {
-        biased;
-        () = principal.revoked() => {
-            Some(Err(Status::unauthenticated("the login has ended; log in again")))
-        }
-        response = next(variant, requests) => response,
+    match principal.while_logged_in(next(variant, requests)).await {
+        Some(response) => response,
+        None => Some(Err(Status::unauthenticated(
+            "the login has ended; log in again",
+        ))),
     }
 }
 

@@ -11,6 +11,7 @@ use serde_json::{Map, Value};
 use crate::{
     jwt_crypto,
     oidc::{OidcError, OidcProvider, UnmappedClaim},
+    token::assumed_issue_time,
 };
 
 /// The claims of a token, or the response of the UserInfo endpoint.
@@ -29,6 +30,12 @@ const SHOWN_BYTES: usize = 512;
 /// A claim with a time in seconds since 1970, as milliseconds.
 fn time(claims: &ClaimSet, name: &str) -> Option<Millis> {
     Some((claims.get(name)?.as_f64()? * 1_000.0) as Millis)
+}
+
+/// When a token was issued.
+fn issue_time(claims: &ClaimSet) -> Millis {
+    let expires = time(claims, "exp").unwrap_or_default();
+    time(claims, "iat").unwrap_or(assumed_issue_time(expires))
 }
 
 /// Fails unless a token has an end, and is valid at the wall time `now`.
@@ -210,6 +217,7 @@ impl OidcProvider {
         if roles.is_empty() {
             return Err(OidcError::NoRole(Box::new(UnmappedClaim {
                 identity: name,
+                issued: issue_time(claims),
                 display_name: display_name(claims),
                 claim: self.settings.roles_claim.clone(),
                 values: self.roles_claim(claims).map(show_claim),
@@ -220,6 +228,8 @@ impl OidcProvider {
             user: Account::new(name, roles).with_display_name(display_name(claims)),
             password: None,
             token: None,
+            issued: issue_time(claims),
+            expires: time(claims, "exp").unwrap_or_default(),
         })
     }
 }

@@ -257,7 +257,11 @@ impl OidcProvider {
             claims.extend(info);
         }
 
-        self.session(&claims)
+        // The provider has just vouched for the person, and UserInfo names no time.
+        Ok(Session {
+            issued: now,
+            ..self.session(&claims)?
+        })
     }
 
     /// Rebuilds the beginning of a device flow, which the library wants for a poll. Only the device

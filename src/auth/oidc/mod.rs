@@ -18,7 +18,7 @@ pub use flows::{DeviceAuthorization, DevicePoll, SignInAttempt};
 pub use oauth2::ClientSecret;
 use oauth2::url::Url;
 pub use provider::OidcProvider;
-use roster_model::{ContextPath, Language, account_label, check_account_name, phrase};
+use roster_model::{ContextPath, Language, Millis, account_label, check_account_name, phrase};
 
 /// The path of the console to which the provider sends the browser back.
 pub const CALLBACK_PATH: &str = "/console/login/callback";
@@ -170,6 +170,8 @@ pub enum OidcError {
 pub struct UnmappedClaim {
     /// The issuer and the subject.
     pub identity: CompactString,
+    /// When the token was issued, in milliseconds since 1970.
+    pub(crate) issued: Millis,
     display_name: Option<CompactString>,
     /// The name of the claim.
     claim: String,

@@ -6,7 +6,7 @@ use compact_str::CompactString;
 use imbl::{OrdMap, OrdSet};
 use roster_model::{
     ADMIN_ROLE, Action, CommittedChange, CommittedKey, CommittedValue, Fingerprint, Logouts,
-    Permission, ResourceKind, RoleMember, TokenId, TokenKeys, User, account_label,
+    Millis, Permission, ResourceKind, RoleMember, TokenId, TokenKeys, User, account_label,
 };
 use roster_wire::raft::encode;
 use xxhash_rust::xxh3::xxh3_64;
@@ -103,6 +103,16 @@ impl Account {
         account_label(self.name(), self.display_name().as_deref())
     }
 
+    /// Whether this is an external identity.
+    pub fn is_external(&self) -> bool {
+        matches!(self, Self::External(_))
+    }
+
+    /// Whether both are the same user, or the same external identity with whatever roles.
+    pub fn is_same_subject(&self, other: &Self) -> bool {
+        self.is_external() == other.is_external() && self.name() == other.name()
+    }
+
     /// The roles of an external identity, of which it has at least one. Empty for a local user.
     pub fn external_roles(&self) -> Vec<CompactString> {
         match self {
@@ -140,6 +150,11 @@ pub struct Session {
     pub password: Option<u64>,
     /// The token, and the fingerprint of its key. `None` if the request had the password.
     pub token: Option<(TokenId, u64)>,
+    /// When the provider issued the token with which an external identity has logged in, in
+    /// milliseconds since 1970.
+    pub issued: Millis,
+    /// When the token of the request expires. The maximum for a password.
+    pub expires: Millis,
 }
 
 impl Session {

@@ -18,6 +18,13 @@ pub struct ConnectionLogin {
     pub refused: Vec<(OperationId, AccessTarget)>,
     /// Whether the client listens to configs.
     pub listens: bool,
+    /// Whether the client has begun a fuzzy watch, which keeps the roles of that moment.
+    pub watches_names: bool,
+    /// Whether a renewed token has brought other roles, and the connection was not reviewed since.
+    pub has_new_roles: bool,
+    /// Whether the client is believed to fetch the provider's tokens by itself. The node sees a
+    /// renewed token only with the next request.
+    pub fetches_tokens: bool,
     /// When the client's certificate expires, since 1970: the maximum if it has shown none. `None`
     /// without TLS.
     pub tls_expires: Option<Duration>,
@@ -28,16 +35,27 @@ pub struct ConnectionLogin {
 
 impl ConnectionLogin {
     /// Remembers the session of a request, so that the connection can be closed when that session
-    /// is revoked. It replaces an earlier session of the same user.
+    /// is revoked. It replaces the session of the same user or external identity, unless that has a
+    /// newer token of the provider: requests may overtake each other during a renewal.
     pub fn record(&mut self, session: &Session) {
-        match self
-            .sessions
-            .iter_mut()
-            .find(|known| known.user == session.user)
-        {
-            Some(known) => known.clone_from(session),
-            None => self.sessions.push(session.clone()),
+        let mut sessions = self.sessions.iter_mut();
+        let Some(known) = sessions.find(|known| known.user.is_same_subject(&session.user)) else {
+            self.sessions.push(session.clone());
+            return;
+        };
+        if session.user.is_external() && session.issued < known.issued {
+            return;
         }
+
+        self.has_new_roles |= known.user != session.user;
+        known.clone_from(session);
+    }
+
+    /// The session of the external identity with this name.
+    pub fn external_session(&self, identity: &str) -> Option<&Session> {
+        self.sessions
+            .iter()
+            .find(|session| session.user.is_external() && session.user.name().as_str() == identity)
     }
 
     /// Remembers a refused operation, so that the client can be made to repeat it when its user

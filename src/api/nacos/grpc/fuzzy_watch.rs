@@ -38,6 +38,7 @@ impl UnaryService {
             return Ok(wire::done());
         };
 
+        connection.login().watches_names = true;
         let input = Input::FuzzyWatch {
             client: client.clone(),
             pattern: pattern.clone(),

@@ -123,6 +123,17 @@ impl UnaryService {
             self.authorizer
                 .close_if_access_changed(&self.connections, connection, &rules);
         }
+        if principal
+            .session()
+            .is_some_and(|session| session.user.is_external())
+        {
+            // Only the OIDC login of the Java SDK sends the token in both headers.
+            connection.login().fetches_tokens = ["accessToken", "Authorization"]
+                .iter()
+                .all(|name| !header_of(payload, name).is_empty());
+        }
+        self.authorizer
+            .review_token(&self.connections, connection, &principal);
 
         // The response takes memory until the client has read it.
         let mut reservation = Reservation::default();
