@@ -119,8 +119,7 @@ impl Ops {
                 .iter()
                 .filter_map(|address| address.rsplit_once(':'))
                 .collect();
-            self.connections
-                .reset_surplus(usize::try_from(keep).unwrap_or(usize::MAX), &targets);
+            self.shed_connections(usize::try_from(keep).unwrap_or(usize::MAX), &targets);
         }
 
         let mut instances = None;
@@ -148,6 +147,16 @@ impl Ops {
             applied: self.group.status().member.and_then(|member| member.applied),
             unreachable: unreachable.map(|peer| peer.address.to_string()).collect(),
         }
+    }
+
+    /// Asks the clients beyond the number `keep` to connect to the `targets`, or to any other node.
+    /// Clients that might not get in again stay, because they would lose their instances.
+    pub fn shed_connections(&self, keep: usize, targets: &[(&str, &str)]) {
+        let expiries = BTreeMap::from_iter(self.metrics.certificate_expiries());
+        let tls_expires = expiries.get("clients").copied();
+        self.connections.reset_surplus(keep, targets, |connection| {
+            self.authorizer.can_log_in_again(connection, tls_expires)
+        });
     }
 
     fn key_usage(&self) -> KeyUsage {

@@ -58,7 +58,11 @@ impl NodeParts {
         tasks.spawn_until(
             stop,
             "redirect-clients",
-            redirect_clients(self.group.clone(), self.connections.clone()),
+            redirect_clients(
+                self.group.clone(),
+                self.connections.clone(),
+                self.authorizer.clone(),
+            ),
         );
     }
 

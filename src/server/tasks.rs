@@ -3,6 +3,7 @@
 use std::{collections::HashMap, sync::Arc};
 
 use futures_util::future::BoxFuture;
+use roster_auth::Authorizer;
 use roster_cluster::raft::Group;
 use roster_model::EventKind;
 use roster_ops::{Ops, recorder::FlightRecorder, trend::SAMPLE_INTERVAL};
@@ -86,11 +87,18 @@ pub(super) async fn record_events(recorder: Arc<FlightRecorder>, loaded: Cancell
 }
 
 /// Asks all gRPC clients to reconnect to other nodes whenever this node stops serving persistent
-/// data. The clients would keep old values otherwise. Never completes.
-pub(super) async fn redirect_clients(group: Arc<Group>, connections: Arc<Connections>) {
+/// data. The clients would keep old values otherwise. Those with an expired token stay, because no
+/// node would accept them. Never completes.
+pub(super) async fn redirect_clients(
+    group: Arc<Group>,
+    connections: Arc<Connections>,
+    authorizer: Arc<Authorizer>,
+) {
     loop {
         group.stopped_serving().await;
-        connections.reset_surplus(0, &[]);
+        connections.reset_surplus(0, &[], |connection| {
+            authorizer.expired_identity(connection).is_none()
+        });
     }
 }
 

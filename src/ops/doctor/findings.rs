@@ -685,6 +685,7 @@ impl Ops {
         findings.extend(self.check_raft(language, &health));
         findings.extend(self.check_origins(language));
         findings.extend(self.check_clients(language));
+        findings.extend(self.check_expired_tokens(language));
         findings.extend(self.check_refusals(language));
         findings.extend(self.check_certificates(language));
         findings.extend(self.check_audiences(language));
@@ -789,6 +790,23 @@ impl Ops {
         }
         findings.extend(ignored_pushes.into_iter().take(MAX_PER_KIND));
         findings
+    }
+
+    /// Checks for clients that would be refused after a reconnect, because their token has expired.
+    fn check_expired_tokens(&self, language: Language) -> Vec<Finding> {
+        // A program may have many connections. The set reports it once.
+        let mut findings = BTreeSet::new();
+        for connection in self.connections.all() {
+            let Some(account) = self.authorizer.expired_identity(&connection) else {
+                continue;
+            };
+            let identity = account.label();
+            let (host, program) = host_and_program(&connection);
+            let problem = phrase!(language, "client-token-expired", host, program, identity);
+            let advice = phrase!(language, "restart-with-new-token");
+            findings.insert(Finding::warning("token_expired", problem, advice));
+        }
+        findings.into_iter().take(MAX_PER_KIND).collect()
     }
 
     /// Checks for programs whose requests were refused lately.

@@ -597,12 +597,18 @@ impl Connections {
     ///
     /// SDKs that ignore such requests are skipped, unless `count` is 0. Clients that were asked
     /// before come last. Otherwise the choice is random, because those that cannot move are often
-    /// all of the same age.
-    pub fn reset_surplus(&self, count: usize, targets: &[(&str, &str)]) {
+    /// all of the same age. A client is left alone unless it `can_log_in` again.
+    pub fn reset_surplus(
+        &self,
+        count: usize,
+        targets: &[(&str, &str)],
+        can_log_in: impl Fn(&Connection) -> bool,
+    ) {
         let mut all = self.all();
         let mut targets = targets.iter().copied().cycle();
         let surplus = all.len().saturating_sub(count);
         all.retain(|connection| count == 0 || Sdk::of(&connection.agent()).obeys_resets());
+        all.retain(|connection| can_log_in(connection));
         let random = RandomState::new();
         // Clients that did not obey the last time come after all others.
         all.sort_by_cached_key(|connection| {

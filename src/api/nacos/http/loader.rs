@@ -202,9 +202,7 @@ fn summary(nodes: &[(CompactString, ConnectionsAnswer)], members: usize) -> Valu
 fn reload(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
     let given = call.single("count", "Integer")?;
     let count = NacosError::parsed(given.trim())?;
-    call.api
-        .connections
-        .reset_surplus(count, target(call)?.as_slice());
+    call.api.shed_connections(count, target(call)?.as_slice());
     Ok(done(call.version).into())
 }
 
