@@ -10,13 +10,15 @@
 //!
 //! - `password.rs` and `token.rs`: password hashes and JWTs. `first_admin.rs` creates the first
 //!   user, and `admin_reset.rs` replaces a lost password.
-//! - `oidc/`: single sign-on, which gives external identities in place of users.
+//! - `oidc/`: single sign-on, which gives external identities in place of users. `identities.rs`
+//!   remembers which of them were seen.
 //! - `revocation.rs` applies changed permissions to connected clients.
 //! - `audit.rs` records changes, and `refusals.rs` refused requests.
 
 mod admin_reset;
 pub mod audit;
 mod first_admin;
+mod identities;
 mod jwt_crypto;
 pub mod oidc;
 mod password;
@@ -56,6 +58,7 @@ use tokio::sync::watch;
 
 use crate::{
     audit::{AuditEntry, AuditTrail},
+    identities::SeenIdentities,
     oidc::{OidcError, OidcProvider},
     password::Passwords,
     permission_check::PrincipalKind,
@@ -165,6 +168,7 @@ pub struct Authorizer {
     tokens: VerifiedTokens<TokenKeys>,
     oidc: Option<OidcProvider>,
     refusals: Refusals,
+    identities: SeenIdentities,
     /// Tells streams that users or permissions changed.
     changes: watch::Sender<()>,
     udp: UdpSubscriptions,
@@ -219,6 +223,7 @@ impl Authorizer {
             tokens: VerifiedTokens::default(),
             oidc: None,
             refusals: Refusals::default(),
+            identities: SeenIdentities::default(),
             changes: watch::Sender::new(()),
             udp: UdpSubscriptions::default(),
             proposals: Quota::new(PROPOSALS),
@@ -368,6 +373,7 @@ impl Authorizer {
         }
 
         let (session, _) = verified?;
+        self.admit_identity(&rules, &session)?;
         if rules.is_valid(&session) && self.is_from_trusted_issuer(&session.user) {
             Ok(session)
         } else {
@@ -420,6 +426,7 @@ impl Authorizer {
             ..session
         };
 
+        self.admit_identity(&rules, &session)?;
         if rules.is_valid(&session) {
             Ok((session, expires))
         } else {
@@ -610,6 +617,8 @@ impl Authorizer {
         sender: &Principal,
     ) -> Result<IssuedToken, AuthError> {
         let session = session.map_err(|error| self.refuse_sign_in(error, sender))?;
+        self.admit_identity(&self.rules(), &session)
+            .map_err(|error| self.refuse_sign_in(error, sender))?;
         self.issue_token(&session, Millis::MAX).await
     }
 

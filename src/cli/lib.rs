@@ -30,6 +30,7 @@ mod encryption;
 mod explain;
 mod grammar;
 mod health;
+mod identities;
 mod insight;
 mod instance;
 mod login;
@@ -103,6 +104,9 @@ pub enum OperatorCommand {
     /// Manage roles and their permissions.
     #[command(subcommand)]
     Role(users::RoleCommand),
+    /// List, revoke and restore the external identities of single sign-on.
+    #[command(subcommand)]
+    Identity(identities::IdentityCommand),
     Audit(audit::AuditArgs),
     Cert(cert::CertArgs),
     /// Create and rotate the keys that encrypt stored data and backups.
@@ -180,6 +184,7 @@ async fn execute(command: OperatorCommand) -> anyhow::Result<ExitCode> {
         OperatorCommand::Logout(args) => login::log_out(args).await,
         OperatorCommand::User(command) => users::run_user(command).await,
         OperatorCommand::Role(command) => users::run_role(command).await,
+        OperatorCommand::Identity(command) => identities::run(command).await,
         OperatorCommand::Audit(args) => audit::run(args).await,
         OperatorCommand::Cert(args) => cert::run(args).await,
         OperatorCommand::Encryption(command) => encryption::run(command).await,

@@ -189,7 +189,9 @@ pub(super) async fn log_out(LogoutArgs { server }: LogoutArgs) -> anyhow::Result
     if let Err(error) = target.call(endpoints::LOGOUT, &NoInput).await {
         match reason_of(&error) {
             // The token has ended already.
-            Some(ErrorCode::TokenExpired | ErrorCode::TokenInvalid) => {}
+            Some(
+                ErrorCode::TokenExpired | ErrorCode::TokenInvalid | ErrorCode::SingleSignOnRefused,
+            ) => {}
             _ => return Err(error),
         }
     }

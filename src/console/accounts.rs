@@ -3,7 +3,7 @@
 use askama::Template;
 use compact_str::CompactString;
 use roster_model::{ADMIN_ROLE, Action};
-use roster_schema::{AccountList, NoInput, RolePermission, endpoints};
+use roster_schema::{AccountList, IdentityEntry, IdentityList, NoInput, RolePermission, endpoints};
 
 use crate::{
     frame::{Frame, Pager, Section},
@@ -16,7 +16,9 @@ use crate::{
 struct UsersPage<'a> {
     frame: Frame<'a>,
     accounts: &'a AccountList,
-    /// The entries of the three tables on this page.
+    external: &'a IdentityList,
+    /// The entries of the tables on this page.
+    identities: &'a [IdentityEntry],
     users: &'a [CompactString],
     roles: &'a [&'a str],
     permissions: &'a [RolePermission],
@@ -37,17 +39,26 @@ impl UsersPage<'_> {
 /// `GET /console/users?page=`: one page of the users, the roles and the permissions.
 pub(super) async fn show(visit: &Visit) -> PageResult {
     let accounts = visit.ask(endpoints::LIST_ACCOUNTS, &NoInput).await?;
+    let external = if accounts.external_roles.is_empty() {
+        IdentityList::default()
+    } else {
+        visit.ask(endpoints::LIST_IDENTITIES, &NoInput).await?
+    };
+
     let roles = Vec::from_iter(accounts.role_names());
     let longest = accounts
         .users
         .len()
         .max(roles.len())
+        .max(external.identities.len())
         .max(accounts.permissions.len());
     let pager = Pager::new("/console/users", &[], visit.page_number(), longest);
 
     let page = UsersPage {
         frame: visit.frame(Section::Users, visit.t("users")),
         accounts: &accounts,
+        external: &external,
+        identities: pager.part_of(&external.identities),
         users: pager.part_of(&accounts.users),
         roles: pager.part_of(&roles),
         permissions: pager.part_of(&accounts.permissions),

@@ -78,6 +78,26 @@ pub struct TokenId {
     pub nonce: u64,
 }
 
+/// The record of an external identity that is revoked, or was so once.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Revocation {
+    /// The issuer and the subject.
+    pub identity: CompactString,
+    /// Its readable name, for lists. May be empty.
+    pub display_name: CompactString,
+    /// When it was let in again, in milliseconds since 1970. `None` while it is revoked.
+    pub restored: Option<Millis>,
+}
+
+impl Revocation {
+    /// Whether a token that was `issued` at this time is refused. Tokens from before the identity
+    /// was restored stay so, because they may be stolen. Tokens have whole seconds.
+    pub fn covers(&self, issued: Millis) -> bool {
+        self.restored
+            .is_none_or(|restored| issued / 1_000 < restored / 1_000)
+    }
+}
+
 /// A user has a role.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct RoleMember {
@@ -342,6 +362,8 @@ pub enum AccessOperation {
         /// Wall clock time of the change, in milliseconds since 1970.
         now: Millis,
     },
+    /// Revokes or restores an external identity.
+    SetRevocation(Revocation),
 }
 
 impl AccessOperation {
@@ -364,6 +386,7 @@ impl AccessOperation {
             | Self::AddPermission(Permission { role, .. })
             | Self::AddExternalPermission(Permission { role, .. })
             | Self::RemovePermission(Permission { role, .. }) => format!("role {role}"),
+            Self::SetRevocation(revocation) => format!("identity {}", revocation.identity),
             Self::FirstKey(_) | Self::NewKey { .. } => return None,
         })
     }

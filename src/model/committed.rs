@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 use crate::{
     Address, ClusterMetadata, ClusterVersion, Config, ConfigKey, EvictedMember, FormerConfig,
     HybridTime, Instance, Logouts, Millis, Namespace, Origin, Override, Permission, Requester,
-    RoleMember, ServiceKey, ServiceMetadata, Switch, TokenKeys, User,
+    Revocation, RoleMember, ServiceKey, ServiceMetadata, Switch, TokenKeys, User,
 };
 
 /// A value in the Raft state machine.
@@ -76,6 +76,8 @@ pub enum CommittedValue {
     ExternalLogouts(CompactString, Logouts),
     /// The non-voters that may join again after their eviction, the newest first.
     EvictedMembers(Vec<EvictedMember>),
+    /// The revocation of an external identity.
+    Revocation(Revocation),
 }
 
 /// The key of a [`CommittedValue`]. Keys of one kind and service sort next to each other.
@@ -119,6 +121,8 @@ pub enum CommittedKey {
     ExternalLogouts(CompactString),
     /// The evicted non-voters.
     EvictedMembers,
+    /// The revocation of an external identity, by its name.
+    Revocation(CompactString),
 }
 
 /// A change of the state machine.
@@ -191,6 +195,9 @@ impl CommittedValue {
             CommittedValue::LastBackup(_) => CommittedKey::LastBackup,
             CommittedValue::EvictedMembers(_) => CommittedKey::EvictedMembers,
             CommittedValue::ExternalLogouts(name, _) => CommittedKey::ExternalLogouts(name.clone()),
+            CommittedValue::Revocation(revocation) => {
+                CommittedKey::Revocation(revocation.identity.clone())
+            }
             CommittedValue::Origin(origin) => CommittedKey::Origin(origin.name.clone()),
             CommittedValue::Copied(key, _) => CommittedKey::Copied(key.clone()),
             CommittedValue::Config(config) => {

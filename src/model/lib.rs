@@ -59,8 +59,8 @@ mod time;
 
 pub use acl::{
     ADMIN_ROLE, AccessError, AccessOperation, Action, ActionError, FIRST_ADMIN, Logouts,
-    Permission, Resource, ResourceError, ResourceKind, RoleMember, TokenId, TokenKeys, User,
-    account_label, check_account_name, matches_pattern,
+    Permission, Resource, ResourceError, ResourceKind, Revocation, RoleMember, TokenId, TokenKeys,
+    User, account_label, check_account_name, matches_pattern,
 };
 pub use attributes::{Attributes, Sdk};
 pub use cause::{Cause, CloseReason, Requester};

@@ -19,6 +19,8 @@ pub const ACCESS_ENTRIES: usize = 10_000;
 pub const ACCOUNT_NAME: usize = 50;
 /// Logouts that are remembered of one user. With more, the oldest tokens of that user end early.
 pub const LOGOUTS: usize = 256;
+/// External identities that a node remembers for lists. It forgets the one that was idle longest.
+pub const SEEN_IDENTITIES: usize = 4_096;
 /// Most old keys whose tokens stay valid.
 pub const TOKEN_KEYS: usize = 8;
 /// Longest value of a switch. Some are lists that each request searches.

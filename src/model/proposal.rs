@@ -67,7 +67,9 @@ impl Proposal {
     pub fn since(&self) -> ClusterVersion {
         match self {
             Self::Requested(_, change) => change.since(),
-            Self::Eviction(_) => ClusterVersion::V5,
+            Self::Eviction(_) | Self::Access(AccessOperation::SetRevocation(_)) => {
+                ClusterVersion::V5
+            }
             Self::Instance(_)
             | Self::Metadata(_)
             | Self::Namespace(_)

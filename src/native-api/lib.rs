@@ -20,6 +20,7 @@ mod config_copies;
 mod configs;
 mod diagnostics;
 mod drain;
+mod identities;
 mod insight;
 mod namespaces;
 mod naming;

@@ -13,8 +13,8 @@ use schemars::{JsonSchema, SchemaGenerator};
 
 use crate::{
     accounts, auth, check_names, cluster_admin, cluster_status, config_copies, configs,
-    decode_input, diagnostics, drain, insight, namespaces, naming, openapi, origins, overrides,
-    probes, respond, search, service_instances, watch_sse,
+    decode_input, diagnostics, drain, identities, insight, namespaces, naming, openapi, origins,
+    overrides, probes, respond, search, service_instances, watch_sse,
 };
 
 /// Limit for the bodies that anybody may send.
@@ -130,6 +130,9 @@ routes! {
     REMOVE_PERMISSION => accounts::remove_permission, RemovePermission;
     SET_PASSWORD => accounts::set_password, SetPassword, while_loading: true;
     GRANT_NAMESPACE => accounts::grant, GrantNamespace;
+    LIST_IDENTITIES => identities::list, ListIdentities;
+    REVOKE_IDENTITY => identities::revoke, RevokeIdentity;
+    RESTORE_IDENTITY => identities::restore, RestoreIdentity;
     LIST_REFUSALS => auth::refusals, ListRefusals, while_loading: true;
     GET_AUDIT_TRAIL => auth::changes, ListChanges, while_loading: true;
     CHANGE_TOKEN_KEY => auth::change_key, ChangeTokenKey, while_loading: true;

@@ -39,6 +39,7 @@ pub mod drain;
 pub mod endpoints;
 pub mod explain;
 pub mod health;
+mod identities;
 pub mod losses;
 pub mod name_patterns;
 pub mod names;

@@ -59,6 +59,7 @@ operator_methods! {
     Lookup(LookupRequest) -> LookupAnswer;
     ConfigListeners(ConfigListenersRequest) -> ConfigListenersAnswer;
     Audit(AuditRequest) -> AuditAnswer;
+    Identities(IdentitiesRequest) -> IdentitiesAnswer;
     Examine(ExamineRequest) -> ExamineAnswer;
     State(StateRequest) -> StateAnswer;
     Bridges(BridgesRequest) -> BridgesAnswer;

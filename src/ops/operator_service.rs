@@ -195,6 +195,16 @@ impl Operator for OperatorService {
         ))
     }
 
+    /// Lists the external identities that this node has seen.
+    async fn identities(
+        &self,
+        _: Request<proto::IdentitiesRequest>,
+    ) -> Result<Response<proto::IdentitiesAnswer>, Status> {
+        Ok(Response::new(proto::IdentitiesAnswer {
+            identities: self.0.local_identities(),
+        }))
+    }
+
     /// Finds this node's subscribing clients by address or application, as far as the request's
     /// user may read their services.
     async fn clients(

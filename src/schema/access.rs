@@ -72,6 +72,48 @@ impl AccountList {
     }
 }
 
+/// The external identities of single sign-on that a node has seen since its start, or that were
+/// revoked.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct IdentityList {
+    /// The identities, sorted.
+    pub identities: Vec<IdentityEntry>,
+    /// The nodes that are not down but did not answer, so that their identities are missing.
+    pub silent_nodes: Vec<CompactString>,
+    /// The nodes that are down. Their identities are missing too.
+    pub down_nodes: Vec<CompactString>,
+}
+
+/// An external identity.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct IdentityEntry {
+    /// The issuer and the subject, such as `https://login.example.com#ann`.
+    pub identity: CompactString,
+    /// Its readable name. It may be empty, and need not be unique.
+    pub display_name: CompactString,
+    /// The roles of the last token that gave it any.
+    pub roles: Vec<CompactString>,
+    /// The time of its last request, in milliseconds since 1970. Null if no node remembers one.
+    pub last_seen: Option<Millis>,
+    /// The number of its connections from Nacos SDKs.
+    pub connections: u64,
+    /// Whether all its tokens are refused.
+    pub revoked: bool,
+}
+
+/// Refuses all tokens of an external identity, until it is restored.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
+pub struct RevokeIdentityRequest {
+    /// The issuer and the subject, or the subject alone.
+    #[schemars(example = &"https://login.example.com#ann")]
+    pub identity: CompactString,
+    /// Revokes it even if no node has seen it.
+    #[serde(default)]
+    pub force: bool,
+}
+
 /// A user has a role.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]

@@ -254,6 +254,18 @@ pub static SET_PASSWORD: Endpoint<PasswordRequest, ChangeResponse> =
 pub static GRANT_NAMESPACE: Endpoint<GrantRequest, ChangeResponse> =
     Endpoint::post("/roster/v1/access/grant");
 
+/// Lists the external identities of all nodes.
+pub static LIST_IDENTITIES: Endpoint<NoInput, IdentityList> =
+    Endpoint::get("/roster/v1/access/identities");
+
+/// Revokes an external identity.
+pub static REVOKE_IDENTITY: Endpoint<RevokeIdentityRequest, ChangeResponse> =
+    Endpoint::post("/roster/v1/access/revocations");
+
+/// Lets a revoked identity in again.
+pub static RESTORE_IDENTITY: Endpoint<RestoreIdentityParams, ChangeResponse> =
+    Endpoint::delete("/roster/v1/access/revocations");
+
 /// Lists the requests that were refused lately.
 pub static LIST_REFUSALS: Endpoint<NoInput, Vec<RefusedRequests>> =
     Endpoint::get("/roster/v1/access/refusals");

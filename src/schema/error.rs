@@ -108,6 +108,10 @@ pub enum ErrorCode {
     PermissionNotFound,
     /// The `user` is the last admin.
     LastAdmin,
+    /// No node has seen the external `identity`.
+    IdentityNotFound,
+    /// The external `identity` is not revoked.
+    IdentityNotRevoked,
     /// The cluster has an admin already.
     AdminExists,
     /// A limit or a quota is reached.

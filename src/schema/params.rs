@@ -205,6 +205,12 @@ queries! {
         user: QueryText = param("user", "carol", "Name of a user.").required();
     }
 
+    /// Names the external identity to restore.
+    struct RestoreIdentityParams {
+        identity: QueryText =
+            param("identity", "ann", "Issuer and subject, or the subject alone.").required();
+    }
+
     /// Names a role, and the user who loses it.
     struct RemoveRoleParams {
         role: QueryText = ROLE;

@@ -12,8 +12,8 @@ use roster_model::{
     InstanceDiff, InstanceId, Logouts, Metadata, MetadataOperation, Migration, Namespace,
     NamespaceOperation, Origin, OriginOperation, OriginSettings, Outcome, Override, Permission,
     PersistentOperation, Precondition, ProbePace, Proposal, ProposalId, RegistryError, Remote,
-    Requester, RoleMember, Selector, ServiceKey, ServiceMetadata, SiteLink, Switch, TokenId,
-    TokenKeys, User, ValueCopy, VersionEnd,
+    Requester, Revocation, RoleMember, Selector, ServiceKey, ServiceMetadata, SiteLink, Switch,
+    TokenId, TokenKeys, User, ValueCopy, VersionEnd,
 };
 use roster_wire::raft::{decode, decode_command, encode, encode_command};
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
@@ -291,6 +291,9 @@ fn proposals() -> Vec<Proposal> {
         EvictionOperation::Forget("n4:8848".into()),
     ];
     proposals.extend(evictions.map(Proposal::Eviction));
+    proposals.push(Proposal::Access(AccessOperation::SetRevocation(
+        revocation(),
+    )));
     proposals
 }
 
@@ -420,6 +423,7 @@ fn things() -> Vec<CommittedValue> {
         7,
     ));
     things.push(CommittedValue::LastBackup(5));
+    things.push(CommittedValue::Revocation(revocation()));
     things.push(CommittedValue::EvictedMembers(vec![evicted_member()]));
     let mut logouts = Logouts::default();
     logouts.insert(TokenId {
@@ -622,4 +626,18 @@ fn evicted_member() -> EvictedMember {
         address: "n4:8848".into(),
         disk: roster_model::NodeId(u128::MAX),
     }
+}
+
+fn revocation() -> Revocation {
+    Revocation {
+        identity: "https://a#b".into(),
+        display_name: "ann".into(),
+        restored: Some(5),
+    }
+}
+
+#[test]
+fn a_revocation_waits_for_the_cluster_version_that_has_it() {
+    let proposal = Proposal::Access(AccessOperation::SetRevocation(revocation()));
+    assert_eq!(proposal.since(), ClusterVersion::V5);
 }

@@ -147,6 +147,7 @@ const FAILING_EXAMPLES: &[&str] = &[
     "POST /roster/v1/access/login/device",
     "POST /roster/v1/access/login/device/token",
     "POST /roster/v1/access/logout",
+    "POST /roster/v1/access/revocations",
     "POST /roster/v1/cluster/demote",
     "POST /roster/v1/cluster/leader",
     "POST /roster/v1/cluster/members",
@@ -159,6 +160,7 @@ const FAILING_EXAMPLES: &[&str] = &[
     "POST /roster/v1/sites",
     "DELETE /roster/v1/sites",
     "DELETE /roster/v1/cluster/members",
+    "DELETE /roster/v1/access/revocations",
 ];
 
 #[tokio::test]

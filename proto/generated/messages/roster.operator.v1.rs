@@ -87,6 +87,30 @@ pub struct KeyUsage {
         ::prost::alloc::string::String,
     >,
 }
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct IdentitiesRequest {}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct IdentitiesAnswer {
+    #[prost(message, repeated, tag = "1")]
+    pub identities: ::prost::alloc::vec::Vec<SeenIdentity>,
+}
+/// An external identity, as it was in its last request.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct SeenIdentity {
+    /// The issuer and the subject.
+    #[prost(string, tag = "1")]
+    pub identity: ::prost::alloc::string::String,
+    #[prost(string, tag = "2")]
+    pub display_name: ::prost::alloc::string::String,
+    #[prost(string, repeated, tag = "3")]
+    pub roles: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// Milliseconds since 1970.
+    #[prost(uint64, tag = "4")]
+    pub last_seen: u64,
+    /// Its connections of Nacos SDKs.
+    #[prost(uint64, tag = "5")]
+    pub connections: u64,
+}
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ExplainRequest {
     /// Absent for all services.

@@ -130,6 +130,18 @@ pub mod operator_server {
             tonic::Response<::roster_wire::proto::roster::operator::v1::AuditAnswer>,
             tonic::Status,
         >;
+        /// The external identities that the called node has seen.
+        async fn identities(
+            &self,
+            request: tonic::Request<
+                ::roster_wire::proto::roster::operator::v1::IdentitiesRequest,
+            >,
+        ) -> std::result::Result<
+            tonic::Response<
+                ::roster_wire::proto::roster::operator::v1::IdentitiesAnswer,
+            >,
+            tonic::Status,
+        >;
         /// What the called node finds wrong.
         async fn examine(
             &self,
@@ -751,6 +763,54 @@ pub mod operator_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = AuditSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/roster.operator.v1.Operator/Identities" => {
+                    #[allow(non_camel_case_types)]
+                    struct IdentitiesSvc<T: Operator>(pub Arc<T>);
+                    impl<
+                        T: Operator,
+                    > tonic::server::UnaryService<
+                        ::roster_wire::proto::roster::operator::v1::IdentitiesRequest,
+                    > for IdentitiesSvc<T> {
+                        type Response = ::roster_wire::proto::roster::operator::v1::IdentitiesAnswer;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<
+                                ::roster_wire::proto::roster::operator::v1::IdentitiesRequest,
+                            >,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Operator>::identities(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = IdentitiesSvc(inner);
                         let codec = tonic_prost::ProstCodec::default();
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(

@@ -185,6 +185,11 @@ impl OidcProvider {
         find_claim(claims, &self.settings.roles_claim)
     }
 
+    /// The name of this provider's identity with this subject.
+    pub(crate) fn name_of(&self, subject: &str) -> CompactString {
+        format_compact!("{}#{subject}", self.settings.issuer.text)
+    }
+
     /// Whether this is the name of an identity of this provider.
     pub(crate) fn has_named(&self, name: &str) -> bool {
         name.strip_prefix(&self.settings.issuer.text)
@@ -197,7 +202,7 @@ impl OidcProvider {
             Some(Value::String(subject)) if is_legal_subject(subject) => subject,
             _ => return Err(OidcError::InvalidClaim("sub".into())),
         };
-        let name = format_compact!("{}#{subject}", self.settings.issuer.text);
+        let name = self.name_of(subject);
 
         // The claim has one value or a list of them. The settings map values to Roster's roles.
         let values = match self.roles_claim(claims) {

@@ -153,6 +153,8 @@ pub enum OidcError {
     WrongAudience(String),
     /// The token has expired.
     Expired,
+    /// An admin has revoked this identity.
+    Revoked(CompactString),
     /// The token's `nbf` is in the future.
     NotYetValid,
     /// This claim is missing or malformed.
@@ -203,6 +205,7 @@ impl OidcError {
             Self::WrongIssuer => phrase!(language, "oidc-wrong-issuer"),
             Self::WrongAudience(claim) => phrase!(language, "oidc-wrong-audience", claim),
             Self::Expired => phrase!(language, "oidc-expired"),
+            Self::Revoked(name) => phrase!(language, "oidc-revoked", name),
             Self::NotYetValid => phrase!(language, "oidc-not-yet-valid"),
             Self::InvalidClaim(claim) => phrase!(language, "oidc-invalid-claim", claim),
             Self::WrongState => phrase!(language, "oidc-wrong-state"),

@@ -411,6 +411,12 @@ operations! {
     DeleteUser "deleteUser" Admin, Audited;
     /// Lists the users.
     ListUsers "listUsers" Admin;
+    /// Lists the external identities that nodes have seen, and those that are revoked.
+    ListIdentities "listIdentities" Admin;
+    /// Refuses all tokens of an external identity, and disconnects its clients.
+    RevokeIdentity "revokeIdentity" Admin, Audited;
+    /// Accepts new tokens of a revoked identity again.
+    RestoreIdentity "restoreIdentity" Admin, Audited;
     /// Gives a role to a user.
     AddRole "addRole" Admin, Audited;
     /// Takes a role from a user, or from all users.

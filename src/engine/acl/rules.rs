@@ -6,7 +6,8 @@ use compact_str::CompactString;
 use imbl::{OrdMap, OrdSet};
 use roster_model::{
     ADMIN_ROLE, Action, CommittedChange, CommittedKey, CommittedValue, Fingerprint, Logouts,
-    Millis, Permission, ResourceKind, RoleMember, TokenId, TokenKeys, User, account_label,
+    Millis, Permission, ResourceKind, Revocation, RoleMember, TokenId, TokenKeys, User,
+    account_label,
 };
 use roster_wire::raft::encode;
 use xxhash_rust::xxh3::xxh3_64;
@@ -181,6 +182,7 @@ pub struct AccessRules {
     /// The fingerprint of the first signing key that this node has known.
     first_key: Option<u64>,
     external_logouts: OrdMap<CompactString, Logouts>,
+    revocations: OrdMap<CompactString, Revocation>,
 }
 
 impl AccessRules {
@@ -242,6 +244,14 @@ impl AccessRules {
             CommittedChange::Gone(CommittedKey::ExternalLogouts(name)) => {
                 Arc::make_mut(self).external_logouts.remove(name);
             }
+            CommittedChange::Put(CommittedValue::Revocation(revocation)) => {
+                Arc::make_mut(self)
+                    .revocations
+                    .insert(revocation.identity.clone(), revocation.clone());
+            }
+            CommittedChange::Gone(CommittedKey::Revocation(identity)) => {
+                Arc::make_mut(self).revocations.remove(identity);
+            }
             _ => return false,
         }
         true
@@ -253,11 +263,12 @@ impl AccessRules {
     }
 
     /// Whether a session is still valid. It ends when its user is deleted, the password changes,
-    /// the key of its token is dropped, or it is logged out.
+    /// the key of its token is dropped, it is logged out, or its external identity is revoked.
     pub fn is_valid(&self, session: &Session) -> bool {
         match &session.user {
             Account::External(identity) => {
-                self.accepts_token(session, self.external_logouts.get(&identity.name))
+                !self.is_identity_revoked(session)
+                    && self.accepts_token(session, self.external_logouts.get(&identity.name))
             }
             Account::Local(name) => {
                 let Some(user) = self.users.get(name) else {
@@ -267,6 +278,20 @@ impl AccessRules {
                     && self.accepts_token(session, Some(&user.logouts))
             }
         }
+    }
+
+    /// Whether the session is that of an external identity, and a revocation covers its token.
+    pub fn is_identity_revoked(&self, session: &Session) -> bool {
+        session.user.is_external()
+            && self
+                .revocations
+                .get(session.user.name())
+                .is_some_and(|revocation| revocation.covers(session.issued))
+    }
+
+    /// The external identities that are revoked or were so once, sorted.
+    pub fn revocations(&self) -> impl Iterator<Item = &Revocation> {
+        self.revocations.values()
     }
 
     /// Whether `user` still has the password with which the session began.
@@ -490,6 +515,31 @@ mod tests {
         assert!(Arc::ptr_eq(&known, &rules));
         assert!(rules.apply_committed(&CommittedChange::Gone(CommittedKey::User("ann".into()))));
         assert!(!Arc::ptr_eq(&known, &rules));
+    }
+
+    #[test]
+    fn a_session_from_before_the_first_key_ends_with_that_key() {
+        let mut rules = rules();
+        let id = TokenId {
+            expires: 9,
+            nonce: 1,
+        };
+        let session = Session {
+            user: Account::new("https://a#b".into(), vec!["shop".into()]),
+            password: None,
+            token: Some((id, Session::FIRST_KEY)),
+            issued: 0,
+            expires: 9,
+        };
+
+        for (key, is_valid) in [(1, true), (2, false)] {
+            let keys = TokenKeys {
+                current: [key].into(),
+                ..TokenKeys::default()
+            };
+            rules.apply_committed(&CommittedChange::Put(CommittedValue::TokenKeys(keys)));
+            assert_eq!(rules.is_valid(&session), is_valid, "key {key}");
+        }
     }
 
     fn place(group: &str) -> AccessTarget {

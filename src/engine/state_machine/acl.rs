@@ -3,7 +3,7 @@
 use compact_str::CompactString;
 use roster_model::{
     ADMIN_ROLE, AccessError, AccessOperation, CommittedKey, CommittedValue, Logouts, Millis,
-    Outcome, Permission, RegistryError, RoleMember, TokenId, TokenKeys, User, limits,
+    Outcome, Permission, RegistryError, Revocation, RoleMember, TokenId, TokenKeys, User, limits,
 };
 
 use crate::state_machine::apply::Edit;
@@ -47,6 +47,7 @@ impl Edit<'_> {
             AccessOperation::LogOutExternal { name, token, now } => {
                 self.log_out_external(name, token, now);
             }
+            AccessOperation::SetRevocation(revocation) => self.set_revocation(revocation)?,
             AccessOperation::DeleteUser(name) => self.delete_user(name)?,
 
             AccessOperation::AddRole(member) => {
@@ -172,6 +173,27 @@ impl Edit<'_> {
         }
         own.insert(token);
         self.put(CommittedValue::ExternalLogouts(name, own));
+    }
+
+    /// Stores a revocation. At the limit, it takes the place of the identity that was restored
+    /// longest ago, and fails if there is none.
+    fn set_revocation(&mut self, revocation: Revocation) -> Result<(), AccessError> {
+        let key = CommittedKey::Revocation(revocation.identity.clone());
+        let first = CommittedKey::Revocation("".into());
+        if self.state.get(&key).is_none()
+            && let Err(full) = self.require_room(first.clone())
+        {
+            let keys = self.state.keys_of_kind_from(first);
+            let restored = keys.filter_map(|key| match self.state.get(key)? {
+                CommittedValue::Revocation(stored) => Some((stored.restored?, stored.identity)),
+                _ => None,
+            });
+            let (_, oldest) = restored.min().ok_or(full)?;
+            self.remove(CommittedKey::Revocation(oldest));
+        }
+
+        self.put(CommittedValue::Revocation(revocation));
+        Ok(())
     }
 
     /// Rotates the key that signs tokens. Earlier keys stay valid until `until` at the latest.

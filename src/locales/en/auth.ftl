@@ -17,6 +17,7 @@ oidc-wrong-signature = token invalid! Its signature matches no key of the provid
 oidc-wrong-issuer = token invalid! Its issuer is not the one in oidc_issuer.
 oidc-wrong-audience = token invalid! Its audience is not Roster ({ $claim }). Let the provider add Roster as an audience, or check oidc_client_id and oidc_audiences.
 oidc-expired = token expired! Get a new one from the provider.
+oidc-revoked = An admin has revoked the tokens of { $name }. A new token works once the identity is restored.
 oidc-not-yet-valid = token invalid! It is not valid yet. Check the clocks.
 oidc-invalid-claim = token invalid! Its claim { $claim } is missing or wrong.
 oidc-wrong-state = This browser has not begun this sign-in, or it took too long (wrong state). Sign in again.

@@ -17,6 +17,7 @@ oidc-wrong-signature = 令牌无效：签名与身份提供方的所有密钥都
 oidc-wrong-issuer = 令牌无效：签发者不是 oidc_issuer 中配置的签发者。
 oidc-wrong-audience = 令牌无效：受众不是 Roster（{ $claim }）。请让身份提供方把 Roster 加入受众，或检查 oidc_client_id 和 oidc_audiences。
 oidc-expired = 令牌已过期，请向身份提供方获取新令牌。
+oidc-revoked = 管理员已吊销 { $name } 的令牌。该身份恢复后，新令牌才可使用。
 oidc-not-yet-valid = 令牌尚未生效，请检查时钟。
 oidc-invalid-claim = 令牌无效：声明 { $claim } 缺失或有误。
 oidc-wrong-state = 此次登录不是由这个浏览器发起的，或者已经超时（state 不匹配）。请重新登录。

@@ -1,0 +1,90 @@
+//! The command `roster identity`.
+
+use std::process::ExitCode;
+
+use clap::Subcommand;
+use roster_schema::{NoInput, RestoreIdentityParams, RevokeIdentityRequest, endpoints};
+
+use crate::{ApiArgs, moment, printable, row, table, warn_of_missing_nodes};
+
+#[derive(Subcommand)]
+pub(super) enum IdentityCommand {
+    /// List the identities that a node has seen since its start, and those that were revoked.
+    List {
+        #[command(flatten)]
+        target: ApiArgs,
+    },
+    /// Refuse all tokens of an identity, also new ones. Its clients are disconnected, and lose
+    /// their ephemeral instances.
+    Revoke {
+        /// ISSUER#SUBJECT, or the subject alone.
+        identity: String,
+        /// Revoke it even if no node has seen it.
+        #[arg(long)]
+        force: bool,
+        #[command(flatten)]
+        target: ApiArgs,
+    },
+    /// Let a revoked identity in again. It needs a new token.
+    Restore {
+        /// ISSUER#SUBJECT, or the subject alone.
+        identity: String,
+        #[command(flatten)]
+        target: ApiArgs,
+    },
+}
+
+/// Runs a subcommand of `roster identity`.
+pub(super) async fn run(command: IdentityCommand) -> anyhow::Result<ExitCode> {
+    match command {
+        IdentityCommand::List { target } => list(&target).await,
+        IdentityCommand::Revoke {
+            identity,
+            force,
+            target,
+        } => {
+            let done = printable(&format!("{identity} is revoked"));
+            let request = RevokeIdentityRequest {
+                identity: identity.into(),
+                force,
+            };
+            let answer = target.call(endpoints::REVOKE_IDENTITY, &request).await?;
+            target.report(&answer, &done)
+        }
+        IdentityCommand::Restore { identity, target } => {
+            let done = printable(&format!("{identity} is restored, and needs a new token"));
+            let params = RestoreIdentityParams {
+                identity: identity.into(),
+            };
+            let answer = target.call(endpoints::RESTORE_IDENTITY, &params).await?;
+            target.report(&answer, &done)
+        }
+    }
+}
+
+async fn list(target: &ApiArgs) -> anyhow::Result<ExitCode> {
+    let list = target.call(endpoints::LIST_IDENTITIES, &NoInput).await?;
+
+    let mut table = table(&[
+        "IDENTITY",
+        "NAME",
+        "STATE",
+        "ROLES",
+        "CONNECTIONS",
+        "LAST SEEN",
+    ]);
+    for entry in &list.identities {
+        let state = if entry.revoked { "revoked" } else { "active" };
+        table.add_row(row(&[
+            &entry.identity,
+            &entry.display_name,
+            &state,
+            &entry.roles.join(", "),
+            &entry.connections,
+            &entry.last_seen.map(moment).unwrap_or_default(),
+        ]));
+    }
+
+    warn_of_missing_nodes(&list.silent_nodes, &list.down_nodes);
+    target.report(&list, &table.to_string())
+}

@@ -1,0 +1,75 @@
+//! Lists, revokes and restores the external identities of single sign-on.
+
+use compact_str::CompactString;
+use roster_api::http::{ApiError, ApiResult, context::Context};
+use roster_model::{AccessOperation, ParamError, Revocation};
+use roster_schema::{
+    ChangeResponse, ErrorCode, IdentityList, NoInput, RestoreIdentityParams, RevokeIdentityRequest,
+};
+
+use crate::{accounts::change_access, not_blank};
+
+/// The longest issuer with its subject.
+const IDENTITY_BYTES: usize = 1_024;
+
+/// Validates the name of an identity, and adds the issuer if it is missing.
+fn full_name(context: &Context, text: &str) -> ApiResult<CompactString> {
+    not_blank("identity", text)?;
+    if text.len() > IDENTITY_BYTES {
+        return Err(ParamError::Length("identity", IDENTITY_BYTES).into());
+    }
+    Ok(context.api.authorizer.identity_name(text)?)
+}
+
+/// `GET /roster/v1/access/identities`: the identities that any node has seen, or that were revoked.
+pub(crate) async fn list(context: &Context, _: NoInput) -> ApiResult<IdentityList> {
+    context.reader()?.committed_access()?;
+    Ok(context.api.identities().await)
+}
+
+/// `POST /roster/v1/access/revocations`: refuses all tokens of an identity. An unknown identity is
+/// an error, because access would otherwise stay unnoticed after a typing mistake.
+pub(crate) async fn revoke(
+    context: &Context,
+    request: RevokeIdentityRequest,
+) -> ApiResult<ChangeResponse> {
+    let identity = full_name(context, &request.identity)?;
+
+    let entries = context.api.identities().await.identities;
+    let display_name = match entries.iter().find(|entry| entry.identity == identity) {
+        Some(entry) => entry.display_name.clone(),
+        None if request.force => CompactString::default(),
+        None => {
+            return Err(ApiError::not_found(ErrorCode::IdentityNotFound).with("identity", identity));
+        }
+    };
+
+    let revocation = Revocation {
+        identity,
+        display_name,
+        restored: None,
+    };
+    change_access(context, AccessOperation::SetRevocation(revocation)).await
+}
+
+/// `DELETE /roster/v1/access/revocations?identity=`: accepts the tokens that the provider issues
+/// for a revoked identity from now on.
+pub(crate) async fn restore(
+    context: &Context,
+    params: RestoreIdentityParams,
+) -> ApiResult<ChangeResponse> {
+    let identity = full_name(context, params.identity.required()?)?;
+
+    context.api.group.catch_up().await?;
+    let rules = context.api.authorizer.rules();
+    let in_force = rules
+        .revocations()
+        .find(|revocation| revocation.identity == identity && revocation.restored.is_none())
+        .cloned();
+    let Some(mut revocation) = in_force else {
+        return Err(ApiError::not_found(ErrorCode::IdentityNotRevoked).with("identity", identity));
+    };
+
+    revocation.restored = Some(context.api.connections.runtime().clock().now().wall);
+    change_access(context, AccessOperation::SetRevocation(revocation)).await
+}
