@@ -218,6 +218,23 @@ export async function signOn(browser, program, pictures) {
       must(audit.includes(`${provider.url}#ann`), audit);
       await roster("logout");
     });
+    await step("an admin revokes a person at another node, and restores the person", async () => {
+      const identity = `${provider.url}#nacos`;
+      const page = await signIn("nacos", "/console/services");
+      await page.locator("nav.sections").waitFor();
+      await ann.goto(`${nodes[2].url}/console/users`);
+      await press(ann, `Revoke ${identity}`);
+      await press(ann, "Confirm");
+      await ann.getByRole("cell", { name: "Revoked", exact: true }).waitFor();
+      await inspect(ann, join(pictures, "external-identities.png"));
+      await isRefused(await signIn("nacos"), "has revoked");
+      await page.goto(`${node.url}/console/services`);
+      await page.getByLabel("User name").waitFor();
+      await page.context().close();
+      await press(ann, `Restore ${identity}`);
+      await ann.getByRole("button", { name: `Revoke ${identity}` }).waitFor();
+      await (await signIn("nacos")).locator("nav.sections").waitFor();
+    });
     await step("a person signs in after the provider has replaced its key", async () => {
       provider.start(callback, "ec", "ES256");
       await (await signIn("ann")).locator("nav.sections").waitFor();

@@ -19,6 +19,7 @@ mod golden;
 mod http;
 mod http_golden;
 mod http_limits;
+mod identities;
 mod incidents;
 mod large_lists;
 mod leaks;

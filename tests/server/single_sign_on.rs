@@ -15,11 +15,11 @@ use crate::{
     },
 };
 
-const SERVICES: &str = "/roster/v1/services";
+pub const SERVICES: &str = "/roster/v1/services";
 
 /// Starts a node at which the group `shop-team` may use the namespace `public`. Returns a token of
 /// the local admin.
-async fn start(issuer: &Issuer) -> (Node, String) {
+pub async fn start(issuer: &Issuer) -> (Node, String) {
     let node = Node::start_with(|raw| {
         auth_on(raw);
         issuer.configure(raw, "platform=ROLE_ADMIN,shop-team=shop");
@@ -36,12 +36,12 @@ async fn start(issuer: &Issuer) -> (Node, String) {
     (node, admin)
 }
 
-async fn status(node: &Node, path: &str, token: &str) -> u16 {
+pub async fn status(node: &Node, path: &str, token: &str) -> u16 {
     ask(node, "GET", path, token, None).await.0
 }
 
 /// Sends a token until the node has the keys to judge it. Returns the status and the body.
-async fn verdict(node: &Node, token: &str) -> (u16, String) {
+pub async fn verdict(node: &Node, token: &str) -> (u16, String) {
     eventually(async || {
         Some(ask(node, "GET", SERVICES, token, None).await).filter(|(status, _)| *status != 503)
     })
@@ -193,7 +193,7 @@ async fn a_nacos_login_takes_a_token_as_its_password_and_does_not_outlive_it() {
         claims["exp"]
     );
 
-    let other = log_in(&node, "any", &password).await;
+    let other = log_in(&node, "any", &issuer.token("orders-job", "shop-team")).await;
     assert_eq!(status(&node, SERVICES, token).await, 200);
     done(&node, "POST", "/roster/v1/access/logout", token).await;
     assert_eq!(
