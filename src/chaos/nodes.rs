@@ -43,8 +43,6 @@ const STOPPING: Duration = Duration::from_secs(30);
 pub(crate) enum Release {
     /// The binary that runs `roster chaos`.
     This,
-    /// The same binary with a limit for the cluster version, so that the node can be rolled back.
-    ThisHeldBack,
     /// The binary of `--previous`.
     Previous,
 }
@@ -77,8 +75,6 @@ pub(crate) struct ChaosCluster {
     /// The advertised addresses of the voters, separated by commas.
     peers: String,
     pub previous: Option<PathBuf>,
-    /// The newest cluster version of the release that the nodes started with.
-    first_version: u32,
 }
 
 impl ChaosCluster {
@@ -110,7 +106,7 @@ impl ChaosCluster {
         let voters = &target.nodes[..size.voters];
         let addresses: Vec<&str> = voters.iter().map(|node| node.advertised.as_str()).collect();
         let peers = addresses.join(",");
-        let mut nodes = Self {
+        let nodes = Self {
             all,
             size,
             links,
@@ -119,18 +115,12 @@ impl ChaosCluster {
             network_turn: Arc::new(Semaphore::new(1)),
             has_proxy: platform.proxy.is_ok(),
             previous: platform.previous.clone(),
-            first_version: 0,
         };
 
         for number in 0..count {
             nodes.launch(number)?;
         }
         nodes.target.all_ready().await?;
-
-        // Upgraded nodes are held back at this version, so that they can be rolled back.
-        let status = nodes.target.cluster(nodes.target.leader().await?).await;
-        let newest = status.and_then(|status| status.node.newest_version);
-        nodes.first_version = newest.context("the nodes name no cluster version")?;
         Ok(nodes)
     }
 
@@ -144,11 +134,6 @@ impl ChaosCluster {
             Some(previous) if release == Release::Previous => previous.clone(),
             _ => this_program()?,
         };
-        let max_version = match release {
-            Release::ThisHeldBack => self.first_version,
-            // 0 means no limit.
-            Release::This | Release::Previous => 0,
-        };
 
         let launcher =
             NodeLauncher::new(Command::new(program), node.port, &node.data).log_to(&node.log)?;
@@ -159,7 +144,6 @@ impl ChaosCluster {
         };
         let command = &mut launcher.command;
         command.args(["--context-path", "/nacos", "--log-format", "json"]);
-        command.args(["--max-cluster-version", &max_version.to_string()]);
         if self.target.is_current_release {
             command.arg(format!(
                 "--non-voter-timeout={}s",

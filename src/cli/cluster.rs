@@ -78,6 +78,12 @@ pub(super) enum ClusterCommand {
         #[command(flatten)]
         target: ApiArgs,
     },
+    /// Turn on the features of the release that all nodes run now. Afterwards the upgrade cannot be
+    /// rolled back.
+    FinishUpgrade {
+        #[command(flatten)]
+        target: ApiArgs,
+    },
     /// Move clients until all nodes have about as many connections. Their instances stay in the
     /// lists. Takes up to a minute.
     Rebalance {
@@ -159,6 +165,7 @@ pub(super) async fn run(command: ClusterCommand) -> anyhow::Result<ExitCode> {
         ClusterCommand::TransferLeader { address, target } => {
             transfer_leadership(&target, address).await?;
         }
+        ClusterCommand::FinishUpgrade { target } => return finish_upgrade(&target).await,
         ClusterCommand::Rebalance { target } => rebalance(&target).await?,
         ClusterCommand::Snapshot { target } => {
             target
@@ -214,6 +221,26 @@ async fn transfer_leadership(target: &ApiArgs, address: Option<HostPort>) -> any
         .call_within(SLOW_CALL_TIMEOUT, endpoints::TRANSFER_LEADERSHIP, &request)
         .await?;
     print(format_args!("member {} is the leader", leader.id))
+}
+
+/// Raises the cluster version to that of the release that all nodes run.
+async fn finish_upgrade(target: &ApiArgs) -> anyhow::Result<ExitCode> {
+    // A release that reports no health does not know the request either.
+    let cluster = target.call(endpoints::GET_CLUSTER, &NoInput).await?;
+    ensure!(
+        cluster.health.is_some(),
+        "{} runs an older release; upgrade all members first",
+        target.server
+    );
+
+    let answer = target
+        .call_within(SLOW_CALL_TIMEOUT, endpoints::FINISH_UPGRADE, &NoInput)
+        .await?;
+    let done = format!(
+        "the upgrade is finished: cluster version {}",
+        answer.version
+    );
+    target.report(&answer, &done)
 }
 
 /// Writes a backup into the empty data directory of a stopped node.

@@ -86,9 +86,8 @@ pub enum RegistryError {
     /// cluster has the second. Never part of an outcome.
     #[serde(skip)]
     #[error(
-        "this needs cluster version {0}, and the cluster has version {1}; all members must run, \
-         with the new release and without max_cluster_version. `roster doctor` shows which are \
-         ready"
+        "this needs cluster version {0}, and the cluster has version {1}; upgrade all members, \
+         and run `roster cluster finish-upgrade`"
     )]
     NeedsUpgrade(ClusterVersion, ClusterVersion),
     /// The namespace would have more instances than its quota. Never part of an outcome.

@@ -9,7 +9,7 @@ use roster_ops::configs::batch::BatchError;
 use roster_schema::{
     CHANGED, ChangeResponse, MemberRequest, MemberResponse, NoInput, RebalanceReport,
     RemoveNodeParams, RestoreNamespaceRequest, RestoreNamespaceResponse, SnapshotResponse,
-    TransferRequest,
+    TransferRequest, UpgradeResponse,
 };
 use roster_wire::raft::decode_values;
 
@@ -71,14 +71,30 @@ async fn change(api: &Api, change: MemberChange) -> ApiResult<MemberResponse> {
         .group
         .change_members(change)
         .await
-        .map_err(|failure| match failure {
-            // The text of the error itself is about persistent instances.
-            GroupError::Unavailable(ref why) => {
-                ApiError::of_group(&failure).because(format!("{why}; nothing was changed"))
-            }
-            other => other.into(),
-        })?;
+        .map_err(not_changed)?;
     Ok(MemberResponse { id })
+}
+
+/// `POST /roster/v1/cluster/upgrade/finish`: raises the cluster version, if all members run the
+/// same release.
+pub(crate) async fn finish_upgrade(context: &Context, _: NoInput) -> ApiResult<UpgradeResponse> {
+    let finished = context
+        .api
+        .group
+        .change_members(MemberChange::FinishUpgrade);
+    let version = finished.await.map_err(not_changed)?;
+    Ok(UpgradeResponse { version })
+}
+
+/// The error of a failed change of the Raft group.
+fn not_changed(failure: GroupError) -> ApiError {
+    match failure {
+        // The text of the error itself is about persistent instances.
+        GroupError::Unavailable(ref why) => {
+            ApiError::of_group(&failure).because(format!("{why}; nothing was changed"))
+        }
+        other => other.into(),
+    }
 }
 
 /// `POST /roster/v1/cluster/rebalance`: moves clients until all nodes have about as many

@@ -101,6 +101,8 @@ routes! {
         while_loading: true, timeout: OPERATION_REQUEST_TIMEOUT;
     BALANCE_CONNECTIONS => cluster_admin::rebalance, BalanceConnections,
         timeout: OPERATION_REQUEST_TIMEOUT;
+    FINISH_UPGRADE => cluster_admin::finish_upgrade, FinishUpgrade,
+        timeout: OPERATION_REQUEST_TIMEOUT;
     WRITE_SNAPSHOT => cluster_admin::snapshot, WriteSnapshot,
         while_loading: true, timeout: OPERATION_REQUEST_TIMEOUT;
     DOWNLOAD_BACKUP => cluster_admin::backup, DownloadBackup,

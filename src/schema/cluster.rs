@@ -251,6 +251,14 @@ pub struct MemberResponse {
     pub id: u64,
 }
 
+/// Confirms that an upgrade is finished.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct UpgradeResponse {
+    /// The cluster version now.
+    pub version: u64,
+}
+
 /// Confirms that the node has begun to write a snapshot.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]

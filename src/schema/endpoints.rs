@@ -167,6 +167,10 @@ pub static TRANSFER_LEADERSHIP: Endpoint<TransferRequest, MemberResponse> =
 pub static BALANCE_CONNECTIONS: Endpoint<NoInput, RebalanceReport> =
     Endpoint::post("/roster/v1/cluster/rebalance");
 
+/// Raises the cluster version to that of the release that all members run.
+pub static FINISH_UPGRADE: Endpoint<NoInput, UpgradeResponse> =
+    Endpoint::post("/roster/v1/cluster/upgrade/finish");
+
 /// Begins a Raft snapshot on the node that is asked.
 pub static WRITE_SNAPSHOT: Endpoint<NoInput, SnapshotResponse> =
     Endpoint::post("/roster/v1/cluster/snapshot");

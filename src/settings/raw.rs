@@ -31,8 +31,8 @@ use roster_engine::{
     membership::MemberSettings, node, push, registry,
 };
 use roster_model::{
-    ClusterVersion, ContextPath, DEFAULT_NAMESPACE, HostPort, Millis, NamespaceQuotas, PEER_OFFSET,
-    QuotaTable, Suffrage, limits,
+    ContextPath, DEFAULT_NAMESPACE, HostPort, Millis, NamespaceQuotas, PEER_OFFSET, QuotaTable,
+    Suffrage, limits,
 };
 use roster_ops::recorder::RecorderSettings;
 use roster_runtime::{
@@ -246,9 +246,6 @@ settings! {
     raft_election: DurationSetting = DurationSetting(Duration::from_millis(650)), SHORT_POSITIVE;
     /// Write a Raft snapshot after this many log entries [default: 20000]
     snapshot_entries: u64 = 20_000, 1..=1_000_000_000;
-    /// Do not raise the cluster version above this, so that an upgrade can be rolled back; 0 for no
-    /// limit [default: 0]
-    max_cluster_version: u32 = 0;
     /// While starting, refuse lists of persistent instances for at most this long if they may be
     /// outdated [default: 5s]
     recovery_limit: DurationSetting = DurationSetting(Duration::from_secs(5));
@@ -511,15 +508,7 @@ impl CompleteSettings {
              election",
         )?;
 
-        self.check_join()?;
-
-        // 0 means no limit.
-        let is_too_old = (1..ClusterVersion::OLDEST.0).contains(&self.max_cluster_version);
-        refuse_if(
-            is_too_old,
-            "max_cluster_version",
-            &format!("must be 0, or at least {}", ClusterVersion::OLDEST),
-        )
+        self.check_join()
     }
 
     /// Checks the addresses in `join`, and the settings that need it or contradict it.
@@ -727,8 +716,6 @@ impl CompleteSettings {
             recovery: self.recovery_limit.0,
             non_voter_timeout: self.non_voter_timeout.0,
             join_unencrypted: self.join_unencrypted,
-            max_version: (self.max_cluster_version > 0)
-                .then_some(ClusterVersion(self.max_cluster_version)),
             ..raft::RaftSettings::DEFAULT
         }
     }

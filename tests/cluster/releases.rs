@@ -19,7 +19,7 @@ use roster_model::{ClusterVersion, DataTooOld};
 use serde_json::json;
 use zip::{ZipArchive, ZipWriter, write::SimpleFileOptions};
 
-use crate::support::{Node, eventually, group, leader, put_done, read, roster};
+use crate::support::{Node, eventually, group, leader, put_done, read, roster, run_command};
 
 /// What a node logs after an upgrade.
 const RAISED: &str = "the cluster version was raised";
@@ -274,11 +274,35 @@ fn data_of_a_development_build_is_refused_and_not_changed() {
     }
 }
 
-#[test]
-fn a_cluster_cannot_be_held_below_the_oldest_version() {
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_upgrade_can_be_rolled_back_until_a_command_finishes_it() {
+    const REMINDER: &str = "roster cluster finish-upgrade";
     let dir = tempfile::tempdir().expect("a directory");
-    let command = ["server", "--port", "0", "--max-cluster-version", "3"];
-    assert_refused(&command, dir.path(), "must be 0, or at least 4");
+    let data = dir.path().join("data");
+    unpack(&releases().join("0.2.0"), &data);
+    let old_release_starts = || check_version(&data.join("raft"), ClusterVersion::OLDEST).is_ok();
+
+    let node = start(&data).await;
+    let run = |words: &[&str]| run_command(roster().args(words).args(["--server", &node.address]));
+    let reminders = || {
+        [&["doctor"][..], &["cluster", "status"]].map(|words| {
+            run(words)
+                .unwrap_or_else(|printed| printed)
+                .contains(REMINDER)
+        })
+    };
+    put_done(&node, "ledger", 2, 1).await;
+    assert_eq!(reminders(), [true, true]);
+    assert!(old_release_starts());
+
+    let printed = run(&["cluster", "finish-upgrade", "--json"]).expect("finishes");
+    assert_eq!(
+        printed.trim(),
+        json!({"version": ClusterVersion::NEWEST}).to_string()
+    );
+    eventually("the raise is logged", async || node.log().contains(RAISED)).await;
+    assert_eq!(reminders(), [false, false]);
+    assert!(!old_release_starts());
 }
 
 #[test]

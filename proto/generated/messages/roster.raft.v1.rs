@@ -41,7 +41,7 @@ pub struct StatusAnswer {
     pub members: ::prost::alloc::vec::Vec<u64>,
     #[prost(uint64, tag = "7")]
     pub members_at: u64,
-    /// The newest cluster version that the node understands, and the newest that its operator also allows.
+    /// The newest cluster version that the node understands, and the newest that it allows. They differ only in early builds.
     #[prost(uint32, tag = "8")]
     pub newest_version: u32,
     #[prost(uint32, tag = "9")]
@@ -471,7 +471,7 @@ pub struct ChangeRequest {
     /// How long the caller waits, in milliseconds.
     #[prost(uint64, tag = "4")]
     pub timeout: u64,
-    #[prost(oneof = "change_request::Change", tags = "1, 2, 3, 5")]
+    #[prost(oneof = "change_request::Change", tags = "1, 2, 3, 5, 6")]
     pub change: ::core::option::Option<change_request::Change>,
 }
 /// Nested message and enum types in `ChangeRequest`.
@@ -486,6 +486,8 @@ pub mod change_request {
         Transfer(super::TransferTo),
         #[prost(message, tag = "5")]
         SetSuffrage(super::SetSuffrage),
+        #[prost(message, tag = "6")]
+        FinishUpgrade(super::FinishUpgrade),
     }
 }
 /// Adds a node without data, or an evicted non-voter.
@@ -514,6 +516,9 @@ pub struct SetSuffrage {
     #[prost(bool, tag = "2")]
     pub non_voter: bool,
 }
+/// Raises the cluster version to that of the release that all members run.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct FinishUpgrade {}
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ChangeAnswer {
     #[prost(oneof = "change_answer::Result", tags = "1, 2, 3, 4")]
@@ -523,7 +528,7 @@ pub struct ChangeAnswer {
 pub mod change_answer {
     #[derive(Clone, PartialEq, Eq, Hash, ::prost::Oneof)]
     pub enum Result {
-        /// Id of the member that changed.
+        /// Id of the member that changed, or the cluster version after an upgrade.
         #[prost(uint64, tag = "1")]
         Done(u64),
         #[prost(message, tag = "2")]

@@ -205,14 +205,8 @@ impl Injector {
             FaultKind::KillAll => self.kill_some(node, size.nodes(), size.nodes()).await,
             FaultKind::KillNonVoters => self.kill_non_voters(node).await,
             FaultKind::Terminate => self.terminate(node).await,
-            FaultKind::Upgrade => {
-                self.switch(node, Release::ThisHeldBack, Release::Previous)
-                    .await
-            }
-            FaultKind::Rollback => {
-                self.switch(node, Release::Previous, Release::ThisHeldBack)
-                    .await
-            }
+            FaultKind::Upgrade => self.switch(node, Release::This, Release::Previous).await,
+            FaultKind::Rollback => self.switch(node, Release::Previous, Release::This).await,
             FaultKind::Pause => self.pause(node, processes::PAUSED).await,
             FaultKind::Freeze => self.pause(node, processes::FROZEN).await,
             FaultKind::LongOutage => self.kill(&[node], LONG_FAULT).await,

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use anyhow::{Result, ensure};
 use roster_model::ClusterVersion;
+use roster_schema::{NoInput, endpoints};
 use tokio::time::sleep;
 
 use super::{Injection, Injector, name};
@@ -53,17 +54,34 @@ impl Injector {
         Ok(leads)
     }
 
-    /// Restarts each node with this binary and no `--max-cluster-version` limit, and makes it the
-    /// leader once. Then waits until all nodes have the newest cluster version.
+    /// Restarts each node with this binary, and makes it the leader once. Shows that a rollback is
+    /// still possible then, and finishes the upgrade.
     pub(crate) async fn finish_upgrade(&mut self) -> Result<()> {
         for node in 0..self.nodes.all.len() {
             let has_led = self.restart_as(node, Release::This, READY).await?;
             ensure!(has_led, "{} cannot become the leader", name(node));
         }
 
+        for release in [Release::Previous, Release::This] {
+            self.restart_as(0, release, READY).await?;
+        }
+
+        retry(READY, || self.request_finish()).await?;
         for node in 0..self.nodes.all.len() {
             retry(READY, || self.check_newest_version(node)).await?;
         }
+        Ok(())
+    }
+
+    /// Does what `roster cluster finish-upgrade` does.
+    async fn request_finish(&self) -> Result<()> {
+        let main = &self.target.nodes[0].main;
+        let answer = self
+            .target
+            .http
+            .ask(main, endpoints::FINISH_UPGRADE, &NoInput)
+            .await;
+        ensure!(answer.is_some(), "the upgrade cannot be finished");
         Ok(())
     }
 

@@ -71,8 +71,8 @@ pub(super) struct NodeStatus {
     pub(super) members_at: u64,
     /// The main addresses of these members.
     pub(super) addresses: Vec<String>,
-    /// The newest cluster version that it understands, and the newest that its operator also
-    /// allows.
+    /// The newest cluster version that it understands, and the newest that it allows. They differ
+    /// only in early builds, which had a setting for that.
     pub(super) newest_version: ClusterVersion,
     pub(super) allowed_version: ClusterVersion,
     /// The cluster version that it has applied.

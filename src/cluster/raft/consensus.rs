@@ -17,6 +17,9 @@ pub enum MemberChange {
     SetSuffrage(String, Suffrage),
     /// Makes this voter the leader. Without an address the most up-to-date follower is chosen.
     Transfer(Option<String>),
+    /// Raises the cluster version to that of the release that all members run. From then on,
+    /// nodes of older releases cannot be members.
+    FinishUpgrade,
 }
 
 /// Proposes to and reads the replicated state machine. The server uses
@@ -85,7 +88,7 @@ pub trait Consensus: Send + Sync {
     }
 
     /// Changes the members. Returns the id of the member that was added, removed, promoted, demoted
-    /// or made the leader.
+    /// or made the leader, or the cluster version after [`MemberChange::FinishUpgrade`].
     async fn change_members(&self, _change: MemberChange) -> Result<u64, GroupError> {
         Err(no_members())
     }

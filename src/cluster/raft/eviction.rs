@@ -76,7 +76,7 @@ impl RunningRaft {
     }
 
     /// The non-voters that have been silent for longer than `timeout`, by id.
-    fn dead_non_voters(&self, timeout: Duration) -> BTreeMap<u64, RaftMember> {
+    pub(super) fn dead_non_voters(&self, timeout: Duration) -> BTreeMap<u64, RaftMember> {
         let members = self.members();
         let mut dead = BTreeMap::new();
         for (id, silence) in self.silences.lock().iter() {
@@ -107,28 +107,16 @@ impl Group {
     pub(super) async fn evict_dead_non_voters(&self, running: &RunningRaft) {
         let timeout = self.settings.non_voter_timeout;
         if !running.raft.is_leader()
-            || self.settings.allowed_version() < ClusterVersion::V5
+            || running.shared.version() < ClusterVersion::V5
             || running.dead_non_voters(timeout).is_empty()
         {
             return;
         }
 
-        // The attempts to raise the version hold this lock often, so `try_lock` could starve.
         let lock = tokio::time::timeout(LONGEST_CHECK, self.changing_members.lock()).await;
         let Ok(_lock) = lock else { return };
-        let dead = running.dead_non_voters(timeout);
 
-        // The dead must not hold back the very version that their eviction needs.
-        if running.shared.version() < ClusterVersion::V5 {
-            let mut living = running.other_addresses();
-            living.retain(|address| dead.values().all(|member| member.address != *address));
-            if let Err(members) = self.raise_if_allowed_by(running, living).await {
-                tracing::debug!(?members, "no eviction, because these hold back the version");
-            }
-            return;
-        }
-
-        for (id, member) in dead {
+        for (id, member) in running.dead_non_voters(timeout) {
             let address = member.address.clone();
             if let Err(error) = self.evict(running, id, member).await {
                 tracing::debug!(%address, %error, "a dead non-voter is not removed yet");

@@ -84,8 +84,6 @@ pub struct RaftSettings {
     /// The newest cluster version that this node understands. Only tests pretend another one than
     /// that of the binary.
     pub newest_version: ClusterVersion,
-    /// The cluster version is not raised above this one while this node is a member.
-    pub max_version: Option<ClusterVersion>,
 }
 
 impl RaftSettings {
@@ -101,14 +99,7 @@ impl RaftSettings {
         join_unencrypted: false,
         seed: None,
         newest_version: ClusterVersion::NEWEST,
-        max_version: None,
     };
-
-    /// The newest cluster version that this node understands and its operator allows.
-    pub(super) fn allowed_version(&self) -> ClusterVersion {
-        self.max_version
-            .map_or(self.newest_version, |max| max.min(self.newest_version))
-    }
 }
 
 /// Where a node keeps its data, and how it finds its group at the first start.

@@ -519,7 +519,7 @@ impl Group {
             // These never return.
             () = self.handle_disk_stalls(running) => StopReason::Stopped,
             () = self.replace_dead_leaders(running) => StopReason::Stopped,
-            () = self.raise_version(running) => StopReason::Stopped,
+            () = self.set_first_version(running) => StopReason::Stopped,
             () = self.cross_check_regularly(running) => StopReason::Stopped,
             () = self.announce_data(running) => StopReason::Stopped,
             () = join => StopReason::Stopped,

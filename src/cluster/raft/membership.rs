@@ -157,6 +157,7 @@ impl Group {
                 }
                 Change::SetSuffrage(set) => group.promote(&running, &set.address, deadline).await,
                 Change::Transfer(to) => group.transfer(&running, &to.address).await,
+                Change::FinishUpgrade(_) => group.finish_upgrade(&running).await,
             }
         });
         done.await
@@ -346,7 +347,7 @@ impl Group {
         id: u64,
         address: &str,
     ) -> MemberChangeError {
-        if self.answers_as_member(running, id, address).await {
+        if self.status_as_member(running, id, address).await.is_some() {
             // Its link is slow. Removing it would discard all that it has received. It asks again
             // by itself.
             return MemberChangeError::Unknown(format!(
@@ -369,11 +370,15 @@ impl Group {
         Ok(())
     }
 
-    /// Whether the node at `address` answers as the member `id`.
-    async fn answers_as_member(&self, running: &RunningRaft, id: u64, address: &str) -> bool {
-        self.fetch_status(address)
-            .await
-            .is_ok_and(|node| node.is_member(running.identity.group, id))
+    /// The status of the node at `address`, if it answers as the member `id`.
+    async fn status_as_member(
+        &self,
+        running: &RunningRaft,
+        id: u64,
+        address: &str,
+    ) -> Option<NodeStatus> {
+        let node = self.fetch_status(address).await.ok();
+        node.filter(|node| node.is_member(running.identity.group, id))
     }
 
     /// As the leader: makes the member at `address` a voter, if it answers and has the log.
@@ -391,15 +396,15 @@ impl Group {
         }
 
         // A dead member has the whole log too, if nothing was written since.
-        if !self.answers_as_member(running, id, address).await {
+        let Some(node) = self.status_as_member(running, id, address).await else {
             return Err(format!(
                 "{address} does not take part in the group; start it before you promote it"
             )
             .into());
+        };
+        if node.is_stalled() {
+            return Err(format!("{address} cannot vote: its disk is stalled").into());
         }
-        self.check_disk_of(address)
-            .await
-            .map_err(|why| format!("{address} cannot vote: {why}"))?;
         if !running.has_caught_up(id, deadline).await {
             return Err(format!(
                 "{address} is still receiving the data; promote it when it has all"

@@ -65,9 +65,8 @@ pub struct MemberStatus {
     pub pairs: usize,
     /// The cluster version that this node has applied.
     pub version: ClusterVersion,
-    /// The newest cluster version that this node understands, and the newest that its operator also
-    /// allows.
-    pub possible_versions: (ClusterVersion, ClusterVersion),
+    /// The newest cluster version that this node understands.
+    pub newest_version: ClusterVersion,
     /// All members, sorted by id.
     pub members: Vec<KnownMember>,
 }
@@ -272,7 +271,7 @@ impl RunningRaft {
             hash: applied.state.hash(),
             pairs: applied.state.len(),
             version: applied.state.version(),
-            possible_versions: (settings.newest_version, settings.allowed_version()),
+            newest_version: settings.newest_version,
             members,
         }
     }

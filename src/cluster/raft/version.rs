@@ -1,8 +1,9 @@
 //! Raises the cluster version, and keeps binaries away from data that they do not understand.
 //!
-//! The leader raises the version to the newest that all members allow. Each node then notes it in
-//! the file `version`, which has one line: `roster-cluster-version <version> <crc32>`. All releases
-//! keep this form, and read it before any other data.
+//! A new cluster gets the newest version that all members understand. Later only an operator raises
+//! it, with `roster cluster finish-upgrade`. Each node notes the version in the file `version`,
+//! which has one line: `roster-cluster-version <version> <crc32>`. All releases keep this form, and
+//! read it before any other data.
 //!
 //! A node that is rolled back in the very moment of a raise has no such note yet. It stops when it
 //! learns of the raise.
@@ -21,14 +22,16 @@ use thiserror::Error;
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::raft::{
+    Consensus, GroupError,
     blocking::off_thread,
     group::{Group, RunningRaft},
+    membership::MemberChangeError,
     store::DAMAGE_ADVICE,
 };
 
 const NAME: &str = "version";
 const PREFIX: &str = "roster-cluster-version ";
-/// Pause before a leader that could use a newer version asks the members again.
+/// Pause before the leader of a new cluster asks the members again.
 const PAUSE: Duration = Duration::from_secs(2);
 
 /// Why this binary must not use a data directory.
@@ -140,30 +143,27 @@ impl Group {
         }
     }
 
-    /// While this node leads, proposes to raise the cluster version to the newest that all members
-    /// allow, which enables newer kinds of log entries. Logs which members prevent that, and asks
-    /// them again every 2 s. Never returns.
-    pub(super) async fn raise_version(&self, running: &RunningRaft) {
-        let allowed = self.settings.allowed_version();
+    /// While this node leads a new cluster, proposes the newest cluster version that all members
+    /// allow. Logs which members prevent that, and asks them again every 2 s. Never returns.
+    pub(super) async fn set_first_version(&self, running: &RunningRaft) {
         let mut logged_blockers = Vec::new();
-        while running.shared.version() < allowed {
+        while running.shared.version() == ClusterVersion::FIRST {
             let wait = running.raft.wait(None);
             let has_stopped = wait
                 .state(ServerState::Leader, "this node leads")
                 .await
                 .is_err();
             // Another leader may have raised the version meanwhile.
-            if has_stopped || running.shared.version() >= allowed {
+            if has_stopped || running.shared.version() > ClusterVersion::FIRST {
                 break;
             }
 
-            if let Err(members) = self.try_raise(running).await
+            if let Err(members) = self.try_first_raise(running).await
                 && members != logged_blockers
             {
                 tracing::info!(
                     ?members,
-                    "the cluster version stays: these members are older, hold it back, or do not \
-                     answer"
+                    "the cluster version stays: these members are too old, or do not answer"
                 );
                 logged_blockers = members;
             }
@@ -176,29 +176,82 @@ impl Group {
 
     /// Proposes the newest cluster version that all members allow, unless the members are being
     /// changed. The error lists the members that prevent a raise.
-    async fn try_raise(&self, running: &RunningRaft) -> Result<(), Vec<CompactString>> {
+    async fn try_first_raise(&self, running: &RunningRaft) -> Result<(), Vec<CompactString>> {
         // With the lock no member joins between the question and the raise.
         let Ok(_lock) = self.changing_members.try_lock() else {
             return Ok(());
         };
-        self.raise_if_allowed_by(running, running.other_addresses())
-            .await
-    }
+        let version = self.first_version(running).await?;
 
-    /// Proposes the newest cluster version that this node and `members` allow. The caller holds
-    /// `changing_members`. The error lists the members that prevent a raise.
-    pub(super) async fn raise_if_allowed_by(
-        &self,
-        running: &RunningRaft,
-        members: Vec<CompactString>,
-    ) -> Result<(), Vec<CompactString>> {
-        let raise = Proposal::RaiseVersion(self.version_allowed_by(running, members).await?);
+        // A leader that has not applied its whole log yet takes an upgraded cluster for a new one.
+        if self.catch_up().await.is_err() || running.shared.version() > ClusterVersion::FIRST {
+            return Ok(());
+        }
 
-        let deadline = Instant::now() + self.settings.write_deadline;
-        if let Err(error) = self.commit(&raise, deadline).await {
+        if let Err(error) = self.raise_version(version).await {
             tracing::debug!(%error, "the cluster version is not raised yet; trying again");
         }
         Ok(())
+    }
+
+    /// As the leader: raises the cluster version to that of this binary, and returns it. The caller
+    /// holds `changing_members`, so that no older node joins between the check and the raise.
+    pub(super) async fn finish_upgrade(
+        &self,
+        running: &RunningRaft,
+    ) -> Result<u64, MemberChangeError> {
+        self.check_all_upgraded(running).await?;
+
+        let version = self.settings.newest_version;
+        match self.raise_version(version).await {
+            Ok(()) => Ok(version.0.into()),
+            Err(GroupError::Unknown(why)) => Err(MemberChangeError::Unknown(why)),
+            Err(GroupError::Unavailable(why)) => Err(MemberChangeError::Refused(why)),
+            Err(error) => Err(MemberChangeError::Refused(error.to_string())),
+        }
+    }
+
+    /// Fails with a message for the operator unless all members answer, and understand the same
+    /// cluster versions.
+    pub(super) async fn check_all_upgraded(&self, running: &RunningRaft) -> Result<(), String> {
+        let (answers, silent) = self.ask_all(self.members_to_ask(running)).await;
+        let own = self.settings.newest_version;
+
+        let mut blockers = Vec::new();
+        if answers.iter().any(|other| other.newest_version > own) {
+            blockers.push(format!("{} runs an older release", self.address()));
+        }
+        for other in answers.iter().filter(|other| other.allowed_version < own) {
+            blockers.push(format!("{} runs an older release", other.address));
+        }
+        for (address, _) in silent {
+            blockers.push(format!("{address} does not answer"));
+        }
+
+        if blockers.is_empty() {
+            return Ok(());
+        }
+        Err(format!(
+            "all members must run the new release, but {}. Upgrade, start or remove them first",
+            blockers.join(", ")
+        ))
+    }
+
+    /// Commits a raise, and waits until this node has applied it.
+    async fn raise_version(&self, version: ClusterVersion) -> Result<(), GroupError> {
+        let deadline = Instant::now() + self.settings.write_deadline;
+        self.commit(&Proposal::RaiseVersion(version), deadline)
+            .await
+            .map(drop)
+    }
+
+    /// The other members that must agree to a raise. Dead non-voters must not hold back the very
+    /// version that their eviction needs.
+    fn members_to_ask(&self, running: &RunningRaft) -> Vec<CompactString> {
+        let dead = running.dead_non_voters(self.settings.non_voter_timeout);
+        let mut living = running.other_addresses();
+        living.retain(|address| dead.values().all(|member| member.address != *address));
+        living
     }
 
     /// In a new, empty cluster: waits for the first raise of the cluster version, so that it does
@@ -208,8 +261,7 @@ impl Group {
     pub(super) async fn wait_for_first_version(&self) {
         let Ok(running) = self.running() else { return };
         let is_new = running.shared.current().state.is_empty();
-        let others = running.other_addresses();
-        if is_new && self.version_allowed_by(&running, others).await.is_ok() {
+        if is_new && self.first_version(&running).await.is_ok() {
             // A member may fail before the leader asks it.
             let _ = timeout(
                 self.settings.recovery,
@@ -221,26 +273,20 @@ impl Group {
         running.shared.wait_applied(applied).await;
     }
 
-    /// Asks `members` for the newest cluster version that all allow. The error lists the
+    /// Asks the members for the newest cluster version that all allow. The error lists the
     /// members that prevent a raise, including those that do not answer, because they may come back
     /// with an old binary.
-    async fn version_allowed_by(
+    async fn first_version(
         &self,
         running: &RunningRaft,
-        members: Vec<CompactString>,
     ) -> Result<ClusterVersion, Vec<CompactString>> {
-        let (answers, silent) = self.ask_all(members).await;
+        let (answers, silent) = self.ask_all(self.members_to_ask(running)).await;
 
-        let current = running.shared.version();
-        let mut allowed = self.settings.allowed_version();
+        let mut allowed = self.settings.newest_version;
         let mut blockers = Vec::new();
         for other in answers {
             allowed = allowed.min(other.allowed_version);
-            // A new cluster is at `FIRST`, below `OLDEST`. So a member may allow more than the
-            // current version, and still only one that this binary no longer supports.
-            let allows_raise = other.allowed_version > current;
-            let allows_supported_version = other.allowed_version >= ClusterVersion::OLDEST;
-            if !allows_raise || !allows_supported_version {
+            if other.allowed_version < ClusterVersion::OLDEST {
                 blockers.push(other.address);
             }
         }

@@ -375,6 +375,8 @@ operations! {
     DemoteNode "demoteNode" Admin, Audited;
     /// Makes another node the leader.
     TransferLeadership "transferLeadership" Admin, Audited;
+    /// Raises the cluster version, which rules out a rollback.
+    FinishUpgrade "finishUpgrade" Admin, Audited;
     /// Writes a snapshot.
     WriteSnapshot "writeSnapshot" Admin, Audited;
     /// Returns all persistent data, with the hashes of passwords and the keys for tokens.

@@ -282,22 +282,13 @@ fn report_failover(language: Language, site: &str, count: usize, first: &str) ->
 /// `None` otherwise.
 fn check_version(language: Language, member: &MemberStatus) -> Option<Finding> {
     let version = member.version;
-    let (newest, allowed) = member.possible_versions;
+    let newest = member.newest_version;
     if newest <= version {
         return None;
     }
 
-    let (problem, advice) = if allowed > version {
-        (
-            phrase!(language, "node-ready-cluster-version", allowed, version),
-            phrase!(language, "upgrade-other-nodes-all"),
-        )
-    } else {
-        (
-            phrase!(language, "max-cluster-version-holds", version),
-            phrase!(language, "remove-setting-when-you"),
-        )
-    };
+    let problem = phrase!(language, "upgrade-unfinished", newest, version);
+    let advice = phrase!(language, "finish-upgrade");
     Some(Finding::warning("upgrade_unfinished", problem, advice))
 }
 
@@ -990,23 +981,20 @@ mod tests {
 
     #[test]
     fn an_unfinished_upgrade_is_reported() {
-        let problem = |newest, allowed| {
+        let problem = |newest| {
             let member = MemberStatus {
-                possible_versions: (ClusterVersion(newest), ClusterVersion(allowed)),
+                version: ClusterVersion(4),
+                newest_version: ClusterVersion(newest),
                 ..MemberStatus::default()
             };
             check_version(Language::English, &member)
                 .map(|finding| finding.problem)
                 .unwrap_or_default()
         };
-        assert_eq!(problem(1, 1), "");
+        assert_eq!(problem(4), "");
         assert_eq!(
-            problem(2, 2),
-            "this node is ready for cluster version 2, and the cluster has 1"
-        );
-        assert_eq!(
-            problem(2, 1),
-            "max_cluster_version holds this node at cluster version 1"
+            problem(5),
+            "the upgrade from cluster version 4 to 5 is not finished"
         );
     }
 

@@ -52,8 +52,8 @@ pub(super) struct Machine {
     pub(super) incarnations: u64,
     /// Whether the machine runs without the process of its node.
     pub(super) is_vacant: bool,
-    /// The newest cluster version of its binary, and the limit that its operator set.
-    pub(super) versions: (ClusterVersion, Option<ClusterVersion>),
+    /// The newest cluster version of its binary.
+    pub(super) newest_version: ClusterVersion,
     /// How many milliseconds its clock is ahead.
     pub(super) clock_off: Arc<AtomicI64>,
     /// Where callers send their requests. None while the node does not run.
@@ -108,7 +108,7 @@ impl Machine {
             data: DataDirectory::new(number as u128 + 1),
             incarnations: 0,
             is_vacant: false,
-            versions: (ClusterVersion::NEWEST, None),
+            newest_version: ClusterVersion::NEWEST,
             clock_off: Arc::default(),
             requests: None,
             group: Weak::new(),
@@ -129,8 +129,7 @@ impl Machine {
             kept_entries: 20,
             non_voter_timeout: NON_VOTER_TIMEOUT,
             seed: Some(seed ^ (self.data.id as u64) << 32 ^ self.incarnations),
-            newest_version: self.versions.0,
-            max_version: self.versions.1,
+            newest_version: self.newest_version,
             ..RaftSettings::DEFAULT
         }
     }

@@ -214,7 +214,7 @@ fn a_new_leader_evicts_no_voter_and_an_operator_makes_an_eviction_final() {
 #[test]
 fn a_dead_non_voter_does_not_hold_back_the_version_for_good() {
     let mut cluster = Cluster::new(1, 1);
-    cluster.machines[0].lock().versions.1 = Some(ClusterVersion::OLDEST);
+    cluster.machines[0].lock().newest_version = ClusterVersion::OLDEST;
     let node = cluster.add(vec![address("n1")], false);
     cluster.machines[node].lock().suffrage = Suffrage::NonVoter;
     assert_is_non_voter(&mut cluster, node, 1);
@@ -227,8 +227,19 @@ fn a_dead_non_voter_does_not_hold_back_the_version_for_good() {
     );
 
     cluster.crash(0, false, false);
-    cluster.machines[0].lock().versions.1 = None;
+    cluster.machines[0].lock().newest_version = ClusterVersion::NEWEST;
     cluster.start(0);
+    cluster.pass(2 * NON_VOTER_TIMEOUT);
+    assert_eq!(
+        cluster.seen[0].version,
+        ClusterVersion::OLDEST,
+        "an eviction finishes no upgrade"
+    );
+
+    assert_eq!(
+        change(&mut cluster, 0, MemberChange::FinishUpgrade),
+        Answer::Done
+    );
     wait_for_members(&mut cluster, 1);
     assert_eq!(cluster.seen[0].version, ClusterVersion::NEWEST);
 }

@@ -28,14 +28,9 @@ fn all_have(cluster: &Cluster, version: ClusterVersion) -> bool {
     cluster.seen.iter().all(|seen| seen.version == version)
 }
 
-fn restart(
-    cluster: &mut Cluster,
-    node: usize,
-    newest: ClusterVersion,
-    max: Option<ClusterVersion>,
-) {
+fn restart(cluster: &mut Cluster, node: usize, newest: ClusterVersion) {
     cluster.crash(node, false, false);
-    cluster.machines[node].lock().versions = (newest, max);
+    cluster.machines[node].lock().newest_version = newest;
     cluster.start(node);
     cluster.until("it is back", BOUND, |cluster| is_whole(cluster, &[0, 1, 2]));
 }
@@ -79,40 +74,63 @@ fn a_new_cluster_has_its_version_before_a_node_is_ready() {
 
 #[test]
 fn members_with_only_the_start_of_the_log_restart_and_get_their_first_raise() {
-    // One member allows no supported version, so the first raise has to wait.
+    // One member dies as soon as the group is founded, so the first raise has to wait.
     let mut cluster = Cluster::new(1, 3);
-    cluster.machines[2].lock().versions.1 = Some(ClusterVersion(ClusterVersion::OLDEST.0 - 1));
-    cluster.until("all follow one leader", BOUND, |cluster| {
-        is_whole(cluster, &[0, 1, 2])
+    cluster.until("the group is founded", BOUND, |cluster| {
+        cluster.seen.iter().any(|seen| !seen.members.is_empty())
     });
-    let transfer = MemberChange::Transfer(Some(address("n1").into()));
-    assert_eq!(
-        cluster.ask(0, Request::Members(transfer)),
-        Some(Answer::Done)
-    );
+    cluster.crash(2, false, false);
     cluster.pass(Duration::from_secs(6));
     assert_eq!(cluster.ask(0, Request::Make(1)), Some(Answer::Done));
-    assert!(all_have(&cluster, ClusterVersion::FIRST));
+    assert_eq!(cluster.seen[0].version, ClusterVersion::FIRST);
 
+    cluster.crash(1, false, false);
     for node in [1, 2] {
         check_version(&cluster.machines[node].lock().dir(), OLD).expect("is not too old");
-        restart(&mut cluster, node, OLD, None);
+        cluster.start(node);
     }
     cluster.until("it is raised", BOUND, |cluster| all_have(cluster, OLD));
 }
 
+fn finish(cluster: &mut Cluster, node: usize) -> Option<Answer> {
+    cluster.ask(node, Request::Members(MemberChange::FinishUpgrade))
+}
+
+/// Checks that `node` refuses to finish the upgrade, because of the third member.
+fn assert_refuses(cluster: &mut Cluster, node: usize, reason: &str) {
+    let reason = format!("{} {reason}", address("n3"));
+    let answer = finish(cluster, node);
+    assert!(
+        matches!(&answer, Some(Answer::NotDone(why)) if why.contains(&reason)),
+        "{answer:?}"
+    );
+    assert_stays(cluster, &reason);
+}
+
 #[test]
-fn the_version_is_raised_only_when_all_members_understand_and_allow_it() {
+fn the_version_is_raised_only_on_request_and_when_all_members_understand_it() {
     let mut cluster = started();
-    restart(&mut cluster, 0, NEW, None);
-    restart(&mut cluster, 1, NEW, None);
-    assert_stays(&mut cluster, "one member has the old binary");
-    restart(&mut cluster, 2, NEW, Some(OLD));
-    assert_stays(&mut cluster, "the operator holds it back");
+    restart(&mut cluster, 0, NEW);
+    restart(&mut cluster, 1, NEW);
+    for node in 0..3 {
+        assert_refuses(&mut cluster, node, "runs an older release");
+    }
+
+    restart(&mut cluster, 2, NEW);
+    assert_stays(&mut cluster, "nobody has finished the upgrade");
+    restart(&mut cluster, 1, OLD);
+    restart(&mut cluster, 1, NEW);
+
     cluster.crash(2, false, false);
-    assert_stays(&mut cluster, "one member is down");
+    assert_refuses(&mut cluster, 0, "does not answer");
     cluster.start(2);
-    restart(&mut cluster, 2, NEW, None);
+    restart(&mut cluster, 2, NEW);
+    assert_stays(&mut cluster, "a refused request is not remembered");
+
+    // A follower passes the request on, and it may be repeated.
+    for node in [1, 0] {
+        assert_eq!(finish(&mut cluster, node), Some(Answer::Done));
+    }
     let are_refused = |cluster: &Cluster| {
         cluster
             .machines
@@ -128,7 +146,8 @@ fn the_version_is_raised_only_when_all_members_understand_and_allow_it() {
 #[test]
 fn an_old_binary_takes_no_part_after_the_raise() {
     let mut cluster = started();
-    (0..3).for_each(|node| restart(&mut cluster, node, NEW, None));
+    (0..3).for_each(|node| restart(&mut cluster, node, NEW));
+    assert_eq!(finish(&mut cluster, 0), Some(Answer::Done));
     cluster.until("it is raised", BOUND, |cluster| all_have(cluster, NEW));
 
     let joiner = cluster.add(vec![address("n1")], false);
@@ -154,7 +173,7 @@ fn an_old_binary_takes_no_part_after_the_raise() {
     // A server would not even start. This is what happens if the node was killed before it noted
     // the version.
     cluster.crash(2, false, false);
-    cluster.machines[2].lock().versions = (OLD, None);
+    cluster.machines[2].lock().newest_version = OLD;
     cluster.start(2);
     cluster.until("it leaves raft", BOUND, |cluster| {
         cluster.seen[2].part == "broken" && must_stop(cluster, 2)
