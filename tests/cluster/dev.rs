@@ -17,7 +17,7 @@ use parking_lot::{Mutex, MutexGuard};
 use roster_process::{ChildProcess, free_ports, is_free_port};
 use rustix::process::{Pid, Signal, kill_process};
 
-use crate::support::{roster, send_lines};
+use crate::support::{roster, run_command, send_lines};
 
 const DEADLINE: Duration = Duration::from_secs(60);
 
@@ -129,12 +129,9 @@ fn the_others_keep_running_after_a_kill_and_stop_on_a_signal() {
     assert!(ended.contains("signal: 9"), "{ended}");
     assert!(dev.is_served(0) && !dev.is_served(1) && dev.is_served(2));
     dev.child.signal(Signal::TERM).expect("a process");
-    let stopping = dev.line("stopping: closing");
-    assert!(
-        stopping.starts_with("[1] ") || stopping.starts_with("[3] "),
-        "the line begins with the number of the node: {stopping}"
-    );
     assert_eq!(dev.child.0.wait().expect("ends").code(), Some(0));
+    let log = std::fs::read_to_string(data.path().join("node1.log")).expect("a log");
+    assert!(log.contains("stopping: closing"), "{log}");
     dev.wait_until_stopped();
 }
 
@@ -170,10 +167,45 @@ fn a_taken_port_is_reported_before_a_node_starts() {
 #[test]
 fn the_command_ends_when_all_nodes_have_ended() {
     let data = tempfile::tempdir().expect("a directory");
-    let file = data.path().join("file");
-    std::fs::write(&file, "").expect("written");
-    let mut child = Dev::start(&file);
+    for name in ["node1", "node2", "node3"] {
+        std::fs::write(data.path().join(name), "").expect("written");
+    }
+    let mut child = Dev::start(data.path());
     child.line("node 1 ended: exit status: 1");
+    child.line("  roster: ");
     child.line("no node is left");
     assert_eq!(child.child.0.wait().expect("ends").code(), Some(1));
+}
+
+#[test]
+fn it_is_quiet_and_restarts_nodes_on_request() {
+    let data = tempfile::tempdir().expect("a directory");
+    let restart = |node: &str| {
+        run_command(
+            roster()
+                .args(["dev", "restart", node, "--data"])
+                .arg(data.path()),
+        )
+    };
+    assert!(
+        restart("2")
+            .expect_err("too early")
+            .contains("no `roster dev` runs")
+    );
+
+    let dev = Dev::start(data.path());
+    let first_line = dev.line("");
+    assert!(first_line.starts_with(" NODE"), "{first_line}");
+    let before = dev.pids();
+    assert!(restart("4").expect_err("a slip").contains("1 to 3"));
+
+    kill_process(Pid::from_raw(before[1]).expect("not 0"), Signal::KILL).expect("a process");
+    dev.line("roster dev restart 2");
+    restart("2").expect("starts a killed node");
+    assert!(dev.is_served(1));
+    assert_ne!(dev.pids()[1], before[1]);
+
+    restart("3").expect("restarts a running node");
+    let after = dev.pids();
+    assert!(after[0] == before[0] && after[2] != before[2]);
 }

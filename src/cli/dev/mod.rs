@@ -1,13 +1,14 @@
 //! `roster dev`: runs a test cluster on this machine, with one process per node.
 //!
 //! No node outlives this process, however it ends: each node watches its standard input and stops
-//! when that is closed. If a node ends, a message says so, and the node is not restarted. So a
-//! developer can kill one and watch the others.
+//! when that is closed. If a node ends, a message says so, and the node stays down until
+//! `roster dev restart`. So a developer can kill one and watch the others.
 
+mod directory;
 mod node;
 
 use std::{
-    io,
+    fs, io,
     net::{Ipv4Addr, TcpListener},
     path::PathBuf,
     process::{ExitCode, ExitStatus},
@@ -15,7 +16,8 @@ use std::{
 };
 
 use anyhow::{Context, bail};
-use clap::Args;
+use clap::{Args, Subcommand};
+use directory::{DevDirectory, REQUEST_POLL};
 use node::{DevNode, DevNodeState};
 use roster_model::{GRPC_OFFSET, PEER_OFFSET};
 use roster_platform::process::StopSignals;
@@ -39,26 +41,56 @@ pub(super) struct DevArgs {
     /// Main port of the first node. Each further node uses a port 10 higher.
     #[arg(long, default_value_t = 8_848, value_parser = clap::value_parser!(u16).range(1..))]
     port: u16,
-    /// Directory for the data directories of all nodes.
-    #[arg(long, default_value = "roster-dev-data")]
+    /// Directory for the data and the logs of all nodes.
+    #[arg(long, global = true, default_value = "roster-dev-data")]
     data: PathBuf,
+    #[command(subcommand)]
+    command: Option<DevCommand>,
+}
+
+#[derive(Subcommand)]
+enum DevCommand {
+    /// Start a node of a running `roster dev` again, and wait until it is ready. A node that still
+    /// runs is stopped first.
+    Restart {
+        /// Number of the node.
+        node: usize,
+    },
 }
 
 /// All nodes, with the events that are awaited.
 struct DevCluster {
     nodes: Vec<DevNode>,
+    dir: DevDirectory,
+    /// The main addresses of all nodes, separated by commas.
+    peers: String,
+    /// Whether any node has ever come up. Until then there is nothing worth a restart.
+    has_started: bool,
     /// Completes for each process that ended, with the position of its node.
     exits: JoinSet<(usize, io::Result<ExitStatus>)>,
     /// Completes for each node that became ready or did not in time, with its position.
     readiness_checks: JoinSet<(usize, bool)>,
 }
 
-/// Runs `roster dev`: starts the nodes, and stops them on SIGINT or SIGTERM. Fails if all nodes
-/// exit before that.
+/// Runs `roster dev`: starts the nodes, and stops them on SIGINT or SIGTERM. Fails if no node
+/// comes up.
 pub(super) async fn run(args: DevArgs) -> anyhow::Result<ExitCode> {
+    let dir = DevDirectory(args.data);
+    if let Some(DevCommand::Restart { node }) = args.command {
+        return dir.restart(node).await;
+    }
+
     let ports = ports(args.port, args.nodes)?;
     let mut signals = StopSignals::listen()?;
-    let mut cluster = DevCluster::start(&args, &ports)?;
+    let mut cluster = DevCluster::new(dir, &ports);
+    let _lock = cluster
+        .dir
+        .claim(&cluster.peers)
+        .with_context(|| format!("cannot use the directory {}", cluster.dir.0.display()))?;
+    for position in 0..ports.len() {
+        cluster.start(position)?;
+    }
+
     let was_signalled = tokio::select! {
         () = cluster.watch() => false,
         () = signals.received() => true,
@@ -92,47 +124,68 @@ fn ports(first: u16, nodes: u16) -> anyhow::Result<Vec<u16>> {
 }
 
 impl DevCluster {
-    /// Starts one node for each main port, without waiting until the nodes are ready.
-    fn start(args: &DevArgs, ports: &[u16]) -> anyhow::Result<Self> {
-        let addresses: Vec<String> = ports
-            .iter()
-            .map(|port| format!("{}:{port}", Ipv4Addr::LOCALHOST))
-            .collect();
-        let peers = addresses.join(",");
-
-        let mut cluster = Self {
-            nodes: Vec::new(),
+    /// A cluster with one node for each main port. None of them runs yet.
+    fn new(dir: DevDirectory, ports: &[u16]) -> Self {
+        let nodes = Vec::from_iter(
+            (1..)
+                .zip(ports)
+                .map(|(number, port)| DevNode::new(number, *port)),
+        );
+        let peers = Vec::from_iter(nodes.iter().map(|node| node.address.as_str())).join(",");
+        Self {
+            nodes,
+            dir,
+            peers,
+            has_started: false,
             exits: JoinSet::new(),
             readiness_checks: JoinSet::new(),
-        };
-        for (position, (address, port)) in addresses.into_iter().zip(ports).enumerate() {
-            let number = position + 1;
-            let data = args.data.join(format!("node{number}"));
-            let (node, exit) = DevNode::start(number, &address, *port, &peers, data)?;
-
-            cluster
-                .readiness_checks
-                .spawn(async move { (position, node::becomes_ready(&address).await) });
-            cluster.exits.spawn(async move { (position, exit.await) });
-            cluster.nodes.push(node);
         }
-        Ok(cluster)
     }
 
-    /// Reports starts and ends of nodes until no node is left.
+    /// Starts the node at `position`, without waiting until it is ready.
+    fn start(&mut self, position: usize) -> anyhow::Result<()> {
+        let node = &mut self.nodes[position];
+        let mut child = node.start(&self.peers, &self.dir)?;
+
+        let address = node.address.clone();
+        self.readiness_checks
+            .spawn(async move { (position, node::becomes_ready(&address).await) });
+        self.exits
+            .spawn(async move { (position, child.wait().await) });
+        Ok(())
+    }
+
+    /// Reports starts and ends of nodes, and restarts them on request. Returns only if all nodes
+    /// fail at their first start.
     async fn watch(&mut self) {
-        loop {
+        while self.has_started || !self.exits.is_empty() {
             tokio::select! {
                 Some(Ok((position, ready))) = self.readiness_checks.join_next() => {
                     self.started(position, ready);
                 }
-                ended = self.exits.join_next() => match ended {
-                    Some(Ok((position, status))) => self.ended(position, status),
-                    // `join_next` fails only if the task panicked or was aborted, and neither
-                    // happens here.
-                    Some(Err(_)) => {}
-                    None => return,
-                },
+                Some(Ok((position, status))) = self.exits.join_next() => {
+                    self.ended(position, status);
+                }
+                () = tokio::time::sleep(REQUEST_POLL) => self.restart_on_request(),
+            }
+        }
+    }
+
+    /// Takes the next step of each requested restart: stops the node, or starts it if it has ended.
+    fn restart_on_request(&mut self) {
+        for position in 0..self.nodes.len() {
+            let node = &mut self.nodes[position];
+            let request = self.dir.restart_request(node.number);
+            if !request.exists() {
+                continue;
+            }
+
+            if !matches!(node.state, DevNodeState::Ended(_)) {
+                node.ask_to_stop();
+            } else if fs::remove_file(request).is_ok()
+                && let Err(error) = self.start(position)
+            {
+                say(format_args!("{error:#}"));
             }
         }
     }
@@ -147,15 +200,36 @@ impl DevCluster {
             } else {
                 DevNodeState::SlowToStart
             };
+            self.has_started = true;
             self.announce();
         }
     }
 
-    /// Reports that the process of a node has exited. The node is not restarted.
+    /// Reports that the process of a node has exited.
     fn ended(&mut self, position: usize, status: io::Result<ExitStatus>) {
         let node = &mut self.nodes[position];
+        let has_failed = status
+            .as_ref()
+            .is_ok_and(|status| matches!(status.code(), Some(1..)));
         let how = status.map_or_else(|error| error.to_string(), |status| status.to_string());
         say(format_args!("node {} ended: {how}", node.number));
+
+        // A node that gives up says why in its last line.
+        if has_failed
+            && let Ok(log) = fs::read_to_string(self.dir.log(node.number))
+            && let Some(reason) = log.lines().next_back()
+        {
+            say(format_args!("  {reason}"));
+        }
+        if self.has_started && !self.dir.restart_request(node.number).exists() {
+            say(format_args!(
+                "  to start it again: roster dev restart {} --data {}",
+                node.number,
+                self.dir.0.display()
+            ));
+        }
+
+        node.pid = None;
         let was_starting = matches!(node.state, DevNodeState::Starting);
         node.state = DevNodeState::Ended(how);
         if was_starting {
@@ -174,26 +248,21 @@ impl DevCluster {
             }
         }
 
-        let mut addresses = Vec::new();
-        let mut table = table(&["NODE", "ADDRESS", "STATE", "PID", "DATA"]);
+        let mut table = table(&["NODE", "ADDRESS", "STATE", "PID", "LOG"]);
         for node in &self.nodes {
             let pid = node.pid.map(|pid| pid.to_string()).unwrap_or_default();
-            let data = node.data.display().to_string();
+            let log = self.dir.log(node.number).display().to_string();
             table.add_row([
                 node.number.to_string(),
                 node.address.clone(),
                 node.state.to_string(),
                 pid,
-                data,
+                log,
             ]);
-            addresses.push(node.address.as_str());
         }
 
         let advice = if is_any_running {
-            format!(
-                "clients connect to {}; Ctrl-C stops all nodes",
-                addresses.join(",")
-            )
+            format!("clients connect to {}; Ctrl-C stops all nodes", self.peers)
         } else {
             "no node runs".to_owned()
         };

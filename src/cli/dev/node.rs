@@ -1,30 +1,22 @@
-//! One node of `roster dev`: its process, its state, and its output with the node's number at the
-//! start of each line.
+//! One node of `roster dev`: its process and its state.
 
-use std::{
-    fmt, io,
-    path::PathBuf,
-    process::{ExitStatus, Stdio},
-    time::Duration,
-};
+use std::{fmt, time::Duration};
 
 use anyhow::Context;
 use roster_platform::process::use_own_process_group;
-use roster_process::{NodeLauncher, terminal::say, this_program};
+use roster_process::{NodeLauncher, this_program};
 use tokio::{
-    io::{AsyncBufReadExt, AsyncRead, BufReader},
     process::{Child, ChildStdin, Command},
     time::Instant,
 };
 
-use crate::{client, dev::PORT_STEP, node_address::NodeAddress};
+use super::{PORT_STEP, directory::DevDirectory};
+use crate::{client, node_address::NodeAddress};
 
 /// How long to wait for a node to become ready. It is longer than `loading_limit`.
 const READY_TIMEOUT: Duration = Duration::from_secs(80);
 /// Interval between readiness checks.
 const READY_POLL: Duration = Duration::from_millis(100);
-/// How long to read the output of a node after its process ended.
-const OUTPUT_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The state of a node.
 pub(super) enum DevNodeState {
@@ -52,79 +44,54 @@ pub(super) struct DevNode {
     /// Counts from 1.
     pub(super) number: usize,
     pub(super) address: String,
-    pub(super) data: PathBuf,
+    port: u16,
     pub(super) pid: Option<u32>,
     pub(super) state: DevNodeState,
     input: Option<ChildStdin>,
 }
 
 impl DevNode {
-    /// Starts the process of the node `number`, and copies its output to standard error. The
-    /// returned future completes when the process ends. Dropping the future kills the process.
-    pub(super) fn start(
-        number: usize,
-        address: &str,
-        port: u16,
-        peers: &str,
-        data: PathBuf,
-    ) -> anyhow::Result<(Self, impl Future<Output = io::Result<ExitStatus>> + use<>)> {
-        let launcher = NodeLauncher::new(std::process::Command::new(this_program()?), port, &data)
-            .member_of(peers, address);
+    /// A node without a process yet.
+    pub(super) fn new(number: usize, port: u16) -> Self {
+        Self {
+            number,
+            address: format!("127.0.0.1:{port}"),
+            port,
+            pid: None,
+            state: DevNodeState::Starting,
+            input: None,
+        }
+    }
+
+    /// Starts a process for the node. Dropping the returned child kills it.
+    pub(super) fn start(&mut self, peers: &str, dir: &DevDirectory) -> anyhow::Result<Child> {
+        let number = self.number;
+        let program = std::process::Command::new(this_program()?);
+        let launcher = NodeLauncher::new(program, self.port, &dir.data(number))
+            .member_of(peers, &self.address)
+            .log_to(&dir.log(number))?;
         let mut command = Command::from(launcher.command);
         if let Some(dns) = dns_port(number) {
             command.args(["--dns", &dns.to_string()]);
         }
         // Ctrl-C must reach only this process. It then stops all nodes.
         use_own_process_group(command.as_std_mut());
-        command
-            .stdout(Stdio::piped())
-            .stderr(Stdio::piped())
-            .kill_on_drop(true);
+        command.kill_on_drop(true);
 
         let mut child = command
             .spawn()
             .with_context(|| format!("node {number} cannot be started"))?;
         // The node runs as long as this pipe is open, and `Child::wait` would close it.
-        let input = child.stdin.take();
-        let pid = child.id();
-        let end = supervise(number, child);
-
-        let node = Self {
-            number,
-            address: address.to_owned(),
-            data,
-            pid,
-            state: DevNodeState::Starting,
-            input,
-        };
-        Ok((node, end))
+        self.input = child.stdin.take();
+        self.pid = child.id();
+        self.state = DevNodeState::Starting;
+        Ok(child)
     }
 
     /// Closes the node's standard input, which makes it shut down as on SIGTERM. Does not wait for
     /// that.
     pub(super) fn ask_to_stop(&mut self) {
         self.input = None;
-    }
-}
-
-/// Starts to forward the output of the node `number`. The returned future waits for the end of the
-/// process, and then briefly for its last lines, which may say why it ended.
-fn supervise(number: usize, mut child: Child) -> impl Future<Output = io::Result<ExitStatus>> {
-    let mut forwarders = Vec::new();
-    if let Some(stdout) = child.stdout.take() {
-        forwarders.push(tokio::spawn(forward_output(number, Box::new(stdout))));
-    }
-    if let Some(stderr) = child.stderr.take() {
-        forwarders.push(tokio::spawn(forward_output(number, Box::new(stderr))));
-    }
-
-    async move {
-        let status = child.wait().await;
-        for forwarder in forwarders {
-            // Output that comes later is lost.
-            let _ = tokio::time::timeout(OUTPUT_TIMEOUT, forwarder).await;
-        }
-        status
     }
 }
 
@@ -150,12 +117,4 @@ pub(super) async fn becomes_ready(address: &str) -> bool {
         tokio::time::sleep(READY_POLL).await;
     }
     false
-}
-
-/// Copies the output of a node to standard error, with the node's number before each line.
-async fn forward_output(number: usize, from: Box<dyn AsyncRead + Send + Unpin>) {
-    let mut lines = BufReader::new(from).lines();
-    while let Ok(Some(line)) = lines.next_line().await {
-        say(format_args!("[{number}] {line}"));
-    }
 }
