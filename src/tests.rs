@@ -112,11 +112,11 @@ fn argument_row(argument: &Arg) -> String {
     if let Some(variable) = argument.get_env() {
         sentences.push(format!("Variable: `{}`", variable.display()));
     }
-    format!(
-        "| {} | {} |",
-        escape(&format!("`{argument}`")),
-        escape(&sentences.join(". "))
-    )
+    let name = match argument.get_short() {
+        Some(short) => format!("`-{short}`, `{argument}`"),
+        None => format!("`{argument}`"),
+    };
+    format!("| {} | {} |", escape(&name), escape(&sentences.join(". ")))
 }
 
 /// Appends a section for each subcommand of `parent`, whose words are `path`. The rows in `shared`

@@ -16,6 +16,7 @@ use tokio_rustls::rustls::{self, CertificateError};
 
 use crate::{
     ApiArgs,
+    failover::{RequestEffect, with_failover},
     new_file::{FileAccess, NewFile},
     node_address::NodeAddress,
 };
@@ -44,17 +45,29 @@ impl ApiArgs {
             EndpointMethod::Get => TIMEOUT,
             EndpointMethod::Post | EndpointMethod::Delete => CHANGE_TIMEOUT,
         };
-        self.call_within(timeout, endpoint, input)
+        self.call_as(RequestEffect::AtomicChange, timeout, endpoint, input)
     }
 
-    /// Like [`ApiArgs::call`], for an operation that may take until `timeout`.
-    pub(super) async fn call_within<I: EndpointInput, O>(
+    /// Like [`ApiArgs::call`], for an operation that has several steps, and may take until
+    /// `timeout`.
+    pub(super) fn call_within<I: EndpointInput, O>(
         &self,
         timeout: Duration,
         endpoint: Endpoint<I, O>,
         input: &I,
+    ) -> impl Future<Output = anyhow::Result<O>> {
+        self.call_as(RequestEffect::LongChange, timeout, endpoint, input)
+    }
+
+    /// Calls an endpoint that has the effect `change`, unless it is a `GET`.
+    async fn call_as<I: EndpointInput, O>(
+        &self,
+        change: RequestEffect,
+        timeout: Duration,
+        endpoint: Endpoint<I, O>,
+        input: &I,
     ) -> anyhow::Result<O> {
-        let body = self.send(timeout, endpoint.request(input)).await?;
+        let body = self.send(change, timeout, endpoint.request(input)).await?;
         endpoint
             .decode(&body)
             .map_err(|error| undecodable(&self.server, error))
@@ -64,28 +77,29 @@ impl ApiArgs {
     /// so that all calls share its machine code.
     fn send(
         &self,
+        change: RequestEffect,
         timeout: Duration,
         request: EndpointRequest,
     ) -> LocalBoxFuture<'_, anyhow::Result<Bytes>> {
-        let method = match request.method {
-            EndpointMethod::Get => Method::GET,
-            EndpointMethod::Post => Method::POST,
-            EndpointMethod::Delete => Method::DELETE,
+        let (method, effect) = match request.method {
+            EndpointMethod::Get => (Method::GET, RequestEffect::Read),
+            EndpointMethod::Post => (Method::POST, change),
+            EndpointMethod::Delete => (Method::DELETE, change),
         };
 
-        Box::pin(async move {
+        Box::pin(with_failover(&self.server, effect, async move || {
             let request = self
                 .server
-                .request(method, &request.target())?
+                .request(method.clone(), &request.target())?
                 .header(CONTENT_TYPE, "application/json")
-                .body(request.body);
+                .body(request.body.clone());
 
             let (status, body) = exchange(timeout, &self.server, request).await?;
             if !status.is_success() {
                 return Err(refusal_error(status, &body));
             }
             Ok(body)
-        })
+        }))
     }
 }
 
@@ -191,17 +205,7 @@ pub(super) async fn download(
 ) -> anyhow::Result<DownloadedFile> {
     let mut out = NewFile::create(file, FileAccess::Owner)?;
 
-    let request = server.request(Method::GET, path)?.query(query);
-    let mut response = tokio::time::timeout(SLOW_CALL_TIMEOUT, request.send())
-        .await
-        .with_context(|| {
-            format!("the node at {server} did not answer within {SLOW_CALL_TIMEOUT:?}")
-        })?
-        .map_err(|error| unreachable_error(server, error))?;
-    let status = response.status();
-    if !status.is_success() {
-        return Err(refusal_error(status, &response.bytes().await?));
-    }
+    let mut response = open_stream(server, path, query, SLOW_CALL_TIMEOUT).await?;
 
     let warning = response.headers().get(Backup::WARNING_HEADER);
     let is_current = warning.is_none();
@@ -218,6 +222,29 @@ pub(super) async fn download(
         bytes: length,
         is_current,
     })
+}
+
+/// Sends a `GET`, and returns a successful response as soon as its head has arrived.
+pub(super) async fn open_stream(
+    server: &NodeAddress,
+    path: &str,
+    query: &[(&str, &str)],
+    timeout: Duration,
+) -> anyhow::Result<reqwest::Response> {
+    with_failover(server, RequestEffect::Read, async || {
+        let request = server.request(Method::GET, path)?.query(query);
+        let response = tokio::time::timeout(timeout, request.send())
+            .await
+            .with_context(|| format!("the node at {server} did not answer within {timeout:?}"))?
+            .map_err(|error| unreachable_error(server, error))?;
+
+        let status = response.status();
+        if !status.is_success() {
+            return Err(refusal_error(status, &response.bytes().await?));
+        }
+        Ok(response)
+    })
+    .await
 }
 
 /// Writes the body of `response` to `out`, and returns its length. The timeout is for each chunk,
@@ -250,8 +277,8 @@ pub(super) async fn probe(server: &NodeAddress, probe: &str) -> anyhow::Result<b
     }
 }
 
-/// Sends a request, and returns status and body. If a change times out, the error warns that it may
-/// still take effect.
+/// Sends a request, and returns status and body. If a change gets no answer, the error warns that
+/// it may still take effect.
 async fn exchange(
     timeout: Duration,
     server: &NodeAddress,
@@ -276,5 +303,10 @@ async fn exchange(
         .with_context(|| {
             format!("the node at {server} did not answer within {timeout:?}{caution}")
         })?
-        .map_err(|error| unreachable_error(server, error))
+        .map_err(|error: reqwest::Error| {
+            if error.is_connect() || caution.is_empty() {
+                return unreachable_error(server, error);
+            }
+            unreachable_error(server, error).context(format!("the connection broke{caution}"))
+        })
 }

@@ -34,6 +34,10 @@ pub(super) struct OkToStopArgs {
 
 /// Runs `roster cluster ok-to-stop`: repeats the check until it passes, and says what it waits for.
 pub(super) async fn wait_until_ok_to_stop(args: OkToStopArgs) -> anyhow::Result<ExitCode> {
+    if args.address.is_none() {
+        args.target.server.require_one()?;
+    }
+
     let began = Instant::now();
     let mut last_reason = String::new();
     loop {
@@ -194,7 +198,7 @@ pub(super) fn format_verdict(health: &ClusterHealth) -> String {
     }
 }
 
-/// The verdict, and a line for each member that is not healthy and for each broken link.
+/// The verdict, and a line for each member whose state needs a remark and for each broken link.
 pub(super) fn format_health(health: &ClusterHealth) -> String {
     let mut lines = vec![format_verdict(health)];
     for node in &health.nodes {
@@ -204,7 +208,7 @@ pub(super) fn format_health(health: &ClusterHealth) -> String {
             _ if node.ready && !node.has_leader => " (its persistent data may be old)",
             _ => "",
         };
-        if node.state != HealthState::Healthy {
+        if node.state != HealthState::Healthy && !remark.is_empty() {
             lines.push(format!("  {address}: {}{remark}", node.state));
         }
 

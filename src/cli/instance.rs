@@ -9,7 +9,7 @@ use roster_schema::{
     OverrideResponse, RegistrationRequest, ServiceName, ServiceSearchParams, endpoints,
 };
 
-use crate::{ApiArgs, ServiceGroup, address, drain, grammar, moment, row, service, table};
+use crate::{ApiArgs, ServiceGroup, address, drain, grammar, moment, row, service, table, watch};
 
 #[derive(Subcommand)]
 pub(super) enum InstanceCommand {
@@ -101,6 +101,9 @@ pub(super) struct ListArgs {
     /// Show only healthy instances.
     #[arg(long)]
     healthy: bool,
+    /// Keep running, and print each change. With --json: the whole list in a line for each change.
+    #[arg(long, short)]
+    watch: bool,
     #[command(flatten)]
     place: ServiceGroup,
     #[command(flatten)]
@@ -172,6 +175,9 @@ async fn list(args: ListArgs) -> anyhow::Result<ExitCode> {
         ..Default::default()
     };
     let list = args.target.call(endpoints::LIST_INSTANCES, &params).await?;
+    if args.watch {
+        return watch::run(&args.target, &params, list).await;
+    }
 
     let mut hosts: Vec<&ListedHost> = list.hosts.iter().collect();
     hosts.sort_by_cached_key(|ListedHost { host, .. }| {
@@ -180,9 +186,37 @@ async fn list(args: ListArgs) -> anyhow::Result<ExitCode> {
     args.target.report(&list, &format_hosts(&hosts))
 }
 
+/// The columns of each table of instances. The first two identify an instance.
+pub(super) const HOST_COLUMNS: [&str; 5] = ["ADDRESS", "CLUSTER", "WEIGHT", "HEALTHY", "METADATA"];
+
+/// The cells of an instance for [`HOST_COLUMNS`].
+pub(super) fn host_cells(listed: &ListedHost) -> Vec<String> {
+    let host = &listed.host;
+    let labels: Vec<String> = host
+        .metadata
+        .iter()
+        .map(|(key, value)| format!("{key}={value}"))
+        .collect();
+    // The debug format keeps the decimal point: `1.0` instead of `1`.
+    let weight = format!("{:?}", host.weight);
+    let health = if listed.not_checked {
+        "not checked".to_owned()
+    } else {
+        host.healthy.to_string()
+    };
+
+    row(&[
+        &address(&host.ip, host.port),
+        &host.cluster_name,
+        &weight,
+        &health,
+        &labels.join(" "),
+    ])
+}
+
 /// A table of instances. It has the results of health checks if any instance has one.
 fn format_hosts(hosts: &[&ListedHost]) -> String {
-    let mut heads = vec!["IP", "PORT", "CLUSTER", "WEIGHT", "HEALTHY", "METADATA"];
+    let mut heads = HOST_COLUMNS.to_vec();
     let has_checks = hosts.iter().any(|listed| listed.health_reason.is_some());
     if has_checks {
         heads.extend(["SINCE", "REASON"]);
@@ -190,28 +224,7 @@ fn format_hosts(hosts: &[&ListedHost]) -> String {
 
     let mut table = table(&heads);
     for listed in hosts {
-        let host = &listed.host;
-        let labels: Vec<String> = host
-            .metadata
-            .iter()
-            .map(|(key, value)| format!("{key}={value}"))
-            .collect();
-        // The debug format keeps the decimal point: `1.0` instead of `1`.
-        let weight = format!("{:?}", host.weight);
-        let health = if listed.not_checked {
-            "not checked".to_owned()
-        } else {
-            host.healthy.to_string()
-        };
-
-        let mut cells = row(&[
-            &host.ip,
-            &host.port,
-            &host.cluster_name,
-            &weight,
-            &health,
-            &labels.join(" "),
-        ]);
+        let mut cells = host_cells(listed);
         if has_checks {
             let since = listed.health_since.map(moment).unwrap_or_default();
             let reason = listed.health_reason.as_deref().unwrap_or_default();

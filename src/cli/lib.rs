@@ -8,6 +8,8 @@
 //! command prints the response as a table with control characters escaped, or as JSON with
 //! `--json`, and returns the exit code.
 //!
+//! - `grammar.rs` has what the arguments of all commands share, and `failover.rs` chooses among the
+//!   nodes of `--server`.
 //! - `dev/` runs a cluster on this machine.
 //! - `service.rs`, `instance.rs`, `config/`, `cluster.rs`, `users.rs` and most others call the
 //!   native API of a running node through `client.rs`, and print the response as a table or as
@@ -22,12 +24,14 @@ mod cert;
 mod client;
 mod cluster;
 mod cluster_health;
+mod cluster_status;
 mod config;
 mod dev;
 mod doctor;
 mod drain;
 mod encryption;
 mod explain;
+mod failover;
 mod grammar;
 mod health;
 mod identities;
@@ -43,6 +47,7 @@ mod probe;
 mod service;
 mod site;
 mod users;
+mod watch;
 mod xds;
 
 use std::{process::ExitCode, time::Duration};

@@ -46,8 +46,8 @@ pub(super) struct LogoutArgs {
     server: NodeAddress,
 }
 
-/// The tokens of this account, by the URL of the node that has issued them. No other address ever
-/// gets them.
+/// The tokens of this account, by the URL of each node that `roster login` was given. No other
+/// address ever gets them.
 pub(super) struct TokenFile {
     dir: PathBuf,
     tokens: BTreeMap<String, String>,
@@ -98,7 +98,9 @@ pub(super) async fn log_in(LoginArgs { user, server }: LoginArgs) -> anyhow::Res
     };
 
     let mut file = TokenFile::load()?;
-    file.tokens.insert(target.server.url(""), login.token);
+    for node in target.server.each() {
+        file.tokens.insert(node.url(""), login.token.clone());
+    }
     file.save()?;
 
     let lifetime = humantime::format_duration(Duration::from_secs(login.expires_in));
@@ -178,12 +180,33 @@ async fn with_device_flow(target: &ApiArgs) -> anyhow::Result<LoginResponse> {
 /// can be repeated.
 pub(super) async fn log_out(LogoutArgs { server }: LogoutArgs) -> anyhow::Result<ExitCode> {
     let mut file = TokenFile::load()?;
-    let token = file
-        .take(&server)
-        .with_context(|| format!("you are not logged in to {server}"))?;
 
+    // The nodes may have the tokens of several logins.
+    let mut nodes_by_token = BTreeMap::<String, Vec<usize>>::new();
+    for (position, node) in server.each().enumerate() {
+        if let Some(token) = file.take(&node) {
+            nodes_by_token.entry(token).or_default().push(position);
+        }
+    }
+    ensure!(
+        !nodes_by_token.is_empty(),
+        "you are not logged in to {server}"
+    );
+
+    for (token, positions) in nodes_by_token {
+        file.tokens.retain(|_, other| *other != token);
+        end_token(server.only(&positions).with_token(token)).await?;
+    }
+
+    file.save()?;
+    print(format_args!("logged out of {server}"))?;
+    Ok(ExitCode::SUCCESS)
+}
+
+/// Ends the token that `server` sends.
+async fn end_token(server: NodeAddress) -> anyhow::Result<()> {
     let target = ApiArgs {
-        server: server.with_token(token),
+        server,
         json: false,
     };
     if let Err(error) = target.call(endpoints::LOGOUT, &NoInput).await {
@@ -195,8 +218,5 @@ pub(super) async fn log_out(LogoutArgs { server }: LogoutArgs) -> anyhow::Result
             _ => return Err(error),
         }
     }
-
-    file.save()?;
-    print(format_args!("logged out of {}", target.server))?;
-    Ok(ExitCode::SUCCESS)
+    Ok(())
 }

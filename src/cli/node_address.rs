@@ -1,27 +1,40 @@
-//! The node that a command talks to, with or without TLS.
+//! The nodes that a command talks to, with or without TLS.
 
-use std::{fmt, path::Path};
+use std::{
+    fmt,
+    net::Ipv6Addr,
+    path::Path,
+    sync::atomic::{AtomicUsize, Ordering},
+};
 
 use clap::Args;
 use reqwest::{Client, Method, RequestBuilder};
 use roster_auth::COMMAND_LINE_AGENT;
+use roster_model::HostPort;
 use roster_net::{http::client_builder, tls::ClientTlsArgs};
 use roster_process::login_of_commands;
 
 use crate::login::TokenFile;
 
-/// The node that a command talks to.
-#[derive(Args, Clone, Debug)]
+/// The default main port of a node.
+const DEFAULT_PORT: u16 = 8_848;
+
+/// The nodes that a command may talk to. Requests and messages refer to the current one.
+#[derive(Args, Debug)]
 pub(super) struct NodeAddress {
-    /// Main address of the node; https://HOST:PORT uses TLS.
+    /// Main addresses of nodes of one cluster, separated by commas. The first that is ready is
+    /// used. The default port is 8848; https://HOST:PORT uses TLS.
     #[arg(
         long,
         env = "ROSTER_SERVER",
         default_value = "127.0.0.1:8848",
-        value_name = "HOST:PORT",
-        value_parser = one_address
+        value_name = "HOST[:PORT],...",
+        value_parser = parse_list
     )]
-    server: String,
+    server: ServerList,
+    /// The position of the current node in the list.
+    #[arg(skip)]
+    current: AtomicUsize,
     #[command(flatten)]
     tls: ClientTlsArgs,
     /// Replaces all other credentials.
@@ -29,24 +42,112 @@ pub(super) struct NodeAddress {
     token: Option<String>,
 }
 
-/// Parses `--server`. Refuses a list of addresses with commas: SDKs accept such a list, but a
-/// command talks to only one node.
-fn one_address(text: &str) -> Result<String, &'static str> {
-    if text.contains(',') {
-        Err("give the address of one node; any of them will do")
-    } else {
-        Ok(text.to_owned())
+/// At least one `HOST:PORT` or URL.
+#[derive(Clone, Debug)]
+struct ServerList(Vec<String>);
+
+/// Parses `--server`.
+fn parse_list(text: &str) -> Result<ServerList, String> {
+    let mut addresses = Vec::new();
+    for entry in text.split(',').map(str::trim) {
+        let address = parse_address(entry)
+            .ok_or_else(|| format!("`{entry}` is not HOST, HOST:PORT or https://HOST:PORT"))?;
+        addresses.push(address);
     }
+
+    // A failover must not send a password without TLS.
+    let with_tls = addresses
+        .iter()
+        .filter(|address| address.starts_with("https://"));
+    if (1..addresses.len()).contains(&with_tls.count()) {
+        return Err("write https:// before all addresses, or before none".to_owned());
+    }
+    Ok(ServerList(addresses))
+}
+
+/// Checks one address, and gives a host the default port. A URL without a port keeps that of its
+/// scheme, because it usually names a proxy.
+fn parse_address(text: &str) -> Option<String> {
+    if let Some((scheme, _)) = text.split_once("://") {
+        let is_valid = matches!(scheme, "http" | "https") && reqwest::Url::parse(text).is_ok();
+        return is_valid.then(|| text.to_owned());
+    }
+
+    let (host, path) = text.split_at(text.find('/').unwrap_or(text.len()));
+    let address = if host.parse::<Ipv6Addr>().is_ok() {
+        format!("[{host}]:{DEFAULT_PORT}")
+    } else if host.parse::<HostPort>().is_ok() {
+        host.to_owned()
+    } else if host.parse::<u32>().is_ok() {
+        // This is a port without a host, but a URL would take it for an IP address.
+        return None;
+    } else {
+        format!("{host}:{DEFAULT_PORT}")
+    };
+    address.parse::<HostPort>().ok()?;
+    Some(format!("{address}{path}"))
 }
 
 impl NodeAddress {
     /// A node without TLS.
     pub(super) fn plain(address: &str) -> Self {
         Self {
-            server: address.to_owned(),
+            server: ServerList(vec![address.to_owned()]),
+            current: AtomicUsize::new(0),
             tls: ClientTlsArgs::default(),
             token: None,
         }
+    }
+
+    /// The position of the current node in the list.
+    pub(super) fn position(&self) -> usize {
+        self.current.load(Ordering::Relaxed)
+    }
+
+    /// The positions of all nodes, beginning with the current one.
+    pub(super) fn positions(&self) -> Vec<usize> {
+        let current = self.position();
+        (current..self.server.0.len()).chain(0..current).collect()
+    }
+
+    /// Makes the node at `position` the current one.
+    pub(super) fn select(&self, position: usize) {
+        self.current.store(position, Ordering::Relaxed);
+    }
+
+    /// Makes the next node of the list the current one.
+    pub(super) fn select_next(&self) {
+        self.select((self.position() + 1) % self.server.0.len());
+    }
+
+    /// The same options for only the nodes at `positions`, which must not be empty.
+    pub(super) fn only(&self, positions: &[usize]) -> Self {
+        let addresses = positions.iter().map(|at| self.server.0[*at].clone());
+        Self {
+            server: ServerList(addresses.collect()),
+            current: AtomicUsize::new(0),
+            tls: self.tls.clone(),
+            token: self.token.clone(),
+        }
+    }
+
+    /// Each node of the list by itself.
+    pub(super) fn each(&self) -> impl Iterator<Item = Self> {
+        (0..self.server.0.len()).map(|position| self.only(&[position]))
+    }
+
+    /// Refuses a list. A command about the node that it talks to must not fail over to another.
+    pub(super) fn require_one(&self) -> anyhow::Result<()> {
+        anyhow::ensure!(
+            self.server.0.len() == 1,
+            "this command is about one node; choose it with --server from {}",
+            self.server.0.join(", ")
+        );
+        Ok(())
+    }
+
+    fn address(&self) -> &str {
+        &self.server.0[self.position()]
     }
 
     /// Sends this token, whatever the environment has.
@@ -59,12 +160,12 @@ impl NodeAddress {
 
     /// The URL of a path on this node.
     pub(super) fn url(&self, path: &str) -> String {
-        let scheme = if self.server.contains("://") {
+        let scheme = if self.address().contains("://") {
             ""
         } else {
             "http://"
         };
-        format!("{scheme}{}{path}", self.server.trim_end_matches('/'))
+        format!("{scheme}{}{path}", self.address().trim_end_matches('/'))
     }
 
     /// The file with the CA of the node's certificate, if it is given.
@@ -95,20 +196,41 @@ impl NodeAddress {
     /// Builds an HTTP client that trusts `--ca` or else the CAs of the system, with the client
     /// certificate if there is one.
     fn client(&self) -> anyhow::Result<Client> {
-        let tls = self.tls.config_for(&self.server)?;
+        let tls = self.tls.config_for(self.address())?;
         Ok(client_builder(tls).user_agent(COMMAND_LINE_AGENT).build()?)
     }
 }
 
 impl fmt::Display for NodeAddress {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
-        out.write_str(&self.server)
+        out.write_str(self.address())
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn hosts_get_the_default_port_and_slips_are_refused() {
+        let list = parse_list("n1, n2:1,::1,[::2],n3/nacos,http://proxy").unwrap();
+        assert_eq!(
+            list.0.join(" "),
+            "n1:8848 n2:1 [::1]:8848 [::2]:8848 n3:8848/nacos http://proxy"
+        );
+
+        for text in [
+            "",
+            "n1,",
+            "n1:8848,8858",
+            "n1:88480",
+            "n1 n2",
+            "htps://n1",
+            "https://n1,n2",
+        ] {
+            assert!(parse_list(text).is_err(), "{text}");
+        }
+    }
 
     #[test]
     fn an_address_without_a_scheme_uses_http() {

@@ -372,13 +372,11 @@ async fn list_users(target: &ApiArgs) -> anyhow::Result<ExitCode> {
     let accounts = target.call(endpoints::LIST_ACCOUNTS, &NoInput).await?;
 
     let mut table = table(&["USER", "ROLES"]);
-    let mut listed = Vec::new();
     for user in &accounts.users {
         let roles: Vec<&str> = accounts.roles_of(user).collect();
         table.add_row(row(&[user, &roles.join(", ")]));
-        listed.push(json!({"name": user, "roles": roles}));
     }
-    target.report(&listed, &table.to_string())
+    target.report(&accounts, &table.to_string())
 }
 
 /// Prints each role with its users and permissions.

@@ -29,9 +29,8 @@ pub(super) fn run(command: &XdsCommand) -> anyhow::Result<ExitCode> {
     Ok(ExitCode::SUCCESS)
 }
 
-/// Builds the xDS bootstrap file that points gRPC clients at the gRPC port of a node, and at one
-/// namespace and group.
-fn bootstrap(place: &ServiceGroup, server: &NodeAddress) -> anyhow::Result<Value> {
+/// The entry of a bootstrap file for the gRPC port of one node.
+fn xds_server(server: &NodeAddress) -> anyhow::Result<Value> {
     let url = server.to_string();
     let (scheme, address) = url.split_once("://").unwrap_or(("http", &url));
     let main: HostPort = address
@@ -49,11 +48,21 @@ fn bootstrap(place: &ServiceGroup, server: &NodeAddress) -> anyhow::Result<Value
         ("https", None) => json!({"type": "tls"}),
         _ => json!({"type": "insecure"}),
     };
+    Ok(json!({"server_uri": server_uri, "channel_creds": [credentials]}))
+}
+
+/// Builds the xDS bootstrap file that points gRPC clients at the nodes, and at one namespace and
+/// group.
+fn bootstrap(place: &ServiceGroup, server: &NodeAddress) -> anyhow::Result<Value> {
+    let mut servers = Vec::new();
+    for node in server.each() {
+        servers.push(xds_server(&node)?);
+    }
 
     // The gRPC client replaces `%s` with the service in its target, such as `xds:///orders`.
     let name_template = format!("{}~{}~%s", place.namespace, place.group);
     Ok(json!({
-        "xds_servers": [{"server_uri": server_uri, "channel_creds": [credentials]}],
+        "xds_servers": servers,
         // The Node client fails without an id and a locality.
         "node": {"id": "roster", "locality": {}},
         "client_default_listener_resource_name_template": name_template,

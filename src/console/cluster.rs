@@ -4,7 +4,8 @@ use askama::Template;
 use compact_str::CompactString;
 use roster_model::Millis;
 use roster_schema::{
-    ClusterStatus, ClusterVerdict, HealthState, NoInput, NodeHealth, NodeReport, endpoints,
+    ClusterStatus, ClusterVerdict, HealthState, MemberRole, NoInput, NodeHealth, NodeReport,
+    endpoints,
 };
 
 use crate::{
@@ -46,8 +47,7 @@ impl NodeRow {
             .members
             .iter()
             .find(|peer| peer.address == node.address);
-        let is_leader = leader == Some(&node.address);
-        let is_non_voter = peer.map_or(cluster.node.non_voter, |peer| peer.non_voter);
+        let role = cluster.role_of(&node.address, leader);
         let remark = match peer {
             Some(peer) if peer.skewed => Some(visit.t("wrong-clock")),
             _ => None,
@@ -56,11 +56,11 @@ impl NodeRow {
         Self {
             address: node.address.clone(),
             is_this: node.address == cluster.node.address,
-            is_leader,
-            is_non_voter,
+            is_leader: role == MemberRole::Leader,
+            is_non_voter: role == MemberRole::NonVoter,
             is_healthy: node.state == HealthState::Healthy,
             state: state_badge(visit, node.state),
-            role: role_label(visit, is_leader, is_non_voter),
+            role: role_label(visit, role),
             remark,
             heard: peer.and_then(|peer| peer.heard),
             behind: peer.map_or(0, |peer| peer.behind),
@@ -69,13 +69,12 @@ impl NodeRow {
     }
 }
 
-fn role_label(visit: &Visit, is_leader: bool, is_non_voter: bool) -> Label {
-    if is_leader {
-        visit.t("leader")
-    } else if is_non_voter {
-        visit.t("non-voter")
-    } else {
-        visit.t("follower")
+fn role_label(visit: &Visit, role: MemberRole) -> Label {
+    match role {
+        MemberRole::Leader => visit.t("leader"),
+        MemberRole::FormerLeader => visit.t("former-leader"),
+        MemberRole::Follower => visit.t("follower"),
+        MemberRole::NonVoter => visit.t("non-voter"),
     }
 }
 

@@ -23,6 +23,43 @@ pub struct ClusterStatus {
     pub raft: RaftGroupStatus,
 }
 
+impl ClusterStatus {
+    /// The role of the member at `address`. `leader` is the working leader, from the health.
+    pub fn role_of(&self, address: &str, leader: Option<&str>) -> MemberRole {
+        let peer = self.members.iter().find(|peer| peer.address == address);
+        let last_elected = self
+            .raft
+            .member
+            .as_ref()
+            .and_then(|raft| raft.leader.as_deref());
+
+        if leader == Some(address) {
+            MemberRole::Leader
+        } else if peer.map_or(self.node.non_voter, |peer| peer.non_voter) {
+            MemberRole::NonVoter
+        } else if last_elected == Some(address) {
+            MemberRole::FormerLeader
+        } else {
+            MemberRole::Follower
+        }
+    }
+}
+
+/// The role of a member, as the commands and the console name it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, strum::Display)]
+#[strum(serialize_all = "kebab-case")]
+pub enum MemberRole {
+    /// It leads, and a quorum follows it.
+    Leader,
+    /// It has won the last known election, but has lost its quorum or its disk, or has died.
+    #[strum(serialize = "former leader")]
+    FormerLeader,
+    /// Any other voter.
+    Follower,
+    /// It is meant to stay without a vote.
+    NonVoter,
+}
+
 /// Where a node is between its start and its stop.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "lowercase")]

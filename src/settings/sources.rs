@@ -9,7 +9,8 @@ use toml::{Table, Value};
 const ENVIRONMENT: &str = "ROSTER_";
 /// Flags of other commands, which can be variables too (`src/cli/node_address.rs`). A container has
 /// them beside its settings.
-const OF_COMMANDS: [&str; 7] = [
+const OF_COMMANDS: [&str; 8] = [
+    "namespace",
     "check_password",
     "source_login",
     "login",

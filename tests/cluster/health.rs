@@ -79,6 +79,9 @@ async fn a_leader_without_followers_says_first_and_everywhere_that_it_is_read_on
         printed.starts_with("read-only: no quorum\n") && printed.contains("leader none"),
         "{printed}"
     );
+    assert!(printed.contains("former leader"), "{printed}");
+    let page = survivor.ok("GET", "/console/cluster", "").await;
+    assert!(page.contains("Former leader"));
     let printed = run_command(roster().args(["doctor", "--server", &survivor.address]))
         .expect_err("is read-only");
     assert!(printed.starts_with("read-only: no quorum\n"), "{printed}");

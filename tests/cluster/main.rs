@@ -31,6 +31,7 @@ mod evacuation;
 mod explain;
 mod foreign_nodes;
 mod full_restart;
+mod grammar;
 mod health;
 mod identity;
 mod incidents;

@@ -14,7 +14,7 @@ use roster_process::{ChildProcess, free_ports};
 use rustix::process::Signal;
 use serde_json::Value;
 
-use crate::support::{RunningNode, roster};
+use crate::support::{RunningNode, eventually, roster};
 
 fn start(data: &Path) -> RunningNode {
     RunningNode::start(data, &[])
@@ -239,6 +239,7 @@ fn flags_override_the_environment_and_the_environment_overrides_the_file() {
         command.envs(environment.map(|port| ("ROSTER_PORT", port)));
         // This is for other commands, which run in the same container.
         command.env("ROSTER_SERVER", "https://n1:8848");
+        command.env("ROSTER_NAMESPACE", "prod");
         error_of(&mut command)
     };
     assert!(with(None, &[]).starts_with("setting `port` from the file"));
@@ -284,11 +285,11 @@ fn commands_register_list_and_deregister_instances() {
         .collect();
     assert_eq!(
         rows[0],
-        ["IP", "PORT", "CLUSTER", "WEIGHT", "HEALTHY", "METADATA"]
+        ["ADDRESS", "CLUSTER", "WEIGHT", "HEALTHY", "METADATA"]
     );
     assert_eq!(
         rows[1],
-        ["10.0.0.1", "8080", "DEFAULT", "1.0", "true", "zone=a"]
+        ["10.0.0.1:8080", "DEFAULT", "1.0", "true", "zone=a"]
     );
     let filtered = node.cli_json(&["instance", "list", "orders", "--clusters", "c2"]);
     assert_eq!(filtered["hosts"].as_array().map(Vec::len), Some(1));
@@ -381,18 +382,30 @@ fn a_node_keeps_running_without_a_reader_of_its_log() {
     assert_eq!(failed.expect("runs").code(), Some(1));
 }
 
-#[test]
-fn cluster_status_shows_the_node() {
+#[tokio::test]
+async fn cluster_status_shows_the_node() {
     let data = data();
     let node = start(data.path());
+    // On a slow machine, a node takes clients before it has elected itself.
+    eventually("it is healthy", async || {
+        node.cli(&["cluster", "status"])
+            .stdout
+            .starts_with(b"healthy")
+    })
+    .await;
+
     let cluster = node.cli_json(&["cluster", "status"]);
     assert_eq!(cluster["node"]["address"], node.address.as_str());
     assert_eq!(cluster["members"], Value::Array(Vec::new()));
     let table = node.cli_text(&["cluster", "status"]);
+    let release = env!("CARGO_PKG_VERSION");
+    let row = format!("{}  healthy  leader  yes    {release}", node.address);
     assert!(
-        table.starts_with("healthy: survives 0 more failures\n\n ADDRESS")
-            && table.contains(&format!("{}  this node  serving", node.address))
+        table.starts_with("healthy: survives 0 more failures\n\n MEMBER") && table.contains(&row),
+        "{table}"
     );
+    assert_eq!(table.matches("ADDRESS").count(), 1, "{table}");
+    assert!(!table.contains("upgrade"), "{table}");
 }
 
 #[test]

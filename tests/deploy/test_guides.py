@@ -27,10 +27,10 @@ sed -i 's/^advertise = .*/advertise = "ADDRESS:8848"/' /etc/roster/roster.toml
 (umask 077 && echo 'ROSTER_PEER_SECRET=change-me' > /etc/roster/secret.env)
 install -D -m 0644 deploy/systemd/roster.service /etc/systemd/system/roster.service
 """
-# What `roster cluster status` shows when all is well: a leader, two live peers and three voters.
+# What `roster cluster status` shows when all is well: a leader, and three healthy voters.
 HEALTHY = [
-    r"^persistent instances: .* leader 192",
-    r"(?s) up .* up ",
+    r"^as seen by .* leader 192",
+    r"(?s) healthy .* healthy .* healthy ",
     r"(^ \d+ +192\S+ .* yes.*\n){3}",
 ]
 PROXY_ARGUMENTS = {

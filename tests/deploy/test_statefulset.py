@@ -159,12 +159,12 @@ class StatefulSet:
         return f"roster-{number}.{self.service}:8848"
 
     def await_members(self, voters):
-        """Waits until all running nodes see each other as up, and this many members vote."""
+        """Waits until all running nodes see each other as healthy, and this many members vote."""
         for number in self.pods:
             status = f"roster cluster status --server {self.at(number)}"
             script = f"""
-                until test "$({status} | grep -c ' up ')" = {len(self.pods) - 1} &&
-                      test "$({status} | grep -cE '8848 +[0-9a-f]+ +yes')" = {voters}
+                until test "$({status} | grep -c ' healthy ')" = {len(self.pods)} &&
+                      test "$({status} | grep -cE '8848 .* yes ')" = {voters}
                 do sleep 0.2; done"""
             self.client.sh(script, seconds=60)
 

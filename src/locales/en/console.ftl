@@ -354,6 +354,7 @@ node-catching-up = Catching up
 node-unknown = Unknown
 leader = Leader
 non-voter = Non-voter
+former-leader = Former leader
 follower = Follower
 wrong-clock = wrong clock
 instances-on-each = Instances on each node

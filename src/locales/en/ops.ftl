@@ -80,7 +80,7 @@ migration-blocker = the migration has the blocker { $summary }
 does-not-answer-other = { $node } does not answer other nodes
 check-log-load = Check its log and its load.
 nodes-different-lists-instances = nodes have different lists of instances: { $groups }
-check-network-between-them = Check the network between them. `roster cluster status` on each node shows what it lacks.
+check-network-between-them = Check the network between them. `roster cluster status --wide` on each node shows what it lacks.
 
 ## Losses of instances
 

@@ -354,6 +354,7 @@ node-catching-up = 追赶中
 node-unknown = 未知
 leader = 主节点
 non-voter = 非投票节点
+former-leader = 原主节点
 follower = 从节点
 wrong-clock = 时钟偏差
 instances-on-each = 每个节点的实例数

@@ -80,7 +80,7 @@ migration-blocker = 迁移存在阻碍：{ $summary }
 does-not-answer-other = { $node } 不回答其他节点
 check-log-load = 检查它的日志和负载。
 nodes-different-lists-instances = 节点的实例列表不一致：{ $groups }
-check-network-between-them = 检查它们之间的网络。在每个节点上运行 `roster cluster status` 可查看缺少的内容。
+check-network-between-them = 检查它们之间的网络。在每个节点上运行 `roster cluster status --wide` 可查看缺少的内容。
 
 ## Losses of instances
 

@@ -1,0 +1,206 @@
+//! The command `roster cluster status`.
+
+use std::{process::ExitCode, time::Duration};
+
+use clap::Args;
+use roster_model::{ClusterVersion, Millis};
+use roster_process::terminal::say;
+use roster_schema::{
+    ClusterHealth, ClusterStatus, NoInput, NodeReport, PeerNodeStatus, PeerState, endpoints,
+};
+
+use crate::{
+    ApiArgs,
+    cluster_health::{format_health, health_of},
+    printable, row, success_if, table,
+};
+
+/// Stands for a value that is not known, or does not apply.
+const NO_VALUE: &str = "-";
+
+#[derive(Args)]
+pub(super) struct StatusArgs {
+    /// Also show the contact with each member, and the progress of replication.
+    #[arg(long)]
+    wide: bool,
+    #[command(flatten)]
+    target: ApiArgs,
+}
+
+/// Prints the verdict and the members. A degraded cluster works, so only a read-only one fails a
+/// script.
+pub(super) async fn run(StatusArgs { wide, target }: StatusArgs) -> anyhow::Result<ExitCode> {
+    let cluster = target.call(endpoints::GET_CLUSTER, &NoInput).await?;
+    let health = health_of(&cluster);
+
+    // The status is needed most when little else works.
+    let mut reports = Vec::new();
+    if !target.json {
+        match target.call(endpoints::LIST_NODES, &NoInput).await {
+            Ok(answer) => reports = answer,
+            Err(error) => say(format_args!("warning: the releases are unknown: {error:#}")),
+        }
+    }
+
+    let parts = [
+        format_health(&health),
+        format_members(&cluster, &health, &reports, wide),
+        format_summary(&cluster, &health, wide),
+    ];
+    target.report(&cluster, &parts.join("\n\n"))?;
+    Ok(success_if(!health.verdict.is_read_only()))
+}
+
+/// A table with one row for each member, sorted by address.
+fn format_members(
+    cluster: &ClusterStatus,
+    health: &ClusterHealth,
+    reports: &[NodeReport],
+    wide: bool,
+) -> String {
+    let mut heads = vec![
+        "MEMBER", "ADDRESS", "STATE", "ROLE", "VOTES", "RELEASE", "CLIENTS", "APPLIED",
+    ];
+    if wide {
+        heads.extend(["LINK", "HEARD", "OWNS", "BEHIND", "IN SYNC"]);
+    }
+    let mut table = table(&heads);
+
+    let mut nodes = Vec::from_iter(&health.nodes);
+    nodes.sort_by(|a, b| a.address.cmp(&b.address));
+    for node in nodes {
+        let address = node.address.as_str();
+        let mut entries = cluster.raft.member.iter().flat_map(|raft| &raft.voters);
+        let entry = entries.find(|entry| entry.address == address);
+        let report = reports.iter().find(|report| report.address == address);
+        let peer = cluster.members.iter().find(|peer| peer.address == address);
+
+        let mut cells = row(&[
+            &or_no_value(entry.map(|entry| entry.id)),
+            &address,
+            &node.state,
+            &cluster.role_of(address, health.leader.as_deref()),
+            &yes_or_no(node.votes && entry.is_none_or(|entry| entry.votes)),
+            &or_no_value(report.and_then(|report| report.release.as_ref())),
+            &or_no_value(report.map(|report| report.connections)),
+            &or_no_value(report.and_then(|report| report.applied)),
+        ]);
+        if wide && let Some(peer) = peer {
+            cells.extend(contact_cells(peer));
+        }
+        table.add_row(cells);
+    }
+    table.to_string()
+}
+
+/// The cells that `--wide` adds for another member.
+fn contact_cells(peer: &PeerNodeStatus) -> Vec<String> {
+    // Each side confirms that it has all publications of the other. The older time counts.
+    let in_sync = match (peer.state, peer.verified, peer.has_all) {
+        (PeerState::Up | PeerState::Suspect, Some(there), Some(here)) => Some(there.max(here)),
+        _ => None,
+    };
+    row(&[
+        &yes_or_no(peer.linked),
+        &or_no_value(peer.heard.map(ago)),
+        &peer.owns,
+        &peer.behind,
+        &or_no_value(in_sync.map(ago)),
+    ])
+}
+
+/// The lines below the table: whose view it is, an unfinished upgrade, and any problems.
+fn format_summary(cluster: &ClusterStatus, health: &ClusterHealth, wide: bool) -> String {
+    let ClusterStatus {
+        node, raft: group, ..
+    } = cluster;
+
+    let mut lines = Vec::new();
+    if let Some(raft) = &group.member {
+        lines.push(format!(
+            "as seen by {}: leader {}, term {}, cluster version {}",
+            node.address,
+            health.leader.as_deref().unwrap_or("none"),
+            raft.term,
+            or_no_value(raft.version)
+        ));
+        if wide {
+            lines.push(format!(
+                "its log: applied {} of {}, snapshot {}, state {}",
+                or_no_value(raft.applied),
+                or_no_value(raft.last),
+                or_no_value(raft.snapshot),
+                raft.hash
+            ));
+        }
+
+        // A new cluster leaves the first version by itself.
+        if raft.version > Some(ClusterVersion::FIRST.0) && raft.version < node.newest_version {
+            lines.push(
+                "the upgrade is not finished, and can be rolled back until you run \
+                 `roster cluster finish-upgrade`"
+                    .to_owned(),
+            );
+        }
+    } else {
+        let why = group.why.as_deref().unwrap_or(NO_VALUE);
+        lines.push(format!(
+            "as seen by {}, which takes no part in Raft: {} ({why})",
+            node.address, group.part
+        ));
+    }
+
+    for peer in cluster.members.iter().filter(|peer| peer.skewed) {
+        lines.push(format!("problem: the clock of {} differs", peer.address));
+    }
+    for problem in &group.problems {
+        lines.push(format!("problem: {}", problem.text));
+    }
+    Vec::from_iter(lines.iter().map(|line| printable(line))).join("\n")
+}
+
+fn or_no_value(value: Option<impl ToString>) -> String {
+    match value {
+        Some(value) => value.to_string(),
+        None => NO_VALUE.to_owned(),
+    }
+}
+
+fn yes_or_no(flag: bool) -> &'static str {
+    if flag { "yes" } else { "no" }
+}
+
+/// Formats milliseconds as in `1.5 s ago`.
+fn ago(millis: Millis) -> String {
+    if millis < 60_000 {
+        return format!("{:.1} s ago", millis as f64 / 1_000.0);
+    }
+    let whole_seconds = Duration::from_secs(millis / 1_000);
+    format!("{} ago", humantime::format_duration(whole_seconds))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn nothing_is_made_up_for_a_member_that_is_down() {
+        let cluster = serde_json::from_value(serde_json::json!({
+            "node": {"id": "a", "since": 7, "address": "n1:1", "phase": "serving"},
+            "members": [{"address": "n2:1", "id": null, "state": "down", "phase": "loading",
+                "skewed": true, "linked": false, "heard": 120_500, "owns": 3, "behind": 2,
+                "verified": 2_140, "hasAll": null}],
+            "raft": {"part": "waiting"},
+        }))
+        .expect("a status");
+        let health = health_of(&cluster);
+
+        let table = format_members(&cluster, &health, &[], true);
+        let cells = Vec::from_iter(table.lines().nth(2).unwrap().split_whitespace());
+        assert_eq!(
+            cells.join(" "),
+            "- n2:1 down follower no - - - no 2m ago 3 2 -"
+        );
+        assert!(format_summary(&cluster, &health, false).contains("the clock of n2:1 differs"));
+    }
+}

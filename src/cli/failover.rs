@@ -1,0 +1,74 @@
+//! Chooses among the nodes of `--server`.
+//!
+//! A change goes to a second node only if it certainly had no effect at the first. A frozen node
+//! accepts connections, so a change to it would have an unknown outcome. Each node is therefore
+//! probed before it gets a request.
+
+use roster_process::terminal::say;
+use roster_schema::ErrorCode;
+
+use crate::{
+    client::{probe, reason_of},
+    node_address::NodeAddress,
+};
+
+/// What a request does, which decides after which failures it may be sent again.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum RequestEffect {
+    /// It changes nothing.
+    Read,
+    /// It makes its change completely or not at all.
+    AtomicChange,
+    /// It has several steps, so a refusal may follow steps that were done.
+    LongChange,
+}
+
+impl RequestEffect {
+    /// Whether it is safe to send the request to another node after `error`, and may help.
+    pub(super) fn may_repeat_after(self, error: &anyhow::Error) -> bool {
+        match reason_of(error) {
+            Some(ErrorCode::Unavailable | ErrorCode::NoQuorum) => self != Self::LongChange,
+            Some(ErrorCode::OutcomeUnknown | ErrorCode::Internal) => self == Self::Read,
+            Some(_) => false,
+            None => {
+                self == Self::Read || error.downcast_ref().is_some_and(reqwest::Error::is_connect)
+            }
+        }
+    }
+}
+
+/// Makes one node after the other the current node of `server`, until `attempt` succeeds or must
+/// not be repeated. Later requests begin at that node, so a command reads its own changes.
+pub(super) async fn with_failover<T>(
+    server: &NodeAddress,
+    effect: RequestEffect,
+    attempt: impl AsyncFn() -> anyhow::Result<T>,
+) -> anyhow::Result<T> {
+    let mut untried = server.positions();
+    loop {
+        let position = untried.remove(find_ready(server, &untried).await);
+        server.select(position);
+
+        match attempt().await {
+            Err(error) if !untried.is_empty() && effect.may_repeat_after(&error) => {
+                say(format_args!("warning: {error:#}; trying another node"));
+            }
+            result => return result,
+        }
+    }
+}
+
+/// The index of the first of `positions` whose node is ready. Otherwise 0, because a node that is
+/// not ready still answers some requests, such as that for its status.
+async fn find_ready(server: &NodeAddress, positions: &[usize]) -> usize {
+    if positions.len() == 1 {
+        return 0;
+    }
+
+    for (index, position) in positions.iter().enumerate() {
+        if let Ok(true) = probe(&server.only(&[*position]), "readiness").await {
+            return index;
+        }
+    }
+    0
+}
