@@ -1,7 +1,8 @@
 //! The commands `roster cluster backup`, `check-backup` and `restore-namespace`.
 
 use std::{
-    fs,
+    collections::BTreeMap,
+    fmt, fs,
     num::NonZeroUsize,
     path::{Path, PathBuf},
     process::ExitCode,
@@ -18,8 +19,8 @@ use roster_cluster::{
         store::{read_snapshot, snapshot_key},
     },
 };
-use roster_model::{CommittedValue, limits::BATCH_TIMEOUT};
-use roster_ops::restore::restore_stage;
+use roster_model::{CommittedValue, limits::BATCH_TIMEOUT, md5_of};
+use roster_ops::{names::nearest, restore::restore_stage};
 use roster_platform::{files::create_directory, process::StopSignals};
 use roster_process::terminal::{print, say};
 use roster_runtime::durable::{self, UNFINISHED};
@@ -38,6 +39,8 @@ use crate::{
 const REQUEST_BYTES: usize = 256 * 1024;
 /// Ends the name of a scheduled backup that has not proved good. Only the newest such file is kept.
 const UNCONFIRMED: &str = ".unconfirmed";
+/// The length of the hash that stands for the cluster in the name of a scheduled backup.
+const CLUSTER_DIGITS: usize = 8;
 
 #[derive(Args)]
 pub(super) struct BackupArgs {
@@ -47,6 +50,10 @@ pub(super) struct BackupArgs {
     /// reset the metric roster_backup_age_seconds.
     #[arg(long, value_name = "N")]
     keep: Option<NonZeroUsize>,
+    /// With --keep: accept that the directory has only backups of other clusters, as it does after
+    /// a restore. Those are never deleted.
+    #[arg(long, requires = "keep")]
+    new_cluster: bool,
     #[command(flatten)]
     keys: KeyFileArgs,
     #[command(flatten)]
@@ -72,7 +79,7 @@ pub(super) struct RestoreNamespaceArgs {
 pub(super) async fn save(args: BackupArgs) -> anyhow::Result<()> {
     let keys = args.keys.load()?;
     if let Some(keep) = args.keep {
-        return save_scheduled(&args.target, &args.file, keep, &keys).await;
+        return save_scheduled(&args, keep, &keys).await;
     }
 
     let backup = download_backup(&args.target, &args.file).await?;
@@ -84,24 +91,35 @@ pub(super) async fn save(args: BackupArgs) -> anyhow::Result<()> {
     ))
 }
 
-/// Adds a backup to `dir`, and keeps the newest `keep`. Old backups are deleted only after the new
-/// one has proved good.
+/// Adds a backup to the directory, and keeps the newest `keep` of this cluster. Old backups are
+/// deleted only after the new one has proved good.
 async fn save_scheduled(
-    target: &ApiArgs,
-    dir: &Path,
+    args: &BackupArgs,
     keep: NonZeroUsize,
     keys: &KeyRing,
 ) -> anyhow::Result<()> {
+    let BackupArgs {
+        target, file: dir, ..
+    } = args;
     create_directory(dir, 0o700)
         .with_context(|| format!("cannot create the directory {}", dir.display()))?;
     #[expect(clippy::disallowed_methods, reason = "the name is for people")]
-    let name = scheduled_name(SystemTime::now());
-    let file = dir.join(&name);
+    let time = humantime::format_rfc3339_seconds(SystemTime::now())
+        .to_string()
+        .replace(':', "");
+    let existing = scheduled_backups(dir, "")?;
     ensure!(
-        !file.exists(),
-        "{} exists already; make at most one backup per second",
-        file.display()
+        existing.iter().all(|(name, _)| name.time != time),
+        "a backup of {time} exists already; make at most one per second"
     );
+
+    let status = target.call(endpoints::GET_CLUSTER, &NoInput).await?;
+    let raft = status.raft.member;
+    let cluster = raft
+        .as_ref()
+        .map(|member| md5_of(&member.group)[..CLUSTER_DIGITS].to_owned());
+    let name = ScheduledName { time, cluster };
+    let file = dir.join(name.to_string());
 
     // Download under a name that does not count towards `keep`.
     let unconfirmed = dir.join(format!("{name}{UNCONFIRMED}"));
@@ -110,13 +128,25 @@ async fn save_scheduled(
     delete_leftovers(dir, &name)?;
 
     // Only a good backup gets its final name.
-    read_snapshot(&unconfirmed, keys)
+    let (_, meta) = read_snapshot(&unconfirmed, keys)
         .context("the backup has not passed its check, so it does not count")?;
     ensure!(
         backup.is_current,
         "{} may be outdated, so it does not count",
         unconfirmed.display()
     );
+
+    // Behind a load balancer, the status and the backup may have come from different nodes.
+    let mut members = meta.last_membership.nodes();
+    let known = raft.unwrap_or_default().voters;
+    ensure!(
+        members.any(|(_, member)| known.iter().any(|one| one.node == member.node.to_string())),
+        "the cluster of {} is uncertain, so it does not count; ask a healthy member",
+        unconfirmed.display()
+    );
+    check_directory(&existing, &name, args.new_cluster)
+        .with_context(|| format!("{} does not count", unconfirmed.display()))?;
+
     durable::move_to(&unconfirmed, &file)?;
     print(format_args!("{} bytes in {}", backup.bytes, file.display()))?;
 
@@ -126,6 +156,31 @@ async fn save_scheduled(
         .call(endpoints::CONFIRM_BACKUP, &NoInput)
         .await
         .context("the backup is good, but the cluster has not recorded its time")?;
+    Ok(())
+}
+
+/// Fails if the `existing` backups are all of other clusters, unless the operator expects that. A
+/// node that has lost its data founds a new cluster, whose backups must not pass for good ones.
+fn check_directory(
+    existing: &[(ScheduledName, PathBuf)],
+    new: &ScheduledName,
+    is_new_cluster: bool,
+) -> anyhow::Result<()> {
+    let (own, others): (Vec<_>, Vec<_>) = existing
+        .iter()
+        .partition(|(name, _)| name.cluster == new.cluster);
+    ensure!(
+        is_new_cluster || !own.is_empty() || others.iter().all(|(name, _)| name.cluster.is_none()),
+        "the backups in this directory are of another cluster. If this one has lost its data, \
+         restore one of them. After a restore, run this once with --new-cluster"
+    );
+
+    if !others.is_empty() {
+        say(format_args!(
+            "{} backups of other clusters or older releases stay until you delete them",
+            others.len()
+        ));
+    }
     Ok(())
 }
 
@@ -143,7 +198,7 @@ fn discard_if_unencrypted(file: &Path, keys: &KeyRing, target: &ApiArgs) -> anyh
 }
 
 /// Deletes what failed runs before the backup `name` have left, so that it cannot fill the disk.
-fn delete_leftovers(dir: &Path, name: &str) -> anyhow::Result<()> {
+fn delete_leftovers(dir: &Path, name: &ScheduledName) -> anyhow::Result<()> {
     for suffix in [UNCONFIRMED.to_owned(), format!("{UNCONFIRMED}{UNFINISHED}")] {
         delete(&earlier_backups(dir, name, &suffix)?)?;
     }
@@ -151,7 +206,7 @@ fn delete_leftovers(dir: &Path, name: &str) -> anyhow::Result<()> {
 }
 
 /// Deletes the oldest good backups, so that `keep` remain, including the new backup `name`.
-fn delete_oldest(dir: &Path, name: &str, keep: NonZeroUsize) -> anyhow::Result<()> {
+fn delete_oldest(dir: &Path, name: &ScheduledName, keep: NonZeroUsize) -> anyhow::Result<()> {
     let earlier_to_keep = keep.get() - 1;
     let newest_first = earlier_backups(dir, name, "")?;
     delete(newest_first.get(earlier_to_keep..).unwrap_or_default())
@@ -167,30 +222,67 @@ async fn download_backup(target: &ApiArgs, file: &Path) -> anyhow::Result<Downlo
     }
 }
 
-/// The name of a scheduled backup, such as `roster-2026-12-30T031700Z.backup`. Names sort by time.
-fn scheduled_name(at: SystemTime) -> String {
-    format!("roster-{}.backup", humantime::format_rfc3339_seconds(at)).replace(':', "")
+/// The name of a scheduled backup, such as `roster-2026-12-30T031700Z-5f3a9c01.backup`. It tells
+/// the cluster even if the file is damaged, or its key is gone.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+struct ScheduledName {
+    time: String,
+    /// A hash of the id of the Raft group. Older releases leave it out.
+    cluster: Option<String>,
 }
 
-/// The files in `dir` that have the name of a scheduled backup before `name`, followed by `suffix`.
-/// The newest is first.
-fn earlier_backups(dir: &Path, name: &str, suffix: &str) -> anyhow::Result<Vec<PathBuf>> {
-    let shape = |name: &str| name.replace(|character: char| character.is_ascii_digit(), "0");
-    let is_earlier = |other: &str| shape(other) == shape(name) && other < name;
+impl ScheduledName {
+    fn parse(name: &str) -> Option<Self> {
+        const SHAPE: &str = "0000-00-00T000000Z";
+
+        let middle = name.strip_prefix("roster-")?.strip_suffix(".backup")?;
+        let (time, rest) = middle.split_at_checked(SHAPE.len())?;
+        if time.replace(|character: char| character.is_ascii_digit(), "0") != SHAPE {
+            return None;
+        }
+
+        let cluster = match rest.strip_prefix('-') {
+            Some(hash) if hash.len() == CLUSTER_DIGITS => Some(hash.to_owned()),
+            None if rest.is_empty() => None,
+            _ => return None,
+        };
+        Some(Self {
+            time: time.to_owned(),
+            cluster,
+        })
+    }
+}
+
+impl fmt::Display for ScheduledName {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match &self.cluster {
+            Some(cluster) => write!(out, "roster-{}-{cluster}.backup", self.time),
+            None => write!(out, "roster-{}.backup", self.time),
+        }
+    }
+}
+
+/// The files in `dir` that have the name of a scheduled backup, followed by `suffix`. The newest is
+/// first.
+fn scheduled_backups(dir: &Path, suffix: &str) -> anyhow::Result<Vec<(ScheduledName, PathBuf)>> {
     let mut files = Vec::new();
     for entry in fs::read_dir(dir)? {
         let entry = entry?;
-        if entry
-            .file_name()
-            .to_string_lossy()
-            .strip_suffix(suffix)
-            .is_some_and(is_earlier)
+        if let Some(name) = entry.file_name().to_string_lossy().strip_suffix(suffix)
+            && let Some(name) = ScheduledName::parse(name)
         {
-            files.push(entry.path());
+            files.push((name, entry.path()));
         }
     }
     files.sort_unstable_by(|a, b| b.cmp(a));
     Ok(files)
+}
+
+/// Like [`scheduled_backups`], but only those of the same cluster before `name`.
+fn earlier_backups(dir: &Path, name: &ScheduledName, suffix: &str) -> anyhow::Result<Vec<PathBuf>> {
+    let mut files = scheduled_backups(dir, suffix)?;
+    files.retain(|(other, _)| other.cluster == name.cluster && other.time < name.time);
+    Ok(files.into_iter().map(|(_, path)| path).collect())
 }
 
 fn delete(files: &[PathBuf]) -> anyhow::Result<()> {
@@ -261,6 +353,20 @@ pub(super) async fn restore_namespace(args: RestoreNamespaceArgs) -> anyhow::Res
     ))
 }
 
+/// The id of the namespace in a backup whose id or display name is closest to `typed`.
+fn nearest_namespace(values: impl Iterator<Item = CommittedValue>, typed: &str) -> Option<String> {
+    let mut ids = BTreeMap::new();
+    for value in values {
+        if let CommittedValue::Namespace(namespace) = &value {
+            ids.insert(namespace.name.to_string(), namespace.id.to_string());
+        }
+        if let Some(id) = value.namespace() {
+            ids.insert(id.to_owned(), id.to_owned());
+        }
+    }
+    ids.get(nearest(typed, ids.keys())?).cloned()
+}
+
 /// Reads the values of a namespace from a backup, in the order in which they can be restored.
 fn read_namespace(
     file: &Path,
@@ -274,6 +380,11 @@ fn read_namespace(
         .all_values()
         .filter(|value| value.namespace() == Some(namespace))
         .collect();
+    if values.is_empty()
+        && let Some(meant) = nearest_namespace(state.all_values(), namespace)
+    {
+        bail!("the backup has nothing of the namespace {namespace}. Did you mean {meant}?");
+    }
     ensure!(
         !values.is_empty(),
         "the backup has nothing of the namespace {namespace}; `roster cluster check-backup` lists \
