@@ -112,7 +112,10 @@ fn undecodable(server: &NodeAddress, error: serde_json::Error) -> anyhow::Error 
 /// it advises on `ROSTER_LOGIN`, because the node's own text is meant for applications.
 fn refusal_error(status: StatusCode, body: &[u8]) -> anyhow::Error {
     let Ok(ErrorResponse {
-        reason, message, ..
+        reason,
+        message,
+        details,
+        ..
     }) = serde_json::from_slice(body)
     else {
         return anyhow!(
@@ -140,16 +143,27 @@ fn refusal_error(status: StatusCode, body: &[u8]) -> anyhow::Error {
         ErrorCode::OldPasswordWrong => {
             format!("{message}: set ROSTER_LOGIN to user:password for this command")
         }
+        ErrorCode::SimilarName => format!("{message} If not, add --create"),
+        ErrorCode::NamespaceNotFound => {
+            format!("{message} (see `roster namespace list` and `roster namespace add`)")
+        }
+        ErrorCode::ServiceIsPersistent => format!("{message}; add --persistent"),
         _ => message,
     };
-    anyhow::Error::msg(RefusedRequest { reason, text })
+    anyhow::Error::msg(RefusedRequest {
+        reason,
+        text,
+        has_silent_nodes: details.contains_key(ErrorResponse::SILENT_NODES),
+    })
 }
 
 /// An error that the node has answered with.
 #[derive(Debug)]
-struct RefusedRequest {
-    reason: ErrorCode,
-    text: String,
+pub(super) struct RefusedRequest {
+    pub(super) reason: ErrorCode,
+    pub(super) text: String,
+    /// Whether a name that was not found may exist at a node that did not answer.
+    pub(super) has_silent_nodes: bool,
 }
 
 impl fmt::Display for RefusedRequest {

@@ -61,7 +61,7 @@ pub(super) async fn run(args: DrainArgs) -> anyhow::Result<ExitCode> {
         .await?;
 
     let text = if result.instances == 0 {
-        format!("nothing to do: {service} has no instance {address}")
+        format!("nothing to do: {service} has no instance {address} any more")
     } else {
         describe(&format!("{address} of {service}"), &result)
     };

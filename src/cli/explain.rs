@@ -7,10 +7,10 @@ use clap::Args;
 use roster_model::HostPort;
 use roster_schema::{ExplainParams, ExplainResponse, RecordedEvent, endpoints};
 
-use crate::{ApiArgs, ServiceGroup, address, millis, printable, warn_of_missing_nodes};
+use crate::{ApiArgs, ServiceGroup, address, millis, printable, success_if, warn_of_missing_nodes};
 
 /// Tell why an instance is missing or unhealthy, since when, and what happened to it before. Asks
-/// all nodes.
+/// all nodes. The exit code is 1 if they know nothing of the service or the address.
 #[derive(Args)]
 #[command(after_help = "Examples:
   roster explain orders 10.0.0.5:8080    what happened to an instance
@@ -94,7 +94,13 @@ pub(super) async fn run(args: ExplainArgs) -> anyhow::Result<ExitCode> {
     let story = args.target.call(endpoints::EXPLAIN, &params).await?;
 
     warn_of_missing_nodes(&story.silent_nodes, &story.down_nodes);
-    args.target.report(&story, &describe(&story, &subject))
+    args.target.report(&story, &describe(&story, &subject))?;
+
+    // The node refuses an unknown service. For an unknown address it says how far it looked back.
+    let is_known = subject.host.is_empty()
+        || !story.instances.is_empty()
+        || story.events.iter().any(|event| event.ip.is_some());
+    Ok(success_if(is_known))
 }
 
 /// Formats the answer, and below it the events.

@@ -5,11 +5,15 @@ use std::process::ExitCode;
 use clap::{Args, Subcommand};
 use roster_model::{HostPort, numeric_order};
 use roster_schema::{
-    DeregistrationParams, InstanceListParams, ListedHost, OverridableValues, OverrideRequest,
-    OverrideResponse, RegistrationRequest, ServiceName, ServiceSearchParams, endpoints,
+    DeregistrationParams, ErrorCode, InstanceListParams, ListedHost, OverridableValues,
+    OverrideRequest, OverrideResponse, RegistrationRequest, ServiceName, ServiceSearchParams,
+    endpoints,
 };
 
-use crate::{ApiArgs, ServiceGroup, address, drain, grammar, moment, row, service, table, watch};
+use crate::{
+    ApiArgs, ServiceGroup, address, drain, grammar, moment, row, service, table, watch,
+    wrong_names::{CreateFlag, IgnoreNotFound},
+};
 
 #[derive(Subcommand)]
 pub(super) enum InstanceCommand {
@@ -38,15 +42,31 @@ pub(super) enum InstanceCommand {
     /// Take back `weight`, `enable` and `disable`. What the client publishes counts again.
     Reset(OverrideArgs),
     /// Register an instance that needs no heartbeats. It stays until it is deregistered.
-    Register(Box<RegisterArgs>),
+    Register {
+        #[command(flatten)]
+        args: Box<RegisterArgs>,
+        #[command(flatten)]
+        create: CreateFlag,
+    },
     /// Take an instance out of all lists, and wait until no client uses it any more. Then it can be
     /// stopped.
     ///
     /// The instance is shown again when it is registered again, so it can start again at once. Exit
-    /// code 1 if some clients may still use it after the timeout.
-    Drain(drain::DrainArgs),
+    /// code 1 if some clients may still use it after the timeout. An instance that has left in the
+    /// last ten minutes counts as drained.
+    Drain {
+        #[command(flatten)]
+        args: drain::DrainArgs,
+        #[command(flatten)]
+        missing: IgnoreNotFound,
+    },
     /// Deregister an instance that was registered with `roster instance register`.
-    Deregister(DeregisterArgs),
+    Deregister {
+        #[command(flatten)]
+        args: DeregisterArgs,
+        #[command(flatten)]
+        missing: IgnoreNotFound,
+    },
 }
 
 #[derive(Args)]
@@ -160,9 +180,22 @@ pub(super) async fn run(command: InstanceCommand) -> anyhow::Result<ExitCode> {
         InstanceCommand::Reset(instance) => {
             override_instance(instance, OverrideChange::Reset).await
         }
-        InstanceCommand::Register(args) => register(*args).await,
-        InstanceCommand::Drain(args) => drain::run(args).await,
-        InstanceCommand::Deregister(args) => deregister(args).await,
+        InstanceCommand::Register { args, create } => create.around(register(*args)).await,
+        InstanceCommand::Drain { args, missing } => {
+            // An instance that another service has may still get calls, so it is not excused.
+            missing.excuse(
+                &[ErrorCode::ServiceNotFound, ErrorCode::InstanceNotFound],
+                drain::run(args).await,
+            )
+        }
+        InstanceCommand::Deregister { args, missing } => missing.excuse(
+            &[
+                ErrorCode::ServiceNotFound,
+                ErrorCode::InstanceNotFound,
+                ErrorCode::InstanceElsewhere,
+            ],
+            deregister(args).await,
+        ),
     }
 }
 
@@ -342,8 +375,7 @@ async fn register(args: RegisterArgs) -> anyhow::Result<ExitCode> {
     args.target.report(&answer, &done)
 }
 
-/// Deregisters a persistent or manually registered instance. If there is none, says so and still
-/// succeeds.
+/// Deregisters a persistent or manually registered instance.
 async fn deregister(args: DeregisterArgs) -> anyhow::Result<ExitCode> {
     let service = &args.service;
     let address = &args.address;
@@ -358,16 +390,10 @@ async fn deregister(args: DeregisterArgs) -> anyhow::Result<ExitCode> {
         .call(endpoints::DEREGISTER_INSTANCE, &params)
         .await?;
 
-    let done = if answer.deregistered {
-        format!("deregistered {address} from {service}")
-    } else if args.persistent {
-        format!("nothing to do: {service} has no persistent instance {address}")
-    } else {
-        format!(
-            "nothing to do: {address} was not registered for {service} with `roster instance \
-             register`; the instance of a connected client stays until the client deregisters it \
-             or disconnects"
-        )
-    };
+    anyhow::ensure!(
+        answer.deregistered,
+        "{service} has no such instance {address}"
+    );
+    let done = format!("deregistered {address} from {service}");
     args.target.report(&answer, &done)
 }

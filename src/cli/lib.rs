@@ -48,6 +48,7 @@ mod service;
 mod site;
 mod users;
 mod watch;
+mod wrong_names;
 mod xds;
 
 use std::{process::ExitCode, time::Duration};

@@ -4,10 +4,13 @@ use std::process::ExitCode;
 
 use clap::Subcommand;
 use roster_schema::{
-    ChangeResponse, CreateNamespaceRequest, DeleteNamespaceParams, NoInput, endpoints,
+    ChangeResponse, CreateNamespaceRequest, DeleteNamespaceParams, ErrorCode, NoInput, endpoints,
 };
 
-use crate::{ApiArgs, row, table};
+use crate::{
+    ApiArgs, row, table,
+    wrong_names::{CreateFlag, IgnoreNotFound},
+};
 
 #[derive(Subcommand)]
 pub(super) enum NamespaceCommand {
@@ -28,13 +31,17 @@ pub(super) enum NamespaceCommand {
         description: String,
         #[command(flatten)]
         target: ApiArgs,
+        #[command(flatten)]
+        similar: CreateFlag,
     },
-    /// Remove a namespace. Its services and configs stay.
+    /// Remove a namespace. It must be empty, and no client may use it.
     Remove {
         /// The id that clients use.
         id: String,
         #[command(flatten)]
         target: ApiArgs,
+        #[command(flatten)]
+        missing: IgnoreNotFound,
     },
 }
 
@@ -47,19 +54,31 @@ pub(super) async fn run(command: NamespaceCommand) -> anyhow::Result<ExitCode> {
             name,
             description,
             target,
+            similar,
         } => {
             anyhow::ensure!(!id.trim().is_empty(), "the id is blank");
-            let answer = create(&target, &id, name.as_ref().unwrap_or(&id), &description).await?;
+            let answer = similar
+                .around(create(
+                    &target,
+                    &id,
+                    name.as_ref().unwrap_or(&id),
+                    &description,
+                ))
+                .await?;
             target.report(&answer, &format!("created the namespace {id}"))
         }
-        NamespaceCommand::Remove { id, target } => {
-            let params = DeleteNamespaceParams {
-                id: id.as_str().into(),
-            };
-            let answer = target.call(endpoints::DELETE_NAMESPACE, &params).await?;
-            target.report(&answer, &format!("removed the namespace {id}"))
-        }
+        NamespaceCommand::Remove {
+            id,
+            target,
+            missing,
+        } => missing.excuse(&[ErrorCode::NamespaceNotFound], remove(&id, &target).await),
     }
+}
+
+async fn remove(id: &str, target: &ApiArgs) -> anyhow::Result<ExitCode> {
+    let params = DeleteNamespaceParams { id: id.into() };
+    let answer = target.call(endpoints::DELETE_NAMESPACE, &params).await?;
+    target.report(&answer, &format!("removed the namespace {id}"))
 }
 
 /// Prints the namespaces in which the user may read something.

@@ -14,7 +14,7 @@ use roster_model::HostPort;
 use roster_net::{http::client_builder, tls::ClientTlsArgs};
 use roster_process::login_of_commands;
 
-use crate::login::TokenFile;
+use crate::{login::TokenFile, wrong_names::prefer_strict};
 
 /// The default main port of a node.
 const DEFAULT_PORT: u16 = 8_848;
@@ -176,7 +176,7 @@ impl NodeAddress {
     /// Prepares a request to a path on this node. The credentials come from the environment or else
     /// from `roster login`, because other users of the machine could see them in a flag.
     pub(super) fn request(&self, method: Method, path: &str) -> anyhow::Result<RequestBuilder> {
-        let request = self.client()?.request(method, self.url(path));
+        let request = prefer_strict(self.client()?.request(method, self.url(path)));
         if let Some(token) = &self.token {
             return Ok(request.bearer_auth(token));
         }

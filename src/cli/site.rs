@@ -5,12 +5,13 @@ use std::{process::ExitCode, time::Duration};
 use clap::Subcommand;
 use roster_model::Origin;
 use roster_schema::{
-    ServiceReference, SiteLinkRequest, SitePolicyRequest, UnlinkSiteParams, endpoints,
+    ErrorCode, ServiceReference, SiteLinkRequest, SitePolicyRequest, UnlinkSiteParams, endpoints,
 };
 
 use crate::{
     ApiArgs, ServiceGroup, millis,
     origins::{RemoteArgs, WaiverArgs, describe},
+    wrong_names::IgnoreNotFound,
 };
 
 #[derive(Subcommand)]
@@ -50,6 +51,8 @@ pub(super) enum SiteCommand {
         waiver: WaiverArgs,
         #[command(flatten)]
         target: ApiArgs,
+        #[command(flatten)]
+        missing: IgnoreNotFound,
     },
     /// Show the age of the data of each site, and of Kubernetes.
     Status(ApiArgs),
@@ -99,7 +102,11 @@ pub(super) async fn run(command: SiteCommand) -> anyhow::Result<ExitCode> {
             site,
             waiver,
             target,
-        } => unlink(&site, &waiver, &target).await,
+            missing,
+        } => missing.excuse(
+            &[ErrorCode::SiteNotFound],
+            unlink(&site, &waiver, &target).await,
+        ),
         SiteCommand::Status(target) => show_status(&target).await,
         SiteCommand::Policy {
             service,

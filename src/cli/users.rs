@@ -13,13 +13,19 @@ use roster_auth::{Authorizer, check_new_password, request_admin_reset};
 use roster_model::{FIRST_ADMIN, limits};
 use roster_process::{login_of_commands, terminal::print};
 use roster_schema::{
-    CreateUserRequest, DeleteUserParams, NoInput, PasswordRequest, RemovePermissionParams,
-    RemoveRoleParams, RoleAssignment, RolePermission, TokenKeyRequest, endpoints,
+    CreateUserRequest, DeleteUserParams, ErrorCode, NoInput, PasswordRequest,
+    RemovePermissionParams, RemoveRoleParams, RoleAssignment, RolePermission, TokenKeyRequest,
+    endpoints,
 };
 use serde_json::json;
 use tokio::time::{sleep, timeout};
 
-use crate::{ApiArgs, encryption::KeyFileArgs, printable, row, table};
+use crate::{
+    ApiArgs,
+    encryption::KeyFileArgs,
+    printable, row, table,
+    wrong_names::{CreateFlag, IgnoreNotFound},
+};
 
 #[derive(Subcommand)]
 pub(super) enum UserCommand {
@@ -66,6 +72,8 @@ pub(super) enum UserCommand {
         name: String,
         #[command(flatten)]
         target: ApiArgs,
+        #[command(flatten)]
+        missing: IgnoreNotFound,
     },
     /// List the requests that were refused, or would be refused if the node had the setting
     /// `auth = on`.
@@ -143,6 +151,8 @@ pub(super) enum RoleCommand {
         user: String,
         #[command(flatten)]
         target: ApiArgs,
+        #[command(flatten)]
+        create: CreateFlag,
     },
     /// Take a role from a user.
     Remove {
@@ -152,11 +162,23 @@ pub(super) enum RoleCommand {
         user: String,
         #[command(flatten)]
         target: ApiArgs,
+        #[command(flatten)]
+        missing: IgnoreNotFound,
     },
     /// Let the users of a role read or change services.
-    Allow(PermissionArgs),
+    Allow {
+        #[command(flatten)]
+        args: PermissionArgs,
+        #[command(flatten)]
+        create: CreateFlag,
+    },
     /// Take a permission from a role.
-    Revoke(PermissionArgs),
+    Revoke {
+        #[command(flatten)]
+        args: PermissionArgs,
+        #[command(flatten)]
+        missing: IgnoreNotFound,
+    },
 }
 
 #[derive(clap::Args)]
@@ -195,7 +217,14 @@ pub(super) async fn run_user(command: UserCommand) -> anyhow::Result<ExitCode> {
             password,
             target,
         } => set_password(&name, &password, &target).await,
-        UserCommand::Remove { name, target } => delete_user(&name, &target).await,
+        UserCommand::Remove {
+            name,
+            target,
+            missing,
+        } => missing.excuse(
+            &[ErrorCode::UserNotFound],
+            delete_user(&name, &target).await,
+        ),
         UserCommand::ResetAdmin {
             name,
             data,
@@ -306,10 +335,30 @@ async fn reset_admin(
 pub(super) async fn run_role(command: RoleCommand) -> anyhow::Result<ExitCode> {
     match command {
         RoleCommand::List { target } => list_roles(&target).await,
-        RoleCommand::Add { role, user, target } => add_role(&role, &user, &target).await,
-        RoleCommand::Remove { role, user, target } => remove_role(&role, &user, &target).await,
-        RoleCommand::Allow(args) => add_permission(args).await,
-        RoleCommand::Revoke(args) => remove_permission(args).await,
+        RoleCommand::Add {
+            role,
+            user,
+            target,
+            create,
+        } => create.around(add_role(&role, &user, &target)).await,
+        RoleCommand::Remove {
+            role,
+            user,
+            target,
+            missing,
+        } => missing.excuse(
+            &[
+                ErrorCode::UserNotFound,
+                ErrorCode::RoleNotFound,
+                ErrorCode::RoleNotAssigned,
+            ],
+            remove_role(&role, &user, &target).await,
+        ),
+        RoleCommand::Allow { args, create } => create.around(add_permission(args)).await,
+        RoleCommand::Revoke { args, missing } => missing.excuse(
+            &[ErrorCode::RoleNotFound, ErrorCode::PermissionNotFound],
+            remove_permission(args).await,
+        ),
     }
 }
 

@@ -20,11 +20,14 @@ use roster_model::{Audience, DEFAULT_GROUP, DEFAULT_NAMESPACE};
 use roster_ops::configs::compare::compare;
 use roster_schema::{
     ConfigContentParams, ConfigDocument, ConfigListParams, ConfigParams, ConfigReference,
-    ConfigVersion, ContentDiff, PromoteRequest, PublishRequest, PublishResponse,
+    ConfigVersion, ContentDiff, ErrorCode, PromoteRequest, PublishRequest, PublishResponse,
     RemoveConfigParams, RestoreConfigRequest, endpoints,
 };
 
-use crate::{ApiArgs, grammar, moment, printable, row, table};
+use crate::{
+    ApiArgs, grammar, moment, printable, row, table,
+    wrong_names::{CreateFlag, IgnoreNotFound},
+};
 
 #[derive(Subcommand)]
 pub(super) enum ConfigCommand {
@@ -37,11 +40,21 @@ pub(super) enum ConfigCommand {
         revision: Option<u64>,
     },
     /// Create a config or replace its content. With --beta-ips or --tag, start a gray release.
-    Set(Box<SetConfigArgs>),
+    Set {
+        #[command(flatten)]
+        args: Box<SetConfigArgs>,
+        #[command(flatten)]
+        create: CreateFlag,
+    },
     /// Give the content of a gray release to all clients, and stop it.
     Promote(GrayReleaseArgs),
     /// Stop a gray release. Its clients get the content of the config again.
-    Stop(GrayReleaseArgs),
+    Stop {
+        #[command(flatten)]
+        args: GrayReleaseArgs,
+        #[command(flatten)]
+        missing: IgnoreNotFound,
+    },
     /// Remove a config with its gray releases. Its versions stay, and `roster config restore`
     /// brings it back.
     Remove {
@@ -49,6 +62,8 @@ pub(super) enum ConfigCommand {
         config: ConfigArgs,
         #[command(flatten)]
         change: ChangeOptions,
+        #[command(flatten)]
+        missing: IgnoreNotFound,
     },
     /// List the configs of a namespace.
     List(ListConfigsArgs),
@@ -88,6 +103,8 @@ pub(super) enum ConfigCommand {
         skip_check: bool,
         #[command(flatten)]
         change: ChangeOptions,
+        #[command(flatten)]
+        create: CreateFlag,
     },
     /// Write the configs of a namespace to a zip file, which Nacos can import.
     Export(archive::ExportArgs),
@@ -232,7 +249,7 @@ impl ConfigArgs {
     }
 
     /// Removes the config, or only its gray release `gray` unless that is empty, and prints the
-    /// outcome. It is no error if there is none. With `--wait` it waits for the listeners.
+    /// outcome. With `--wait` it waits for the listeners.
     async fn remove(&self, gray: &str, change: &ChangeOptions) -> anyhow::Result<ExitCode> {
         let params = RemoveConfigParams {
             config: self.reference(),
@@ -246,8 +263,9 @@ impl ConfigArgs {
         let done = match (answer.removed, gray) {
             (true, "") => format!("removed {name}"),
             (true, _) => format!("stopped the gray release {gray} of {name}"),
-            (false, "") => format!("nothing to do: there is no config {name}"),
-            (false, _) => format!("nothing to do: {name} has no gray release {gray}"),
+            // Only a node of an older release answers like this.
+            (false, "") => anyhow::bail!("there is no config {name}"),
+            (false, _) => anyhow::bail!("{name} has no gray release {gray}"),
         };
         self.target.report(&answer, &done)?;
 
@@ -272,12 +290,22 @@ impl GrayReleaseArgs {
 pub(super) async fn run(command: ConfigCommand) -> anyhow::Result<ExitCode> {
     match command {
         ConfigCommand::Get { config, revision } => get(&config, revision).await,
-        ConfigCommand::Set(args) => set(*args).await,
+        ConfigCommand::Set { args, create } => create.around(set(*args)).await,
         ConfigCommand::Promote(args) => promote(&args).await,
-        ConfigCommand::Stop(args) => args.config.remove(&args.name(), &args.change).await,
-        ConfigCommand::Remove { config, change } => {
+        ConfigCommand::Stop { args, missing } => missing.excuse(
+            &[ErrorCode::ConfigNotFound, ErrorCode::GrayReleaseNotFound],
+            args.config.remove(&args.name(), &args.change).await,
+        ),
+        ConfigCommand::Remove {
+            config,
+            change,
+            missing,
+        } => {
             let no_gray_release = "";
-            config.remove(no_gray_release, &change).await
+            missing.excuse(
+                &[ErrorCode::ConfigNotFound],
+                config.remove(no_gray_release, &change).await,
+            )
         }
         ConfigCommand::List(args) => list(args).await,
         ConfigCommand::History(config) => history(&config).await,
@@ -297,9 +325,10 @@ pub(super) async fn run(command: ConfigCommand) -> anyhow::Result<ExitCode> {
             directory,
             skip_check,
             change,
-        } => directory.apply(skip_check, &change).await,
+            create,
+        } => create.around(directory.apply(skip_check, &change)).await,
         ConfigCommand::Export(args) => args.run().await,
-        ConfigCommand::Import(args) => args.run().await,
+        ConfigCommand::Import(args) => CreateFlag::GIVEN.around(args.run()).await,
     }
 }
 

@@ -1,0 +1,76 @@
+//! A node refuses a name that does not exist, and a new one that resembles another. These are the
+//! two flags with which somebody says that it is no slip.
+
+use std::process::ExitCode;
+
+use clap::Args;
+use reqwest::RequestBuilder;
+use roster_process::terminal::say;
+use roster_schema::{ErrorCode, STRICT_HANDLING};
+
+use crate::client::RefusedRequest;
+
+tokio::task_local! {
+    /// Set while a command may create names that resemble existing ones.
+    static ALLOWS_SIMILAR_NAMES: bool;
+}
+
+/// Asks the node to refuse probable slips, unless the running command has opted out.
+pub(super) fn prefer_strict(request: RequestBuilder) -> RequestBuilder {
+    if ALLOWS_SIMILAR_NAMES
+        .try_with(|allows| *allows)
+        .unwrap_or(false)
+    {
+        return request;
+    }
+    let (name, value) = STRICT_HANDLING;
+    request.header(name, value)
+}
+
+/// The flag of the commands that may create a name.
+#[derive(Args, Clone, Copy)]
+pub(super) struct CreateFlag {
+    /// Accept a new name although it resembles one that exists.
+    #[arg(long)]
+    create: bool,
+}
+
+impl CreateFlag {
+    /// For names that nobody has typed, such as those in a dump.
+    pub(super) const GIVEN: Self = Self { create: true };
+
+    /// Runs a command, all of whose requests obey the flag.
+    pub(super) async fn around<T>(self, command: impl Future<Output = T>) -> T {
+        ALLOWS_SIMILAR_NAMES.scope(self.create, command).await
+    }
+}
+
+/// The flag of the commands that remove something.
+#[derive(Args, Clone, Copy)]
+pub(super) struct IgnoreNotFound {
+    /// Succeed if there is nothing to remove. The namespace of a config or an instance must still
+    /// exist.
+    #[arg(long)]
+    ignore_not_found: bool,
+}
+
+impl IgnoreNotFound {
+    /// With the flag, turns a refusal for one of the `reasons` into a success. It stays an error if
+    /// a node that may know the name has not answered.
+    pub(super) fn excuse(
+        self,
+        reasons: &[ErrorCode],
+        result: anyhow::Result<ExitCode>,
+    ) -> anyhow::Result<ExitCode> {
+        if self.ignore_not_found
+            && let Err(error) = &result
+            && let Some(refusal) = error.downcast_ref::<RefusedRequest>()
+            && reasons.contains(&refusal.reason)
+            && !refusal.has_silent_nodes
+        {
+            say(format_args!("nothing to do: {}", refusal.text));
+            return Ok(ExitCode::SUCCESS);
+        }
+        result
+    }
+}
