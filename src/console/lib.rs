@@ -160,7 +160,8 @@ impl Console {
         respond: impl Fn(Arc<Self>, Request) -> PendingResponse + Send + Sync + 'static,
     ) -> BoxHandler {
         let console = self.clone();
-        BoxHandler::new(move |request| {
+        BoxHandler::new(move |mut request| {
+            visit::remove_credentials(request.uri_mut());
             let response = respond(console.clone(), request);
             Box::pin(protected(console.timeout, response))
         })

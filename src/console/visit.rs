@@ -226,6 +226,25 @@ pub(super) fn http_request(request: EndpointRequest) -> Result<Request<Body>, Pa
         .map_err(|error| broken(request.path, &error))
 }
 
+/// Removes the parameters in which tools for Nacos send a login. The console reads none of them,
+/// but would copy them into its redirects and links with the rest of the query.
+pub(super) fn remove_credentials(uri: &mut Uri) {
+    const NAMES: [&str; 4] = ["accessToken", "access_token", "Authorization", "password"];
+
+    let pairs = uri.query().unwrap_or_default().split('&');
+    let (credentials, others): (Vec<_>, Vec<_>) = pairs.partition(|pair| {
+        let (name, _) = pair.split_once('=').unwrap_or_default();
+        NAMES.iter().any(|secret| secret.eq_ignore_ascii_case(name))
+    });
+    if credentials.is_empty() {
+        return;
+    }
+
+    let mut parts = uri.clone().into_parts();
+    parts.path_and_query = format!("{}?{}", uri.path(), others.join("&")).parse().ok();
+    *uri = Uri::from_parts(parts).unwrap_or_default();
+}
+
 impl Texts for Visit {
     fn language(&self) -> Language {
         self.language

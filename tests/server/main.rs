@@ -43,6 +43,7 @@ mod settings;
 mod single_sign_on;
 mod support;
 mod tls;
+mod token_leaks;
 mod udp;
 mod watch;
 mod xds;
