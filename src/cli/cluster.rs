@@ -5,7 +5,7 @@ use std::{
     process::ExitCode,
 };
 
-use anyhow::ensure;
+use anyhow::{Context, ensure};
 use clap::{Args, Subcommand};
 use compact_str::ToCompactString;
 use roster_cluster::raft;
@@ -142,7 +142,9 @@ pub(super) async fn run(command: ClusterCommand) -> anyhow::Result<ExitCode> {
         ClusterCommand::Status(args) => return cluster_status::run(args).await,
         ClusterCommand::OkToStop(args) => return wait_until_ok_to_stop(args).await,
         ClusterCommand::Join { address, target } => {
-            let member = change_member(&target, endpoints::JOIN_CLUSTER, &address).await?;
+            let member = change_member(&target, endpoints::JOIN_CLUSTER, &address)
+                .await
+                .with_context(|| format!("cannot add {address}"))?;
             target.report(
                 &member,
                 &format!("{address} has joined as member {}", member.id),

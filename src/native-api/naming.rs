@@ -257,10 +257,10 @@ pub(crate) async fn protect(
     context: &Context,
     ProtectionRequest { service, threshold }: ProtectionRequest,
 ) -> ApiResult<ProtectionResponse> {
-    let service = resolve::service(context, &service).await?;
     if threshold.is_some_and(|threshold| !(0.0..=1.0).contains(&threshold)) {
         return Err(ApiError::out_of_range("threshold", 0, 1));
     }
+    let service = resolve::service(context, &service).await?;
 
     let proposal = service
         .map(|service| Proposal::Metadata(MetadataOperation::Protect { service, threshold }));

@@ -135,7 +135,7 @@ pub struct RolePermission {
     pub role: CompactString,
     /// `namespace:group:naming/service` or `namespace:group:config/dataId`, where `*` stands for
     /// any text.
-    #[schemars(example = &"dev:*:*")]
+    #[schemars(example = &"public:*:config/*")]
     pub resource: CompactString,
     /// `r` to read, `w` to change, `rw` for both.
     #[schemars(example = &"r")]

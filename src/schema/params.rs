@@ -221,7 +221,7 @@ queries! {
     struct RemovePermissionParams {
         role: QueryText = ROLE;
         resource: QueryText =
-            param("resource", "dev:*:*", "What the permission is for.").required();
+            param("resource", "public:*:config/*", "What the permission is for.").required();
         action: QueryText =
             param("action", "r", "`r` to read, `w` to change, `rw` for both.").required();
     }

@@ -87,21 +87,6 @@ async fn scheduled_backups_keep_the_newest_and_only_a_good_one_counts() {
     let mut cluster = Cluster::start_with(&["--write-deadline", "5s"]).await;
     publish_with_retries(&cluster.nodes[0], "db", "secret").await;
     let dir = tempfile::tempdir().expect("a directory");
-    let old = [
-        "2001-01-01T000000Z",
-        "2002-01-01T000000Z",
-        "2999-01-01T000000Z",
-        "before-the-upgrade",
-    ]
-    .map(|time| format!("roster-{time}.backup"));
-    for name in old
-        .iter()
-        .cloned()
-        .chain(["", ".new"].map(|end| format!("roster-2003-01-01T000000Z.backup.unconfirmed{end}")))
-    {
-        fs::write(dir.path().join(name), "").expect("writes");
-    }
-    let exist = || old.each_ref().map(|name| dir.path().join(name).exists());
     let age = async |node: &Node| {
         node.metrics().await.lines().find_map(|line| {
             line.strip_prefix("roster_backup_age_seconds ")?
@@ -128,9 +113,32 @@ async fn scheduled_backups_keep_the_newest_and_only_a_good_one_counts() {
     })
     .await;
     back_up("2").expect("succeeds");
+    let first = fs::read_dir(dir.path())
+        .expect("reads")
+        .flatten()
+        .next()
+        .expect("a backup")
+        .path();
+    let (_, ending) = path(&first).rsplit_once('-').expect("names its cluster");
+    fs::remove_file(&first).expect("removes");
+
+    let old = [
+        format!("roster-2001-01-01T000000Z-{ending}"),
+        format!("roster-2002-01-01T000000Z-{ending}"),
+        format!("roster-2999-01-01T000000Z-{ending}"),
+        "roster-before-the-upgrade.backup".to_owned(),
+        "roster-2000-01-01T000000Z.backup".to_owned(),
+    ];
+    let leftovers =
+        ["", ".new"].map(|end| format!("roster-2003-01-01T000000Z-{ending}.unconfirmed{end}"));
+    for name in old.iter().chain(&leftovers) {
+        fs::write(dir.path().join(name), "").expect("writes");
+    }
+    let exist = || old.each_ref().map(|name| dir.path().join(name).exists());
+    back_up("2").expect("succeeds");
     assert_eq!(
         (exist(), fs::read_dir(dir.path()).expect("reads").count()),
-        ([false, true, true, true], 4)
+        ([false, true, true, true, true], 5)
     );
 
     cluster.nodes[1].kill();
@@ -149,7 +157,7 @@ async fn scheduled_backups_keep_the_newest_and_only_a_good_one_counts() {
     cluster.nodes[1..].iter_mut().for_each(Node::kill);
     let refused = back_up("1").expect_err("no leader confirms it");
     assert!(refused.contains("may be outdated"), "{refused}");
-    assert_eq!(exist(), [false, true, true, true]);
+    assert_eq!(exist(), [false, true, true, true, true]);
     assert!(
         refused.contains(".backup.unconfirmed"),
         "it will never displace a good one: {refused}"

@@ -44,7 +44,7 @@ async fn configs_are_managed_from_the_command_line() {
     let run = async |words, succeeds, texts: &[&str]| {
         expect(&cluster.nodes[2], dir.path(), words, succeeds, texts).await;
     };
-    run("export all.zip --namespace copy", false, &["no configs"]).await;
+    run("export all.zip --namespace copy", false, &["no namespace"]).await;
     run("export all.zip", true, &["wrote"]).await;
     run(
         "import all.zip --namespace copy",

@@ -194,6 +194,8 @@ async fn changes_name_their_author_and_both_values_on_all_nodes() {
     )
     .await;
 
+    let by_a_client = "/nacos/v1/cs/configs?tenant=implicit&group=g&dataId=a&content=b";
+    one.ok("POST", by_a_client, "").await;
     says(
         one,
         "instance register ledger 127.0.0.1:1 --persistent --namespace implicit",

@@ -57,3 +57,4 @@ mod slips;
 mod support;
 mod suspicion;
 mod watch;
+mod wrong_names;

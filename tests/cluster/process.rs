@@ -299,7 +299,7 @@ fn commands_register_list_and_deregister_instances() {
 
     let gone = ["instance", "deregister", "orders", "10.0.0.1:8080"];
     assert_eq!(node.cli_json(&gone)["deregistered"], true);
-    assert_eq!(node.cli_json(&gone)["deregistered"], false);
+    assert!(!node.cli(&gone).status.success());
     assert_eq!(
         node.cli_json(&["instance", "list", "orders"])["hosts"]
             .as_array()
@@ -323,8 +323,8 @@ fn commands_succeed_without_a_reader_of_their_output() {
     for args in [
         &["service", "list"][..],
         &["service", "list", "--json"],
-        &["service", "protect", "orders"],
         &[&["instance", "register"], &instance[..]].concat(),
+        &["service", "protect", "orders"],
         &["instance", "list", "orders"],
         &[&["instance", "deregister"], &instance[..]].concat(),
         &["cluster", "status"],

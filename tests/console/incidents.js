@@ -104,6 +104,7 @@ async function outage(page, node, providers, pictures) {
 }
 
 async function restrictedUser(admin, page, node) {
+  await node.ask("POST", "/roster/v1/namespaces", { id: "b", name: "b" });
   await node.register("reports", "10.0.4.1", 8080, { namespace: "b" });
   await node.ask("POST", "/roster/v1/configs/content", { namespace: "b", dataId: "Reports.yaml", content: "a: 1" });
   await admin.goto(`${node.url}/console/users`);

@@ -90,6 +90,13 @@ async fn a_team_sees_only_the_losses_and_callers_of_its_namespace() {
         .await
         .0
     };
+    done(
+        &node,
+        "POST",
+        "/v3/console/core/namespace?customNamespaceId=b&namespaceName=b",
+        &admin,
+    )
+    .await;
     let team = json!({"role": "team-b", "namespace": "b", "action": "r", "user": "bea"});
     let with = |name: &str, value: &str| {
         let mut body = team.clone();

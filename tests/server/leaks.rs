@@ -53,6 +53,13 @@ impl Scene {
         })
         .await;
         let admin = log_in(&node, "nacos", ADMIN).await;
+        done(
+            &node,
+            "POST",
+            "/v3/console/core/namespace?customNamespaceId=team&namespaceName=team",
+            &admin,
+        )
+        .await;
         for names in FOREIGN {
             plant(&node, &admin, names, MARK).await;
             plant(&node, &admin, [names[0], names[1], MARK], MARK).await;

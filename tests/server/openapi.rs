@@ -266,6 +266,11 @@ async fn the_encoded_list_of_instances_has_exactly_the_members_of_its_type() {
 #[tokio::test]
 async fn errors_have_a_code_and_details_and_the_language_of_the_request() {
     let node = Node::start().await;
+    node.ok(
+        "POST",
+        "/nacos/v1/cs/configs?dataId=a&group=DEFAULT_GROUP&content=1",
+    )
+    .await;
     let missing = "/roster/v1/configs/content?dataId=a&revision=9";
     for (language, message) in [
         (

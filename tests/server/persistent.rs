@@ -277,17 +277,13 @@ async fn rosters_own_api_registers_both_kinds() {
         .await;
     assert!(list.contains(r#""ephemeral":false"#), "{list}");
     let at = "/roster/v1/instances?service=store&ip=10.7.7.7&port=1";
-    for (kind, gone) in [
-        ("", false),
-        ("&ephemeral=false", true),
-        ("&ephemeral=false", false),
+    for (kind, status, text) in [
+        ("", 409, "service-is-persistent"),
+        ("&ephemeral=false", 200, r#"{"deregistered":true}"#),
+        ("&ephemeral=false", 404, "-not-found"),
     ] {
         let answer = node.http("DELETE", &format!("{at}{kind}")).await;
-        assert_eq!(
-            answer,
-            (200, format!(r#"{{"deregistered":{gone}}}"#)),
-            "{kind}"
-        );
+        assert!(answer.0 == status && answer.1.contains(text), "{answer:?}");
     }
     node.stop().await;
 }

@@ -1,0 +1,198 @@
+//! Walks the tree of all commands, and gives each argument a wrong value in turn. A new command
+//! joins by itself, and an argument that [`meaning`] does not know fails the test.
+
+use clap::{Arg, Command, Subcommand};
+use roster_cli::OperatorCommand;
+
+use super::{Shop, misspellings};
+
+/// What an argument stands for.
+#[derive(Clone, Copy)]
+enum Meaning {
+    /// This name in the [`Shop`]. The error for each misspelling must suggest it.
+    Name(&'static str),
+    /// A right and a wrong value. The error must repeat the wrong one.
+    Reference(&'static str, &'static str),
+    /// The argument refers to nothing that must exist. This value is given if it is required.
+    Free(&'static str),
+}
+
+use Meaning::{Free, Name, Reference};
+
+/// Arguments that are numbers, times, choices, texts to store, or texts to search for.
+const NO_NAMES: &str = "app beta_ips budget containing description existing expect expected \
+    failures format grace grpc_tls header hold http interval keep limit message metadata port \
+    priority query rate recoveries services since tags threshold timeout wait waive words";
+
+/// All commands share these, so they are tried only once.
+const CONNECTION: [&str; 4] = ["server", "ca", "client_certificate", "client_key"];
+
+fn meaning(command: &str, argument: &str) -> Option<Meaning> {
+    let family = command.split(' ').next()?;
+    Some(match (command, argument) {
+        // These talk to no node, and create what they name.
+        ("dev" | "cert" | "xds bootstrap" | "encryption add-key", _) => Free(""),
+        ("doctor", "server") => Reference("", "127.0.0.1:1"),
+        _ if CONNECTION.contains(&argument) => Free(""),
+
+        ("namespace add" | "user add" | "user reset-admin", "id" | "name")
+        | ("cluster backup" | "config export", "file")
+        | ("cluster restore", "data")
+        | ("site link", "site")
+        | ("config set", "tag")
+        | ("service check" | "login", "user") => Free("new"),
+        ("instance register", "address") => Reference("127.0.0.6:80", "127.0.0.6:80:80"),
+        // This needs a provider, so the tests of single sign-on try it.
+        (_, "identity") => Free(""),
+        (_, "dialect") => Free(""),
+        ("dev restart", "node") => Free("1"),
+        (_, "advertise") => Free("127.0.0.1:1"),
+        (_, "weight") => Free("2"),
+        (_, "action") => Free("r"),
+        (_, "policy") => Free("local"),
+
+        (_, "namespace") | ("namespace remove", "id") => Name("prod"),
+        (_, "group") => Name("SHOP"),
+        (_, "service") | ("explain", "what") => Name("cart"),
+        (_, "cluster" | "clusters") => Name("west"),
+        (_, "data_id") => Name("orders.yaml"),
+        (_, "user") | ("user password" | "user remove", "name") => Name("alice"),
+        (_, "role") => Name("sellers"),
+        (_, "site") => Name("north"),
+        (_, "operation") => Name("createUser"),
+        ("role allow", "resource") => Reference("prod:*:*", "prdo:*:*"),
+        (_, "resource") => Name("prod:*:*"),
+
+        (_, "address") if family == "instance" => Reference("127.0.0.5:80", "127.0.0.5:81"),
+        (_, "address") if family == "cluster" => Reference("", "127.0.0.1:1"),
+        (_, "urls") => Reference("http://127.0.0.1:1", "http://127.0.0.1:1"),
+        (_, "tag") => Reference("blue", "bleu"),
+        (_, "revision" | "from" | "to") => Reference("REVISION", "99999"),
+        ("config set", "file") => Reference("draft", "missing"),
+        ("config import", "file") => Reference("all.zip", "missing"),
+        (_, "file") if family == "cluster" => Reference("saved", "missing"),
+        (_, "dir") => Reference("repo", "missing"),
+        (_, "data" | "encryption_key_file" | "source_ca") => Reference("data", "missing"),
+
+        _ if NO_NAMES.split(' ').any(|name| name == argument) => Free(""),
+        _ => return None,
+    })
+}
+
+/// Collects the commands below `parent` that can be run, each with its words.
+fn leaves(parent: &Command, path: &str, found: &mut Vec<(String, Command)>) {
+    for command in parent
+        .get_subcommands()
+        .filter(|command| command.get_name() != "help")
+    {
+        let path = format!("{path} {}", command.get_name()).trim().to_owned();
+        leaves(command, &path, found);
+        if !command.is_subcommand_required_set() {
+            found.push((path, command.clone()));
+        }
+    }
+}
+
+/// A command line that is right, except that `slipped` has the value `wrong`, or is left out.
+fn line(path: &str, arguments: &[(&Arg, Meaning)], slipped: &Arg, wrong: Option<&str>) -> String {
+    let mut words = vec![path.to_owned()];
+    for (argument, Name(right) | Reference(right, _) | Free(right)) in arguments {
+        let id = argument.get_id().as_str();
+        let value = if argument.get_id() == slipped.get_id() {
+            wrong
+        } else if argument.is_required_set() || matches!(id, "namespace" | "group" | "what") {
+            Some(*right)
+        } else {
+            None
+        };
+        if let Some(value) = value {
+            words.extend(argument.get_long().map(|long| format!("--{long}")));
+            words.push(value.to_owned());
+        }
+    }
+    words.join(" ")
+}
+
+/// The wrong command lines for a command, each with the texts that its error must have.
+fn slips(path: &str, arguments: &[(&Arg, Meaning)]) -> Vec<(String, Vec<&'static str>)> {
+    let names_one_thing = arguments.iter().any(|(argument, _)| {
+        argument.is_required_set() && matches!(argument.get_id().as_str(), "service" | "data_id")
+    });
+
+    let mut slips = Vec::new();
+    for &(argument, meaning) in arguments {
+        match meaning {
+            Name(right) => {
+                let id = argument.get_id().as_str();
+                // Each run is a process, so the misspellings take turns. `forms.rs` tries them all.
+                let mut values = vec![
+                    misspellings(right)
+                        .into_iter()
+                        .cycle()
+                        .nth(path.len() + id.len()),
+                ];
+                if id == "namespace" {
+                    values.push(Some("live".to_owned()));
+                }
+                if names_one_thing && matches!(id, "namespace" | "group") {
+                    values.push(None);
+                }
+                for wrong in values {
+                    slips.push((
+                        line(path, arguments, argument, wrong.as_deref()),
+                        vec!["Did you mean", right],
+                    ));
+                }
+            }
+            Reference(_, wrong) => {
+                let repeated = wrong.trim_start_matches("http://").trim_end_matches(":*:*");
+                slips.push((line(path, arguments, argument, Some(wrong)), vec![repeated]));
+            }
+            Free(_) => {}
+        }
+    }
+    slips
+}
+
+#[tokio::test]
+async fn no_command_succeeds_with_a_wrong_name() {
+    let shop = Shop::open().await;
+    let before = shop.state().await;
+    let configs = shop.node.get("/roster/v1/configs?namespace=prod").await;
+    let revision = configs.expect("listed")[0]["revision"].to_string();
+
+    let mut root = OperatorCommand::augment_subcommands(Command::new("roster"));
+    root.build();
+    let mut commands = Vec::new();
+    leaves(&root, "", &mut commands);
+    // The audit trail records the slips of the other commands, and would then find their names.
+    commands.sort_by_key(|(path, _)| path != "audit");
+
+    let mut faults = Vec::new();
+    let mut tried = 0;
+    for (path, command) in &commands {
+        let mut arguments = Vec::new();
+        for argument in command
+            .get_arguments()
+            .filter(|argument| argument.get_action().takes_values())
+        {
+            let id = argument.get_id().as_str();
+            match meaning(path, id) {
+                Some(meaning) => arguments.push((argument, meaning)),
+                None => faults.push(format!("{path}: say in `meaning` what `{id}` stands for")),
+            }
+        }
+
+        for (words, texts) in slips(path, &arguments) {
+            tried += 1;
+            match shop.run(&words.replace("REVISION", &revision)) {
+                Err(said) if texts.iter().all(|text| said.contains(text)) => {}
+                result => faults.push(format!("{words}: {result:?}")),
+            }
+        }
+    }
+
+    assert!(faults.is_empty(), "{}", faults.join("\n"));
+    assert!(tried > 200, "only {tried} slips");
+    assert_eq!(shop.state().await, before);
+}
