@@ -218,7 +218,10 @@ async fn each_http_operation_needs_its_permission_and_a_refused_one_changes_noth
                 .any(|path| target.starts_with(path));
             let needs = if names_one { "write config" } else { needs };
             // `config_tools.rs` checks the permission of each config.
-            let needs = if needs.ends_with("each config") {
+            let is_nacos_search = ["/list?", "/searchDetail?", "/history/configs?", "/export"]
+                .iter()
+                .any(|part| target.contains("/cs/") && target.contains(part));
+            let needs = if needs.ends_with("each config") && !is_nacos_search {
                 "login"
             } else {
                 needs

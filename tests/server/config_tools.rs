@@ -14,6 +14,8 @@ use crate::{
 };
 
 const ADMIN: &str = "/nacos/v3/admin/cs/config";
+const CONSOLE: &str = "/v3/console/cs/config";
+const V1: &str = "/nacos/v1/cs/configs";
 
 /// A zip with these names and texts.
 fn zipped(files: &[(impl AsRef<str>, impl AsRef<str>)]) -> Vec<u8> {
@@ -305,21 +307,26 @@ async fn batches_show_and_change_only_what_the_caller_may() {
         (&page["data"]["totalCount"], names(&node, &ann).await),
         (&json!(1), vec!["mine/a".to_owned()])
     );
-    let zip = send(HttpRequest::new(
-        "GET",
-        &format!("{ADMIN}/export?ids={}", ids.join(",")),
-    ))
-    .await
-    .body;
+    let by_ids = format!("{ADMIN}/export?ids={}", ids.join(","));
+    assert_eq!(send(HttpRequest::new("GET", &by_ids)).await.status, 403);
+    let zip = send(HttpRequest::new("GET", &format!("{ADMIN}/export")))
+        .await
+        .body;
     assert!(
         unzipped(&zip)
             .is_some_and(|files| files.len() == 2 && !format!("{files:?}").contains("theirs"))
     );
     let clone = async |id: &str, group: &str| {
         let body = json!([{"configId": id, "targetDataId": "copy", "targetGroupName": group}]);
-        ask(&node, "POST", &format!("{ADMIN}/clone"), &ann, Some(&body))
-            .await
-            .0
+        ask(
+            &node,
+            "POST",
+            &format!("{ADMIN}/clone?namespaceId=public"),
+            &ann,
+            Some(&body),
+        )
+        .await
+        .0
     };
     assert_eq!(
         [clone(&ids[1], "mine").await, clone(&ids[0], "theirs").await],
@@ -451,5 +458,178 @@ async fn the_longest_content_passes_as_a_form() {
         (200, 400)
     );
     assert!(node.ok("GET", "/nacos/v1/cs/configs?dataId=a").await == content);
+    node.stop().await;
+}
+
+/// Publishes the config `g/a` in a namespace, and returns its id.
+async fn published_id(node: &Node, namespace: &str) -> String {
+    let config = format!("{ADMIN}?dataId=a&groupName=g&namespaceId={namespace}");
+    node.ok("POST", &format!("{config}&content=x")).await;
+    let detail = node.get(&config).await;
+    detail["data"]["id"].as_str().expect("an id").to_owned()
+}
+
+#[tokio::test]
+async fn a_refused_export_or_search_does_not_look_empty() {
+    let (node, admin) = start_as_recorded("an admin").await;
+    let ann = user(&node, &admin, "ann", "dev:mine:*", "r").await;
+    let publish = format!("{ADMIN}?dataId=a&groupName=g&namespaceId=prod&content=x");
+    done(&node, "POST", &publish, &admin).await;
+    let bearer = format!("Bearer {ann}");
+    let status = async |target: String| {
+        let request = HttpRequest::new("GET", &target).headers(&[("Authorization", &bearer)]);
+        request.to(&node).await.status
+    };
+
+    for export in [
+        format!("{V1}?export=true&tenant"),
+        format!("{V1}?exportV2=true&tenant"),
+        format!("{ADMIN}/export?namespaceId"),
+        format!("{CONSOLE}/export2?namespaceId"),
+    ] {
+        for (scope, expected) in [
+            ("prod", 403),
+            ("unused", 403),
+            ("dev&group=theirs", 403),
+            ("dev&group=mine", 200),
+        ] {
+            assert_eq!(
+                status(format!("{export}={scope}")).await,
+                expected,
+                "{export}={scope}"
+            );
+        }
+    }
+
+    for search in [
+        format!("{V1}?search=blur&pageNo=1&pageSize=9&tenant"),
+        format!("{ADMIN}/list?namespaceId"),
+        format!("{CONSOLE}/list?namespaceId"),
+        "/nacos/v2/cs/history/configs?namespaceId".to_owned(),
+    ] {
+        assert_eq!(status(format!("{search}=prod")).await, 403, "{search}");
+        assert_eq!(status(format!("{search}=dev")).await, 200, "{search}");
+    }
+    node.stop().await;
+}
+
+#[tokio::test]
+async fn a_clone_needs_a_target_and_a_selection() {
+    let node = Node::start().await;
+    let selection = json!([{"cfgId": published_id(&node, "dev").await}]);
+    let routes = [
+        (format!("{V1}?clone=true&policy=OVERWRITE"), "tenant"),
+        (format!("{ADMIN}/clone?policy=OVERWRITE"), "namespaceId"),
+        (
+            format!("{CONSOLE}/clone?policy=OVERWRITE"),
+            "targetNamespaceId",
+        ),
+    ];
+
+    for (route, name) in &routes {
+        let (status, body) = ask(&node, "POST", route, "", Some(&selection)).await;
+        assert_eq!((status, &parsed(&body)["code"]), (400, &json!(10_000)));
+        assert!(body.contains(name), "{body}");
+
+        let target = format!("{route}&{name}=public");
+        let (status, body) = ask(&node, "POST", &target, "", Some(&json!([]))).await;
+        assert_eq!((status, &parsed(&body)["code"]), (200, &json!(100_006)));
+    }
+    assert!(names(&node, "").await.is_empty());
+
+    // Nacos 2 calls the default namespace by the empty name.
+    for (route, name) in &routes {
+        let (_, body) = ask(
+            &node,
+            "POST",
+            &format!("{route}&{name}="),
+            "",
+            Some(&selection),
+        )
+        .await;
+        assert_eq!(parsed(&body)["data"]["succCount"], 1, "{body}");
+    }
+    assert_eq!(names(&node, "").await, ["g/a"]);
+    node.stop().await;
+}
+
+#[tokio::test]
+async fn a_removal_by_ids_stays_in_its_namespace() {
+    let node = Node::start().await;
+    for route in [
+        format!("{V1}?delType=ids&tenant=dev"),
+        format!("{ADMIN}/batch?namespaceId=dev"),
+        format!("{CONSOLE}/batchDelete?namespaceId=dev"),
+    ] {
+        let inside = published_id(&node, "dev").await;
+        let outside = published_id(&node, "public").await;
+        node.ok("DELETE", &format!("{route}&ids={inside},{outside}"))
+            .await;
+
+        assert_eq!(names(&node, "").await, ["g/a"], "{route}");
+        let page = node.get(&format!("{ADMIN}/list?namespaceId=dev")).await;
+        assert_eq!(page["data"]["totalCount"], 0, "{route}");
+    }
+    node.stop().await;
+}
+
+#[tokio::test]
+async fn a_refused_import_is_json_with_the_code_of_nacos() {
+    let node = Node::start().await;
+    for route in [
+        format!("{V1}?import=true"),
+        format!("{ADMIN}/import"),
+        format!("{CONSOLE}/import"),
+    ] {
+        let with_index =
+            |index: &str| upload(&route, &[], &[("g/a", "x"), (".metadata.yml", index)]);
+        for (request, status, code) in [
+            (with_index("metadata:\n- group: g\n"), 200, 100_002),
+            (
+                with_index("metadata:\n- group: g\n  dataId: ''\n"),
+                200,
+                100_002,
+            ),
+            (HttpRequest::new("POST", &route), 200, 100_005),
+            (upload(&route, &[], &[("loose.txt", "x")]), 200, 100_005),
+            (upload(&route, &[], &[("g/../a", "x")]), 400, 20_002),
+        ] {
+            let answer = request.to(&node).await;
+            let body = parsed(&answer.text());
+            assert_eq!(
+                (answer.status, &body["code"]),
+                (status, &json!(code)),
+                "{route}: {body}"
+            );
+        }
+    }
+    assert!(names(&node, "").await.is_empty());
+    node.stop().await;
+}
+
+#[tokio::test]
+async fn a_route_that_is_not_served_names_its_alternative() {
+    let node = Node::start().await;
+    let page = include_str!("../../docs/reference/differences.md");
+    for (method, path, status, alternative) in [
+        ("GET", "v1/cs/capacity", 404, "config_quota"),
+        ("POST", "v3/admin/cs/capacity", 404, "config_quota"),
+        (
+            "GET",
+            "v3/admin/cs/metrics/cluster",
+            404,
+            "roster config listeners",
+        ),
+        ("GET", "v1/cs/ops/derby", 404, "roster cluster backup"),
+        ("POST", "v3/admin/cs/config/gray", 404, "betaIps"),
+        ("POST", "v3/admin/cs/config?grayName=blue", 400, "betaIps"),
+    ] {
+        let answer = ask(&node, method, &format!("/nacos/{path}"), "", None).await;
+        assert!(
+            answer.0 == status && answer.1.contains(alternative),
+            "{path}: {answer:?}"
+        );
+        assert!(page.contains(alternative), "{alternative}");
+    }
     node.stop().await;
 }

@@ -70,6 +70,9 @@ pub enum ArchiveError {
     /// The directory of the zip does not match its files.
     #[error("the zip is damaged, or has two files with one name")]
     Directory,
+    /// What is wrong with the YAML index.
+    #[error("the file \".metadata.yml\" in the zip is invalid: {0}")]
+    Index(String),
     /// The name of a file, and what is wrong with it.
     #[error("the file {0:?} in the zip is invalid: {1}")]
     File(String, String),
@@ -371,10 +374,15 @@ fn parse_yaml_index(
         Default::default()
     };
     let index: YamlIndex = serde_saphyr::from_str_with_options(text, options)
-        .map_err(|error| invalid(IndexFormat::Yaml.file_name(), error.without_snippet()))?;
+        .map_err(|error| ArchiveError::Index(error.without_snippet().to_string()))?;
 
     let mut entries = BTreeMap::new();
     for entry in index.metadata {
+        if entry.group.trim().is_empty() || entry.data_id.trim().is_empty() {
+            return Err(ArchiveError::Index(
+                "an entry lacks its group or its dataId".into(),
+            ));
+        }
         entries.insert(format!("{}/{}", entry.group, entry.data_id), entry);
     }
     Ok(entries)

@@ -273,12 +273,13 @@ impl Ops {
         self.import_configs(sender, namespace, copies, policy).await
     }
 
-    /// Removes the configs with these serial numbers, and skips unknown numbers. Removes nothing if
-    /// the sender lacks the permission for one of the configs. The removal is not atomic: a failure
-    /// of Raft can interrupt it.
+    /// Removes the configs with these serial numbers, and skips numbers that are unknown or
+    /// outside `namespace`. Removes nothing if the sender lacks the permission for one of the
+    /// configs. The removal is not atomic: a failure of Raft can interrupt it.
     pub async fn remove_configs(
         &self,
         sender: &BatchSender,
+        namespace: Option<&str>,
         serials: &[u64],
     ) -> Result<(), BatchError> {
         self.group.catch_up().await?;
@@ -289,6 +290,9 @@ impl Ops {
             let Some(config) = stored.with_serial(*serial) else {
                 continue;
             };
+            if namespace.is_some_and(|namespace| config.key.namespace != namespace) {
+                continue;
+            }
             sender
                 .principal
                 .authorize(OperationId::RemoveConfig, &config.key)?;

@@ -53,6 +53,9 @@ pub(super) enum NacosError {
     NamespaceExists(CompactString),
     /// A heartbeat of an unknown instance. The v3 API answers it with status 200.
     UnknownInstance,
+    /// An error that is JSON in the v1 API too, because the callers of its operation parse each
+    /// response.
+    Json(Box<Self>),
 }
 
 impl NacosError {
@@ -212,6 +215,16 @@ impl NacosError {
         )
     }
 
+    /// Makes the response of this error JSON in all versions of the API.
+    pub(super) fn into_json(self) -> Self {
+        match self {
+            // The dispatcher answers these, in JSON.
+            Self::Forbidden(_) => self,
+            Self::Illegal(illegal) => Self::Json(Box::new(Self::validation(illegal))),
+            error => Self::Json(Box::new(error)),
+        }
+    }
+
     /// Converts the error to the HTTP response of this API version: mostly plain text in v1, and
     /// JSON with the Nacos code in v2 and v3. A few errors get status 200, as in Nacos.
     pub(super) fn render(self, version: ApiVersion) -> Response {
@@ -276,6 +289,7 @@ impl NacosError {
                 )
             }
 
+            NacosError::Json(error) => error.render(ApiVersion::V3),
             NacosError::UnknownInstance => {
                 enveloped(StatusCode::OK, 21_003, "instance not found", None)
             }

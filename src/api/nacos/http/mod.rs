@@ -186,7 +186,8 @@ pub(crate) fn unknown(api: &Api, method: &Method, uri: &Uri) -> Response {
     if is_v1(api, uri) {
         no_such_api(method, uri)
     } else {
-        error_object(StatusCode::NOT_FOUND, uri, "No message available")
+        let message = config::alternative_to(uri.path()).unwrap_or("No message available");
+        error_object(StatusCode::NOT_FOUND, uri, message)
     }
 }
 

@@ -1,9 +1,10 @@
 //! Exports, imports, copies and removes several configs.
 
 use compact_str::CompactString;
+use futures_util::TryFutureExt;
 use roster_model::ConfigKey;
 use roster_ops::configs::{
-    archive::{self, IndexFormat},
+    archive::{self, ArchiveError, IndexFormat},
     batch::{BatchError, BatchSender, ConflictPolicy, ImportReport},
     search::ConfigFilter,
 };
@@ -11,9 +12,14 @@ use serde_json::{Value, json};
 
 use super::{
     super::{answer::rest, json_body, prelude::*},
-    NAMESPACE,
+    NAMESPACE, TENANT,
     read::{self, ANY_GROUP, APP, PATTERN},
 };
+
+/// The codes with which Nacos says, with status 200, why an import or a clone has written nothing.
+const INVALID_INDEX: u32 = 100_002;
+const NO_DATA: u32 = 100_005;
+const NOTHING_SELECTED: u32 = 100_006;
 
 const IDS: Param = Param::text("ids", "", "Ids of configs, separated by commas.");
 const POLICY: Param = Param::text(
@@ -25,7 +31,8 @@ const TARGET: Param = Param {
     name: "targetNamespaceId",
     about: "Namespace of the copies.",
     ..NAMESPACE
-};
+}
+.required();
 const SOURCES: Param = Param::json(
     "configs",
     r#"[{"configId":"3","targetDataId":"copy.yaml","targetGroupName":"DEFAULT_GROUP"}]"#,
@@ -53,9 +60,16 @@ pub(super) const IMPORT: Operation = Operation::new(OperationId::ImportConfigs, 
     .faults(&[503, 504]);
 
 pub(super) const CLONE: Operation = Operation::new(OperationId::CloneConfigs, |call| {
+    let name = if call.version == V1 {
+        TENANT
+    } else {
+        NAMESPACE
+    }
+    .name;
+    let target = call.named_namespace(&[NAMESPACE.name, TENANT.name, TARGET.name])?;
     clone(
         call,
-        call.unambiguous_param(&[NAMESPACE.name, "tenant", TARGET.name])?,
+        &target.ok_or_else(|| NacosError::missing_named(name))?,
     )
 })
 .params(&[
@@ -75,11 +89,17 @@ pub(super) const CLONE_IN_CONSOLE: Operation = Operation {
 };
 
 pub(super) const REMOVE: Operation = Operation::new(OperationId::RemoveConfigs, remove)
-    .params(&[Param {
-        example: "987654321",
-        ..IDS
-    }
-    .required()])
+    .params(&[
+        Param {
+            example: "987654321",
+            ..IDS
+        }
+        .required(),
+        Param {
+            about: "Only configs of this namespace. Default: of any.",
+            ..NAMESPACE
+        },
+    ])
     .faults(&[503, 504]);
 
 impl From<BatchError> for NacosError {
@@ -109,6 +129,17 @@ impl NacosCall<'_> {
         serials.sort_unstable();
         serials.dedup();
         Ok(serials)
+    }
+
+    /// The valid namespace in a parameter that has these alternative `names`. An empty value names
+    /// the default namespace. `None` if the request has no such parameter.
+    fn named_namespace(&self, names: &[&str]) -> Result<Option<CompactString>, NacosError> {
+        if names.iter().all(|name| self.params.get(name).is_none()) {
+            return Ok(None);
+        }
+        Ok(Some(
+            ConfigFilter::all_of(self.unambiguous_param(names)?)?.namespace,
+        ))
     }
 
     /// Parses the parameter `policy`, which says what happens to configs that exist already. The
@@ -141,6 +172,14 @@ impl NacosCall<'_> {
     }
 }
 
+/// Makes the errors of a batch in the v1 API JSON, as its results are.
+pub(super) fn with_json_errors(step: Result<NextStep, NacosError>) -> Result<NextStep, NacosError> {
+    Ok(match step.map_err(NacosError::into_json)? {
+        NextStep::Wait(work) => NextStep::Wait(Box::pin(work.map_err(NacosError::into_json))),
+        step => step,
+    })
+}
+
 /// Answers with a zip of the matching configs that the sender may read. They must all be in one
 /// namespace.
 pub(super) fn export(call: &NacosCall<'_>, format: IndexFormat) -> Result<NextStep, NacosError> {
@@ -157,7 +196,16 @@ pub(super) fn export(call: &NacosCall<'_>, format: IndexFormat) -> Result<NextSt
     let api = call.context.api.clone();
     let principal = call.context.defer_authorization();
     Ok(NextStep::wait(async move {
+        let scope = read::scope(&filter);
+        let expected_count = filter.serials.len().max(1);
         let (_, configs) = api.find_configs(&principal, filter, 0..usize::MAX).await?;
+
+        // Only a caller who may read all that it asked for is told that something is not there.
+        // Others are refused, whether it exists or not.
+        if configs.len() < expected_count {
+            principal.authorize(OperationId::ExportConfigs, scope)?;
+        }
+
         let spans_namespaces = configs
             .iter()
             .any(|config| config.key.namespace != configs[0].key.namespace);
@@ -184,10 +232,13 @@ pub(super) fn import(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
         call.unambiguous_param(&["namespace", NAMESPACE.name, "tenant", TARGET.name])?;
     // The filter only serves to validate the name, and to turn a blank one into the default.
     let namespace = ConfigFilter::all_of(given_namespace)?.namespace;
-    let zip = call
-        .params
-        .file()
-        .ok_or_else(|| NacosError::missing_named("file"))?;
+    let Some(zip) = call.params.file().filter(|zip| !zip.is_empty()) else {
+        // A caller that means to publish would take status 200 for success.
+        if call.given("content").is_some() {
+            return Err(NacosError::missing_named("file"));
+        }
+        return Ok(nothing_written(NO_DATA, "the parameter 'file' is missing or empty").into());
+    };
 
     let api = call.context.api.clone();
     let version = call.version;
@@ -199,10 +250,20 @@ pub(super) fn import(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
             .work_on_configs(&sender.principal, move || {
                 archive::read(&zip, &target, &author, archive::ArchiveLimits::UPLOAD)
             })
-            .await?
-            .map_err(|error| NacosError::validation(format!("{error}; nothing was imported")))?;
+            .await?;
+        let archive = match archive {
+            Ok(archive) => archive,
+            Err(error) => {
+                let why = format!("{error}; nothing was imported");
+                return match error {
+                    ArchiveError::Index(_) => Ok(nothing_written(INVALID_INDEX, &why)),
+                    _ => Err(NacosError::validation(why)),
+                };
+            }
+        };
         if archive.configs.is_empty() {
-            return Err(NacosError::validation(
+            return Ok(nothing_written(
+                NO_DATA,
                 "the zip has no file GROUP/dataId that its index names; nothing was imported",
             ));
         }
@@ -222,9 +283,12 @@ fn clone(call: &NacosCall<'_>, namespace: &str) -> Result<NextStep, NacosError> 
     let version = call.version;
     let namespace = ConfigFilter::all_of(namespace)?.namespace;
     let sources = json_body::value(call, SOURCES.name)?.ok_or_else(json_body::missing)?;
+    if sources.as_array().is_some_and(Vec::is_empty) {
+        return Ok(nothing_written(NOTHING_SELECTED, "no config is selected").into());
+    }
+
     let wanted = sources
         .as_array()
-        .filter(|all| !all.is_empty())
         .and_then(|all| all.iter().map(source).collect());
     let wanted = wanted.ok_or_else(|| {
         NacosError::validation("the body must be a list of configs, each with its id")
@@ -257,15 +321,18 @@ fn source(given: &Value) -> Option<(u64, CompactString, CompactString)> {
     ))
 }
 
-/// Removes the configs whose serial numbers are in the parameter `ids`.
+/// Removes the configs whose serial numbers are in the parameter `ids`. If the request names a
+/// namespace, configs of other namespaces stay.
 pub(super) fn remove(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
     let api = call.context.api.clone();
     let sender = call.batch_sender("delType")?;
     let serials = call.config_ids()?;
+    let namespace = call.named_namespace(&[NAMESPACE.name, TENANT.name])?;
     let version = call.version;
     call.required_spring_param(IDS.name, "List")?;
     Ok(NextStep::wait(async move {
-        api.remove_configs(&sender, &serials).await?;
+        api.remove_configs(&sender, namespace.as_deref(), &serials)
+            .await?;
         Ok(if version == V1 {
             NacosAnswer::bare(&rest(&true.into()))
         } else {
@@ -288,8 +355,7 @@ fn import_response(
             V1 => (100_001, "目标 namespace 不存在"),
             _ => (22_001, "namespace not exist"),
         };
-        let body = json!({"code": code, "message": message, "data": {"succCount": 0}});
-        return Ok(NacosAnswer::bare(&body));
+        return Ok(nothing_written(code, message));
     }
 
     let report = imported?;
@@ -313,6 +379,11 @@ fn import_response(
     } else {
         NacosAnswer::of(&data)
     })
+}
+
+/// A refusal of an import or a clone that has status 200, as in Nacos. Callers look at the code.
+fn nothing_written(code: u32, message: &str) -> NacosAnswer {
+    NacosAnswer::bare(&json!({"code": code, "message": message, "data": {"succCount": 0}}))
 }
 
 /// Names a config in the report of an import.

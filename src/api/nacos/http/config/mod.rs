@@ -163,6 +163,38 @@ pub(super) const ROUTES: &[Route] = &[
     Route::nacos(Get, "/v3/console/cs/history/configs", V3, &read::NAMES),
 ];
 
+/// What to use in place of a gray release by label.
+const NO_GRAY_LABELS: &str =
+    "Roster has no gray releases by label; publish with `betaIps` or `tag` instead";
+
+/// The parts of the config API that Roster does not serve, each with its alternative.
+const NOT_SERVED: [(&str, &str); 4] = [
+    (
+        "/cs/capacity",
+        "Roster has no capacity API; limit a namespace with the setting `config_quota`",
+    ),
+    (
+        "/cs/metrics",
+        "Roster does not ask clients for their caches; `roster config listeners` shows which \
+         content each client has",
+    ),
+    (
+        "/cs/ops",
+        "Roster has no Derby and no cache to dump; use `roster cluster backup`, `roster config \
+         import` or the setting `log`",
+    ),
+    ("/cs/config/gray", NO_GRAY_LABELS),
+];
+
+/// What to use in place of a path of the config API that Roster does not serve. `None` for other
+/// paths.
+pub(super) fn alternative_to(path: &str) -> Option<&'static str> {
+    let (_, alternative) = NOT_SERVED
+        .into_iter()
+        .find(|(part, _)| path.contains(part))?;
+    Some(alternative)
+}
+
 const ID: Param = Param::text("dataId", "orders.yaml", "Name of the config.").required();
 const GROUP: Param = param::GROUP.required().only(&[V3]);
 const OLD_GROUP: Param = Param {
@@ -260,6 +292,9 @@ impl<'a> NacosCall<'a> {
             .into_iter()
             .find(|name| !own.contains(name) && self.has_mode(name))
         {
+            Some(name @ ("grayName" | "grayRuleExp")) => Err(NacosError::disabled(&format!(
+                "`{name}` is refused, and nothing was changed. {NO_GRAY_LABELS}"
+            ))),
             Some(name) => Err(NacosError::disabled(&format!(
                 "this operation has no `{name}`; nothing was changed"
             ))),

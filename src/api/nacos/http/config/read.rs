@@ -1,6 +1,9 @@
 //! Reads and finds configs.
 
-use roster_model::{Audience, Config, ParamName, check_param, limits};
+use compact_str::CompactString;
+use roster_auth::Principal;
+use roster_engine::acl::{AccessTarget, ResourcePath};
+use roster_model::{Audience, Config, ParamName, ResourceKind, check_param, limits};
 use roster_ops::configs::{archive::IndexFormat, search::ConfigFilter};
 use serde_json::{Value, json};
 
@@ -214,6 +217,27 @@ fn namespace_filter(call: &NacosCall<'_>) -> Result<ConfigFilter, NacosError> {
     })
 }
 
+/// All configs that a filter could match, as the resource of a permission.
+pub(super) fn scope(filter: &ConfigFilter) -> AccessTarget {
+    let or_all = |name: &str| CompactString::from(if name.is_empty() { "*" } else { name });
+    AccessTarget::Configs(ResourcePath {
+        namespace: filter.namespace.clone(),
+        group: or_all(&filter.group),
+        name: or_all(&filter.id),
+    })
+}
+
+/// The caller of a search, whose permission must still be checked for each config. Refuses a caller
+/// who may read no config in the namespace, because the namespace would look empty.
+fn searcher(call: &NacosCall<'_>, filter: &ConfigFilter) -> Result<Principal, NacosError> {
+    let principal = call.context.defer_authorization();
+    let namespace = Some(filter.namespace.as_str()).filter(|id| *id != "*");
+    if !principal.may_read_some(ResourceKind::Configs, namespace) {
+        principal.authorize(OperationId::ListConfigs, scope(filter))?;
+    }
+    Ok(principal)
+}
+
 /// Answers with a page of the configs that match the request's filter. Before v3 the page has the
 /// contents, and is refused if they are too long.
 fn search(call: &NacosCall<'_>, page: PageRange) -> Result<NextStep, NacosError> {
@@ -232,7 +256,7 @@ fn search(call: &NacosCall<'_>, page: PageRange) -> Result<NextStep, NacosError>
 
     let version = call.version;
     let api = call.context.api.clone();
-    let principal = call.context.defer_authorization();
+    let principal = searcher(call, &filter)?;
     Ok(NextStep::wait(async move {
         let (count, configs) = api.find_configs(&principal, filter, page.range()).await?;
         let content_bytes: usize = configs.iter().map(|config| config.content.len()).sum();
@@ -259,7 +283,7 @@ fn names(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
     let filter = ConfigFilter::all_of(call.config_namespace()?)?;
     let version = call.version;
     let api = call.context.api.clone();
-    let principal = call.context.defer_authorization();
+    let principal = searcher(call, &filter)?;
     let shown = move |config: &Config| match version {
         V3 => json::listed(config, version, json::Detail::WithoutContent),
         _ => json::merged(

@@ -92,8 +92,8 @@ pub(super) const PUBLISH_V1: Operation = Operation {
         ),
     ],
     run: |call| match (call.has_mode("import"), call.has_mode("clone")) {
-        (true, _) => batch::import(call),
-        (_, true) => (batch::CLONE.run)(call),
+        (true, _) => batch::with_json_errors(batch::import(call)),
+        (_, true) => batch::with_json_errors((batch::CLONE.run)(call)),
         _ => publish(call),
     },
     ..PUBLISH
@@ -119,7 +119,7 @@ pub(super) const REMOVE_V1: Operation = Operation {
         ),
     ],
     run: |call| match call.unambiguous_param(&["delType"])? {
-        "ids" => batch::remove(call),
+        "ids" => batch::with_json_errors(batch::remove(call)),
         _ if call.has_mode("beta") => stop_beta(
             call,
             NacosAnswer::bare(&json!({"code": 200, "message": "stop beta ok", "data": true})),
