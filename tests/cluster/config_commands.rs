@@ -89,6 +89,17 @@ async fn imports_a_dump(node: &Node, dir: &Path) {
     )
     .await;
     run("get 订单.json --namespace shop.dev", true, &["to do"]).await;
+
+    let unclear = r"insert into config_info(data_id, content, md5) values ('regex', '\\d', '0');";
+    fs::write(dir.join("unclear.sql"), unclear).expect("written");
+    run("import unclear.sql", false, &["--dialect"]).await;
+    run(
+        "import unclear.sql --dialect postgresql",
+        true,
+        &["regex differs from its MD5"],
+    )
+    .await;
+    run("get regex", true, &[r"\\d"]).await;
 }
 
 #[test]

@@ -10,13 +10,14 @@ use roster_model::{
     limits::{BATCH_TIMEOUT, CONFIG_BODY_BYTES, CONFIG_BYTES},
 };
 use roster_ops::configs::archive::{self, ArchiveLimits, IndexFormat};
+use roster_process::terminal::say;
 use roster_schema::{
     ConfigListParams, ConfigVersion, ImportAction, ImportRequest, NamespaceEntry, NoInput,
     SkippedConfig, endpoints,
 };
 use serde_json::{Value, json};
 
-use super::sql_dump;
+use super::sql_dump::{self, SqlDialect};
 use crate::{ApiArgs, client::download, grammar, namespace, printable, row, table, variant_name};
 
 /// The export of the Nacos API. Nodes serve it without a context path too, so the command need not
@@ -53,6 +54,9 @@ pub(crate) struct ImportArgs {
     /// What happens to a config that exists.
     #[arg(long, value_enum, default_value = "skip")]
     existing: ExistingConfigs,
+    /// The database that a dump is written for [default: detected]
+    #[arg(long, value_enum)]
+    dialect: Option<SqlDialect>,
     #[command(flatten)]
     target: ApiArgs,
 }
@@ -100,6 +104,8 @@ pub(super) struct ImportContent {
     pub(super) namespaces: Vec<Namespace>,
     /// What is left out, and why.
     pub(super) ignored: Vec<String>,
+    /// What is imported, but may be wrong.
+    pub(super) warnings: Vec<String>,
 }
 
 /// What `roster config import` prints, in both forms.
@@ -155,6 +161,7 @@ fn read_zip(bytes: &[u8], namespace: &str) -> anyhow::Result<ImportContent> {
         configs: zip.configs,
         namespaces: Vec::new(),
         ignored: zip.unrecognized,
+        warnings: Vec::new(),
     })
 }
 
@@ -209,14 +216,16 @@ impl ImportArgs {
         self.target.report(&output.json, &output.lines.join("\n"))
     }
 
-    /// Reads the file to import, as a MySQL dump if its name ends with `.sql`, and otherwise as a
+    /// Reads the file to import, as an SQL dump if its name ends with `.sql`, and otherwise as a
     /// zip. Returns its configs sorted by namespace, group and name. Fails if a config is invalid,
     /// or if there is no config.
     fn read(&self) -> anyhow::Result<ImportContent> {
         let bytes = std::fs::read(&self.file).context("cannot read it")?;
+        sql_dump::refuse_archive(&bytes)?;
+
         let extension = self.file.extension().unwrap_or_default();
         let mut content = if extension.eq_ignore_ascii_case("sql") {
-            sql_dump::read(&bytes, &self.namespace)?
+            sql_dump::read(&bytes, &self.namespace, self.dialect)?
         } else {
             read_zip(&bytes, &self.namespace)?
         };
@@ -225,6 +234,10 @@ impl ImportArgs {
             !content.configs.is_empty(),
             "it has no configs; a zip needs files GROUP/dataId, and a dump rows of config_info"
         );
+        for warning in &content.warnings {
+            say(format_args!("warning: {}", printable(warning)));
+        }
+
         content.configs.sort_by(|a, b| a.key.cmp(&b.key));
         Ok(content)
     }

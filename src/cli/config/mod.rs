@@ -1,5 +1,5 @@
 //! The command `roster config`. `directory.rs` has `diff` and `apply`, `archive.rs` has `export`
-//! and `import`, and `listeners.rs` has `listeners` and `--wait`. `sql_dump.rs` reads MySQL dumps.
+//! and `import`, and `listeners.rs` has `listeners` and `--wait`. `sql_dump.rs` reads SQL dumps.
 
 mod archive;
 mod directory;
@@ -108,8 +108,8 @@ pub(super) enum ConfigCommand {
     },
     /// Write the configs of a namespace to a zip file, which Nacos can import.
     Export(archive::ExportArgs),
-    /// Create configs from a zip file of Nacos or Roster, or from a MySQL dump of the database of
-    /// Nacos.
+    /// Create configs from a zip file of Nacos or Roster, or from a dump of the MySQL or PostgreSQL
+    /// database of Nacos.
     Import(archive::ImportArgs),
 }
 

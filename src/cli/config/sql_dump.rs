@@ -1,13 +1,19 @@
-//! Reads the tables `config_info` and `tenant_info` from a MySQL dump of the database of Nacos.
+//! Reads the tables `config_info` and `tenant_info` from a dump of the database of Nacos, which is
+//! MySQL or PostgreSQL.
 //!
 //! sqlparser splits the dump into tokens, so it deals with quotes and comments. Only the statements
 //! for these two tables are read further. The others may have any syntax, and tools write much that
 //! no parser knows.
 
+mod dialect;
+mod postgres;
 #[cfg(test)]
 mod tests;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::{
+    cmp::Ordering,
+    collections::{BTreeMap, BTreeSet},
+};
 
 use anyhow::{Context, Result, anyhow, bail, ensure};
 use compact_str::CompactString;
@@ -15,11 +21,9 @@ use roster_model::{
     ChangedBy, Config, ConfigAttributes, ConfigFormat, ConfigKey, DEFAULT_NAMESPACE, Namespace,
     ParamName, check_param, limits::CONFIG_ATTRIBUTE_CHARS,
 };
-use sqlparser::{
-    dialect::MySqlDialect,
-    tokenizer::{Token, TokenWithSpan, Tokenizer},
-};
+use sqlparser::tokenizer::{Token, TokenWithSpan};
 
+pub(super) use self::{dialect::SqlDialect, postgres::refuse_archive};
 use super::archive::{self, ImportContent};
 
 const CONFIGS: &str = "config_info";
@@ -67,12 +71,14 @@ type Tokens<'a> = &'a [TokenWithSpan];
 
 /// The values of a row, by column.
 struct DumpRow<'a> {
+    dialect: SqlDialect,
     line: u64,
     values: BTreeMap<&'a str, Tokens<'a>>,
 }
 
-/// The columns for which the rows of an `INSERT` have values.
+/// The columns for which the rows of an `INSERT` or a `COPY` have values.
 struct InsertColumns {
+    dialect: SqlDialect,
     names: Vec<String>,
     /// The fewest values that a row may have.
     required: usize,
@@ -87,6 +93,11 @@ impl InsertColumns {
     ) -> Result<DumpRow<'row>> {
         let items =
             take_list(tokens).with_context(|| format!("line {line}: the row is incomplete"))?;
+        self.row(items, line)
+    }
+
+    /// Assigns the values of a row to the columns.
+    fn row<'row>(&'row self, items: Vec<Tokens<'row>>, line: u64) -> Result<DumpRow<'row>> {
         ensure!(
             (self.required..=self.names.len()).contains(&items.len()),
             "line {line}: the row has {} values for {} columns",
@@ -98,7 +109,11 @@ impl InsertColumns {
         for (name, item) in self.names.iter().zip(items) {
             values.insert(name.as_str(), item);
         }
-        Ok(DumpRow { line, values })
+        Ok(DumpRow {
+            dialect: self.dialect,
+            line,
+            values,
+        })
     }
 }
 
@@ -122,32 +137,93 @@ impl TenantForm {
 /// What the statements so far have done.
 #[derive(Default)]
 struct DumpTables {
+    dialect: SqlDialect,
     /// The columns of each table that the dump has created.
     columns: BTreeMap<String, Vec<String>>,
     configs: BTreeMap<(ConfigKey, TenantForm), Config>,
     namespaces: BTreeMap<String, Namespace>,
     ignored: Vec<String>,
+    /// A warning for each row whose content does not have the MD5 that the row states.
+    md5_warnings: Vec<String>,
     /// Those of [`IGNORED_TABLES`] that `ignored` names already. Some tools write a statement for
     /// each row.
     ignored_tables: BTreeSet<String>,
 }
 
-/// Extracts the configs and namespaces from a MySQL dump of the database of Nacos, with notes on
-/// what is left out. The configs of the dump's default namespace go to `default_namespace`. An
-/// error names its line in the dump.
-pub(super) fn read(bytes: &[u8], default_namespace: &str) -> Result<ImportContent> {
-    let tokens = tokenize(bytes)?;
+/// Extracts the configs and namespaces from a dump of the database of Nacos, with notes on what is
+/// left out. The configs of the dump's default namespace go to `default_namespace`. Without a
+/// `dialect`, the dump must show it, or it must not matter. An error names its line in the dump.
+pub(super) fn read(
+    bytes: &[u8],
+    default_namespace: &str,
+    dialect: Option<SqlDialect>,
+) -> Result<ImportContent> {
+    let text = &*postgres::without_restrict_key(decode(bytes)?);
+    let tables = match dialect.or_else(|| SqlDialect::detect(text)) {
+        Some(dialect) => read_as(dialect, text, default_namespace)?,
+        None => read_unknown_dialect(text, default_namespace)?,
+    };
 
-    let mut tables = DumpTables::default();
+    let mut content = tables.into_content(default_namespace);
+    if postgres::lacks_trailer(text) {
+        let warning = "the dump lacks the closing comment of pg_dump, so rows may be cut off";
+        content.warnings.push(warning.to_owned());
+    }
+    Ok(content)
+}
+
+fn read_as(dialect: SqlDialect, text: &str, default_namespace: &str) -> Result<DumpTables> {
+    let tokens = dialect.tokenize(text)?;
+
+    let mut tables = DumpTables {
+        dialect,
+        ..DumpTables::default()
+    };
     for statement in tokens.split(is_semicolon) {
+        if let Some(Token::CopyData {
+            terminated: false, ..
+        }) = statement.last().map(|last| &last.token)
+        {
+            bail!(
+                "line {}: the dump ends in the rows of this COPY",
+                line_of(statement)
+            );
+        }
         if !statement.is_empty() {
             tables.apply(statement, default_namespace)?;
         }
     }
 
     check_not_truncated(&tokens)?;
+    Ok(tables)
+}
 
-    Ok(tables.into_content(default_namespace))
+/// Reads a dump in both dialects. If both work and the results differ, the MD5s in the dump decide.
+/// Fails if they do not.
+fn read_unknown_dialect(text: &str, default_namespace: &str) -> Result<DumpTables> {
+    let (mysql, postgres) = match (
+        read_as(SqlDialect::Mysql, text, default_namespace),
+        read_as(SqlDialect::Postgresql, text, default_namespace),
+    ) {
+        (Ok(mysql), Ok(postgres)) => (mysql, postgres),
+        (Err(_), Ok(postgres)) if !postgres.configs.is_empty() => return Ok(postgres),
+        (mysql, _) => return mysql,
+    };
+
+    if mysql.configs == postgres.configs && mysql.namespaces == postgres.namespaces {
+        return Ok(mysql);
+    }
+    // A dialect that has skipped rows has fewer wrong MD5s for that reason alone.
+    let has_same_rows = mysql.configs.keys().eq(postgres.configs.keys());
+    match mysql.md5_warnings.len().cmp(&postgres.md5_warnings.len()) {
+        Ordering::Less if has_same_rows => Ok(mysql),
+        Ordering::Greater if has_same_rows => Ok(postgres),
+        _ => bail!(
+            "the dump does not show which database it is for, and that matters: a backslash begins \
+             an escape in MySQL, but is content in PostgreSQL; add `--dialect mysql` or `--dialect \
+             postgresql`"
+        ),
+    }
 }
 
 /// Fails if the dump ends in an insert without a semicolon. MySQL would accept that, but only the
@@ -164,25 +240,18 @@ fn check_not_truncated(tokens: Tokens<'_>) -> Result<()> {
     Ok(())
 }
 
-/// Splits a dump into tokens, without white space and comments.
-fn tokenize(bytes: &[u8]) -> Result<Vec<TokenWithSpan>> {
+/// The text of a dump, without a byte order mark.
+fn decode(bytes: &[u8]) -> Result<&str> {
     let text = str::from_utf8(bytes).map_err(|error| {
         let line = bytes[..error.valid_up_to()]
             .split(|byte| *byte == b'\n')
             .count();
         anyhow!(
             "line {line}: this is no text in UTF-8; dump only {CONFIGS} and {NAMESPACES}, in \
-             utf8mb4"
+             utf8mb4 (MySQL) or UTF8 (PostgreSQL)"
         )
     })?;
-
-    let tokens = Tokenizer::new(&MySqlDialect {}, text.trim_start_matches('\u{feff}'))
-        .with_unescape(false)
-        .tokenize_with_location();
-    let mut tokens =
-        tokens.map_err(|error| anyhow!("line {}: {}", error.location.line, error.message))?;
-    tokens.retain(|token| !matches!(token.token, Token::Whitespace(_)));
-    Ok(tokens)
+    Ok(text.trim_start_matches('\u{feff}'))
 }
 
 fn is_semicolon(token: &TokenWithSpan) -> bool {
@@ -293,35 +362,6 @@ fn find_table<'a>(statement: Tokens<'a>, names: &[&str]) -> Option<(String, Toke
         .then(|| (first_word(rest), &rest[1..]))
 }
 
-/// The value of a string literal by the rules of MySQL. sqlparser 0.64 would turn `\a` and `\f`
-/// into control characters.
-fn unescape(literal: &str, quote: char) -> String {
-    let mut value = String::new();
-    let mut chars = literal.chars();
-    while let Some(c) = chars.next() {
-        // A quote inside the literal is doubled, so it escapes as a backslash does.
-        let begins_escape = c == '\\' || c == quote;
-        if !begins_escape {
-            value.push(c);
-            continue;
-        }
-
-        match chars.next() {
-            None => value.push(c),
-            Some('0') => value.push('\0'),
-            Some('b') => value.push('\x08'),
-            Some('n') => value.push('\n'),
-            Some('r') => value.push('\r'),
-            Some('t') => value.push('\t'),
-            Some('Z') => value.push('\x1a'),
-            // MySQL keeps the backslash before the wildcards of `LIKE`.
-            Some(wildcard @ ('%' | '_')) => value.extend([c, wildcard]),
-            Some(other) => value.push(other),
-        }
-    }
-    value
-}
-
 impl DumpRow<'_> {
     /// Decodes the SQL literal in a column of this row as text. Empty if the column is missing,
     /// `NULL` or `DEFAULT`. Fails for other expressions, such as function calls.
@@ -340,9 +380,12 @@ impl DumpRow<'_> {
         let tokens: Vec<&Token> = literal.iter().map(|token| &token.token).collect();
         let text = match tokens[..] {
             [Token::SingleQuotedString(text) | Token::NationalStringLiteral(text)] => {
-                Some(unescape(text, '\''))
+                Some(self.dialect.unescape(text, '\''))
             }
-            [Token::DoubleQuotedString(text)] => Some(unescape(text, '"')),
+            [Token::DoubleQuotedString(text)] => Some(self.dialect.unescape(text, '"')),
+            // These are decoded already.
+            [Token::EscapedStringLiteral(text)] => Some(text.clone()),
+            [Token::DollarQuotedString(text)] => Some(text.value.clone()),
             [Token::Number(digits, _)] => Some(digits.clone()),
             [Token::HexStringLiteral(digits)] => decode_hex(digits),
             [Token::Word(_)] if ["null", "default"].contains(&first_word(literal).as_str()) => {
@@ -366,7 +409,7 @@ impl DumpRow<'_> {
 impl DumpTables {
     /// Notes an insert into one of [`IGNORED_TABLES`], once for each table.
     fn note_insert_into_ignored_table(&mut self, statement: Tokens<'_>) {
-        if is_insert(statement)
+        if (is_insert(statement) || postgres::copies_rows(statement))
             && let Some((table, _)) = find_table(statement, &IGNORED_TABLES)
             && self.ignored_tables.insert(table.clone())
         {
@@ -375,8 +418,8 @@ impl DumpTables {
         }
     }
 
-    /// Interprets one SQL statement: `CREATE` gives the columns, and `INSERT` or `REPLACE` add
-    /// rows. Skips statements for other tables, notes updates and gray releases as ignored, and
+    /// Interprets one SQL statement: `CREATE` gives the columns, and `INSERT`, `REPLACE` or `COPY`
+    /// add rows. Skips statements for other tables, notes updates and gray releases as ignored, and
     /// fails where configs could be misread.
     fn apply(&mut self, mut statement: Tokens<'_>, default_namespace: &str) -> Result<()> {
         // The tokenizer leaves minus signs of a ruler such as `------` before the statement.
@@ -391,17 +434,10 @@ impl DumpTables {
             return Ok(());
         };
 
-        // The table's name is the last token before `rest`. Other databases put it in double
-        // quotes, which makes it a string instead of a word.
-        let table_token = &statement[statement.len() - rest.len() - 1].token;
-        ensure!(
-            matches!(table_token, Token::Word(_)),
-            "line {first_line}: this is no dump of MySQL, so its backslashes would be misread"
-        );
-
         match verb.as_str() {
             "create" => self.create_table(table, rest, first_line)?,
             "insert" | "replace" => self.insert(statement, &table, rest, default_namespace)?,
+            "copy" => self.copy(statement, &table, rest, default_namespace)?,
             // With no `WHERE` in `rest`, these empty the table. Dumps do that before they fill it.
             "drop" | "truncate" | "delete" if table == CONFIGS && rest.is_empty() => {
                 ensure!(
@@ -425,6 +461,12 @@ impl DumpTables {
     /// Notes the columns of a `CREATE TABLE`, for later inserts that name none. `rest` is what
     /// follows the name of the table.
     fn create_table(&mut self, table: String, mut rest: Tokens<'_>, line: u64) -> Result<()> {
+        // `pg_dump` does not drop tables, so this is the only sign of a second Nacos.
+        ensure!(
+            self.dialect == SqlDialect::Mysql || !self.columns.contains_key(&table),
+            "line {line}: this is a second {table}; dump one database and one schema at a time"
+        );
+
         let items = take_list(&mut rest)
             .with_context(|| format!("line {line}: {table} has no list of columns"))?;
         let mut columns: Vec<String> = items.into_iter().map(first_word).collect();
@@ -450,6 +492,7 @@ impl DumpTables {
         };
 
         InsertColumns {
+            dialect: self.dialect,
             required: names.len() - optional,
             names,
         }
@@ -466,6 +509,10 @@ impl DumpTables {
         let columns = self.take_columns(table, &mut rest);
         let mut current_line = line_of(statement);
 
+        // `pg_dump` writes `OVERRIDING SYSTEM VALUE` for a table with an identity column.
+        if first_word(rest) == "overriding" {
+            rest = rest.get(3..).unwrap_or_default();
+        }
         match first_word(rest).as_str() {
             "values" | "value" => rest = &rest[1..],
             "select" => {
@@ -482,19 +529,14 @@ impl DumpTables {
             // `line_of` is 0 if the statement ends too early. Then the previous line is reported.
             current_line = current_line.max(line_of(rest));
             let row = columns.take_row(&mut rest, current_line)?;
-            let added = if table == CONFIGS {
-                self.add_config(&row, default_namespace, keeps_first)
-            } else {
-                self.add_namespace(&row)
-            };
-            added.with_context(|| format!("line {current_line}"))?;
+            self.add_row(table, &row, default_namespace, keeps_first)?;
 
             if !skip(&mut rest, &Token::Comma) {
                 break;
             }
         }
 
-        // `ON DUPLICATE KEY UPDATE` may follow.
+        // `ON DUPLICATE KEY UPDATE` or `ON CONFLICT` may follow.
         ensure!(
             rest.is_empty() || first_word(rest) == "on",
             "line {}: a comma or a semicolon is missing",
@@ -503,9 +545,25 @@ impl DumpTables {
         Ok(())
     }
 
+    /// Adds a row of either table.
+    fn add_row(
+        &mut self,
+        table: &str,
+        row: &DumpRow<'_>,
+        default_namespace: &str,
+        keeps_first: bool,
+    ) -> Result<()> {
+        let added = if table == CONFIGS {
+            self.add_config(row, default_namespace, keeps_first)
+        } else {
+            self.add_namespace(row)
+        };
+        added.with_context(|| format!("line {}", row.line))
+    }
+
     /// Adds a row of `config_info`. It replaces an earlier row of the same config, unless
-    /// `keeps_first` (`INSERT IGNORE`). The MD5 and the syntax are not checked: dumps in project
-    /// templates have wrong MD5s, and placeholders of the type JSON.
+    /// `keeps_first` (`INSERT IGNORE`). A wrong MD5 is only a warning, and the syntax is not
+    /// checked: dumps in project templates are edited by hand, and have placeholders in JSON.
     fn add_config(
         &mut self,
         row: &DumpRow<'_>,
@@ -545,6 +603,15 @@ impl DumpTables {
             }
             self.ignored
                 .push(format!("the content that {key} had before line {line}"));
+        }
+
+        // The column may also be empty, or have a call such as `md5('text')`.
+        if let Ok(Some(stated)) = row.optional_text("md5")
+            && !stated.trim().eq_ignore_ascii_case(&config.md5)
+        {
+            self.md5_warnings.push(format!(
+                "line {line}: the content of {key} differs from its MD5 in the dump"
+            ));
         }
         self.configs.insert(slot, config);
         Ok(())
@@ -625,6 +692,7 @@ impl DumpTables {
             configs,
             namespaces: namespaces.into_values().collect(),
             ignored,
+            warnings: self.md5_warnings,
         }
     }
 }

@@ -1,6 +1,8 @@
 //! Dumps as people and tools write them.
 
-use super::read;
+use std::collections::BTreeMap;
+
+use super::{SqlDialect, read, refuse_archive};
 
 const DUMP: &str = r#"-- it's a comment; with a semicolon
 /*!40101 SET NAMES utf8mb4 */;
@@ -18,7 +20,7 @@ INSERT INTO tenant_info VALUES (1, '1', 'prod', '生产', NULL, 'nacos', 1, 1);
 
 #[test]
 fn the_rows_of_both_tables_are_read_among_other_statements() {
-    let content = read(DUMP.as_bytes(), "public").expect("valid");
+    let content = read(DUMP.as_bytes(), "public", None).expect("valid");
     let configs: Vec<_> = content
         .configs
         .iter()
@@ -61,8 +63,12 @@ fn gray_releases_and_tags_are_reported_once_for_each_table() {
         "config_tags_relation",
     ] {
         let rows = format!("INSERT INTO `{table}` VALUES (1);\n").repeat(2);
-        let content =
-            read(format!("DROP TABLE {table};\n{rows}").as_bytes(), "public").expect("valid");
+        let content = read(
+            format!("DROP TABLE {table};\n{rows}").as_bytes(),
+            "public",
+            None,
+        )
+        .expect("valid");
         assert_eq!(content.ignored, [format!("line 2: the rows of {table}")]);
     }
 }
@@ -73,7 +79,7 @@ fn insert_ignore_keeps_the_first_of_two_equal_configs() {
         let dump = format!(
             "INSERT {modifiers} INTO config_info (data_id, content) VALUES ('a', '1'), ('a', '2');"
         );
-        let content = read(dump.as_bytes(), "public").expect("valid");
+        let content = read(dump.as_bytes(), "public", None).expect("valid");
         assert_eq!(content.configs[0].content.text(), "1", "{modifiers}");
     }
 }
@@ -89,7 +95,6 @@ fn a_broken_dump_names_its_line() {
             "DROP TABLE config_info",
             9,
         ),
-        ("`nacos`.`config_info`", "\"config_info\"", 7),
         ("订单.json", "a b", 7),
         ("0x613D31", "concat('a', 'b')", 10),
         ("'nacos', 1, 1);", "'nac", 12),
@@ -99,11 +104,156 @@ fn a_broken_dump_names_its_line() {
     ] {
         let error = format!(
             "{:#}",
-            read(DUMP.replace(right, wrong).as_bytes(), "public").expect_err(wrong)
+            read(DUMP.replace(right, wrong).as_bytes(), "public", None).expect_err(wrong)
         );
         assert!(
             error.starts_with(&format!("line {line}:")),
             "{wrong}: {error}"
         );
+    }
+}
+
+/// `tests/dumps` has recorded the fixtures with a real `pg_dump`.
+const COPY: &str = include_str!("fixtures/copy.sql");
+const INSERTS: &str = include_str!("fixtures/inserts.sql");
+
+/// The content of the first config of a dump, or the error.
+fn first_content(dump: &str, dialect: Option<SqlDialect>) -> Result<String, String> {
+    let content = read(dump.as_bytes(), "public", dialect).map_err(|error| format!("{error:#}"))?;
+    Ok(content.configs[0].content.text())
+}
+
+#[test]
+fn each_form_of_pg_dump_is_read_exactly() {
+    let expected: BTreeMap<String, String> =
+        serde_json::from_str(include_str!("fixtures/contents.json")).expect("JSON");
+    for dump in [
+        COPY,
+        &COPY.replace('\n', "\r\n"),
+        INSERTS,
+        include_str!("fixtures/column-inserts.sql"),
+        include_str!("fixtures/rows-per-insert.sql"),
+        include_str!("fixtures/nonstandard-strings.sql"),
+    ] {
+        let content = read(dump.as_bytes(), "public", None).expect("valid");
+        let mut contents = BTreeMap::new();
+        for config in &content.configs {
+            contents.insert(config.key.id.to_string(), config.content.text());
+            assert_eq!(config.attributes.description.as_deref(), Some(r"in C:\new"));
+            assert_eq!(config.attributes.app, None);
+        }
+        assert_eq!(contents, expected);
+        assert_eq!(content.namespaces[0].name, "生产");
+        assert!(content.warnings.is_empty(), "{:?}", content.warnings);
+
+        // The table of gray releases is empty, so only that of the tags is reported.
+        let ignored = &content.ignored;
+        assert!(
+            ignored.len() == 1 && ignored[0].ends_with("config_tags_relation"),
+            "{ignored:?}"
+        );
+    }
+}
+
+#[test]
+fn the_random_key_that_pg_dump_gives_psql_may_look_like_a_number() {
+    for key in ["0x", "0xZ1", "1e", "1e5x", "0b2", "9L", "0o9", "E"] {
+        let dump = COPY.replace("restrict ", &format!("restrict {key}"));
+        first_content(&dump, None).expect(key);
+    }
+}
+
+#[test]
+fn a_dump_of_postgresql_that_could_be_misread_is_refused() {
+    let cut = &COPY[..COPY.find("\n\\.\n").expect("rows")];
+    for (dump, why) in [
+        (cut, "ends in the rows"),
+        (&*COPY.repeat(2), "one schema at a time"),
+        (
+            &*COPY.replace("FROM stdin", "FROM stdin CSV"),
+            "without options",
+        ),
+        (&*COPY.replace(r"C:\\new", r"\101"), "has an escape"),
+        (&*COPY.replace("\tSHOP", ""), "16 values for 17 columns"),
+    ] {
+        let error = first_content(dump, None).expect_err(why);
+        assert!(error.starts_with("line ") && error.contains(why), "{error}");
+    }
+
+    let error = refuse_archive(b"PGDMP\x01\x0e").expect_err("the custom format");
+    assert!(error.to_string().contains("pg_restore"));
+}
+
+#[test]
+fn a_changed_content_and_a_missing_end_are_warnings() {
+    let cut = &INSERTS[..INSERTS
+        .find("INSERT INTO public.tenant_info")
+        .expect("a row")];
+    for (dump, warning) in [
+        (cut, "rows may be cut off"),
+        (
+            &*COPY.replace("port: 80", "port: 81"),
+            "prod:SHOP:plain.yaml differs from its MD5",
+        ),
+    ] {
+        let warnings = read(dump.as_bytes(), "public", None)
+            .expect("valid")
+            .warnings;
+        assert!(
+            warnings.len() == 1 && warnings[0].contains(warning),
+            "{warnings:?}"
+        );
+    }
+}
+
+#[test]
+fn a_dialect_that_matters_is_never_guessed() {
+    let insert = |table: &str, literal: &str, md5: &str| {
+        format!("INSERT INTO {table} (data_id, content, md5) VALUES ('a', {literal}, '{md5}');")
+    };
+    for (table, literal, md5, expected) in [
+        ("public.config_info", r"'\\d'", "", r"\\d"),
+        (r#""public"."config_info""#, r"'\\d'", "", r"\\d"),
+        ("`config_info`", r"'\\d'", "", r"\d"),
+        ("config_info", "'it''s'", "", "it's"),
+        // Only one dialect can read these.
+        ("config_info", r"'it\'s\n'", "", "it's\n"),
+        ("config_info", r"'C:\new\'", "", r"C:\new\"),
+        ("config_info", r"E'\\d'", "", r"\d"),
+        // The MD5 decides.
+        (
+            "config_info",
+            r"'\\d'",
+            "db67067ff09aa53777934fc90dd388b8",
+            r"\d",
+        ),
+        (
+            "config_info",
+            r"'\\d'",
+            "d385b16ce8326ae5b0ca2b63435164ee",
+            r"\\d",
+        ),
+    ] {
+        let dump = insert(table, literal, md5);
+        assert_eq!(first_content(&dump, None).expect(&dump), expected, "{dump}");
+    }
+
+    for table in ["config_info", r#""config_info""#, "nacos.config_info"] {
+        let dump = insert(table, r"'`a` pg_catalog \\d'", "wrong");
+        assert!(
+            first_content(&dump, None)
+                .expect_err(table)
+                .contains("--dialect")
+        );
+        for (dialect, end) in [
+            (SqlDialect::Mysql, r" \d"),
+            (SqlDialect::Postgresql, r" \\d"),
+        ] {
+            assert!(
+                first_content(&dump, Some(dialect))
+                    .expect(table)
+                    .ends_with(end)
+            );
+        }
     }
 }
