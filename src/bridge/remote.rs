@@ -46,6 +46,9 @@ pub enum BridgeError {
     /// What the operator asked for cannot work.
     #[error("{0}")]
     Invalid(String),
+    /// This URL leads to this cluster itself.
+    #[error("{0}: {message}", message = LOOP_MESSAGE)]
+    Loop(String),
     /// Blockers refuse a step. The text names them.
     #[error("{0}")]
     Blocked(String),
@@ -240,6 +243,15 @@ fn tls_config(remote: &Remote) -> Result<ClientConfig, BridgeError> {
     tls::client(roots, None).map_err(invalid)
 }
 
+fn http_client(tls: &ClientConfig, agent: &str) -> Result<reqwest::Client, BridgeError> {
+    client_builder(tls.clone())
+        .user_agent(agent)
+        .connect_timeout(CONNECT_TIMEOUT)
+        .pool_idle_timeout(TIMEOUT)
+        .build()
+        .map_err(invalid)
+}
+
 fn invalid(error: impl std::error::Error) -> BridgeError {
     BridgeError::Invalid(error.to_string())
 }
@@ -270,12 +282,7 @@ impl RemoteServer {
     ) -> Result<Self, BridgeError> {
         let tls = tls_config(remote)?;
         let agent = format!("{AGENT} {mark}");
-        let http = client_builder(tls.clone())
-            .user_agent(&agent)
-            .connect_timeout(CONNECT_TIMEOUT)
-            .pool_idle_timeout(TIMEOUT)
-            .build()
-            .map_err(invalid)?;
+        let http = http_client(&tls, &agent)?;
 
         Ok(Self {
             url: ServerUrl::parse(url)?,
@@ -287,6 +294,12 @@ impl RemoteServer {
             login_path,
             token: Mutex::default(),
         })
+    }
+
+    /// Makes the next HTTP request use a new connection. The token stays.
+    pub(super) fn close_connections(&mut self) -> Result<(), BridgeError> {
+        self.http = http_client(&self.tls, &self.agent)?;
+        Ok(())
     }
 
     /// Opens one HTTP/2 connection to `url` for gRPC. The channel never reconnects, so an answer
@@ -336,7 +349,7 @@ impl RemoteServer {
         self.pacer.wait(1).await;
         let (status, body) = with_timeout(&root, TIMEOUT, send(request)).await?;
         if status == StatusCode::LOOP_DETECTED {
-            return Err(BridgeError::Invalid(format!("{root}: {LOOP_MESSAGE}")));
+            return Err(BridgeError::Loop(root));
         }
         Ok((status, body))
     }

@@ -191,6 +191,11 @@ fn describe_migration(status: &OriginStatus) -> Vec<String> {
     let mut lines = Vec::new();
     if status.read_only {
         lines.push("exported: nothing (read-only)".to_owned());
+    } else if status.exporters.is_empty() && status.exported > 0 {
+        lines.push(format!(
+            "exported: not confirmed, so callers on Nacos may lack {} instances",
+            status.exported
+        ));
     } else {
         lines.push(format!(
             "exported: {} instances, by {} nodes",

@@ -389,6 +389,7 @@ impl From<BridgeError> for ApiError {
         match error {
             BridgeError::Group(error) => error.into(),
             BridgeError::Invalid(why) => Self::conflict(ErrorCode::Conflict).because(why),
+            BridgeError::Loop(_) => Self::conflict(ErrorCode::Conflict).because(error),
             BridgeError::Blocked(why) => Self::conflict(ErrorCode::Blocked).because(why),
             error => {
                 Self::new(StatusCode::FAILED_DEPENDENCY, ErrorCode::OriginFailed).because(error)

@@ -13,6 +13,7 @@ use crate::{
     nacos::{
         Dialect, NacosServer,
         connection::NacosConnection,
+        members::names_member,
         queue::{ItemSummary, SourceItem},
         session::{MigrationSession, PARALLEL},
     },
@@ -89,6 +90,29 @@ pub fn verify<'a>(
             )));
         }
         Ok(session.nacos.server.version)
+    })
+}
+
+/// Whether a running migration may go on with `urls`, although it has none of them: its Nacos
+/// announces one of them as a member, or its own address now leads to this cluster. `mark` is the
+/// origin label of this cluster.
+pub fn may_replace_urls<'a>(
+    mark: &'a str,
+    running: &'a Migration,
+    urls: &'a [String],
+) -> BoxFuture<'a, bool> {
+    Box::pin(async move {
+        let server = match NacosServer::first_reachable(mark, running).await {
+            Ok(server) => server,
+            Err(error) => return matches!(error, BridgeError::Loop(_)),
+        };
+        let Ok(members) = server.members().await else {
+            return false;
+        };
+        members
+            .addresses
+            .iter()
+            .any(|address| urls.iter().any(|url| names_member(url, address)))
     })
 }
 

@@ -1,37 +1,20 @@
-//! Finds the members of a Nacos cluster, and their clients. A connection is known only to its own
-//! member.
+//! Finds the clients of a Nacos cluster. A connection is known only to its own member.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use futures_util::future::{BoxFuture, try_join_all};
 use roster_model::Migration;
 
-use super::{
-    Dialect, NacosServer,
-    responses::{ConnectionEntry, MemberEntry},
-};
+use super::{Dialect, NacosServer, responses::ConnectionEntry};
 use crate::remote::{AGENT, BridgeError};
 
-/// The most members that are asked.
-const MEMBERS: usize = 64;
-
 impl NacosServer {
-    /// Asks Nacos for the main addresses of all members of its cluster, whatever their state. Fails
-    /// if it names more than `MEMBERS`.
-    pub(super) async fn members(&self) -> Result<BTreeSet<String>, BridgeError> {
-        let members: Vec<MemberEntry> = self
-            .remote
-            .get(
-                self.by_version("/v1/core/cluster/nodes", "/v3/admin/core/cluster/node/list"),
-                &[],
-            )
-            .await?;
-        if members.len() > MEMBERS {
-            return Err(BridgeError::Malformed(format!(
-                "Nacos names more than {MEMBERS} members"
-            )));
-        }
-        Ok(members.into_iter().map(|member| member.address).collect())
+    /// Asks this member for its own gRPC connections, by id.
+    pub(super) async fn connections(
+        &self,
+    ) -> Result<BTreeMap<String, ConnectionEntry>, BridgeError> {
+        let path = self.by_version("/v2/core/loader/current", "/v3/admin/core/loader/current");
+        self.remote.get(path, &[]).await
     }
 
     /// Asks Nacos for the ids of all clients that register or subscribe, at any member. Each
@@ -59,8 +42,7 @@ impl NacosServer {
         // means ephemeral.
         clients.retain(|id| id.ends_with("#true"));
 
-        let path = self.by_version("/v2/core/loader/current", "/v3/admin/core/loader/current");
-        let connections: BTreeMap<String, ConnectionEntry> = self.remote.get(path, &[]).await?;
+        let connections = self.connections().await?;
         for (id, connection) in &connections {
             // Nacos nests the details in `meta_info`. Older releases of Roster do not.
             let about = connection.meta_info.as_deref().unwrap_or(connection);
@@ -112,9 +94,7 @@ async fn named_members(
     // Ask each server which member it is.
     let mut reached = BTreeSet::new();
     for server in &servers {
-        let path = server.by_version("/v1/core/cluster/self", "/v3/admin/core/cluster/node/self");
-        let member: MemberEntry = server.remote.get(path, &[]).await.ok()?;
-        reached.insert(member.address);
+        reached.insert(server.member_address().await.ok()?);
     }
     if reached == *members {
         Some(servers)
@@ -133,7 +113,7 @@ async fn open_members(mark: &str, migration: &Migration) -> Result<Vec<NacosServ
         ));
     }
 
-    let members = first.members().await?;
+    let members = first.members().await?.addresses;
     // A standalone Nacos has no other member, so the operator's URLs reach all of it.
     if members.len() <= 1 {
         return open_all(mark, migration, &migration.remote.urls).await;
@@ -142,16 +122,9 @@ async fn open_members(mark: &str, migration: &Migration) -> Result<Vec<NacosServ
         return Ok(named);
     }
 
-    // Nacos reports only hosts and ports. Assume the scheme and the path of the first server.
-    let scheme = if first.remote.url.is_tls {
-        "https"
-    } else {
-        "http"
-    };
-    let path = first.remote.url.path.unwrap_or_default();
     let urls: Vec<_> = members
         .iter()
-        .map(|address| format!("{scheme}://{address}{path}"))
+        .map(|address| first.url_of_member(address))
         .collect();
     open_all(mark, migration, &urls).await.map_err(|error| {
         BridgeError::Unreachable(format!(

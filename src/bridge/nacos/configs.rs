@@ -166,6 +166,31 @@ impl SourceHistoryEntry {
 }
 
 impl NacosServer {
+    /// Reads a config from the storage of Nacos 2 or 3, past its cache. None if it does not exist.
+    async fn config_detail(&self, key: &ConfigKey) -> Result<Option<ConfigDetail>, BridgeError> {
+        if self.dialect == Dialect::Nacos3 {
+            let params = self.config_params(key, &[]);
+            self.get_optional("/v3/admin/cs/config", &params).await
+        } else {
+            let params = self.config_params(key, &[("show", "all")]);
+            self.get_optional("/v1/cs/configs", &params).await
+        }
+    }
+
+    /// Whether this member cannot read its storage. Asks for a config that need not exist, and
+    /// repeats that once after a server error.
+    pub(super) async fn storage_fails(&self) -> bool {
+        let key = ConfigKey::new("", "", "roster-storage-check").expect("a legal name");
+        for _ in 0..2 {
+            match self.config_detail(&key).await {
+                Err(BridgeError::Unreachable(_)) => break,
+                Err(BridgeError::Refused { code: 500.., .. }) => {}
+                _ => return false,
+            }
+        }
+        true
+    }
+
     /// The HTTP parameters that identify a config in the dialect of this server, followed by
     /// `more`.
     fn config_params<'a>(
@@ -373,16 +398,8 @@ impl NacosConnection {
         key: &ConfigKey,
         now: Millis,
     ) -> Result<Option<Config>, BridgeError> {
-        let server = &self.server;
-        let detail = match server.dialect {
-            Dialect::Nacos2 => {
-                let params = server.config_params(key, &[("show", "all")]);
-                server.get_optional("/v1/cs/configs", &params).await?
-            }
-            Dialect::Nacos3 => {
-                let params = server.config_params(key, &[]);
-                server.get_optional("/v3/admin/cs/config", &params).await?
-            }
+        let detail = match self.server.dialect {
+            Dialect::Nacos2 | Dialect::Nacos3 => self.server.config_detail(key).await?,
             Dialect::RNacos => self.config_of_r_nacos(key).await?,
         };
         Ok(detail.map(|detail| convert_config(key, &detail, changed_by(&detail.change, now))))

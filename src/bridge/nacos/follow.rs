@@ -26,9 +26,9 @@ use super::session::SessionMode;
 use crate::{
     blocker::{BlockerKind, Difference},
     nacos::{
-        Dialect, NacosServer,
+        Dialect,
         catalog::PushDigest,
-        connection::NacosConnection,
+        members::{FAILURE_BACKOFF, MEMBER_CHECK_INTERVAL, MemberOrder, SourceEndpoints},
         queue::{ItemState, ReadOutcome, ReadQueue, SourceItem},
         session::{MigrationSession, PARALLEL},
     },
@@ -42,8 +42,11 @@ const PAUSE_FACTOR: u32 = 20;
 const RESYNC_SHARE: u32 = 100;
 /// Replaces [`PAUSE_FACTOR`] during the first copy and after a failure.
 const URGENT_PAUSE_FACTOR: u32 = 4;
-/// How often a failed read of the lists is repeated before the session ends.
-const LISTING_RETRIES: u32 = 5;
+/// How long reads of the lists may fail before another server is tried.
+const FAILOVER_TIMEOUT: Duration = Duration::from_secs(3);
+/// The same if there is no other server. A new session copies everything again, which does not help
+/// a server that is overloaded.
+const RECONNECT_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The work of a connection ends only with an error.
 type SessionEnd = Result<Infallible, BridgeError>;
@@ -141,6 +144,8 @@ struct NacosMirror<'a> {
     has_full_listing: AtomicBool,
     /// Whether the last attempt to read the lists has succeeded.
     last_listing_succeeded: AtomicBool,
+    /// Whether the next session could use another server.
+    has_other_servers: bool,
 }
 
 /// The pause after reading the lists: `pause_factor` times as long as the read `took`, from 1 to 60
@@ -152,51 +157,103 @@ fn list_pause(took: Duration, before: &mut Duration, pause_factor: u32) -> Durat
 }
 
 /// Mirrors Nacos into Roster from one server, and moves on to the next after each failure. Never
-/// completes, unless the migration has no URL.
+/// completes.
 pub(crate) async fn run(task: &BridgeTask, migration: &Migration) {
-    for url in migration.remote.urls.iter().cycle() {
-        let Err(error) = follow(task, migration, url).await;
+    let mut endpoints = SourceEndpoints::new(&task.origin.mark, migration);
+    loop {
+        let Err(error) = follow(task, migration, &mut endpoints).await;
         task.back_off(error).await;
     }
 }
 
 /// Connects to one server, and runs all loops of the mirror until one of them fails.
-async fn follow(task: &BridgeTask, migration: &Migration, url: &str) -> SessionEnd {
+async fn follow(
+    task: &BridgeTask,
+    migration: &Migration,
+    endpoints: &mut SourceEndpoints<'_>,
+) -> SessionEnd {
     // Each of the two exporting nodes has a tenth of the rate. The import has the rest.
     let rate_of_exports = migration.rate / 5;
     let rate = migration.rate - rate_of_exports;
-    let server = NacosServer::open(&task.origin.mark, migration, url, rate).await?;
-    // Clients of Nacos 3 may use namespaces that it does not list. The first copy is not complete
-    // until `scan_clients` has looked for them.
-    let needs_namespace_scan = server.dialect == Dialect::Nacos3;
 
     let shared = Arc::new(SharedQueue::default());
     let runtime = task.connections.runtime().clone();
     let queue = shared.clone();
-    let on_push = Box::new(move |body: &[u8]| queue.receive(runtime.clock().tick(), body));
-    let nacos = NacosConnection::open(server, on_push).await?;
+    let on_push = move |body: &[u8]| queue.receive(runtime.clock().tick(), body);
+    let (url, nacos) = endpoints
+        .connect(MemberOrder::Ascending, rate, on_push)
+        .await?;
     task.begin_full_copy();
 
+    // Clients of Nacos 3 may use namespaces that it does not list. The first copy is not complete
+    // until `scan_clients` has looked for them.
+    let needs_namespace_scan = nacos.server.dialect == Dialect::Nacos3;
     let mirror = NacosMirror {
         session: MigrationSession::new(task, migration, nacos, SessionMode::Follow),
         shared,
         knows_all_namespaces: AtomicBool::new(!needs_namespace_scan),
         has_full_listing: AtomicBool::new(false),
         last_listing_succeeded: AtomicBool::new(false),
+        has_other_servers: endpoints.all.len() > 1,
     };
-    let loops = [
-        mirror.check_connection().boxed(),
-        mirror.read_queued().boxed(),
-        mirror.list_periodically().boxed(),
-        mirror.resync().boxed(),
-        mirror.scan_clients().boxed(),
-        mirror.watch_configs().boxed(),
-    ];
-    let (first_error, ..) = select_all(loops).await;
-    first_error
+    let end = mirror.run(endpoints).await;
+    endpoints.avoid(&url, FAILURE_BACKOFF);
+    end
 }
 
 impl NacosMirror<'_> {
+    /// Runs all loops until one of them fails.
+    async fn run(&self, endpoints: &mut SourceEndpoints<'_>) -> SessionEnd {
+        let loops = [
+            self.check_connection().boxed(),
+            self.check_member(endpoints).boxed(),
+            self.read_queued().boxed(),
+            self.list_periodically().boxed(),
+            self.resync().boxed(),
+            self.scan_clients().boxed(),
+            self.watch_configs().boxed(),
+        ];
+        let (first_error, ..) = select_all(loops).await;
+        first_error
+    }
+
+    /// Ends the session when its member is cut off from its peers or its storage, and another one
+    /// is not. Such a member misses changes, and after three minutes drops the instances of its
+    /// peers. The lists may fail too, but those of a large Nacos are read only once a minute.
+    async fn check_member(&self, endpoints: &mut SourceEndpoints<'_>) -> SessionEnd {
+        let server = &self.session.nacos.server;
+        if endpoints.is_standalone() || server.dialect == Dialect::RNacos {
+            return std::future::pending().await;
+        }
+
+        loop {
+            sleep(MEMBER_CHECK_INTERVAL).await;
+            let lost = if server.is_in_minority().await {
+                "a majority of Nacos"
+            } else if server.storage_fails().await {
+                "its storage"
+            } else {
+                self.session.task.set_notes("members", Vec::new());
+                continue;
+            };
+            let why = format!("{} does not reach {lost}", server.remote.url.root());
+            let note = format!("{why}, so changes at other members may be missing");
+            self.session.task.set_notes("members", vec![note]);
+
+            endpoints.check().await;
+            for other in &endpoints.all {
+                if let Some(candidate) = other.server()
+                    && other.has_majority()
+                    && (other.is_balanced
+                        || (!other.is_avoided() && candidate.remote.url != server.remote.url))
+                    && !candidate.storage_fails().await
+                {
+                    return Err(BridgeError::Unreachable(why));
+                }
+            }
+        }
+    }
+
     /// Checks the connection every second, until it fails. While the lists can be read, each answer
     /// counts as contact with Nacos, and after the first full copy it also confirms the imported
     /// instances.
@@ -331,25 +388,34 @@ impl NacosMirror<'_> {
     }
 
     /// Periodically lists the services and configs of both sides, and queues what is new, changed
-    /// or gone. Ends the session after repeated failures, so that the next server is tried.
+    /// or gone. Ends the session if that keeps failing, so that the next server is tried.
     async fn list_periodically(&self) -> SessionEnd {
-        let mut failures = 0;
+        let mut failing_since: Option<Instant> = None;
         let mut last_duration = Duration::ZERO;
         loop {
             let began = Instant::now();
             match self.list_once().await {
-                Ok(()) => failures = 0,
-                Err(error) if failures == LISTING_RETRIES => return Err(error),
+                Ok(()) => failing_since = None,
                 Err(error) => {
+                    let since = failing_since.get_or_insert_with(Instant::now);
+                    if self.should_reconnect(&error, since.elapsed()) {
+                        return Err(error);
+                    }
                     self.session.task.record_error(&error);
-                    failures += 1;
                 }
             }
-            self.last_listing_succeeded.store(failures == 0, Relaxed);
+            self.last_listing_succeeded
+                .store(failing_since.is_none(), Relaxed);
+
+            // The usual pause grows with the time that a read takes, and would delay the failover.
+            if failing_since.is_some() && self.has_other_servers {
+                sleep(CHECK_INTERVAL).await;
+                continue;
+            }
 
             // Listing is urgent after a failure, and until the first full copy is complete.
             let mut pause_factor = URGENT_PAUSE_FACTOR;
-            if failures == 0 {
+            if failing_since.is_none() {
                 let is_first_copy_complete = self.note_progress();
                 if is_first_copy_complete {
                     pause_factor = PAUSE_FACTOR;
@@ -361,6 +427,17 @@ impl NacosMirror<'_> {
                 pause_factor,
             ))
             .await;
+        }
+    }
+
+    /// Whether the session ends, now that the lists have failed for `duration`.
+    fn should_reconnect(&self, error: &BridgeError, duration: Duration) -> bool {
+        match error {
+            BridgeError::Loop(_) => true,
+            _ if !self.has_other_servers => duration >= RECONNECT_TIMEOUT,
+            // The request may already have waited for its whole timeout.
+            BridgeError::Unreachable(_) => true,
+            _ => duration >= FAILOVER_TIMEOUT,
         }
     }
 

@@ -5,7 +5,8 @@
 //!   HTTP API of each version, and `responses.rs` has its JSON.
 //! - `session/` compares one service or config with Roster, and `follow.rs` decides when, with
 //!   `queue.rs`.
-//! - `export.rs` registers Roster's instances in Nacos.
+//! - `members.rs` chooses among the members of a cluster.
+//! - `export/` registers Roster's instances in Nacos.
 //! - `check.rs` answers the commands of the operator. It changes nothing.
 
 mod accounts;
@@ -16,6 +17,7 @@ mod configs;
 pub(crate) mod connection;
 pub(super) mod export;
 pub(super) mod follow;
+mod members;
 mod queue;
 mod responses;
 mod session;
@@ -113,17 +115,25 @@ impl NacosServer {
         })
     }
 
-    /// Connects to the first reachable server of the migration. Any other error, such as a wrong
-    /// password, ends the search.
+    /// Connects to the first reachable server of the migration, and to one that is cut off from its
+    /// peers only if there is no other. Any other error, such as a wrong password, ends the search.
     async fn first_reachable(mark: &str, migration: &Migration) -> Result<Self, BridgeError> {
-        let mut result = Err(BridgeError::Invalid("name an address of Nacos".into()));
-        for url in &migration.remote.urls {
-            result = Self::open(mark, migration, url, migration.rate).await;
-            if !matches!(result, Err(BridgeError::Unreachable(_))) {
-                break;
+        let urls = &migration.remote.urls;
+        let mut cut_off = None;
+        let mut failure = BridgeError::Invalid("name an address of Nacos".into());
+        for url in urls {
+            match Self::open(mark, migration, url, migration.rate).await {
+                Ok(server) => {
+                    if urls.len() == 1 || !server.is_in_minority().await {
+                        return Ok(server);
+                    }
+                    cut_off = Some(server);
+                }
+                Err(error @ BridgeError::Unreachable(_)) => failure = error,
+                Err(error) => return Err(error),
             }
         }
-        result
+        cut_off.ok_or(failure)
     }
 
     /// Fails, with advice for the operator, if a migration cannot safely write to this product or

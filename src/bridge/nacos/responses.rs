@@ -121,6 +121,8 @@ pub(super) struct SourceHealth {
 pub(super) struct MemberEntry {
     /// `host:port` of its main port.
     pub(super) address: String,
+    /// `UP` if the member that answers is in contact with this one.
+    pub(super) state: CompactString,
 }
 
 /// A gRPC connection. Nacos describes it in `meta_info`, and an older Roster at the top.

@@ -102,4 +102,4 @@ services-call = { $callers } services call { $it }
 
 ## Origins
 
-node-nacos-ended-rosters = a node of Nacos has ended, so Roster's instances are frozen in Nacos until { $until }, or longer if its nodes restart; they get calls even if they stop or drain
+node-nacos-ended-rosters = a node of Nacos has ended or is cut off, so Roster's instances are frozen in Nacos until { $until }, or longer if its nodes restart; they get calls even if they stop or drain

@@ -102,4 +102,4 @@ services-call = { $callers } 个服务调用{ $it }
 
 ## Origins
 
-node-nacos-ended-rosters = Nacos 的一个节点已退出，因此 Roster 的实例在 Nacos 中被冻结至 { $until }，若其节点重启则更久；即使实例停止或摘流，仍会收到调用
+node-nacos-ended-rosters = Nacos 的一个节点已退出或被隔离，因此 Roster 的实例在 Nacos 中被冻结至 { $until }，若其节点重启则更久；即使实例停止或摘流，仍会收到调用

@@ -611,6 +611,7 @@ impl Ops {
         // A server in common shows that these are new settings for the same Nacos.
         if let Ok((_, settings)) = self.migration().await
             && !share_a_server(&settings.remote, &migration.remote)
+            && !check::may_replace_urls(&origin.mark, &settings, &migration.remote.urls).await
         {
             let from = settings.remote.urls.join(", ");
             return Err(BridgeError::Invalid(format!(

@@ -216,7 +216,12 @@ async fn the_end_of_a_member_freezes_exported_instances() {
             &["exported: 1"],
         )
         .await;
-        nacos.state().end_member(nacos.port);
+        let (_, member) = nacos
+            .state()
+            .publishers("orders")
+            .pop_first()
+            .expect("an export");
+        nacos.state().end_member(member);
         for command in [
             "migrate status",
             "doctor",
@@ -225,7 +230,7 @@ async fn the_end_of_a_member_freezes_exported_instances() {
             cli.until(command, "frozen in Nacos until 20").await;
         }
         drop(provider);
-        nacos.state().members.insert(nacos.port, true);
+        nacos.state().members.insert(member, true);
         cli.status_says("clients on Nacos: 0").await;
         assert!(
             nacos

@@ -5,6 +5,7 @@ mod commands;
 mod copies;
 mod instances;
 mod nacos;
+mod partitions;
 mod random_steps;
 mod rehearsal;
 

@@ -56,6 +56,11 @@ impl Source {
 
 /// Forwards a main port and its gRPC port until the tasks end.
 pub(super) async fn link(from: u16, to: u16) -> JoinSet<()> {
+    balance(from, &[to]).await
+}
+
+/// Like [`link`], but gives the connections to several servers in turn.
+pub(super) async fn balance(from: u16, servers: &[u16]) -> JoinSet<()> {
     let mut tasks = JoinSet::new();
     for offset in [0, GRPC_OFFSET] {
         // A process that another test is just starting has a copy of the former listener, until it
@@ -67,9 +72,11 @@ pub(super) async fn link(from: u16, to: u16) -> JoinSet<()> {
         let listener = TcpListener::bind(("127.0.0.1", from + offset))
             .await
             .expect("listens");
+        let mut turns = Vec::from(servers).into_iter().cycle();
         tasks.spawn(async move {
             let mut connections = JoinSet::new();
             while let Ok((mut near, _)) = listener.accept().await {
+                let to = turns.next().expect("a server");
                 connections.spawn(async move {
                     copy_bidirectional(
                         &mut near,

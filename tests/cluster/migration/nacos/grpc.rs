@@ -142,6 +142,7 @@ impl State {
         if self.is_starting {
             return Err((300, "Server is starting,please try later."));
         } else if kind == "ServerCheckRequest" {
+            fault.map_or(Ok(()), Err)?;
             return Ok(json!({"connectionId": id, "supportAbilityNegotiation": true}));
         }
         // An empty namespace is another place than `public`.

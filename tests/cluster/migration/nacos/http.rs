@@ -96,7 +96,14 @@ async fn respond(
         Params(form_urlencoded::parse(&form).into_owned().collect()),
         head.uri.path(),
     );
-    let (status, body) = match state.lock().admit(member, &head, &params) {
+    if path.contains("/cs/") && state.lock().storage_hangs(member) {
+        return std::future::pending().await;
+    }
+
+    let answer = state
+        .lock()
+        .at_member(member, |state| state.admit(member, &head, &params));
+    let (status, body) = match answer {
         Ok(data) if path.contains("/v1/") || path.contains("/v2/core/") => (200, data.to_string()),
         Ok(data) => (
             200,
@@ -187,11 +194,23 @@ impl State {
             .services
             .values()
             .flat_map(|service| service.owners.keys());
-        let naming = self
-            .connections
-            .iter()
-            .filter(|(_, one)| one.setup["labels"]["module"] != "config");
-        let describe = |port| json!({"address": format!("127.0.0.1:{port}"), "state": if self.members[port] { "UP" } else { "DOWN" }});
+        let naming = self.connections.iter().filter(|(id, one)| {
+            one.setup["labels"]["module"] != "config" && self.hears(member, id)
+        });
+        let describe = |port: &u16| {
+            // Nothing listens on the lowest ports.
+            let announced = if self.is_behind_nat {
+                self.members.range(..=*port).count() as u16
+            } else {
+                *port
+            };
+            let state = if self.sees(member, *port) {
+                "UP"
+            } else {
+                "DOWN"
+            };
+            json!({"address": format!("127.0.0.1:{announced}"), "state": state})
+        };
         let wrapped = |data: Value| {
             Ok(if self.is_v3() {
                 data

@@ -6,6 +6,7 @@
 
 mod grpc;
 mod http;
+mod partition;
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -65,7 +66,7 @@ pub fn merged(mut base: Value, more: &Value) -> Value {
     base
 }
 
-#[derive(Default)]
+#[derive(Clone, Default)]
 pub struct Service {
     pub is_persistent: bool,
     /// Null unless somebody has stored settings.
@@ -140,6 +141,9 @@ pub struct State {
     pub is_starting: bool,
     /// The main ports of the members, and whether each runs.
     pub members: BTreeMap<u16, bool>,
+    /// Whether the members announce addresses that nobody outside can reach.
+    pub is_behind_nat: bool,
+    pub partition: Option<partition::Partition>,
     pub namespaces: Vec<&'static str>,
     /// Users, roles and permissions.
     pub accounts: [Vec<Value>; 3],

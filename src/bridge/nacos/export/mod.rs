@@ -1,9 +1,17 @@
 //! Registers Roster's instances in Nacos, as one batch for each service.
+//!
+//! This file sends the batches. In a cluster, `placement.rs` chooses the member that gets them, and
+//! `read_back.rs` looks for them at another. `former.rs` has the connections that were replaced.
+
+mod former;
+mod placement;
+mod read_back;
 
 use std::{
     collections::{BTreeMap, BTreeSet},
     convert::Infallible,
-    sync::Arc,
+    ops::Bound::{Excluded, Unbounded},
+    sync::{Arc, atomic::Ordering::Relaxed},
 };
 
 use futures_util::{FutureExt, future::join_all};
@@ -12,8 +20,13 @@ use roster_model::{Address, Instance, Migration, Millis, ServiceKey, Tick};
 use serde_json::{Value, json};
 use tokio::time::timeout;
 
+use self::{
+    former::FormerConnections,
+    placement::{ExportPlacement, ExportSignals},
+    read_back::ExportSample,
+};
 use crate::{
-    nacos::{NacosServer, connection::NacosConnection, queue::SourceItem, session::PARALLEL},
+    nacos::{connection::NacosConnection, queue::SourceItem, session::PARALLEL},
     remote::BridgeError,
     task::{BridgeTask, CHECK_INTERVAL},
 };
@@ -21,9 +34,8 @@ use crate::{
 /// The longest backoff after Nacos has refused a batch. The first retries come soon, because some
 /// errors are transient.
 const REFUSED_MILLIS: Millis = 30_000;
-/// How long the other members keep the connections of a member that has ended
-/// (`nacos.naming.client.expired.time`).
-const FROZEN_MILLIS: Millis = 180_000;
+/// A session that fails sooner than this points to a fault of its member.
+const SHORT_SESSION_MILLIS: Millis = 3_000;
 
 type ExportBatch = BTreeMap<Address, Instance>;
 
@@ -38,108 +50,67 @@ struct ExportedService {
     refused: BTreeMap<Address, (Instance, String)>,
     /// The current backoff.
     pause: Millis,
+    /// An instance that the last update has added.
+    added: Option<Address>,
 }
 
-/// Keeps Roster's instances registered in Nacos, and connects to the next server after a failure.
-/// Returns only when the migration has ended or has no URL.
+/// Keeps Roster's instances registered in Nacos, and connects again after a failure. Returns only
+/// when the migration has ended.
 pub(crate) async fn run(task: &BridgeTask) {
-    // The last connection stays until the next one has registered everything, because Nacos may
-    // still list its instances.
-    let mut previous_connection = None;
-    // The ids of ended connections that Nacos may still list.
-    let mut frozen_ids = BTreeSet::new();
+    let mut former = FormerConnections::default();
+    let signals = ExportSignals::default();
 
-    // The two exporting nodes begin at different servers.
-    let rank = task.runtime().cluster().rank_for(&task.origin.name);
-    for attempt in rank.unwrap_or_default().. {
-        let Some(migration) = settings(task) else {
-            return;
-        };
-        let urls = &migration.remote.urls;
-        if urls.is_empty() {
-            return;
-        }
-
-        let url = &urls[attempt % urls.len()];
-        if let Err(error) = run_session(
-            task,
-            &migration,
-            url,
-            &mut previous_connection,
-            &mut frozen_ids,
-        )
-        .await
-        {
-            task.back_off(error).await;
+    while let Some(migration) = settings(task) {
+        let mut placement = ExportPlacement::new(task, &migration);
+        while settings(task).as_ref() == Some(&migration) {
+            let end = run_sessions(task, &migration, &mut placement, &mut former, &signals).await;
+            if let Err(error) = end {
+                former.expire(task);
+                task.back_off(error).await;
+            }
         }
     }
 }
 
-/// Exports over one connection to `url`, until that breaks or the settings change. [`run`]
-/// describes `previous_connection` and `frozen_ids`.
-async fn run_session(
+/// Connects and exports, moving from member to member as `placement` decides, until a connection
+/// breaks or the settings change.
+async fn run_sessions(
     task: &BridgeTask,
     migration: &Migration,
-    url: &str,
-    previous_connection: &mut Option<NacosConnection>,
-    frozen_ids: &mut BTreeSet<String>,
+    placement: &mut ExportPlacement<'_>,
+    former: &mut FormerConnections,
+    signals: &ExportSignals,
 ) -> Result<(), BridgeError> {
-    // Each of the two exports has a tenth of the rate. The import has the rest.
-    let server = NacosServer::open(&task.origin.mark, migration, url, migration.rate / 10).await?;
-    server.require_writable()?;
-    let is_standalone = server
-        .members()
-        .await
-        .is_ok_and(|members| members.len() <= 1);
-    let nacos = NacosConnection::open(server, Box::new(|_| {})).await?;
-    task.begin_full_copy();
+    let mut next = Some(placement.connect().await?);
+    while let Some(nacos) = next {
+        nacos
+            .server
+            .require_writable()
+            .inspect_err(|_| placement.avoid_current())?;
+        task.begin_full_copy();
+        *signals.sample.lock() = None;
 
-    let end = tokio::select! {
-        end = keep_alive(task, migration, &nacos) => end,
-        never = wait_for_frozen_to_expire(task, &nacos, frozen_ids) => match never {},
-        never = export(task, &nacos, previous_connection) => match never {},
-    };
+        let began = task.now();
+        let is_standalone = placement.endpoints.is_standalone();
+        let end = tokio::select! {
+            end = keep_alive(task, migration, &nacos, signals) => end.map(|()| None),
+            successor = placement.find_successor(&nacos, signals) => Ok(Some(successor)),
+            never = former.retire(task, &nacos, is_standalone) => match never {},
+            never = export(task, &nacos, signals) => match never {},
+        };
 
-    // If this member of Nacos has ended, the others keep what the connection had registered. Those
-    // instances are frozen: Roster cannot change them until Nacos lets them expire.
-    let mut status = task.status.lock();
-    let may_leave_frozen_instances = end.is_err() && !is_standalone && status.exported > 0;
-    if may_leave_frozen_instances {
-        frozen_ids.extend(nacos.stream.connection_id.clone());
-        status.frozen_until = Some(task.runtime().clock().now().wall + FROZEN_MILLIS);
+        former.add(task, nacos);
+        if end.is_err() && task.now().since(began) < SHORT_SESSION_MILLIS {
+            placement.avoid_current();
+        }
+        next = end?;
     }
-
-    // Keep one connection open until the next has registered everything. If an older one is still
-    // there, this one did not get that far, so the older one stays.
-    if previous_connection.is_none() {
-        *previous_connection = Some(nacos);
-    }
-    end
+    Ok(())
 }
 
 /// The current settings of the migration. None if it has ended.
 fn settings(task: &BridgeTask) -> Option<Migration> {
     task.latest(|origin| origin.migration().cloned())?
-}
-
-/// Polls until Nacos has dropped `frozen_ids`, our earlier connections to a failed member,
-/// and then clears the warning about them. Never completes.
-///
-/// Waiting is the only remedy: nobody can deregister their instances, and disabling them would also
-/// hide a provider that returns to Nacos.
-async fn wait_for_frozen_to_expire(
-    task: &BridgeTask,
-    nacos: &NacosConnection,
-    frozen_ids: &mut BTreeSet<String>,
-) -> Infallible {
-    while !frozen_ids.is_empty() {
-        tokio::time::sleep(2 * CHECK_INTERVAL).await;
-        if let Ok(listed) = nacos.server.client_ids().await {
-            frozen_ids.retain(|id| listed.contains(id));
-        }
-    }
-    task.status.lock().frozen_until = None;
-    std::future::pending().await
 }
 
 /// Checks the connection every second. Fails when it breaks, and returns `Ok` when the settings of
@@ -148,22 +119,21 @@ async fn keep_alive(
     task: &BridgeTask,
     migration: &Migration,
     nacos: &NacosConnection,
+    signals: &ExportSignals,
 ) -> Result<(), BridgeError> {
     while settings(task).as_ref() == Some(migration) {
-        task.record_contact();
+        // A member that answers is of no use if it does not pass the instances on.
+        if !signals.is_missing.load(Relaxed) {
+            task.record_contact();
+        }
         nacos.beat().await?;
     }
     Ok(())
 }
 
 /// Registers all services over this connection, and then each service that changes, with backoff
-/// after failures. Closes `previous_connection` after the first pass, so that Nacos
-/// lists the instances without a gap.
-async fn export(
-    task: &BridgeTask,
-    nacos: &NacosConnection,
-    previous_connection: &mut Option<NacosConnection>,
-) -> Infallible {
+/// after failures.
+async fn export(task: &BridgeTask, nacos: &NacosConnection, signals: &ExportSignals) -> Infallible {
     // The engine reports changed services only while such a guard exists.
     let _watch_guard = task.runtime().reader().watch_services();
     let mut changes = task.connections.service_watches().begin();
@@ -192,8 +162,7 @@ async fn export(
 
         task.status.lock().exported = state.registered_count;
         if state.first_pass.is_empty() {
-            // Each service was sent over this connection, so the previous one can close.
-            *previous_connection = None;
+            state.offer_sample(&mut signals.sample.lock());
             task.status.lock().is_complete = true;
         }
         tokio::task::yield_now().await;
@@ -213,9 +182,48 @@ struct ExportState {
     due: DelayedTasks<Arc<ServiceKey>, ()>,
     /// The services that back off after a failure.
     retries: DelayedTasks<Arc<ServiceKey>, ()>,
+    /// The instance that was added last, until it is offered as a sample.
+    newest: Option<ExportSample>,
+    /// The last service whose turn it was to give a sample.
+    last_sampled: Option<Arc<ServiceKey>>,
 }
 
 impl ExportState {
+    /// Makes sure that `sample` is a registered instance, if there is one. A new instance shows a
+    /// broken replication at once, so it comes first. Otherwise the services take turns.
+    fn offer_sample(&mut self, sample: &mut Option<ExportSample>) {
+        sample.take_if(|sample| !self.is_registered(sample));
+        if sample.is_none() {
+            *sample = self
+                .newest
+                .take()
+                .filter(|newest| self.is_registered(newest));
+        }
+        if sample.is_some() {
+            return;
+        }
+
+        let start = self.last_sampled.take().map_or(Unbounded, Excluded);
+        if let Some((key, service)) = self
+            .services
+            .range::<Arc<ServiceKey>, _>((start, Unbounded))
+            .next()
+        {
+            self.last_sampled = Some(key.clone());
+            let address = service.registered.keys().next().cloned();
+            *sample = address.map(|address| ExportSample::Instance(key.clone(), address));
+        }
+    }
+
+    fn is_registered(&self, sample: &ExportSample) -> bool {
+        let ExportSample::Instance(key, address) = sample else {
+            return false;
+        };
+        self.services.get(key).is_some_and(|service| {
+            !service.is_outcome_unknown && service.registered.contains_key(address)
+        })
+    }
+
     /// Makes the services due whose backoff is over. Their refused instances get another try.
     fn queue_retries(&mut self, now: Tick) {
         while let Some((key, ())) = self.retries.pop_due(now) {
@@ -259,6 +267,9 @@ impl ExportState {
                 service.pause = 0;
             }
 
+            if let Some(address) = service.added.take() {
+                self.newest = Some(ExportSample::Instance(key.clone(), address));
+            }
             self.registered_count += service.registered.len();
             if needs_retry || !service.registered.is_empty() {
                 self.services.insert(key, service);
@@ -445,6 +456,10 @@ impl ExportedService {
         };
         sent?;
 
+        self.added = batch
+            .keys()
+            .find(|address| !self.registered.contains_key(address))
+            .cloned();
         self.registered = batch;
         task.exports.increment(1);
         Ok(())
