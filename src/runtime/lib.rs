@@ -60,10 +60,11 @@ pub use node_id::{NodeIdFileError, random_bits};
 use roster_engine::{
     membership::Cluster,
     node::{
-        Input, MemberDetail, Membership, Node, NodeError, NodeSettings, Output, Reader, Reply,
-        Stats,
+        DryRun, Input, MemberDetail, Membership, Node, NodeError, NodeSettings, Output, Reader,
+        Reply, Stats,
     },
     registry::TraceEntry,
+    state_machine::State,
 };
 use roster_model::{Millis, Now, SteadyTime, Tick, limits};
 pub use source_limit::{FairLimit, LogLimit, Source};
@@ -257,6 +258,12 @@ impl Runtime {
             .lock(&self.clock)
             .node
             .member_details(self.clock.tick())
+    }
+
+    /// Begins a dry run on this node's data, and on the `state` of its Raft group. Takes the node's
+    /// lock.
+    pub fn dry_run(&self, state: State) -> DryRun {
+        self.locked.lock(&self.clock).node.dry_run(state)
     }
 
     /// The reader of the registry, which answers queries without the node's lock.

@@ -20,9 +20,7 @@ use roster_engine::{
     node::{Input, Reply},
     state_machine::State,
 };
-use roster_model::{
-    CommittedKey, ExpiredValue, HealthReport, MetadataOperation, Outcome, Proposal,
-};
+use roster_model::{HealthReport, Outcome, Proposal};
 use roster_wire::{
     proto::{
         raft as proto,
@@ -307,24 +305,21 @@ impl Group {
     }
 
     /// Before a service is created: removes the settings of an earlier service of the same name.
-    /// The leader would remove them soon, but a new service must not inherit them.
     async fn forget_old_service(
         &self,
         proposal: &Proposal,
         deadline: Instant,
     ) -> Result<(), GroupError> {
-        let Proposal::Metadata(MetadataOperation::Create { service, .. }) = proposal.change()
-        else {
+        // Most proposals are of other kinds, and need no copy of the state.
+        if !matches!(proposal.change(), Proposal::Metadata(_)) {
             return Ok(());
-        };
+        }
         let Some(applied) = self.applied() else {
             return Ok(());
         };
-        let key = CommittedKey::Service(service.clone());
-        let Some(was) = applied.current().state.fingerprint(&key) else {
+        let Some(forget) = applied.current().state.removal_of_old_service(proposal) else {
             return Ok(());
         };
-        let forget = Proposal::Forget(vec![ExpiredValue { key, was }]);
         self.commit(&forget, deadline).await.map(drop)
     }
 

@@ -9,9 +9,31 @@ use roster_model::{
 };
 
 use crate::{
-    configs::ConfigChange,
+    configs::{ConfigChange, Configs},
     node::{Input, Node, NodeError, Output, Poll, Reply},
+    registry::Registry,
 };
+
+/// Checks a proposal against the cluster version, and against a node's data and limits. Returns
+/// false if it would change nothing.
+pub(super) fn check_proposal(
+    proposal: &Proposal,
+    version: ClusterVersion,
+    configs: &Configs,
+    registry: &Registry,
+) -> Result<bool, RegistryError> {
+    // A member with an older release could not decode a newer data format.
+    if proposal.since() > version {
+        return Err(RegistryError::NeedsUpgrade(proposal.since(), version));
+    }
+
+    match proposal {
+        Proposal::Config(ConfigOperation::Publish { config, .. }) => configs.check([&**config])?,
+        Proposal::Config(ConfigOperation::Remove { by, .. }) => by.check()?,
+        _ => {}
+    }
+    registry.validate(proposal)
+}
 
 impl Node {
     /// Applies changes that Raft committed, each to the part of the node that stores it:
@@ -98,16 +120,6 @@ impl Node {
         true
     }
 
-    /// Fails if the cluster version is below `needed`. Call it before a change that needs a newer
-    /// data format, because a member with an older release could not decode that change.
-    fn require_version(&self, needed: ClusterVersion) -> Result<(), RegistryError> {
-        if needed > self.cluster_version {
-            Err(RegistryError::NeedsUpgrade(needed, self.cluster_version))
-        } else {
-            Ok(())
-        }
-    }
-
     /// Checks a proposal against this node's data, limits and cluster version before it goes to
     /// Raft. Replies with the proposal, completed with generated instance ids and the times of
     /// overrides, or with `None` if it would change nothing.
@@ -125,18 +137,8 @@ impl Node {
             return Ok(Reply::Validated(Some(Box::new(requested))));
         }
 
-        self.require_version(proposal.since())?;
-        match &*proposal {
-            Proposal::Config(ConfigOperation::Publish { config, .. }) => {
-                let configs = self.reader.configs();
-                configs.check([&**config]).map_err(RegistryError::from)?;
-            }
-            Proposal::Config(ConfigOperation::Remove { by, .. }) => {
-                by.check().map_err(RegistryError::from)?;
-            }
-            _ => {}
-        }
-        if !self.registry.validate(&proposal)? {
+        let configs = self.reader.configs();
+        if !check_proposal(&proposal, self.cluster_version, &configs, &self.registry)? {
             return Ok(Reply::Validated(None));
         }
 

@@ -10,6 +10,7 @@ mod beat;
 mod cluster;
 mod committed;
 mod disconnect;
+mod dry_run;
 mod error;
 mod evacuation;
 mod fuzzy_watch;
@@ -33,6 +34,7 @@ mod tests;
 use std::{collections::BTreeMap, net::IpAddr, sync::Arc, time::Duration};
 
 use compact_str::CompactString;
+pub use dry_run::DryRun;
 pub use error::NodeError;
 pub use input::Input;
 pub use output::{Beat, MemberDetail, Output, Reply};

@@ -107,7 +107,7 @@ impl Registry {
 
     /// Lists a service as ephemeral or persistent, unless it is listed already. An unlisted service
     /// has no instances, so this also schedules its expiry.
-    fn ensure_listed(&mut self, number: ServiceNo, ephemeral: bool) {
+    pub(super) fn ensure_listed(&mut self, number: ServiceNo, ephemeral: bool) {
         if self.service(number).lock().listed {
             return;
         }

@@ -160,7 +160,7 @@ pub(super) struct Failover {
     pub(super) held: BTreeSet<(ServiceNo, ClientNo)>,
 }
 
-#[derive(Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 struct LinkedSite {
     name: CompactString,
     /// How long another site must stay the better choice before callers leave this one.
@@ -365,6 +365,14 @@ impl ServiceSites {
 }
 
 impl Failover {
+    /// The same linked sites, for an empty registry.
+    pub(super) fn without_services(&self) -> Self {
+        Self {
+            sites: self.sites.clone(),
+            ..Self::default()
+        }
+    }
+
     /// Chooses, at the end of a commit, which site the callers of the service get, and records a
     /// switch in the same commit. `last_change` is the number of the service's last change before
     /// the commit.

@@ -25,6 +25,7 @@ mod client;
 mod commit;
 mod committed;
 mod config_listeners;
+mod copy;
 mod directory;
 mod encoded_service;
 mod encodings;

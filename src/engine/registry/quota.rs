@@ -12,7 +12,7 @@ use crate::registry::Registry;
 const RECONNECT_QUOTA_FACTOR: usize = 4;
 
 /// The number of instances of each namespace that has a quota.
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub(crate) struct InstanceQuota {
     limits: Arc<NamespaceQuotas>,
     counts: BTreeMap<CompactString, usize>,

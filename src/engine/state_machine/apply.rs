@@ -50,6 +50,32 @@ impl State {
             pairs: edit.pairs,
         }
     }
+
+    /// Applies a proposal to a copy of the state that no log belongs to.
+    pub(crate) fn apply_without_id(&mut self, proposal: Proposal) -> ApplyResult {
+        // Nodes draw their origins at random, so none has this one. Each proposal advances the turn.
+        let number = self.turn + 1;
+        self.apply(
+            &ProposalId {
+                origin: 0,
+                number,
+                oldest: number,
+            },
+            proposal,
+        )
+    }
+
+    /// If `proposal` creates a service, the proposal that must first remove the settings of an
+    /// earlier service of that name. They would expire soon, but the new one must not inherit them.
+    pub fn removal_of_old_service(&self, proposal: &Proposal) -> Option<Proposal> {
+        let Proposal::Metadata(MetadataOperation::Create { service, .. }) = proposal.change()
+        else {
+            return None;
+        };
+        let key = CommittedKey::Service(service.clone());
+        let was = self.fingerprint(&key)?;
+        Some(Proposal::Forget(vec![ExpiredValue { key, was }]))
+    }
 }
 
 /// A state that is being changed, and the changes so far.
