@@ -24,14 +24,18 @@ use roster_ops::{names::nearest, restore::restore_stage};
 use roster_platform::{files::create_directory, process::StopSignals};
 use roster_process::terminal::{print, say};
 use roster_runtime::durable::{self, UNFINISHED};
-use roster_schema::{NoInput, RestoreAction, RestoreNamespaceRequest, RestoredValue, endpoints};
+use roster_schema::{
+    NoInput, RestoreAction, RestoreNamespaceRequest, RestoreNamespaceResponse, RestoredValue,
+    endpoints,
+};
 use roster_wire::raft::{encode_value, encode_values};
-use serde_json::json;
 
 use crate::{
     ApiArgs,
     client::{DownloadedFile, download},
     encryption::KeyFileArgs,
+    failover::RequestEffect,
+    plan::PlanArgs,
     printable, success_if,
 };
 
@@ -67,10 +71,12 @@ pub(super) struct RestoreNamespaceArgs {
     /// Id of the namespace.
     namespace: String,
     /// Make the changes. Without this flag they are only shown.
-    #[arg(long)]
+    #[arg(long, conflicts_with = "dry_run")]
     apply: bool,
     #[command(flatten)]
     keys: KeyFileArgs,
+    #[command(flatten)]
+    plan: PlanArgs,
     #[command(flatten)]
     target: ApiArgs,
 }
@@ -322,34 +328,38 @@ pub(super) fn check(file: &Path, keys: &KeyRing) -> anyhow::Result<()> {
 /// Sends the values of one namespace from a backup to a running cluster, in batches. Without
 /// `--apply` the node only reports what would change. The exit code is a failure if any value has
 /// failed.
-pub(super) async fn restore_namespace(args: RestoreNamespaceArgs) -> anyhow::Result<ExitCode> {
+pub(super) async fn restore_namespace(mut args: RestoreNamespaceArgs) -> anyhow::Result<ExitCode> {
     let values = read_namespace(&args.file, &args.keys.load()?, &args.namespace)?;
-    let consequence = if args.apply {
-        "the restore is not complete, and can be repeated"
-    } else {
-        "there is no preview"
-    };
-
-    let mut results = Vec::new();
+    let endpoint = endpoints::RESTORE_NAMESPACE;
+    let mut requests = Vec::new();
     let mut unsent = values.into_iter();
     while let Some(batch) = next_batch(&mut unsent) {
-        let request = RestoreNamespaceRequest {
+        requests.push(endpoint.request(&RestoreNamespaceRequest {
             namespace: args.namespace.clone(),
             content: BASE64_STANDARD.encode(encode_values(&batch)),
-            apply: args.apply,
-        };
-        let response = args
-            .target
-            .call_within(BATCH_TIMEOUT, endpoints::RESTORE_NAMESPACE, &request)
-            .await
-            .context(consequence)?;
-        results.extend(response.values);
+            apply: true,
+        }));
     }
 
-    let json = json!({"applied": args.apply, "values": results});
-    args.target.report(&json, &describe(&results, args.apply))?;
+    args.plan.dry_run = !args.apply;
+    let Some(requests) = args.plan.review(&args.target, requests).await? else {
+        say(format_args!("--apply restores the values that differ."));
+        return Ok(ExitCode::SUCCESS);
+    };
+
+    let mut restored = RestoreNamespaceResponse::default();
+    for request in requests {
+        let response = args
+            .target
+            .call_encoded(RequestEffect::LongChange, BATCH_TIMEOUT, endpoint, request)
+            .await
+            .context("the restore is not complete, and can be repeated")?;
+        restored.values.extend(response.values);
+    }
+
+    args.target.report(&restored, &describe(&restored.values))?;
     Ok(success_if(
-        results.iter().all(|result| result.error.is_none()),
+        restored.values.iter().all(|value| value.error.is_none()),
     ))
 }
 
@@ -409,9 +419,8 @@ fn next_batch(values: &mut impl Iterator<Item = CommittedValue>) -> Option<Vec<C
     if batch.is_empty() { None } else { Some(batch) }
 }
 
-/// Formats the result of a restore, or of its preview: a line for each value that differs, and a
-/// summary.
-fn describe(results: &[RestoredValue], applied: bool) -> String {
+/// Formats the result of a restore: a line for each value that differs, and a summary.
+fn describe(results: &[RestoredValue]) -> String {
     let mut lines = Vec::new();
     let mut failed = 0;
     for result in results {
@@ -431,14 +440,10 @@ fn describe(results: &[RestoredValue], applied: bool) -> String {
     // So far there is one line for each value that differs or has failed.
     let different = lines.len();
     let total = results.len();
-    lines.push(if applied {
-        format!(
-            "restored {} of {total} values; {failed} failed, and the others were the same",
-            different - failed
-        )
-    } else {
-        format!("{different} of {total} values differ. Nothing was changed; --apply restores them")
-    });
+    lines.push(format!(
+        "restored {} of {total} values; {failed} failed, and the others were the same",
+        different - failed
+    ));
     lines.push("Values that are not in the backup stay.".into());
     lines.join("\n")
 }

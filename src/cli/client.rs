@@ -25,7 +25,7 @@ use crate::{
 const TIMEOUT: Duration = Duration::from_secs(10);
 /// Timeout for changes. It is longer than the default `http_timeout` of a node, so the node's own
 /// error arrives first.
-const CHANGE_TIMEOUT: Duration = Duration::from_secs(35);
+pub(super) const CHANGE_TIMEOUT: Duration = Duration::from_secs(35);
 /// Timeout for changes of the cluster and for backups. It is longer than the node's own timeout for
 /// them.
 pub(super) const SLOW_CALL_TIMEOUT: Duration =
@@ -45,7 +45,12 @@ impl ApiArgs {
             EndpointMethod::Get => TIMEOUT,
             EndpointMethod::Post | EndpointMethod::Delete => CHANGE_TIMEOUT,
         };
-        self.call_as(RequestEffect::AtomicChange, timeout, endpoint, input)
+        self.call_encoded(
+            RequestEffect::AtomicChange,
+            timeout,
+            endpoint,
+            endpoint.request(input),
+        )
     }
 
     /// Like [`ApiArgs::call`], for an operation that has several steps, and may take until
@@ -56,21 +61,33 @@ impl ApiArgs {
         endpoint: Endpoint<I, O>,
         input: &I,
     ) -> impl Future<Output = anyhow::Result<O>> {
-        self.call_as(RequestEffect::LongChange, timeout, endpoint, input)
+        self.call_encoded(
+            RequestEffect::LongChange,
+            timeout,
+            endpoint,
+            endpoint.request(input),
+        )
     }
 
-    /// Calls an endpoint that has the effect `change`, unless it is a `GET`.
-    async fn call_as<I: EndpointInput, O>(
+    /// Sends an encoded request to an endpoint that has the effect `change`, unless it is a `GET`.
+    pub(super) async fn call_encoded<I: EndpointInput, O>(
         &self,
         change: RequestEffect,
         timeout: Duration,
         endpoint: Endpoint<I, O>,
-        input: &I,
+        request: EndpointRequest,
     ) -> anyhow::Result<O> {
-        let body = self.send(change, timeout, endpoint.request(input)).await?;
+        let body = self.send(change, timeout, request).await?;
         endpoint
             .decode(&body)
             .map_err(|error| undecodable(&self.server, error))
+    }
+
+    /// Sends an encoded change whose response is of no interest.
+    pub(super) async fn send_change(&self, request: EndpointRequest) -> anyhow::Result<()> {
+        self.send(RequestEffect::AtomicChange, CHANGE_TIMEOUT, request)
+            .await
+            .map(drop)
     }
 
     /// Sends a request, and returns the body of a successful response. It is boxed and not generic,
@@ -108,22 +125,26 @@ fn undecodable(server: &NodeAddress, error: serde_json::Error) -> anyhow::Error 
     anyhow::Error::new(error).context(format!("cannot understand the answer of {server}"))
 }
 
-/// Builds the error for a failed response from the node's message. If authentication is the cause,
-/// it advises on `ROSTER_LOGIN`, because the node's own text is meant for applications.
+/// Builds the error for a failed response.
 fn refusal_error(status: StatusCode, body: &[u8]) -> anyhow::Error {
-    let Ok(ErrorResponse {
+    match serde_json::from_slice(body) {
+        Ok(refusal) => refused(refusal),
+        Err(_) => anyhow!(
+            "the node answered {status}: {}",
+            super::printable(String::from_utf8_lossy(body).trim())
+        ),
+    }
+}
+
+/// Builds the error for a refusal from the node's message. If authentication is the cause, it
+/// advises on `ROSTER_LOGIN`, because the node's own text is meant for applications.
+pub(super) fn refused(refusal: ErrorResponse) -> anyhow::Error {
+    let ErrorResponse {
         reason,
         message,
         details,
         ..
-    }) = serde_json::from_slice(body)
-    else {
-        return anyhow!(
-            "the node answered {status}: {}",
-            super::printable(String::from_utf8_lossy(body).trim())
-        );
-    };
-
+    } = refusal;
     let has_login_variable = login_of_commands().is_some();
     let text = match reason {
         ErrorCode::NotLoggedIn if !has_login_variable => {

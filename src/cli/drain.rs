@@ -6,7 +6,10 @@ use clap::Args;
 use roster_model::HostPort;
 use roster_schema::{DrainProgress, DrainRequest, DrainResponse, endpoints};
 
-use crate::{ApiArgs, ServiceGroup, grammar, joined, row, success_if, table};
+use crate::{
+    ApiArgs, ServiceGroup, failover::RequestEffect, grammar, joined, plan::PlanArgs, row,
+    success_if, table,
+};
 
 /// How much longer than its timeout and its grace period a drain may take: the change itself needs
 /// a majority of the nodes.
@@ -31,6 +34,8 @@ pub(super) struct DrainArgs {
     #[command(flatten)]
     place: ServiceGroup,
     #[command(flatten)]
+    plan: PlanArgs,
+    #[command(flatten)]
     target: ApiArgs,
 }
 
@@ -44,6 +49,7 @@ pub(super) async fn run(args: DrainArgs) -> anyhow::Result<ExitCode> {
         grace,
         undo,
         place,
+        plan,
         target,
     } = args;
 
@@ -55,9 +61,13 @@ pub(super) async fn run(args: DrainArgs) -> anyhow::Result<ExitCode> {
         grace_millis: Some(grace.as_millis() as u64),
         undo,
     };
+    let endpoint = endpoints::DRAIN_INSTANCE;
+    let Some(request) = plan.review_one(&target, endpoint.request(&request)).await? else {
+        return Ok(ExitCode::SUCCESS);
+    };
     let longest = timeout.saturating_add(grace).saturating_add(TIMEOUT_MARGIN);
     let result = target
-        .call_within(longest, endpoints::DRAIN_INSTANCE, &request)
+        .call_encoded(RequestEffect::LongChange, longest, endpoint, request)
         .await?;
 
     let text = if result.instances == 0 {

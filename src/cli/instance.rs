@@ -11,7 +11,9 @@ use roster_schema::{
 };
 
 use crate::{
-    ApiArgs, ServiceGroup, address, drain, grammar, moment, row, service, table, watch,
+    ApiArgs, ServiceGroup, address, drain, grammar, moment,
+    plan::PlanArgs,
+    row, service, table, watch,
     wrong_names::{CreateFlag, IgnoreNotFound},
 };
 
@@ -82,6 +84,8 @@ pub(super) struct OverrideArgs {
     #[command(flatten)]
     place: ServiceGroup,
     #[command(flatten)]
+    plan: PlanArgs,
+    #[command(flatten)]
     target: ApiArgs,
 }
 
@@ -107,6 +111,8 @@ pub(super) struct RegisterArgs {
     persistent: bool,
     #[command(flatten)]
     place: ServiceGroup,
+    #[command(flatten)]
+    plan: PlanArgs,
     #[command(flatten)]
     target: ApiArgs,
 }
@@ -142,6 +148,8 @@ pub(super) struct DeregisterArgs {
     persistent: bool,
     #[command(flatten)]
     place: ServiceGroup,
+    #[command(flatten)]
+    plan: PlanArgs,
     #[command(flatten)]
     target: ApiArgs,
 }
@@ -319,10 +327,12 @@ async fn override_instance(args: OverrideArgs, change: OverrideChange) -> anyhow
         OverrideChange::Enabled(enabled) => request.enabled = Some(enabled),
         OverrideChange::Reset => request.undo = true,
     }
-    let answer = args
-        .target
-        .call(endpoints::OVERRIDE_INSTANCE, &request)
-        .await?;
+    let call = args
+        .plan
+        .call(&args.target, endpoints::OVERRIDE_INSTANCE, &request);
+    let Some(answer) = call.await? else {
+        return Ok(ExitCode::SUCCESS);
+    };
 
     let weight = describe_value(&answer, "weight", |values| format!("{:?}", values.weight));
     let enabled = describe_value(&answer, "enabled", |values| values.enabled.to_string());
@@ -366,10 +376,12 @@ async fn register(args: RegisterArgs) -> anyhow::Result<ExitCode> {
     for (key, value) in args.metadata {
         request.metadata.insert(key.into(), value.into());
     }
-    let answer = args
-        .target
-        .call(endpoints::REGISTER_INSTANCE, &request)
-        .await?;
+    let call = args
+        .plan
+        .call(&args.target, endpoints::REGISTER_INSTANCE, &request);
+    let Some(answer) = call.await? else {
+        return Ok(ExitCode::SUCCESS);
+    };
 
     let done = format!("registered {address} for {}", args.service);
     args.target.report(&answer, &done)
@@ -385,10 +397,12 @@ async fn deregister(args: DeregisterArgs) -> anyhow::Result<ExitCode> {
         port: i64::from(address.port).into(),
         ephemeral: (!args.persistent).into(),
     };
-    let answer = args
-        .target
-        .call(endpoints::DEREGISTER_INSTANCE, &params)
-        .await?;
+    let call = args
+        .plan
+        .call(&args.target, endpoints::DEREGISTER_INSTANCE, &params);
+    let Some(answer) = call.await? else {
+        return Ok(ExitCode::SUCCESS);
+    };
 
     anyhow::ensure!(
         answer.deregistered,

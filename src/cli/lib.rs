@@ -14,6 +14,7 @@
 //! - `service.rs`, `instance.rs`, `config/`, `cluster.rs`, `users.rs` and most others call the
 //!   native API of a running node through `client.rs`, and print the response as a table or as
 //!   JSON.
+//! - `plan.rs` has `--dry-run`, and the question before a change that would hurt clients.
 //! - `cert.rs` and `xds.rs` need no node.
 //!
 //! Start at [`OperatorCommand`]. Its doc comments, and those of the arguments, are the help texts.
@@ -43,6 +44,7 @@ mod namespace;
 mod new_file;
 mod node_address;
 mod origins;
+mod plan;
 mod probe;
 mod service;
 mod site;

@@ -3,12 +3,12 @@
 use std::process::ExitCode;
 
 use clap::Subcommand;
-use roster_schema::{
-    ChangeResponse, CreateNamespaceRequest, DeleteNamespaceParams, ErrorCode, NoInput, endpoints,
-};
+use roster_schema::{CreateNamespaceRequest, DeleteNamespaceParams, ErrorCode, NoInput, endpoints};
 
 use crate::{
-    ApiArgs, row, table,
+    ApiArgs,
+    plan::PlanArgs,
+    row, table,
     wrong_names::{CreateFlag, IgnoreNotFound},
 };
 
@@ -30,6 +30,8 @@ pub(super) enum NamespaceCommand {
         #[arg(long, default_value = "")]
         description: String,
         #[command(flatten)]
+        plan: PlanArgs,
+        #[command(flatten)]
         target: ApiArgs,
         #[command(flatten)]
         similar: CreateFlag,
@@ -38,6 +40,8 @@ pub(super) enum NamespaceCommand {
     Remove {
         /// The id that clients use.
         id: String,
+        #[command(flatten)]
+        plan: PlanArgs,
         #[command(flatten)]
         target: ApiArgs,
         #[command(flatten)]
@@ -53,31 +57,40 @@ pub(super) async fn run(command: NamespaceCommand) -> anyhow::Result<ExitCode> {
             id,
             name,
             description,
+            plan,
             target,
             similar,
         } => {
             anyhow::ensure!(!id.trim().is_empty(), "the id is blank");
-            let answer = similar
-                .around(create(
-                    &target,
-                    &id,
-                    name.as_ref().unwrap_or(&id),
-                    &description,
-                ))
-                .await?;
+            let request = CreateNamespaceRequest {
+                id: id.as_str().into(),
+                name: name.as_ref().unwrap_or(&id).into(),
+                description: description.into(),
+            };
+            let call = plan.call(&target, endpoints::CREATE_NAMESPACE, &request);
+            let Some(answer) = similar.around(call).await? else {
+                return Ok(ExitCode::SUCCESS);
+            };
             target.report(&answer, &format!("created the namespace {id}"))
         }
         NamespaceCommand::Remove {
             id,
+            plan,
             target,
             missing,
-        } => missing.excuse(&[ErrorCode::NamespaceNotFound], remove(&id, &target).await),
+        } => missing.excuse(
+            &[ErrorCode::NamespaceNotFound],
+            remove(&id, &plan, &target).await,
+        ),
     }
 }
 
-async fn remove(id: &str, target: &ApiArgs) -> anyhow::Result<ExitCode> {
+async fn remove(id: &str, plan: &PlanArgs, target: &ApiArgs) -> anyhow::Result<ExitCode> {
     let params = DeleteNamespaceParams { id: id.into() };
-    let answer = target.call(endpoints::DELETE_NAMESPACE, &params).await?;
+    let call = plan.call(target, endpoints::DELETE_NAMESPACE, &params);
+    let Some(answer) = call.await? else {
+        return Ok(ExitCode::SUCCESS);
+    };
     target.report(&answer, &format!("removed the namespace {id}"))
 }
 
@@ -91,19 +104,4 @@ async fn list(target: &ApiArgs) -> anyhow::Result<ExitCode> {
         table.add_row(row(&[&entry.id, &entry.name, &entry.created, &description]));
     }
     target.report(&namespaces, &table.to_string())
-}
-
-/// Creates a namespace.
-pub(super) async fn create(
-    target: &ApiArgs,
-    id: &str,
-    name: &str,
-    description: &str,
-) -> anyhow::Result<ChangeResponse> {
-    let request = CreateNamespaceRequest {
-        id: id.into(),
-        name: name.into(),
-        description: description.into(),
-    };
-    target.call(endpoints::CREATE_NAMESPACE, &request).await
 }

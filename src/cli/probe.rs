@@ -9,7 +9,7 @@ use roster_schema::{
 };
 use serde_json::{Map, Value};
 
-use crate::{ApiArgs, ServiceGroup, printable};
+use crate::{ApiArgs, ServiceGroup, plan::PlanArgs, printable};
 
 /// Show or set how the persistent instances of a cluster are checked. Without one of --tcp, --http,
 /// --mysql and --none, the command shows the current check.
@@ -53,6 +53,8 @@ pub(super) struct CheckArgs {
     query: Option<CompactString>,
     #[command(flatten)]
     place: ServiceGroup,
+    #[command(flatten)]
+    plan: PlanArgs,
     #[command(flatten)]
     target: ApiArgs,
 }
@@ -137,10 +139,12 @@ pub(super) async fn run(args: CheckArgs) -> anyhow::Result<ExitCode> {
         checker,
         port: args.port,
     };
-    let answer = args
-        .target
-        .call(endpoints::SET_HEALTH_CHECK, &request)
-        .await?;
+    let call = args
+        .plan
+        .call(&args.target, endpoints::SET_HEALTH_CHECK, &request);
+    let Some(answer) = call.await? else {
+        return Ok(ExitCode::SUCCESS);
+    };
 
     let done = format!(
         "the health check of {} in cluster {} is changed",

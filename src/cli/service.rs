@@ -11,6 +11,7 @@ use roster_schema::{
 
 use crate::{
     ApiArgs, ServiceGroup, grammar, insight,
+    plan::PlanArgs,
     probe::{self, CheckArgs},
     row, table,
 };
@@ -71,6 +72,8 @@ pub(super) enum ServiceCommand {
         #[command(flatten)]
         place: ServiceGroup,
         #[command(flatten)]
+        plan: PlanArgs,
+        #[command(flatten)]
         target: ApiArgs,
     },
     Check(Box<CheckArgs>),
@@ -107,7 +110,8 @@ pub(super) async fn run(command: ServiceCommand) -> anyhow::Result<ExitCode> {
             threshold,
             place,
             target,
-        } => set_protect_threshold(place.reference(&service), threshold, &target).await,
+            plan,
+        } => set_protect_threshold(place.reference(&service), threshold, &plan, &target).await,
     }
 }
 
@@ -115,6 +119,7 @@ pub(super) async fn run(command: ServiceCommand) -> anyhow::Result<ExitCode> {
 async fn set_protect_threshold(
     service: ServiceReference,
     threshold: Option<f64>,
+    plan: &PlanArgs,
     target: &ApiArgs,
 ) -> anyhow::Result<ExitCode> {
     // JSON has no NaN or infinity, so they would arrive as no threshold.
@@ -123,7 +128,10 @@ async fn set_protect_threshold(
     }
 
     let request = ProtectionRequest { service, threshold };
-    let answer = target.call(endpoints::PROTECT_SERVICE, &request).await?;
+    let call = plan.call(target, endpoints::PROTECT_SERVICE, &request);
+    let Some(answer) = call.await? else {
+        return Ok(ExitCode::SUCCESS);
+    };
 
     let name = &request.service.service;
     let done = match threshold {

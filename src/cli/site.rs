@@ -11,6 +11,7 @@ use roster_schema::{
 use crate::{
     ApiArgs, ServiceGroup, millis,
     origins::{RemoteArgs, WaiverArgs, describe},
+    plan::PlanArgs,
     wrong_names::IgnoreNotFound,
 };
 
@@ -66,6 +67,8 @@ pub(super) enum SiteCommand {
         #[command(flatten)]
         place: ServiceGroup,
         #[command(flatten)]
+        plan: PlanArgs,
+        #[command(flatten)]
         target: ApiArgs,
     },
 }
@@ -113,7 +116,8 @@ pub(super) async fn run(command: SiteCommand) -> anyhow::Result<ExitCode> {
             policy,
             place,
             target,
-        } => set_policy(place.reference(&service), policy, &target).await,
+            plan,
+        } => set_policy(place.reference(&service), policy, &plan, &target).await,
     }
 }
 
@@ -143,10 +147,14 @@ async fn show_status(target: &ApiArgs) -> anyhow::Result<ExitCode> {
 async fn set_policy(
     service: ServiceReference,
     policy: String,
+    plan: &PlanArgs,
     target: &ApiArgs,
 ) -> anyhow::Result<ExitCode> {
     let done = format!("{} has the policy {policy}", service.service);
     let request = SitePolicyRequest { service, policy };
-    let answer = target.call(endpoints::SET_SITE_POLICY, &request).await?;
+    let call = plan.call(target, endpoints::SET_SITE_POLICY, &request);
+    let Some(answer) = call.await? else {
+        return Ok(ExitCode::SUCCESS);
+    };
     target.report(&answer, &done)
 }

@@ -5,7 +5,7 @@ use base64::prelude::{BASE64_STANDARD, Engine};
 use roster_api::http::{Api, ApiError, ApiResult, bad_request, context::Context};
 use roster_cluster::raft::{Backup, GroupError, MemberChange};
 use roster_model::{HostPort, Proposal, Suffrage};
-use roster_ops::configs::batch::BatchError;
+use roster_ops::plan::Change;
 use roster_schema::{
     CHANGED, ChangeResponse, MemberRequest, MemberResponse, NoInput, RebalanceReport,
     RemoveNodeParams, RestoreNamespaceRequest, RestoreNamespaceResponse, SnapshotResponse,
@@ -13,7 +13,7 @@ use roster_schema::{
 };
 use roster_wire::raft::decode_values;
 
-use crate::{RawResponse, config_copies::batch_sender};
+use crate::{RawResponse, config_copies::batch_sender, plans::Prepared};
 
 /// Validates and normalizes the `host:port` of a node.
 fn address(text: &str) -> Result<String, ApiError> {
@@ -136,26 +136,40 @@ pub(crate) async fn confirm_backup(context: &Context, _: NoInput) -> ApiResult<C
 pub(crate) async fn restore(
     context: &Context,
     request: RestoreNamespaceRequest,
-) -> ApiResult<RestoreNamespaceResponse> {
+) -> ApiResult<Prepared<'_, RestoreNamespaceResponse>> {
     let encoded = BASE64_STANDARD
         .decode(request.content)
         .map_err(bad_request)?;
     let values = decode_values(&encoded).map_err(bad_request)?;
 
     let sender = batch_sender(context, "restored from a backup");
-    let result = context
-        .api
-        .restore_values(&sender, &request.namespace, values, request.apply)
-        .await;
+    let api = &context.api;
+    let (mut restore, proposals) = api
+        .prepare_restore(&sender, &request.namespace, values)
+        .await?;
+    let change = Change {
+        proposals,
+        is_copy: true,
+        ..Change::default()
+    };
 
-    match result {
-        Ok(values) => Ok(RestoreNamespaceResponse { values }),
-        Err(BatchError::Group(error)) => {
+    Ok(Prepared::new(change, move |proposals| async move {
+        // The plan decides which values are refused, with or without `apply`.
+        let mut planner = api.planner(&sender.principal)?;
+        let change = Change::from(proposals.clone());
+        let planning = api.work_on_configs(&sender.principal, move || planner.rehearse(change));
+        restore.note_refusals(planning.await?);
+
+        if request.apply
+            && let Err(error) = api.apply_restore(&sender, &mut restore, proposals).await
+        {
             let reason = format!("the restore stopped at one value: {error}");
-            Err(ApiError::of_group(&error).because(reason))
+            return Err(ApiError::of_group(&error).because(reason));
         }
-        Err(error) => Err(error.into()),
-    }
+        Ok(RestoreNamespaceResponse {
+            values: restore.into_results(),
+        })
+    }))
 }
 
 /// The error of a failed backup. The texts of [`GroupError`] are about changes and do not fit.

@@ -3,18 +3,23 @@
 use base64::prelude::{BASE64_STANDARD, Engine};
 use compact_str::CompactString;
 use roster_api::http::{ApiError, ApiResult, bad_request, context::Context};
-use roster_model::ChangedBy;
-use roster_ops::configs::{
-    archive::{self, ArchiveLimits, ConfigArchive},
-    batch::{BatchSender, ConflictPolicy},
+use roster_engine::acl::OperationId;
+use roster_model::{ChangedBy, Config};
+use roster_ops::{
+    configs::{
+        archive::{self, ArchiveLimits, ConfigArchive},
+        batch::{BatchSender, ConflictPolicy, ImportReport},
+    },
+    plan::Change,
 };
 use roster_schema::{
-    CHANGED, ChangeResponse, CloneRequest, ErrorCode, ImportPreview, ImportRequest, ImportResponse,
-    SkippedConfig,
+    CHANGED, ChangeResponse, CloneRequest, ErrorCode, ImportAction, ImportPreview, ImportRequest,
+    ImportResponse, PlannedImport, SkippedConfig,
 };
 
 use crate::{
     configs::{NO_GRAY, find_current},
+    plans::Prepared,
     resolve,
 };
 
@@ -42,7 +47,10 @@ fn policy(overwrite: bool) -> ConflictPolicy {
 
 /// `POST /roster/v1/configs/clone`: copies a config. The sender must be allowed to read it, and to
 /// write the copy.
-pub(crate) async fn clone(context: &Context, request: CloneRequest) -> ApiResult<ChangeResponse> {
+pub(crate) async fn clone(
+    context: &Context,
+    request: CloneRequest,
+) -> ApiResult<Prepared<'_, ChangeResponse>> {
     let key = resolve::source_config(context, &request.config).await?;
     context.api.group.catch_up().await?;
     let source = find_current(&context.api, &key, NO_GRAY)?;
@@ -55,17 +63,47 @@ pub(crate) async fn clone(context: &Context, request: CloneRequest) -> ApiResult
     resolve::namespace(context, namespace).await?;
     let sender = batch_sender(context, &format!("cloned from {key}"));
     // A batch of one copy. An empty group or `dataId` means that of the source.
-    let copies = vec![(source.serial, request.to_group, request.to_data_id)];
-    let report = context
-        .api
-        .clone_configs(&sender, namespace, copies, policy(request.overwrite))
-        .await?;
+    let wanted = vec![(source.serial, request.to_group, request.to_data_id)];
+    let copies = context.api.copies_of(&sender, namespace, wanted)?;
+    let policy = policy(request.overwrite);
+    let (change, report) = prepare(context, &sender, namespace, copies, policy).await?;
+    refuse_skipped(&report, policy)?;
 
-    // Without `overwrite`, the copy is skipped if its target already exists.
-    match report.skipped.first() {
-        Some(existing) => Err(ApiError::conflict(ErrorCode::ConfigExists).with("config", existing)),
-        None => Ok(CHANGED),
-    }
+    Ok(Prepared::new(change, move |proposals| async move {
+        let report = context
+            .api
+            .apply_import(&sender, proposals, report, policy)
+            .await?;
+        refuse_skipped(&report, policy)?;
+        Ok(CHANGED)
+    }))
+}
+
+/// Checks the copies of a clone or of an import, and decides which are written.
+async fn prepare(
+    context: &Context,
+    sender: &BatchSender,
+    namespace: &str,
+    configs: Vec<Config>,
+    policy: ConflictPolicy,
+) -> ApiResult<(Change, ImportReport)> {
+    let existing = (!context.is_planned_namespace(namespace)).then_some(namespace);
+    Ok(context
+        .api
+        .prepare_import(sender, existing, configs, policy)
+        .await?)
+}
+
+/// Fails if a config was left out: because it exists, or because it has changed since its plan.
+fn refuse_skipped(report: &ImportReport, policy: ConflictPolicy) -> ApiResult<()> {
+    let Some(skipped) = report.skipped.first() else {
+        return Ok(());
+    };
+    let code = match policy {
+        ConflictPolicy::Overwrite => ErrorCode::ConfigChanged,
+        ConflictPolicy::Skip | ConflictPolicy::Abort => ErrorCode::ConfigExists,
+    };
+    Err(ApiError::conflict(code).with("config", skipped))
 }
 
 /// Unpacks the zip file of a request. Returns the validated namespace, and the configs with their
@@ -96,8 +134,8 @@ async fn unpack(
     Ok((namespace, archive))
 }
 
-/// `POST /roster/v1/configs/import/preview`: what an import would do with each config. Changes
-/// nothing.
+/// `POST /roster/v1/configs/import/preview`: what an import would do with each config, without the
+/// diffs and listeners of a plan. Changes nothing.
 pub(crate) async fn preview_import(
     context: &Context,
     request: ImportRequest,
@@ -105,10 +143,39 @@ pub(crate) async fn preview_import(
     let sender = batch_sender(context, "");
     let overwrite = request.overwrite;
     let (namespace, archive) = unpack(context, &sender, request).await?;
-    let configs =
-        context
-            .api
-            .preview_import(&sender.principal, &namespace, &archive.configs, overwrite)?;
+    prepare(
+        context,
+        &sender,
+        &namespace,
+        archive.configs.clone(),
+        policy(overwrite),
+    )
+    .await?;
+
+    let mut configs = Vec::new();
+    for config in archive.configs {
+        let key = sender
+            .principal
+            .authorize(OperationId::PublishConfig, config.key)?;
+        // Somebody who may only write must not learn whether a guess is the content.
+        let may_read = sender
+            .principal
+            .filter(OperationId::GetConfig, &*key)
+            .is_some();
+        let action = match context.api.config(&key, NO_GRAY)? {
+            None => ImportAction::Create,
+            Some(stored) if may_read && stored.md5 == config.md5 => ImportAction::Same,
+            Some(_) if overwrite => ImportAction::Overwrite,
+            Some(_) => ImportAction::Skip,
+        };
+        configs.push(PlannedImport {
+            group: key.group.clone(),
+            data_id: key.id.clone(),
+            format: config.attributes.format.name().into(),
+            bytes: config.content.len(),
+            action,
+        });
+    }
     Ok(ImportPreview {
         configs,
         ignored: archive.unrecognized,
@@ -117,20 +184,33 @@ pub(crate) async fn preview_import(
 
 /// `POST /roster/v1/configs/import`: publishes the configs of a zip file, after checking all of
 /// them.
-pub(crate) async fn import(context: &Context, request: ImportRequest) -> ApiResult<ImportResponse> {
+pub(crate) async fn import(
+    context: &Context,
+    request: ImportRequest,
+) -> ApiResult<Prepared<'_, ImportResponse>> {
     let sender = batch_sender(context, "imported");
     let policy = policy(request.overwrite);
     let (namespace, archive) = unpack(context, &sender, request).await?;
-    let report = context
-        .api
-        .import_configs(&sender, &namespace, archive.configs, policy)
-        .await?;
-    let skipped = report.skipped.into_iter().map(|key| SkippedConfig {
-        group: key.group,
-        data_id: key.id,
-    });
-    Ok(ImportResponse {
-        imported: report.imported,
-        skipped: skipped.collect(),
-    })
+    let (mut change, report) =
+        prepare(context, &sender, &namespace, archive.configs, policy).await?;
+    change.ignored = archive.unrecognized;
+
+    Ok(Prepared::new(change, move |proposals| async move {
+        let report = context
+            .api
+            .apply_import(&sender, proposals, report, policy)
+            .await?;
+        if policy == ConflictPolicy::Overwrite {
+            refuse_skipped(&report, policy)?;
+        }
+
+        let skipped = report.skipped.into_iter().map(|key| SkippedConfig {
+            group: key.group,
+            data_id: key.id,
+        });
+        Ok(ImportResponse {
+            imported: report.imported,
+            skipped: skipped.collect(),
+        })
+    }))
 }

@@ -5,19 +5,23 @@ use std::net::IpAddr;
 use compact_str::CompactString;
 use roster_api::http::{Api, ApiError, ApiResult, bad_request, context::Context};
 use roster_auth::Authorized;
+use roster_engine::acl::OperationId;
 use roster_model::{
     Audience, ChangedBy, Config, ConfigAttributes, ConfigError, ConfigFormat, ConfigKey,
     ConfigOperation, Precondition, Proposal,
 };
-use roster_ops::configs::{compare::compare, search::ConfigFilter, syntax};
+use roster_ops::{
+    configs::{compare::compare, merge::merge, search::ConfigFilter, syntax},
+    plan::Change,
+};
 use roster_schema::{
     CompareRequest, ConfigContentParams, ConfigDocument, ConfigListParams, ConfigListenerList,
     ConfigParams, ConfigRemoval, ConfigVersion, DraftComparison, ErrorCode, HistoricalVersion,
-    PromoteRequest, PublishRequest, PublishResponse, RemoveConfigParams, RemoveConfigResponse,
-    RestoreConfigRequest, RestoreConfigResponse, SyntaxError,
+    MergeOutcome, PromoteRequest, PublishRequest, PublishResponse, RemoveConfigParams,
+    RemoveConfigResponse, RestoreConfigRequest, RestoreConfigResponse, SyntaxError,
 };
 
-use crate::{EncodedJson, not_blank, resolve};
+use crate::{EncodedJson, not_blank, plans::Prepared, resolve};
 
 /// The gray name that selects the config itself, and none of its gray releases.
 pub(crate) const NO_GRAY: &str = "";
@@ -184,16 +188,50 @@ fn changed_by(context: &Context, message: CompactString) -> ChangedBy {
     }
 }
 
-/// Proposes a change of the authorized config to Raft, and waits until it is applied.
-async fn change_config(
+/// Merges the changes since the revision `base` into the content of `request`, and makes the
+/// request depend on the content that it was merged with.
+async fn merge_draft(
     context: &Context,
     key: &Authorized<ConfigKey>,
-    operation: ConfigOperation,
-) -> Result<(), ApiError> {
-    Ok(context
-        .propose(key.clone().map(|_| Proposal::Config(operation)))
-        .await
-        .map(drop)?)
+    base: u64,
+    request: &mut PublishRequest,
+) -> ApiResult<MergeOutcome> {
+    let Context { api, principal, .. } = context;
+    // Whether a merge succeeds tells something about the content.
+    principal.authorize(OperationId::GetConfig, &**key)?;
+
+    let current = api.config(key, NO_GRAY)?;
+    let (revision, md5) = match &current {
+        Some(config) => (config.revision, config.md5.clone()),
+        None => (0, CompactString::default()),
+    };
+    if request.beta_ips.is_empty() && request.tag.is_empty() {
+        request.expected_md5.get_or_insert(md5);
+    }
+    if revision == base {
+        return Ok(MergeOutcome::NotNeeded);
+    }
+
+    // There is nothing to merge if the config was removed or created, or if the base is too old.
+    if let Some(current) = current
+        && let Ok(base) = find_revision(api, key, base)
+    {
+        let draft = request.content.clone();
+        let merging = api.work_on_configs(principal, move || {
+            merge(&base.content.text(), &draft, &current.content.text())
+        });
+        if let Some(merged) = merging.await? {
+            request.content = merged;
+            return Ok(MergeOutcome::Merged);
+        }
+    }
+
+    if request.overwrite {
+        return Ok(MergeOutcome::Overwritten);
+    }
+    Err(ApiError::conflict(ErrorCode::MergeConflict)
+        .with("config", key)
+        .with("revision", base))
 }
 
 /// `POST /roster/v1/configs/content`: sets the content of a config, or starts a gray release.
@@ -201,12 +239,16 @@ async fn change_config(
 /// `expectedMd5` makes the change a compare-and-set.
 pub(crate) async fn publish(
     context: &Context,
-    request: PublishRequest,
-) -> ApiResult<PublishResponse> {
+    mut request: PublishRequest,
+) -> ApiResult<Prepared<'_, PublishResponse>> {
     let key = resolve::new_config(context, &request.config).await?;
     let author = changed_by(context, request.message.clone());
     let audience = parse_audience(&request.beta_ips, &request.tag)?;
     let attributes = published_attributes(&context.api, &key, &request)?;
+    let merge = match request.base_revision {
+        Some(base) => merge_draft(context, &key, base, &mut request).await?,
+        None => MergeOutcome::NotNeeded,
+    };
 
     // Parsing and hashing a content takes too long for a worker of the runtime.
     let config_key = ConfigKey::clone(&key);
@@ -228,8 +270,12 @@ pub(crate) async fn publish(
         md5: config.md5.clone(),
     };
     let operation = ConfigOperation::publish(config).expecting(precondition(request.expected_md5));
-    change_config(context, &key, operation).await?;
-    Ok(response)
+    let change = Change {
+        proposals: vec![Proposal::Config(operation)],
+        merge,
+        ..Change::default()
+    };
+    Ok(Prepared::proposing(context, change, response))
 }
 
 /// Validates which clients get a new content. Without addresses and a tag, all do.
@@ -305,7 +351,7 @@ pub(crate) async fn compare_draft(
 pub(crate) async fn restore(
     context: &Context,
     request: RestoreConfigRequest,
-) -> ApiResult<RestoreConfigResponse> {
+) -> ApiResult<Prepared<'_, RestoreConfigResponse>> {
     let key = resolve::config(context, &request.config).await?;
     let revision = request.revision;
     let mut former = find_revision(&context.api, &key, revision)?;
@@ -322,11 +368,12 @@ pub(crate) async fn restore(
     former.changed = changed_by(context, request.message);
 
     let operation = ConfigOperation::publish(former).expecting(precondition(request.expected_md5));
-    change_config(context, &key, operation).await?;
-    Ok(RestoreConfigResponse {
+    let response = RestoreConfigResponse {
         restored: key.to_string(),
         revision,
-    })
+    };
+    let proposals = vec![Proposal::Config(operation)];
+    Ok(Prepared::proposing(context, proposals, response))
 }
 
 /// `POST /roster/v1/configs/promote`: makes a gray release the content for all clients. It first
@@ -335,7 +382,7 @@ pub(crate) async fn restore(
 pub(crate) async fn promote(
     context: &Context,
     request: PromoteRequest,
-) -> ApiResult<PublishResponse> {
+) -> ApiResult<Prepared<'_, PublishResponse>> {
     let key = resolve::config(context, &request.config).await?;
     let author = changed_by(context, request.message);
     not_blank("gray", &request.gray)?;
@@ -354,18 +401,18 @@ pub(crate) async fn promote(
         config.attributes = promoted_attributes(config.attributes, replaced.attributes);
     }
     let publish = ConfigOperation::publish(config).expecting(precondition(request.replaced_md5));
-    change_config(context, &key, publish).await?;
 
     // Stop the gray release, unless somebody has given it another content meanwhile.
     let stop = ConfigOperation::remove(ConfigKey::clone(&key), &request.gray, author)
         .expecting(Precondition::Md5OrAbsent(md5.clone()));
-    change_config(context, &key, stop).await?;
 
-    Ok(PublishResponse {
+    let response = PublishResponse {
         published: key.to_string(),
         gray: CompactString::default(),
         md5,
-    })
+    };
+    let proposals = vec![Proposal::Config(publish), Proposal::Config(stop)];
+    Ok(Prepared::proposing(context, proposals, response))
 }
 
 /// The attributes of a promoted gray release. What it lacks comes from the version it replaces.
@@ -385,7 +432,7 @@ fn promoted_attributes(gray: ConfigAttributes, replaced: ConfigAttributes) -> Co
 pub(crate) async fn remove(
     context: &Context,
     params: RemoveConfigParams,
-) -> ApiResult<RemoveConfigResponse> {
+) -> ApiResult<Prepared<'_, RemoveConfigResponse>> {
     let key = resolve::config(context, &params.config).await?;
     let gray = params.gray.as_str();
     let author = changed_by(context, params.message.as_str().into());
@@ -401,6 +448,7 @@ pub(crate) async fn remove(
 
     let operation = ConfigOperation::remove(ConfigKey::clone(&key), gray, author)
         .expecting(precondition(params.expected_md5.optional()));
-    change_config(context, &key, operation).await?;
-    Ok(RemoveConfigResponse { removed: true })
+    let response = RemoveConfigResponse { removed: true };
+    let proposals = vec![Proposal::Config(operation)];
+    Ok(Prepared::proposing(context, proposals, response))
 }

@@ -8,10 +8,11 @@ use roster_model::Proposal;
 use roster_ops::{
     drain::{DrainReport, DrainTarget},
     origins::{StatusDepth, frozen_notice},
+    plan::Change,
 };
-use roster_schema::{DrainProgress, DrainRequest, DrainResponse, WaitingClient};
+use roster_schema::{DrainProgress, DrainRequest, DrainResponse, WaitingClient, endpoints};
 
-use crate::resolve;
+use crate::{plans::Prepared, resolve};
 
 /// The longest time that a caller can ask a drain to take.
 pub(crate) const LONGEST: Duration = MAX_TIMEOUT.saturating_add(MAX_GRACE);
@@ -22,7 +23,10 @@ const DEFAULT_GRACE: Duration = Duration::from_millis(200);
 
 /// Takes an instance out of all lists, and waits until no client uses it or the timeout ends. The
 /// response names the clients that still may. With `undo` it puts the instance back.
-pub(crate) async fn drain(context: &Context, request: DrainRequest) -> ApiResult<DrainResponse> {
+pub(crate) async fn drain(
+    context: &Context,
+    request: DrainRequest,
+) -> ApiResult<Prepared<'_, DrainResponse>> {
     let service = if request.undo {
         resolve::instance(context, &request.service, &request.ip, request.port).await?
     } else {
@@ -30,7 +34,7 @@ pub(crate) async fn drain(context: &Context, request: DrainRequest) -> ApiResult
     };
     let target = DrainTarget {
         service,
-        ip: &request.ip,
+        ip: request.ip.clone(),
         port: request.port,
     };
     let timeout = request.timeout.map_or(DEFAULT_TIMEOUT, Duration::from_secs);
@@ -39,19 +43,41 @@ pub(crate) async fn drain(context: &Context, request: DrainRequest) -> ApiResult
         .map_or(DEFAULT_GRACE, Duration::from_millis);
     check_durations(timeout, grace)?;
 
+    let proposals = context.api.drain_proposals(&target, request.undo)?;
+    if request.undo {
+        let response = DrainResponse {
+            drained: false,
+            instances: proposals.len(),
+            progress: None,
+        };
+        return Ok(Prepared::proposing(context, proposals, response));
+    }
+
+    let undo = DrainRequest {
+        undo: true,
+        ..request
+    };
+    let change = Change {
+        proposals,
+        undo: Some(endpoints::DRAIN_INSTANCE.request(&undo).into()),
+        ..Change::default()
+    };
+    // A drain makes its proposals itself, because it repeats them if the instance registers again.
+    Ok(Prepared::new(change, move |_| {
+        drain_and_wait(context, target, timeout, grace)
+    }))
+}
+
+async fn drain_and_wait(
+    context: &Context,
+    target: DrainTarget,
+    timeout: Duration,
+    grace: Duration,
+) -> ApiResult<DrainResponse> {
     // A drain may take minutes, so the permission is checked again for each proposal.
     let propose = |proposal: Proposal| {
         async move { context.propose(context.authorize(proposal)?).await }.boxed()
     };
-
-    if request.undo {
-        let instances = context.api.undrain(&target, &propose).await?;
-        return Ok(DrainResponse {
-            drained: false,
-            instances,
-            progress: None,
-        });
-    }
 
     let report = context.api.drain(&target, timeout, grace, &propose).await?;
     Ok(DrainResponse {

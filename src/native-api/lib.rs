@@ -5,8 +5,9 @@
 //! Follow one request: an operator publishes a config. The router of `roster-api`, to which the
 //! server has passed [`ROUTES`], authenticates the sender and reads the body. The entry in
 //! `routes.rs` checks the names of the parameters, decodes them, and calls `configs::publish`. That
-//! handler gets an `Authorized` key from `resolve.rs`, and proposes the change to Raft. Its
-//! output is encoded as JSON, and the router writes the audit entry.
+//! handler gets an `Authorized` key from `resolve.rs`, and prepares the change (`plans.rs`), which
+//! the route proposes to Raft. The output is encoded as JSON, and the router writes the audit
+//! entry.
 //!
 //! A POST has its parameters in a JSON object, and other requests have them in the query. Each has
 //! one spelling. A request with a parameter that its operation does not have is refused, so nothing
@@ -27,6 +28,7 @@ mod naming;
 mod openapi;
 mod origins;
 mod overrides;
+mod plans;
 mod probes;
 mod resolve;
 mod routes;
@@ -48,7 +50,7 @@ use roster_api::http::{
     route::{Method, Route},
 };
 use roster_model::ParamError;
-use roster_schema::{Endpoint, EndpointInput, ErrorCode, RawBody};
+use roster_schema::{EXPECTED_PLAN, Endpoint, EndpointInput, ErrorCode, RawBody};
 pub use routes::ROUTES;
 use serde::{Serialize, de::DeserializeOwned};
 use serde_json::{Map, Value};
@@ -130,6 +132,9 @@ fn check_names(context: &Context, route: &Route) -> ApiResult<()> {
     for name in context.params.names() {
         // Any request may carry its token in the query.
         if name == "accessToken" {
+            continue;
+        }
+        if name == EXPECTED_PLAN && plans::preparer_of(route).is_some() {
             continue;
         }
         check_declared(route, name)?;

@@ -12,7 +12,7 @@ use roster_schema::{
 };
 use uuid::Uuid;
 
-use crate::{not_blank, resolve};
+use crate::{not_blank, plans::Prepared, resolve};
 
 /// `GET /roster/v1/namespaces`: lists the namespaces in which the user may read something, the
 /// default one first.
@@ -48,7 +48,7 @@ pub(crate) async fn list(context: &Context, _: NoInput) -> ApiResult<Vec<Namespa
 pub(crate) async fn create(
     context: &Context,
     request: CreateNamespaceRequest,
-) -> ApiResult<ChangeResponse> {
+) -> ApiResult<Prepared<'_, ChangeResponse>> {
     let CreateNamespaceRequest {
         id,
         name,
@@ -72,7 +72,8 @@ pub(crate) async fn create(
         name,
         description: Some(description),
     };
-    change(context, NamespaceOperation::Create(namespace)).await
+    let proposal = Proposal::Namespace(NamespaceOperation::Create(namespace));
+    Ok(Prepared::proposing(context, vec![proposal], CHANGED))
 }
 
 /// `DELETE /roster/v1/namespaces?id=`: removes a namespace that is empty and unused. Any other
@@ -80,7 +81,7 @@ pub(crate) async fn create(
 pub(crate) async fn remove(
     context: &Context,
     params: DeleteNamespaceParams,
-) -> ApiResult<ChangeResponse> {
+) -> ApiResult<Prepared<'_, ChangeResponse>> {
     let id = not_blank("id", params.id.required()?)?;
     context.api.group.catch_up().await?;
     let id = resolve::namespace(context, id).await?;
@@ -97,7 +98,8 @@ pub(crate) async fn remove(
         // Only a permission of the sender names it.
         return Err(ApiError::not_found(ErrorCode::NamespaceNotFound).with("namespace", id));
     }
-    change(context, NamespaceOperation::Delete(id)).await
+    let proposal = Proposal::Namespace(NamespaceOperation::Delete(id));
+    Ok(Prepared::proposing(context, vec![proposal], CHANGED))
 }
 
 /// Fails if a namespace has configs or services.
@@ -116,12 +118,4 @@ fn check_empty(context: &Context, id: &str) -> ApiResult<()> {
         .with("namespace", id)
         .with("configs", configs)
         .with("services", services))
-}
-
-/// Authorizes a change of a namespace, proposes it to Raft, and waits until it is applied.
-async fn change(context: &Context, operation: NamespaceOperation) -> ApiResult<ChangeResponse> {
-    context
-        .propose(context.authorize(Proposal::Namespace(operation))?)
-        .await?;
-    Ok(CHANGED)
 }

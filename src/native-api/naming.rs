@@ -8,7 +8,7 @@ use std::{collections::BTreeSet, marker::PhantomData};
 use roster_api::http::{ApiError, ApiResult, bad_request, context::Context};
 use roster_auth::Authorized;
 use roster_engine::{
-    node::{Input, Reply, WriteOperation},
+    node::{Input, Reply, Write, WriteOperation},
     registry::{Selection, ServiceView, address},
 };
 use roster_model::{
@@ -24,7 +24,7 @@ use roster_schema::{
 };
 use roster_wire::ServiceInfo;
 
-use crate::{EncodedJson, not_blank, probes, resolve};
+use crate::{EncodedJson, not_blank, plans::Prepared, probes, resolve};
 
 /// `GET /roster/v1/services?namespace=`: lists all services of a namespace.
 pub(crate) async fn services(
@@ -133,28 +133,34 @@ pub(crate) fn check_weight(weight: f64) -> ApiResult<()> {
 pub(crate) async fn register(
     context: &Context,
     request: RegistrationRequest,
-) -> ApiResult<RegistrationResponse> {
+) -> ApiResult<Prepared<'_, RegistrationResponse>> {
     let service = resolve::new_service(context, &request.service).await?;
     let is_ephemeral = request.ephemeral.unwrap_or(true);
     let instance = build_instance(context, request)?;
     resolve::new_instance(context, &service, &address(&instance))?;
 
+    let service = service.into_inner();
+    let response = RegistrationResponse { registered: true };
     if is_ephemeral {
-        let client = ClientId::address(&instance.ip, instance.port);
-        let operation = WriteOperation::Register(Published::One(instance));
-        let input = service.map(|service| Input::write(client, service, operation));
-        context.api.write(input).await?;
-    } else {
-        // Registrations are not audited by default, because applications make them all the time.
-        // But those use the Nacos API: this lasting change comes from a person or a tool.
-        context.audit(&*service);
-        let instance = Box::new(instance);
-        let proposal = service
-            .map(|service| Proposal::Instance(PersistentOperation::Register { service, instance }));
-        context.propose(proposal).await?;
+        let write = Write {
+            client: ClientId::address(&instance.ip, instance.port),
+            service,
+            what: WriteOperation::Register(Published::One(instance)),
+            by: None,
+        };
+        return Ok(Prepared::new(write.clone(), move |_| async move {
+            let input = context.authorize(Input::Write(write))?;
+            context.api.write(input).await?;
+            Ok(response)
+        }));
     }
 
-    Ok(RegistrationResponse { registered: true })
+    // Registrations are not audited by default, because applications make them all the time. But
+    // those use the Nacos API: this lasting change comes from a person or a tool.
+    context.audit(&service);
+    let instance = Box::new(instance);
+    let proposal = Proposal::Instance(PersistentOperation::Register { service, instance });
+    Ok(Prepared::proposing(context, vec![proposal], response))
 }
 
 /// Validates the instance in a registration, and fills in the defaults.
@@ -185,7 +191,7 @@ fn build_instance(context: &Context, request: RegistrationRequest) -> ApiResult<
 pub(crate) async fn deregister(
     context: &Context,
     params: DeregistrationParams,
-) -> ApiResult<DeregistrationResponse> {
+) -> ApiResult<Prepared<'_, DeregistrationResponse>> {
     let ip = params.ip.required()?;
     let port = check_port(params.port.parse_required()?)?;
 
@@ -193,25 +199,32 @@ pub(crate) async fn deregister(
     let service = resolve::instance(context, &params.service, ip, port).await?;
     check_owner(context, &service, (ip, port), is_ephemeral)?;
 
-    let reply = if is_ephemeral {
-        let client = ClientId::address(ip, port);
-        let requester = context.principal.requester();
-        let input = service.map(|service| Input::deregister(client, service, requester));
-        context.api.write(input).await?
-    } else {
-        let proposal = service.map(|service| {
-            Proposal::Instance(PersistentOperation::Deregister {
-                service,
-                ip: ip.into(),
-                port,
-            })
-        });
-        context.propose(proposal).await?
-    };
+    let service = service.into_inner();
+    if is_ephemeral {
+        let write = Write {
+            client: ClientId::address(ip, port),
+            service,
+            what: WriteOperation::Deregister,
+            by: Some(Box::new(context.principal.requester())),
+        };
+        return Ok(Prepared::new(write.clone(), move |_| async move {
+            let input = context.authorize(Input::Write(write))?;
+            Ok(deregistration_response(&context.api.write(input).await?))
+        }));
+    }
 
-    Ok(DeregistrationResponse {
+    let ip = ip.into();
+    let proposal = Proposal::Instance(PersistentOperation::Deregister { service, ip, port });
+    Ok(Prepared::new(vec![proposal.clone()], move |_| async move {
+        let reply = context.propose(context.authorize(proposal)?).await?;
+        Ok(deregistration_response(&reply))
+    }))
+}
+
+fn deregistration_response(reply: &Reply) -> DeregistrationResponse {
+    DeregistrationResponse {
         deregistered: matches!(reply, Reply::Deregistered(true)),
-    })
+    }
 }
 
 /// Fails if the instance at an address would stay after a deregistration of this kind.
@@ -256,16 +269,16 @@ fn check_owner(
 pub(crate) async fn protect(
     context: &Context,
     ProtectionRequest { service, threshold }: ProtectionRequest,
-) -> ApiResult<ProtectionResponse> {
+) -> ApiResult<Prepared<'_, ProtectionResponse>> {
     if threshold.is_some_and(|threshold| !(0.0..=1.0).contains(&threshold)) {
         return Err(ApiError::out_of_range("threshold", 0, 1));
     }
     let service = resolve::service(context, &service).await?;
 
-    let proposal = service
-        .map(|service| Proposal::Metadata(MetadataOperation::Protect { service, threshold }));
-    context.propose(proposal).await?;
-    Ok(ProtectionResponse {
+    let service = service.into_inner();
+    let proposal = Proposal::Metadata(MetadataOperation::Protect { service, threshold });
+    let response = ProtectionResponse {
         protected: threshold.is_some(),
-    })
+    };
+    Ok(Prepared::proposing(context, vec![proposal], response))
 }

@@ -15,12 +15,12 @@ use roster_api::http::{
     json_bytes,
     route::{Method, Param, ParamKind, Route, RouteHandler, RouteTable},
 };
-use roster_schema::{ErrorResponse, NoInput};
+use roster_schema::{EXPECTED_PLAN, ErrorResponse, NoInput};
 use schemars::{Schema, SchemaGenerator, generate::SchemaSettings, json_schema};
 use serde::Deserialize;
 use serde_json::{Map, Value, json};
 
-use crate::{ROUTES, RawResponse};
+use crate::{ROUTES, RawResponse, plans::preparer_of};
 
 /// The response to the example request of an operation.
 #[derive(Deserialize)]
@@ -213,11 +213,21 @@ fn native_operation(route: &Route, schemas: &mut SchemaGenerator) -> Value {
         },
     });
 
-    let params: Vec<Value> = route
+    let mut params: Vec<Value> = route
         .params
         .iter()
         .map(|param| parameter(route.path, param))
         .collect();
+    if preparer_of(route).is_some() {
+        // It has no example, because only a plan can give a valid value.
+        params.push(json!({
+            "name": EXPECTED_PLAN,
+            "in": "query",
+            "required": false,
+            "description": "Only if the change does what the step with this fingerprint has shown.",
+            "schema": {"type": "string"},
+        }));
+    }
     let mut operation = base_operation(route, "roster", &params, &responses);
 
     if let Some(schema) = route.request_schema() {

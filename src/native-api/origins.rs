@@ -17,7 +17,7 @@ use roster_schema::{
 };
 use strum::VariantNames;
 
-use crate::resolve;
+use crate::{plans::Prepared, resolve};
 
 /// The longest `user:password` for an origin.
 const MAX_LOGIN_BYTES: usize = 1_024;
@@ -285,7 +285,7 @@ pub(crate) async fn unlink(
 pub(crate) async fn set_policy(
     context: &Context,
     SitePolicyRequest { service, policy }: SitePolicyRequest,
-) -> ApiResult<ChangeResponse> {
+) -> ApiResult<Prepared<'_, ChangeResponse>> {
     let service = resolve::service(context, &service).await?;
     require(
         policy.len() <= MAX_POLICY_BYTES && SitePolicy::parse(&policy).is_some(),
@@ -305,8 +305,6 @@ pub(crate) async fn set_policy(
         service: service.into_inner(),
         metadata: settings,
     };
-    context
-        .propose(context.authorize(Proposal::Metadata(update))?)
-        .await?;
-    Ok(CHANGED)
+    let proposals = vec![Proposal::Metadata(update)];
+    Ok(Prepared::proposing(context, proposals, CHANGED))
 }

@@ -10,9 +10,16 @@ use roster_model::{
     Address, Amended, AmendedMetadata, Amendment, Instance, Metadata, MetadataOperation, Proposal,
     ServiceKey,
 };
-use roster_schema::{ErrorCode, OverridableValues, OverrideRequest, OverrideResponse};
+use roster_ops::plan::Change;
+use roster_schema::{
+    ErrorCode, OverridableValues, OverrideRequest, OverrideResponse, PlanStep, endpoints,
+};
 
-use crate::{naming::check_weight, resolve};
+use crate::{
+    naming::check_weight,
+    plans::{Prepared, propose_all},
+    resolve,
+};
 
 /// Decides whether an override stays, is set to `wanted`, or is removed. In an undo, `restored` is
 /// the value that the client publishes. Returning to it removes the override, so that later values
@@ -58,7 +65,7 @@ fn values_at(view: &ServiceView, target: &Address) -> Option<OverridableValues> 
 pub(crate) async fn change(
     context: &Context,
     request: OverrideRequest,
-) -> ApiResult<OverrideResponse> {
+) -> ApiResult<Prepared<'_, OverrideResponse>> {
     let service = resolve::instance(context, &request.service, &request.ip, request.port).await?;
     if sets_nothing(&request) && !request.undo {
         return Err(bad_request("set weight, enabled or metadata"));
@@ -88,21 +95,43 @@ pub(crate) async fn change(
         ));
     };
 
+    // Enabling an instance ends its drain, which no override brings back.
+    let ends_drain = view.is_drained(&target) && request.enabled.is_some();
+    let undo = (!ends_drain).then(|| undo_of(&request, &before));
+
     let amendment = build_amendment(context, &service, &view, &target, request)?;
     let amendments = vec![(target.clone(), amendment)];
-    let proposal = service.clone().map(|service| {
-        Proposal::Metadata(MetadataOperation::Override {
-            service,
-            amendments,
-        })
-    });
-    context.propose(proposal).await?;
+    let operation = MetadataOperation::Override {
+        service: ServiceKey::clone(&service),
+        amendments,
+    };
+    let change = Change {
+        proposals: vec![Proposal::Metadata(operation)],
+        undo,
+        ..Change::default()
+    };
 
-    let after = context
-        .api
-        .service(&service)?
-        .and_then(|(_, view)| values_at(&view, &target));
-    Ok(OverrideResponse { before, after })
+    Ok(Prepared::new(change, move |proposals| async move {
+        propose_all(context, proposals).await?;
+        let after = context
+            .api
+            .service(&service)?
+            .and_then(|(_, view)| values_at(&view, &target));
+        Ok(OverrideResponse { before, after })
+    }))
+}
+
+/// The request that sets the values which `request` changes back to `before`.
+fn undo_of(request: &OverrideRequest, before: &OverridableValues) -> PlanStep {
+    let is_reset = sets_nothing(request);
+    let undo = OverrideRequest {
+        weight: (is_reset || request.weight.is_some()).then_some(before.weight),
+        enabled: (is_reset || request.enabled.is_some()).then_some(before.enabled),
+        metadata: request.metadata.as_ref().map(|_| before.metadata.clone()),
+        undo: true,
+        ..request.clone()
+    };
+    endpoints::OVERRIDE_INSTANCE.request(&undo).into()
 }
 
 fn sets_nothing(request: &OverrideRequest) -> bool {

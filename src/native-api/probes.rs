@@ -14,7 +14,7 @@ use roster_schema::{
 use roster_wire::{CheckerJson, decode_checker};
 use serde_json::{Map, Value};
 
-use crate::{resolve, transcode};
+use crate::{plans::Prepared, resolve, transcode};
 
 /// Validates the name of a service's cluster. An empty name means the default cluster.
 pub(crate) fn cluster_name(given: &str) -> Result<CompactString, ApiError> {
@@ -65,7 +65,7 @@ pub(crate) async fn show(
 pub(crate) async fn change(
     context: &Context,
     request: HealthCheckRequest,
-) -> ApiResult<ChangeResponse> {
+) -> ApiResult<Prepared<'_, ChangeResponse>> {
     let service = resolve::service(context, &request.service).await?;
     let cluster = cluster_name(request.cluster.as_deref().unwrap_or_default())?;
     let (checker, pace) = parse_checker(&request.checker)?;
@@ -88,15 +88,12 @@ pub(crate) async fn change(
         ..defaults
     };
 
-    let proposal = service.map(|service| {
-        Proposal::Metadata(MetadataOperation::HealthCheck {
-            service,
-            cluster,
-            metadata,
-        })
+    let proposal = Proposal::Metadata(MetadataOperation::HealthCheck {
+        service: service.into_inner(),
+        cluster,
+        metadata,
     });
-    context.propose(proposal).await?;
-    Ok(CHANGED)
+    Ok(Prepared::proposing(context, vec![proposal], CHANGED))
 }
 
 /// Parses a health check with the decoder of the Nacos API, but refuses what that would ignore.

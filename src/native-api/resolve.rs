@@ -120,7 +120,7 @@ fn namespace_id(context: &Context, id: &str) -> ApiResult<CompactString> {
 /// The id of a namespace that was created or is in use. An empty id means the default one.
 pub(crate) async fn namespace(context: &Context, id: &str) -> ApiResult<CompactString> {
     let id = namespace_id(context, id)?;
-    if id == DEFAULT_NAMESPACE || is_granted(context, &id) {
+    if id == DEFAULT_NAMESPACE || is_granted(context, &id) || context.is_planned_namespace(&id) {
         return Ok(id);
     }
     if !has_rights_in(context, &id)

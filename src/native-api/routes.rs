@@ -14,7 +14,9 @@ use schemars::{JsonSchema, SchemaGenerator};
 use crate::{
     accounts, auth, check_names, cluster_admin, cluster_status, config_copies, configs,
     decode_input, diagnostics, drain, identities, insight, namespaces, naming, openapi, origins,
-    overrides, probes, respond, search, service_instances, watch_sse,
+    overrides,
+    plans::{self, Prepared, Preparer},
+    probes, respond, search, service_instances, watch_sse,
 };
 
 /// Limit for the bodies that anybody may send.
@@ -22,9 +24,13 @@ const LOGIN_BYTES: usize = 32 * 1024;
 
 /// Each entry has an endpoint, its handler, the operation that decides the permission, and the
 /// fields of [`Route`] that differ from most routes. It compiles only if the handler takes the
-/// input of the endpoint, and returns its output.
+/// input of the endpoint, and returns its output. A handler marked `as Prepared` returns its
+/// change without making it, so its route can be a step of a plan.
 macro_rules! routes {
-    ($($endpoint:ident => $handler:path, $operation:ident $(, $field:ident: $value:expr)*;)*) => {
+    ($(
+        $endpoint:ident => $handler:path $(as $prepared:ident)?,
+        $operation:ident $(, $field:ident: $value:expr)*;
+    )*) => {
         /// The routes of all endpoints.
         // A constant would have its handlers compiled in each crate that uses it.
         pub static ROUTES: &[Route] = &[$({
@@ -35,6 +41,7 @@ macro_rules! routes {
                     check_names(context, route)?;
                     let input = decode_input(context, $endpoint)?;
                     let output = $handler(context, input).await?;
+                    $(let output = $prepared::apply(output, context).await?;)?
                     Ok(respond($endpoint, output))
                 })
             });
@@ -45,28 +52,39 @@ macro_rules! routes {
                 ..route($endpoint, OperationId::$operation, HANDLER)
             }
         }),*];
+
+        /// The method, the path and the handler of each route that can be a step of a plan.
+        pub(crate) static PREPARERS: &[(Method, &str, Preparer)] = &[$($({
+            const PREPARER: Preparer = |context, input| {
+                Box::pin(async move {
+                    let input = plans::decode_step(input, $endpoint)?;
+                    Ok($prepared::into_change($handler(context, input).await?))
+                })
+            };
+            (method($endpoint.method), $endpoint.path, PREPARER)
+        },)?)*];
     };
 }
 
 routes! {
     LIST_SERVICES => naming::services, ListServices;
     SEARCH_SERVICES => search::search, SearchServices;
-    PROTECT_SERVICE => naming::protect, ProtectService;
+    PROTECT_SERVICE => naming::protect as Prepared, ProtectService;
     GET_HEALTH_CHECK => probes::show, GetHealthCheck;
-    SET_HEALTH_CHECK => probes::change, SetHealthCheck;
+    SET_HEALTH_CHECK => probes::change as Prepared, SetHealthCheck;
     LIST_ALL_INSTANCES => service_instances::list, ListAllInstances;
     LIST_SUBSCRIBERS => diagnostics::subscribers, ListSubscribingClients;
     LIST_DEPENDENCIES => insight::dependencies, ListDependencies;
     GET_SERVICE_TREND => insight::service_trend, GetServiceTrend;
     LIST_LOSSES => insight::losses, ListLosses;
     LIST_NAMESPACES => namespaces::list, ListVisibleNamespaces;
-    CREATE_NAMESPACE => namespaces::create, CreateNamespace;
-    DELETE_NAMESPACE => namespaces::remove, DeleteNamespace;
+    CREATE_NAMESPACE => namespaces::create as Prepared, CreateNamespace;
+    DELETE_NAMESPACE => namespaces::remove as Prepared, DeleteNamespace;
     LIST_INSTANCES => naming::instances, ListInstances;
-    REGISTER_INSTANCE => naming::register, RegisterInstance;
-    DEREGISTER_INSTANCE => naming::deregister, DeregisterInstance;
-    OVERRIDE_INSTANCE => overrides::change, OverrideInstance;
-    DRAIN_INSTANCE => drain::drain, DrainInstance,
+    REGISTER_INSTANCE => naming::register as Prepared, RegisterInstance;
+    DEREGISTER_INSTANCE => naming::deregister as Prepared, DeregisterInstance;
+    OVERRIDE_INSTANCE => overrides::change as Prepared, OverrideInstance;
+    DRAIN_INSTANCE => drain::drain as Prepared, DrainInstance,
         timeout: drain::LONGEST.saturating_add(OPERATION_TIMEOUT);
     WATCH_SERVICES => watch_sse::watch, WatchServices, content_type: "text/event-stream";
     EXPLAIN => diagnostics::explain, Explain;
@@ -74,17 +92,18 @@ routes! {
 
     LIST_CONFIGS => configs::list, ListConfigs;
     GET_CONFIG => configs::get, GetConfig;
-    PUBLISH_CONFIG => configs::publish, PublishConfig, body_bytes: CONFIG_BODY_BYTES;
-    REMOVE_CONFIG => configs::remove, RemoveConfig;
+    PUBLISH_CONFIG => configs::publish as Prepared, PublishConfig, body_bytes: CONFIG_BODY_BYTES;
+    REMOVE_CONFIG => configs::remove as Prepared, RemoveConfig;
     COMPARE_CONFIG => configs::compare_draft, CompareConfig, body_bytes: CONFIG_BODY_BYTES;
-    PROMOTE_GRAY_RELEASE => configs::promote, PromoteGrayRelease;
+    PROMOTE_GRAY_RELEASE => configs::promote as Prepared, PromoteGrayRelease;
     LIST_CONFIG_VERSIONS => configs::history, ListConfigVersions;
-    RESTORE_CONFIG => configs::restore, RestoreConfig;
+    RESTORE_CONFIG => configs::restore as Prepared, RestoreConfig;
     LIST_CONFIG_LISTENERS => configs::listeners, ListConfigListeners;
-    CLONE_CONFIGS => config_copies::clone, CloneConfigs;
-    IMPORT_CONFIGS => config_copies::import, ImportConfigs,
+    CLONE_CONFIGS => config_copies::clone as Prepared, CloneConfigs;
+    IMPORT_CONFIGS => config_copies::import as Prepared, ImportConfigs,
         body_bytes: CONFIG_BODY_BYTES, timeout: BATCH_TIMEOUT;
     PREVIEW_IMPORT => config_copies::preview_import, ImportConfigs, body_bytes: CONFIG_BODY_BYTES;
+    PLAN_CHANGES => plans::plan, PlanChanges, body_bytes: CONFIG_BODY_BYTES, timeout: BATCH_TIMEOUT;
 
     GET_CLUSTER => cluster_status::show, GetCluster, while_loading: true;
     LIST_NODES => cluster_status::nodes, GetCluster, while_loading: true;
@@ -109,7 +128,7 @@ routes! {
         while_loading: true, timeout: OPERATION_REQUEST_TIMEOUT,
         content_type: "application/octet-stream";
     CONFIRM_BACKUP => cluster_admin::confirm_backup, ConfirmBackup;
-    RESTORE_NAMESPACE => cluster_admin::restore, RestoreNamespace,
+    RESTORE_NAMESPACE => cluster_admin::restore as Prepared, RestoreNamespace,
         body_bytes: CONFIG_BODY_BYTES, timeout: BATCH_TIMEOUT;
     LIST_ORIGINS => origins::list, ListOrigins;
     CHECK_MIGRATION => origins::check, CheckMigration, timeout: origins::CHECK_TIMEOUT;
@@ -119,7 +138,7 @@ routes! {
     ABORT_MIGRATION => origins::abort, AbortMigration, timeout: origins::CHECK_TIMEOUT;
     LINK_SITE => origins::link, LinkSite, timeout: OPERATION_REQUEST_TIMEOUT;
     UNLINK_SITE => origins::unlink, UnlinkSite;
-    SET_SITE_POLICY => origins::set_policy, SetSitePolicy;
+    SET_SITE_POLICY => origins::set_policy as Prepared, SetSitePolicy;
     DOCTOR => diagnostics::doctor, Examine, while_loading: true;
 
     LIST_ACCOUNTS => accounts::list, ListUsers;
@@ -152,15 +171,18 @@ const fn route<I: EndpointInput, O: JsonSchema>(
     operation: OperationId,
     handler: RouteHandler,
 ) -> Route {
-    let method = match endpoint.method {
-        EndpointMethod::Get => Method::Get,
-        EndpointMethod::Post => Method::Post,
-        EndpointMethod::Delete => Method::Delete,
-    };
     Route {
         request: I::BODY_SCHEMA,
         response: SchemaGenerator::subschema_for::<O>,
-        ..Route::new(method, endpoint.path, operation, handler)
+        ..Route::new(method(endpoint.method), endpoint.path, operation, handler)
+    }
+}
+
+const fn method(method: EndpointMethod) -> Method {
+    match method {
+        EndpointMethod::Get => Method::Get,
+        EndpointMethod::Post => Method::Post,
+        EndpointMethod::Delete => Method::Delete,
     }
 }
 

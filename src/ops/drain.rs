@@ -45,11 +45,11 @@ pub(crate) type Proposer<'a> =
     &'a (dyn Fn(Proposal) -> BoxFuture<'a, Result<Reply, AuthError>> + Sync);
 
 /// The instances to drain. There may be one with this IP and port in each cluster of the service.
-pub struct DrainTarget<'a> {
+pub struct DrainTarget {
     /// The service, with the proof that the caller may change it.
     pub service: Authorized<ServiceKey>,
     /// The IP address of the instance.
-    pub ip: &'a str,
+    pub ip: CompactString,
     /// The port of the instance.
     pub port: u16,
 }
@@ -172,7 +172,7 @@ impl Ops {
     /// without instances counts as drained.
     pub async fn drain(
         &self,
-        DrainTarget { service, ip, port }: &DrainTarget<'_>,
+        DrainTarget { service, ip, port }: &DrainTarget,
         timeout: Duration,
         grace: Duration,
         propose: Proposer<'_>,
@@ -209,18 +209,20 @@ impl Ops {
         })
     }
 
-    /// Puts the target's instances back into the lists, through Raft. Returns the number of
-    /// instances with this IP and port, whether or not they were drained.
-    pub async fn undrain(
+    /// The proposals with which [`Ops::drain`] would begin, or with `undo` those that put the
+    /// instances back into the lists. There is one for each instance with the target's address.
+    pub fn drain_proposals(
         &self,
-        target: &DrainTarget<'_>,
-        propose: Proposer<'_>,
-    ) -> Result<usize, OpsError> {
-        let addresses = self.addresses_at(&target.service, target.ip, target.port)?;
-        for (address, _) in &addresses {
-            propose(proposal(&target.service, address, None)).await?;
+        target: &DrainTarget,
+        undo: bool,
+    ) -> Result<Vec<Proposal>, NodeError> {
+        let now = self.connections.runtime().time();
+        let mut proposals = Vec::new();
+        for (address, published) in self.addresses_at(&target.service, &target.ip, target.port)? {
+            let at = (!undo).then_some(drain_time(now, published));
+            proposals.push(proposal(&target.service, &address, at));
         }
-        Ok(addresses.len())
+        Ok(proposals)
     }
 
     /// The address of each registered instance of a service with this IP and port, one for each

@@ -19,6 +19,7 @@
 //! - `search/`, `name_patterns.rs`, `clients.rs` and `subscribers.rs` find services and their
 //!   clients. `watch.rs` streams changes.
 //! - `configs/` has searches, history, imports and listeners of configs.
+//! - `plan/` tells what changes would do, and to whom.
 //! - `origins/` starts, shows and ends migrations and links. `restore.rs` restores a namespace from
 //!   a backup.
 //! - `names/` tells whether a name exists, and which one may have been meant.
@@ -48,6 +49,7 @@ mod not_checked;
 mod operator_client;
 mod operator_service;
 pub mod origins;
+pub mod plan;
 pub mod reads;
 pub mod recorder;
 pub mod restore;

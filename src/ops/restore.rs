@@ -3,15 +3,18 @@
 //! Each value becomes an ordinary proposal, so it is validated and pushed, and a config keeps its
 //! history. Nothing is deleted.
 
+use std::collections::BTreeMap;
+
 use futures_util::{StreamExt, stream};
 use roster_cluster::raft::GroupError;
 use roster_engine::import::copy::proposal_for;
-use roster_model::{CommittedValue, HostPort, Override};
-use roster_schema::{RestoreAction, RestoredValue};
+use roster_model::{CommittedValue, HostPort, Override, Proposal};
+use roster_schema::{RestoreAction, RestoredValue, StepPlan};
 
 use crate::{
     Ops,
     configs::batch::{AT_ONCE, BatchError, BatchSender},
+    plan::NO_INSTANCES,
 };
 
 /// The sort key for a restore: namespaces, services, instances, and then the rest. Settings of
@@ -25,18 +28,38 @@ pub fn restore_stage(value: &CommittedValue) -> u8 {
     }
 }
 
+/// The values of a backup, compared with the cluster.
+#[derive(Default)]
+pub struct Restore {
+    results: Vec<RestoredValue>,
+    /// For each proposal: the index of its result, and its value.
+    differing: Vec<(usize, CommittedValue)>,
+}
+
+impl Restore {
+    /// Marks the values that the plan of the proposals refuses. They are then not proposed.
+    pub fn note_refusals(&mut self, plan: StepPlan) {
+        for ((index, _), change) in self.differing.iter().zip(plan.changes) {
+            self.results[*index].error = change.refusal;
+        }
+    }
+
+    /// What has happened to each value, or would happen.
+    pub fn into_results(self) -> Vec<RestoredValue> {
+        self.results
+    }
+}
+
 impl Ops {
-    /// Compares the values of a backup with the cluster, and with `apply` writes those that differ.
-    /// Fails without a change if one of them is not of `namespace`. A value that is rejected is
-    /// reported in its result, and the others go on. The caller must have checked that the sender
-    /// is an admin.
-    pub async fn restore_values(
+    /// Compares the values of a backup with the cluster, and returns a proposal for each that
+    /// differs. Fails if one is not of `namespace`. The caller must have checked that the sender is
+    /// an admin.
+    pub async fn prepare_restore(
         &self,
         sender: &BatchSender,
         namespace: &str,
         mut values: Vec<CommittedValue>,
-        apply: bool,
-    ) -> Result<Vec<RestoredValue>, BatchError> {
+    ) -> Result<(Restore, Vec<Proposal>), BatchError> {
         if values
             .iter()
             .any(|value| value.namespace() != Some(namespace))
@@ -46,60 +69,38 @@ impl Ops {
             )));
         }
         self.group.catch_up().await?;
+        let state = self.group.state()?;
 
-        // The values of one stage are restored concurrently, and the stages one after the other.
+        let mut restore = Restore::default();
+        let mut proposals = Vec::new();
         values.sort_by_key(restore_stage);
-        let stages: Vec<Vec<CommittedValue>> = values
-            .chunk_by(|value, next| restore_stage(value) == restore_stage(next))
-            .map(<[_]>::to_vec)
-            .collect();
-
-        let mut results = Vec::new();
-        for stage in stages {
-            let mut restoring = stream::iter(stage)
-                .map(|value| self.restore_value(sender, value, apply))
-                .buffered(AT_ONCE);
-            while let Some(result) = restoring.next().await {
-                results.push(result?);
+        for value in values {
+            let name = name_of(&value);
+            let action = match state.get(&value.key()) {
+                None => RestoreAction::Create,
+                Some(stored) if is_same(&stored, &value) => RestoreAction::Keep,
+                Some(_) => RestoreAction::Replace,
+            };
+            if action != RestoreAction::Keep {
+                proposals.push(self.restoring(sender, value.clone(), action)?);
+                restore.differing.push((restore.results.len(), value));
             }
+            restore.results.push(RestoredValue {
+                name,
+                action,
+                error: None,
+            });
         }
-        Ok(results)
+        Ok((restore, proposals))
     }
 
-    /// Compares one value of a backup with the cluster, and with `apply` proposes it if it differs.
-    /// A rejected value is reported in the result. Only a failure of the Raft group is an error.
-    async fn restore_value(
-        &self,
-        sender: &BatchSender,
-        value: CommittedValue,
-        apply: bool,
-    ) -> Result<RestoredValue, GroupError> {
-        let action = match self.group.state()?.get(&value.key()) {
-            None => RestoreAction::Create,
-            Some(stored) if is_same(&stored, &value) => RestoreAction::Keep,
-            Some(_) => RestoreAction::Replace,
-        };
-        let mut result = RestoredValue {
-            name: name_of(&value),
-            action,
-            error: None,
-        };
-        if apply && action != RestoreAction::Keep {
-            self.propose_restored(sender, value, &mut result).await?;
-        }
-        Ok(result)
-    }
-
-    /// Proposes a value of a backup, to carry out `result.action`. If the value is not stored,
-    /// sets `result.error` to the reason.
-    async fn propose_restored(
+    /// The proposal that carries out `action` for a value of a backup.
+    fn restoring(
         &self,
         sender: &BatchSender,
         mut value: CommittedValue,
-        result: &mut RestoredValue,
-    ) -> Result<(), GroupError> {
-        let key = value.key();
-
+        action: RestoreAction,
+    ) -> Result<Proposal, GroupError> {
         // The history of a config names who restored it, not the author in the backup.
         if let CommittedValue::Config(config) = &mut value {
             config.changed = sender.by.clone();
@@ -112,25 +113,63 @@ impl Ops {
                 .unfiltered_views()?
                 .find(service)
                 .is_some_and(|service| service.view().listed),
-            _ => result.action == RestoreAction::Replace,
+            _ => action == RestoreAction::Replace,
         };
-        let proposal =
-            proposal_for(value, exists).expect("each value of a namespace has a proposal");
+        Ok(proposal_for(value, exists).expect("each value of a namespace has a proposal"))
+    }
 
+    /// Makes the proposals of [`Ops::prepare_restore`]. A rejected value is reported in its result,
+    /// and the others go on. Only a failure of the Raft group is an error.
+    pub async fn apply_restore(
+        &self,
+        sender: &BatchSender,
+        restore: &mut Restore,
+        proposals: Vec<Proposal>,
+    ) -> Result<(), GroupError> {
+        let mut stages = BTreeMap::<u8, Vec<_>>::new();
+        for ((index, value), proposal) in restore.differing.drain(..).zip(proposals) {
+            if restore.results[index].error.is_none() {
+                stages
+                    .entry(restore_stage(&value))
+                    .or_default()
+                    .push((index, value, proposal));
+            }
+        }
+
+        // The values of one stage are restored concurrently, and the stages one after the other.
+        for stage in stages.into_values() {
+            let mut restoring = stream::iter(stage)
+                .map(|(index, value, proposal)| async move {
+                    (index, self.propose_restored(sender, &value, proposal).await)
+                })
+                .buffered(AT_ONCE);
+            while let Some((index, refusal)) = restoring.next().await {
+                restore.results[index].error = refusal?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Proposes a value of a backup. Returns the reason if the value is not stored.
+    async fn propose_restored(
+        &self,
+        sender: &BatchSender,
+        value: &CommittedValue,
+        proposal: Proposal,
+    ) -> Result<Option<String>, GroupError> {
         let outcome = sender
             .principal
             .propose(&self.group, proposal, &sender.agent)
             .await;
-        result.error = match outcome {
-            Ok(_) => match self.group.state()?.get(&key) {
-                Some(_) => None,
+        match outcome {
+            Ok(_) => match self.group.state()?.get(&value.key()) {
+                Some(_) => Ok(None),
                 // An override for a service without instances is accepted, but not stored.
-                None => Some("its service has no instances".into()),
+                None => Ok(Some(NO_INSTANCES.into())),
             },
-            Err(GroupError::Rejected(refusal)) => Some(refusal.to_string()),
-            Err(error) => return Err(error),
-        };
-        Ok(())
+            Err(GroupError::Rejected(refusal)) => Ok(Some(refusal.to_string())),
+            Err(error) => Err(error),
+        }
     }
 }
 

@@ -360,6 +360,6 @@ pub struct RestoredValue {
     pub name: String,
     /// What was done, or would be done.
     pub action: RestoreAction,
-    /// Why the action has failed.
+    /// Why the action has failed, or would fail.
     pub error: Option<String>,
 }

@@ -260,6 +260,13 @@ pub struct PublishRequest {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(extend("writeOnly" = true))]
     pub expected_md5: Option<CompactString>,
+    /// The revision from which the content was edited, or 0 for a new config. Later changes by
+    /// others are merged into the content. If they concern the same lines, the request is refused.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub base_revision: Option<u64>,
+    /// Publishes the content as it is if it cannot be merged with the changes since `baseRevision`.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub overwrite: bool,
     /// The reason for the change.
     #[serde(default)]
     #[schemars(example = &"More time for the bank")]
@@ -533,19 +540,6 @@ pub enum ImportAction {
     Skip,
     /// The config has another content, which is replaced.
     Overwrite,
-}
-
-impl ImportAction {
-    /// The action for a content with the MD5 `imported`. `existing` is the MD5 of the config, if
-    /// that exists.
-    pub fn of(existing: Option<&str>, imported: &str, overwrite: bool) -> Self {
-        match existing {
-            None => Self::Create,
-            Some(existing) if existing == imported => Self::Same,
-            Some(_) if overwrite => Self::Overwrite,
-            Some(_) => Self::Skip,
-        }
-    }
 }
 
 /// What an import has done.

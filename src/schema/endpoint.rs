@@ -107,6 +107,7 @@ fn decode_json<O: DeserializeOwned>(body: &[u8]) -> serde_json::Result<O> {
 }
 
 /// An encoded request to an [`Endpoint`], for any HTTP client.
+#[derive(Clone)]
 pub struct EndpointRequest {
     /// The HTTP method.
     pub method: EndpointMethod,

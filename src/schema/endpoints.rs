@@ -132,6 +132,9 @@ pub static IMPORT_CONFIGS: Endpoint<ImportRequest, ImportResponse> =
 pub static PREVIEW_IMPORT: Endpoint<ImportRequest, ImportPreview> =
     Endpoint::post("/roster/v1/configs/import/preview");
 
+/// Tells what some changes would do, without making them.
+pub static PLAN_CHANGES: Endpoint<PlanRequest, ChangePlan> = Endpoint::post("/roster/v1/plans");
+
 /// Shows the members and the Raft group as one node sees them.
 pub static GET_CLUSTER: Endpoint<NoInput, ClusterStatus> = Endpoint::get("/roster/v1/cluster");
 

@@ -158,6 +158,10 @@ pub enum ErrorCode {
     ConfigExists,
     /// The `config` no longer has the expected MD5.
     ConfigChanged,
+    /// A draft cannot be merged with what has happened to the `config` since its `revision`.
+    MergeConflict,
+    /// The request would no longer do what its plan has shown. Nothing was changed.
+    PlanOutdated,
     /// The content has more `bytes` than the `limit`.
     ConfigTooLarge,
     /// The content is no valid `format`. `line` and `column` count from 1, and `problem` says what

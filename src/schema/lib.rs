@@ -28,6 +28,7 @@ mod health;
 mod instances;
 mod origins;
 mod params;
+mod plans;
 mod query;
 mod services;
 
@@ -36,7 +37,7 @@ use serde::{Deserialize, Serialize};
 
 pub use self::{
     access::*, cluster::*, configs::*, diagnostics::*, endpoint::*, error::*, health::*,
-    instances::*, origins::*, params::*, query::*, services::*,
+    instances::*, origins::*, params::*, plans::*, query::*, services::*,
 };
 
 /// The name and the value of the header with which tools for people ask a node to refuse what is

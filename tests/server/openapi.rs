@@ -358,6 +358,8 @@ fn described(path: &str, method: &'static str, operation: &Value) -> Described {
     for param in operation["parameters"].as_array().expect("parameters") {
         let name = param["name"].as_str().expect("a name");
         let example = match &param["example"] {
+            // Only a plan gives a valid value.
+            Value::Null if name == "expectedPlan" => continue,
             Value::String(text) => text.clone(),
             other => other.to_string(),
         };

@@ -13,6 +13,7 @@ use axum::{
     response::Response,
 };
 use bytes::BytesMut;
+use compact_str::CompactString;
 use http_body_util::BodyExt;
 use parking_lot::Mutex;
 use roster_auth::{AuthError, AuthMode, Authorized, Credentials, Principal};
@@ -21,6 +22,7 @@ use roster_engine::{
     node::{Reader, Reply},
 };
 use roster_model::{Language, Proposal};
+use roster_ops::plan::may_see;
 use roster_runtime::{
     Quoted,
     connection::{Connection, Reservation},
@@ -56,6 +58,15 @@ pub struct Context {
     change: Mutex<Option<Box<AuditedChange>>>,
     /// The memory of the body.
     reservation: Reservation,
+    /// Set if the request is only a step of a plan.
+    planning: Option<Box<Planning>>,
+}
+
+/// What the step of a plan has beside a real request.
+struct Planning {
+    /// The namespaces that earlier steps create.
+    new_namespaces: Vec<CompactString>,
+    has_unreadable_target: AtomicBool,
 }
 
 /// The response to a request whose parameters cannot be read. Versions 2 and 3 of the Nacos API
@@ -118,7 +129,45 @@ impl Context {
             is_authorized: AtomicBool::new(false),
             change: Mutex::default(),
             reservation: Reservation::default(),
+            planning: None,
         }
+    }
+
+    /// The context for a step of the plan that this request asks for. The step needs the
+    /// permissions of `operation`, but is not audited. Earlier steps create `new_namespaces`.
+    pub fn for_plan(
+        &self,
+        operation: OperationId,
+        new_namespaces: Vec<CompactString>,
+    ) -> Result<Self, AuthError> {
+        let mut step = Self::new(
+            self.api.clone(),
+            operation,
+            self.head.clone(),
+            self.caller.clone(),
+            Params::default(),
+            self.principal.clone(),
+        );
+        step.planning = Some(Box::new(Planning {
+            new_namespaces,
+            has_unreadable_target: AtomicBool::new(false),
+        }));
+        step.authorize_without_target()?;
+        Ok(step)
+    }
+
+    /// Whether an earlier step of the same plan creates this namespace.
+    pub fn is_planned_namespace(&self, id: &str) -> bool {
+        self.planning
+            .as_ref()
+            .is_some_and(|planning| planning.new_namespaces.iter().any(|new| new == id))
+    }
+
+    /// Whether this step of a plan concerns something that the sender may change, but not read.
+    pub fn has_unreadable_target(&self) -> bool {
+        self.planning
+            .as_ref()
+            .is_some_and(|planning| planning.has_unreadable_target.load(Relaxed))
     }
 
     /// Authenticates a request and reads its parameters and body. `Err` is the refusal for a
@@ -270,6 +319,11 @@ impl Context {
 
         let value = self.principal.authorize(self.operation, value)?;
         self.is_authorized.store(true, Relaxed);
+        if let Some(planning) = &self.planning
+            && !may_see(&self.principal, &value.target())
+        {
+            planning.has_unreadable_target.store(true, Relaxed);
+        }
         if self.operation.is_audited() {
             self.audit(&*value);
         }
@@ -286,6 +340,9 @@ impl Context {
     /// Begins the audit entry of this request with `value` as its target, unless one was begun
     /// already.
     pub fn audit(&self, value: &impl Protected) {
+        if self.planning.is_some() {
+            return;
+        }
         self.change
             .lock()
             .get_or_insert_with(|| Box::new(AuditedChange::begin(self, &value.target())));

@@ -1,6 +1,6 @@
 //! Exports and imports the zip files of Nacos, and imports dumps.
 
-use std::{collections::BTreeMap, path::PathBuf, process::ExitCode};
+use std::{path::PathBuf, process::ExitCode};
 
 use anyhow::{Context, ensure};
 use base64::prelude::{BASE64_STANDARD, Engine};
@@ -12,13 +12,15 @@ use roster_model::{
 use roster_ops::configs::archive::{self, ArchiveLimits, IndexFormat};
 use roster_process::terminal::say;
 use roster_schema::{
-    ConfigListParams, ConfigVersion, ImportAction, ImportRequest, NamespaceEntry, NoInput,
-    SkippedConfig, endpoints,
+    ConfigListParams, CreateNamespaceRequest, EndpointRequest, ImportRequest, ImportResponse,
+    NamespaceEntry, NoInput, SkippedConfig, endpoints,
 };
-use serde_json::{Value, json};
+use serde_json::json;
 
 use super::sql_dump::{self, SqlDialect};
-use crate::{ApiArgs, client::download, grammar, namespace, printable, row, table, variant_name};
+use crate::{
+    ApiArgs, client::download, failover::RequestEffect, grammar, plan::PlanArgs, printable,
+};
 
 /// The export of the Nacos API. Nodes serve it without a context path too, so the command need not
 /// know the context path.
@@ -43,9 +45,6 @@ pub(crate) struct ExportArgs {
 pub(crate) struct ImportArgs {
     /// The zip file, or a dump whose name ends with .sql.
     file: PathBuf,
-    /// Show what would be imported, and change nothing.
-    #[arg(long)]
-    dry_run: bool,
     /// Namespace that gets the configs of a zip, or those of the default namespace in a dump. It
     /// must exist.
     #[arg(long, short, default_value = DEFAULT_NAMESPACE)]
@@ -57,6 +56,8 @@ pub(crate) struct ImportArgs {
     /// The database that a dump is written for [default: detected]
     #[arg(long, value_enum)]
     dialect: Option<SqlDialect>,
+    #[command(flatten)]
+    plan: PlanArgs,
     #[command(flatten)]
     target: ApiArgs,
 }
@@ -106,35 +107,6 @@ pub(super) struct ImportContent {
     pub(super) ignored: Vec<String>,
     /// What is imported, but may be wrong.
     pub(super) warnings: Vec<String>,
-}
-
-/// What `roster config import` prints, in both forms.
-struct ImportOutput {
-    json: Value,
-    lines: Vec<String>,
-}
-
-impl ImportOutput {
-    /// Adds the new namespaces, and what was left out. The names in JSON are those of Nacos.
-    fn add_notes(&mut self, content: &ImportContent) {
-        let mut new_namespaces = Vec::new();
-        for namespace in &content.namespaces {
-            new_namespaces.push(json!(namespace.id));
-            self.lines.push(format!("new namespace: {}", namespace.id));
-        }
-
-        let mut ignored = Vec::new();
-        for item in &content.ignored {
-            ignored.push(json!({"itemName": item}));
-            self.lines.push(format!("ignored: {}", printable(item)));
-        }
-
-        if !ignored.is_empty() {
-            self.json["unrecognizedCount"] = ignored.len().into();
-            self.json["unrecognizedData"] = ignored.into();
-        }
-        self.json["newNamespaces"] = new_namespaces.into();
-    }
 }
 
 /// Whether configs can be imported into the namespace `id`. It is not enough that clients use it.
@@ -206,14 +178,15 @@ impl ImportArgs {
             .namespaces
             .retain(|namespace| !is_created(&namespaces, &namespace.id));
 
-        let mut output = if self.dry_run {
-            self.preview(&content).await?
-        } else {
-            self.create_namespaces(&content.namespaces).await?;
-            self.import(&content).await?
-        };
-        output.add_notes(&content);
-        self.target.report(&output.json, &output.lines.join("\n"))
+        for item in &content.ignored {
+            say(format_args!("ignored: {}", printable(item)));
+        }
+
+        let requests = self.requests(&content)?;
+        match self.plan.review(&self.target, requests).await? {
+            Some(requests) => self.import(&content, requests).await,
+            None => Ok(ExitCode::SUCCESS),
+        }
     }
 
     /// Reads the file to import, as an SQL dump if its name ends with `.sql`, and otherwise as a
@@ -242,65 +215,17 @@ impl ImportArgs {
         Ok(content)
     }
 
-    /// For `--dry-run`: compares `content` with the configs in the cluster, and returns what an
-    /// import would do with each config, as JSON and as text. Changes nothing.
-    async fn preview(&self, content: &ImportContent) -> anyhow::Result<ImportOutput> {
-        let params = ConfigListParams {
-            namespace: "*".into(),
-            ..Default::default()
-        };
-        let stored = self.target.call(endpoints::LIST_CONFIGS, &params).await?;
-        let mut stored_md5s = BTreeMap::new();
-        for ConfigVersion { config, md5, .. } in &stored {
-            stored_md5s.insert(
-                [&config.namespace, &config.group, &config.data_id],
-                md5.as_str(),
-            );
+    /// One request for each new namespace, and then zip files that fit the size limit of a node.
+    fn requests(&self, content: &ImportContent) -> anyhow::Result<Vec<EndpointRequest>> {
+        let mut requests = Vec::new();
+        for namespace in &content.namespaces {
+            let request = CreateNamespaceRequest {
+                id: namespace.id.clone(),
+                name: namespace.name.clone(),
+                description: namespace.description.clone().unwrap_or_default(),
+            };
+            requests.push(endpoints::CREATE_NAMESPACE.request(&request));
         }
-
-        let overwrite = self.existing == ExistingConfigs::Overwrite;
-        let mut table = table(&["ACTION", "CONFIG", "FORMAT", "BYTES"]);
-        let mut planned = Vec::new();
-        for config in &content.configs {
-            let key = &config.key;
-            let stored_md5 = stored_md5s.get(&[&key.namespace, &key.group, &key.id]);
-            let action = ImportAction::of(stored_md5.copied(), &config.md5, overwrite);
-
-            table.add_row(row(&[
-                &variant_name(&action),
-                key,
-                &config.attributes.format.name(),
-                &config.content.len(),
-            ]));
-            planned.push(json!({"config": key.to_string(), "action": action}));
-        }
-
-        Ok(ImportOutput {
-            json: json!({"configs": planned}),
-            lines: vec![table.to_string()],
-        })
-    }
-
-    /// Creates the namespaces that a dump needs.
-    async fn create_namespaces(&self, namespaces: &[Namespace]) -> anyhow::Result<()> {
-        for namespace in namespaces {
-            let id = &namespace.id;
-            let description = namespace.description.as_deref().unwrap_or_default();
-            namespace::create(&self.target, id, &namespace.name, description)
-                .await
-                .with_context(|| {
-                    format!("cannot create the namespace {id}, so no config was imported")
-                })?;
-        }
-        Ok(())
-    }
-
-    /// Uploads the configs as zip files that fit the size limit of a node. Returns what was done,
-    /// as the JSON of Nacos and as lines of text.
-    async fn import(&self, content: &ImportContent) -> anyhow::Result<ImportOutput> {
-        let total = content.configs.len();
-        let mut imported = 0;
-        let mut skipped = Vec::new();
         for part in split_into_requests(&content.configs) {
             let request = ImportRequest {
                 // All configs of a part are in one namespace.
@@ -308,9 +233,34 @@ impl ImportArgs {
                 content: BASE64_STANDARD.encode(archive::write(part, IndexFormat::Yaml)?),
                 overwrite: self.existing == ExistingConfigs::Overwrite,
             };
+            requests.push(endpoints::IMPORT_CONFIGS.request(&request));
+        }
+        Ok(requests)
+    }
+
+    /// Sends the [`Self::requests`] for `content`, and prints what was done.
+    async fn import(
+        &self,
+        content: &ImportContent,
+        requests: Vec<EndpointRequest>,
+    ) -> anyhow::Result<ExitCode> {
+        let mut lines = Vec::new();
+        let mut requests = requests.into_iter();
+        for (Namespace { id, .. }, request) in content.namespaces.iter().zip(&mut requests) {
+            self.target.send_change(request).await.with_context(|| {
+                format!("cannot create the namespace {id}, so no config was imported")
+            })?;
+            lines.push(format!("new namespace: {id}"));
+        }
+
+        let total = content.configs.len();
+        let mut imported = 0;
+        let mut skipped = Vec::new();
+        for request in requests {
+            let endpoint = endpoints::IMPORT_CONFIGS;
             let response = self
                 .target
-                .call_within(BATCH_TIMEOUT, endpoints::IMPORT_CONFIGS, &request)
+                .call_encoded(RequestEffect::LongChange, BATCH_TIMEOUT, endpoint, request)
                 .await
                 .with_context(|| {
                     format!("{imported} of {total} configs were imported, but the next part failed")
@@ -319,12 +269,12 @@ impl ImportArgs {
             skipped.extend(response.skipped);
         }
 
-        let mut lines = vec![format!("imported {imported} configs")];
+        lines.push(format!("imported {imported} configs"));
         for SkippedConfig { group, data_id } in &skipped {
             lines.push(printable(&format!("skipped {group}/{data_id}: it exists")));
         }
-        let json = json!({"succCount": imported, "skipCount": skipped.len(), "skipData": skipped});
-        Ok(ImportOutput { json, lines })
+        self.target
+            .report(&ImportResponse { imported, skipped }, &lines.join("\n"))
     }
 }
 

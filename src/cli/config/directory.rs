@@ -17,8 +17,8 @@ use roster_model::{ConfigFormat, ConfigKey, DEFAULT_NAMESPACE, md5_of};
 use roster_ops::configs::{compare::compare, syntax};
 use roster_process::terminal::say;
 use roster_schema::{
-    ConfigContentParams, ConfigListParams, ConfigReference, ConfigVersion, NoInput, PublishRequest,
-    RemoveConfigParams, endpoints,
+    ConfigContentParams, ConfigListParams, ConfigReference, ConfigVersion, EndpointRequest,
+    NoInput, PlanAction, PlannedChange, PublishRequest, RemoveConfigParams, endpoints,
 };
 use serde_json::json;
 
@@ -68,13 +68,13 @@ impl DirectoryContents {
 /// How the cluster differs from the directory.
 #[derive(Default)]
 struct DirectoryPlan {
-    changes: Vec<PlannedChange>,
+    changes: Vec<FileChange>,
     /// What the cluster has now, also for the configs that do not differ.
     stored_md5s: Md5ByPath,
 }
 
 /// A config that differs from its file.
-struct PlannedChange {
+struct FileChange {
     key: ConfigKey,
     /// The content of the file. None if there is none.
     content: Option<String>,
@@ -85,7 +85,7 @@ struct PlannedChange {
     is_encrypted: bool,
 }
 
-impl PlannedChange {
+impl FileChange {
     /// The change from the version `stored` in the cluster to `content`.
     fn new(key: ConfigKey, content: Option<String>, stored: Option<&ConfigVersion>) -> Self {
         let mut change = Self {
@@ -132,13 +132,51 @@ impl PlannedChange {
         }
     }
 
-    /// The verb for this change in the output.
-    fn action(&self) -> &'static str {
+    fn action(&self) -> PlanAction {
         match self.content {
-            None => "remove",
-            Some(_) if self.stored_md5.is_empty() => "create",
-            Some(_) => "change",
+            None => PlanAction::Remove,
+            Some(_) if self.stored_md5.is_empty() => PlanAction::Create,
+            Some(_) => PlanAction::Replace,
         }
+    }
+
+    /// The verb for this change in the output.
+    fn verb(&self) -> &'static str {
+        match self.action() {
+            PlanAction::Remove => "remove",
+            PlanAction::Create => "create",
+            _ => "change",
+        }
+    }
+
+    /// The change as the native API describes one, without its diff.
+    fn summary(&self) -> PlannedChange {
+        PlannedChange {
+            name: self.key.to_string(),
+            action: self.action(),
+            ..PlannedChange::default()
+        }
+    }
+
+    /// The request that publishes or removes the config, if that still has the MD5 that was seen.
+    fn request(&self, message: &str) -> EndpointRequest {
+        let Some(content) = &self.content else {
+            return endpoints::REMOVE_CONFIG.request(&RemoveConfigParams {
+                config: self.reference(),
+                expected_md5: self.stored_md5.as_str().into(),
+                message: message.into(),
+                ..Default::default()
+            });
+        };
+        endpoints::PUBLISH_CONFIG.request(&PublishRequest {
+            config: self.reference(),
+            content: content.clone(),
+            expected_md5: Some(self.stored_md5.as_str().into()),
+            message: message.into(),
+            // `check_changes` has checked the syntax, unless the operator opted out.
+            skip_check: true,
+            ..Default::default()
+        })
     }
 
     /// Refuses a file that is empty or too large, that would replace an encrypted config, or that
@@ -190,7 +228,7 @@ fn load_seen(file: &Path) -> anyhow::Result<Option<Md5ByPath>> {
 
 /// Fails if a file is invalid, or if a config that would change is not as it was last `seen`.
 fn check_changes(
-    changes: &[PlannedChange],
+    changes: &[FileChange],
     seen: Option<&Md5ByPath>,
     skip_syntax: bool,
 ) -> anyhow::Result<()> {
@@ -290,7 +328,7 @@ impl DirectoryArgs {
         let mut plan = DirectoryPlan::default();
         for (key, content) in wanted.configs {
             let version = stored.get(&key);
-            let change = PlannedChange::new(key, content, version);
+            let change = FileChange::new(key, content, version);
             plan.stored_md5s
                 .insert(change.path(), change.stored_md5.clone());
             if change.new_md5() != change.stored_md5 {
@@ -301,7 +339,7 @@ impl DirectoryArgs {
     }
 
     /// Reads the content that a change replaces. Empty for a new config.
-    async fn stored_content(&self, change: &PlannedChange) -> anyhow::Result<String> {
+    async fn stored_content(&self, change: &FileChange) -> anyhow::Result<String> {
         if change.stored_md5.is_empty() {
             return Ok(String::new());
         }
@@ -342,17 +380,16 @@ impl DirectoryArgs {
                 .err()
                 .map(|error| error.to_string());
 
-            let mut heading = format!("{} {}", change.action(), change.path());
+            let mut heading = format!("{} {}", change.verb(), change.path());
             if let Some(problem) = &problem {
                 heading += &format!(" ({problem})");
             }
             sections.push(format!("{heading}\n{}", format_diff(&diff)));
-            json.push(json!({
-                "config": change.path(),
-                "action": change.action(),
-                "lines": diff.lines,
-                "problem": problem,
-            }));
+            json.push(PlannedChange {
+                refusal: problem,
+                diff,
+                ..change.summary()
+            });
         }
         if sections.is_empty() {
             sections.push("no differences".into());
@@ -378,9 +415,17 @@ impl DirectoryArgs {
         let seen_file = self.seen_file().await?;
         check_changes(&changes, load_seen(&seen_file)?.as_ref(), skip_check)?;
 
+        let requests = changes
+            .iter()
+            .map(|change| change.request(&options.message))
+            .collect();
+        let Some(requests) = options.plan.review(&self.target, requests).await? else {
+            return Ok(ExitCode::SUCCESS);
+        };
+
         let mut done = Vec::new();
-        for change in &changes {
-            if let Err(error) = self.send(change, &options.message).await {
+        for (change, request) in changes.iter().zip(requests) {
+            if let Err(error) = self.target.send_change(request).await {
                 // The next `apply` must not take the changes so far for somebody else's.
                 save_seen(&seen_file, &stored_md5s);
                 return Err(error.context(format!(
@@ -392,7 +437,7 @@ impl DirectoryArgs {
             }
             stored_md5s.insert(change.path(), change.new_md5());
             // The `d` makes the past tense: created, changed, removed.
-            done.push(format!("{}d {}", change.action(), change.path()));
+            done.push(format!("{}d {}", change.verb(), change.path()));
         }
         save_seen(&seen_file, &stored_md5s);
 
@@ -401,40 +446,13 @@ impl DirectoryArgs {
         } else {
             done.join("\n")
         };
-        self.target.report(&done, &text)?;
+        let json: Vec<_> = changes.iter().map(FileChange::summary).collect();
+        self.target.report(&json, &text)?;
 
-        let configs: Vec<_> = changes.iter().map(PlannedChange::reference).collect();
+        let configs: Vec<_> = changes.iter().map(FileChange::reference).collect();
         options
             .wait
             .until_delivered(&self.target, &configs, None)
             .await
-    }
-
-    /// Publishes or removes one config, on the condition that it still has the MD5 that the plan
-    /// saw. The node skips the syntax check, which the caller has done.
-    async fn send(&self, change: &PlannedChange, message: &str) -> anyhow::Result<()> {
-        if let Some(content) = &change.content {
-            let request = PublishRequest {
-                config: change.reference(),
-                content: content.clone(),
-                expected_md5: Some(change.stored_md5.as_str().into()),
-                message: message.into(),
-                // `check_changes` has checked the syntax, unless the operator opted out.
-                skip_check: true,
-                ..Default::default()
-            };
-            self.target
-                .call(endpoints::PUBLISH_CONFIG, &request)
-                .await?;
-        } else {
-            let params = RemoveConfigParams {
-                config: change.reference(),
-                expected_md5: change.stored_md5.as_str().into(),
-                message: message.into(),
-                ..Default::default()
-            };
-            self.target.call(endpoints::REMOVE_CONFIG, &params).await?;
-        }
-        Ok(())
     }
 }

@@ -25,7 +25,9 @@ use roster_schema::{
 };
 
 use crate::{
-    ApiArgs, grammar, moment, printable, row, table,
+    ApiArgs, grammar, moment,
+    plan::PlanArgs,
+    printable, row, table,
     wrong_names::{CreateFlag, IgnoreNotFound},
 };
 
@@ -136,6 +138,8 @@ pub(super) struct ChangeOptions {
     #[arg(long, short, default_value = "", hide_default_value = true)]
     message: String,
     #[command(flatten)]
+    plan: PlanArgs,
+    #[command(flatten)]
     wait: WaitOption,
 }
 
@@ -154,6 +158,10 @@ pub(super) struct SetConfigArgs {
     /// Change the config only if it has this MD5; "" if it must not exist.
     #[arg(long, value_name = "MD5")]
     expected: Option<CompactString>,
+    /// The revision from which the file was edited. Later changes of other lines are kept, and
+    /// those of the same lines are an error.
+    #[arg(long, value_name = "REVISION", conflicts_with = "expected")]
+    base_revision: Option<u64>,
     /// What the config is for.
     #[arg(long)]
     description: Option<CompactString>,
@@ -257,7 +265,12 @@ impl ConfigArgs {
             message: change.message.as_str().into(),
             ..Default::default()
         };
-        let answer = self.target.call(endpoints::REMOVE_CONFIG, &params).await?;
+        let call = change
+            .plan
+            .call(&self.target, endpoints::REMOVE_CONFIG, &params);
+        let Some(answer) = call.await? else {
+            return Ok(ExitCode::SUCCESS);
+        };
 
         let name = &self.data_id;
         let done = match (answer.removed, gray) {
@@ -353,10 +366,12 @@ async fn promote(args: &GrayReleaseArgs) -> anyhow::Result<ExitCode> {
         message: change.message.as_str().into(),
         ..Default::default()
     };
-    let answer = config
-        .target
-        .call(endpoints::PROMOTE_GRAY_RELEASE, &request)
-        .await?;
+    let call = change
+        .plan
+        .call(&config.target, endpoints::PROMOTE_GRAY_RELEASE, &request);
+    let Some(answer) = call.await? else {
+        return Ok(ExitCode::SUCCESS);
+    };
 
     let done = format!("promoted the gray release {}", request.gray);
     config.report_published(&answer, change, &done).await
@@ -391,7 +406,12 @@ async fn restore(
         expected_md5: None,
         message: change.message.as_str().into(),
     };
-    let answer = target.call(endpoints::RESTORE_CONFIG, &request).await?;
+    let call = change
+        .plan
+        .call(target, endpoints::RESTORE_CONFIG, &request);
+    let Some(answer) = call.await? else {
+        return Ok(ExitCode::SUCCESS);
+    };
 
     let done = format!("{} has the content of revision {revision}", config.data_id);
     target.report(&answer, &done)?;
@@ -420,12 +440,17 @@ async fn set(args: SetConfigArgs) -> anyhow::Result<ExitCode> {
         tag: args.tag.unwrap_or_default().into(),
         skip_check: args.skip_check,
         expected_md5: args.expected,
+        base_revision: args.base_revision,
+        overwrite: false,
         message: args.change.message.as_str().into(),
     };
-    let answer = config
-        .target
-        .call(endpoints::PUBLISH_CONFIG, &request)
-        .await?;
+    let call = args
+        .change
+        .plan
+        .call(&config.target, endpoints::PUBLISH_CONFIG, &request);
+    let Some(answer) = call.await? else {
+        return Ok(ExitCode::SUCCESS);
+    };
 
     config.report_published(&answer, &args.change, &done).await
 }
@@ -505,7 +530,7 @@ fn version_cells(version: &ConfigVersion) -> Vec<String> {
 
 /// Formats a diff so that it is safe to print. Each hunk begins with its header, and each line with
 /// its numbers in both contents.
-fn format_diff(diff: &ContentDiff) -> String {
+pub(super) fn format_diff(diff: &ContentDiff) -> String {
     let width = line_number_width(diff);
 
     let mut lines = Vec::new();

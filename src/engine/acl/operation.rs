@@ -343,6 +343,8 @@ operations! {
     ExportConfigs "exportConfigs" Read(Configs);
     /// Creates configs from a zip file.
     ImportConfigs "importConfigs" Write(Configs);
+    /// Tells what some changes would do, without making them. Each needs its own permission.
+    PlanChanges "planChanges" Login;
     /// Copies configs.
     CloneConfigs "cloneConfigs" Write(Configs);
     /// Lists the clients on all nodes that listen to a config, with the MD5 of their content.

@@ -53,7 +53,8 @@ impl State {
 
     /// Applies a proposal to a copy of the state that no log belongs to.
     pub(crate) fn apply_without_id(&mut self, proposal: Proposal) -> ApplyResult {
-        // Nodes draw their origins at random, so none has this one. Each proposal advances the turn.
+        // Nodes draw their origins at random, so none has this one. Each proposal advances the
+        // turn.
         let number = self.turn + 1;
         self.apply(
             &ProposalId {

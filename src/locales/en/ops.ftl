@@ -4,6 +4,15 @@ name-in-group = { $name } of the group { $group }
 name-in-namespace = { $name } in the namespace { $namespace }
 id-of-namespace = { $id }, the id of "{ $name }"
 
+## Warnings of plans
+
+plan-none-left = No instance of { $service } will be left that clients can call.
+plan-none-left-in = No instance of { $service } will be left for the clients that ask for the clusters { $clusters }.
+plan-removes = Clients that still listen: { $listeners }. A Spring application keeps the values that it has, and fails only at its next start.
+plan-overwrites = Configs in use that are overwritten: { $configs }. Listeners that get the new content at once: { $listeners }.
+plan-clients-unknown = Not all clients could be counted, so more of them may be affected.
+plan-unreadable = The preview leaves out changes of what you may not read.
+
 ## `roster doctor`: what each node finds
 
 all-nodes-need-same = All nodes need the same `cluster` and `peer_secret`, and valid certificates from one CA. `roster cert` uses the CA in its --dir, and creates a new one if there is none.

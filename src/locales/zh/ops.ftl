@@ -4,6 +4,15 @@ name-in-group = { $name }（分组 { $group }）
 name-in-namespace = { $name }（命名空间 { $namespace }）
 id-of-namespace = { $id }（“{ $name }”的标识）
 
+## Warnings of plans
+
+plan-none-left = { $service } 将没有任何实例可供客户端调用。
+plan-none-left-in = 对于只订阅集群 { $clusters } 的客户端，{ $service } 将没有任何实例可供调用。
+plan-removes = 仍在监听的客户端：{ $listeners }。Spring 应用会保留已有的值，直到下次启动时才会失败。
+plan-overwrites = 将被覆盖且正在使用的配置：{ $configs }。将立即收到新内容的监听者：{ $listeners }。
+plan-clients-unknown = 未能统计全部客户端，受影响的客户端可能更多。
+plan-unreadable = 预览不包含你无权读取的内容的修改。
+
 ## `roster doctor`: what each node finds
 
 all-nodes-need-same = 所有节点需要相同的 `cluster` 和 `peer_secret`，以及由同一 CA 签发的有效证书。`roster cert` 使用 --dir 中的 CA，如果没有则会新建一个。

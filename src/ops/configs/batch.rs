@@ -12,10 +12,9 @@ use roster_model::{
     ChangedBy, Config, ConfigAttributes, ConfigError, ConfigKey, ConfigOperation,
     DEFAULT_NAMESPACE, Precondition, Proposal, RegistryError,
 };
-use roster_schema::{ImportAction, PlannedImport};
 use thiserror::Error;
 
-use crate::Ops;
+use crate::{Ops, plan::Change};
 
 /// Proposals in progress at a time. They share one write to the disk.
 pub(crate) const AT_ONCE: usize = 16;
@@ -95,14 +94,36 @@ impl Ops {
         configs: Vec<Config>,
         policy: ConflictPolicy,
     ) -> Result<ImportReport, BatchError> {
+        let (change, report) = self
+            .prepare_import(sender, Some(namespace), configs, policy)
+            .await?;
+        self.apply_import(sender, change.proposals, report, policy)
+            .await
+    }
+
+    /// Makes all checks of an import, and decides about each config. Writes nothing. The
+    /// `namespace` must exist, unless it is `None` because a plan creates it first.
+    pub async fn prepare_import(
+        &self,
+        sender: &BatchSender,
+        namespace: Option<&str>,
+        configs: Vec<Config>,
+        policy: ConflictPolicy,
+    ) -> Result<(Change, ImportReport), BatchError> {
         Self::authorize_distinct(&sender.principal, &configs)?;
 
         self.group.catch_up().await?;
-        self.require_namespace(namespace)?;
+        if let Some(namespace) = namespace {
+            self.require_namespace(namespace)?;
+        }
         let stored = self.all_configs()?;
 
         // Decide about all configs before the first is written.
         let mut report = ImportReport::default();
+        let mut change = Change {
+            is_copy: true,
+            ..Change::default()
+        };
         let mut writes = Vec::new();
         for config in configs {
             stored
@@ -118,7 +139,8 @@ impl Ops {
             {
                 writes.push(config);
             } else {
-                report.conflicts(policy).push(config.key);
+                report.conflicts(policy).push(config.key.clone());
+                change.skipped.push(config);
             }
         }
         self.check_writes(&stored, &writes)?;
@@ -129,10 +151,22 @@ impl Ops {
         } else {
             Precondition::Md5("".into())
         };
-        let operations = writes
-            .into_iter()
-            .map(|config| ConfigOperation::publish(config).expecting(expected.clone()));
-        let (imported, created_meanwhile) = self.propose_all(sender, operations.collect()).await?;
+        for config in writes {
+            let operation = ConfigOperation::publish(config).expecting(expected.clone());
+            change.proposals.push(Proposal::Config(operation));
+        }
+        Ok((change, report))
+    }
+
+    /// Makes the proposals of [`Ops::prepare_import`], and completes its report.
+    pub async fn apply_import(
+        &self,
+        sender: &BatchSender,
+        proposals: Vec<Proposal>,
+        mut report: ImportReport,
+        policy: ConflictPolicy,
+    ) -> Result<ImportReport, BatchError> {
+        let (imported, created_meanwhile) = self.propose_all(sender, proposals).await?;
         report.imported = imported;
         report.conflicts(policy).extend(created_meanwhile);
         Ok(report)
@@ -151,48 +185,6 @@ impl Ops {
             }
         }
         Ok(())
-    }
-
-    /// What [`Ops::import_configs`] would do with each config. Fails if the sender may not write
-    /// one of them, if the namespace does not exist, or if the import would be refused for one of
-    /// its writes.
-    pub fn preview_import(
-        &self,
-        principal: &Principal,
-        namespace: &str,
-        configs: &[Config],
-        overwrite: bool,
-    ) -> Result<Vec<PlannedImport>, BatchError> {
-        let stored = self.all_configs()?;
-        let mut planned = Vec::new();
-        for config in configs {
-            let key = &config.key;
-            principal.authorize(OperationId::PublishConfig, key)?;
-
-            // Somebody who may only write must not learn whether a guess is the content. "hidden"
-            // equals no MD5, so for that caller an existing config always seems to differ.
-            let may_read = principal.filter(OperationId::GetConfig, key).is_some();
-            let stored_md5 = match stored.get(key, NO_GRAY) {
-                Some(existing) if may_read => Some(existing.md5.as_str()),
-                Some(_) => Some("hidden"),
-                None => None,
-            };
-            planned.push(PlannedImport {
-                group: key.group.clone(),
-                data_id: key.id.clone(),
-                format: config.attributes.format.name().into(),
-                bytes: config.content.len(),
-                action: ImportAction::of(stored_md5, &config.md5, overwrite),
-            });
-        }
-
-        // Fail as the import itself would.
-        self.require_namespace(namespace)?;
-        let written = configs
-            .iter()
-            .filter(|config| overwrite || stored.get(&config.key, NO_GRAY).is_none());
-        self.check_writes(&stored, &written.cloned().collect::<Vec<_>>())?;
-        Ok(planned)
     }
 
     /// Fails if one of the `writes` would be refused, so that an import does not stop after a part
@@ -231,8 +223,18 @@ impl Ops {
         policy: ConflictPolicy,
     ) -> Result<ImportReport, BatchError> {
         self.group.catch_up().await?;
-        let stored = self.all_configs()?;
+        let copies = self.copies_of(sender, namespace, wanted)?;
+        self.import_configs(sender, namespace, copies, policy).await
+    }
 
+    /// The configs that [`Ops::clone_configs`] would import.
+    pub fn copies_of(
+        &self,
+        sender: &BatchSender,
+        namespace: &str,
+        wanted: Vec<(u64, CompactString, CompactString)>,
+    ) -> Result<Vec<Config>, BatchError> {
+        let stored = self.all_configs()?;
         let principal = &sender.principal;
         let mut copies = Vec::new();
         for (serial, group, id) in wanted {
@@ -269,8 +271,7 @@ impl Ops {
                 ..source.clone()
             });
         }
-
-        self.import_configs(sender, namespace, copies, policy).await
+        Ok(copies)
     }
 
     /// Removes the configs with these serial numbers, and skips numbers that are unknown or
@@ -303,21 +304,21 @@ impl Ops {
             ));
         }
 
-        self.propose_all(sender, operations).await?;
+        let proposals = operations.into_iter().map(Proposal::Config).collect();
+        self.propose_all(sender, proposals).await?;
         Ok(())
     }
 
-    /// Proposes the operations to Raft, several at a time. Returns how many were applied, and the
-    /// configs whose precondition failed. Any other error interrupts the batch.
+    /// Proposes changes of configs to Raft, several at a time. Returns how many were applied, and
+    /// the configs whose precondition failed. Any other error interrupts the batch.
     fn propose_all<'a>(
         &'a self,
         sender: &'a BatchSender,
-        operations: Vec<ConfigOperation>,
+        proposals: Vec<Proposal>,
     ) -> BoxFuture<'a, Result<(usize, Vec<ConfigKey>), BatchError>> {
         Box::pin(async move {
-            let total = operations.len();
-            let mut results = stream::iter(operations)
-                .map(Proposal::Config)
+            let total = proposals.len();
+            let mut results = stream::iter(proposals)
                 .map(|proposal| {
                     sender
                         .principal

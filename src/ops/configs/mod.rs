@@ -1,12 +1,14 @@
 //! Operations on configs, for all APIs.
 //!
 //! `search.rs` finds configs, `batch.rs` imports, copies and removes several, `listeners.rs` asks
-//! all nodes who has which content, and `compare.rs` shows how two contents differ.
+//! all nodes who has which content, `compare.rs` shows how two contents differ, and `merge.rs`
+//! combines two edits.
 
 pub mod archive;
 pub mod batch;
 pub mod compare;
 pub(crate) mod listeners;
+pub mod merge;
 pub mod search;
 pub mod syntax;
 

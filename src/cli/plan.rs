@@ -1,0 +1,288 @@
+//! `--dry-run`, and the question before a change that would hurt clients. The node makes the plan.
+
+use std::io::{self, IsTerminal, Write};
+
+use anyhow::{Context, bail, ensure};
+use clap::Args;
+use roster_model::limits::{BATCH_TIMEOUT, CONFIG_BODY_BYTES};
+use roster_process::terminal::say;
+use roster_schema::{
+    AffectedClients, ChangePlan, EXPECTED_PLAN, Endpoint, EndpointInput, EndpointRequest,
+    ErrorCode, MAX_PLAN_STEPS, MergeOutcome, PlanAction, PlanRequest, PlanStep, PlannedChange,
+    endpoints,
+};
+
+use crate::{
+    ApiArgs,
+    client::{CHANGE_TIMEOUT, reason_of, refused},
+    config::format_diff,
+    failover::RequestEffect,
+    joined, printable, variant_name,
+};
+
+/// The steps of one request for a plan have at most so many bytes, beside new namespaces.
+const PART_BYTES: usize = CONFIG_BODY_BYTES / 8 * 7;
+
+const NO_PREVIEW: &str = "the node gives no preview; it may have an older release";
+
+// The options of all commands whose changes have a plan.
+#[derive(Args)]
+pub(super) struct PlanArgs {
+    /// Show what would change and who would be affected, and change nothing.
+    #[arg(long)]
+    pub(super) dry_run: bool,
+    /// Do not ask before a change that would hurt clients. Without a terminal, nothing asks.
+    #[arg(long, short)]
+    yes: bool,
+}
+
+impl PlanArgs {
+    /// Reviews a change, and then makes it. `None` after a dry run.
+    pub(super) async fn call<I: EndpointInput, O>(
+        &self,
+        target: &ApiArgs,
+        endpoint: Endpoint<I, O>,
+        input: &I,
+    ) -> anyhow::Result<Option<O>> {
+        let Some(request) = self.review_one(target, endpoint.request(input)).await? else {
+            return Ok(None);
+        };
+        let answer = target.call_encoded(
+            RequestEffect::AtomicChange,
+            CHANGE_TIMEOUT,
+            endpoint,
+            request,
+        );
+        answer.await.map(Some)
+    }
+
+    /// Like [`PlanArgs::review`], for one request.
+    pub(super) async fn review_one(
+        &self,
+        target: &ApiArgs,
+        request: EndpointRequest,
+    ) -> anyhow::Result<Option<EndpointRequest>> {
+        let reviewed = self.review(target, vec![request]).await?;
+        Ok(reviewed.and_then(|mut requests| requests.pop()))
+    }
+
+    /// Returns the requests to send, or `None` after a dry run. On a terminal they are tied to
+    /// their plan, so that the node refuses those that would do something else. Fails if the plan
+    /// refuses one of them, or if the operator does not agree.
+    pub(super) async fn review(
+        &self,
+        target: &ApiArgs,
+        mut requests: Vec<EndpointRequest>,
+    ) -> anyhow::Result<Option<Vec<EndpointRequest>>> {
+        let may_ask = !self.yes && io::stdin().is_terminal() && io::stderr().is_terminal();
+        if !self.dry_run && !may_ask {
+            return Ok(Some(requests));
+        }
+
+        let plan = match fetch_plan(target, &requests).await {
+            // The answer for an unknown path has no error code.
+            Err(error) if reason_of(&error) == Some(ErrorCode::Internal) => {
+                ensure!(!self.dry_run, "{NO_PREVIEW}. Nothing was changed");
+                confirm(NO_PREVIEW)?;
+                return Ok(Some(requests));
+            }
+            plan => plan?,
+        };
+        if self.dry_run {
+            return report_dry_run(target, &plan).map(|()| None);
+        }
+        check_steps(&plan)?;
+
+        let is_merged = plan
+            .steps
+            .iter()
+            .any(|step| step.merge == MergeOutcome::Merged);
+        if is_merged || !plan.warnings.is_empty() {
+            confirm(&describe(&plan))?;
+            // The operator may have taken long. Check all steps before the first is made.
+            ensure!(
+                fetch_plan(target, &requests).await?.fingerprint == plan.fingerprint,
+                "something has changed since the preview, so nothing was done; try again"
+            );
+        }
+
+        for (request, step) in requests.iter_mut().zip(plan.steps) {
+            if let Some(fingerprint) = step.fingerprint {
+                request.query.push((EXPECTED_PLAN, fingerprint.into()));
+            }
+        }
+        Ok(Some(requests))
+    }
+}
+
+/// Asks the node what the requests would do. Very large changes are planned in parts.
+async fn fetch_plan(target: &ApiArgs, requests: &[EndpointRequest]) -> anyhow::Result<ChangePlan> {
+    let mut plan = ChangePlan::default();
+    let mut namespaces: Vec<PlanStep> = Vec::new();
+    let mut unplanned = requests.iter().peekable();
+    while unplanned.peek().is_some() {
+        // Each part needs the namespaces that earlier parts create.
+        let repeated = namespaces.len();
+        let mut steps = namespaces.clone();
+        let mut bytes = 0;
+        while let Some(&request) = unplanned.peek() {
+            bytes += request.body.len() + request.target().len();
+            if steps.len() > repeated && (bytes > PART_BYTES || steps.len() >= MAX_PLAN_STEPS) {
+                break;
+            }
+            if request.path == endpoints::CREATE_NAMESPACE.path {
+                namespaces.push(request.clone().into());
+            }
+            steps.push(request.clone().into());
+            unplanned.next();
+        }
+
+        let endpoint = endpoints::PLAN_CHANGES;
+        let request = endpoint.request(&PlanRequest { steps });
+        let part = target
+            .call_encoded(RequestEffect::Read, BATCH_TIMEOUT, endpoint, request)
+            .await?;
+        if plan.steps.is_empty() && unplanned.peek().is_some() {
+            say(format_args!(
+                "This change is planned in parts, so it may exceed a quota that no part does."
+            ));
+        }
+
+        plan.fingerprint += &part.fingerprint;
+        plan.steps.extend(part.steps.into_iter().skip(repeated));
+        plan.services.extend(part.services);
+        plan.warnings.extend(part.warnings);
+        plan.silent_nodes.extend(part.silent_nodes);
+    }
+    Ok(plan)
+}
+
+/// Fails with the error that the first refused request would get.
+fn check_steps(plan: &ChangePlan) -> anyhow::Result<()> {
+    match plan.steps.iter().find_map(|step| step.refusal.clone()) {
+        Some(refusal) => Err(refused(refusal)),
+        None => Ok(()),
+    }
+}
+
+/// Prints a plan. Fails if the real command would.
+fn report_dry_run(target: &ApiArgs, plan: &ChangePlan) -> anyhow::Result<()> {
+    // The error below says all about a single refused step.
+    let has_only_refusal = matches!(&plan.steps[..], [step] if step.refusal.is_some());
+    if target.json || !has_only_refusal {
+        target.report(plan, &format!("{}\nNothing was changed.", describe(plan)))?;
+    }
+
+    check_steps(plan)?;
+    ensure!(!plan.has_refusals(), "a change would be refused");
+    Ok(())
+}
+
+/// Shows `text` on the terminal. Fails unless the operator then answers yes.
+fn confirm(text: &str) -> anyhow::Result<()> {
+    write!(io::stderr(), "{text}\nContinue? [y/N] ")?;
+    let mut answer = String::new();
+    io::stdin()
+        .read_line(&mut answer)
+        .context("cannot read the answer")?;
+
+    match answer.trim().to_lowercase().as_str() {
+        "y" | "yes" => Ok(()),
+        _ => bail!("cancelled; nothing was changed"),
+    }
+}
+
+/// Formats a plan so that it is safe to print. The warnings come last, where they are seen.
+fn describe(plan: &ChangePlan) -> String {
+    let mut lines = Vec::new();
+    let is_single = plan.changes().count() == 1;
+    for step in &plan.steps {
+        if let Some(refusal) = &step.refusal {
+            lines.push(format!("REFUSED  {}", printable(&refusal.message)));
+        }
+        if step.merge == MergeOutcome::Merged {
+            lines.push("Somebody else has changed other lines. Those changes are kept.".into());
+        }
+        for change in &step.changes {
+            describe_change(change, is_single, &mut lines);
+        }
+    }
+
+    for impact in &plan.services {
+        lines.push(format!(
+            "callable instances of {}: {} -> {}; subscribers: {}",
+            printable(&impact.service.name),
+            impact.callable_before,
+            impact.callable_after,
+            describe_clients(impact.subscribers.as_ref())
+        ));
+    }
+
+    let counts = [PlanAction::Create, PlanAction::Replace, PlanAction::Remove].map(|action| {
+        let count = plan
+            .changes()
+            .filter(|change| change.action == action)
+            .count();
+        format!("{count} to {}", variant_name(&action))
+    });
+    lines.push(format!("Plan: {}.", counts.join(", ")));
+    if !plan.silent_nodes.is_empty() {
+        let nodes = joined(&plan.silent_nodes);
+        lines.push(format!("These nodes did not count their clients: {nodes}"));
+    }
+    for warning in &plan.warnings {
+        lines.push(format!("warning: {}", printable(&warning.message)));
+    }
+    lines.join("\n")
+}
+
+/// Adds the lines for one value. Among several values, only those that are replaced have details.
+fn describe_change(change: &PlannedChange, is_single: bool, lines: &mut Vec<String>) {
+    let value = format!("{} {}", variant_name(&change.kind), printable(&change.name));
+    if let Some(refusal) = &change.refusal {
+        return lines.push(format!("REFUSED  {value}: {}", printable(refusal)));
+    }
+
+    lines.push(format!("{:<8} {value}", variant_name(&change.action)));
+    if change
+        .listeners
+        .as_ref()
+        .is_some_and(|listeners| is_single || listeners.count > 0)
+    {
+        let listeners = describe_clients(change.listeners.as_ref());
+        lines.push(format!("  listeners: {listeners}"));
+    }
+    if let Some(mistake) = &change.syntax_error {
+        lines.push(printable(&format!("  {mistake}")));
+    }
+    if !is_single && change.action != PlanAction::Replace {
+        return;
+    }
+
+    for field in &change.fields {
+        let [before, after] = [&field.before, &field.after].map(|text| {
+            if text.is_empty() {
+                "(none)"
+            } else {
+                text.as_str()
+            }
+        });
+        lines.push(printable(&format!("  {}: {before} -> {after}", field.name)));
+    }
+    if change.diff_omitted {
+        lines.push("  The diff is left out, because the plan is too large.".into());
+    } else if !change.diff.hunks.is_empty() {
+        lines.push(format_diff(&change.diff));
+    }
+}
+
+fn describe_clients(clients: Option<&AffectedClients>) -> String {
+    match clients {
+        None => "not counted".into(),
+        Some(AffectedClients { count: 0, .. }) => "0".into(),
+        Some(AffectedClients {
+            count,
+            applications,
+        }) => format!("{count} ({})", printable(&applications.join(", "))),
+    }
+}

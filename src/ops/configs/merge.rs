@@ -1,0 +1,111 @@
+//! Combines two edits of the same content with a three-way merge.
+
+use imara_diff::{Algorithm, Diff, InternedInput};
+
+/// The limit for the lines of an edit times its changed lines. The time of diffy grows with that.
+const MAX_WORK: u64 = 20_000_000;
+
+/// The content with the changes of both `ours` and `theirs` since `base`. `None` if both have
+/// changed the same line, or if one has rewritten thousands of lines.
+pub fn merge(base: &str, ours: &str, theirs: &str) -> Option<String> {
+    if theirs == base || theirs == ours {
+        return Some(ours.to_owned());
+    }
+    if work(base, ours).max(work(base, theirs)) > MAX_WORK {
+        return None;
+    }
+    if let Ok(merged) = diffy::merge(base, ours, theirs) {
+        return Some(merged);
+    }
+
+    // Like Git, diffy needs an unchanged line between two edits. But neighbouring lines of a config
+    // are separate settings, so try again with a spacer after each line.
+    let merged = diffy::merge(&spaced(base), &spaced(ours), &spaced(theirs)).ok()?;
+    let lines: Vec<&str> = merged
+        .split('\n')
+        .filter_map(|line| line.strip_prefix('='))
+        .collect();
+    let content = lines.join("\n");
+
+    // A spacer out of place means that the edits overlap.
+    (spaced(&content) == merged).then_some(content)
+}
+
+/// Puts `=` before each line, and an empty line after it.
+fn spaced(content: &str) -> String {
+    content
+        .split('\n')
+        .flat_map(|line| ["=", line, "\n\n"])
+        .collect()
+}
+
+fn work(base: &str, edited: &str) -> u64 {
+    let input = InternedInput::new(base, edited);
+    let diff = Diff::compute(Algorithm::Myers, &input);
+    let changed = u64::from(diff.count_additions() + diff.count_removals());
+    changed * (input.before.len() + input.after.len()) as u64
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn edits_of_different_lines_are_merged_and_those_of_one_line_conflict() {
+        for base in ["a\nb\nc\nd\n", "a\r\nb\r\nc\r\nd"] {
+            for ours in ["a", "b", "c", "d"] {
+                for theirs in ["a", "b", "c", "d"] {
+                    let merged = merge(base, &base.replace(ours, "x"), &base.replace(theirs, "y"));
+                    let both = base.replace(ours, "x").replace(theirs, "y");
+                    assert_eq!(merged, (ours != theirs).then_some(both));
+                }
+            }
+        }
+    }
+
+    #[test]
+    fn a_line_that_one_removes_and_the_other_changes_conflicts() {
+        assert_eq!(merge("a\nb\nc\n", "a\nc\n", "a\nx\nc\n"), None);
+        assert_eq!(merge("a\n", "a\nb: 1\n", "a\nb: 2\n"), None);
+        assert_eq!(merge("", "a\n", "b\n"), None);
+    }
+
+    #[test]
+    fn a_merge_loses_no_edit() {
+        let mut random = fastrand::Rng::with_seed(1);
+        for _ in 0..5_000 {
+            // Each side keeps, removes or changes each of the lines 0 to 4, or adds one after it.
+            let [ours, theirs] = ["x", "y"].map(|side| {
+                String::from_iter((0..5).map(|line| match random.u8(0..9) {
+                    0 => String::new(),
+                    1 => format!("{side}{line}\n"),
+                    2 => format!("{line}\n{line}{side}\n"),
+                    _ => format!("{line}\n"),
+                }))
+            });
+            let Some(merged) = merge("0\n1\n2\n3\n4\n", &ours, &theirs) else {
+                continue;
+            };
+
+            let has = |text: &str, line: &str| text.lines().any(|other| other == line);
+            for line in ours.lines().chain(theirs.lines()) {
+                let stays = line.len() > 1 || (has(&ours, line) && has(&theirs, line));
+                assert_eq!(has(&merged, line), stays, "{ours:?} {theirs:?} {merged:?}");
+            }
+            for line in 0..5 {
+                let is_doubled =
+                    has(&merged, &format!("x{line}")) && has(&merged, &format!("y{line}"));
+                assert!(!is_doubled, "{ours:?} {theirs:?} {merged:?}");
+            }
+        }
+    }
+
+    #[test]
+    fn a_rewrite_of_a_large_config_is_not_merged() {
+        let lines = |prefix| String::from_iter((0..5_000).map(|line| format!("{prefix}{line}\n")));
+        let base = lines("a") + "\nend\n";
+        let theirs = base.replace("end", "x");
+        assert!(merge(&base, &base.replace("a7\n", "b\n"), &theirs).is_some());
+        assert_eq!(merge(&base, &(lines("b") + "\nend\n"), &theirs), None);
+    }
+}

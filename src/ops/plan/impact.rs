@@ -1,0 +1,325 @@
+//! Finds the clients on all nodes that a plan affects, and warns if it hurts them.
+
+use std::collections::BTreeSet;
+
+use compact_str::CompactString;
+use futures_util::future::{BoxFuture, try_join_all};
+use roster_auth::Principal;
+use roster_engine::{acl::OperationId, configs::Configs, registry::ServiceView};
+use roster_model::{
+    ClientId, ClusterFilter, ConfigKey, Fingerprint, Language, Recipient, ServiceKey, phrase,
+};
+use roster_schema::{
+    AffectedClients, ChangePlan, ConfigListenerEntry, PlanAction, PlanWarning, ServiceImpact,
+};
+
+use super::{Planner, subject::full_name};
+use crate::{Ops, OpsError, subscribers::PushStatus};
+
+/// A plan counts the clients of at most so many configs, and as many services.
+const MAX_COUNTED: usize = 1_000;
+/// New configs hurt nobody, so they leave most of [`MAX_COUNTED`] to the others.
+const MAX_COUNTED_NEW: usize = 200;
+/// For how many configs the other nodes are asked at the same time.
+const AT_ONCE: usize = 16;
+/// The most applications that are named for one config or service.
+const MAX_APPLICATIONS: usize = 8;
+
+/// The instances of a service that clients can call.
+pub(super) struct CallableInstances {
+    count: usize,
+    clusters: BTreeSet<CompactString>,
+}
+
+impl CallableInstances {
+    pub(super) fn of(view: &ServiceView) -> Self {
+        let instances = view.callable();
+        Self {
+            count: instances.len(),
+            clusters: instances
+                .iter()
+                .map(|instance| instance.cluster.clone())
+                .collect(),
+        }
+    }
+
+    fn has_any(&self, filter: &ClusterFilter) -> bool {
+        self.clusters.iter().any(|cluster| filter.matches(cluster))
+    }
+}
+
+/// The change of a config or of a gray release.
+pub(super) struct ContentChange {
+    /// The index of its step in the plan, and its index in that step.
+    pub(super) position: (usize, usize),
+    pub(super) key: ConfigKey,
+    pub(super) gray: CompactString,
+    pub(super) action: PlanAction,
+    pub(super) is_copy: bool,
+    pub(super) before: Configs,
+    pub(super) after: Configs,
+}
+
+impl ContentChange {
+    /// Whether its listeners are left without a content.
+    fn removes(&self) -> bool {
+        self.action == PlanAction::Remove && self.after.get(&self.key, "").is_none()
+    }
+
+    /// Whether its listeners get a content that was not written for them.
+    fn overwrites(&self) -> bool {
+        self.action == PlanAction::Replace && self.is_copy
+    }
+
+    /// Whether the listener gets another content because of this change.
+    fn reaches(&self, listener: &ConfigListenerEntry) -> bool {
+        let recipient = Recipient {
+            address: (&listener.address).into(),
+            tag: (&listener.tag).into(),
+        };
+        let before = self.before.served(&self.key, &recipient);
+        let after = self.after.served(&self.key, &recipient);
+
+        before.map(|config| &config.md5) != after.map(|config| &config.md5)
+            && before
+                .into_iter()
+                .chain(after)
+                .any(|config| config.audience.gray_name() == self.gray)
+    }
+}
+
+/// The changes whose listeners are to be counted.
+#[derive(Default)]
+pub(super) struct ContentChanges {
+    counted: Vec<ContentChange>,
+    /// The number of changes that hurt their listeners, including those beyond the limit.
+    harmful: usize,
+}
+
+impl ContentChanges {
+    pub(super) fn add(&mut self, change: ContentChange) {
+        self.harmful += usize::from(change.removes() || change.overwrites());
+        let limit = match change.action {
+            PlanAction::Create => MAX_COUNTED_NEW,
+            _ => MAX_COUNTED,
+        };
+        if self.counted.len() < limit {
+            self.counted.push(change);
+        }
+    }
+}
+
+/// A plan to which the affected clients are being added. Once a node is silent, no more clients
+/// are counted, because each further question would wait for that node.
+struct Assessment<'a> {
+    ops: &'a Ops,
+    principal: &'a Principal,
+    language: Language,
+    plan: ChangePlan,
+    /// Whether the plan may hurt clients that were not counted.
+    has_unknown_clients: bool,
+}
+
+impl Ops {
+    /// Completes a plan with the clients that it affects on all nodes, and with its warnings.
+    pub fn finish_plan(
+        &self,
+        mut planner: Box<Planner>,
+        language: Language,
+    ) -> BoxFuture<'_, Result<ChangePlan, OpsError>> {
+        Box::pin(async move {
+            let steps = std::mem::take(&mut planner.steps);
+            let mut assessment = Assessment {
+                ops: self,
+                principal: &planner.principal,
+                language,
+                plan: ChangePlan {
+                    steps,
+                    ..ChangePlan::default()
+                },
+                has_unknown_clients: false,
+            };
+            assessment.add_listeners(&planner.contents).await?;
+
+            for (key, before) in &planner.services {
+                let after = CallableInstances::of(&planner.run.service(key));
+                assessment.add_service(key, before, &after).await?;
+            }
+            Ok(assessment.finish())
+        })
+    }
+}
+
+impl Assessment<'_> {
+    fn warn(&mut self, kind: &str, message: String) {
+        let kind = kind.to_owned();
+        self.plan.warnings.push(PlanWarning { kind, message });
+    }
+
+    async fn add_listeners(&mut self, contents: &ContentChanges) -> Result<(), OpsError> {
+        // The number of listeners of each config that is removed, or overwritten.
+        let mut removed = Vec::new();
+        let mut overwritten = Vec::new();
+        for batch in contents.counted.chunks(AT_ONCE) {
+            let mut questions = Vec::new();
+            for change in batch {
+                let ops = self.ops;
+                let key = self
+                    .principal
+                    .authorize(OperationId::ListConfigListeners, change.key.clone())?;
+                questions.push(async move { ops.config_listeners(&key).await });
+            }
+            let answers = try_join_all(questions).await?;
+
+            for (change, mut list) in batch.iter().zip(answers) {
+                list.listeners.retain(|listener| change.reaches(listener));
+                let count = list.listeners.len() as u64;
+                if change.removes() {
+                    removed.push(count);
+                } else if change.overwrites() {
+                    overwritten.push(count);
+                }
+
+                let names = list
+                    .listeners
+                    .into_iter()
+                    .map(|client| (client.app, client.address));
+                let (step, index) = change.position;
+                self.plan.steps[step].changes[index].listeners = Some(affected(count, names));
+                self.plan.silent_nodes.extend(list.silent_nodes);
+            }
+            if !self.plan.silent_nodes.is_empty() {
+                self.has_unknown_clients |= contents.harmful > 0;
+                break;
+            }
+        }
+        self.has_unknown_clients |= removed.len() + overwritten.len() < contents.harmful;
+
+        let listeners: u64 = removed.iter().sum();
+        if listeners > 0 {
+            let message = phrase!(self.language, "plan-removes", listeners);
+            self.warn("removes-used-config", message);
+        }
+        let listeners: u64 = overwritten.iter().sum();
+        if listeners > 0 {
+            let configs = overwritten.iter().filter(|count| **count > 0).count();
+            let message = phrase!(self.language, "plan-overwrites", configs, listeners);
+            self.warn("overwrites-used-config", message);
+        }
+        Ok(())
+    }
+
+    async fn add_service(
+        &mut self,
+        service: &ServiceKey,
+        before: &CallableInstances,
+        after: &CallableInstances,
+    ) -> Result<(), OpsError> {
+        let mut status = None;
+        if self.plan.services.len() < MAX_COUNTED && self.plan.silent_nodes.is_empty() {
+            let key = self
+                .principal
+                .authorize(OperationId::ListSubscribingClients, service.clone())?;
+            let answer = self.ops.push_status(&key).await?;
+            self.plan.silent_nodes.clone_from(&answer.listed.silent);
+            status = Some(answer);
+        }
+
+        // Callers over DNS and HTTP do not subscribe, so this warning needs no subscriber.
+        if before.count > 0 && after.count == 0 {
+            let service = full_name(service);
+            let message = phrase!(self.language, "plan-none-left", service);
+            self.warn("no-instance-left", message);
+        } else if !before.clusters.is_subset(&after.clusters) {
+            match &status {
+                Some(status) => self.check_clusters(service, before, after, status),
+                None => self.has_unknown_clients = true,
+            }
+        }
+
+        let subscribers = status.map(|status| {
+            let readers = status.listed.entries.into_iter();
+            affected(
+                status.count,
+                readers.map(|(_, reader)| {
+                    let client = ClientId::from(reader.client.as_str());
+                    (reader.app, client.host_port().0.to_owned())
+                }),
+            )
+        });
+        self.plan.services.push(ServiceImpact {
+            service: service.into(),
+            callable_before: before.count,
+            callable_after: after.count,
+            subscribers,
+        });
+        Ok(())
+    }
+
+    /// Warns if a subscriber asks only for clusters that lose their last callable instance.
+    fn check_clusters(
+        &mut self,
+        service: &ServiceKey,
+        before: &CallableInstances,
+        after: &CallableInstances,
+        status: &PushStatus,
+    ) {
+        let listed = &status.listed;
+        for (_, reader) in &listed.entries {
+            let clusters = &reader.clusters;
+            let filter = ClusterFilter::parse(clusters);
+            if before.has_any(&filter) && !after.has_any(&filter) {
+                let service = full_name(service);
+                let message = phrase!(self.language, "plan-none-left-in", service, clusters);
+                return self.warn("no-instance-left", message);
+            }
+        }
+        self.has_unknown_clients |=
+            !listed.silent.is_empty() || status.count > listed.entries.len() as u64;
+    }
+
+    fn finish(mut self) -> ChangePlan {
+        if self.has_unknown_clients {
+            let message = phrase!(self.language, "plan-clients-unknown");
+            self.warn("clients-unknown", message);
+        }
+        if self
+            .plan
+            .steps
+            .iter()
+            .any(|step| step.fingerprint.is_none())
+        {
+            let message = phrase!(self.language, "plan-unreadable");
+            self.warn("unreadable", message);
+        }
+
+        let mut plan = self.plan;
+        plan.silent_nodes.sort_unstable();
+        plan.silent_nodes.dedup();
+
+        // Clients come and go all the time, so their numbers are no part of the fingerprint.
+        let mut fingerprint = Fingerprint::default();
+        for step in &plan.steps {
+            fingerprint.text(step.fingerprint.as_deref().unwrap_or_default());
+        }
+        for warning in &plan.warnings {
+            fingerprint.text(&warning.kind);
+        }
+        plan.fingerprint = format!("{:016x}", fingerprint.finish());
+        plan
+    }
+}
+
+/// Summarizes `count` clients, from the application and the address of each.
+fn affected(count: u64, clients: impl Iterator<Item = (String, String)>) -> AffectedClients {
+    let mut names = BTreeSet::new();
+    for (app, address) in clients {
+        // Dubbo and several SDKs call each application `unknown`.
+        let is_unnamed = app.is_empty() || app == "unknown";
+        names.insert(if is_unnamed { address } else { app });
+    }
+    AffectedClients {
+        count,
+        applications: names.into_iter().take(MAX_APPLICATIONS).collect(),
+    }
+}

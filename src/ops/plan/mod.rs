@@ -1,0 +1,386 @@
+//! Tells what changes would do (`docs/design/operations.md`).
+//!
+//! The handler of a change checks its request and builds a [`Change`], whether that is then made
+//! or only planned. A [`Planner`] applies such changes to a copy of the node's data, and compares
+//! each value (`subject.rs`) before and after. `impact.rs` then asks all nodes who is affected.
+
+mod impact;
+mod subject;
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use compact_str::CompactString;
+use roster_auth::Principal;
+use roster_cluster::raft::GroupError;
+use roster_engine::{
+    acl::{AccessTarget, OperationId, Protected},
+    node::{DryRun, Write},
+};
+use roster_model::{
+    Config, ConfigKey, ConfigOperation, Fingerprint, Precondition, Proposal, ServiceKey,
+};
+use roster_schema::{
+    ChangeAuthor, ConfigVersion, ErrorResponse, MergeOutcome, PlanAction, PlanStep, PlannedChange,
+    RemoveConfigParams, RestoreConfigRequest, StepPlan, endpoints,
+};
+
+use self::{
+    impact::{CallableInstances, ContentChange, ContentChanges},
+    subject::Subject,
+};
+use crate::{
+    Ops,
+    configs::{compare::compare, syntax},
+};
+
+/// A plan compares no further contents after so many bytes.
+const DIFF_BYTES: usize = 8 << 20;
+/// The most lines in the diffs of a plan.
+const DIFF_LINES: usize = 40_000;
+
+/// Why an override is not stored.
+pub(crate) const NO_INSTANCES: &str = "its service has no instances";
+
+/// The writes that a request asks for. The sender must be allowed to make them.
+#[derive(Clone, Default)]
+pub struct Change {
+    /// The writes through Raft, in their order.
+    pub proposals: Vec<Proposal>,
+    /// The registration or deregistration of an ephemeral instance.
+    pub ephemeral: Option<Write>,
+    /// Whether the values come from elsewhere, so that the sender may not know what they replace.
+    pub is_copy: bool,
+    /// The configs that an import leaves out, because they exist.
+    pub skipped: Vec<Config>,
+    /// The files of an import that are no configs.
+    pub ignored: Vec<String>,
+    /// How a draft was combined with the changes of others.
+    pub merge: MergeOutcome,
+    /// The request that takes the change back. The planner derives those for configs itself.
+    pub undo: Option<PlanStep>,
+}
+
+impl From<Vec<Proposal>> for Change {
+    fn from(proposals: Vec<Proposal>) -> Self {
+        Self {
+            proposals,
+            ..Self::default()
+        }
+    }
+}
+
+impl From<Write> for Change {
+    fn from(write: Write) -> Self {
+        Self {
+            ephemeral: Some(write),
+            ..Self::default()
+        }
+    }
+}
+
+/// Whether a plan may show this target. Even a refusal could confirm a guess of its content.
+pub fn may_see(principal: &Principal, target: &AccessTarget) -> bool {
+    match target {
+        AccessTarget::Configs(_) => principal.filter(OperationId::GetConfig, target).is_some(),
+        AccessTarget::Services(_) => principal.filter(OperationId::Subscribe, target).is_some(),
+        _ => true,
+    }
+}
+
+/// Builds a plan step by step. Its methods may take too long for a worker of the runtime.
+pub struct Planner {
+    principal: Principal,
+    run: DryRun,
+    steps: Vec<StepPlan>,
+    /// The services that the steps concern, as they were at first.
+    services: BTreeMap<ServiceKey, CallableInstances>,
+    contents: ContentChanges,
+    /// The configs and gray releases that were written so far.
+    written: BTreeSet<(ConfigKey, CompactString)>,
+    diff_bytes_left: usize,
+    diff_lines_left: usize,
+}
+
+/// The step that is being added.
+#[derive(Default)]
+struct OpenStep {
+    plan: StepPlan,
+    fingerprint: Fingerprint,
+    is_copy: bool,
+}
+
+impl Ops {
+    /// Begins a plan for `principal`. Fails while this node may lack committed data.
+    pub fn planner(&self, principal: &Principal) -> Result<Box<Planner>, GroupError> {
+        self.unfiltered_views()?;
+        Ok(Box::new(Planner {
+            principal: principal.clone(),
+            run: self.connections.runtime().dry_run(self.group.state()?),
+            steps: Vec::new(),
+            services: BTreeMap::new(),
+            contents: ContentChanges::default(),
+            written: BTreeSet::new(),
+            diff_bytes_left: DIFF_BYTES,
+            diff_lines_left: DIFF_LINES,
+        }))
+    }
+}
+
+impl Planner {
+    /// Adds a step that is refused before its first write.
+    pub fn add_refused(&mut self, refusal: ErrorResponse) {
+        self.steps.push(StepPlan {
+            // If the request became valid meanwhile, nobody has seen what it does.
+            fingerprint: Some("refused".into()),
+            refusal: Some(refusal),
+            ..StepPlan::default()
+        });
+    }
+
+    /// Adds a step of which the sender may see nothing.
+    pub fn add_hidden(&mut self) {
+        self.steps.push(StepPlan::default());
+    }
+
+    /// Applies a change to the copy, and adds what it did as a step.
+    pub fn add(&mut self, change: Change) {
+        if !self.may_see_all(&change) {
+            return self.add_hidden();
+        }
+
+        let mut step = OpenStep {
+            is_copy: change.is_copy,
+            ..OpenStep::default()
+        };
+        for proposal in change.proposals {
+            let subjects = Subject::all_of(&proposal, self.run.configs());
+            let is_instance = matches!(subjects.first(), Some(Subject::Instance(..)));
+            self.record(&mut step, subjects, |run| match run.propose(proposal) {
+                Ok(false) if is_instance => Some(NO_INSTANCES.to_owned()),
+                Ok(_) => None,
+                Err(refusal) => Some(refusal.to_string()),
+            });
+        }
+        if let Some(write) = change.ephemeral {
+            let subject = Subject::Registration(write.service.clone(), write.client.clone());
+            self.record(&mut step, vec![subject], |run| {
+                run.write(write).err().map(|refusal| refusal.to_string())
+            });
+        }
+        for config in &change.skipped {
+            step.plan.changes.push(self.describe_skipped(config));
+        }
+
+        step.plan.undo.extend(change.undo);
+        self.steps.push(StepPlan {
+            fingerprint: Some(format!("{:016x}", step.fingerprint.finish())),
+            merge: change.merge,
+            ignored: change.ignored,
+            ..step.plan
+        });
+    }
+
+    /// Plans one change without its diffs, and without asking other nodes.
+    pub fn rehearse(&mut self, change: Change) -> StepPlan {
+        self.diff_bytes_left = 0;
+        self.add(change);
+        self.steps.pop().unwrap_or_default()
+    }
+
+    /// Makes each write of a config a compare-and-set on the content that the copy has now. Raft
+    /// then refuses the write if somebody else is faster.
+    pub fn add_preconditions(&self, proposals: &mut [Proposal]) {
+        for proposal in proposals {
+            let (stored, expected) = match proposal {
+                Proposal::Config(ConfigOperation::Publish { config, expected }) => {
+                    let gray = config.audience.gray_name();
+                    (self.run.configs().get(&config.key, &gray), expected)
+                }
+                Proposal::Config(ConfigOperation::Remove {
+                    key,
+                    gray,
+                    expected,
+                    ..
+                }) => (self.run.configs().get(key, gray), expected),
+                _ => continue,
+            };
+            if *expected == Precondition::None {
+                *expected = Precondition::Md5(md5_of(stored));
+            }
+        }
+    }
+
+    fn may_see_all(&self, change: &Change) -> bool {
+        let proposed = change.proposals.iter().map(Proposal::target);
+        let written = change.ephemeral.iter().map(|write| write.service.target());
+        let skipped = change.skipped.iter().map(|config| config.key.target());
+        proposed
+            .chain(written)
+            .chain(skipped)
+            .all(|target| may_see(&self.principal, &target))
+    }
+
+    /// Runs `write`, which returns its refusal, and adds what it did to each subject to `step`.
+    fn record(
+        &mut self,
+        step: &mut OpenStep,
+        subjects: Vec<Subject>,
+        write: impl FnOnce(&mut DryRun) -> Option<String>,
+    ) {
+        let mut snapshots = Vec::new();
+        let mut is_repeated = false;
+        for subject in &subjects {
+            if let Some(service) = subject.service()
+                && self.run.load(service)
+            {
+                let callable = CallableInstances::of(&self.run.service(service));
+                self.services.insert(service.clone(), callable);
+            }
+            if let Subject::Config(key, gray) = subject {
+                is_repeated |= !self.written.insert((key.clone(), gray.clone()));
+            }
+            snapshots.push(subject.read(&self.run));
+        }
+
+        let configs_before = self.run.configs().clone();
+        let refusal = if is_repeated {
+            Some("an earlier step of this plan writes the same config".to_owned())
+        } else {
+            write(&mut self.run)
+        };
+
+        for (subject, before) in subjects.into_iter().zip(snapshots) {
+            let after = subject.read(&self.run);
+            let action = match (&before, &after) {
+                _ if before == after => PlanAction::Keep,
+                (None, _) => PlanAction::Create,
+                (_, None) => PlanAction::Remove,
+                _ => PlanAction::Replace,
+            };
+            let before = before.unwrap_or_default();
+            let after = after.unwrap_or_default();
+
+            let (kind, name) = subject.kind_and_name();
+            step.fingerprint.text(&name);
+            before.hash(&mut step.fingerprint);
+            after.hash(&mut step.fingerprint);
+
+            let mut change = PlannedChange {
+                kind,
+                name,
+                action,
+                refusal: refusal.clone(),
+                ..PlannedChange::default()
+            };
+            if action != PlanAction::Remove {
+                change.fields = before.changed_fields(&after);
+            }
+            if let Subject::Config(key, gray) = subject
+                && action != PlanAction::Keep
+            {
+                let content = ContentChange {
+                    position: (self.steps.len(), step.plan.changes.len()),
+                    key,
+                    gray,
+                    action,
+                    is_copy: step.is_copy,
+                    before: configs_before.clone(),
+                    after: self.run.configs().clone(),
+                };
+                self.describe_config(step, &mut change, &content);
+                self.contents.add(content);
+            }
+            step.plan.changes.push(change);
+        }
+    }
+
+    /// Adds what only the change of a config has: its author, its undo and its diff.
+    fn describe_config(
+        &mut self,
+        step: &mut OpenStep,
+        change: &mut PlannedChange,
+        content: &ContentChange,
+    ) {
+        let ContentChange { key, gray, .. } = content;
+        let before = content.before.get(key, gray);
+        let after = content.after.get(key, gray);
+        if let Some(before) = before {
+            // A change of the attributes alone also makes the plan outdated.
+            step.fingerprint.number(before.revision);
+            change.previous_author = Some(ChangeAuthor::from(&before.changed).name().to_owned());
+        }
+        if gray.is_empty() {
+            step.plan.undo.extend(undo_of_config(before, after));
+        }
+
+        if self.diff_bytes_left == 0 {
+            change.diff_omitted = true;
+            return;
+        }
+
+        // Without a gray release, its clients have the content of the config.
+        let old_text = text_of(before.or(content.before.get(key, "")));
+        let new_text = text_of(after.or(content.after.get(key, "")));
+        self.diff_bytes_left = self
+            .diff_bytes_left
+            .saturating_sub(old_text.len() + new_text.len());
+        if let Some(after) = after
+            && after.attributes.data_key.is_none()
+        {
+            change.syntax_error = syntax::check(after.attributes.format, &new_text).err();
+        }
+
+        let diff = compare(&old_text, &new_text);
+        if diff.lines.len() <= self.diff_lines_left {
+            self.diff_lines_left -= diff.lines.len();
+            change.diff = diff;
+        } else {
+            change.diff_omitted = true;
+        }
+    }
+
+    fn describe_skipped(&self, config: &Config) -> PlannedChange {
+        let (kind, name) = Subject::of_config(config).kind_and_name();
+        let action = if md5_of(self.run.configs().get(&config.key, "")) == config.md5 {
+            PlanAction::Keep
+        } else {
+            PlanAction::Skip
+        };
+        PlannedChange {
+            kind,
+            name,
+            action,
+            ..PlannedChange::default()
+        }
+    }
+}
+
+fn text_of(config: Option<&Config>) -> String {
+    config
+        .map(|config| config.content.text())
+        .unwrap_or_default()
+}
+
+fn md5_of(config: Option<&Config>) -> CompactString {
+    config.map(|config| config.md5.clone()).unwrap_or_default()
+}
+
+/// The request that takes back the change of a config, unless its content has changed once more.
+fn undo_of_config(before: Option<&Config>, after: Option<&Config>) -> Option<PlanStep> {
+    let config = ConfigVersion::from(before.or(after)?).config;
+    let request = match before {
+        Some(before) => endpoints::RESTORE_CONFIG.request(&RestoreConfigRequest {
+            config,
+            revision: before.revision,
+            expected_md5: Some(md5_of(after)),
+            message: "undo".into(),
+        }),
+        None => endpoints::REMOVE_CONFIG.request(&RemoveConfigParams {
+            config,
+            expected_md5: md5_of(after).as_str().into(),
+            message: "undo".into(),
+            ..RemoveConfigParams::default()
+        }),
+    };
+    Some(request.into())
+}

@@ -1,0 +1,227 @@
+//! Plans: what changes would do, before they are made.
+
+use compact_str::CompactString;
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+use serde_json::{Map, Value, json};
+
+use crate::{ContentDiff, EndpointRequest, ErrorResponse, ServiceName, SyntaxError};
+
+/// The query parameter with which a change names the fingerprint of its step in a plan.
+pub const EXPECTED_PLAN: &str = "expectedPlan";
+
+/// The most steps in one plan.
+pub const MAX_PLAN_STEPS: usize = 5_000;
+
+/// Asks what some changes would do. It changes nothing.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct PlanRequest {
+    /// The changes, in their order.
+    #[schemars(example = example_steps())]
+    pub steps: Vec<PlanStep>,
+}
+
+fn example_steps() -> Value {
+    let input = json!({"dataId": "planned.yaml", "content": "port: 80"});
+    json!([{"method": "POST", "path": "/roster/v1/configs/content", "input": input}])
+}
+
+/// A request to an operation that has the parameter `expectedPlan`.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct PlanStep {
+    /// `POST` or `DELETE`.
+    pub method: String,
+    /// The path of the operation.
+    pub path: String,
+    /// The body of a `POST`, or the parameters of a `DELETE`.
+    pub input: Map<String, Value>,
+}
+
+impl From<EndpointRequest> for PlanStep {
+    fn from(request: EndpointRequest) -> Self {
+        // A request has either a body or a query.
+        let mut input: Map<String, Value> =
+            serde_json::from_slice(&request.body).unwrap_or_default();
+        for (name, value) in request.query {
+            input.insert(name.to_owned(), value.as_str().into());
+        }
+        Self {
+            method: request.method.to_string(),
+            path: request.path.to_owned(),
+            input,
+        }
+    }
+}
+
+/// What some changes would do, and to whom.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct ChangePlan {
+    /// Two plans with the same fingerprint make the same changes, with the same kinds of warnings.
+    pub fingerprint: String,
+    /// The result for each step of the request.
+    pub steps: Vec<StepPlan>,
+    /// The services that the steps concern.
+    pub services: Vec<ServiceImpact>,
+    /// How clients would be hurt. A person should confirm a plan with warnings.
+    pub warnings: Vec<PlanWarning>,
+    /// The nodes that are not down but did not answer, so that their clients are not counted.
+    pub silent_nodes: Vec<CompactString>,
+}
+
+impl ChangePlan {
+    /// The changes of all steps.
+    pub fn changes(&self) -> impl Iterator<Item = &PlannedChange> {
+        self.steps.iter().flat_map(|step| &step.changes)
+    }
+
+    /// Whether a step, or a part of one, would be refused.
+    pub fn has_refusals(&self) -> bool {
+        self.steps.iter().any(|step| step.refusal.is_some())
+            || self.changes().any(|change| change.refusal.is_some())
+    }
+}
+
+/// What one step would do.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct StepPlan {
+    /// Send this as `expectedPlan` with the request. The request is then refused unless it does
+    /// what is shown here. Null if nothing is shown, because the sender may not read what would
+    /// change.
+    pub fingerprint: Option<String>,
+    /// The error with which the request would be refused before its first change.
+    pub refusal: Option<ErrorResponse>,
+    /// What would happen to each value.
+    pub changes: Vec<PlannedChange>,
+    /// For a draft: how it was combined with the changes since its `baseRevision`.
+    pub merge: MergeOutcome,
+    /// For an import: the files that are no configs.
+    pub ignored: Vec<String>,
+    /// The requests that take the step back, for configs, overrides and drains.
+    pub undo: Vec<PlanStep>,
+}
+
+/// How a draft was combined with the changes that others have made to its config.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "kebab-case")]
+pub enum MergeOutcome {
+    /// There are no such changes.
+    #[default]
+    NotNeeded,
+    /// The new content has the changes of both.
+    Merged,
+    /// The changes conflict, and the draft replaces those of the others.
+    Overwritten,
+}
+
+/// What would happen to one value.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct PlannedChange {
+    /// The kind of the value.
+    pub kind: ValueKind,
+    /// Its name, such as `public:DEFAULT_GROUP:orders.yaml`.
+    pub name: String,
+    /// What would happen.
+    pub action: PlanAction,
+    /// Why the change would be refused, in English.
+    pub refusal: Option<String>,
+    /// The attributes that would change.
+    pub fields: Vec<FieldChange>,
+    /// How the content of a config would change.
+    pub diff: ContentDiff,
+    /// Whether `diff` is left out, because the plan would be too large.
+    pub diff_omitted: bool,
+    /// The first mistake in the syntax of the new content.
+    pub syntax_error: Option<SyntaxError>,
+    /// Who wrote the version of a config that would end.
+    pub previous_author: Option<String>,
+    /// The listeners that would get another content. Null if they were not counted.
+    pub listeners: Option<AffectedClients>,
+}
+
+/// The kind of a value in a plan.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "kebab-case")]
+pub enum ValueKind {
+    /// A config.
+    #[default]
+    Config,
+    /// A gray release of a config.
+    GrayRelease,
+    /// An instance, with its overrides.
+    Instance,
+    /// The settings of a service.
+    Service,
+    /// The settings of a cluster of a service, such as its health check.
+    Cluster,
+    /// A namespace.
+    Namespace,
+}
+
+/// What a plan does with one value.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "kebab-case")]
+pub enum PlanAction {
+    /// The value is new.
+    Create,
+    /// The value exists, and changes.
+    Replace,
+    /// The value is removed.
+    Remove,
+    /// The value stays as it is.
+    #[default]
+    Keep,
+    /// The value differs from an imported one, and stays.
+    Skip,
+}
+
+/// An attribute before and after a change. An empty text means that it is not set.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct FieldChange {
+    /// The attribute, such as `weight` or `metadata.zone`.
+    pub name: String,
+    /// Its value now.
+    pub before: String,
+    /// Its value afterwards.
+    pub after: String,
+}
+
+/// Clients on all nodes.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct AffectedClients {
+    /// Their number.
+    pub count: u64,
+    /// Some of their applications. A client without one is named by its address.
+    pub applications: Vec<String>,
+}
+
+/// What all steps together would mean for the callers of a service.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct ServiceImpact {
+    /// The service.
+    pub service: ServiceName,
+    /// The number of instances that clients can call now.
+    pub callable_before: usize,
+    /// The same number afterwards.
+    pub callable_after: usize,
+    /// Its subscribers. Null if they were not counted.
+    pub subscribers: Option<AffectedClients>,
+}
+
+/// A way in which a plan would hurt clients, or might.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct PlanWarning {
+    /// For programs: `no-instance-left`, `removes-used-config`, `overwrites-used-config`,
+    /// `clients-unknown` or `unreadable`. Later releases may add kinds.
+    pub kind: String,
+    /// For people, in the language of `Accept-Language`.
+    pub message: String,
+}
