@@ -12,7 +12,7 @@ use crate::{
     links,
     service::{detailed_state, instance_key},
     visit::{PageError, PageResult, Visit},
-    widgets::{KeyFigure, Label, Texts},
+    widgets::{Label, Texts},
 };
 
 /// The most instances that are changed at once.
@@ -56,23 +56,6 @@ impl InstanceAction {
             Self::Metadata => visit.t("edit-metadata"),
         }
     }
-
-    /// How many instances would be callable after this change of the `chosen` ones, if `callable`
-    /// are now. `None` for the changes whose values the visitor has yet to enter.
-    fn callable_after(self, callable: usize, chosen: &[InstanceDetail]) -> Option<usize> {
-        let hosts = chosen.iter().map(|instance| &instance.host);
-        match self {
-            Self::Enable => {
-                let gained = hosts.filter(|host| !host.is_callable() && host.healthy);
-                Some(callable + gained.count())
-            }
-            Self::Disable | Self::Drain | Self::Remove => {
-                let lost = hosts.filter(|host| host.is_callable());
-                Some(callable.saturating_sub(lost.count()))
-            }
-            Self::Weight | Self::Metadata => None,
-        }
-    }
 }
 
 #[derive(Template)]
@@ -84,12 +67,9 @@ struct ChangesPage<'a> {
     chosen: Vec<InstanceDetail>,
     readers: SubscriberList,
     callers: Vec<DependencyEntry>,
-    figures: Vec<KeyFigure>,
-    /// Whether no callable instance would be left.
-    leaves_none: bool,
 }
 
-/// Reads the instances that the URL names, with the totals of their whole service.
+/// Reads the instances that the URL names.
 async fn read_chosen(visit: &Visit, service: &ServiceName) -> Result<InstancePage, PageError> {
     // A key is the address and the cluster, such as `10.0.0.1:8080/DEFAULT`.
     let keys: Vec<&str> = visit.all("instance").take(MAX_INSTANCES).collect();
@@ -114,8 +94,7 @@ async fn read_chosen(visit: &Visit, service: &ServiceName) -> Result<InstancePag
 }
 
 /// `GET /console/service/change?namespace=&group=&service=&action=&instance=&instance=…`: asks the
-/// visitor to confirm a change, and shows how many callable instances would remain and who calls
-/// them. Changes nothing itself.
+/// visitor to confirm a change, and shows who calls the service. The browser adds the plan.
 pub(super) async fn show(visit: &Visit) -> PageResult {
     let service = visit.service();
     let change = InstanceAction::parse(visit.param("action"));
@@ -134,20 +113,6 @@ pub(super) async fn show(visit: &Visit) -> PageResult {
     let chosen = chosen?;
     let subscribers = subscribers?;
 
-    let callable = chosen.totals.callable;
-    let callable_after = change.callable_after(callable, &chosen.instances);
-    let mut figures = vec![
-        KeyFigure::new(
-            visit.t("get-new-list"),
-            subscribers.count as usize,
-            "#subscribers",
-        ),
-        KeyFigure::new(visit.t("ready-before"), callable, ""),
-    ];
-    if let Some(count) = callable_after {
-        figures.push(KeyFigure::new(visit.t("ready-after"), count, ""));
-    }
-
     let page = ChangesPage {
         frame: visit.frame(Section::Services, change.title(visit)),
         service: &service,
@@ -155,8 +120,6 @@ pub(super) async fn show(visit: &Visit) -> PageResult {
         chosen: chosen.instances,
         readers: subscribers,
         callers: dependencies?.callers,
-        figures,
-        leaves_none: callable_after == Some(0),
     };
     Ok(page.render()?)
 }

@@ -33,7 +33,7 @@ pub(super) async fn read_document(
 }
 
 /// Asks all nodes which clients listen to a config.
-pub(super) async fn read_listeners(
+async fn read_listeners(
     visit: &Visit,
     config: &ConfigReference,
 ) -> Result<ConfigListenerList, PageError> {

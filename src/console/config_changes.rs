@@ -1,27 +1,17 @@
 //! Changes of several configs: the confirmation page before they are cloned or removed, and the
 //! preview of an import.
 
-use std::collections::BTreeSet;
-
 use askama::Template;
-use compact_str::CompactString;
-use futures_util::{StreamExt, TryStreamExt, stream};
 use roster_model::{DEFAULT_NAMESPACE, ResourceKind};
-use roster_schema::{
-    ConfigListParams, ConfigListenerList, ConfigVersion, ImportAction, ImportPreview,
-    NamespaceEntry, endpoints,
-};
+use roster_schema::{ConfigListParams, ConfigVersion, NamespaceEntry, endpoints};
 
 use crate::{
-    config::read_listeners,
     frame::{Frame, PAGE_SIZE, Section},
     links,
+    plan::{PlanView, unless_refused},
     visit::{PageError, PageResult, Visit},
-    widgets::{Badge, Texts},
+    widgets::Texts,
 };
-
-/// For how many configs the nodes are asked for the listeners at the same time.
-const AT_ONCE: usize = 8;
 
 #[derive(Template)]
 #[template(path = "configs_clone.html")]
@@ -36,41 +26,7 @@ struct ClonePage<'a> {
 #[template(path = "configs_remove.html")]
 struct RemovalPage<'a> {
     frame: Frame<'a>,
-    chosen: Vec<(ConfigVersion, ConfigListenerList)>,
-}
-
-impl RemovalPage<'_> {
-    /// The number of listeners of all chosen configs together.
-    fn listeners(&self) -> usize {
-        self.chosen
-            .iter()
-            .map(|(_, list)| list.listeners.len())
-            .sum()
-    }
-
-    /// The nodes that did not name their listeners.
-    fn silent_nodes(&self) -> BTreeSet<&CompactString> {
-        let mut nodes = BTreeSet::new();
-        for (_, list) in &self.chosen {
-            nodes.extend(&list.silent_nodes);
-        }
-        nodes
-    }
-
-    /// The applications that listen to a config. A client without an application counts by its
-    /// address.
-    fn applications<'a>(&self, list: &'a ConfigListenerList) -> Vec<&'a str> {
-        let mut names = BTreeSet::new();
-        for listener in &list.listeners {
-            let name = if listener.app.is_empty() {
-                &listener.address
-            } else {
-                &listener.app
-            };
-            names.insert(name.as_str());
-        }
-        names.into_iter().take(8).collect()
-    }
+    chosen: Vec<ConfigVersion>,
 }
 
 /// `GET /console/configs/change?namespace=&action=&ids=&ids=…`: asks the visitor to confirm that
@@ -91,7 +47,7 @@ pub(super) async fn show(visit: &Visit) -> PageResult {
     if visit.param("action") == "clone" {
         confirm_clone(visit, chosen)
     } else {
-        confirm_removal(visit, chosen).await
+        confirm_removal(visit, chosen)
     }
 }
 
@@ -113,17 +69,11 @@ fn confirm_clone(visit: &Visit, chosen: Vec<ConfigVersion>) -> PageResult {
     Ok(page.render()?)
 }
 
-/// The page that shows who listens to the configs that would be removed.
-async fn confirm_removal(visit: &Visit, chosen: Vec<ConfigVersion>) -> PageResult {
+/// The page that lists the configs that would be removed. The browser adds the plan.
+fn confirm_removal(visit: &Visit, chosen: Vec<ConfigVersion>) -> PageResult {
     if !visit.may_write_in(ResourceKind::Configs, visit.namespace()) {
         return Err(PageError::Forbidden);
     }
-
-    let reads = stream::iter(chosen).map(|version| async move {
-        let listeners = read_listeners(visit, &version.config).await?;
-        Ok::<_, PageError>((version, listeners))
-    });
-    let chosen = reads.buffered(AT_ONCE).try_collect().await?;
 
     let page = RemovalPage {
         frame: visit.frame(Section::Configs, visit.t("remove-configs")),
@@ -136,27 +86,15 @@ async fn confirm_removal(visit: &Visit, chosen: Vec<ConfigVersion>) -> PageResul
 #[template(path = "import.html")]
 struct ImportDialog<'a> {
     frame: Frame<'a>,
-    preview: ImportPreview,
+    preview: PlanView<'a>,
 }
 
-impl ImportDialog<'_> {
-    fn badge(&self, action: &ImportAction) -> Badge {
-        match action {
-            ImportAction::Create => Badge::good(self.frame.t("import-create")),
-            ImportAction::Same => Badge::idle(self.frame.t("import-same")),
-            ImportAction::Skip => Badge::idle(self.frame.t("import-skip")),
-            ImportAction::Overwrite => Badge::weak(self.frame.t("import-overwrite")),
-        }
-    }
-}
-
-/// `POST /console/configs/import`, with the body of `/roster/v1/configs/import`: what that import
-/// would do.
+/// `POST /console/configs/import`, with an import as the step of a plan: the dialog to confirm it.
 pub(super) async fn preview_import(visit: &Visit) -> PageResult {
-    let preview = visit.forward(endpoints::PREVIEW_IMPORT).await?;
-    Ok(ImportDialog {
+    let plan = unless_refused(visit.forward(endpoints::PLAN_CHANGES).await?)?;
+    let dialog = ImportDialog {
         frame: visit.frame(Section::Configs, visit.t("import-preview")),
-        preview,
-    }
-    .render()?)
+        preview: PlanView::new(visit, &plan),
+    };
+    Ok(dialog.render()?)
 }

@@ -1,23 +1,23 @@
 //! The dialog before a config changes: the diff, how many listeners it reaches, and what somebody
 //! else has changed meanwhile.
 //!
-//! The form in the dialog names the MD5 that the diff was made against. So the API refuses the
-//! change if the config changes once more, and the browser asks for a new review.
+//! The form in the dialog is tied to its plan. So the API refuses the change if the config changes
+//! once more, and the browser asks for a new review.
 
 use askama::Template;
 use compact_str::CompactString;
-use roster_model::{Audience, Recipient};
 use roster_ops::configs::compare::compare;
 use roster_schema::{
-    ConfigContentParams, ConfigDocument, ConfigListenerList, ConfigReference, ConfigVersion,
-    ContentDiff, ErrorCode, SyntaxError, endpoints,
+    ConfigDocument, ConfigReference, ConfigVersion, ContentDiff, ErrorCode, MergeOutcome,
+    PlanAction, PlanRequest, PromoteRequest, RestoreConfigRequest, ValueKind, endpoints,
 };
 
 use crate::{
-    config::{read_document, read_listeners},
+    config::read_document,
     frame::{Frame, Section},
     links,
-    visit::{PageError, PageResult, Visit, none_if},
+    plan::{PlanView, unless_refused},
+    visit::{PageError, PageResult, Visit},
     widgets::Texts,
 };
 
@@ -32,8 +32,8 @@ enum ReviewedChange {
     Publish { is_new: bool },
     /// Restores this former version.
     Restore(u64),
-    /// Promotes this version of a gray release.
-    Promote(Box<ConfigVersion>),
+    /// Promotes the gray release of this name.
+    Promote(CompactString),
 }
 
 /// What somebody else did to a config while the visitor was editing it.
@@ -50,47 +50,13 @@ struct ReviewDialog<'a> {
     frame: Frame<'a>,
     config: &'a ConfigReference,
     change: ReviewedChange,
-    /// The MD5 of the content that the change replaces. Empty if there is none.
-    md5: CompactString,
-    diff: &'a ContentDiff,
-    syntax_error: Option<&'a SyntaxError>,
+    preview: PlanView<'a>,
+    has_invalid_syntax: bool,
     concurrent: Option<ConcurrentChange>,
-    /// The running gray release that a new one would replace, and how it differs from the config.
-    replaced_gray: Option<(ConfigVersion, ContentDiff)>,
-    listeners: &'a ConfigListenerList,
-    /// The number of listeners that would get the new content.
-    reached: usize,
-}
-
-impl ReviewDialog<'_> {
-    /// Makes this the review of the gray release `gray`. The form then expects the MD5 of the
-    /// running release of that name, or that there is none.
-    async fn switch_to_gray(&mut self, visit: &Visit, gray: &str) -> Result<(), PageError> {
-        self.frame.title = visit.t("start-gray").into_owned();
-        self.replaced_gray = running_gray(visit, self.config, gray).await?;
-        self.md5 = match &self.replaced_gray {
-            Some((running, _)) => running.md5.clone(),
-            None => CompactString::default(),
-        };
-        Ok(())
-    }
-}
-
-/// How many listeners a new content for `audience` would reach. The clients of a gray release keep
-/// their content when the config itself changes.
-fn count_reached(list: &ConfigListenerList, audience: &Audience) -> usize {
-    let all = list.listeners.iter();
-    match audience {
-        Audience::All => all.filter(|one| one.gray.is_empty()).count(),
-        some => all
-            .filter(|one| {
-                some.includes(&Recipient {
-                    address: (&one.address).into(),
-                    tag: (&one.tag).into(),
-                })
-            })
-            .count(),
-    }
+    /// Whether the draft cannot be merged with the concurrent change.
+    is_conflict: bool,
+    /// Who has started the running gray release that a new one would replace.
+    gray_author: Option<&'a str>,
 }
 
 /// Reads what has happened to a config since the revision `base`, which is 0 if the config did not
@@ -114,104 +80,83 @@ async fn concurrent_change(
     })
 }
 
-/// Reads the running gray release with the name `gray`, and how it differs from the config.
-async fn running_gray(
-    visit: &Visit,
-    config: &ConfigReference,
-    gray: &str,
-) -> Result<Option<(ConfigVersion, ContentDiff)>, PageError> {
-    let params = ConfigContentParams {
-        config: config.clone(),
-        gray: gray.into(),
-        ..Default::default()
-    };
-    let running = visit.ask(endpoints::GET_CONFIG, &params).await;
-    let running = none_if(ErrorCode::GrayReleaseNotFound, running);
-    let Some(running) = none_if(ErrorCode::ConfigNotFound, running)?.flatten() else {
-        return Ok(None);
-    };
-
-    let current = read_document(visit, config, CURRENT_REVISION).await?;
-    let diff = compare(&current.content, &running.content);
-    Ok(Some((running.version, diff)))
-}
-
-/// `POST /console/config/review?namespace=&group=&dataId=&base=&betaIps=&tag=`, with the body of
-/// `/roster/v1/configs/compare`: the review of a draft that began with the revision `base`.
+/// `POST /console/config/review?namespace=&group=&dataId=&base=`, with a draft as the step of a
+/// plan: the review of that draft, which began with the revision `base`.
 pub(super) async fn review_draft(visit: &Visit) -> PageResult {
     let config = visit.config();
-    // The API compares the draft with the stored config, whose revision and MD5 it also returns.
-    let comparison = visit.forward(endpoints::COMPARE_CONFIG).await?;
-    let listeners = read_listeners(visit, &config).await?;
+    let plan = unless_refused(visit.forward(endpoints::PLAN_CHANGES).await?)?;
+    let (Some(step), Some(change)) = (plan.steps.first(), plan.changes().next()) else {
+        return Err(PageError::Forbidden);
+    };
 
-    let mut dialog = ReviewDialog {
-        frame: visit.frame(Section::Configs, visit.t("review")),
+    let mut concurrent = None;
+    if step.merge != MergeOutcome::NotNeeded {
+        let base = visit.param("base").parse().unwrap_or_default();
+        concurrent = Some(concurrent_change(visit, &config, base).await?);
+    }
+
+    let is_gray = change.kind == ValueKind::GrayRelease;
+    let (title, gray_author) = if is_gray {
+        (visit.t("start-gray"), change.previous_author.as_deref())
+    } else {
+        (visit.t("review"), None)
+    };
+    let dialog = ReviewDialog {
+        frame: visit.frame(Section::Configs, title),
         config: &config,
         change: ReviewedChange::Publish {
-            is_new: comparison.revision.is_none(),
+            is_new: !is_gray && change.action == PlanAction::Create,
         },
-        md5: comparison.md5,
-        diff: &comparison.diff,
-        syntax_error: comparison.syntax_error.as_ref(),
-        concurrent: None,
-        replaced_gray: None,
-        reached: 0,
-        listeners: &listeners,
+        preview: PlanView::new(visit, &plan),
+        has_invalid_syntax: change.syntax_error.is_some(),
+        concurrent,
+        is_conflict: step.merge == MergeOutcome::Overwritten,
+        gray_author,
     };
-
-    // Somebody else may have changed the config since the editor was opened. Revision 0 stands for
-    // a config that does not exist.
-    let opened_revision = visit.param("base").parse().unwrap_or_default();
-    let current_revision = comparison.revision.unwrap_or_default();
-    if current_revision != opened_revision {
-        dialog.concurrent = Some(concurrent_change(visit, &config, opened_revision).await?);
-    }
-
-    // The API says what is wrong with an invalid audience when the form is sent.
-    let Ok(audience) = Audience::new(visit.param("betaIps"), visit.param("tag")) else {
-        return Ok(dialog.render()?);
-    };
-    dialog.reached = count_reached(&listeners, &audience);
-
-    // A gray release replaces the running one of its name, and not the config itself.
-    let gray = audience.gray_name();
-    if !gray.is_empty() {
-        dialog.switch_to_gray(visit, &gray).await?;
-    }
     Ok(dialog.render()?)
 }
 
 /// `GET /console/config/review?namespace=&group=&dataId=&revision=`: the review before a former
-/// version is restored, or before the version of a gray release is promoted.
+/// version is restored, or before the gray release of that version is promoted.
 pub(super) async fn review_version(visit: &Visit) -> PageResult {
     let config = visit.config();
-    let (current, chosen, listeners) = tokio::try_join!(
-        read_document(visit, &config, CURRENT_REVISION),
-        read_document(visit, &config, visit.param("revision")),
-        read_listeners(visit, &config),
-    )?;
+    let chosen = read_document(visit, &config, visit.param("revision")).await?;
+    let ConfigVersion { revision, gray, .. } = chosen.version;
 
     let title;
     let change;
-    if chosen.version.gray.is_empty() {
-        title = visit.t_with("restore-version", "revision", chosen.version.revision);
-        change = ReviewedChange::Restore(chosen.version.revision);
+    let request;
+    if gray.is_empty() {
+        title = visit.t_with("restore-version", "revision", revision);
+        change = ReviewedChange::Restore(revision);
+        request = endpoints::RESTORE_CONFIG.request(&RestoreConfigRequest {
+            config: config.clone(),
+            revision,
+            ..Default::default()
+        });
     } else {
         title = visit.t("promote");
-        change = ReviewedChange::Promote(Box::new(chosen.version));
+        change = ReviewedChange::Promote(gray.clone());
+        request = endpoints::PROMOTE_GRAY_RELEASE.request(&PromoteRequest {
+            config: config.clone(),
+            gray,
+            ..Default::default()
+        });
     }
 
+    let request = PlanRequest {
+        steps: vec![request.into()],
+    };
+    let plan = unless_refused(visit.ask(endpoints::PLAN_CHANGES, &request).await?)?;
     let dialog = ReviewDialog {
         frame: visit.frame(Section::Configs, title),
         config: &config,
         change,
-        md5: current.version.md5,
-        diff: &compare(&current.content, &chosen.content),
-        syntax_error: None,
+        preview: PlanView::new(visit, &plan),
+        has_invalid_syntax: false,
         concurrent: None,
-        replaced_gray: None,
-        reached: count_reached(&listeners, &Audience::All),
-        listeners: &listeners,
+        is_conflict: false,
+        gray_author: None,
     };
     Ok(dialog.render()?)
 }

@@ -36,6 +36,7 @@ mod mount;
 mod namespaces;
 mod origins;
 mod overview;
+mod plan;
 mod problems;
 mod sentence;
 mod service;
@@ -120,9 +121,10 @@ const PAGES: [(&str, Renderer); 17] = [
     ("/console/audit", |visit| Box::pin(audit::show(visit))),
 ];
 
-/// The contents of dialogs that show what a request would change. The browser posts the body of
-/// that request, but these change nothing.
-const PREVIEWS: [(&str, Renderer); 2] = [
+/// The parts of pages that show what requests would change. The browser posts these requests as the
+/// steps of a plan.
+const PREVIEWS: [(&str, Renderer); 3] = [
+    ("/console/plan", |visit| Box::pin(plan::show(visit))),
     ("/console/config/review", |visit| {
         Box::pin(config_review::review_draft(visit))
     }),

@@ -2,6 +2,7 @@
 //
 //   class="request"   The fields go to `action`: as JSON, or in the query with data-method="DELETE".
 //   data-sure         A question that the visitor must confirm first.
+//   data-planned      The node first makes a plan of the request. The visitor must confirm one that has warnings.
 //   data-review       The console first shows what the change would do, in a dialog that has the real request.
 //   data-extends      The id of another form whose fields are sent too. With data-complete, also those with data-if-changed.
 //   data-then         The page to open afterwards. Without it, this page is refreshed.
@@ -13,6 +14,9 @@ const texts = document.body.dataset;
 const toast = document.querySelector("#toast");
 const review = document.querySelector("#review");
 const HEADERS = { "content-type": "application/json", "accept-language": document.documentElement.lang };
+/** What precedes the paths of the API, if the console is used below the context path. */
+const PREFIX = texts.planUrl?.replace(/\/console\/plan$/, "");
+const PLAN_DELAY_MILLIS = 300;
 const TOAST_MILLIS = 4000;
 
 /** The API, or a page of the console, has refused a request. `reason` is the error code of the API. */
@@ -86,15 +90,18 @@ function describe(answer) {
   return `${texts.used} ${[...new Set([...clients, ...answer.silentNodes])].join(", ")}`;
 }
 
-/** Sends a form to the API, and returns the answer. */
-async function send(form) {
-  const { method = "POST" } = form.dataset;
+/** The request of a form, in the shape of a step of a plan. */
+async function stepOf(form) {
   // Not `form.action`, which may be a field of that name.
-  const url = form.getAttribute("action");
-  const all = await parameters(form);
-  const response = await (method === "DELETE"
-    ? fetch(`${url}?${new URLSearchParams(all)}`, { method, headers: HEADERS })
-    : fetch(url, { method, headers: HEADERS, body: JSON.stringify(all) }));
+  return { method: form.dataset.method ?? "POST", path: form.getAttribute("action"), input: await parameters(form) };
+}
+
+/** Sends a request to the API, and returns the answer. With the `fingerprint` of its plan, it is refused unless it still does the same. */
+async function send({ method, path, input }, fingerprint) {
+  const query = new URLSearchParams(method === "DELETE" ? input : {});
+  if (fingerprint) query.set("expectedPlan", fingerprint);
+  const body = method === "DELETE" ? undefined : JSON.stringify(input);
+  const response = await fetch(query.size ? `${path}?${query}` : path, { method, headers: HEADERS, body });
   // A proxy may answer with a page of its own.
   const answer = await response.json().catch(() => ({ message: `${response.status} ${response.statusText}` }));
   if (["not-logged-in", "token-invalid", "token-expired"].includes(answer.reason)) throw new Refusal(texts.loggedOut);
@@ -103,32 +110,37 @@ async function send(form) {
   return answer;
 }
 
-/** Opens the dialog that shows what a change would do. `source` is a form with a draft, or a button for a stored version. */
-async function openReview(source) {
-  let url = source.dataset.review;
-  let request;
-  if (source.nodeName === "FORM") {
-    let body = await parameters(source);
-    if ("base" in source.dataset) {
-      const { namespace, group, dataId, content, format, betaIps = "", tag = "" } = body;
-      url += `?${new URLSearchParams({ namespace, group, dataId, betaIps, tag, base: source.dataset.base })}`;
-      body = { namespace, group, dataId, content, format };
-    }
-    request = { method: "POST", headers: HEADERS, body: JSON.stringify(body) };
-  }
-  const response = await fetch(url, request);
+/** Asks the console for a part of a page, which may show the plan for some `steps`. */
+async function fetchPart(url, steps) {
+  const response = await fetch(url, { headers: HEADERS, ...(steps && { method: "POST", body: JSON.stringify({ steps }) }) });
   if (response.redirected) throw new Refusal(texts.loggedOut);
   const page = new DOMParser().parseFromString(await response.text(), "text/html");
   if (!response.ok) throw new Refusal((page.querySelector("#error") ?? page.body).textContent);
-  review.replaceChildren(page.querySelector("article"));
+  return page.body.firstElementChild;
+}
+
+/** For each step of a plan: its `fingerprint`, and the requests that `undo` it. */
+const plannedSteps = (plan) => JSON.parse(plan.dataset.steps);
+
+/** Opens the dialog that shows what a change would do. `source` is a form with a draft, or a button for a stored version. */
+async function openReview(source) {
+  let url = source.dataset.review;
+  const step = source.nodeName === "FORM" ? await stepOf(source) : undefined;
+  if (step && "baseRevision" in step.input) {
+    const { namespace, group, dataId, baseRevision } = step.input;
+    url += `?${new URLSearchParams({ namespace, group, dataId, base: baseRevision })}`;
+    // If the draft needs one of these, the dialog has a box that the visitor must tick.
+    Object.assign(step.input, { skipCheck: true, overwrite: true });
+  }
+  review.replaceChildren(await fetchPart(url, step && [step]));
   review.source = source;
   if (!review.open) review.showModal();
 }
 
 /** Asks a question in a dialog, and returns whether the visitor has confirmed it. */
-function confirmed(question) {
+function confirmed(question, plan) {
   const dialog = document.querySelector("#confirm");
-  dialog.querySelector("#question").textContent = question;
+  dialog.querySelector("#question").replaceChildren(question ?? "", plan ?? "");
   dialog.returnValue = "";
   dialog.showModal();
   return new Promise((resolve) => dialog.addEventListener("close", () => resolve(dialog.returnValue === "yes"), { once: true }));
@@ -136,17 +148,21 @@ function confirmed(question) {
 
 /** Sends a form, and shows the result. */
 async function submit(form) {
-  if (form.dataset.sure && !(await confirmed(form.dataset.sure))) return;
+  const step = await stepOf(form);
+  const isPlanned = "planned" in form.dataset;
+  const plan = isPlanned ? await fetchPart(texts.planUrl, [step]) : form.querySelector(".plan");
+  const mustAsk = form.dataset.sure || (isPlanned && "needsReview" in plan.dataset);
+  if (mustAsk && !(await confirmed(form.dataset.sure, plan))) return;
   report(form, texts.working);
   let answer;
   try {
-    answer = await send(form);
+    answer = await send(step, plan && plannedSteps(plan)[0].fingerprint);
   } catch (error) {
-    if (error.reason !== "config-changed" || !review.contains(form)) throw error;
-    // The diff in the dialog is out of date.
-    const message = form.elements.message.value;
+    if (!["plan-outdated", "config-changed", "merge-conflict"].includes(error.reason) || !review.contains(form)) throw error;
+    // The plan in the dialog is out of date.
+    const message = form.elements.message?.value;
     await openReview(review.source);
-    review.querySelector("[name=message]").value = message;
+    if (message) review.querySelector("[name=message]").value = message;
     return report(review.querySelector("form"), error.message, true);
   }
   if ("then" in form.dataset) {
@@ -168,7 +184,8 @@ document.addEventListener("submit", async (event) => {
   if (!form.matches(".request, [data-review]")) return;
   event.preventDefault();
   const all = form.closest("main")?.querySelector("[data-submit-all]");
-  if (all) return all.click();
+  // The plan may be below the edge of the window. If it needs a review, Enter only leads there.
+  if (all) return preview.querySelector("[data-needs-review]") ? all.focus() : all.click();
   if (form.ariaBusy) return;
   form.ariaBusy = "true";
   try {
@@ -181,55 +198,100 @@ document.addEventListener("submit", async (event) => {
   }
 });
 
-// A page that confirms several changes has a form in each row of its table, and after it perhaps the form that takes it back.
+// A page that confirms several changes has a form in each row of its table, and below that one plan for all of them.
 
-/** The forms of the rows whose change was made. */
-const applied = new Set();
-const rowForms = () => [...document.querySelectorAll("main tbody form.request")];
-const undoOf = (form) => form.parentElement.querySelector("form.undo");
-
-/** Sends `request` for the row of `form`, and shows the result there. Returns whether that worked. */
-async function sendRow(form, request) {
-  report(form, texts.working);
-  try {
-    const answer = await send(request);
-    report(form, request === form ? describe(answer) : texts.undone);
-    return true;
-  } catch (error) {
-    reportError(form, error);
-    return false;
-  }
-}
-
+const preview = document.querySelector("#preview");
+const previewNote = document.querySelector("#preview-note");
 /** Forms that were sent as they are now. Another click on the button repeats only the others. */
 const unchanged = new Set();
+const pendingForms = () => [...document.querySelectorAll("main tbody form.request")].filter((form) => !unchanged.has(form));
+/** For each click on the button: its rows that can be undone, each with the requests for that. */
+const undoStack = [];
+/** The `plan` on the page, with its `forms` and their `steps`. */
+let shown;
+/** Counts the requests for plans, so that a late answer replaces no newer one. */
+let planNumber = 0;
+let planTimer;
 
-function updateRowButtons() {
-  document.querySelector("[data-submit-all]").disabled = rowForms().every((form) => unchanged.has(form));
-  document.querySelector("[data-undo-all]").hidden = ![...applied].some(undoOf);
+/** Shows the plan for the rows that were not sent yet, and returns it. */
+async function planRows() {
+  clearTimeout(planTimer);
+  const number = ++planNumber;
+  const forms = pendingForms();
+  const steps = await Promise.all(forms.map(stepOf));
+  const planned = { forms, steps, plan: await fetchPart(texts.planUrl, steps) };
+  if (number === planNumber) {
+    shown = planned;
+    preview.lastElementChild.replaceWith(planned.plan);
+    preview.hidden = forms.length === 0;
+  }
+  return planned;
+}
+
+/** Brings the buttons and the plan up to date with the rows. */
+function updateRows(delay = 0) {
+  document.querySelector("[data-submit-all]").disabled = pendingForms().length === 0;
+  document.querySelector("[data-undo-all]").hidden = undoStack.length === 0;
+  clearTimeout(planTimer);
+  planTimer = setTimeout(() => planRows().catch((error) => reportError(toast, error)), delay);
+}
+
+/** Runs `work` for the row of `form`, and shows its text or its error there. */
+async function inRow(form, work) {
+  report(form, texts.working);
+  await work().then((text) => report(form, text), (error) => reportError(form, error));
 }
 
 async function applyAll(button) {
-  const forms = rowForms().filter((form) => !unchanged.has(form));
-  if (!forms.every((form) => form.reportValidity())) return;
+  if (!pendingForms().every((form) => form.reportValidity())) return;
   button.disabled = true;
-  await Promise.all(forms.map(async (form) => (await sendRow(form, form)) && applied.add(form) && unchanged.add(form)));
-  updateRowButtons();
+  const seen = shown;
+  const { forms, steps, plan } = await planRows().finally(() => (button.disabled = false));
+
+  // A visitor may click before the plan of the last input has arrived. That is fine for a harmless one.
+  const isSeen = plan.dataset.fingerprint === seen?.plan.dataset.fingerprint;
+  const isJustTyped = JSON.stringify(steps) !== JSON.stringify(seen?.steps);
+  const mayApply = isSeen || (isJustTyped && !("needsReview" in plan.dataset));
+  previewNote.textContent = mayApply ? "" : previewNote.dataset.message;
+  if (!mayApply) return button.focus();
+
+  button.disabled = true;
+  const undoable = new Map();
+  await Promise.all(plannedSteps(plan).map(({ fingerprint, undo }, row) => inRow(forms[row], async () => {
+    const answer = await send(steps[row], fingerprint);
+    unchanged.add(forms[row]);
+    if (undo.length > 0) undoable.set(forms[row], undo);
+    return describe(answer);
+  })));
+  if (undoable.size > 0) undoStack.push(undoable);
+  shown = undefined;
+  updateRows();
 }
 
-async function undoAll() {
-  const undo = async (form) => (await sendRow(form, undoOf(form))) && applied.delete(form) && (unchanged.delete(form), form.reset());
-  await Promise.all([...applied].filter(undoOf).map(undo));
-  updateRowButtons();
+/** Takes back the last click on the button. Rows that fail can be tried again. */
+async function undoAll(button) {
+  button.hidden = true;
+  const undoable = undoStack.pop();
+  await Promise.all([...undoable].map(([form, undo]) => inRow(form, async () => {
+    for (const step of undo) await send({ ...step, path: PREFIX + step.path });
+    undoable.delete(form);
+    unchanged.delete(form);
+    form.reset();
+    return texts.undone;
+  })));
+  if (undoable.size > 0) undoStack.push(undoable);
+  updateRows();
 }
 
 /** Notes that the visitor has edited a form, so that its row can be sent again. */
 function edited(form) {
-  if (!document.querySelector("[data-submit-all]")) return;
+  if (!preview || !form.matches(".request")) return;
   if (form.matches("[data-shared]")) unchanged.clear();
   unchanged.delete(form);
-  updateRowButtons();
+  updateRows(PLAN_DELAY_MILLIS);
 }
+
+if (preview) updateRows();
 
 /** Opens the dialog that a button names, with empty fields except those that the button sets with `data-set-NAME`. */
 function openDialog(button) {
@@ -271,7 +333,7 @@ const CLICKS = {
   "[data-open]": openDialog,
   "[data-close]": (button) => button.closest("dialog").close(),
   "button[data-review]": (button) => openReview(button).catch((error) => reportError(toast, error)),
-  "[data-submit-all]": applyAll,
+  "[data-submit-all]": (button) => applyAll(button).catch((error) => reportError(toast, error)),
   "[data-undo-all]": undoAll,
   "#toast": () => toast.replaceChildren(),
   "[data-select-all]": (box) => box.form.querySelectorAll("tbody [type=checkbox]").forEach((one) => (one.checked = box.checked)),
