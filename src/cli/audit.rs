@@ -5,6 +5,7 @@ use std::{process::ExitCode, time::Duration};
 use clap::Args;
 use roster_model::Language;
 use roster_ops::{audit::NodeAuditEntry, endpoints::GET_AUDIT_TRAIL};
+use roster_process::terminal::say;
 use roster_schema::AuditParams;
 
 use crate::{ApiArgs, millis, moment, row, table, warn_of_missing_nodes};
@@ -79,6 +80,12 @@ pub(super) async fn run(args: AuditArgs) -> anyhow::Result<ExitCode> {
         ]));
     }
 
+    if report.cut {
+        say(format_args!(
+            "Only the newest {} changes are shown. Raise --limit (up to 1000), or add a filter.",
+            report.changes.len()
+        ));
+    }
     warn_of_missing_nodes(&report.silent_nodes, &report.down_nodes);
     args.target.report(&report, &table.to_string())
 }

@@ -4,7 +4,7 @@ use std::{net::IpAddr, process::ExitCode, time::Duration};
 
 use anyhow::bail;
 use clap::Args;
-use roster_model::HostPort;
+use roster_model::{DEFAULT_NAMESPACE, HostPort};
 use roster_schema::{ExplainParams, ExplainResponse, RecordedEvent, endpoints};
 
 use crate::{ApiArgs, ServiceGroup, address, millis, printable, success_if, warn_of_missing_nodes};
@@ -16,7 +16,7 @@ use crate::{ApiArgs, ServiceGroup, address, millis, printable, success_if, warn_
   roster explain orders 10.0.0.5:8080    what happened to an instance
   roster explain orders                  what happened to all instances of a service
   roster explain 10.0.0.5                what runs on a machine, and what ran there
-  roster explain --since 5m              what happened to all instances and nodes")]
+  roster explain --since 5m              what happened to all instances, configs and nodes")]
 pub(super) struct ExplainArgs {
     /// A service, an address, or a service and an address. An address is an IP or IP:PORT.
     #[arg(num_args = 0..=2, value_name = "SERVICE|ADDRESS")]
@@ -84,13 +84,16 @@ impl<'a> ExplainSubject<'a> {
 /// Runs `roster explain`: prints the cluster's explanation, and the recorded events behind it.
 pub(super) async fn run(args: ExplainArgs) -> anyhow::Result<ExitCode> {
     let subject = ExplainSubject::parse(&args.what)?;
-    let params = ExplainParams {
+    let mut params = ExplainParams {
         service: args.place.reference(subject.service.unwrap_or_default()),
         ip: subject.host.as_str().into(),
         port: subject.port.into(),
         within: millis(args.since).into(),
         ..Default::default()
     };
+    if args.what.is_empty() && params.service.namespace != DEFAULT_NAMESPACE {
+        params.only_namespace = params.service.namespace.as_str().into();
+    }
     let story = args.target.call(endpoints::EXPLAIN, &params).await?;
 
     warn_of_missing_nodes(&story.silent_nodes, &story.down_nodes);
@@ -136,12 +139,15 @@ fn format_event(event: &RecordedEvent, names_instance: bool) -> String {
         .to_string()
         .replace('T', " ")
         .replace('Z', "");
-    let of = match (&event.service, &event.ip, event.port) {
+    let mut of = match (&event.service, &event.ip, event.port) {
         (Some(service), Some(ip), Some(port)) if names_instance => {
             format!("{service} {}  ", address(ip, port))
         }
         _ => String::new(),
     };
+    if let Some(config) = &event.config {
+        of = format!("{}:{}:{}  ", config.namespace, config.group, config.data_id);
+    }
     printable(&format!("{at}  {of}{}", event.text))
 }
 

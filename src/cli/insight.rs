@@ -2,9 +2,12 @@
 
 use std::process::ExitCode;
 
-use roster_model::{DEFAULT_GROUP, DEFAULT_NAMESPACE};
+use roster_model::{Audience, DEFAULT_GROUP, DEFAULT_NAMESPACE};
+use roster_ops::doctor::shell_quote;
+use roster_process::terminal::say;
 use roster_schema::{
-    AffectedService, DependencyEntry, NoInput, ServiceName, ServiceParams, endpoints,
+    AffectedService, ConfigRollback, DependencyEntry, LossParams, ServiceName, ServiceParams,
+    SuspectedChange, endpoints,
 };
 
 use crate::{ApiArgs, ServiceGroup, printable, row, table, warn_of_missing_nodes};
@@ -21,29 +24,69 @@ fn service_name(service: &ServiceName) -> String {
     name
 }
 
-/// The name of a caller or a callee: that of its service, or that of its application if it has no
-/// service.
-fn dependency_name(one: &DependencyEntry) -> String {
-    one.service
-        .as_ref()
-        .map_or_else(|| one.app.to_string(), service_name)
+/// The application of a caller or a callee, with the group and the namespace of its service.
+fn dependency_name(entry: &DependencyEntry) -> String {
+    match &entry.service {
+        Some(service) => service_name(&ServiceName {
+            name: entry.name().into(),
+            ..service.clone()
+        }),
+        None => entry.app.to_string(),
+    }
+}
+
+/// The command that takes back a change of a config, if there is one.
+fn rollback_command(change: &SuspectedChange) -> Option<String> {
+    let config = &change.config;
+    let name = shell_quote(&config.data_id);
+    let mut action = match change.rollback.as_ref()? {
+        ConfigRollback::Restore { revision } => format!("restore {name} --revision {revision}"),
+        ConfigRollback::Remove { .. } if change.gray.is_empty() => format!("remove {name}"),
+        ConfigRollback::Remove { .. } => format!("stop {name}"),
+    };
+    if let Some(tag) = change.gray.strip_prefix(Audience::TAG_PREFIX) {
+        action += &format!(" --tag {}", shell_quote(tag));
+    }
+    if config.group != DEFAULT_GROUP {
+        action += &format!(" --group {}", shell_quote(&config.group));
+    }
+
+    // Even the default namespace is named, because the environment may choose another one.
+    Some(format!(
+        "roster config {action} -n {}",
+        shell_quote(&config.namespace)
+    ))
 }
 
 /// Runs `roster service losses`: prints each incident, with the services that lost instances and
 /// their callers.
-pub(super) async fn losses(target: &ApiArgs) -> anyhow::Result<ExitCode> {
-    let answer = target.call(endpoints::LIST_LOSSES, &NoInput).await?;
+pub(super) async fn losses(namespace: &str, target: &ApiArgs) -> anyhow::Result<ExitCode> {
+    let mut params = LossParams::default();
+    if namespace != "*" {
+        params.namespace = namespace.into();
+    }
+    let answer = target.call(endpoints::LIST_LOSSES, &params).await?;
 
     let mut lines = Vec::new();
     for incident in &answer.incidents {
         lines.push(printable(&incident.text));
         lines.extend(incident.services.iter().map(describe_loss));
+        for change in &incident.config_changes {
+            lines.push(format!("  {}", printable(&change.text)));
+            if let Some(command) = rollback_command(change) {
+                lines.push(format!("  To roll it back: {}", printable(&command)));
+            }
+        }
     }
     if lines.is_empty() {
         lines.push("No service has lost instances.".into());
     }
+    if answer.in_other_namespaces > 0 {
+        let count = answer.in_other_namespaces;
+        lines.push(format!("Services with losses in other namespaces: {count}"));
+    }
 
-    warn_of_missing_nodes(&answer.silent_nodes, &[]);
+    warn_of_missing_nodes(&answer.silent_nodes, &answer.down_nodes);
     target.report(&answer, &lines.join("\n"))
 }
 
@@ -80,7 +123,12 @@ pub(super) async fn dependencies(
         table.add_row(row(&[&service, &"->", &name, &callee.clients]));
     }
 
-    warn_of_missing_nodes(&answer.silent_nodes, &[]);
+    if answer.cut {
+        say(format_args!(
+            "Only those with the most connections are listed."
+        ));
+    }
+    warn_of_missing_nodes(&answer.silent_nodes, &answer.down_nodes);
     target.report(
         &answer,
         &format!("{table}\nThese are subscriptions, not measured calls."),

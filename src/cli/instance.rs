@@ -4,10 +4,11 @@ use std::process::ExitCode;
 
 use clap::{Args, Subcommand};
 use roster_model::{HostPort, numeric_order};
+use roster_process::terminal::say;
 use roster_schema::{
-    DeregistrationParams, ErrorCode, InstanceListParams, ListedHost, OverridableValues,
-    OverrideRequest, OverrideResponse, RegistrationRequest, ServiceName, ServiceSearchParams,
-    endpoints,
+    DeregistrationParams, ErrorCode, InstanceListParams, InstancePageParams, ListedHost,
+    OverridableValues, OverrideRequest, OverrideResponse, RegistrationRequest, ServiceName,
+    ServiceReference, ServiceSearchParams, endpoints,
 };
 
 use crate::{
@@ -224,7 +225,26 @@ async fn list(args: ListArgs) -> anyhow::Result<ExitCode> {
     hosts.sort_by_cached_key(|ListedHost { host, .. }| {
         (host.healthy, numeric_order(&host.ip, host.port))
     });
+    warn_of_disabled(args.place.reference(&args.service), &args.target).await;
     args.target.report(&list, &format_hosts(&hosts))
+}
+
+/// Says how many instances of a service are missing in the list that clients get.
+async fn warn_of_disabled(service: ServiceReference, target: &ApiArgs) {
+    let params = InstancePageParams {
+        service,
+        page_size: 1.into(),
+        ..Default::default()
+    };
+    // A service that has only subscribers has no page.
+    if let Ok(page) = target.call(endpoints::LIST_ALL_INSTANCES, &params).await
+        && page.totals.enabled < page.totals.instances
+    {
+        say(format_args!(
+            "Disabled or drained instances are not listed: {}",
+            page.totals.instances - page.totals.enabled
+        ));
+    }
 }
 
 /// The columns of each table of instances. The first two identify an instance.

@@ -3,6 +3,8 @@
 use std::process::ExitCode;
 
 use clap::Subcommand;
+use roster_model::limits::LISTED_NAMESPACES;
+use roster_process::terminal::say;
 use roster_schema::{CreateNamespaceRequest, DeleteNamespaceParams, ErrorCode, NoInput, endpoints};
 
 use crate::{
@@ -102,6 +104,11 @@ async fn list(target: &ApiArgs) -> anyhow::Result<ExitCode> {
     for entry in &namespaces {
         let description = entry.description.as_deref().unwrap_or_default();
         table.add_row(row(&[&entry.id, &entry.name, &entry.created, &description]));
+    }
+    if namespaces.len() >= LISTED_NAMESPACES {
+        say(format_args!(
+            "Of the namespaces that nobody created, only {LISTED_NAMESPACES} are listed."
+        ));
     }
     target.report(&namespaces, &table.to_string())
 }

@@ -142,6 +142,9 @@ pub(super) fn describe(status: &OriginStatus) -> String {
         let service = printable(service);
         lines.push(format!("failover: the callers of {service} get this site"));
     }
+    if status.may_have_more_failovers() {
+        lines.push("failover: only the first services are listed".to_owned());
+    }
 
     // Kubernetes has no step that could be blocked.
     if name != Origin::KUBERNETES {

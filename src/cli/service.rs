@@ -4,6 +4,7 @@ use std::process::ExitCode;
 
 use clap::Subcommand;
 use roster_model::limits;
+use roster_process::terminal::say;
 use roster_schema::{
     FoundService, ProtectionRequest, ServiceListParams, ServiceReference, ServiceSearchParams,
     endpoints,
@@ -13,7 +14,7 @@ use crate::{
     ApiArgs, ServiceGroup, grammar, insight,
     plan::PlanArgs,
     probe::{self, CheckArgs},
-    row, table,
+    row, table, warn_of_missing_nodes,
 };
 
 #[derive(Subcommand)]
@@ -46,8 +47,13 @@ pub(super) enum ServiceCommand {
         #[command(flatten)]
         target: ApiArgs,
     },
-    /// List the services that lost instances, the worst first, and who calls them.
+    /// List the applications that lost instances, the worst first, with their callers and with the
+    /// changes of configs that they got just before.
     Losses {
+        /// Only this namespace [default: all of them]
+        #[arg(long, short, default_value = "*", hide_default_value = true)]
+        #[arg(value_parser = grammar::namespace_or_all)]
+        namespace: String,
         #[command(flatten)]
         target: ApiArgs,
     },
@@ -83,7 +89,7 @@ pub(super) enum ServiceCommand {
 pub(super) async fn run(command: ServiceCommand) -> anyhow::Result<ExitCode> {
     match command {
         ServiceCommand::Check(args) => probe::run(*args).await,
-        ServiceCommand::Losses { target } => insight::losses(&target).await,
+        ServiceCommand::Losses { namespace, target } => insight::losses(&namespace, &target).await,
         ServiceCommand::Dependencies {
             service,
             place,
@@ -150,12 +156,21 @@ async fn list(namespace: &str, target: &ApiArgs) -> anyhow::Result<ExitCode> {
 
     let mut table = table(&["GROUP", "NAME", "INSTANCES", "SUBSCRIBERS"]);
     for entry in &services {
+        let subscribers = if entry.silent_nodes.is_empty() && entry.down_nodes.is_empty() {
+            entry.subscribers.to_string()
+        } else {
+            format!("at least {}", entry.subscribers)
+        };
         table.add_row(row(&[
             &entry.service.group,
             &entry.service.name,
             &entry.instances,
-            &entry.subscribers,
+            &subscribers,
         ]));
+    }
+
+    if let Some(entry) = services.first() {
+        warn_of_missing_nodes(&entry.silent_nodes, &entry.down_nodes);
     }
     target.report(&services, &table.to_string())
 }
@@ -204,11 +219,12 @@ async fn search(
         ]));
     }
 
-    let mut text = table.to_string();
     if has_more {
-        text += "\nThere are more. Use more words, or --limit.";
+        say(format_args!(
+            "There may be more. Use more words, or --limit."
+        ));
     }
-    target.report(&services, &text)
+    target.report(&services, &table.to_string())
 }
 
 /// How many instances of a service are healthy, or why it has none.

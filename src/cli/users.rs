@@ -11,6 +11,7 @@ use anyhow::Context;
 use clap::Subcommand;
 use roster_auth::{Authorizer, check_new_password, request_admin_reset};
 use roster_model::{FIRST_ADMIN, limits};
+use roster_process::terminal::say;
 use roster_process::{login_of_commands, terminal::print};
 use roster_schema::{
     CreateUserRequest, DeleteUserParams, ErrorCode, NoInput, PasswordRequest,
@@ -462,5 +463,8 @@ async fn list_refused(target: &ApiArgs) -> anyhow::Result<ExitCode> {
             &one.why,
         ]));
     }
+    say(format_args!(
+        "These are the latest refusals of one node. `roster doctor` asks all nodes."
+    ));
     target.report(&refusals, &table.to_string())
 }

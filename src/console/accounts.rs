@@ -38,21 +38,41 @@ impl UsersPage<'_> {
 
 /// `GET /console/users?page=`: one page of the users, the roles and the permissions.
 pub(super) async fn show(visit: &Visit) -> PageResult {
-    let accounts = visit.ask(endpoints::LIST_ACCOUNTS, &NoInput).await?;
-    let external = if accounts.external_roles.is_empty() {
+    let mut accounts = visit.ask(endpoints::LIST_ACCOUNTS, &NoInput).await?;
+    let mut external = if accounts.external_roles.is_empty() {
         IdentityList::default()
     } else {
         visit.ask(endpoints::LIST_IDENTITIES, &NoInput).await?
     };
 
-    let roles = Vec::from_iter(accounts.role_names());
+    let order = visit.sort_order();
+    match order.column.as_str() {
+        "user" => order.sort(&mut accounts.users, Clone::clone),
+        "permission" => order.sort(&mut accounts.permissions, |row| row.role.clone()),
+        "resource" => order.sort(&mut accounts.permissions, |row| row.resource.clone()),
+        "identity" => order.sort(&mut external.identities, |row| {
+            (row.display_name.clone(), row.identity.clone())
+        }),
+        "seen" => order.sort(&mut external.identities, |row| row.last_seen),
+        _ => {}
+    }
+    let mut roles = Vec::from_iter(accounts.role_names());
+    if order.column == "role" {
+        order.sort(&mut roles, |role| *role);
+    }
+
     let longest = accounts
         .users
         .len()
         .max(roles.len())
         .max(external.identities.len())
         .max(accounts.permissions.len());
-    let pager = Pager::new("/console/users", &[], visit.page_number(), longest);
+    let pager = Pager::new(
+        "/console/users",
+        &[("sort", visit.param("sort"))],
+        visit.page_number(),
+        longest,
+    );
 
     let page = UsersPage {
         frame: visit.frame(Section::Users, visit.t("users")),

@@ -1,6 +1,7 @@
 //! Graphs over time. The page has their numbers in a table, which is the text alternative.
 //! `assets/charts.js` draws from it.
 
+use compact_str::CompactString;
 use roster_model::Millis;
 use roster_schema::{
     ClusterTrendParams, ErrorCode, ServiceName, ServiceTrendParams, TrendMark, endpoints,
@@ -33,6 +34,8 @@ pub(super) struct Charts {
     pub(super) is_day: bool,
     /// This page with the other period.
     pub(super) other: String,
+    /// The nodes whose numbers are not included. `None` for the graph of a service.
+    pub(super) missing_nodes: Option<Vec<CompactString>>,
 }
 
 impl Chart {
@@ -84,6 +87,7 @@ impl Charts {
         Self {
             all: charts,
             is_day,
+            missing_nodes: None,
             other: url(path, other_query),
         }
     }
@@ -142,6 +146,10 @@ impl Charts {
         }
 
         let charts = vec![instances, connections, latency];
-        Ok(Some(Self::new(visit, super::ROOT, &[], charts)))
+        let query = [("namespace", visit.param("namespace"))];
+        Ok(Some(Self {
+            missing_nodes: Some([trend.silent_nodes, trend.down_nodes].concat()),
+            ..Self::new(visit, super::ROOT, &query, charts)
+        }))
     }
 }

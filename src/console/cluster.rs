@@ -165,11 +165,12 @@ impl ClusterSummary {
             format!("{} – {}", grouped(fewest), grouped(most))
         };
 
+        let is_complete = self.reports().count() == self.nodes.len();
         let connections: u64 = self.reports().map(|report| report.connections).sum();
         [
             nodes,
             leader,
-            KeyFigure::text(visit.t("connections"), grouped(connections), ""),
+            KeyFigure::of_nodes(visit.t("connections"), connections, is_complete, ""),
             KeyFigure::text(visit.t("instances-on-each"), instances, ""),
         ]
     }

@@ -45,7 +45,7 @@ async fn read_listeners(
 }
 
 /// Whether the visitor may write a config. Without a valid name, any in its namespace will do.
-fn may_publish(visit: &Visit, config: &ConfigReference) -> bool {
+pub(super) fn may_publish(visit: &Visit, config: &ConfigReference) -> bool {
     match ConfigKey::new(&config.namespace, &config.group, &config.data_id) {
         Ok(key) if !config.data_id.is_empty() => visit
             .principal

@@ -3,10 +3,10 @@
 
 use askama::Template;
 use roster_model::{DEFAULT_NAMESPACE, ResourceKind};
-use roster_schema::{ConfigListParams, ConfigVersion, NamespaceEntry, endpoints};
+use roster_schema::{ConfigVersion, NamespaceEntry, endpoints};
 
 use crate::{
-    frame::{Frame, PAGE_SIZE, Section},
+    frame::{Frame, Section},
     links,
     plan::{PlanView, unless_refused},
     visit::{PageError, PageResult, Visit},
@@ -32,17 +32,7 @@ struct RemovalPage<'a> {
 /// `GET /console/configs/change?namespace=&action=&ids=&ids=…`: asks the visitor to confirm that
 /// some configs are cloned, or removed. Changes nothing itself.
 pub(super) async fn show(visit: &Visit) -> PageResult {
-    let ids: Vec<u64> = visit
-        .all("ids")
-        .take(PAGE_SIZE)
-        .filter_map(|id| id.parse().ok())
-        .collect();
-    let params = ConfigListParams {
-        namespace: visit.namespace().into(),
-        ..Default::default()
-    };
-    let mut chosen = visit.ask(endpoints::LIST_CONFIGS, &params).await?;
-    chosen.retain(|version| ids.contains(&version.id));
+    let chosen = crate::configs::selected(visit).await?;
 
     if visit.param("action") == "clone" {
         confirm_clone(visit, chosen)

@@ -2,12 +2,12 @@
 
 use askama::Template;
 use roster_model::{Action, ResourceKind};
-use roster_schema::{ConfigListParams, ConfigVersion, QueryText, endpoints};
+use roster_schema::{ConfigListParams, ConfigVersion, QueryText, SortOrder, endpoints};
 
 use crate::{
     frame::{Frame, Pager, Section},
     links,
-    visit::{PageResult, Visit},
+    visit::{PageError, PageResult, Visit},
     widgets::{Label, Texts},
 };
 
@@ -18,6 +18,9 @@ struct ConfigsPage<'a> {
     /// The fields of the search: label, name and value.
     filters: [(Label, &'a str, &'a str); 5],
     is_filtered: bool,
+    /// The search under the names that the export of Nacos has for it. A selection of all matches
+    /// is sent like that, because their ids may not fit into a URL.
+    selection: [(&'a str, &'a str); 6],
     total: usize,
     /// Whether the visitor may write some configs in this namespace, and in any namespace.
     may_write: bool,
@@ -34,6 +37,39 @@ fn containing(part: &str) -> QueryText {
     format!("*{part}*").into()
 }
 
+/// The configs that the visitor has selected in the list: all matches of its search, or those with
+/// the `ids` in the URL.
+pub(super) async fn selected(visit: &Visit) -> Result<Vec<ConfigVersion>, PageError> {
+    let params = ConfigListParams {
+        namespace: visit.namespace().into(),
+        data_id: visit.param("dataId").into(),
+        group: visit.param("groupName").into(),
+        text: visit.param("configDetail").into(),
+        app: visit.param("appName").into(),
+        tags: visit.param("configTags").into(),
+        ..Default::default()
+    };
+    let mut configs = visit.ask(endpoints::LIST_CONFIGS, &params).await?;
+
+    if visit.param("all") != "true" {
+        let ids: Vec<u64> = visit.all("ids").filter_map(|id| id.parse().ok()).collect();
+        configs.retain(|config| ids.contains(&config.id));
+    }
+    Ok(configs)
+}
+
+/// Sorts configs by a column of their table.
+fn sort(configs: &mut [ConfigVersion], order: &SortOrder) {
+    match order.column.as_str() {
+        "name" => order.sort(configs, |row| row.config.data_id.to_lowercase()),
+        "format" => order.sort(configs, |row| row.format.clone()),
+        "bytes" => order.sort(configs, |row| row.bytes),
+        "changed" => order.sort(configs, |row| row.changed_at),
+        "by" => order.sort(configs, |row| row.by.name().to_string()),
+        _ => {}
+    }
+}
+
 /// `GET /console/configs?namespace=&name=&group=&app=&tags=&text=&page=`: one page of the matching
 /// configs.
 pub(super) async fn list(visit: &Visit) -> PageResult {
@@ -47,7 +83,8 @@ pub(super) async fn list(visit: &Visit) -> PageResult {
         tags: visit.param("tags").into(),
         ..Default::default()
     };
-    let configs = visit.ask(endpoints::LIST_CONFIGS, &params).await?;
+    let mut configs = visit.ask(endpoints::LIST_CONFIGS, &params).await?;
+    sort(&mut configs, &visit.sort_order());
 
     let filters = [
         (visit.t("name"), "name"),
@@ -64,12 +101,21 @@ pub(super) async fn list(visit: &Visit) -> PageResult {
         query.push((*name, *value));
     }
     query.push(("namespace", frame.namespace));
+    query.push(("sort", visit.param("sort")));
     let total = configs.len();
     let pager = Pager::new("/console/configs", &query, visit.page_number(), total);
 
     let page = ConfigsPage {
         is_filtered: filters.iter().any(|(.., value)| !value.is_empty()),
         filters,
+        selection: [
+            ("namespaceId", frame.namespace),
+            ("dataId", params.data_id.as_str()),
+            ("groupName", params.group.as_str()),
+            ("configDetail", params.text.as_str()),
+            ("appName", params.app.as_str()),
+            ("configTags", params.tags.as_str()),
+        ],
         may_write: visit.may_write_in(ResourceKind::Configs, frame.namespace),
         // The target of a clone may be any namespace, hence `None`.
         may_clone: visit

@@ -10,8 +10,8 @@ use crate::{
     ROOT,
     assets::Assets,
     links::{self, url},
-    visit::Visit,
-    widgets::{Icon, Label, Texts, Timestamp, grouped, icon},
+    visit::{self, Visit},
+    widgets::{Icon, Label, SortableColumn, Texts, Timestamp, grouped, icon},
 };
 
 /// Entries per page of a list.
@@ -117,6 +117,7 @@ pub(super) struct Frame<'a> {
     pub(super) namespace: &'a str,
     /// The namespaces in which the visitor may read something.
     pub(super) namespaces: &'a [NamespaceEntry],
+    visit: &'a Visit,
 }
 
 impl Visit {
@@ -147,6 +148,7 @@ impl Visit {
             host: self.host(),
             namespace: if named.is_empty() { &self.home } else { named },
             namespaces: &self.namespaces,
+            visit: self,
         }
     }
 
@@ -216,6 +218,38 @@ impl Frame<'_> {
             millis @ ..86_400_000 => self.t_with("hours", "count", millis / 3_600_000),
             millis => self.t_with("days", "count", millis / 86_400_000),
         }
+    }
+
+    /// The head of a column by which the server sorts. Its link leads to the first page, and
+    /// reverses the order if the table is sorted by this column already.
+    pub(super) fn column(&self, name: &str, label: Label, class: &'static str) -> SortableColumn {
+        let order = self.visit.sort_order();
+        let (direction, next) = if order.column != name {
+            ("none", name.to_owned())
+        } else if order.is_descending {
+            ("descending", name.to_owned())
+        } else {
+            ("ascending", format!("-{name}"))
+        };
+
+        let uri = &self.visit.uri;
+        let mut query = visit::params(uri);
+        query.retain(|(key, _)| !["sort", "page", "after"].contains(&key.as_str()));
+        query.push(("sort".into(), next));
+        let pairs = query
+            .iter()
+            .map(|(key, value)| (key.as_str(), value.as_str()));
+        SortableColumn {
+            label,
+            href: url(uri.path(), pairs),
+            class,
+            direction,
+        }
+    }
+
+    /// Whether the page is about all namespaces.
+    pub(super) fn is_about_all_namespaces(&self) -> bool {
+        self.visit.param("namespace") == "*"
     }
 
     /// Whether the namespace of the page is missing in the switch, because nothing exists in it

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use askama::Template;
+use compact_str::CompactString;
 use roster_model::Millis;
 use roster_schema::{
     ClientSearchParams, ClientSearchResult, ErrorCode, ExplainParams, ExplainResponse, QueryNumber,
@@ -24,6 +25,8 @@ const LATEST: usize = 12;
 const EVENTS_PER_NODE: usize = 200;
 /// Subscribers may still acknowledge a change that is younger, in milliseconds.
 const ACK_WINDOW_MILLIS: Millis = 3_000;
+/// A process registers or loses all its services within this many milliseconds.
+const SAME_PROCESS_MILLIS: Millis = 5_000;
 
 /// The events on a page, the newest first.
 pub(super) struct EventTable {
@@ -31,6 +34,8 @@ pub(super) struct EventTable {
     /// Whether the newest event is so recent that acknowledgements of subscribers may still be
     /// added to it. The page then asks the browser to refresh it again.
     pub(super) may_get_acks: bool,
+    /// The nodes whose events are missing.
+    pub(super) missing_nodes: Vec<CompactString>,
 }
 
 /// An event with its links.
@@ -40,6 +45,8 @@ pub(super) struct EventRow {
     pub(super) service: Option<ServiceName>,
     /// The values that its undo button restores. `None` if it has no such button.
     pub(super) undo: Option<ReplacedValues>,
+    /// The other services in which the same happened to the same address.
+    pub(super) other_services: Vec<ServiceName>,
 }
 
 /// Follows the events of one instance from the newest to the oldest, to find the changes by
@@ -113,32 +120,47 @@ fn event_service(event: &RecordedEvent) -> Option<ServiceName> {
 }
 
 impl EventTable {
-    /// Fetches the newest [`LATEST`] events of `service`, or of the whole cluster. `None` if this
-    /// node's flight recorder is off.
+    /// Fetches the newest [`LATEST`] events of `service`, or of the page's namespace. `None` if
+    /// this node's flight recorder is off.
     pub(super) async fn latest(
         visit: &Visit,
         service: Option<&ServiceName>,
     ) -> Result<Option<Self>, PageError> {
         let params = ExplainParams {
             service: service.map(ServiceName::reference).unwrap_or_default(),
+            only_namespace: visit.namespace().into(),
             limit: EVENTS_PER_NODE.into(),
             ..Default::default()
         };
         let history = visit.ask(endpoints::EXPLAIN, &params).await;
-        let Some(history) = none_if(ErrorCode::RecorderOff, history)? else {
+        let Some(mut history) = none_if(ErrorCode::RecorderOff, history)? else {
             return Ok(None);
         };
 
-        let events = history.events.into_iter().rev().take(LATEST).collect();
-        Ok(Some(Self::new(visit, events, history.now)))
+        let mut table = Self::new(visit, &mut history);
+        table.keep_latest();
+        Ok(Some(table))
     }
 
-    /// Builds the table from events, the newest first. An event gets an undo button only for values
+    /// Keeps [`LATEST`] rows. What happened to one process in all its services becomes one row, so
+    /// that the interfaces of one application do not displace everything else.
+    fn keep_latest(&mut self) {
+        for row in std::mem::take(&mut self.rows) {
+            if let Some(kept) = self.rows.iter_mut().find(|kept| kept.stands_for(&row)) {
+                kept.absorb(row);
+            } else if self.rows.len() < LATEST {
+                self.rows.push(row);
+            }
+        }
+    }
+
+    /// Moves the events of a history into a table. An event gets an undo button only for values
     /// that are still in effect, and that the visitor may change.
-    fn new(visit: &Visit, events: Vec<RecordedEvent>, now: Millis) -> Self {
+    fn new(visit: &Visit, history: &mut ExplainResponse) -> Self {
+        let now = history.now;
         let mut trackers = BTreeMap::<_, UndoTracker>::new();
         let mut rows = Vec::new();
-        for event in events {
+        for event in history.events.drain(..).rev() {
             let service = event_service(&event);
             let undo = service.as_ref().and_then(|service| {
                 let instance = (service.clone(), event.ip.clone(), event.port);
@@ -150,6 +172,7 @@ impl EventTable {
                 event,
                 service,
                 undo,
+                other_services: Vec::new(),
             });
         }
 
@@ -157,12 +180,41 @@ impl EventTable {
             may_get_acks: rows
                 .first()
                 .is_some_and(|row| now.saturating_sub(row.event.at) < ACK_WINDOW_MILLIS),
+            missing_nodes: [&history.silent_nodes[..], &history.down_nodes[..]].concat(),
             rows,
         }
     }
 }
 
 impl EventRow {
+    /// Makes this row stand for `other` too. It shows the service with the shortest name, which for
+    /// Dubbo is the application.
+    fn absorb(&mut self, mut other: Self) {
+        let name_length = |row: &Self| row.service.as_ref().map(|service| service.name.len());
+        if name_length(&other) < name_length(self) {
+            std::mem::swap(&mut self.service, &mut other.service);
+            self.event.text = other.event.text;
+        }
+        self.other_services.extend(other.service);
+    }
+
+    /// Whether `other` says the same about the same address, in one more service.
+    fn stands_for(&self, other: &Self) -> bool {
+        let (Some((service, ip, port)), Some((other_service, other_ip, other_port))) =
+            (self.instance(), other.instance())
+        else {
+            return false;
+        };
+
+        // Only what clients do has a cause. The changes of operators keep their own undo buttons.
+        let is_same_event = self.event.cause.is_some()
+            && (&self.event.event, &self.event.cause) == (&other.event.event, &other.event.cause)
+            && self.event.at.abs_diff(other.event.at) <= SAME_PROCESS_MILLIS;
+        let is_new_service =
+            service != other_service && !self.other_services.contains(other_service);
+        is_same_event && is_new_service && (ip, port) == (other_ip, other_port)
+    }
+
     /// The service, the IP address and the port of the event's instance. `None` if it is about no
     /// instance.
     pub(super) fn instance(&self) -> Option<(&ServiceName, &str, u16)> {
@@ -209,7 +261,7 @@ impl HistoryPage<'_> {
 
 /// `GET /console/history?namespace=&group=&service=&ip=&port=`: the history of a service, of an
 /// instance, or of an address with all services on it. Without parameters it is the history of
-/// everything.
+/// everything, and with only a namespace that of the namespace.
 pub(super) async fn show(visit: &Visit) -> PageResult {
     let service = visit.service();
     let ip = visit.param("ip");
@@ -219,6 +271,7 @@ pub(super) async fn show(visit: &Visit) -> PageResult {
         service: service.reference(),
         ip: ip.into(),
         port: QueryNumber::unparsed(port),
+        only_namespace: visit.param("namespace").into(),
         limit: EVENTS_PER_NODE.into(),
         ..Default::default()
     };
@@ -227,8 +280,7 @@ pub(super) async fn show(visit: &Visit) -> PageResult {
         find_clients(visit, &service, ip)
     );
     let mut history = history?;
-    let newest_first = history.events.drain(..).rev().collect();
-    let events = EventTable::new(visit, newest_first, history.now);
+    let events = EventTable::new(visit, &mut history);
 
     let title = page_title(visit, &service, ip, port);
     let page = HistoryPage {

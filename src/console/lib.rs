@@ -30,6 +30,7 @@ mod configs;
 mod dependencies;
 mod frame;
 mod history;
+mod incidents;
 mod links;
 mod login;
 mod mount;

@@ -34,6 +34,14 @@ pub(super) fn service(service: &ServiceName) -> String {
     url("/console/service", service_query(service))
 }
 
+/// The search for the services of an application.
+pub(super) fn application(namespace: &str, name: &str) -> String {
+    url(
+        "/console/services",
+        [("namespace", namespace), ("text", name)],
+    )
+}
+
 /// The history of one instance of a service.
 pub(super) fn instance(service: &ServiceName, ip: &str, port: u16) -> String {
     url(

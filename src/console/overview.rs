@@ -1,31 +1,41 @@
 //! The first page: what broke, whether the cluster works, how much it has, and what happened last.
 
+use std::collections::BTreeSet;
+
 use askama::Template;
 use roster_model::ResourceKind;
 use roster_schema::{
-    DoctorFinding, DoctorParams, ErrorCode, IncidentList, LossIncident, NoInput,
-    ServiceSearchParams, ServiceSearchResult, endpoints,
+    ConfigReference, ConfigRollback, DoctorFinding, DoctorParams, IncidentList, LossIncident,
+    LossSeverity, ServiceName, ServiceSearchParams, ServiceSearchResult, endpoints,
 };
 
 use crate::{
     charts::Charts,
     cluster::ClusterSummary,
+    config::may_publish,
     dependencies,
     frame::{Frame, Section},
     history::EventTable,
+    incidents::{harmless_losses, read_incidents},
     links,
     services::{found_state, has_no_service, key_figures, matched_text},
-    visit::{PageError, PageResult, Visit, none_if},
+    visit::{PageError, PageResult, Visit},
     widgets::{KeyFigure, Texts},
 };
 
 /// The most incidents on the page, and the most services that each one names.
 const INCIDENTS: usize = 20;
+/// The most changes of configs that an incident names.
+const SUSPECTS: usize = 3;
 
 #[derive(Template)]
 #[template(path = "overview.html")]
 struct OverviewPage<'a> {
     frame: Frame<'a>,
+    visit: &'a Visit,
+    /// The namespace of the page, or `*`.
+    namespace: &'a str,
+    harmless: BTreeSet<ServiceName>,
     losses: Option<IncidentList>,
     charts: Option<Charts>,
     /// Whether there is no service, and the visitor can register the first instance.
@@ -49,32 +59,44 @@ impl OverviewPage<'_> {
             .sum()
     }
 
-    /// Whether at least one service of an incident has no callable instance left.
-    fn is_outage(&self, incident: &LossIncident) -> bool {
-        incident.services.iter().any(|one| one.outage)
+    /// The CSS class of an incident.
+    fn color(&self, incident: &LossIncident) -> &'static str {
+        match incident.severity {
+            LossSeverity::Info => "idle",
+            LossSeverity::Warning => "weak",
+            LossSeverity::Critical => "bad",
+        }
     }
 
-    /// The page of an incident's only service, or else the history of the host that its services
-    /// share. `None` if there is neither.
+    fn may_roll_back(&self, config: &ConfigReference) -> bool {
+        may_publish(self.visit, config)
+    }
+
+    /// The page of an incident's only service or application, or else the history of the host that
+    /// its services share. `None` if there is none of these.
     fn href(&self, incident: &LossIncident) -> Option<String> {
-        match incident.services.as_slice() {
-            [one] => Some(links::service(&one.service)),
+        match (incident.services.as_slice(), &incident.application) {
+            ([only], _) => Some(links::service(&only.service)),
+            // No search finds the interfaces of a dead application, so show the worst of them.
+            ([worst, ..], Some(_)) => Some(links::service(&worst.service)),
             _ => incident.host.as_deref().map(links::host),
         }
     }
 }
 
-/// `GET /console/`: losses, failing services, nodes, graphs and recent events, and for admins the
-/// problems of this node.
+/// `GET /console/?namespace=`: the losses, failing services and recent events of a namespace, the
+/// nodes and graphs of the cluster, and for admins the problems of this node.
 pub(super) async fn show(visit: &Visit) -> PageResult {
+    let namespace = visit.namespace();
     let failing_params = ServiceSearchParams {
-        namespace: "*".into(),
+        namespace: namespace.into(),
+        sort: visit.param("sort").into(),
         failing: true.into(),
         size: 20.into(),
         ..Default::default()
     };
     let (losses, charts, cluster, failing, findings, events) = tokio::join!(
-        visit.ask(endpoints::LIST_LOSSES, &NoInput),
+        read_incidents(visit),
         Charts::read_for_cluster(visit),
         ClusterSummary::read(visit),
         visit.ask(endpoints::SEARCH_SERVICES, &failing_params),
@@ -83,6 +105,8 @@ pub(super) async fn show(visit: &Visit) -> PageResult {
     );
     // The result lists only failing services, but its totals count all.
     let search = failing?;
+    let losses = losses?;
+    let harmless = harmless_losses(losses.as_ref());
 
     let frame = visit.frame(Section::Overview, visit.t("overview"));
     let may_register = visit.may_write_in(ResourceKind::Services, frame.namespace);
@@ -90,9 +114,12 @@ pub(super) async fn show(visit: &Visit) -> PageResult {
         frame,
         shows_first_steps: has_no_service(&search) && may_register,
         cluster: cluster?,
-        losses: none_if(ErrorCode::RecorderOff, losses)?,
+        losses,
+        visit,
+        namespace,
         charts: charts?,
-        figures: key_figures(visit, "*", &search),
+        figures: key_figures(visit, namespace, &search, &harmless),
+        harmless,
         failing: search,
         findings: findings?,
         events: events?,

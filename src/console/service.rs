@@ -11,6 +11,7 @@ use crate::{
     dependencies::{self, DependencyGraph},
     frame::{Frame, PAGE_SIZE, Pager, Section},
     history::{self, EventTable},
+    incidents::{harmless_losses, read_incidents},
     links::{self, service_query},
     services::service_state,
     visit::{PageResult, Visit},
@@ -64,6 +65,8 @@ struct ServicePage<'a> {
     address: &'a str,
     all: InstancePage,
     state: Badge,
+    /// Whether its instances were deregistered, and nobody calls it.
+    is_harmless: bool,
     figures: [KeyFigure; 5],
     readers: SubscriberList,
     graph: DependencyGraph,
@@ -86,6 +89,7 @@ pub(super) async fn show(visit: &Visit) -> PageResult {
         address: address.into(),
         page: page_number.into(),
         page_size: PAGE_SIZE.into(),
+        sort: visit.param("sort").into(),
     };
     let service_params = ServiceParams {
         service: service.reference(),
@@ -110,13 +114,29 @@ pub(super) async fn show(visit: &Visit) -> PageResult {
     let totals = &listing.totals;
     let mut pager_query = service_query(&service).to_vec();
     pager_query.push(("address", address));
+    pager_query.push(("sort", visit.param("sort")));
+
+    let is_harmless = totals.callable == 0
+        && totals.missing > 0
+        && harmless_losses(read_incidents(visit).await?.as_ref()).contains(&service);
+    let mut state = service_state(visit.language, totals);
+    let mut figures = key_figures(visit, totals, &readers);
+    if is_harmless {
+        state = Badge::idle(visit.t("deregistered"));
+        for figure in &mut figures {
+            figure.is_alarming = false;
+        }
+    }
 
     let page = ServicePage {
         frame: visit.frame(Section::Services, service.name.as_str()),
-        state: service_state(visit.language, totals),
-        figures: key_figures(visit, totals, readers.count as usize),
+        state,
+        is_harmless,
+        figures,
         may_change: visit.may_change(&service),
-        graph: DependencyGraph::new(dependencies?),
+        graph: DependencyGraph {
+            list: dependencies?,
+        },
         charts: charts?,
         pager: Pager::new("/console/service", &pager_query, page_number, listing.count),
         readers,
@@ -129,7 +149,12 @@ pub(super) async fn show(visit: &Visit) -> PageResult {
 }
 
 /// The numbers at the top of the page.
-fn key_figures(visit: &Visit, totals: &InstanceTotals, subscribers: usize) -> [KeyFigure; 5] {
+fn key_figures(
+    visit: &Visit,
+    totals: &InstanceTotals,
+    subscribers: &SubscriberList,
+) -> [KeyFigure; 5] {
+    let is_complete = subscribers.silent_nodes.is_empty() && subscribers.down_nodes.is_empty();
     [
         KeyFigure::new(visit.t("instances"), totals.instances, "#instances"),
         KeyFigure::new(
@@ -139,6 +164,11 @@ fn key_figures(visit: &Visit, totals: &InstanceTotals, subscribers: usize) -> [K
         ),
         KeyFigure::new(visit.t("callable"), totals.callable, "#instances"),
         KeyFigure::of_failures(visit.t("missing"), totals.missing, "#instances"),
-        KeyFigure::new(visit.t("subscribers"), subscribers, "#subscribers"),
+        KeyFigure::of_nodes(
+            visit.t("subscribers"),
+            subscribers.count,
+            is_complete,
+            "#subscribers",
+        ),
     ]
 }

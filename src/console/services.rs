@@ -1,16 +1,20 @@
 //! The list of services, and the search for services, addresses, subscribers and configs.
 
-use std::net::{IpAddr, SocketAddr};
+use std::{
+    collections::BTreeSet,
+    net::{IpAddr, SocketAddr},
+};
 
 use askama::Template;
 use roster_model::{Language, ResourceKind};
 use roster_schema::{
     ClientSearchParams, ClientSearchResult, ConfigListParams, ConfigVersion, FoundService,
-    InstanceTotals, ServiceSearchParams, ServiceSearchResult, endpoints,
+    InstanceTotals, ServiceName, ServiceSearchParams, ServiceSearchResult, endpoints,
 };
 
 use crate::{
     frame::{Frame, Section},
+    incidents::{harmless_losses, read_incidents},
     links::{self, url},
     visit::{PageError, PageResult, Visit},
     widgets::{Badge, KeyFigure, Texts},
@@ -31,6 +35,7 @@ pub(super) fn key_figures(
     visit: &Visit,
     namespace: &str,
     found: &ServiceSearchResult,
+    harmless: &BTreeSet<ServiceName>,
 ) -> Vec<KeyFigure> {
     let Some(totals) = found.totals else {
         return Vec::new();
@@ -42,7 +47,10 @@ pub(super) fn key_figures(
     let unhealthy_url = format!("{list_url}&unhealthy=true");
     vec![
         KeyFigure::new(visit.t("services"), totals.services, &list_url),
-        KeyFigure::of_failures(visit.t("only-failing"), totals.failing, failing_url),
+        KeyFigure {
+            is_alarming: totals.failing > harmless.len(),
+            ..KeyFigure::new(visit.t("only-failing"), totals.failing, failing_url)
+        },
         KeyFigure::new(visit.t("instances"), totals.instances, &list_url),
         KeyFigure::of_failures(visit.t("unhealthy"), unhealthy, unhealthy_url),
     ]
@@ -68,7 +76,14 @@ pub(super) fn service_state(language: Language, totals: &InstanceTotals) -> Badg
 }
 
 /// The state of a service in a list. One that has vanished without losing instances is no failure.
-pub(super) fn found_state(frame: &Frame<'_>, found: &FoundService) -> Badge {
+pub(super) fn found_state(
+    frame: &Frame<'_>,
+    found: &FoundService,
+    harmless: &BTreeSet<ServiceName>,
+) -> Badge {
+    if harmless.contains(&found.service) {
+        return Badge::idle(frame.t("deregistered"));
+    }
     if found.vanished && found.lost == 0 {
         return Badge::idle(frame.t("vanished"));
     }
@@ -118,6 +133,7 @@ struct ServicesPage<'a> {
     /// Configs that match the words.
     configs: Vec<ConfigVersion>,
     found: ServiceSearchResult,
+    harmless: BTreeSet<ServiceName>,
     /// Clients that match the words.
     clients: Option<ClientSearchResult>,
     /// The page of the address that somebody searches for.
@@ -134,6 +150,7 @@ struct SearchForm<'a> {
     unhealthy: bool,
     /// The cursor of this page. Empty on the first one.
     after: &'a str,
+    sort: &'a str,
 }
 
 impl<'a> SearchForm<'a> {
@@ -141,6 +158,7 @@ impl<'a> SearchForm<'a> {
         Self {
             namespace: visit.namespace(),
             words: visit.param("text"),
+            sort: visit.param("sort"),
             failing: !visit.param("failing").is_empty(),
             unhealthy: !visit.param("unhealthy").is_empty(),
             // Not `param`, which trims: the cursor may begin or end with a space.
@@ -155,6 +173,7 @@ impl<'a> SearchForm<'a> {
             ("text", self.words),
             ("failing", if self.failing { "true" } else { "" }),
             ("unhealthy", if self.unhealthy { "true" } else { "" }),
+            ("sort", self.sort),
             ("after", after),
         ];
         url("/console/services", query)
@@ -172,6 +191,7 @@ impl<'a> SearchForm<'a> {
             failing: self.failing.into(),
             unhealthy: self.unhealthy.into(),
             after: self.after.into(),
+            sort: self.sort.into(),
             ..Default::default()
         };
         visit.ask(endpoints::SEARCH_SERVICES, &params).await
@@ -187,7 +207,10 @@ impl<'a> SearchForm<'a> {
             ..Default::default()
         };
         let result = visit.ask(endpoints::FIND_CLIENTS, &params).await?;
-        if result.clients.is_empty() {
+        if result.clients.is_empty()
+            && result.silent_nodes.is_empty()
+            && result.down_nodes.is_empty()
+        {
             return Ok(None);
         }
         Ok(Some(result))
@@ -201,7 +224,8 @@ impl<'a> SearchForm<'a> {
         let params = ConfigListParams {
             namespace: self.namespace.into(),
             words: self.words.into(),
-            limit: CONFIGS.into(),
+            // One more shows that the list is cut.
+            limit: (CONFIGS + 1).into(),
             ..Default::default()
         };
         visit.ask(endpoints::LIST_CONFIGS, &params).await
@@ -218,6 +242,10 @@ pub(super) async fn show(visit: &Visit) -> PageResult {
         search.find_configs(visit)
     );
     let services = services?;
+    let harmless = match services.totals {
+        Some(totals) if totals.failing == 0 => BTreeSet::new(),
+        _ => harmless_losses(read_incidents(visit).await?.as_ref()),
+    };
 
     let title = if search.words.is_empty() {
         visit.t("services")
@@ -239,7 +267,8 @@ pub(super) async fn show(visit: &Visit) -> PageResult {
         failing: search.failing,
         unhealthy: search.unhealthy,
         is_empty: has_no_service(&services) && search.words.is_empty(),
-        figures: key_figures(visit, search.namespace, &services),
+        figures: key_figures(visit, search.namespace, &services, &harmless),
+        harmless,
         configs: configs?,
         first: first_page_url,
         next: services.next.as_ref().map(|next| search.page_url(next)),

@@ -21,7 +21,7 @@ use roster_engine::acl::OperationId;
 use roster_model::{Action, DEFAULT_GROUP, DEFAULT_NAMESPACE, Language, ResourceKind, ServiceKey};
 use roster_schema::{
     ClusterVerdict, ConfigReference, Endpoint, EndpointInput, EndpointMethod, EndpointRequest,
-    ErrorCode, ErrorResponse, NamespaceEntry, NoInput, ServiceName, endpoints,
+    ErrorCode, ErrorResponse, NamespaceEntry, NoInput, ServiceName, SortOrder, endpoints,
 };
 use thiserror::Error;
 
@@ -383,6 +383,11 @@ impl Visit {
     /// invalid.
     pub(super) fn page_number(&self) -> usize {
         self.param("page").parse().unwrap_or(1).max(1)
+    }
+
+    /// The parameter `sort` of a paged list. Its column is empty if the parameter is missing.
+    pub(super) fn sort_order(&self) -> SortOrder {
+        SortOrder::new(self.param("sort"))
     }
 
     /// Calls an endpoint of the API with the visitor's permissions.

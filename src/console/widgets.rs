@@ -62,6 +62,19 @@ pub(super) struct Timestamp {
 
 impl HtmlSafe for Timestamp {}
 
+/// The head of a column, with a link that sorts all pages of its table.
+#[derive(Template)]
+#[template(path = "column.html")]
+pub(super) struct SortableColumn {
+    pub(super) label: Label,
+    pub(super) href: String,
+    pub(super) class: &'static str,
+    /// How the table is sorted by this column now, as a value of `aria-sort`.
+    pub(super) direction: &'static str,
+}
+
+impl HtmlSafe for SortableColumn {}
+
 /// A state in a word, with the color of its meaning.
 #[derive(Template)]
 #[template(
@@ -132,6 +145,12 @@ impl KeyFigure {
             href: href.into(),
             is_alarming: false,
         }
+    }
+
+    /// A sum over the nodes. Unless all have answered, it is shown as a lower bound.
+    pub(super) fn of_nodes(label: Label, sum: u64, is_complete: bool, href: &str) -> Self {
+        let sign = if is_complete { "" } else { "≥ " };
+        Self::text(label, format!("{sign}{}", grouped(sum)), href)
     }
 
     /// The number of things that are wrong. It is red unless it is 0.

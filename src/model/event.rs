@@ -63,6 +63,9 @@ pub enum EventKind {
         published: HybridTime,
         cause: Cause,
         zone: CompactString,
+        /// The application in the instance's metadata, or empty.
+        #[serde(default, skip_serializing_if = "str::is_empty")]
+        app: CompactString,
         healthy: bool,
     },
     /// A health check found out that an instance works, or not.

@@ -142,6 +142,15 @@ impl Instance {
         self.metadata.get("zone").or(cluster).unwrap_or_default()
     }
 
+    /// The application that Dubbo or SOFARPC names in the metadata of each interface. Other
+    /// frameworks name the service after the application instead.
+    pub fn application(&self) -> Option<&str> {
+        ["application", "appName"]
+            .into_iter()
+            .filter_map(|key| self.metadata.get(key))
+            .find(|name| (1..=crate::limits::CLIENT_WORDS).contains(&name.len()))
+    }
+
     /// Whether clients would call the instance: it is healthy and enabled, and its weight is above
     /// zero.
     pub fn is_callable(&self) -> bool {

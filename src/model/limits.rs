@@ -122,6 +122,10 @@ pub const WATCHES: usize = 10_000;
 pub const WATCHED_INSTANCES: usize = 100;
 /// Services on one page of a search.
 pub const FOUND: usize = 1_000;
+/// Namespaces that lists show only because clients register services in them.
+pub const LISTED_NAMESPACES: usize = 1_000;
+/// A change of a config may be the cause of a failure within this many milliseconds after it.
+pub const CONFIG_EFFECT_MILLIS: u64 = 120_000;
 /// Entries of the index that one request for a page looks at.
 pub const SEARCHED: usize = 10_000;
 /// Services whose encoded endpoints are kept for xDS.

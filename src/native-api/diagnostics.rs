@@ -3,9 +3,10 @@
 
 use roster_api::http::{ApiResult, bad_request, context::Context};
 use roster_engine::timeline::{Timeline, TimelineEvent};
-use roster_model::{ClientId, EventKind, Millis};
+use roster_model::{ClientId, EventKind, Language, Millis};
 use roster_ops::{
     clients::MAX_CLIENTS,
+    configs::changes::ConfigChange,
     doctor::Diagnosis,
     explain::{ExplainQuery, MAX_EVENTS},
 };
@@ -61,7 +62,12 @@ pub(crate) async fn explain(
     } else {
         Some(resolve::known_service(context, &params.service).await?)
     };
+    let namespace = match params.only_namespace.non_empty() {
+        Some(wanted) if service.is_none() => resolve::namespace_or_all(context, wanted).await?,
+        _ => None,
+    };
     let query = ExplainQuery {
+        namespace: namespace.map(String::from),
         service,
         ip: params.ip.non_empty().map(str::to_owned),
         port: params.port.parse()?,
@@ -92,8 +98,13 @@ pub(crate) async fn explain(
     for moment in &explanation.timeline.moments {
         events.push(recorded_event(&explanation.timeline, moment));
     }
+    for change in &explanation.config_changes {
+        let position = events.partition_point(|event| event.at < change.by.at);
+        events.insert(position, config_event(change, context.language()));
+    }
 
     Ok(ExplainResponse {
+        more_instances: explanation.instances.len() - instances.len(),
         instances,
         events,
         answer: explanation.answer,
@@ -148,6 +159,24 @@ fn recorded_event(timeline: &Timeline, moment: &TimelineEvent) -> RecordedEvent 
         acknowledged: moment.acknowledged(),
         user: moment.kind.requester().and_then(|by| by.user.clone()),
         before: replaced_values(&moment.kind),
+        config: None,
+    }
+}
+
+/// A change of a config as an event of the timeline.
+fn config_event(change: &ConfigChange, language: Language) -> RecordedEvent {
+    let kind = if change.is_removal {
+        "config_removed"
+    } else {
+        "config_published"
+    };
+    RecordedEvent {
+        at: change.by.at,
+        event: kind.into(),
+        text: change.describe(language),
+        user: Some(change.by.user.clone()).filter(|user| !user.is_empty()),
+        config: Some(change.config.clone()),
+        ..RecordedEvent::default()
     }
 }
 
@@ -185,6 +214,7 @@ pub(crate) async fn clients(
         cut: clients.len() >= MAX_CLIENTS,
         clients,
         silent_nodes: matches.silent,
+        down_nodes: matches.down,
     })
 }
 
@@ -216,5 +246,6 @@ pub(crate) async fn subscribers(
         late: status.late,
         subscribers,
         silent_nodes: status.listed.silent,
+        down_nodes: status.listed.down,
     })
 }

@@ -2,15 +2,11 @@
 
 use roster_api::http::{ApiError, ApiResult, context::Context};
 use roster_model::Millis;
-use roster_ops::{
-    dependencies::Dependency,
-    losses::{CommonCause, ServiceLoss},
-    trend::{LONGEST_PERIOD, ServiceTrend},
-};
+use roster_ops::trend::{LONGEST_PERIOD, ServiceTrend};
 use roster_schema::{
-    AffectedService, ClusterTrendParams, ClusterTrendPoint, ClusterTrendReport, DependencyEntry,
-    DependencyList, IncidentCause, IncidentList, LossIncident, NoInput, QueryNumber, ServiceParams,
-    ServiceTrendParams, ServiceTrendPoint, ServiceTrendReport, TrendMark,
+    ClusterTrendParams, ClusterTrendPoint, ClusterTrendReport, DependencyList, IncidentList,
+    LossParams, QueryNumber, ServiceParams, ServiceTrendParams, ServiceTrendPoint,
+    ServiceTrendReport, TrendMark,
 };
 
 use crate::resolve;
@@ -18,63 +14,15 @@ use crate::resolve;
 /// By default, a trend covers this time until now.
 const HOUR: Millis = 3_600_000;
 
-fn dependency_entries(dependencies: &[Dependency]) -> Vec<DependencyEntry> {
-    dependencies
-        .iter()
-        .map(|dependency| DependencyEntry {
-            service: dependency.service.as_ref().map(Into::into),
-            app: dependency.app.clone(),
-            clients: dependency.clients,
-        })
-        .collect()
-}
-
-/// `GET /roster/v1/losses`: the services that lost instances, the worst first. Those with a common
-/// cause are one incident.
-pub(crate) async fn losses(context: &Context, _: NoInput) -> ApiResult<IncidentList> {
-    let report = context
+/// `GET /roster/v1/losses?namespace=`: the services that lost instances, the worst first. Those
+/// with a common cause or application are one incident.
+pub(crate) async fn losses(context: &Context, params: LossParams) -> ApiResult<IncidentList> {
+    let wanted = params.namespace.non_empty().unwrap_or("*");
+    let namespace = resolve::namespace_or_all(context, wanted).await?;
+    let losses = context
         .api
-        .losses(&context.principal, context.language())
-        .await?;
-    let wall_now = context.api.connections.runtime().clock().now().wall;
-
-    let mut incidents = Vec::new();
-    for incident in &report.incidents {
-        let mut services = Vec::new();
-        for ServiceLoss {
-            loss, dependencies, ..
-        } in &incident.services
-        {
-            let wall_time_of_loss = report.clock(loss, wall_now);
-            services.push(AffectedService {
-                service: (&*loss.service).into(),
-                lost: loss.lost,
-                left: loss.left,
-                outage: loss.is_outage,
-                at: wall_time_of_loss,
-                subscribers: dependencies.subscribers,
-                callers: dependency_entries(&dependencies.callers),
-            });
-        }
-
-        let (cause, host) = match &incident.cause {
-            None => (None, None),
-            Some(CommonCause::Node(_)) => (Some(IncidentCause::Node), None),
-            Some(CommonCause::Zone(_)) => (Some(IncidentCause::Zone), None),
-            Some(CommonCause::Host(host)) => (Some(IncidentCause::Host), Some(host.clone())),
-        };
-        incidents.push(LossIncident {
-            text: report.describe(incident),
-            cause,
-            host,
-            services,
-        });
-    }
-
-    Ok(IncidentList {
-        incidents,
-        silent_nodes: report.silent,
-    })
+        .losses(&context.principal, namespace.as_deref(), context.language());
+    Ok(losses.await?)
 }
 
 /// `GET /roster/v1/services/dependencies?namespace=&group=&service=`: who calls a service and what
@@ -84,16 +32,18 @@ pub(crate) async fn dependencies(
     params: ServiceParams,
 ) -> ApiResult<DependencyList> {
     let service = resolve::known_service(context, &params.service).await?;
-    let (dependencies, silent_nodes) = context
+    let (dependencies, missing) = context
         .api
         .dependencies(&context.principal, service)
         .await?;
 
     Ok(DependencyList {
         subscribers: dependencies.subscribers,
-        callers: dependency_entries(&dependencies.callers),
-        callees: dependency_entries(&dependencies.callees),
-        silent_nodes,
+        callers: dependencies.callers,
+        callees: dependencies.callees,
+        cut: dependencies.is_cut,
+        silent_nodes: missing.silent,
+        down_nodes: missing.down,
     })
 }
 
@@ -139,7 +89,7 @@ pub(crate) async fn cluster_trend(
     params: ClusterTrendParams,
 ) -> ApiResult<ClusterTrendReport> {
     let within = parse_period(&params.within)?;
-    let (samples, silent) = context.api.cluster_trend(within).await;
+    let (samples, missing) = context.api.cluster_trend(within).await;
 
     let points = samples.iter().map(|sample| ClusterTrendPoint {
         at: sample.at,
@@ -150,6 +100,7 @@ pub(crate) async fn cluster_trend(
     });
     Ok(ClusterTrendReport {
         points: points.collect(),
-        silent_nodes: silent,
+        silent_nodes: missing.silent,
+        down_nodes: missing.down,
     })
 }

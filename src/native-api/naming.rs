@@ -34,6 +34,8 @@ pub(crate) async fn services(
     let namespace = resolve::namespace(context, &params.namespace).await?;
     let namespace = context.authorize(AllServices(Some(namespace)))?;
 
+    let (subscribers, missing) = context.api.subscriber_counts(&namespace).await?;
+
     let mut entries = Vec::new();
     for service in context.api.services(&namespace)? {
         let view = service.view();
@@ -41,7 +43,9 @@ pub(crate) async fn services(
             entries.push(ServiceListEntry {
                 service: (&*service.key).into(),
                 instances: view.local_instances(),
-                subscribers: view.subscribers.len(),
+                subscribers: subscribers.get(&*service.key).copied().unwrap_or_default(),
+                silent_nodes: missing.silent.clone(),
+                down_nodes: missing.down.clone(),
             });
         }
     }

@@ -6,12 +6,13 @@ use roster_auth::Principal;
 use roster_engine::acl::OperationId;
 use roster_model::{Address, ResourceKind, limits};
 use roster_ops::{
+    Ops,
     reads::AllServices,
     search::{CursorError, SearchHit, SearchIndex, SearchQuery},
 };
 use roster_schema::{
     AddressInCluster, ErrorCode, FoundService, ServiceSearchParams, ServiceSearchResult,
-    ServiceTotals,
+    ServiceTotals, SortOrder,
 };
 
 use crate::resolve;
@@ -29,29 +30,68 @@ pub(crate) async fn search(
     let namespace = resolve::namespace_or_all(context, &params.namespace).await?;
     let mut query = parse_query(&params, namespace)?;
     let has_words = !query.text.trim().is_empty();
+    let order = params
+        .sort
+        .parse_order(&["name", "state", "healthy", "instances"])?;
 
+    let api = context.api.clone();
     let principal = context.principal.clone();
     let search = context
         .api
         .with_index(&context.principal, has_words, move |index, _| {
             skip_unreadable_namespaces(&mut query, index, &principal);
-            let page = index.find(&query, |service| principal.may_read(service))?;
             let totals = visible_totals(index, &principal, query.namespace.as_deref());
-            Ok((page, totals))
-        });
-    let (page, totals) = search
-        .await?
-        .map_err(|CursorError| ApiError::invalid(ErrorCode::InvalidCursor))?;
 
-    Ok(ServiceSearchResult {
-        services: page
-            .found
-            .into_iter()
-            .map(|hit| found_service(context, hit))
-            .collect(),
-        next: page.next,
-        totals,
-    })
+            let describe = |hit| found_service(&api, &principal, hit);
+            let (services, next) = if let Some(order) = order {
+                let hits = index.find_all(query.clone(), &|service| principal.may_read(service));
+                sorted_page(hits.into_iter().map(describe).collect(), &order, &query)?
+            } else {
+                let page = index.find(&query, |service| principal.may_read(service))?;
+                (page.found.into_iter().map(describe).collect(), page.next)
+            };
+            Ok(ServiceSearchResult {
+                services,
+                next,
+                totals,
+            })
+        });
+    search
+        .await?
+        .map_err(|CursorError| ApiError::invalid(ErrorCode::InvalidCursor))
+}
+
+/// Sorts all matches, and returns the page that the query asks for with the cursor of the next one.
+/// The cursor of a sorted list is the number of services before the page.
+fn sorted_page(
+    mut services: Vec<FoundService>,
+    order: &SortOrder,
+    query: &SearchQuery,
+) -> Result<(Vec<FoundService>, Option<String>), CursorError> {
+    let after = query.after.as_deref().unwrap_or("0");
+    let start: usize = after.parse().map_err(|_| CursorError)?;
+
+    match order.column.as_str() {
+        "name" => order.sort(&mut services, |found| found.service.name.to_lowercase()),
+        "healthy" => order.sort(&mut services, |found| found.healthy - found.not_checked),
+        "instances" => order.sort(&mut services, |found| found.instances),
+        // The worst state comes first.
+        _ => order.sort(&mut services, |found| {
+            let is_healthy = found.healthy == found.instances;
+            let is_checked = found.not_checked == 0;
+            (
+                !found.failing,
+                found.lost == 0,
+                is_healthy,
+                found.instances > 0,
+                is_checked,
+            )
+        }),
+    }
+
+    let end = start.saturating_add(query.size);
+    let next = (end < services.len()).then(|| end.to_string());
+    Ok((services.into_iter().take(end).skip(start).collect(), next))
 }
 
 /// Excludes the namespaces in which the user may read no service at all, so that the search need
@@ -110,17 +150,15 @@ fn may_list(principal: &Principal, namespace: &str) -> bool {
 
 /// How many instances of a found service are not checked. The index cannot know that, because it
 /// also depends on the switches.
-fn count_not_checked(context: &Context, hit: &SearchHit) -> Option<usize> {
-    let readable = context
-        .principal
-        .filter(OperationId::Subscribe, &*hit.service)?;
-    let (_, view) = context.api.service(&readable).ok()??;
+fn count_not_checked(ops: &Ops, principal: &Principal, hit: &SearchHit) -> Option<usize> {
+    let readable = principal.filter(OperationId::Subscribe, &*hit.service)?;
+    let (_, view) = ops.service(&readable).ok()??;
     // The view may be newer than the index.
-    Some(context.api.not_checked(&view).len().min(hit.healthy))
+    Some(ops.not_checked(&view).len().min(hit.healthy))
 }
 
-fn found_service(context: &Context, hit: SearchHit) -> FoundService {
-    let not_checked = count_not_checked(context, &hit).unwrap_or(0);
+fn found_service(ops: &Ops, principal: &Principal, hit: SearchHit) -> FoundService {
+    let not_checked = count_not_checked(ops, principal, &hit).unwrap_or(0);
     let unhealthy = hit
         .unhealthy
         .into_iter()

@@ -18,7 +18,7 @@ use roster_model::{
 use roster_ops::losses::Departure;
 use roster_schema::{
     ErrorCode, Host, InstanceDetail, InstancePage, InstancePageParams, InstanceTotals,
-    MissingInstance,
+    MissingInstance, SortOrder,
 };
 use roster_wire::SelectorJson;
 
@@ -42,6 +42,8 @@ struct InstancePageFilter<'a> {
     /// The number of the page, from 1.
     page: usize,
     page_size: usize,
+    /// Without an order, unhealthy instances come first.
+    order: Option<SortOrder>,
 }
 
 /// The instances of one page, and the numbers of those around it.
@@ -62,6 +64,9 @@ impl<'a> InstancePageFilter<'a> {
                 .page_size
                 .parse_positive_or(DEFAULT_PAGE_SIZE)?
                 .min(MAX_PAGE_SIZE),
+            order: params
+                .sort
+                .parse_order(&["address", "state", "weight", "registered"])?,
         })
     }
 
@@ -89,6 +94,16 @@ impl<'a> InstancePageFilter<'a> {
         instances.sort_by_cached_key(|(_, instance)| {
             (instance.healthy, numeric_order(&instance.ip, instance.port))
         });
+        if let Some(order) = &self.order {
+            order.sort(&mut instances, |(_, instance)| {
+                let value = sort_value(&order.column, view, instance);
+                (
+                    value,
+                    numeric_order(&instance.ip, instance.port),
+                    instance.ip.clone(),
+                )
+            });
+        }
         let matching = instances.len();
 
         let skipped = (self.page - 1).saturating_mul(self.page_size);
@@ -115,13 +130,13 @@ impl<'a> InstancePageFilter<'a> {
         }
 
         let mut missing = Vec::new();
-        for (Departure { address, at, .. }, reason) in lost {
+        for (Departure { address, wall, .. }, reason) in lost {
             if self.matches(&address.ip, address.port) {
                 missing.push(MissingInstance {
                     ip: address.ip,
                     port: address.port,
                     cluster_name: address.cluster,
-                    since: at,
+                    since: wall,
                     reason,
                 });
             }
@@ -130,6 +145,19 @@ impl<'a> InstancePageFilter<'a> {
         missing.sort_by_cached_key(|instance| numeric_order(&instance.ip, instance.port));
         missing.truncate(self.page_size);
         missing
+    }
+}
+
+/// The value by which an instance is sorted in a column. Equal values are sorted by address.
+fn sort_value(column: &str, view: &ServiceView, instance: &Instance) -> u64 {
+    match column {
+        "state" if instance.enabled => 1 + u64::from(instance.healthy),
+        // The bits of numbers without a sign have the same order as the numbers.
+        "weight" => instance.weight.abs().to_bits(),
+        "registered" => view
+            .publisher_at(&address(instance))
+            .map_or(0, |publisher| publisher.publication.published.0),
+        _ => 0,
     }
 }
 

@@ -14,6 +14,9 @@ use crate::{Gathered, Ops, OpsError};
 pub struct AuditReport {
     /// The entries, the newest first.
     pub changes: Vec<NodeAuditEntry>,
+    /// Whether older entries may match too, which a limit has cut off.
+    #[serde(default)]
+    pub cut: bool,
     /// The nodes that are not down but did not answer, so that their entries are missing.
     pub silent_nodes: Vec<CompactString>,
     /// The nodes that are down. Their entries are missing too.
@@ -42,7 +45,11 @@ fn decode_entries(answer: &AuditAnswer) -> Vec<AuditEntry> {
 impl Ops {
     /// Returns the newest audit entries of all nodes that match the filter, up to its limit and the
     /// newest first. Nodes that do not respond are named in the result, and are no error.
-    pub async fn audit_trail(&self, filter: AuditFilter) -> Result<AuditReport, OpsError> {
+    pub async fn audit_trail(&self, mut filter: AuditFilter) -> Result<AuditReport, OpsError> {
+        // One entry more shows whether there are more. At the highest limit, a full result counts.
+        let limit = filter.limit();
+        filter.limit = limit + 1;
+
         let request = AuditRequest {
             target: filter.target.to_string(),
             user: filter.user.to_string(),
@@ -52,21 +59,30 @@ impl Ops {
         };
 
         let others = self.other_nodes();
-        let remote = others.gather_with(request, |answer| Some(decode_entries(&answer)));
-        let (own, responses) = tokio::join!(self.local_audit_trail(filter.clone()), remote);
+        let remote = others.gather(request);
+        let (own, answers) = tokio::join!(self.local_audit_trail(filter.clone()), remote);
+
+        let mut cut = false;
+        let mut responses = Vec::new();
+        for (node, answer) in answers {
+            cut |= answer.cut;
+            responses.push((node, decode_entries(&answer)));
+        }
         let Gathered {
             mut entries,
             silent,
             down,
         } = others.merge(own?, responses);
 
+        cut |= entries.len() >= filter.limit();
         entries.sort_by_key(|(_, entry)| std::cmp::Reverse(entry.at));
         let changes = entries
             .into_iter()
-            .take(filter.limit())
+            .take(limit)
             .map(|(node, entry)| NodeAuditEntry { node, entry });
         Ok(AuditReport {
             changes: changes.collect(),
+            cut,
             silent_nodes: silent,
             down_nodes: down,
         })

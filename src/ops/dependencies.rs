@@ -2,65 +2,72 @@
 //! dependency between them.
 //!
 //! These are subscriptions, not measured calls. Each node knows those of its own clients.
+//!
+//! Dubbo registers a service for each interface. All services that name the same application in
+//! their metadata are one caller.
 
-use std::{cmp::Reverse, collections::BTreeMap, sync::Arc};
+use std::{
+    cmp::Reverse,
+    collections::{BTreeMap, BTreeSet},
+    net::IpAddr,
+    sync::Arc,
+};
 
 use compact_str::CompactString;
 use roster_auth::{Authorized, Principal};
 use roster_engine::registry::{Subscription, Views};
 use roster_model::ServiceKey;
+use roster_schema::DependencyEntry;
 use roster_wire::{
     peer::{decode_service, encode_service},
     proto::operator as proto,
 };
 
-use crate::{Ops, OpsError, blocking::run_blocking};
+use crate::{MissingNodes, Ops, OpsError, blocking::run_blocking};
 
 /// The most callers, and the most callees, that a node names for a service.
 const MAX_NAMED: usize = 200;
 
-/// A caller or a callee.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Dependency {
-    /// None for callers that register no service.
-    pub service: Option<ServiceKey>,
-    /// For a caller that registers no service: its application, or else its IP address. Otherwise
-    /// empty.
-    pub app: CompactString,
-    /// The number of connections.
-    pub clients: u64,
-}
-
 /// The callers and the callees of a service, those with the most connections first.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq)]
 pub struct Dependencies {
     /// The number of subscribers of the service.
     pub subscribers: u64,
     /// Who subscribes to the service.
-    pub callers: Vec<Dependency>,
+    pub callers: Vec<DependencyEntry>,
     /// What the providers of the service subscribe to.
-    pub callees: Vec<Dependency>,
+    pub callees: Vec<DependencyEntry>,
+    /// Whether there are more callers or callees.
+    pub is_cut: bool,
+    /// The number of subscribers that do not register the service themselves, as each provider of
+    /// Dubbo does.
+    pub consumers: u64,
+    /// Whether somebody reads the service without a subscription.
+    pub(crate) has_other_readers: bool,
+    /// Whether all nodes were asked about the service, and have answered.
+    pub(crate) is_complete: bool,
 }
 
 /// Connections by service, or by application.
 #[derive(Default)]
-struct DependencyCounts(BTreeMap<(Option<Arc<ServiceKey>>, CompactString), u64>);
+struct DependencyCounts {
+    counts: BTreeMap<(Option<Arc<ServiceKey>>, CompactString), u64>,
+    /// For each namespace and application, the service under which all of its services count.
+    representatives: BTreeMap<(CompactString, CompactString), Arc<ServiceKey>>,
+}
 
 impl DependencyCounts {
-    /// Adds `clients` connections to the count of `service`, or to that of `app` for a caller that
-    /// registers no service.
-    fn add(&mut self, service: Option<Arc<ServiceKey>>, app: &str, clients: u64) {
-        *self.0.entry((service, app.into())).or_default() += clients;
-    }
-
-    /// Counts one connection for `service`.
-    fn count_service(&mut self, service: Arc<ServiceKey>) {
-        self.add(Some(service), "", 1);
-    }
-
-    /// Counts one connection for `app`, a caller that registers no service.
-    fn count_app(&mut self, app: &str) {
-        self.add(None, app, 1);
+    /// Adds `clients` connections to the count of `app`, or of `service` if `app` is empty.
+    fn add(&mut self, mut service: Option<Arc<ServiceKey>>, app: &str, clients: u64) {
+        if let Some(service) = &mut service
+            && !app.is_empty()
+        {
+            let known = self
+                .representatives
+                .entry((service.namespace.clone(), app.into()));
+            *service = known.or_insert_with(|| service.clone()).clone();
+        }
+        *self.counts.entry((service, app.into())).or_default() += clients;
     }
 
     /// Adds the counts that one node reported, except those of services that the principal may not
@@ -72,40 +79,52 @@ impl DependencyCounts {
             } else if let Ok(service) = decode_service(dependency.service.as_ref())
                 && principal.may_read(&service)
             {
-                self.add(Some(Arc::new(service)), "", dependency.clients);
+                self.add(Some(Arc::new(service)), &dependency.app, dependency.clients);
             }
         }
     }
 
-    /// The first [`MAX_NAMED`] dependencies: services before applications, each with the most
-    /// connections first.
-    fn sorted(self) -> impl Iterator<Item = Dependency> {
-        let mut counts = Vec::from_iter(self.0);
+    fn is_cut(&self) -> bool {
+        self.counts.len() > MAX_NAMED
+    }
+
+    /// Converts the first [`MAX_NAMED`] dependencies: those with a service before the others, each
+    /// with the most connections first.
+    fn sorted<T>(self, convert: fn(Option<&ServiceKey>, CompactString, u64) -> T) -> Vec<T> {
+        let mut counts = Vec::from_iter(self.counts);
         counts.sort_by_key(|((service, _), clients)| (service.is_none(), Reverse(*clients)));
-        let counts = counts.into_iter().take(MAX_NAMED);
-        counts.map(|((service, app), clients)| Dependency {
-            service: service.map(Arc::unwrap_or_clone),
+        counts
+            .into_iter()
+            .take(MAX_NAMED)
+            .map(|((service, app), clients)| convert(service.as_deref(), app, clients))
+            .collect()
+    }
+
+    fn into_entries(self) -> Vec<DependencyEntry> {
+        self.sorted(|service, app, clients| DependencyEntry {
+            service: service.map(Into::into),
             app,
             clients,
         })
     }
 
-    /// Converts the counts for a response to another node. Only the first `MAX_NAMED` dependencies
-    /// are kept.
+    /// Converts the counts for a response to another node.
     fn encode(self) -> Vec<proto::Dependency> {
-        self.sorted()
-            .map(|dependency| proto::Dependency {
-                service: dependency.service.as_ref().map(encode_service),
-                app: dependency.app.into(),
-                clients: dependency.clients,
-            })
-            .collect()
+        self.sorted(|service, app, clients| proto::Dependency {
+            service: service.map(encode_service),
+            app: app.into(),
+            clients,
+        })
     }
 }
 
 /// Names a caller that registers no service: by its application, or else by its IP address.
 fn caller_name(subscription: &Subscription) -> &str {
-    let (ip, _) = subscription.client.id.host_port();
+    // Behind a proxy, only the address that the client reports tells it from others.
+    let ip = match subscription.client.attributes().host.as_str() {
+        host if host.parse::<IpAddr>().is_ok() => host,
+        _ => subscription.client.id.host_port().0,
+    };
     match subscription.attributes().app.as_str() {
         // Java clients without a name call themselves "unknown" or "-".
         "" | "-" | "unknown" => ip,
@@ -115,25 +134,29 @@ fn caller_name(subscription: &Subscription) -> &str {
 
 /// Sums up what all nodes answered about the requested service with this index.
 fn merge_answers(
-    answers: &[(CompactString, proto::DependenciesAnswer)],
+    answers: &[proto::DependenciesAnswer],
     index: usize,
     principal: &Principal,
 ) -> Dependencies {
-    let mut subscribers = 0;
+    let mut merged = Dependencies::default();
     let mut callers = DependencyCounts::default();
     let mut callees = DependencyCounts::default();
-    for (_, answer) in answers {
+    for answer in answers {
         if let Some(counts) = answer.services.get(index) {
-            subscribers += counts.subscribers;
+            merged.subscribers += counts.subscribers;
+            merged.consumers += counts.subscribers.saturating_sub(counts.own_subscribers);
+            merged.has_other_readers |= counts.other_readers;
+            merged.is_cut |= counts.cut;
             callers.merge(&counts.callers, principal);
             callees.merge(&counts.callees, principal);
         }
     }
 
     Dependencies {
-        subscribers,
-        callers: callers.sorted().collect(),
-        callees: callees.sorted().collect(),
+        is_cut: merged.is_cut || callers.is_cut() || callees.is_cut(),
+        callers: callers.into_entries(),
+        callees: callees.into_entries(),
+        ..merged
     }
 }
 
@@ -144,20 +167,38 @@ fn count_dependencies(
     key: &ServiceKey,
     with_callees: bool,
 ) -> proto::ServiceDependencies {
-    let Some(view) = views.find(key).map(|service| service.view()) else {
+    let Some(called) = views.find(key) else {
         return Default::default();
     };
+    let view = called.view();
 
     // The callers are the services that the subscribers register.
     let mut callers = DependencyCounts::default();
-    for subscription in view.subscribers.values() {
+    let mut own_subscribers = 0;
+    for (number, subscription) in &view.subscribers {
+        own_subscribers += u64::from(view.publications.contains_key(number));
         let published = views.published_by(&subscription.client);
         if published.is_empty() {
             // A subscriber that registers no service is counted under its own name.
-            callers.count_app(caller_name(subscription));
+            callers.add(None, caller_name(subscription), 1);
         }
+
+        // A connection counts once for an application, and not at all for the called one.
+        let mut applications = BTreeSet::from_iter(called.application_of(&subscription.client));
+        let mut plain_services = Vec::new();
         for service in published.iter().filter(|service| *service.key != *key) {
-            callers.count_service(service.key.clone());
+            let Some(app) = service.application_of(&subscription.client) else {
+                plain_services.push(&service.key);
+                continue;
+            };
+            if app != key.name && applications.insert(app.clone()) {
+                callers.add(Some(service.key.clone()), &app, 1);
+            }
+        }
+        for service in plain_services {
+            if !applications.contains(&service.name) {
+                callers.add(Some(service.clone()), "", 1);
+            }
         }
     }
 
@@ -167,7 +208,10 @@ fn count_dependencies(
         for publisher in view.publications.values() {
             let subscribed = views.subscribed_by(&publisher.client);
             for service in subscribed.iter().filter(|service| *service.key != *key) {
-                callees.count_service(service.key.clone());
+                let is_own_interface = service.application_of(&publisher.client).is_some();
+                if !is_own_interface {
+                    callees.add(Some(service.key.clone()), "", 1);
+                }
             }
         }
     }
@@ -175,6 +219,9 @@ fn count_dependencies(
     let subscribers = view.subscribers.len() as u64;
     proto::ServiceDependencies {
         subscribers,
+        own_subscribers,
+        other_readers: false,
+        cut: callers.is_cut() || callees.is_cut(),
         callers: callers.encode(),
         callees: callees.encode(),
     }
@@ -187,11 +234,11 @@ impl Ops {
         self: &Arc<Self>,
         principal: &Principal,
         service: Authorized<ServiceKey>,
-    ) -> Result<(Dependencies, Vec<CompactString>), OpsError> {
-        let (mut dependencies, silent) = self
+    ) -> Result<(Dependencies, MissingNodes), OpsError> {
+        let (mut dependencies, missing) = self
             .gather_dependencies(principal, vec![service.into_inner()], true)
             .await?;
-        Ok((dependencies.pop().unwrap_or_default(), silent))
+        Ok((dependencies.pop().unwrap_or_default(), missing))
     }
 
     /// Sums up the dependencies of each service over all nodes, in the order of `services`, and
@@ -202,7 +249,7 @@ impl Ops {
         principal: &Principal,
         services: Vec<ServiceKey>,
         with_callees: bool,
-    ) -> Result<(Vec<Dependencies>, Vec<CompactString>), OpsError> {
+    ) -> Result<(Vec<Dependencies>, MissingNodes), OpsError> {
         if services.is_empty() {
             return Ok(Default::default());
         }
@@ -220,10 +267,13 @@ impl Ops {
         };
         let (own, responses) = tokio::join!(local, remote);
 
-        let answers = others.merge(vec![own?], responses);
-        let merged =
-            (0..services.len()).map(|index| merge_answers(&answers.entries, index, principal));
-        Ok((merged.collect(), answers.silent))
+        let (answers, missing) = others.merge(vec![own?], responses).split();
+        let is_complete = missing.silent.is_empty() && missing.down.is_empty();
+        let merged = (0..services.len()).map(|index| Dependencies {
+            is_complete,
+            ..merge_answers(&answers, index, principal)
+        });
+        Ok((merged.collect(), missing))
     }
 
     /// Counts the dependencies of the requested services among this node's clients, on a blocking
@@ -240,7 +290,10 @@ impl Ops {
                 .map(|service| decode_service(Some(service)).unwrap_or_default());
             Ok(proto::DependenciesAnswer {
                 services: keys
-                    .map(|key| count_dependencies(views, &key, callees))
+                    .map(|key| proto::ServiceDependencies {
+                        other_readers: ops.has_other_readers(views, &key),
+                        ..count_dependencies(views, &key, callees)
+                    })
                     .collect(),
             })
         });

@@ -26,6 +26,8 @@ use roster_wire::{
 
 use crate::{
     Ops, OpsError,
+    configs::changes::ConfigChange,
+    losses::Departure,
     recorder::{EventFilter, FoundEvents},
     scatter_gather::{NodeResponses, OtherNodes},
 };
@@ -35,6 +37,8 @@ pub const MAX_EVENTS: usize = 1_000;
 
 /// What to explain. Without a service and an IP, that is all instances and nodes.
 pub struct ExplainQuery {
+    /// Only this namespace.
+    pub namespace: Option<String>,
     /// Only this service, with the proof that the caller may read it.
     pub service: Option<Authorized<ServiceKey>>,
     /// Only instances with this IP address or host name.
@@ -57,6 +61,9 @@ pub struct ExplainReport {
     pub instances: BTreeMap<InstanceKey, InstanceState>,
     /// The merged events of all nodes that answered.
     pub timeline: Timeline,
+    /// Changes of configs, the newest first. For a service or an IP, only those that its instances
+    /// got shortly before they departed.
+    pub config_changes: Vec<ConfigChange>,
     /// From then on, all nodes that responded have events.
     pub begins: Millis,
     /// The time of the report, in milliseconds since 1970.
@@ -115,6 +122,7 @@ impl Ops {
             let clock_lead = hybrid_now.saturating_sub(now);
 
             let filter = EventFilter {
+                namespace: query.namespace,
                 service: query.service.map(Authorized::into_inner),
                 ip: query.ip,
                 port: query.port,
@@ -133,8 +141,11 @@ impl Ops {
             // Only a question about a service or an IP gets current instances and a summary.
             let mut instances = BTreeMap::new();
             let mut summary = Vec::new();
+            let mut is_cut = events.is_cut;
+            let config_changes;
             if filter.service.is_some() || filter.ip.is_some() {
                 timeline.drop_leading_node_events();
+                config_changes = self.changes_before_departures(principal, &timeline).await;
                 let leased = self.still_leased(&timeline);
                 instances = self
                     .registered_instances(principal, &filter, &leased, clock_lead)
@@ -146,6 +157,13 @@ impl Ops {
                     begins,
                 };
                 summary = answer(&scope, &timeline, &instances);
+            } else {
+                let since = now.saturating_sub(query.within);
+                let namespace = filter.namespace.as_deref();
+                let (changes, has_more) =
+                    self.config_changes(principal, namespace, since, filter.limit);
+                config_changes = changes;
+                is_cut |= has_more;
             }
 
             Ok(ExplainReport {
@@ -154,7 +172,8 @@ impl Ops {
                 timeline,
                 begins,
                 now,
-                is_cut: events.is_cut,
+                is_cut,
+                config_changes,
                 silent,
                 down: others.down(),
             })
@@ -175,6 +194,7 @@ impl Ops {
         }
 
         let filter = EventFilter {
+            namespace: None,
             service: Some(ServiceKey::clone(service)),
             ip: address.map(|(ip, _)| ip.to_owned()),
             port: address.map(|(_, port)| port),
@@ -193,6 +213,28 @@ impl Ops {
         }))
     }
 
+    /// The changes of configs that the instances in a timeline got shortly before they departed.
+    async fn changes_before_departures(
+        &self,
+        principal: &Principal,
+        timeline: &Timeline,
+    ) -> Vec<ConfigChange> {
+        let mut departures = Vec::new();
+        for moment in &timeline.moments {
+            departures.extend(Departure::new(
+                moment.at,
+                moment.clock(),
+                moment.address.as_ref(),
+                &moment.kind,
+            ));
+        }
+
+        let times = departures.iter().map(|departure| departure.wall).collect();
+        let evidence = self.change_evidence(principal, times).await;
+        let suspects = evidence.suspects(departures.iter());
+        suspects.into_iter().map(|suspect| suspect.change).collect()
+    }
+
     /// Reads the matching events from the flight recorders of all nodes, including this one.
     async fn gather_events(
         &self,
@@ -201,6 +243,7 @@ impl Ops {
         filter: &EventFilter,
     ) -> Result<NodeResponses<(NodeId, FoundEvents)>, OpsError> {
         let request = ExplainRequest {
+            namespace: filter.namespace.clone(),
             service: filter.service.as_ref().map(encode_service),
             ip: filter.ip.clone(),
             port: filter.port.map(Into::into),
@@ -248,7 +291,10 @@ impl Ops {
             }
         }
         let mut timeline = Timeline::new(sources, node_names);
-        timeline.retain(|service| principal.may_read(service));
+        // Nodes of an older release answer for all namespaces.
+        timeline.retain(|service| {
+            filter.includes_namespace(&service.namespace) && principal.may_read(service)
+        });
 
         // `is_cut` must not reveal that services which the principal may not read have events at
         // this address.
@@ -328,7 +374,10 @@ impl Ops {
 
         let origins = self.bridges.origins();
         let mut instances = BTreeMap::new();
-        for key in &services {
+        for key in services
+            .iter()
+            .filter(|key| filter.includes_namespace(&key.namespace))
+        {
             let Some(readable) = principal.filter(OperationId::Explain, &**key) else {
                 continue;
             };

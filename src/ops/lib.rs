@@ -138,6 +138,28 @@ pub struct Gathered<T> {
     pub down: Vec<CompactString>,
 }
 
+/// The nodes whose part is missing in a result for the whole cluster.
+#[derive(Clone, Debug, Default)]
+pub struct MissingNodes {
+    /// Nodes that are not down and did not respond.
+    pub silent: Vec<CompactString>,
+    /// The main addresses of the nodes that are down.
+    pub down: Vec<CompactString>,
+}
+
+impl<T> Gathered<T> {
+    /// Separates the entries, without the addresses of their nodes, from the missing nodes.
+    fn split(self) -> (Vec<T>, MissingNodes) {
+        let Self {
+            entries,
+            silent,
+            down,
+        } = self;
+        let entries = entries.into_iter().map(|(_, entry)| entry).collect();
+        (entries, MissingNodes { silent, down })
+    }
+}
+
 impl Ops {
     /// Creates the operations of a node. `recorder` is `None` if the flight recorder is switched
     /// off.

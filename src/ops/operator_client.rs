@@ -49,6 +49,7 @@ macro_rules! operator_methods {
 
 operator_methods! {
     Subscribers(SubscribersRequest) -> SubscribersAnswer;
+    SubscriberCounts(SubscriberCountsRequest) -> SubscriberCountsAnswer;
     Connections(ConnectionsRequest) -> ConnectionsAnswer;
     Drain(DrainRequest) -> DrainAnswer;
     Explain(ExplainRequest) -> ExplainAnswer;
@@ -58,6 +59,7 @@ operator_methods! {
     Load(LoadRequest) -> LoadAnswer;
     Lookup(LookupRequest) -> LookupAnswer;
     ConfigListeners(ConfigListenersRequest) -> ConfigListenersAnswer;
+    DepartedListeners(DepartedListenersRequest) -> DepartedListenersAnswer;
     Audit(AuditRequest) -> AuditAnswer;
     Identities(IdentitiesRequest) -> IdentitiesAnswer;
     Examine(ExamineRequest) -> ExamineAnswer;

@@ -124,6 +124,15 @@ impl Operator for OperatorService {
         Ok(Response::new(proto::SubscribersAnswer { subscribers, cut }))
     }
 
+    /// Counts this node's subscribers of each service of a namespace.
+    async fn subscriber_counts(
+        &self,
+        request: Request<proto::SubscriberCountsRequest>,
+    ) -> Result<Response<proto::SubscriberCountsAnswer>, Status> {
+        let counts = self.0.local_subscriber_counts(request.into_inner()).await;
+        counts.map(Response::new).map_err(unavailable)
+    }
+
     /// Reports which clients of this node may still use a drained instance, after waiting up to a
     /// second for them. Starts no drain.
     async fn drain(
@@ -156,6 +165,7 @@ impl Operator for OperatorService {
             None => None,
         };
         let filter = EventFilter {
+            namespace: request.namespace,
             service,
             ip: request.ip,
             port: request.port.map(decode_port).transpose()?,
@@ -277,6 +287,17 @@ impl Operator for OperatorService {
         }))
     }
 
+    /// Lists the config listeners that left this node soon after a change.
+    async fn departed_listeners(
+        &self,
+        request: Request<proto::DepartedListenersRequest>,
+    ) -> Result<Response<proto::DepartedListenersAnswer>, Status> {
+        let listeners = self.0.local_departed_listeners(request.get_ref().since);
+        Ok(Response::new(proto::DepartedListenersAnswer {
+            listeners: take_what_fits(listeners.into_iter().rev(), prost::Message::encoded_len),
+        }))
+    }
+
     /// Returns the matching entries of this node's audit trail, as many as fit into one response.
     async fn audit(
         &self,
@@ -299,8 +320,10 @@ impl Operator for OperatorService {
         let entries = trail
             .iter()
             .filter_map(|entry| serde_json::to_vec(entry).ok().map(Bytes::from));
+        let entries = take_what_fits(entries, Bytes::len);
         Ok(Response::new(proto::AuditAnswer {
-            entries: take_what_fits(entries, Bytes::len),
+            cut: entries.len() < trail.len(),
+            entries,
         }))
     }
 

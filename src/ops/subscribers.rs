@@ -1,6 +1,8 @@
 //! Lists the subscribers of services on all nodes, and which of them have acknowledged the newest
 //! list.
 
+use std::{collections::BTreeMap, sync::Arc};
+
 use compact_str::CompactString;
 use roster_auth::{AuthError, Authorized, Principal};
 use roster_engine::{
@@ -17,7 +19,10 @@ use roster_wire::{
     },
 };
 
-use crate::{Gathered, Ops, name_patterns::NamePatterns, reads::AllServices};
+use crate::{
+    Gathered, MissingNodes, Ops, OpsError, blocking::run_blocking, name_patterns::NamePatterns,
+    reads::AllServices,
+};
 
 /// Limit for the subscribers in a [`PushStatus`].
 const MAX_LISTED: usize = 200;
@@ -185,6 +190,56 @@ impl Ops {
             }
         }
         subscribers
+    }
+
+    /// Counts the subscribers of each service of a namespace on all nodes. Services without any
+    /// are left out.
+    pub async fn subscriber_counts(
+        self: &Arc<Self>,
+        services: &Authorized<AllServices>,
+    ) -> Result<(BTreeMap<ServiceKey, usize>, MissingNodes), OpsError> {
+        let namespace = services.0.clone().unwrap_or_default();
+        let request = proto::SubscriberCountsRequest {
+            namespace: namespace.to_string(),
+        };
+        let others = self.other_nodes();
+        let remote = others.gather_with(request.clone(), |answer| Some(answer.services));
+        let (own, responses) = tokio::join!(self.local_subscriber_counts(request), remote);
+        let (entries, missing) = others.merge(own?.services, responses).split();
+
+        let mut counts = BTreeMap::new();
+        for entry in entries {
+            let service = ServiceKey {
+                namespace: namespace.clone(),
+                group: entry.group.into(),
+                name: entry.name.into(),
+            };
+            *counts.entry(service).or_default() += entry.count as usize;
+        }
+        Ok((counts, missing))
+    }
+
+    /// Counts this node's subscribers of each service of a namespace, on a blocking thread.
+    pub(super) async fn local_subscriber_counts(
+        self: &Arc<Self>,
+        request: proto::SubscriberCountsRequest,
+    ) -> Result<proto::SubscriberCountsAnswer, OpsError> {
+        let ops = self.clone();
+        let scan = run_blocking(move || {
+            let mut services = Vec::new();
+            for service in ops.unfiltered_views()?.services(Some(&request.namespace)) {
+                let count = service.view().subscribers.len() as u64;
+                if count > 0 {
+                    services.push(proto::SubscriberCount {
+                        group: service.key.group.to_string(),
+                        name: service.key.name.to_string(),
+                        count,
+                    });
+                }
+            }
+            Ok(proto::SubscriberCountsAnswer { services })
+        });
+        scan.await.map_err(|_| OpsError::Search)?
     }
 
     /// Reports which subscribers of a service, on all nodes, have acknowledged its newest list.

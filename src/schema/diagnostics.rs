@@ -6,7 +6,7 @@ use roster_model::Millis;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use crate::{ClusterHealth, ServiceName};
+use crate::{ClusterHealth, ConfigReference, ServiceName};
 
 /// What is wrong with the cluster and its clients.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
@@ -56,6 +56,9 @@ pub struct ExplainResponse {
     pub silent_nodes: Vec<CompactString>,
     /// The nodes that are down.
     pub down_nodes: Vec<CompactString>,
+    /// How many further instances match, for which `instances` has no room.
+    #[serde(default)]
+    pub more_instances: usize,
 }
 
 /// An instance that is registered now.
@@ -87,7 +90,7 @@ pub struct RegisteredInstance {
     pub weight: f64,
 }
 
-/// Something that happened to an instance, a service or a node.
+/// Something that happened to an instance, a service, a config or a node.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct RecordedEvent {
@@ -129,6 +132,9 @@ pub struct RecordedEvent {
     /// For a change by an operator: the values that it replaced.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub before: Option<ReplacedValues>,
+    /// The config, if the event is a change of one.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub config: Option<ConfigReference>,
 }
 
 /// The values of an instance before an operator changed them. Values that did not change are left
@@ -157,6 +163,9 @@ pub struct ClientSearchResult {
     pub cut: bool,
     /// The nodes that are not down but did not answer, so that their part is missing.
     pub silent_nodes: Vec<CompactString>,
+    /// The nodes that are down. A node that is only cut off may still have clients.
+    #[serde(default)]
+    pub down_nodes: Vec<CompactString>,
 }
 
 /// A client that subscribes to services.
@@ -185,6 +194,12 @@ pub struct IncidentList {
     pub incidents: Vec<LossIncident>,
     /// The nodes that are not down but did not answer, so that their part is missing.
     pub silent_nodes: Vec<CompactString>,
+    /// The nodes that are down. A node that is only cut off may still have clients.
+    #[serde(default)]
+    pub down_nodes: Vec<CompactString>,
+    /// The number of services with a harmful loss in the namespaces that were not asked for.
+    #[serde(default)]
+    pub in_other_namespaces: usize,
 }
 
 /// What the losses of an incident have in common.
@@ -205,12 +220,73 @@ pub enum IncidentCause {
 pub struct LossIncident {
     /// The incident as a sentence.
     pub text: String,
-    /// What the losses have in common. Null for a single loss.
+    /// Where the lost instances were, if they have that in common. Null for a single loss.
     pub cause: Option<IncidentCause>,
     /// The IP address, if the cause is a host.
     pub host: Option<CompactString>,
     /// The services that have lost instances.
     pub services: Vec<AffectedService>,
+    /// The application, if there are several services and all belong to it.
+    pub application: Option<CompactString>,
+    /// How bad it is.
+    #[serde(default)]
+    pub severity: LossSeverity,
+    /// The callers of all these services, each application once.
+    #[serde(default)]
+    pub callers: Vec<DependencyEntry>,
+    /// The changes of configs that the lost instances got shortly before, the newest first. Only
+    /// configs that the user may read are named.
+    #[serde(default)]
+    pub config_changes: Vec<SuspectedChange>,
+}
+
+/// How bad an incident is.
+#[derive(
+    Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema,
+)]
+#[serde(rename_all = "lowercase")]
+pub enum LossSeverity {
+    /// The instances were deregistered, and nobody calls their services.
+    Info,
+    /// Callable instances are left, or it is unknown whether a deregistration hurts somebody.
+    #[default]
+    Warning,
+    /// A service has no callable instance left, and it has callers or has crashed.
+    Critical,
+}
+
+/// A change of a config that may have caused an incident.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct SuspectedChange {
+    /// The config.
+    pub config: ConfigReference,
+    /// The name of the gray release that was changed. Empty for the config itself.
+    pub gray: CompactString,
+    /// The revision of the change.
+    pub revision: u64,
+    /// The time, in milliseconds since 1970.
+    pub at: Millis,
+    /// The change as a sentence.
+    pub text: String,
+    /// How to take it back. Null if the config was changed again, or the former version is gone.
+    pub rollback: Option<ConfigRollback>,
+}
+
+/// What takes back a change of a config.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[serde(tag = "action", rename_all = "lowercase")]
+pub enum ConfigRollback {
+    /// Restore a former version.
+    Restore {
+        /// The revision of that version.
+        revision: u64,
+    },
+    /// Remove the new config, or stop the gray release.
+    Remove {
+        /// The id of the config.
+        id: u64,
+    },
 }
 
 /// A service that has lost instances.
@@ -245,6 +321,12 @@ pub struct DependencyList {
     pub callees: Vec<DependencyEntry>,
     /// The nodes that are not down but did not answer, so that their part is missing.
     pub silent_nodes: Vec<CompactString>,
+    /// The nodes that are down. A node that is only cut off may still have clients.
+    #[serde(default)]
+    pub down_nodes: Vec<CompactString>,
+    /// Whether there are more callers or callees.
+    #[serde(default)]
+    pub cut: bool,
 }
 
 /// A caller or a callee.
@@ -253,10 +335,21 @@ pub struct DependencyList {
 pub struct DependencyEntry {
     /// Its service. Null for a caller that registers none.
     pub service: Option<ServiceName>,
-    /// For a caller without a service: its application or its IP address.
+    /// For a caller without a service: its application or its IP address. Otherwise the application
+    /// in the metadata of the service, if any. The entry then stands for all its services.
     pub app: CompactString,
     /// The number of connections.
     pub clients: u64,
+}
+
+impl DependencyEntry {
+    /// The name of its application, which most frameworks also give to the service.
+    pub fn name(&self) -> &str {
+        match &self.service {
+            Some(service) if self.app.is_empty() => &service.name,
+            _ => &self.app,
+        }
+    }
 }
 
 /// The instances of a service over time.
@@ -299,6 +392,9 @@ pub struct ClusterTrendReport {
     pub points: Vec<ClusterTrendPoint>,
     /// The nodes that are not down but did not answer, so that their part is missing.
     pub silent_nodes: Vec<CompactString>,
+    /// The nodes that are down. A node that is only cut off may still have clients.
+    #[serde(default)]
+    pub down_nodes: Vec<CompactString>,
 }
 
 /// The load of the cluster at one time.

@@ -40,7 +40,7 @@ pub static GET_SERVICE_TREND: Endpoint<ServiceTrendParams, ServiceTrendReport> =
     Endpoint::get("/roster/v1/services/trend");
 
 /// Lists the services that have lost instances.
-pub static LIST_LOSSES: Endpoint<NoInput, IncidentList> = Endpoint::get("/roster/v1/losses");
+pub static LIST_LOSSES: Endpoint<LossParams, IncidentList> = Endpoint::get("/roster/v1/losses");
 
 /// Lists the namespaces in which the user may read something.
 pub static LIST_NAMESPACES: Endpoint<NoInput, Vec<NamespaceEntry>> =

@@ -43,6 +43,11 @@ queries! {
             param("unhealthy", "false", "Only services with unhealthy instances, which are named.");
         after: QueryText = param("after", "", "The value `next` of the page before.");
         size: QueryNumber<usize> = param("size", "50", "Entries per page.");
+        sort: QueryText = param(
+            "sort",
+            "name",
+            "Sort all pages by `name`, `state`, `healthy` or `instances`. A leading `-` reverses.",
+        );
     }
 
     /// Names a service.
@@ -63,6 +68,12 @@ queries! {
             param("address", "10.0.", "Parts of `ip:port` to look for, separated by commas.");
         page: QueryNumber<usize> = param("pageNo", "1", "Page number, from 1.");
         page_size: QueryNumber<usize> = param("pageSize", "10", "Entries per page.");
+        sort: QueryText = param(
+            "sort",
+            "address",
+            "Sort all pages by `address`, `state`, `weight` or `registered`. A leading `-` \
+             reverses.",
+        );
     }
 
     /// Names a service, and the period of its trend.
@@ -117,8 +128,15 @@ queries! {
         service: ServiceReference = NAMESPACE, GROUP, ANY_SERVICE;
         ip: QueryText = ANY_IP;
         port: QueryNumber<u16> = param("port", "8080", "Only this port.");
+        only_namespace: QueryText =
+            param("onlyNamespace", "public", "Without a service: only this namespace.");
         within: QueryNumber<Millis> = WITHIN;
         limit: QueryNumber<usize> = LIMIT;
+    }
+
+    /// Says whose losses are listed.
+    struct LossParams {
+        namespace: QueryText = param("namespace", "public", "Namespace. Default: `*`, for all.");
     }
 
     /// Searches for subscribing clients.

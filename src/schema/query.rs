@@ -3,7 +3,7 @@
 //! A value keeps its text until the handler asks for it. So a handler can check the permission
 //! first, and a sender who lacks it is refused for that, whatever else is wrong with the query.
 
-use std::{fmt::Display, marker::PhantomData, ops::Deref, str::FromStr};
+use std::{cmp::Reverse, fmt::Display, marker::PhantomData, ops::Deref, str::FromStr};
 
 use compact_str::CompactString;
 
@@ -112,6 +112,18 @@ impl QueryText {
         self.optional().unwrap_or_default()
     }
 
+    /// Parses the order of a list that can be sorted by `columns`. `None` if there is no value.
+    pub fn parse_order(&self, columns: &[&str]) -> Result<Option<SortOrder>, QueryParamError> {
+        let order = SortOrder::new(self.as_str());
+        if self.is_empty() {
+            Ok(None)
+        } else if columns.contains(&order.column.as_str()) {
+            Ok(Some(order))
+        } else {
+            Err(self.malformed(&format!("one of {}", columns.join(", "))))
+        }
+    }
+
     /// The error for a value that is not what was `expected`.
     fn malformed(&self, expected: &str) -> QueryParamError {
         QueryParamError(format!("{} must be {expected}", self.name))
@@ -144,6 +156,34 @@ impl From<String> for QueryText {
 impl From<Option<String>> for QueryText {
     fn from(text: Option<String>) -> Self {
         text.map(Self::from).unwrap_or_default()
+    }
+}
+
+/// By which column a list is sorted, and in which direction.
+#[derive(Clone, Debug)]
+pub struct SortOrder {
+    /// The name of the column.
+    pub column: CompactString,
+    /// Whether the greatest value comes first.
+    pub is_descending: bool,
+}
+
+impl SortOrder {
+    /// Reads the name of a column, which has a leading `-` for the descending order.
+    pub fn new(text: &str) -> Self {
+        Self {
+            column: text.strip_prefix('-').unwrap_or(text).into(),
+            is_descending: text.starts_with('-'),
+        }
+    }
+
+    /// Sorts `rows` in this direction. Rows with equal keys keep their order.
+    pub fn sort<T, K: Ord>(&self, rows: &mut [T], key: impl Fn(&T) -> K) {
+        if self.is_descending {
+            rows.sort_by_cached_key(|row| Reverse(key(row)));
+        } else {
+            rows.sort_by_cached_key(key);
+        }
     }
 }
 

@@ -71,8 +71,14 @@ pub struct ServiceListEntry {
     pub service: ServiceName,
     /// The number of its instances, without those of linked sites.
     pub instances: usize,
-    /// The number of its subscribers at the node that was asked.
+    /// The number of its subscribers on all nodes.
     pub subscribers: usize,
+    /// The nodes that are not down but did not answer, so that their subscribers are not counted.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub silent_nodes: Vec<CompactString>,
+    /// The nodes that are down. A node that is only cut off may still have clients.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub down_nodes: Vec<CompactString>,
 }
 
 /// One page of the services that a search has found.
@@ -260,6 +266,9 @@ pub struct SubscriberList {
     pub subscribers: Vec<ServiceSubscriber>,
     /// The nodes that are not down but did not answer, so that their part is missing.
     pub silent_nodes: Vec<CompactString>,
+    /// The nodes that are down. A node that is only cut off may still have clients.
+    #[serde(default)]
+    pub down_nodes: Vec<CompactString>,
 }
 
 /// A client that subscribes to a service.

@@ -162,6 +162,7 @@ async fn changes_name_their_author_and_both_values_on_all_nodes() {
         "Somebody at 127.0.0.1 disabled it.",
     ];
     says(other, "explain orders", &changes).await;
+    says(one, "instance list orders", &["are not listed: 1"]).await;
     says(
         other,
         "instance reset orders 127.0.0.5:80",

@@ -471,6 +471,7 @@ fn events() -> Vec<Event> {
             published,
             cause: cause(),
             zone: "z".into(),
+            app: "".into(),
             healthy: true,
         },
         EventKind::Set {

@@ -33,6 +33,26 @@ pub struct Subscriber {
     pub clusters: ::prost::alloc::string::String,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct SubscriberCountsRequest {
+    #[prost(string, tag = "1")]
+    pub namespace: ::prost::alloc::string::String,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct SubscriberCountsAnswer {
+    /// Only services with subscribers.
+    #[prost(message, repeated, tag = "1")]
+    pub services: ::prost::alloc::vec::Vec<SubscriberCount>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct SubscriberCount {
+    #[prost(string, tag = "1")]
+    pub group: ::prost::alloc::string::String,
+    #[prost(string, tag = "2")]
+    pub name: ::prost::alloc::string::String,
+    #[prost(uint64, tag = "3")]
+    pub count: u64,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ConnectionsRequest {
     /// The called node first tells clients to connect elsewhere until so many are left. Absent: it only counts.
     #[prost(uint64, optional, tag = "1")]
@@ -127,6 +147,9 @@ pub struct ExplainRequest {
     /// The most events. The newest count.
     #[prost(uint64, tag = "5")]
     pub most: u64,
+    /// Absent for all namespaces.
+    #[prost(string, optional, tag = "6")]
+    pub namespace: ::core::option::Option<::prost::alloc::string::String>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ExplainAnswer {
@@ -276,12 +299,22 @@ pub struct ServiceDependencies {
     pub callers: ::prost::alloc::vec::Vec<Dependency>,
     #[prost(message, repeated, tag = "3")]
     pub callees: ::prost::alloc::vec::Vec<Dependency>,
+    /// How many of the subscribers also register the service.
+    #[prost(uint64, tag = "4")]
+    pub own_subscribers: u64,
+    /// Whether it is read without a subscription: by xDS clients, or lately over HTTP, gRPC or DNS.
+    #[prost(bool, tag = "5")]
+    pub other_readers: bool,
+    /// Whether there are more callers or callees.
+    #[prost(bool, tag = "6")]
+    pub cut: bool,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Dependency {
     /// Absent for callers that register no service. These have an application or an IP address.
     #[prost(message, optional, tag = "1")]
     pub service: ::core::option::Option<super::super::peer::v1::Service>,
+    /// With a service: the application in its metadata, if any. The service then stands for all of that application.
     #[prost(string, tag = "2")]
     pub app: ::prost::alloc::string::String,
     /// The number of connections.
@@ -393,6 +426,37 @@ pub struct ConfigListener {
     #[prost(uint64, tag = "12")]
     pub answer_age: u64,
 }
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct DepartedListenersRequest {
+    /// Milliseconds since 1970.
+    #[prost(uint64, tag = "1")]
+    pub since: u64,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct DepartedListenersAnswer {
+    #[prost(message, repeated, tag = "1")]
+    pub listeners: ::prost::alloc::vec::Vec<DepartedListener>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct DepartedListener {
+    #[prost(string, tag = "1")]
+    pub namespace: ::prost::alloc::string::String,
+    #[prost(string, tag = "2")]
+    pub group: ::prost::alloc::string::String,
+    #[prost(string, tag = "3")]
+    pub data_id: ::prost::alloc::string::String,
+    /// The address and the tag chose its gray release.
+    #[prost(string, tag = "4")]
+    pub address: ::prost::alloc::string::String,
+    #[prost(string, tag = "5")]
+    pub tag: ::prost::alloc::string::String,
+    /// The IP address that its connection came from. Absent for long polls.
+    #[prost(string, optional, tag = "6")]
+    pub source: ::core::option::Option<::prost::alloc::string::String>,
+    /// When it left, or when its last long poll was answered, in milliseconds since 1970.
+    #[prost(uint64, tag = "7")]
+    pub at: u64,
+}
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct AuditRequest {
     /// A part of the target. Empty texts match everything.
@@ -414,6 +478,9 @@ pub struct AuditAnswer {
     /// Each is an `AuditEntry` in JSON, the newest first.
     #[prost(bytes = "bytes", repeated, tag = "1")]
     pub entries: ::prost::alloc::vec::Vec<::prost::bytes::Bytes>,
+    /// Whether there are more than one answer has room for.
+    #[prost(bool, tag = "2")]
+    pub cut: bool,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ExamineRequest {

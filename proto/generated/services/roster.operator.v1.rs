@@ -24,6 +24,18 @@ pub mod operator_server {
             >,
             tonic::Status,
         >;
+        /// How many clients of the called node subscribe to each service of a namespace.
+        async fn subscriber_counts(
+            &self,
+            request: tonic::Request<
+                ::roster_wire::proto::roster::operator::v1::SubscriberCountsRequest,
+            >,
+        ) -> std::result::Result<
+            tonic::Response<
+                ::roster_wire::proto::roster::operator::v1::SubscriberCountsAnswer,
+            >,
+            tonic::Status,
+        >;
         /// How many clients are connected to the called node, and how it is doing.
         async fn connections(
             &self,
@@ -117,6 +129,18 @@ pub mod operator_server {
         ) -> std::result::Result<
             tonic::Response<
                 ::roster_wire::proto::roster::operator::v1::ConfigListenersAnswer,
+            >,
+            tonic::Status,
+        >;
+        /// Who stopped listening to a config at the called node soon after it changed.
+        async fn departed_listeners(
+            &self,
+            request: tonic::Request<
+                ::roster_wire::proto::roster::operator::v1::DepartedListenersRequest,
+            >,
+        ) -> std::result::Result<
+            tonic::Response<
+                ::roster_wire::proto::roster::operator::v1::DepartedListenersAnswer,
             >,
             tonic::Status,
         >;
@@ -283,6 +307,54 @@ pub mod operator_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = SubscribersSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/roster.operator.v1.Operator/SubscriberCounts" => {
+                    #[allow(non_camel_case_types)]
+                    struct SubscriberCountsSvc<T: Operator>(pub Arc<T>);
+                    impl<
+                        T: Operator,
+                    > tonic::server::UnaryService<
+                        ::roster_wire::proto::roster::operator::v1::SubscriberCountsRequest,
+                    > for SubscriberCountsSvc<T> {
+                        type Response = ::roster_wire::proto::roster::operator::v1::SubscriberCountsAnswer;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<
+                                ::roster_wire::proto::roster::operator::v1::SubscriberCountsRequest,
+                            >,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Operator>::subscriber_counts(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = SubscriberCountsSvc(inner);
                         let codec = tonic_prost::ProstCodec::default();
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(
@@ -715,6 +787,54 @@ pub mod operator_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = ConfigListenersSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/roster.operator.v1.Operator/DepartedListeners" => {
+                    #[allow(non_camel_case_types)]
+                    struct DepartedListenersSvc<T: Operator>(pub Arc<T>);
+                    impl<
+                        T: Operator,
+                    > tonic::server::UnaryService<
+                        ::roster_wire::proto::roster::operator::v1::DepartedListenersRequest,
+                    > for DepartedListenersSvc<T> {
+                        type Response = ::roster_wire::proto::roster::operator::v1::DepartedListenersAnswer;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<
+                                ::roster_wire::proto::roster::operator::v1::DepartedListenersRequest,
+                            >,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Operator>::departed_listeners(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = DepartedListenersSvc(inner);
                         let codec = tonic_prost::ProstCodec::default();
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(

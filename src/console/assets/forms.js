@@ -357,6 +357,16 @@ document.addEventListener("click", ({ target }) => {
 
 /** Enables and shows the controls that depend on others. */
 function synchronize() {
+  const all = document.querySelector("[data-select-all]");
+  if (all) {
+    const boxes = [...all.form.querySelectorAll("tbody [type=checkbox]")];
+    const count = boxes.filter((box) => box.checked).length;
+    all.checked &&= count === boxes.length;
+    all.indeterminate = !all.checked && count > 0;
+    const selected = document.querySelector("[data-selected]");
+    selected.hidden = count === 0;
+    selected.querySelector("strong").textContent = all.name && all.checked ? selected.dataset.selected : count;
+  }
   for (const button of document.querySelectorAll("[data-needs-selection]")) button.disabled = !button.form?.querySelector("tbody :checked");
   // A select may choose which parameter a field is.
   for (const select of document.querySelectorAll("[data-names]")) {
@@ -367,6 +377,8 @@ function synchronize() {
   }
 }
 
+// A box "Select all" that has a name stands for the rows of all pages.
+document.addEventListener("formdata", ({ formData }) => formData.has("all") && formData.delete("ids"), true);
 document.addEventListener("input", ({ target }) => target.form && edited(target.form));
 document.addEventListener("change", ({ target }) => (target.matches("[data-submit]") ? target.form.submit() : synchronize()));
 document.addEventListener("refreshed", synchronize);

@@ -19,8 +19,38 @@ function localize(root) {
   }
 }
 
+/** The column and the direction that the visitor has chosen, by the name in `data-sortable`. */
+const orders = new Map();
+const collator = new Intl.Collator(language, { numeric: true });
+
+/** Compares two cells as times, as numbers, or as texts with numbers in them. */
+function compareCells(...cells) {
+  const [a, b] = cells.map((cell) => cell?.querySelector("time")?.dateTime ?? cell?.textContent.trim().replace(/(?<=\d),(?=\d{3})/g, "") ?? "");
+  return a - b || collator.compare(a, b);
+}
+
+/** Sorts a table that has all its rows, and gives its columns their buttons. The server sorts the tables that have pages. */
+function sortTable(table) {
+  const { column, isDescending } = orders.get(table.dataset.sortable) ?? {};
+  for (const head of table.tHead.querySelectorAll("th:not(.controls)")) {
+    if (!head.firstElementChild) head.replaceChildren(Object.assign(document.createElement("button"), { type: "button", className: "sort", textContent: head.textContent }));
+    head.setAttribute("aria-sort", head.cellIndex !== column ? "none" : isDescending ? "descending" : "ascending");
+  }
+  if (column === undefined) return;
+  const [body] = table.tBodies;
+  body.append(...[...body.rows].sort((a, b) => compareCells(a.cells[column], b.cells[column]) * (isDescending ? -1 : 1)));
+}
+
+document.addEventListener("click", ({ target }) => {
+  if (!target.matches("button.sort")) return;
+  const [head, table] = [target.closest("th"), target.closest("table")];
+  orders.set(table.dataset.sortable, { column: head.cellIndex, isDescending: head.getAttribute("aria-sort") === "ascending" });
+  sortTable(table);
+});
+
 /** Prepares the tables of a page for updates and for small screens, where each cell is shown with the name of its column. */
 function prepareTables(root) {
+  root.querySelectorAll("[data-sortable]").forEach(sortTable);
   for (const table of root.querySelectorAll("table:not(.plain):has(> thead:not(.unseen))")) {
     const names = [...table.tHead.rows[0].cells].map((cell) => cell.textContent);
     for (const cell of table.querySelectorAll("tbody td:not([colspan], .select, .controls)")) cell.dataset.label = names[cell.cellIndex];

@@ -11,8 +11,11 @@ use compact_str::CompactString;
 use imbl::OrdMap;
 use roster_model::{
     Audience, CommittedChange, CommittedKey, CommittedValue, Config, ConfigError, ConfigKey,
-    FormerConfig, NamespaceQuotas, Recipient, VersionEnd,
+    FormerConfig, Millis, NamespaceQuotas, Recipient, VersionEnd,
 };
+
+/// How many of the newest changes can be found by their time.
+const INDEXED_CHANGES: usize = 10_000;
 
 /// Size limits of configs. Nodes may have different ones.
 #[derive(Clone, Copy, Debug)]
@@ -38,6 +41,8 @@ pub struct Configs {
     gray: OrdMap<(ConfigKey, CompactString), Arc<Config>>,
     /// By the revision of the change that ended them.
     former: OrdMap<(ConfigKey, u64), Arc<FormerConfig>>,
+    /// The configs of the newest changes, by the wall time and the revision of the change.
+    by_change_time: OrdMap<(Millis, u64), ConfigKey>,
     /// Bytes of all configs and gray releases.
     bytes: usize,
 }
@@ -83,6 +88,7 @@ impl Configs {
             quota_usage: NamespaceCounts::default(),
             gray: OrdMap::default(),
             former: OrdMap::default(),
+            by_change_time: OrdMap::default(),
             bytes: 0,
         }
     }
@@ -92,6 +98,7 @@ impl Configs {
     pub(crate) fn apply_committed(&mut self, change: &CommittedChange) -> Option<ConfigChange> {
         match change {
             CommittedChange::Put(CommittedValue::Config(config)) => {
+                self.index_change(config.changed.at, config.revision, &config.key);
                 let stored = Arc::new(Config::clone(config));
                 Some(self.set(&config.key, config.audience.gray_name(), Some(stored)))
             }
@@ -101,6 +108,10 @@ impl Configs {
 
             // Listeners do not see the history.
             CommittedChange::Put(CommittedValue::FormerConfig(former)) => {
+                let FormerConfig { config, end } = &**former;
+                self.index_change(config.changed.at, config.revision, &config.key);
+                self.index_change(end.by.at, end.revision, &config.key);
+
                 let key = (former.config.key.clone(), former.end.revision);
                 self.former.insert(key, Arc::new((**former).clone()));
                 Some(ConfigChange::Unnoticed)
@@ -111,6 +122,28 @@ impl Configs {
             }
             _ => None,
         }
+    }
+
+    fn index_change(&mut self, at: Millis, revision: u64, key: &ConfigKey) {
+        self.by_change_time.insert((at, revision), key.clone());
+        if self.by_change_time.len() > INDEXED_CHANGES
+            && let Some(&(oldest, _)) = self.by_change_time.get_min()
+        {
+            self.by_change_time.remove(&oldest);
+        }
+    }
+
+    /// The wall time, revision and config of the changes from `since` on, the newest first. The
+    /// history may have dropped some of these revisions.
+    pub fn changes_since(&self, since: Millis) -> impl Iterator<Item = (Millis, u64, &ConfigKey)> {
+        let changes = self.by_change_time.range((since, 0_u64)..).rev();
+        changes.map(|((at, revision), key)| (*at, *revision, key))
+    }
+
+    /// Whether [`Self::changes_since`] reaches back to `since`.
+    pub fn knows_changes_since(&self, since: Millis) -> bool {
+        self.by_change_time.len() < INDEXED_CHANGES
+            || self.by_change_time.range(..(since, 0_u64)).next().is_some()
     }
 
     /// Stores or, for `None`, removes a config or one of its gray releases. An empty `gray_name`

@@ -140,6 +140,39 @@ impl ServiceView {
             .filter(move |(_, instance)| instance.address() == address)
     }
 
+    /// Counts the addresses of `instances` that are neither in `except`, nor published by another
+    /// client than `client`.
+    pub(super) fn count_unshared(
+        &self,
+        client: ClientNo,
+        instances: &[Instance],
+        except: &[Instance],
+    ) -> usize {
+        let is_unshared = |instance: &Instance| {
+            self.at(instance.address())
+                .all(|(publisher, _)| publisher.client.number == client)
+        };
+
+        // Most publications have one instance, and need no allocation here.
+        match instances {
+            [] => 0,
+            [instance] => {
+                let is_excepted = except
+                    .iter()
+                    .any(|other| other.address() == instance.address());
+                usize::from(!is_excepted && is_unshared(instance))
+            }
+            batch => {
+                let mut seen: BTreeSet<_> = except.iter().map(Instance::address).collect();
+                let mut count = 0;
+                for instance in batch {
+                    count += usize::from(seen.insert(instance.address()) && is_unshared(instance));
+                }
+                count
+            }
+        }
+    }
+
     /// Panics unless the index has each address of each client once.
     pub(super) fn assert_address_invariants(&self) {
         assert_eq!(

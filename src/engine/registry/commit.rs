@@ -143,8 +143,15 @@ impl Registry {
         let old_publisher = old.as_deref();
         let new_publisher = new.map(SharedPublisher::as_ref);
 
-        let removed = instances_of(old_publisher).len();
-        let added = instances_of(new_publisher).len();
+        let old_instances = instances_of(old_publisher);
+        let new_instances = instances_of(new_publisher);
+        let view = self.services[number.slot()].lock();
+        self.size.distinct_instances += view.count_unshared(client, new_instances, old_instances);
+        self.size.distinct_instances -= view.count_unshared(client, old_instances, new_instances);
+        drop(view);
+
+        let removed = old_instances.len();
+        let added = new_instances.len();
         self.size.instances = self.size.instances + added - removed;
         self.quota
             .record(&self.services[number.slot()].key.namespace, added, removed);

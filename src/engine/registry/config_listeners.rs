@@ -132,9 +132,11 @@ impl Registry {
     /// is freed. The caller must already have removed `config` from the client's own set.
     pub(super) fn forget_listener(&mut self, config: ConfigNo, client: ClientNo) {
         self.client(client).lock().used_bytes -= LISTENER_BYTES;
-        self.views
-            .listeners
-            .unlisten(&self.client(client).id, &self.listened(config).key);
+        self.views.listeners.unlisten(
+            self.now,
+            &self.client(client).id,
+            &self.listened(config).key,
+        );
         let listened = &mut self.configs[config.slot()];
         listened.listeners -= 1;
         let is_last = listened.listeners == 0;
@@ -150,8 +152,9 @@ impl Registry {
     }
 
     /// Emits the event that makes the push engine notify the gRPC listeners of a changed or removed
-    /// config. Does nothing if it has none.
+    /// config.
     pub(crate) fn config_changed(&mut self, key: &ConfigKey) {
+        self.views.listeners.note_change(self.now, key);
         if let Some(config) = self.listened_to.get(key).copied() {
             self.configs[config.slot()].version += 1;
             self.changes.events.push(Change::ConfigChanged(config));

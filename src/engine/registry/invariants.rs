@@ -116,6 +116,7 @@ impl Registry {
     /// service.
     fn assert_service_invariants(&self) {
         let mut instances = 0;
+        let mut distinct = 0;
         let mut subscribers = 0;
         let mut listed = 0;
         for (_, service) in self.services.iter() {
@@ -165,11 +166,16 @@ impl Registry {
                 .sum();
             assert_eq!(view.instances, counted, "{key} counts its instances");
             instances += view.instances;
+            distinct += view.count_addresses(|_| true);
             subscribers += view.subscribers.len();
             listed += usize::from(view.listed);
         }
 
         assert_eq!(self.size.instances, instances, "instances are counted");
+        assert_eq!(
+            self.size.distinct_instances, distinct,
+            "each address counts once"
+        );
         assert_eq!(
             self.size.subscribers, subscribers,
             "subscribers are counted"

@@ -15,6 +15,8 @@ use parking_lot::{Mutex, MutexGuard};
 use roster_model::{ClientId, ConfigKey, Millis, Recipient, Tick};
 use roster_wire::ListenContext;
 
+use crate::registry::listener_departures::{DepartedListener, ListenerDepartures};
+
 /// How long a long poll stays in the table after it has reported a change. Its client reads the
 /// config meanwhile.
 const BETWEEN_POLLS_MILLIS: Millis = 10_000;
@@ -89,6 +91,7 @@ struct ListenerIndex {
     answered: BTreeSet<(Tick, ListenerId)>,
     answered_rows: usize,
     last_poll: u64,
+    departures: ListenerDepartures,
 }
 
 /// The entry of a waiting long poll. Dropping it removes the entry, unless the poll was answered
@@ -141,16 +144,42 @@ impl ListenerTable {
     }
 
     /// Removes the row of a gRPC client, and the client itself with its last row.
-    pub(super) fn unlisten(&self, client: &ClientId, key: &Arc<ConfigKey>) {
+    pub(super) fn unlisten(&self, now: Tick, client: &ClientId, key: &Arc<ConfigKey>) {
         let id = ListenerId::Connection(client.clone());
-        let mut index = self.0.lock();
+        let index = &mut *self.0.lock();
         index.rows.remove(&(key.clone(), id.clone()));
-        if index
-            .listeners
-            .get_mut(&id)
-            .is_some_and(|record| record.keys.remove(key) && record.keys.is_empty())
-        {
+        let Some(record) = index.listeners.get_mut(&id) else {
+            return;
+        };
+
+        let listener = DepartedListener::new(key, &record.client.recipient, Some(client));
+        index.departures.note_departure(record.since, now, listener);
+        if record.keys.remove(key) && record.keys.is_empty() {
             index.remove_listener(&id);
+        }
+    }
+
+    /// Notes that a config has changed, so that listeners which leave soon are remembered.
+    pub(super) fn note_change(&self, now: Tick, key: &ConfigKey) {
+        let index = &mut *self.0.lock();
+        let first_row = (Arc::new(key.clone()), ListenerId::LongPoll(0));
+        if let Some(((listened, _), _)) = index.rows.range(first_row..).next()
+            && **listened == *key
+        {
+            index.departures.note_change(now, listened.clone());
+        }
+    }
+
+    /// The listeners that left soon after a change, each with the time at which it was last there.
+    pub fn departed(&self, now: Tick) -> Vec<(Tick, DepartedListener)> {
+        self.expire_answered(now);
+
+        let mut departed = Vec::new();
+        loop {
+            let Some(next) = self.0.lock().departures.after(departed.last()) else {
+                return departed;
+            };
+            departed.push(next);
         }
     }
 
@@ -281,21 +310,36 @@ impl ListenerTable {
                 .answered
                 .first()
                 .filter(|(at, _)| now.since(*at) >= BETWEEN_POLLS_MILLIS);
-            let Some((_, id)) = expired.cloned() else {
+            let Some((answered, id)) = expired.cloned() else {
                 return;
             };
-            self.remove_poll(index, &id);
+            let record = &index.listeners[&id];
+            let client = record.client.clone();
+            let since = record.since;
+
+            for key in self.remove_poll(index, &id) {
+                let listener = DepartedListener::new(&key, &client.recipient, None);
+                self.0
+                    .lock()
+                    .departures
+                    .note_departure(since, answered, listener);
+            }
         }
     }
 
     /// Removes a long poll. It may have many rows, so the lock is released between them: the node
-    /// may be waiting for it.
-    fn remove_poll(&self, mut index: MutexGuard<'_, ListenerIndex>, id: &ListenerId) {
+    /// may be waiting for it. Returns the configs of the poll.
+    fn remove_poll(
+        &self,
+        mut index: MutexGuard<'_, ListenerIndex>,
+        id: &ListenerId,
+    ) -> BTreeSet<Arc<ConfigKey>> {
         let keys = index.remove_listener(id);
         drop(index);
-        for key in keys {
-            self.0.lock().rows.remove(&(key, id.clone()));
+        for key in &keys {
+            self.0.lock().rows.remove(&(key.clone(), id.clone()));
         }
+        keys
     }
 }
 
@@ -446,11 +490,15 @@ mod tests {
                 .map(|held| held.md5)
                 .collect::<Vec<_>>()
         };
-        for answered in [poll("old"), poll("old")] {
+        let polls = [poll("old"), poll("old")];
+        table.note_change(Tick(0), &key);
+        for answered in polls {
             answered.keep_until_next_poll(Tick(0));
         }
         let next = poll("new");
         assert_eq!(held(0), ["old", "new"]);
+        assert!(table.departed(Tick(0)).is_empty());
+        assert_eq!(table.departed(Tick(BETWEEN_POLLS_MILLIS)).len(), 1);
         assert_eq!(held(BETWEEN_POLLS_MILLIS), ["new"]);
         assert_eq!(table.at_address(Tick(BETWEEN_POLLS_MILLIS), "").len(), 1);
         drop(next);

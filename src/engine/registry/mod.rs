@@ -34,6 +34,7 @@ mod health_status;
 mod history;
 mod invariants;
 mod lifecycle;
+mod listener_departures;
 mod listener_table;
 mod number_set;
 mod overrides;
@@ -66,6 +67,7 @@ pub(crate) use config_listeners::ListenedConfig;
 pub use encoded_service::{EncodedHosts, ListTooLongError};
 pub use health_status::StatusKey;
 pub use history::{RevisionError, StateHash};
+pub use listener_departures::DepartedListener;
 pub use listener_table::{HeldContent, ListenerTable, ListeningClient, LongPollEntry};
 pub(crate) use quota::InstanceQuota;
 pub use record::address;
@@ -122,6 +124,8 @@ pub struct RegistrySize {
     pub services: usize,
     /// Published instances.
     pub instances: usize,
+    /// The same, but an instance that several clients publish counts once, as in lists.
+    pub distinct_instances: usize,
     /// Pairs of a client and a service that it subscribes to.
     pub subscribers: usize,
     /// Pairs of a client and a config that it listens to.

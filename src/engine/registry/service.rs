@@ -5,6 +5,7 @@
 //! changes. Taking one copies a few pointers, and a later change copies only what it touches.
 
 use std::{
+    collections::BTreeSet,
     num::NonZeroU32,
     sync::{
         Arc,
@@ -197,6 +198,12 @@ impl Service {
         self.lock().clone()
     }
 
+    /// The application that a client names in the metadata of its instances of this service.
+    pub fn application_of(&self, client: &Client) -> Option<CompactString> {
+        let publisher = self.lock().publications.get(&client.number)?.clone();
+        Some(publisher.instances().first()?.application()?.into())
+    }
+
     /// Pairs the service with an immutable snapshot of its current state.
     pub(crate) fn with_view(self: Arc<Self>) -> (Arc<Self>, ServiceView) {
         let view = self.view();
@@ -336,20 +343,25 @@ impl ServiceView {
     /// The number of ephemeral instances that are imported from `origin`, or for `None` registered
     /// in this cluster.
     pub fn ephemeral_instances_from(&self, origin: Option<&str>) -> usize {
-        let from_there = self
-            .publications
-            .values()
-            .filter(|by| by.client.id.origin() == origin);
-        from_there
-            .filter(|by| !by.client.id.is_persistent())
-            .map(|by| by.instances().len())
-            .sum()
+        self.count_addresses(|client| client.origin() == origin && !client.is_persistent())
     }
 
     /// The number of published instances, without those imported from linked sites. Other imports
     /// count.
     pub fn local_instances(&self) -> usize {
-        self.instances - self.site_imports as usize
+        self.count_addresses(|client| client.site().is_none())
+    }
+
+    /// The number of different addresses that the wanted clients publish. A client that has
+    /// reconnected may have two publications of an address until the lease of the first one ends.
+    pub(super) fn count_addresses(&self, is_wanted: impl Fn(&ClientId) -> bool) -> usize {
+        let mut addresses = BTreeSet::new();
+        for publisher in self.publications.values() {
+            if is_wanted(&publisher.client.id) {
+                addresses.extend(publisher.instances().iter().map(Instance::address));
+            }
+        }
+        addresses.len()
     }
 
     /// Returns whether the service is ephemeral after a change of its publications, for the caller

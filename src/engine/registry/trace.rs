@@ -402,6 +402,7 @@ fn describe_ended(
                 published: old.publication.published,
                 cause: cause.clone(),
                 zone: instance.zone().into(),
+                app: instance.application().unwrap_or_default().into(),
                 healthy: instance.healthy,
             };
             emit(Some(address(instance)), ended);

@@ -15,7 +15,7 @@ use compact_str::CompactString;
 use parking_lot::{Mutex, RwLock, RwLockWriteGuard};
 use roster_model::{
     Address, Attributes, ClientId, HybridTime, Instance, Millis, NamePattern, Published,
-    ServiceKey, Tick, WatchedName,
+    ServiceKey, Tick, WatchedName, limits,
 };
 
 use crate::registry::{
@@ -430,14 +430,14 @@ impl Views {
     }
 
     /// The namespaces that have a listed service, sorted, whether or not somebody created them.
-    /// Returns only the first `SCAN_BATCH`: clients can invent any number of namespaces, and the
+    /// Returns only the first ones: clients can invent any number of namespaces, and the
     /// index is locked during the scan.
     pub fn first_namespaces(&self) -> Vec<CompactString> {
         self.index
             .read()
             .directory
             .namespaces()
-            .take(SCAN_BATCH)
+            .take(limits::LISTED_NAMESPACES)
             .cloned()
             .collect()
     }

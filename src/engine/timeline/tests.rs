@@ -56,6 +56,7 @@ fn ended(at: Millis, client: &str, published: Millis, cause: Cause) -> Event {
             published: HybridTime::at(published),
             cause,
             zone: "".into(),
+            app: "".into(),
             healthy: true,
         },
     )

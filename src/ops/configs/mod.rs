@@ -2,10 +2,11 @@
 //!
 //! `search.rs` finds configs, `batch.rs` imports, copies and removes several, `listeners.rs` asks
 //! all nodes who has which content, `compare.rs` shows how two contents differ, and `merge.rs`
-//! combines two edits.
+//! combines two edits. `changes.rs` finds changes by their time, and those before a failure.
 
 pub mod archive;
 pub mod batch;
+pub mod changes;
 pub mod compare;
 pub(crate) mod listeners;
 pub mod merge;

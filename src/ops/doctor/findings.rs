@@ -30,8 +30,10 @@ use crate::{
 const EXPIRES_SOON: Duration = Duration::from_secs(14 * 24 * 60 * 60);
 /// Older refusals and changes say little about today's clients.
 const RECENT_MILLIS: Millis = 3_600_000;
-/// The most findings of one kind about services and clients.
+/// The most findings of one kind.
 const MAX_PER_KIND: usize = 20;
+/// One finding more shows that the list is cut.
+const SOUGHT_PER_KIND: usize = MAX_PER_KIND + 1;
 
 /// Something that is wrong.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -76,6 +78,23 @@ impl Finding {
         let position = causes.position(|kind| *kind == self.kind);
         (!self.serious, position.unwrap_or(usize::MAX))
     }
+}
+
+/// Keeps [`MAX_PER_KIND`] findings of each kind, and replaces the rest by one that says so.
+fn limit_each_kind(language: Language, findings: Vec<Finding>) -> Vec<Finding> {
+    let mut kept = Vec::<Finding>::new();
+    for finding in findings {
+        let kind = &finding.kind;
+        let count = kept.iter().filter(|other| other.kind == *kind).count();
+        if count < MAX_PER_KIND {
+            kept.push(finding);
+        } else if count == MAX_PER_KIND {
+            let problem = phrase!(language, "more-findings", kind, count);
+            let advice = phrase!(language, "repair-and-repeat");
+            kept.push(Finding::new(finding.serious, kind, problem, advice));
+        }
+    }
+    kept
 }
 
 /// The finding that the handshake with the member at `address` failed, with `why` as given. The
@@ -312,7 +331,7 @@ fn check_unregistered_services(
     services
         .iter()
         .filter(|service| !search.is_lost(&service.key))
-        .take(MAX_PER_KIND)
+        .take(SOUGHT_PER_KIND)
         .map(|service| report_unregistered(language, service, views))
         .collect()
 }
@@ -394,7 +413,7 @@ fn explain_command(service: &ServiceKey, address: &str) -> String {
 }
 
 /// Puts a word into single quotes, unless all its characters are harmless in a shell.
-fn shell_quote(word: &str) -> String {
+pub fn shell_quote(word: &str) -> String {
     let is_harmless = word
         .chars()
         .all(|c| c.is_alphanumeric() || "-_.:@/[]".contains(c));
@@ -410,7 +429,7 @@ fn shell_quote(word: &str) -> String {
 fn check_failing_services(language: Language, search: &SearchIndex, views: &Views) -> Vec<Finding> {
     let query = SearchQuery {
         failing: true,
-        size: MAX_PER_KIND,
+        size: SOUGHT_PER_KIND,
         ..SearchQuery::default()
     };
     let page = search.find(&query, |key| is_in_use(key, views));
@@ -461,7 +480,7 @@ fn check_long_names(language: Language, search: &SearchIndex, views: &Views) -> 
         .take(limits::FOUND)
         .filter_map(|key| views.find(key))
         .filter_map(|service| check_long_name(language, &service))
-        .take(MAX_PER_KIND)
+        .take(SOUGHT_PER_KIND)
         .collect()
 }
 
@@ -693,7 +712,7 @@ impl Ops {
         }
 
         findings.sort_by_key(Finding::rank);
-        Ok(findings)
+        Ok(limit_each_kind(language, findings))
     }
 
     /// Checks that single sign-on does not accept Keycloak's tokens for other applications.
@@ -779,7 +798,7 @@ impl Ops {
                 ignored_pushes.insert(report_ignored_pushes(language, connection));
             }
         }
-        findings.extend(ignored_pushes.into_iter().take(MAX_PER_KIND));
+        findings.extend(ignored_pushes.into_iter().take(SOUGHT_PER_KIND));
         findings
     }
 
@@ -807,7 +826,7 @@ impl Ops {
             .refusals()
             .iter()
             .filter_map(|refusal| check_refusal(language, now, refusal))
-            .take(MAX_PER_KIND)
+            .take(SOUGHT_PER_KIND)
             .collect()
     }
 
@@ -848,7 +867,7 @@ impl Ops {
 
         let now = self.connections.runtime().time();
         let since = now.saturating_sub(RECENT_MILLIS);
-        let Ok(instances) = recorder.flapping(since, MAX_PER_KIND).await else {
+        let Ok(instances) = recorder.flapping(since, SOUGHT_PER_KIND).await else {
             // A failure of the recorder is in the log of the node.
             return Vec::new();
         };

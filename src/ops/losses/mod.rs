@@ -1,83 +1,119 @@
 //! Losses of instances: which services they hit, whom that hurts, and what they have in common.
-//! `tracker.rs` defines a loss.
+//! `tracker.rs` defines a loss, and `report.rs` describes an incident.
 
+mod report;
 #[cfg(test)]
 mod tests;
 mod tracker;
 
-use std::{
-    cmp::Reverse,
-    collections::{BTreeMap, BTreeSet},
-    sync::Arc,
-};
+use std::{cmp::Reverse, collections::BTreeMap, sync::Arc};
 
 use compact_str::CompactString;
 use futures_util::future::BoxFuture;
 use metrics::gauge;
 use roster_auth::{Authorized, Principal};
-use roster_engine::{
-    registry::Views,
-    timeline::{Timeline, span},
-};
-use roster_model::{Cause, Language, Millis, NodeId, ServiceKey, phrase};
+use roster_engine::{registry::Views, timeline::Timeline};
+use roster_model::{Cause, Language, Millis, NodeId, ServiceKey};
 use roster_runtime::metrics::names;
+use roster_schema::{IncidentList, LossSeverity};
 pub use tracker::Departure;
 pub(crate) use tracker::{Absence, Loss, LossTracker, MISSING_MILLIS};
 
-use crate::{Ops, OpsError, dependencies::Dependencies};
+use crate::{
+    Ops, OpsError, blocking::run_blocking, dependencies::Dependencies,
+    losses::report::IncidentReporter,
+};
 
 /// The most services whose callers are looked up for a report.
 const MAX_SERVICES: usize = 1_000;
 /// The instances of a process or a machine that dies depart within this time.
-const BURST: Millis = 2_000;
+pub(crate) const BURST: Millis = 2_000;
 /// Losses that are further apart have no common cause. Heartbeats and leases end within this time.
 const SAME_INCIDENT: Millis = 60_000;
 
 /// What the lost instances of several services have in common. The widest cause comes first.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum CommonCause {
+enum CommonCause {
     /// Their clients were connected to this node, and did not come to another one.
     Node(NodeId),
     /// They ran in this zone, and the services have no healthy instance left there.
     Zone(CompactString),
     /// They had this IP address.
     Host(CompactString),
+    /// They belonged to the application with this namespace and name.
+    Application(CompactString, CompactString),
 }
 
 /// A loss, and who calls its service.
-pub struct ServiceLoss {
+struct ServiceLoss {
     /// What the service has lost.
-    pub loss: Loss,
+    loss: Loss,
     /// The callers that the loss may affect.
-    pub dependencies: Dependencies,
+    dependencies: Dependencies,
     /// The standby site to which the service's callers have failed over, if any.
     standby_site: Option<CompactString>,
     /// The candidates for a common cause, each with the number of lost instances that it explains.
     causes: Vec<(CommonCause, usize)>,
+    /// The lost instances.
+    departures: Vec<Departure>,
+    /// The application in the metadata of the last lost instance. Empty if there is none.
+    app: CompactString,
 }
 
 /// The loss of one service, or losses with a common cause. The worst comes first.
-pub struct LossGroup {
+struct LossGroup {
     /// What the losses have in common, if anything.
-    pub cause: Option<CommonCause>,
+    cause: Option<CommonCause>,
     /// The services that lost instances.
-    pub services: Vec<ServiceLoss>,
-}
-
-/// All incidents, the worst first.
-pub struct LossReport {
-    /// The losses, grouped by their cause.
-    pub incidents: Vec<LossGroup>,
-    /// Nodes whose subscribers are unknown.
-    pub silent: Vec<CompactString>,
-    /// The hybrid time at which the report was made, in milliseconds. The ages of losses are
-    /// measured from it.
-    now: Millis,
-    /// Has the language and the names of nodes.
-    names: Timeline,
+    services: Vec<ServiceLoss>,
 }
 
 impl ServiceLoss {
+    /// A loss with its causes, but not yet with its callers.
+    fn new(tracker: &LossTracker, loss: Loss) -> Self {
+        let departures: Vec<Departure> = tracker.lost(&loss.service).cloned().collect();
+        let last = departures.iter().max_by_key(|departure| departure.at);
+        let app = last.map(|last| last.app.clone()).unwrap_or_default();
+        let mut entry = Self {
+            causes: causes(tracker, &loss),
+            loss,
+            dependencies: Dependencies::default(),
+            standby_site: None,
+            departures,
+            app,
+        };
+
+        let (namespace, name) = entry.application();
+        let application = CommonCause::Application(namespace.into(), name.into());
+        entry.causes.push((application, entry.loss.lost));
+        entry
+    }
+
+    /// The namespace and the name of the application. Dubbo also registers a service with the name
+    /// of the application, and that one lacks the metadata.
+    fn application(&self) -> (&str, &str) {
+        let service = &self.loss.service;
+        let name = if self.app.is_empty() {
+            &service.name
+        } else {
+            &self.app
+        };
+        (&service.namespace, name)
+    }
+
+    fn severity(&self) -> LossSeverity {
+        let has_callers = self.dependencies.consumers > 0 || self.dependencies.has_other_readers;
+        if !self.loss.is_outage {
+            LossSeverity::Warning
+        } else if has_callers || !self.loss.is_orderly {
+            LossSeverity::Critical
+        } else if self.dependencies.is_complete {
+            LossSeverity::Info
+        } else {
+            LossSeverity::Warning
+        }
+    }
+
     /// The host on which the last lost instances of this service ran, if they all ran on one.
     fn host(&self) -> Option<&CommonCause> {
         self.causes
@@ -90,6 +126,8 @@ impl ServiceLoss {
 /// The sort key of an incident: greater is worse. The fields are compared in their order.
 #[derive(Default, PartialEq, Eq, PartialOrd, Ord)]
 struct IncidentSeverity {
+    /// False for a deregistration that hurts nobody.
+    is_harmful: bool,
     /// The number of subscribed services without a callable instance.
     outages: usize,
     has_subscribers: bool,
@@ -103,6 +141,9 @@ struct IncidentSeverity {
 /// How bad the losses of these services are together.
 fn severity(services: &[ServiceLoss]) -> IncidentSeverity {
     let mut severity = IncidentSeverity {
+        is_harmful: services
+            .iter()
+            .any(|service| service.severity() > LossSeverity::Info),
         first_service: Reverse(services[0].loss.service.clone()),
         ..IncidentSeverity::default()
     };
@@ -194,7 +235,7 @@ struct IncidentCandidate {
 }
 
 /// For each cause, the losses that it may explain, the oldest first. A loss can be a candidate for
-/// its node, its zone and its host at once.
+/// its node, its zone, its host and its application at once.
 fn candidates_by_cause(losses: &[ServiceLoss]) -> BTreeMap<CommonCause, Vec<IncidentCandidate>> {
     let mut by_cause = BTreeMap::<CommonCause, Vec<IncidentCandidate>>::new();
     for (index, service) in losses.iter().enumerate() {
@@ -217,7 +258,7 @@ fn incidents(losses: Vec<ServiceLoss>) -> Vec<LossGroup> {
     let by_cause = candidates_by_cause(&losses);
 
     // Each loss joins one group only, and leaves `None` in its place in `ungrouped`. The widest
-    // causes choose first: nodes, then zones, then hosts.
+    // causes choose first: nodes, then zones, then hosts, then applications.
     let mut ungrouped: Vec<_> = losses.into_iter().map(Some).collect();
     let mut incidents = Vec::new();
     for (cause, mut candidates) in by_cause {
@@ -248,15 +289,19 @@ fn take_group(
         return None;
     }
 
-    // Unrelated losses often share a zone, so a zone needs more evidence than a node or a host.
-    if let CommonCause::Zone(_) = cause {
-        let services: Vec<_> = candidates
-            .iter()
-            .filter_map(|candidate| ungrouped[candidate.index].as_ref())
-            .collect();
-        if !is_zone_failure(&services) {
-            return None;
-        }
+    let services: Vec<_> = candidates
+        .iter()
+        .filter_map(|candidate| ungrouped[candidate.index].as_ref())
+        .collect();
+    let is_explained = match cause {
+        CommonCause::Node(_) | CommonCause::Host(_) => true,
+        // Unrelated losses often share a zone, so a zone needs more evidence than a node or a host.
+        CommonCause::Zone(_) => is_zone_failure(&services),
+        // Services of different groups may have the same name by chance.
+        CommonCause::Application(..) => services.iter().any(|service| !service.app.is_empty()),
+    };
+    if !is_explained {
+        return None;
     }
 
     let mut services: Vec<_> = candidates
@@ -292,119 +337,8 @@ fn readable_losses(
 
     losses
         .into_iter()
-        .map(|loss| ServiceLoss {
-            causes: causes(tracker, &loss),
-            loss,
-            dependencies: Dependencies::default(),
-            standby_site: None,
-        })
+        .map(|loss| ServiceLoss::new(tracker, loss))
         .collect()
-}
-
-impl LossReport {
-    /// Describes an incident for operators, in the language of the report: what was lost, when and
-    /// where, who calls the services, and whether the callers have failed over to a standby site.
-    pub fn describe(&self, LossGroup { cause, services }: &LossGroup) -> String {
-        let language = self.names.language;
-        let newest = services.iter().map(|service| service.loss.at).max();
-        let age = self.now.saturating_sub(newest.unwrap_or_default());
-        let ago = span(language, age.max(1_000));
-
-        let what = match cause {
-            Some(cause) => self.describe_common_loss(cause, services, &ago),
-            None => describe_single_loss(language, &services[0].loss, &ago),
-        };
-        let hurt = describe_callers(language, services);
-
-        let mut standby_sites = BTreeSet::new();
-        for service in services {
-            standby_sites.extend(service.standby_site.as_deref());
-        }
-        if standby_sites.is_empty() {
-            return phrase!(language, "loss-and-effect", what, hurt);
-        }
-        let sites = Vec::from_iter(standby_sites).join(", ");
-        phrase!(language, "loss-with-failover", what, hurt, sites)
-    }
-
-    /// A phrase that says how many instances several services lost to one cause, and where.
-    fn describe_common_loss(
-        &self,
-        cause: &CommonCause,
-        services: &[ServiceLoss],
-        ago: &str,
-    ) -> String {
-        let language = self.names.language;
-        let place = match cause {
-            CommonCause::Host(host) => phrase!(language, "host", host),
-            CommonCause::Zone(zone) => phrase!(language, "zone", zone),
-            CommonCause::Node(node) => {
-                let node = self.names.name(*node);
-                phrase!(language, "node", node)
-            }
-        };
-
-        let count = services.len();
-        let mut lost = 0;
-        for (candidate, explained) in services.iter().flat_map(|service| &service.causes) {
-            if candidate == cause {
-                lost += explained;
-            }
-        }
-        phrase!(
-            language,
-            "services-lost-instances-ago",
-            count,
-            lost,
-            ago,
-            place
-        )
-    }
-
-    /// When a loss happened by the wall clock, in milliseconds since 1970. Losses are timed by the
-    /// hybrid clock, which may be ahead, so this subtracts the age of the loss from `wall`, the
-    /// current time of the wall clock.
-    pub fn clock(&self, loss: &Loss, wall: Millis) -> Millis {
-        wall.saturating_sub(self.now.saturating_sub(loss.at))
-    }
-}
-
-/// A phrase that says how many of its instances one service lost.
-fn describe_single_loss(language: Language, loss: &Loss, ago: &str) -> String {
-    let name = &loss.service.name;
-    let lost = loss.lost;
-    let had = lost + loss.left;
-    if had == 1 {
-        phrase!(language, "lost-only-instance-ago", name, ago)
-    } else {
-        phrase!(language, "lost-instances-ago", name, lost, had, ago)
-    }
-}
-
-/// A phrase that says who is affected by these losses, such as "3 services call it".
-fn describe_callers(language: Language, services: &[ServiceLoss]) -> String {
-    let mut calling_services = BTreeSet::new();
-    let mut subscribers = 0;
-    for ServiceLoss { dependencies, .. } in services {
-        subscribers += dependencies.subscribers;
-        for caller in &dependencies.callers {
-            calling_services.extend(caller.service.as_ref());
-        }
-    }
-    let callers = calling_services.len();
-
-    let it = if services.len() == 1 {
-        phrase!(language, "it")
-    } else {
-        phrase!(language, "them")
-    };
-    match (callers, subscribers) {
-        (0, 0) => phrase!(language, "nobody-subscribes", it),
-        (0, 1) => phrase!(language, "one-client-subscribes", it),
-        (0, _) => phrase!(language, "clients-subscribe", subscribers, it),
-        (1, _) => phrase!(language, "one-service-calls", it),
-        _ => phrase!(language, "services-call", callers, it),
-    }
 }
 
 /// The number of services with a loss, for each series of the gauge.
@@ -433,12 +367,14 @@ fn count_losses(tracker: &LossTracker, views: &Views) -> LossCounts {
 impl Ops {
     /// Reports which of the services that the principal may read have lost instances, grouped by
     /// cause and with their callers on all nodes. Old losses count only while the service has
-    /// subscribers. Fails if the flight recorder is off.
+    /// subscribers. With a `namespace`, the other losses are only counted. Fails if the flight
+    /// recorder is off.
     pub fn losses<'a>(
         self: &'a Arc<Self>,
         principal: &'a Principal,
+        namespace: Option<&'a str>,
         language: Language,
-    ) -> BoxFuture<'a, Result<LossReport, OpsError>> {
+    ) -> BoxFuture<'a, Result<IncidentList, OpsError>> {
         Box::pin(async move {
             let views = self.unfiltered_views()?;
             let recorder = self.recorder.as_ref().ok_or(OpsError::RecorderOff)?;
@@ -447,6 +383,11 @@ impl Ops {
                 .with_losses(move |tracker, views| readable_losses(tracker, views, &reader))
                 .await?;
 
+            let is_wanted = |entry: &ServiceLoss| {
+                namespace.is_none_or(|wanted| entry.loss.service.namespace == wanted)
+            };
+            losses.sort_by_key(|entry| !is_wanted(entry));
+
             // Ask all nodes who calls the most important of these services.
             let keys = losses
                 .iter()
@@ -454,15 +395,27 @@ impl Ops {
                 .map(|entry| ServiceKey::clone(&entry.loss.service))
                 .collect();
             let with_callees = false;
-            let (dependencies, silent) = self
-                .gather_dependencies(principal, keys, with_callees)
-                .await?;
+            let times = losses
+                .iter()
+                .flat_map(|entry| &entry.departures)
+                .map(|departure| departure.wall)
+                .collect();
+            let (dependencies, evidence) = tokio::join!(
+                self.gather_dependencies(principal, keys, with_callees),
+                self.change_evidence(principal, times),
+            );
+            let (dependencies, missing) = dependencies?;
             for (entry, dependencies) in losses.iter_mut().zip(dependencies) {
                 entry.dependencies = dependencies;
             }
 
             // An old loss matters only while a client at some node still waits for the service.
             losses.retain(|entry| !entry.loss.is_expired || entry.dependencies.subscribers > 0);
+            let in_other_namespaces = losses
+                .iter()
+                .filter(|entry| !is_wanted(entry) && entry.severity() > LossSeverity::Info)
+                .count();
+            losses.retain(is_wanted);
 
             for entry in &mut losses {
                 if let Some(service) = views.find(&entry.loss.service) {
@@ -470,18 +423,26 @@ impl Ops {
                 }
             }
 
-            Ok(LossReport {
-                incidents: incidents(losses),
-                silent,
-                now: self.connections.runtime().time(),
+            let reporter = IncidentReporter {
+                now: self.connections.runtime().clock().now().wall,
                 names: self.node_names(language),
-            })
+                evidence,
+            };
+            let report = run_blocking(move || IncidentList {
+                incidents: incidents(losses)
+                    .iter()
+                    .map(|group| reporter.report(group))
+                    .collect(),
+                silent_nodes: missing.silent,
+                down_nodes: missing.down,
+                in_other_namespaces,
+            });
+            report.await.map_err(|_| OpsError::Search)
         })
     }
 
     /// The lost instances of a service that have ended, each with the reason in words. Those that
-    /// are merely unhealthy are left out. Times are milliseconds since 1970. Empty if the flight
-    /// recorder is off.
+    /// are merely unhealthy are left out. Empty if the flight recorder is off.
     pub async fn lost_instances(
         &self,
         service: &Authorized<ServiceKey>,
@@ -495,16 +456,11 @@ impl Ops {
             .with_losses(move |tracker, _| tracker.lost(&service).cloned().collect::<Vec<_>>())
             .await?;
 
-        // Departures are timed by the hybrid clock, which may be ahead of the wall clock.
-        let runtime = self.connections.runtime();
-        let ahead = runtime.time().saturating_sub(runtime.clock().now().wall);
-
         let names = self.node_names(language);
         let mut explained = Vec::new();
-        for mut departure in lost {
+        for departure in lost {
             if let Some(cause) = &departure.cause {
                 let why = names.describe_end(cause);
-                departure.at = departure.at.saturating_sub(ahead);
                 explained.push((departure, why));
             }
         }

@@ -12,6 +12,7 @@ const MINUTE: Millis = 60_000;
 const DAY: Millis = 24 * MISSING_MILLIS;
 
 /// Each instance has its own client. Hosts from 100 on are in the zone `b`, the others in `a`.
+/// A service `app:name` is an interface of the application `app`.
 struct Fleet {
     registry: Registry,
     tracker: LossTracker,
@@ -113,6 +114,7 @@ impl Fleet {
             published,
             cause,
             zone,
+            app: service.split_once(':').unwrap_or_default().0.into(),
             healthy,
         });
     }
@@ -149,12 +151,7 @@ impl Fleet {
     /// The cause of each incident, and its number of services.
     fn incidents(&mut self) -> Vec<(Option<CommonCause>, usize)> {
         self.wait(0);
-        let of = |loss: Loss| ServiceLoss {
-            causes: causes(&self.tracker, &loss),
-            loss,
-            standby_site: None,
-            dependencies: Default::default(),
-        };
+        let of = |loss| ServiceLoss::new(&self.tracker, loss);
         incidents(self.tracker.losses().map(of).collect())
             .into_iter()
             .map(|one| (one.cause, one.services.len()))
@@ -443,4 +440,17 @@ fn a_disabled_instance_does_not_hide_an_outage() {
         by: None,
     });
     assert!(is_outage(&mut fleet));
+}
+
+#[test]
+fn the_interfaces_of_an_application_are_one_incident() {
+    let services = ["shop", "shop:a", "shop:b", "other:a"];
+    let mut fleet = Fleet::of(&services, &[1, 2]);
+    for service in services {
+        fleet.stop(service, 1, KILLED);
+        fleet.stop(service, 2, KILLED);
+    }
+
+    let shop = CommonCause::Application("public".into(), "shop".into());
+    assert_eq!(fleet.incidents(), [(Some(shop), 3), (None, 1)]);
 }

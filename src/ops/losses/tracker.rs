@@ -15,7 +15,8 @@ use std::{
 use compact_str::CompactString;
 use roster_engine::registry::{ServiceView, Views};
 use roster_model::{
-    Address, Cause, CloseReason, Event, EventKind, HybridTime, Instance, Millis, ServiceKey,
+    Address, Cause, ClientId, CloseReason, Event, EventKind, HybridTime, Instance, Millis,
+    ServiceKey,
 };
 
 /// How long an instance that departed unexpectedly counts as missing.
@@ -40,11 +41,17 @@ pub struct Departure {
     /// The address of the instance.
     pub address: Address,
     /// When the instance departed, in milliseconds.
-    pub at: Millis,
+    pub(super) at: Millis,
+    /// The same by the wall clock, which may be behind the hybrid clock.
+    pub wall: Millis,
     /// Why it ended. None if it is unhealthy.
     pub(crate) cause: Option<Cause>,
     /// The availability zone of the instance. Empty if it is unknown.
     pub(super) zone: CompactString,
+    /// The application in the metadata of the instance. Empty if there is none.
+    pub(super) app: CompactString,
+    /// The client that registered the instance, if it has ended.
+    pub(crate) client: Option<ClientId>,
     /// When the instance was registered. 0 if that is unknown.
     registered: Millis,
     /// Whether it was deregistered, closed its connection, or was drained or disabled before.
@@ -65,9 +72,13 @@ pub struct Loss {
     pub is_outage: bool,
     /// When the last of the missing instances departed.
     pub(crate) at: Millis,
+    /// The same by the wall clock.
+    pub(super) wall: Millis,
     /// Whether all departures have expired. Such a loss is shown only while the service has
     /// subscribers.
     pub(super) is_expired: bool,
+    /// Whether all instances departed on purpose.
+    pub(super) is_orderly: bool,
 }
 
 /// Why a service is absent.
@@ -192,31 +203,48 @@ struct EvictionRank {
 
 impl Departure {
     /// The departure that an event describes. `None` unless an instance ended or became unhealthy.
-    fn from_event(event: &Event) -> Option<Self> {
-        let (cause, zone, registered) = match &event.kind {
-            EventKind::Ended {
-                cause,
-                zone,
-                published,
-                ..
-            } => (Some(cause.clone()), zone.clone(), published.millis()),
-            // A change of health names no zone and no time of registration. `complete_from` adds
-            // them later.
-            EventKind::Health { healthy: false, .. }
-            | EventKind::Checked { healthy: false, .. } => (None, CompactString::default(), 0),
-            _ => return None,
+    pub(crate) fn new(
+        at: HybridTime,
+        wall: Millis,
+        address: Option<&Address>,
+        kind: &EventKind,
+    ) -> Option<Self> {
+        // A change of health names no zone, application or time of registration. `complete_from`
+        // adds them later.
+        let unhealthy = Self {
+            address: address?.clone(),
+            at: at.millis(),
+            wall,
+            cause: None,
+            zone: CompactString::default(),
+            app: CompactString::default(),
+            client: None,
+            registered: 0,
+            is_orderly: kind.cause().is_some_and(is_orderly),
+            was_healthy: true,
         };
 
-        let ended_unhealthy = matches!(event.kind, EventKind::Ended { healthy: false, .. });
-        Some(Self {
-            address: event.address.clone()?,
-            at: event.at.millis(),
-            cause,
-            zone,
-            registered,
-            is_orderly: event.kind.cause().is_some_and(is_orderly),
-            was_healthy: !ended_unhealthy,
-        })
+        match kind {
+            EventKind::Ended {
+                client,
+                published,
+                cause,
+                zone,
+                app,
+                healthy,
+            } => Some(Self {
+                cause: Some(cause.clone()),
+                zone: zone.clone(),
+                app: app.clone(),
+                client: Some(client.clone()),
+                registered: published.millis(),
+                was_healthy: *healthy,
+                ..unhealthy
+            }),
+            EventKind::Health { healthy: false, .. }
+            | EventKind::Checked { healthy: false, .. } => Some(unhealthy),
+            _ => None,
+        }
     }
 
     /// Keeps the newest departure of each address, completed from `view`.
@@ -248,6 +276,7 @@ impl Departure {
         }
         if let Some((_, instance)) = view.instance(&self.address) {
             self.zone = instance.zone().into();
+            self.app = instance.application().unwrap_or_default().into();
         }
     }
 
@@ -432,6 +461,7 @@ impl TrackedService {
             if let Some(later) = newest.remove(&missing.address) {
                 *missing = Departure {
                     at: missing.at,
+                    wall: missing.wall,
                     ..later
                 };
             }
@@ -474,15 +504,17 @@ impl TrackedService {
             lost += self.dropped_losses;
         }
 
-        let at = departures.iter().map(|departure| departure.at).max()?;
+        let last = departures.iter().max_by_key(|departure| departure.at)?;
         let is_expired = departures.iter().all(|departure| departure.is_expired(now));
         Some(Loss {
             service: service.clone(),
             lost,
             left: self.healthy,
             is_outage: !self.is_callable,
-            at,
+            at: last.at,
+            wall: last.wall,
             is_expired,
+            is_orderly: departures.iter().all(|departure| departure.is_orderly),
         })
     }
 
@@ -511,7 +543,9 @@ impl LossTracker {
             return;
         };
 
-        if let Some(departure) = Departure::from_event(event) {
+        let wall = event.at.millis().saturating_sub(event.ahead);
+        let departure = Departure::new(event.at, wall, event.address.as_ref(), &event.kind);
+        if let Some(departure) = departure {
             let tracked = self.services.entry(service.clone()).or_default();
             tracked.last_departure = tracked.last_departure.max(departure.at);
             if tracked.unjudged.len() < MAX_PER_SERVICE {

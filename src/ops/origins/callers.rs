@@ -130,6 +130,19 @@ impl Ops {
         by_site
     }
 
+    /// Whether somebody reads a service at this node without a Nacos subscription.
+    pub(crate) fn has_other_readers(&self, views: &Views, key: &ServiceKey) -> bool {
+        if let Some(service) = views.find(key) {
+            return !self.other_readers(&service).is_empty();
+        }
+
+        // An xDS client keeps waiting for a service that has vanished.
+        let xds_clients = self.connections.discovery_readers();
+        !xds_clients
+            .unacked(&key.clone().into(), HybridTime(u64::MAX))
+            .is_empty()
+    }
+
     /// Describes who reads a service without a Nacos subscription: each xDS client, and one entry
     /// for all programs that polled over HTTP, gRPC or DNS lately.
     fn other_readers(&self, service: &Service) -> Vec<String> {

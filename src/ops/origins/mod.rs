@@ -128,6 +128,11 @@ fn best_report<'a>(reports: &[&'a NodeBridgeReport]) -> Option<&'a NodeBridgeRep
 }
 
 impl OriginStatus {
+    /// Whether there may be more failovers than `failovers` names.
+    pub fn may_have_more_failovers(&self) -> bool {
+        self.failovers.len() >= MAX_REPORTED_ITEMS
+    }
+
     /// Builds the status of an origin from the bridge reports of all nodes. Clients, failovers and
     /// blockers are added later.
     fn new(origin: &Origin, reports: &[NodeBridgeReport]) -> Self {

@@ -154,6 +154,7 @@ mod tests {
                 published,
                 cause,
                 zone: "".into(),
+                app: "".into(),
                 healthy: true,
             };
 

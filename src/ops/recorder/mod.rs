@@ -49,6 +49,8 @@ pub struct RecorderSettings {
 /// Which events to read.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct EventFilter {
+    /// Only events of services in this namespace, and those of nodes.
+    pub namespace: Option<String>,
     /// Only events of this service, and those of nodes. None for all services. Then only events
     /// with an address are read.
     pub service: Option<ServiceKey>,
@@ -246,8 +248,9 @@ impl FlightRecorder {
         let mut losses = self.losses.lock();
         for entry in trace_buffer.drain(..) {
             entry.describe(|event| {
+                let event = Event { ahead, ..event };
                 losses.note(&event);
-                writer.block.add(&Event { ahead, ..event });
+                writer.block.add(&event);
             });
             // Bound the memory of both: recomputing shrinks the tracker, and appending clears
             // the block.

@@ -98,6 +98,18 @@ impl EventRecord<'_> {
         decode(self.event).ok()
     }
 
+    /// Whether the event may be about nodes or about this namespace. The header has no hash for
+    /// that, but a search in the encoded event is much cheaper than decoding it.
+    fn may_be_in(&self, namespace: &str) -> bool {
+        let name = namespace.as_bytes();
+        self.service == 0
+            || name.is_empty()
+            || self
+                .event
+                .windows(name.len())
+                .any(|text| text[0] == name[0] && text == name)
+    }
+
     /// The hashes of the service name and the IP, to group records by instance without decoding
     /// them. Different instances may collide. `None` if the event is about no instance.
     pub(super) fn instance_hashes(&self) -> Option<(u32, u32)> {
@@ -155,15 +167,23 @@ pub(super) fn matches_newest_first<'a>(
     candidates
         .into_iter()
         .rev()
+        .filter(|record| record.may_be_in(filter.namespace.as_deref().unwrap_or_default()))
         .filter_map(|record| record.decode().filter(|event| filter.matches(event)))
 }
 
 impl EventFilter {
+    pub(crate) fn includes_namespace(&self, namespace: &str) -> bool {
+        self.namespace
+            .as_ref()
+            .is_none_or(|wanted| wanted == namespace)
+    }
+
     /// Whether an event passes the filter. An event without a service or an address passes the
     /// conditions on them.
     fn matches(&self, event: &Event) -> bool {
         let is_of_service = match (&self.service, &event.service) {
             (Some(wanted), Some(service)) => **service == *wanted,
+            (None, Some(service)) => self.includes_namespace(&service.namespace),
             _ => true,
         };
         let is_at = event.address.as_ref().is_none_or(|address| {
@@ -210,6 +230,7 @@ mod tests {
             published: HybridTime(9),
             cause: told,
             zone: "a".into(),
+            app: "".into(),
             healthy: true,
         };
         event(at, Some(service), Some(ip), kind)

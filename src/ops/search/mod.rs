@@ -302,18 +302,30 @@ impl SearchIndex {
     /// Collects from all pages the services of all namespaces that match the words in `text`.
     /// Checks no permission, so the caller must leave out what its principal may not read.
     pub(crate) fn services_matching(&self, text: &str) -> Vec<Arc<ServiceKey>> {
-        let mut query = SearchQuery {
+        let query = SearchQuery {
             text: text.to_owned(),
-            size: limits::FOUND,
             ..SearchQuery::default()
         };
-        let mut services = Vec::new();
+        let hits = self.find_all(query, &|_| true);
+        hits.into_iter().map(|hit| hit.service).collect()
+    }
+
+    /// Like [`Self::find`], but collects all pages.
+    pub fn find_all(
+        &self,
+        mut query: SearchQuery,
+        may_read: &dyn Fn(&ServiceKey) -> bool,
+    ) -> Vec<SearchHit> {
+        query.after = None;
+        query.size = limits::FOUND;
+
+        let mut hits = Vec::new();
         loop {
-            let SearchPage { found, next } = self.find(&query, |_| true).unwrap_or_default();
-            services.extend(found.into_iter().map(|found| found.service));
+            let SearchPage { found, next } = self.find_page(&query, may_read).unwrap_or_default();
+            hits.extend(found);
             query.after = next;
             if query.after.is_none() {
-                return services;
+                return hits;
             }
         }
     }

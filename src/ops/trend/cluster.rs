@@ -6,13 +6,12 @@ use std::{
     time::Duration,
 };
 
-use compact_str::CompactString;
 use parking_lot::Mutex;
 use roster_model::Millis;
 use roster_wire::proto::operator::{LoadAnswer, LoadRequest, LoadSample};
 
 use crate::{
-    Ops,
+    MissingNodes, Ops,
     trend::{LONGEST_PERIOD, STEPS},
 };
 
@@ -92,7 +91,7 @@ impl Ops {
         let pushes = self.metrics.take_push_delays();
         let sample = LoadSample {
             at,
-            instances: runtime.stats().size.instances as u64,
+            instances: runtime.stats().size.distinct_instances as u64,
             connections: self.connections.len() as u64,
             pushes: pushes.count,
             push_millis: pushes.total.as_millis() as u64,
@@ -128,7 +127,7 @@ impl Ops {
 
     /// The instances, connections and push latency of the cluster over the last `within`
     /// milliseconds, and the nodes that did not respond.
-    pub async fn cluster_trend(&self, within: Millis) -> (Vec<LoadSample>, Vec<CompactString>) {
+    pub async fn cluster_trend(&self, within: Millis) -> (Vec<LoadSample>, MissingNodes) {
         let now = self.connections.runtime().clock().now().wall;
         let since = now.saturating_sub(within);
         let step = (within / STEPS).next_multiple_of(RESOLUTION);
@@ -138,8 +137,10 @@ impl Ops {
         let responses = others
             .gather_with(request, |answer| Some(answer.samples))
             .await;
-        let gathered = others.merge(self.local_load(request).samples, responses);
-        let mut samples = merge_nodes(gathered.entries.into_iter().map(|(_, sample)| sample));
+        let (samples, missing) = others
+            .merge(self.local_load(request).samples, responses)
+            .split();
+        let mut samples = merge_nodes(samples.into_iter());
 
         // The last step lasts until now.
         if let Some(&last) = samples.last() {
@@ -148,7 +149,7 @@ impl Ops {
                 ..last
             });
         }
-        (samples, gathered.silent)
+        (samples, missing)
     }
 }
 

@@ -300,6 +300,7 @@ mod tests {
             published,
             cause,
             zone: "".into(),
+            app: "".into(),
             healthy,
         };
 

@@ -252,7 +252,7 @@ fn publish(stats: &Stats, connections: usize) {
         (names::CONNECTIONS, connections),
         (names::CLIENTS, size.clients),
         (names::SERVICES, size.services),
-        (names::INSTANCES, size.instances),
+        (names::INSTANCES, size.distinct_instances),
         (names::SUBSCRIBERS, size.subscribers),
         (names::CONFIGS, stats.configs),
         (names::CONFIG_BYTES, stats.config_bytes),

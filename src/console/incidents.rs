@@ -1,0 +1,28 @@
+//! What several pages need to know about incidents.
+
+use std::collections::BTreeSet;
+
+use roster_schema::{ErrorCode, IncidentList, LossParams, LossSeverity, ServiceName, endpoints};
+
+use crate::visit::{PageError, Visit, none_if};
+
+/// The incidents in the namespace of the page. `None` if the flight recorder is off.
+pub(super) async fn read_incidents(visit: &Visit) -> Result<Option<IncidentList>, PageError> {
+    let params = LossParams {
+        namespace: visit.namespace().into(),
+    };
+    none_if(
+        ErrorCode::RecorderOff,
+        visit.ask(endpoints::LIST_LOSSES, &params).await,
+    )
+}
+
+/// The services whose instances were deregistered, and that nobody calls. No page shows them red.
+pub(super) fn harmless_losses(list: Option<&IncidentList>) -> BTreeSet<ServiceName> {
+    list.into_iter()
+        .flat_map(|list| &list.incidents)
+        .filter(|incident| incident.severity == LossSeverity::Info)
+        .flat_map(|incident| &incident.services)
+        .map(|affected| affected.service.clone())
+        .collect()
+}
