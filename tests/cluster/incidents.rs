@@ -1,15 +1,19 @@
-//! An outage and a wrong weight, seen and undone with the command line at other nodes.
+//! Outages, a bad config and a wrong weight, seen and undone with the command line at other nodes.
 
+use serde_json::json;
 use tokio::process::Command;
 
 use crate::{
     explain::provider,
-    support::{Cluster, DEADLINE, Node, Ports, all_show, metric, until},
+    support::{
+        Cluster, DEADLINE, Node, Ports, RawClient, all_show, has_config, metric,
+        publish_with_retries, until,
+    },
 };
 
 /// Runs a command against a node. Returns whether it succeeded, and all that it printed with single
 /// spaces.
-async fn roster(node: &Node, words: &str) -> (bool, String) {
+pub async fn roster(node: &Node, words: &str) -> (bool, String) {
     let mut command = Command::new(env!("CARGO_BIN_EXE_roster"));
     let output = command
         .args(words.split(' '))
@@ -25,7 +29,7 @@ async fn roster(node: &Node, words: &str) -> (bool, String) {
 }
 
 /// Repeats a command until it succeeds and prints these texts.
-async fn says(node: &Node, words: &str, texts: &[&str]) {
+pub async fn says(node: &Node, words: &str, texts: &[&str]) {
     until(
         &format!("`roster {words}` says {texts:?}"),
         DEADLINE,
@@ -71,7 +75,7 @@ async fn each_node_shows_an_outage_with_its_callers_even_after_a_restart() {
             "service losses",
             &[
                 "orders lost its only instance",
-                "2 services call it",
+                "2 applications call it",
                 "by web, billing",
             ],
         )
@@ -126,7 +130,7 @@ async fn each_node_shows_an_outage_with_its_callers_even_after_a_restart() {
     says(
         &cluster.nodes[2],
         "service losses",
-        &["orders lost its only instance", "2 services call it"],
+        &["orders lost its only instance", "2 applications call it"],
     )
     .await;
     let _replacement = provider(&cluster.nodes[1], "orders").await;
@@ -227,4 +231,89 @@ async fn changes_name_their_author_and_both_values_on_all_nodes() {
     says(other, "namespace remove prod", &["removed"]).await;
     says(one, "audit", &["deleteNamespace namespace prod"]).await;
     says(one, "health --json", &[r#"{"alive":true}"#]).await;
+}
+
+/// Registers as Dubbo does: the application, and each interface with a subscription to itself.
+async fn dubbo_process(node: &Node, app: &str, ip: &str) -> RawClient {
+    let client = node.connect("Nacos-Java-Client:v2.5.2").await;
+    let mut services = vec![(app.to_owned(), json!({}))];
+    for number in 0..5 {
+        let interface = format!("providers:{app}.Api{number}::");
+        client.subscribe(&interface).await;
+        services.push((interface, json!({"application": app})));
+    }
+
+    for (service, metadata) in services {
+        let instance = json!({"ip": ip, "port": 20880, "metadata": metadata});
+        let request = json!({"type": "registerInstance", "serviceName": service,
+            "groupName": "DEFAULT_GROUP", "instance": instance});
+        let answer = client.call("InstanceRequest", request).await;
+        assert_eq!(answer.expect("answered")["resultCode"], 200);
+    }
+    client
+}
+
+async fn listener(node: &Node, data_id: &str) -> RawClient {
+    let client = node.connect("Nacos-Java-Client:v2.5.2").await;
+    let config = json!({"group": "g", "dataId": data_id, "md5": ""});
+    let request = json!({"listen": true, "configListenContexts": [config]});
+    let answer = client.call("ConfigBatchListenRequest", request).await;
+    assert_eq!(answer.expect("answered")["resultCode"], 200);
+    client
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_dead_application_is_one_incident_that_names_the_config_it_got() {
+    let cluster = Cluster::start().await;
+    let [first, second, third] = cluster.all()[..] else {
+        unreachable!("three nodes")
+    };
+    let providers = [
+        dubbo_process(first, "orders", "127.0.0.1").await,
+        dubbo_process(first, "orders", "127.0.0.2").await,
+    ];
+    let mut callers = Vec::new();
+    for (node, app) in [(first, "cart"), (second, "cart"), (second, "web")] {
+        let caller = dubbo_process(node, app, "127.0.0.3").await;
+        caller.subscribe("providers:orders.Api0::").await;
+        caller.subscribe("providers:orders.Api1::").await;
+        callers.push(caller);
+    }
+    let edges =
+        "CONNECTIONS cart -> providers:orders.Api0:: 2 web -> providers:orders.Api0:: 1 These";
+    says(
+        third,
+        "service dependencies providers:orders.Api0::",
+        &[edges],
+    )
+    .await;
+
+    // The listeners are at another node than the instances. The second one outlives them.
+    publish_with_retries(second, "orders.yaml", "good").await;
+    let dying = listener(second, "orders.yaml").await;
+    let _neighbour = listener(second, "mail.yaml").await;
+    for name in ["orders.yaml", "mail.yaml", "unread.yaml"] {
+        publish_with_retries(second, name, "bad").await;
+    }
+    drop((providers, dying));
+
+    let texts = [
+        "orders lost 2 of 2 instances",
+        "; 2 applications call it",
+        "To roll it back",
+    ];
+    says(third, "service losses", &texts).await;
+    let (_, said) = roster(third, "service losses").await;
+    assert_eq!(said.matches(" ago").count(), 1, "{said}");
+    assert_eq!(said.matches("Possible cause").count(), 1, "{said}");
+    says(third, "explain orders", &["of orders.yaml."]).await;
+    says(third, "explain", &["of orders.yaml.", "of unread.yaml."]).await;
+
+    let (_, command) = said
+        .split_once("To roll it back: roster ")
+        .expect("a command");
+    says(third, command, &[]).await;
+    has_config(third, "orders.yaml", "good").await;
+    let (_, said) = roster(third, "service losses").await;
+    assert!(said.ends_with("It has been changed again since."), "{said}");
 }

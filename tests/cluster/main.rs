@@ -29,6 +29,7 @@ mod drain;
 mod encryption;
 mod evacuation;
 mod explain;
+mod figures;
 mod foreign_nodes;
 mod full_restart;
 mod grammar;

@@ -70,7 +70,7 @@ async fn a_vanished_service_is_found_with_its_missing_instances() {
     );
     let page = node.ok("GET", "/console/service?service=orders").await;
     assert!(
-        page.contains("Lost all instances") && page.matches("<tr class=\"lost\"").count() == 2,
+        page.contains("idle\">Deregistered") && page.matches("<tr class=\"lost\"").count() == 2,
         "{page}"
     );
     node.stop().await;
@@ -235,7 +235,7 @@ async fn a_weight_can_be_undone_after_its_instance_restarted() {
     );
     drop(first);
     assert!(
-        !page_with("Lost all instances")
+        !page_with("<tr class=\"lost\"")
             .await
             .contains("/instances/override")
     );
@@ -245,5 +245,55 @@ async fn a_weight_can_be_undone_after_its_instance_restarted() {
             .await
             .contains("/instances/override")
     );
+    node.stop().await;
+}
+
+#[tokio::test]
+async fn a_config_is_named_only_to_those_who_may_read_it() {
+    let (node, admin) = start_as_recorded("an admin").await;
+    for target in [
+        "user?username=bea&password=a-password",
+        "role?role=callers&username=bea",
+        "permission?role=callers&resource=public:*:naming/*&action=r",
+    ] {
+        done(&node, "POST", &format!("/nacos/v3/auth/{target}"), &admin).await;
+    }
+    let bea = log_in(&node, "bea", "a-password").await;
+
+    let process = Session::connect(&node).await;
+    let register = json!({"type": "registerInstance", "instance": instance(80)});
+    let config = json!({"group": "DEFAULT_GROUP", "dataId": "secret.yaml", "md5": ""});
+    let listen = json!({"listen": true, "configListenContexts": [config]});
+    for (kind, body) in [
+        ("InstanceRequest", named("orders", register)),
+        ("ConfigBatchListenRequest", listen.to_string()),
+    ] {
+        process
+            .client
+            .unary(signed(kind, &body, &admin))
+            .await
+            .expect("answered");
+    }
+    let change = json!({"dataId": "secret.yaml", "content": "a: 1"});
+    ask(
+        &node,
+        "POST",
+        "/roster/v1/configs/content",
+        &admin,
+        Some(&change),
+    )
+    .await;
+    drop(process);
+
+    for path in ["losses", "explain", "explain?service=orders"] {
+        let target = format!("/roster/v1/{path}");
+        let get = async |token: &str| ask(&node, "GET", &target, token, None).await.1;
+        eventually(async || get(&admin).await.contains("secret.yaml").then_some(())).await;
+        let seen = get(&bea).await;
+        assert!(
+            seen.contains("orders") && !seen.contains("secret"),
+            "{seen}"
+        );
+    }
     node.stop().await;
 }

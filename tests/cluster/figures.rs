@@ -1,0 +1,78 @@
+//! Each figure of a command is that of the whole cluster, or says that it is partial.
+
+use crate::{
+    incidents::{roster, says},
+    support::{Cluster, metric, publish_with_retries},
+};
+
+const JAVA: &str = "Nacos-Java-Client:v2.5.1";
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn all_nodes_count_the_same_or_name_the_node_that_is_missing() {
+    let mut cluster = Cluster::start().await;
+    let mut clients = Vec::new();
+    for number in 0..9 {
+        let client = cluster.nodes[2].connect(JAVA).await;
+        client.subscribe("orders").await;
+        // Several connections have each address, as after a restart while the old leases last.
+        client.register("orders", 80 + number % 3).await;
+        clients.push(client);
+    }
+    for node in &cluster.nodes {
+        says(node, "service list", &["orders 3 9"]).await;
+        assert_eq!(metric(&node.metrics().await, "roster_instances", ""), 3.0);
+    }
+    let trend = cluster.nodes[0].get("/roster/v1/cluster/trend").await;
+    let trend = trend.expect("a trend");
+    let points = trend["points"].as_array().expect("points");
+    assert_eq!(points[points.len() - 1]["instances"], 3);
+
+    for verb in ["register", "deregister"] {
+        says(
+            &cluster.nodes[0],
+            &format!("instance {verb} job 127.0.0.9:80"),
+            &[],
+        )
+        .await;
+    }
+    says(&cluster.nodes[0], "service losses --json", &[r#""info""#]).await;
+
+    cluster.nodes[2].kill();
+    let node = &cluster.nodes[0];
+    let warning = format!("may know more: {}", cluster.nodes[2].address);
+    says(node, "service list", &["at least 0", &warning]).await;
+    says(node, "service dependencies orders", &["are down", &warning]).await;
+    says(
+        node,
+        "service losses",
+        &["it is unknown who calls it", &warning],
+    )
+    .await;
+    for page in ["", "service?service=orders", "services?text=127"] {
+        let html = node.ok("GET", &format!("/console/{page}"), "").await;
+        assert!(html.contains("so their part is missing"), "{page}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_list_says_when_a_limit_has_cut_it() {
+    let cluster = Cluster::start().await;
+    for (node, name) in cluster.nodes.iter().zip(["a1", "a2", "a3"]) {
+        publish_with_retries(node, name, "text").await;
+    }
+    let node = &cluster.nodes[0];
+    says(node, "audit --limit 2", &["Only the newest 2 changes"]).await;
+
+    let trail = node.get("/roster/v1/access/audit").await.expect("a trail");
+    let count = trail["changes"].as_array().expect("changes").len();
+    let (_, said) = roster(node, &format!("audit --limit {count}")).await;
+    assert!(said.contains("a1") && !said.contains("Only"), "{said}");
+
+    let client = node.connect(JAVA).await;
+    for number in 0..20 {
+        client.subscribe(&format!("absent-{number}")).await;
+    }
+    assert!(!roster(node, "doctor").await.1.contains("more findings"));
+    client.subscribe("one-more").await;
+    assert!(roster(node, "doctor").await.1.contains("more findings"));
+}
