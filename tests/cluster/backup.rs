@@ -348,10 +348,10 @@ async fn a_namespace_is_restored_into_the_running_cluster_after_a_preview() {
     ];
     let preview = run(&restore).expect("compares");
     for line in [
-        "replace  config g:changed",
-        "create   config g:deleted",
-        "create   instance 127.0.0.9:1",
-        "4 of 5 values differ",
+        "replace  config shop:g:changed",
+        "create   config shop:g:deleted",
+        "create   instance shop:DEFAULT_GROUP:db 127.0.0.9:1",
+        "Plan: 2 to create, 2 to replace, 0 to remove",
     ] {
         assert!(preview.contains(line), "{preview}");
     }
@@ -377,7 +377,7 @@ async fn a_namespace_is_restored_into_the_running_cluster_after_a_preview() {
     assert!(
         run(&restore)
             .expect("compares")
-            .contains("0 of 5 values differ")
+            .contains("Plan: 0 to create, 0 to replace, 0 to remove")
     );
 
     flip_bit(&file, fastrand::u64(..)).expect("a file");

@@ -47,6 +47,7 @@ mod operators;
 mod paused_node;
 mod peer;
 mod persistent;
+mod plans;
 #[cfg(target_os = "linux")]
 mod power_cut;
 mod process;

@@ -11,7 +11,7 @@ const lines = (...all) => `${all.join("\n")}\n`;
 const FIRST = lines("server:", "  port: 8080", `note: ${MARKUP}`, ...[1, 2, 3, 4, 5, 6, 7, 8].map((number) => `key${number}: ${number}`), "client:", "  timeout: 5s");
 
 /** One person at work in one namespace. */
-class Session {
+export class Session {
   constructor(page, node, user, namespace, pictures) {
     Object.assign(this, { page, node, user, namespace, pictures });
     this.dialog = page.locator("dialog[open]").last();
@@ -131,9 +131,11 @@ async function resolveConflict(session) {
   await session.picture("conflict");
   // It changes once more while the dialog is open.
   await session.publish("orders.yaml", lines("port: 2222"));
+  await session.dialog.getByLabel("Discard their change").check();
   await press(page, "Publish mine anyway");
   await dialog.getByRole("group", { name: "Your change" }).getByText("- port: 2222").waitFor();
   must((await session.content("orders.yaml")) === lines("port: 2222"), "nothing is replaced unseen");
+  await session.dialog.getByLabel("Discard their change").check();
   await session.pressAndLoad("Publish mine anyway");
   const [mine, theirs] = await session.get("/configs/versions", { dataId: "orders.yaml" });
   must((await session.content("orders.yaml")) === lines("port: 7070") && mine.description === "theirs", "my content, and their description");
@@ -191,7 +193,8 @@ async function resolveGrayConflicts(session) {
   await session.review();
   await session.publish("orders.yaml", lines("theirs: 1"), { tag: "x" });
   await press(page, "Publish");
-  await dialog.getByRole("group", { name: "The running gray release" }).getByText("+ theirs: 1").waitFor();
+  await dialog.getByRole("alert").getByText("nacos has started a gray release").waitFor();
+  await dialog.getByText("- theirs: 1").waitFor();
   await session.pressAndLoad("Publish mine anyway");
   await press(page, "Promote to all clients");
   await dialog.waitFor();
@@ -208,6 +211,7 @@ async function recreateRemoved(session) {
   await session.type(lines("a: 2"));
   await session.node.ask("DELETE", `/roster/v1/configs/content?namespace=${session.namespace}&dataId=orders.yaml`);
   await session.review();
+  await session.dialog.getByLabel("Discard their change").check();
   await session.pressAndLoad("Publish mine anyway");
   const { description, app } = await session.get("/configs/content", { dataId: "orders.yaml" });
   must(description === "kept" && app === "shop", "the attributes in the form are stored");
@@ -269,8 +273,8 @@ async function changeSeveralConfigs(session) {
   await dialog.locator("output.bad").waitFor();
   await dialog.locator("[type=file]").setInputFiles(zip);
   await press(page, "Preview");
-  await dialog.getByRole("row", { name: /windows.properties .* New/ }).waitFor();
-  await dialog.getByRole("row", { name: /orders.yaml .* Exists, and is skipped/ }).waitFor();
+  await dialog.getByText("windows.properties New").waitFor();
+  await dialog.getByText("orders.yaml Exists, and is skipped").waitFor();
   await session.picture("import");
   must((await names()) !== all, "a preview changes nothing");
   await session.pressAndLoad("Import");
@@ -349,6 +353,7 @@ async function removeInstance(session) {
   await session.open("service", { service: "ledger" });
   await page.getByLabel("Select 127.0.0.2:5432").check();
   await press(page, "Remove");
+  await page.getByText("Will be removed").waitFor();
   await press(page, "Apply");
   await session.results("Done", 1);
   must((await session.get("/services/instances", { service: "ledger" })).instances.length === 0, "it is gone");
@@ -417,7 +422,7 @@ async function stayInNamespace({ page, node }) {
   }
   const post = (path, body) => page.evaluate(async ([path, body]) => (await fetch(path, { method: "POST", body: JSON.stringify(body) })).status, [path, body]);
   for (const [path, body] of [
-    ["/console/config/review?namespace=team&dataId=orders.yaml", { namespace: "public", dataId: "orders.yaml", content: "a" }],
+    ["/console/config/review?namespace=team&dataId=orders.yaml", { steps: [{ method: "POST", path: "/roster/v1/configs/content", input: { namespace: "public", dataId: "orders.yaml", content: "a" } }] }],
     ["/roster/v1/configs/clone", { namespace: "public", dataId: "orders.yaml", toNamespace: "team", toDataId: "stolen" }],
     ["/roster/v1/configs/clone", { namespace: "team", dataId: "orders.yaml", toNamespace: "public", toDataId: "planted" }],
     ["/roster/v1/access/users", { user: "mallory", password: PASSWORD }],

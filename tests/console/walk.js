@@ -8,6 +8,7 @@ import { workDaily } from "./daily.js";
 import { compareOverviews, rehearse } from "./incidents.js";
 import { PASSWORD, RosterNode } from "./node.js";
 import { migrate } from "./origins.js";
+import { previewChanges } from "./plans.js";
 import { useThroughProxy } from "./proxy.js";
 import { signOn, signOnThroughProxy } from "./sign-on.js";
 import { compareSpeed } from "./speed.js";
@@ -133,6 +134,7 @@ async function look(browser, node, data, names, [size, viewport, colorScheme, lo
       const response = await page.goto(node.urlOf(PAGES[name]));
       must(response.ok(), `status ${response.status()}`);
       if (await page.locator(".editor").count()) await page.locator(".cm-editor").waitFor();
+      if (await page.locator("#preview").count()) await page.locator(".plan").waitFor();
       await inspect(page, join(pictures, `${name}-${view}.png`));
     });
   }
@@ -186,6 +188,7 @@ const PARTS = {
   daily: () => withNode((node) => workDaily(browser, node, pictures)),
   incidents: () => withNode((node) => rehearse(browser, node, pictures)),
   cluster: () => watchCluster(browser, program, pictures),
+  plans: () => previewChanges(browser, program, pictures),
   origins: () => migrate(browser, program, pictures),
   "sign-on": () => signOn(browser, program, pictures),
   proxy: () => useThroughProxy(browser, program, pictures).then(() => signOnThroughProxy(browser, program)),

@@ -32,6 +32,7 @@ mod operator;
 mod overrides;
 mod pages;
 mod persistent;
+mod plans;
 mod probes;
 mod proxies;
 mod quota;

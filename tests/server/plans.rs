@@ -1,0 +1,210 @@
+//! Plans of changes: what they show to whom, and how a request is tied to one.
+
+use serde_json::{Value, json};
+
+use crate::{
+    auth::{ask, done, start_as_recorded, user},
+    support::{HttpRequest, Node},
+};
+
+const CONTENT: &str = "/roster/v1/configs/content";
+const CLONE: &str = "/roster/v1/configs/clone";
+const OVERRIDE: &str = "/roster/v1/instances/override";
+
+async fn post(node: &Node, token: &str, target: &str, body: &Value) -> Value {
+    let (_, answer) = ask(node, "POST", target, token, Some(body)).await;
+    serde_json::from_str(&answer).expect("JSON")
+}
+
+/// The plan for some requests to one path.
+async fn plan(node: &Node, token: &str, path: &str, inputs: &[&Value]) -> Value {
+    let steps = inputs
+        .iter()
+        .map(|input| json!({"method": "POST", "path": path, "input": input}));
+    let request = json!({"steps": Vec::from_iter(steps)});
+    let plan = post(node, token, "/roster/v1/plans", &request).await;
+    assert!(plan["steps"].is_array(), "{plan}");
+    plan
+}
+
+/// The target of a request that is tied to the first step of a plan.
+fn tied(path: &str, plan: &Value) -> String {
+    let fingerprint = plan["steps"][0]["fingerprint"].as_str().expect("a text");
+    format!("{path}?expectedPlan={fingerprint}")
+}
+
+async fn publish(node: &Node, token: &str, name: &str, content: &str) {
+    let target =
+        format!("/nacos/v1/cs/configs?group=DEFAULT_GROUP&dataId={name}&content={content}");
+    done(node, "POST", &target, token).await;
+}
+
+#[tokio::test]
+async fn a_planned_clone_is_refused_after_a_change_of_its_source_or_its_target() {
+    let node = Node::start().await;
+    let content = async || node.get(&format!("{CONTENT}?dataId=prod")).await["content"].take();
+    let clone = json!({"dataId": "dev", "toDataId": "prod", "overwrite": true});
+    publish(&node, "", "dev", "1").await;
+
+    for (name, text) in [("prod", "created"), ("prod", "hotfix"), ("dev", "2")] {
+        let planned = plan(&node, "", CLONE, &[&clone]).await;
+        publish(&node, "", name, text).await;
+        let answer = post(&node, "", &tied(CLONE, &planned), &clone).await;
+        assert_eq!(answer["reason"], "plan-outdated", "{name} {text}");
+    }
+    assert_eq!(content().await, "hotfix");
+
+    let planned = plan(&node, "", CLONE, &[&clone, &clone]).await;
+    assert!(planned["steps"][1]["changes"][0]["refusal"].is_string());
+    publish(&node, "", "unrelated", "1").await;
+    post(&node, "", &tied(CLONE, &planned), &clone).await;
+    assert_eq!(content().await, "2");
+
+    let undo = &planned["steps"][0]["undo"][0];
+    post(&node, "", undo["path"].as_str().unwrap(), &undo["input"]).await;
+    assert_eq!(content().await, "hotfix");
+    node.stop().await;
+}
+
+#[tokio::test]
+async fn only_one_of_several_concurrent_planned_changes_is_made() {
+    let node = Node::start().await;
+    publish(&node, "", "a", "old").await;
+    let mut requests = Vec::new();
+    for number in 0..8 {
+        let draft = json!({"dataId": "a", "content": number.to_string()});
+        requests.push((
+            tied(CONTENT, &plan(&node, "", CONTENT, &[&draft]).await),
+            draft,
+        ));
+    }
+
+    let calls = requests
+        .iter()
+        .map(|(target, draft)| post(&node, "", target, draft));
+    let answers = futures_util::future::join_all(calls).await;
+    let made = answers.iter().filter(|answer| answer["reason"].is_null());
+    assert_eq!(made.count(), 1, "{answers:?}");
+    node.stop().await;
+}
+
+#[tokio::test]
+async fn the_steps_of_a_plan_add_up() {
+    let node = Node::start().await;
+    for (port, cluster) in [(1, "east"), (2, "west")] {
+        let instance =
+            json!({"service": "cart", "ip": "127.0.0.9", "port": port, "cluster": cluster});
+        post(&node, "", "/roster/v1/instances", &instance).await;
+    }
+    let [east, west] = [1, 2]
+        .map(|port| json!({"service": "cart", "ip": "127.0.0.9", "port": port, "enabled": false}));
+
+    let one = plan(&node, "", OVERRIDE, &[&east]).await;
+    assert_eq!(one["warnings"], json!([]));
+    let both = plan(&node, "", OVERRIDE, &[&east, &west]).await;
+    assert_eq!(both["services"][0]["callableAfter"], 0);
+    assert_eq!(both["warnings"][0]["kind"], "no-instance-left");
+
+    // A subscriber of one cluster does not get the instances of the other.
+    let subscribe =
+        "/nacos/v1/ns/instance/list?serviceName=cart&clusters=east&clientIP=127.0.0.1&udpPort=9";
+    HttpRequest::new("GET", subscribe)
+        .headers(&[("User-Agent", "Nacos-Java-Client:v1.4.8")])
+        .to(&node)
+        .await;
+    let hurting = plan(&node, "", OVERRIDE, &[&east]).await;
+    assert_eq!(hurting["warnings"][0]["kind"], "no-instance-left");
+    assert_ne!(hurting["fingerprint"], one["fingerprint"]);
+    assert_eq!(
+        plan(&node, "", OVERRIDE, &[&west]).await["warnings"],
+        json!([])
+    );
+
+    let weigh = json!({"service": "cart", "ip": "127.0.0.9", "port": 1, "weight": 5});
+    post(&node, "", OVERRIDE, &weigh).await;
+    let answer = post(&node, "", &tied(OVERRIDE, &one), &east).await;
+    assert_eq!(answer["reason"], "plan-outdated");
+    node.stop().await;
+}
+
+#[tokio::test]
+async fn a_plan_needs_the_permissions_of_its_steps_and_shows_nothing_unreadable() {
+    let (node, admin) = start_as_recorded("a long password").await;
+    let writer = user(&node, &admin, "writer", "public:*:*", "w").await;
+    let reader = user(&node, &admin, "reader", "public:*:*", "r").await;
+    let may_read =
+        "/nacos/v3/auth/permission?role=of-writer&resource=public:*:config/guess&action=r";
+    done(&node, "POST", may_read, &admin).await;
+    for name in ["db", "db&tag=x", "guess"] {
+        publish(&node, &admin, name, "secret").await;
+    }
+    let trail = async || ask(&node, "GET", "/roster/v1/access/audit", &admin, None).await;
+    let trail_before = trail().await;
+
+    // Right and wrong guesses get the same answer.
+    let draft = json!({"dataId": "db", "content": "x"});
+    let hidden = plan(&node, &writer, CONTENT, &[&draft]).await;
+    assert_eq!(hidden["warnings"][0]["kind"], "unreadable");
+    assert_eq!(hidden["steps"][0]["changes"], json!([]));
+    for (path, input) in [
+        (CONTENT, json!({"dataId": "db", "content": "secret"})),
+        (
+            CONTENT,
+            json!({"dataId": "db", "content": "x", "expectedMd5": "0"}),
+        ),
+        (
+            CLONE,
+            json!({"dataId": "guess", "toDataId": "db", "overwrite": true}),
+        ),
+        (
+            "/roster/v1/configs/promote",
+            json!({"dataId": "db", "gray": "tag_x", "expectedMd5": "0"}),
+        ),
+    ] {
+        assert_eq!(
+            plan(&node, &writer, path, &[&input]).await,
+            hidden,
+            "{input}"
+        );
+    }
+
+    for (token, path, input, reason) in [
+        (&reader, CONTENT, draft.clone(), "permission-denied"),
+        (
+            &writer,
+            CLONE,
+            json!({"dataId": "db", "toDataId": "guess"}),
+            "permission-denied",
+        ),
+        (
+            &writer,
+            "/roster/v1/namespaces",
+            json!({"name": "n"}),
+            "permission-denied",
+        ),
+        (
+            &admin,
+            "/roster/v1/access/key",
+            json!({}),
+            "invalid-request",
+        ),
+        (
+            &admin,
+            CONTENT,
+            json!({"dataID": "db"}),
+            "unknown-parameter",
+        ),
+    ] {
+        let refused = plan(&node, token, path, &[&input]).await;
+        assert_eq!(refused["steps"][0]["refusal"]["reason"], reason, "{input}");
+    }
+
+    let shown = plan(&node, &admin, CONTENT, &[&draft]).await;
+    assert!(shown.to_string().contains("- secret"), "{shown}");
+    assert_eq!(trail().await, trail_before);
+
+    // Nor does a fingerprint confirm a guess.
+    let answer = post(&node, &writer, &tied(CONTENT, &shown), &draft).await;
+    assert_eq!(answer["reason"], "plan-outdated");
+    node.stop().await;
+}
