@@ -13,10 +13,11 @@ const field = (number, ...parts) => {
 };
 
 export class NacosClient {
-  static async connect(node, app) {
-    const client = new NacosClient();
+  /** `ip` is the address that the client reports as its own. Its connection comes from there too, so it must be on loopback. */
+  static async connect(node, app, ip = "") {
+    const client = Object.assign(new NacosClient(), { ip });
     client.token = await node.token();
-    client.socket = connectSocket(node.grpcPort, "127.0.0.1");
+    client.socket = connectSocket({ port: node.grpcPort, host: "127.0.0.1", localAddress: ip || undefined });
     client.session = connect(`http://127.0.0.1:${node.grpcPort}`, { createConnection: () => client.socket }).on("error", () => {});
     const stream = client.open("/BiRequestStream/requestBiStream");
     stream.write(client.message("ConnectionSetupRequest", { clientVersion: "Nacos-Java-Client:v2.5.1", labels: { AppName: app } }));
@@ -45,7 +46,7 @@ export class NacosClient {
   }
 
   message(type, body) {
-    const metadata = field(2, field(3, type), field(7, field(1, "accessToken"), field(2, this.token)));
+    const metadata = field(2, field(3, type), field(8, this.ip), field(7, field(1, "accessToken"), field(2, this.token)));
     const payload = Buffer.concat([metadata, field(3, field(2, JSON.stringify(body)))]);
     const head = Buffer.alloc(5);
     head.writeUInt32BE(payload.length, 1);
@@ -61,8 +62,8 @@ export class NacosClient {
     }
   }
 
-  register(serviceName, ip, port, type = "registerInstance") {
-    return this.call("InstanceRequest", { serviceName, groupName: "DEFAULT_GROUP", type, instance: { ip, port, metadata: { version: "1.4.2" } } });
+  register(serviceName, ip, port, type = "registerInstance", metadata = { version: "1.4.2" }) {
+    return this.call("InstanceRequest", { serviceName, groupName: "DEFAULT_GROUP", type, instance: { ip, port, metadata } });
   }
 
   subscribe(serviceName) {
@@ -70,8 +71,8 @@ export class NacosClient {
   }
 
   /** Listens to a config, without having its content. */
-  listen(tenant, dataId) {
-    return this.call("ConfigBatchListenRequest", { listen: true, configListenContexts: [{ tenant, group: "DEFAULT_GROUP", dataId, md5: "" }] });
+  listen(tenant, dataId, group = "DEFAULT_GROUP") {
+    return this.call("ConfigBatchListenRequest", { listen: true, configListenContexts: [{ tenant, group, dataId, md5: "" }] });
   }
 
   kill() {

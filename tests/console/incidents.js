@@ -16,7 +16,7 @@ async function start(node, service, ip, ...callees) {
   return client;
 }
 
-const losses = (page) => page.getByRole("region", { name: "Losses" }).getByRole("listitem");
+export const losses = (page) => page.getByRole("region", { name: "Losses" }).getByRole("listitem");
 
 /** Causes a loss while the overview is open, and waits until it is on the first screen. */
 async function noticed(page, node, text, cause) {
@@ -82,13 +82,13 @@ async function wrongWeight(page, node, pictures) {
 async function deadHost(page, node) {
   const services = ["cart", "catalog", "coupons", "invoices", "mail", "ratings", "returns", "search", "shipping", "wishlist"];
   const hosts = await Promise.all(range(3).map((host) => Promise.all(services.map((service) => start(node, service, `10.0.2.${host}`)))));
-  const text = /10 services lost 10 instances .* ago on the host 10.0.2.2/;
+  const text = /10 applications lost 10 instances .* ago on the host 10.0.2.2/;
   await noticed(page, node, text, () => hosts[1].forEach((client) => client.kill()));
   must((await losses(page).count()) === 1, "it is one line");
 }
 
 async function outage(page, node, providers, pictures) {
-  await noticed(page, node, /orders lost 6 of 6 instances .* ago; 3 services call it/, () => providers.forEach((client) => client.kill()));
+  await noticed(page, node, /orders lost 6 of 6 instances .* ago; 3 applications call it/, () => providers.forEach((client) => client.kill()));
   must((await losses(page).first().innerText()).startsWith("orders"), "the worst is first");
   await page.getByRole("region", { name: "Services that nobody can call" }).getByRole("link", { name: "orders" }).waitFor();
   must((await page.locator(".chart canvas").count()) === 3, "three graphs");

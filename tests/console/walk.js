@@ -5,6 +5,7 @@ import { join } from "node:path";
 import { chromium } from "playwright-core";
 import { watchCluster } from "./cluster.js";
 import { workDaily } from "./daily.js";
+import { runDubbo } from "./dubbo.js";
 import { compareOverviews, rehearse } from "./incidents.js";
 import { PASSWORD, RosterNode } from "./node.js";
 import { migrate } from "./origins.js";
@@ -123,15 +124,15 @@ async function weigh(page) {
   await page.getByRole("row", { name: "10.0.0.5:8080" }).getByRole("cell", { name: "3", exact: true }).waitFor();
 }
 
-/** Takes pictures of some pages in one view, and looks for barriers. `data` says whether the node is `empty` or `full`. */
-async function look(browser, node, data, names, [size, viewport, colorScheme, locale]) {
+/** Takes pictures of some pages in one view, and looks for barriers. `data` says what the node has: `empty`, `full` or `dubbo`. */
+async function look(browser, node, data, names, [size, viewport, colorScheme, locale], pages = PAGES) {
   const page = await openPage(browser, { colorScheme, viewport, locale });
   const view = `${data}-${size}-${colorScheme}-${locale}`;
   await logInAs(page, node, "nacos", PASSWORD);
   if (data === "full") await node.subscribe("orders");
   for (const name of names) {
     await step(`${name}, ${view}: no barriers`, async () => {
-      const response = await page.goto(node.urlOf(PAGES[name]));
+      const response = await page.goto(node.urlOf(pages[name]));
       must(response.ok(), `status ${response.status()}`);
       if (await page.locator(".editor").count()) await page.locator(".cm-editor").waitFor();
       if (await page.locator("#preview").count()) await page.locator(".plan").waitFor();
@@ -187,6 +188,10 @@ const browser = await chromium.launch({ executablePath, args });
 const PARTS = {
   daily: () => withNode((node) => workDaily(browser, node, pictures)),
   incidents: () => withNode((node) => rehearse(browser, node, pictures)),
+  dubbo: () => withNode((node) => runDubbo(browser, node, pictures, async (pages) => {
+    for (const view of VIEWS.slice(0, 2)) await look(browser, node, "dubbo", Object.keys(PAGES), view, { ...PAGES, ...pages });
+    for (const view of [VIEWS[2], ["phone", PHONE, "light", "en"]]) await look(browser, node, "dubbo", ["overview", "services", "service"], view, { ...PAGES, ...pages });
+  })),
   cluster: () => watchCluster(browser, program, pictures),
   plans: () => previewChanges(browser, program, pictures),
   origins: () => migrate(browser, program, pictures),
