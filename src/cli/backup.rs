@@ -90,11 +90,14 @@ pub(super) async fn save(args: BackupArgs) -> anyhow::Result<()> {
 
     let backup = download_backup(&args.target, &args.file).await?;
     warn_if_unencrypted(&args.file, &keys)?;
-    print(format_args!(
-        "{} bytes in {}",
-        backup.bytes,
-        args.file.display()
-    ))
+    report_saved(&args.target, &args.file, &backup)
+}
+
+/// Prints the name and the size of a new backup.
+fn report_saved(target: &ApiArgs, file: &Path, backup: &DownloadedFile) -> anyhow::Result<()> {
+    let json = serde_json::json!({"file": file.to_string_lossy(), "bytes": backup.bytes});
+    let text = format!("{} bytes in {}", backup.bytes, file.display());
+    target.report(&json, &text).map(drop)
 }
 
 /// Adds a backup to the directory, and keeps the newest `keep` of this cluster. Old backups are
@@ -154,7 +157,7 @@ async fn save_scheduled(
         .with_context(|| format!("{} does not count", unconfirmed.display()))?;
 
     durable::move_to(&unconfirmed, &file)?;
-    print(format_args!("{} bytes in {}", backup.bytes, file.display()))?;
+    report_saved(target, &file, &backup)?;
 
     delete_oldest(dir, &name, keep)?;
 
@@ -294,7 +297,8 @@ fn earlier_backups(dir: &Path, name: &ScheduledName, suffix: &str) -> anyhow::Re
 fn delete(files: &[PathBuf]) -> anyhow::Result<()> {
     files.iter().try_for_each(|file| {
         fs::remove_file(file).with_context(|| format!("cannot delete {}", file.display()))?;
-        print(format_args!("deleted {}", file.display()))
+        say(format_args!("deleted {}", file.display()));
+        Ok(())
     })
 }
 

@@ -451,6 +451,7 @@ async fn list_roles(target: &ApiArgs) -> anyhow::Result<ExitCode> {
 /// Prints the requests that were refused, or would be with `auth = on`, so that operators find
 /// missing credentials and permissions.
 async fn list_refused(target: &ApiArgs) -> anyhow::Result<ExitCode> {
+    target.server.require_one()?;
     let refusals = target.call(endpoints::LIST_REFUSALS, &NoInput).await?;
 
     let mut table = table(&["FROM", "OPERATION", "FOR", "TIMES", "WHY"]);

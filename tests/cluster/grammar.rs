@@ -103,7 +103,12 @@ fn a_change_fails_over_only_if_it_had_no_effect() {
 fn a_command_about_one_node_does_not_fail_over() {
     let (_data, node) = start(&[]);
     let servers = format!("{DEAD},{}", node.address);
-    for words in ["cluster leave", "cluster snapshot", "cluster ok-to-stop"] {
+    for words in [
+        "cluster leave",
+        "cluster snapshot",
+        "cluster ok-to-stop",
+        "user refused",
+    ] {
         assert_fails(run(&servers, words), "about one node");
     }
     assert_fails(run(&servers, "health"), DEAD);
@@ -134,7 +139,7 @@ fn a_login_counts_for_all_nodes_of_its_list() {
 
 #[test]
 fn the_namespace_variable_replaces_only_the_default_namespace() {
-    let (_data, node) = start(&[]);
+    let (data, node) = start(&[]);
     let with = |namespace: &str, words: &str| {
         run_command(command(&node.address, words).env("ROSTER_NAMESPACE", namespace))
     };
@@ -153,6 +158,10 @@ fn the_namespace_variable_replaces_only_the_default_namespace() {
     let found = with("prod", "service search --limit 9").unwrap();
     assert!(found.contains("cart") && found.contains("orders"));
 
+    let dump = data.path().join("dump.sql");
+    std::fs::write(&dump, "").expect("is written");
+    let import = format!("config import {}", dump.display());
+    assert_fails(with("prod", &import), "its own namespaces");
     assert_fails(with("", "config remove a"), "is empty");
     assert_fails(with("*", "config apply . --prune"), "one namespace");
     assert_fails(
@@ -163,7 +172,7 @@ fn the_namespace_variable_replaces_only_the_default_namespace() {
 
 #[test]
 fn json_is_that_of_the_native_api() {
-    let (_data, node) = start(&[]);
+    let (data, node) = start(&[]);
     let json = |words: &str| -> Value {
         let printed = run(&node.address, &format!("--json {words}")).expect(words);
         serde_json::from_str(&printed).expect(&printed)
@@ -173,6 +182,8 @@ fn json_is_that_of_the_native_api() {
     let (_, accounts) = node.ask("GET", roster_schema::endpoints::LIST_ACCOUNTS.path);
     assert_eq!(json("user list"), accounts.parse::<Value>().unwrap());
     assert_eq!(json("cluster snapshot"), json!({"begun": true}));
+    let backup = format!("cluster backup {}/backup", data.path().display());
+    assert!(json(&backup)["bytes"].is_u64());
     for verb in ["promote", "transfer-leader"] {
         assert_eq!(
             json(&format!("cluster {verb} {}", node.address)),

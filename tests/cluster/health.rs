@@ -179,7 +179,7 @@ async fn bad_disks_are_shown_and_halt_a_rollout_but_never_take_all_nodes_out_of_
         let (Ok(printed) | Err(printed)) = status(first);
         let has_no_vote = printed.lines().any(|line| {
             let cells: Vec<_> = line.split_whitespace().collect();
-            matches!(cells[..], [_, address, _, "no", _] if address == bad.address)
+            matches!(cells[..], [_, address, .., "no", _, _, _] if address == bad.address)
         });
         assert!(has_no_vote, "{printed}");
         run(&["rebalance", "--server", &first.address]).expect_err("moves no client there");

@@ -198,6 +198,14 @@ impl ImportArgs {
 
         let extension = self.file.extension().unwrap_or_default();
         let mut content = if extension.eq_ignore_ascii_case("sql") {
+            // The variable would not limit the import, but mix two namespaces of the dump.
+            ensure!(
+                self.namespace == DEFAULT_NAMESPACE
+                    || !std::env::var(grammar::NAMESPACE_VARIABLE)
+                        .is_ok_and(|id| id == self.namespace),
+                "a dump names its own namespaces; unset {} for this command",
+                grammar::NAMESPACE_VARIABLE
+            );
             sql_dump::read(&bytes, &self.namespace, self.dialect)?
         } else {
             read_zip(&bytes, &self.namespace)?
