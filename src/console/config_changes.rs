@@ -2,7 +2,7 @@
 //! preview of an import.
 
 use askama::Template;
-use roster_model::{DEFAULT_NAMESPACE, ResourceKind};
+use roster_model::ResourceKind;
 use roster_schema::{ConfigVersion, NamespaceEntry, endpoints};
 
 use crate::{
@@ -45,8 +45,7 @@ pub(super) async fn show(visit: &Visit) -> PageResult {
 fn confirm_clone(visit: &Visit, chosen: Vec<ConfigVersion>) -> PageResult {
     let mut targets = Vec::new();
     for namespace in &visit.namespaces {
-        let exists = namespace.created || namespace.id == DEFAULT_NAMESPACE;
-        if exists && visit.may_write_in(ResourceKind::Configs, &namespace.id) {
+        if visit.may_write_in(ResourceKind::Configs, &namespace.id) {
             targets.push(namespace);
         }
     }

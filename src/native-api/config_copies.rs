@@ -1,16 +1,12 @@
 //! Clones a config, and imports configs from a zip file.
 
 use base64::prelude::{BASE64_STANDARD, Engine};
-use compact_str::CompactString;
 use roster_api::http::{ApiError, ApiResult, bad_request, context::Context};
 use roster_engine::acl::OperationId;
-use roster_model::{ChangedBy, Config};
-use roster_ops::{
-    configs::{
-        archive::{self, ArchiveLimits, ConfigArchive},
-        batch::{BatchSender, ConflictPolicy, ImportReport},
-    },
-    plan::Change,
+use roster_model::ChangedBy;
+use roster_ops::configs::{
+    archive::{self, ArchiveLimits, ConfigArchive},
+    batch::{BatchSender, ConflictPolicy, ImportReport},
 };
 use roster_schema::{
     CHANGED, ChangeResponse, CloneRequest, ErrorCode, ImportAction, ImportPreview, ImportRequest,
@@ -65,8 +61,14 @@ pub(crate) async fn clone(
     // A batch of one copy. An empty group or `dataId` means that of the source.
     let wanted = vec![(source.serial, request.to_group, request.to_data_id)];
     let copies = context.api.copies_of(&sender, namespace, wanted)?;
+    for copy in &copies {
+        resolve::copy(context, &key, &copy.key).await?;
+    }
     let policy = policy(request.overwrite);
-    let (change, report) = prepare(context, &sender, namespace, copies, policy).await?;
+    let (change, report) = context
+        .api
+        .prepare_import(&sender, None, copies, policy)
+        .await?;
     refuse_skipped(&report, policy)?;
 
     Ok(Prepared::new(change, move |proposals| async move {
@@ -77,21 +79,6 @@ pub(crate) async fn clone(
         refuse_skipped(&report, policy)?;
         Ok(CHANGED)
     }))
-}
-
-/// Checks the copies of a clone or of an import, and decides which are written.
-async fn prepare(
-    context: &Context,
-    sender: &BatchSender,
-    namespace: &str,
-    configs: Vec<Config>,
-    policy: ConflictPolicy,
-) -> ApiResult<(Change, ImportReport)> {
-    let existing = (!context.is_planned_namespace(namespace)).then_some(namespace);
-    Ok(context
-        .api
-        .prepare_import(sender, existing, configs, policy)
-        .await?)
 }
 
 /// Fails if a config was left out: because it exists, or because it has changed since its plan.
@@ -106,23 +93,21 @@ fn refuse_skipped(report: &ImportReport, policy: ConflictPolicy) -> ApiResult<()
     Err(ApiError::conflict(code).with("config", skipped))
 }
 
-/// Unpacks the zip file of a request. Returns the validated namespace, and the configs with their
-/// names in it.
+/// Unpacks the zip file of a request. Returns its configs, as those of the target namespace.
 async fn unpack(
     context: &Context,
     sender: &BatchSender,
     request: ImportRequest,
-) -> ApiResult<(CompactString, ConfigArchive)> {
+) -> ApiResult<ConfigArchive> {
     let namespace = resolve::namespace(context, &request.namespace).await?;
 
     // Unpacking takes too long for a worker of the runtime.
-    let target_namespace = namespace.clone();
     let author = sender.by.clone();
     let unpacking = context.api.work_on_configs(&sender.principal, move || {
         let zip = BASE64_STANDARD
             .decode(request.content)
             .map_err(bad_request)?;
-        archive::read(&zip, &target_namespace, &author, ArchiveLimits::UPLOAD).map_err(bad_request)
+        archive::read(&zip, &namespace, &author, ArchiveLimits::UPLOAD).map_err(bad_request)
     });
     let archive = unpacking.await??;
 
@@ -131,7 +116,7 @@ async fn unpack(
             "the zip has no configs; it needs files GROUP/dataId that its index names",
         ));
     }
-    Ok((namespace, archive))
+    Ok(archive)
 }
 
 /// `POST /roster/v1/configs/import/preview`: what an import would do with each config, without the
@@ -142,15 +127,11 @@ pub(crate) async fn preview_import(
 ) -> ApiResult<ImportPreview> {
     let sender = batch_sender(context, "");
     let overwrite = request.overwrite;
-    let (namespace, archive) = unpack(context, &sender, request).await?;
-    prepare(
-        context,
-        &sender,
-        &namespace,
-        archive.configs.clone(),
-        policy(overwrite),
-    )
-    .await?;
+    let archive = unpack(context, &sender, request).await?;
+    context
+        .api
+        .prepare_import(&sender, None, archive.configs.clone(), policy(overwrite))
+        .await?;
 
     let mut configs = Vec::new();
     for config in archive.configs {
@@ -190,9 +171,11 @@ pub(crate) async fn import(
 ) -> ApiResult<Prepared<'_, ImportResponse>> {
     let sender = batch_sender(context, "imported");
     let policy = policy(request.overwrite);
-    let (namespace, archive) = unpack(context, &sender, request).await?;
-    let (mut change, report) =
-        prepare(context, &sender, &namespace, archive.configs, policy).await?;
+    let archive = unpack(context, &sender, request).await?;
+    let (mut change, report) = context
+        .api
+        .prepare_import(&sender, None, archive.configs, policy)
+        .await?;
     change.ignored = archive.unrecognized;
 
     Ok(Prepared::new(change, move |proposals| async move {

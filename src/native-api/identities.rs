@@ -3,6 +3,7 @@
 use compact_str::CompactString;
 use roster_api::http::{ApiError, ApiResult, context::Context};
 use roster_model::{AccessOperation, ParamError, Revocation};
+use roster_ops::names::nearest;
 use roster_schema::{
     ChangeResponse, ErrorCode, IdentityList, NoInput, RestoreIdentityParams, RevokeIdentityRequest,
 };
@@ -40,7 +41,17 @@ pub(crate) async fn revoke(
         Some(entry) => entry.display_name.clone(),
         None if request.force => CompactString::default(),
         None => {
-            return Err(ApiError::not_found(ErrorCode::IdentityNotFound).with("identity", identity));
+            // People know the display name, and rarely the subject.
+            let names = entries
+                .iter()
+                .flat_map(|entry| [&entry.identity, &entry.display_name]);
+            let name = nearest(&request.identity, names.clone()).or(nearest(&identity, names));
+            let meant = entries
+                .iter()
+                .find(|entry| name == Some(&entry.identity) || name == Some(&entry.display_name));
+            return Err(ApiError::not_found(ErrorCode::IdentityNotFound)
+                .with("identity", identity)
+                .suggesting(meant.map(|entry| &entry.identity)));
         }
     };
 

@@ -612,6 +612,14 @@ pub(crate) async fn new_config(
     Ok(key)
 }
 
+/// Checks the group and the name of a copy, if somebody has typed others than those of its source.
+pub(crate) async fn copy(context: &Context, source: &ConfigKey, copy: &ConfigKey) -> ApiResult<()> {
+    if copy.group == source.group && copy.id == source.id {
+        return Ok(());
+    }
+    check_new_name(context, &copy.id, config_name(copy)).await
+}
+
 /// For a list of configs that is empty. With strict handling, fails if its filter has a group or a
 /// name without a wildcard that does not exist.
 pub(crate) async fn config_filter(

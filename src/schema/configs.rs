@@ -463,7 +463,7 @@ pub struct CloneRequest {
     /// The config to copy.
     #[serde(flatten)]
     pub config: ConfigReference,
-    /// The namespace of the copy. Somebody must have created it. Default: that of the config.
+    /// The namespace of the copy. It must exist. Default: that of the config.
     #[serde(default)]
     #[schemars(example = &"public")]
     pub to_namespace: CompactString,
@@ -483,7 +483,7 @@ pub struct CloneRequest {
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct ImportRequest {
-    /// The namespace that gets the configs. Somebody must have created it. Default: `public`.
+    /// The namespace that gets the configs. It must exist. Default: `public`.
     #[serde(default)]
     #[schemars(example = &"public")]
     pub namespace: CompactString,

@@ -46,12 +46,7 @@ async fn configs_are_managed_from_the_command_line() {
     };
     run("export all.zip --namespace copy", false, &["no namespace"]).await;
     run("export all.zip", true, &["wrote"]).await;
-    run(
-        "import all.zip --namespace copy",
-        false,
-        &["namespace not exist"],
-    )
-    .await;
+    run("import all.zip --namespace copy", false, &["no namespace"]).await;
     run("remove a.yaml", true, &["removed"]).await;
     run(
         "import all.zip",

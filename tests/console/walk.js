@@ -14,6 +14,7 @@ import { useThroughProxy } from "./proxy.js";
 import { signOn, signOnThroughProxy } from "./sign-on.js";
 import { compareSpeed } from "./speed.js";
 import { accessible, DESKTOP, finish, inspect, logInAs, must, openPage, PHONE, scriptErrors, step, TABLET } from "./steps.js";
+import { typeWrongNames } from "./wrong-names.js";
 
 const [program, executablePath, pictures] = process.argv.slice(2);
 const SERVICES = Number(process.env.SERVICES ?? 100_000);
@@ -192,6 +193,7 @@ const PARTS = {
     for (const view of VIEWS.slice(0, 2)) await look(browser, node, "dubbo", Object.keys(PAGES), view, { ...PAGES, ...pages });
     for (const view of [VIEWS[2], ["phone", PHONE, "light", "en"]]) await look(browser, node, "dubbo", ["overview", "services", "service"], view, { ...PAGES, ...pages });
   })),
+  "wrong-names": () => withNode((node) => typeWrongNames(browser, node, pictures)),
   cluster: () => watchCluster(browser, program, pictures),
   plans: () => previewChanges(browser, program, pictures),
   origins: () => migrate(browser, program, pictures),

@@ -109,7 +109,7 @@ pub(super) struct ImportContent {
     pub(super) warnings: Vec<String>,
 }
 
-/// Whether configs can be imported into the namespace `id`. It is not enough that clients use it.
+/// Whether the namespace `id` is the default one, or was created.
 fn is_created(namespaces: &[NamespaceEntry], id: &str) -> bool {
     id == DEFAULT_NAMESPACE
         || namespaces
@@ -167,11 +167,14 @@ impl ImportArgs {
             .target
             .call(endpoints::LIST_NAMESPACES, &NoInput)
             .await?;
-        ensure!(
-            self.namespace.is_empty() || is_created(&namespaces, &self.namespace),
-            "namespace not exist: create {} with `roster namespace add`",
-            self.namespace
-        );
+
+        // A dump would create a misspelt namespace, so let the node resolve the name first.
+        let params = ConfigListParams {
+            namespace: self.namespace.as_str().into(),
+            limit: 1_usize.into(),
+            ..Default::default()
+        };
+        self.target.call(endpoints::LIST_CONFIGS, &params).await?;
 
         // Keep only the namespaces that the import must create.
         content

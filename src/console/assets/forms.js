@@ -97,14 +97,15 @@ async function stepOf(form) {
 }
 
 /** Sends a request to the API, and returns the answer. With the `fingerprint` of its plan, it is refused unless it still does the same. */
-async function send({ method, path, input }, fingerprint) {
+async function send({ method, path, input }, fingerprint, handling = "strict") {
   const query = new URLSearchParams(method === "DELETE" ? input : {});
   if (fingerprint) query.set("expectedPlan", fingerprint);
   const body = method === "DELETE" ? undefined : JSON.stringify(input);
-  const response = await fetch(query.size ? `${path}?${query}` : path, { method, headers: HEADERS, body });
+  const response = await fetch(query.size ? `${path}?${query}` : path, { method, headers: { ...HEADERS, prefer: `handling=${handling}` }, body });
   // A proxy may answer with a page of its own.
   const answer = await response.json().catch(() => ({ message: `${response.status} ${response.statusText}` }));
   if (["not-logged-in", "token-invalid", "token-expired"].includes(answer.reason)) throw new Refusal(texts.loggedOut);
+  if (answer.reason === "similar-name" && (await confirmedAsNew(answer.message))) return send({ method, path, input }, fingerprint, "lenient");
   if (!response.ok) throw new Refusal(answer.message, answer.reason);
   if (answer.deregistered === false || answer.removed === false) throw new Refusal(texts.nothingRemoved);
   return answer;
@@ -144,6 +145,13 @@ function confirmed(question, plan) {
   dialog.returnValue = "";
   dialog.showModal();
   return new Promise((resolve) => dialog.addEventListener("close", () => resolve(dialog.returnValue === "yes"), { once: true }));
+}
+
+/** Asks whether a new name is meant as it was typed. Rows that are sent together share one dialog. */
+function confirmedAsNew(doubt) {
+  const list = document.querySelector("#confirm[open] #question > ul") ?? document.createElement("ul");
+  list.append(Object.assign(document.createElement("li"), { textContent: doubt }));
+  return confirmed(texts.sureNewName, list);
 }
 
 /** Sends a form, and shows the result. */

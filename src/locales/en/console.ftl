@@ -433,6 +433,7 @@ step-finish = Finish
 
 new-namespace = New namespace
 id = Id
+sure-new-name = Confirm only if you want the name as you typed it.
 sure-namespace = Remove the namespace { $name }? It must be empty, and no client may use it.
 about-namespaces = A namespace keeps the services and configurations of one team or environment apart. Applications name it by its id.
 create = Create

@@ -433,6 +433,7 @@ step-finish = 完成
 
 new-namespace = 新建命名空间
 id = 标识
+sure-new-name = 仅当您确实要使用所输入的名称时才确认。
 sure-namespace = 删除命名空间 { $name }？它必须为空，且没有客户端在使用。
 about-namespaces = 命名空间用于隔离不同团队或环境的服务和配置。应用通过标识来指定命名空间。
 create = 创建

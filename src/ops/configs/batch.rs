@@ -102,7 +102,7 @@ impl Ops {
     }
 
     /// Makes all checks of an import, and decides about each config. Writes nothing. The
-    /// `namespace` must exist, unless it is `None` because a plan creates it first.
+    /// If `namespace` is given, somebody must have created it, as Nacos demands.
     pub async fn prepare_import(
         &self,
         sender: &BatchSender,

@@ -67,7 +67,7 @@ fn meaning(command: &str, argument: &str) -> Option<Meaning> {
         (_, "address") if family == "cluster" => Reference("", "127.0.0.1:1"),
         (_, "urls") => Reference("http://127.0.0.1:1", "http://127.0.0.1:1"),
         (_, "tag") => Reference("blue", "bleu"),
-        (_, "revision" | "from" | "to") => Reference("REVISION", "99999"),
+        (_, "revision" | "base_revision" | "from" | "to") => Reference("REVISION", "99999"),
         ("config set", "file") => Reference("draft", "missing"),
         ("config import", "file") => Reference("all.zip", "missing"),
         (_, "file") if family == "cluster" => Reference("saved", "missing"),

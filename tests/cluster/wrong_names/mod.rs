@@ -187,7 +187,10 @@ async fn other_slips_are_refused_with_advice() {
 #[tokio::test]
 async fn what_is_meant_is_not_refused() {
     let shop = Shop::open().await;
+    let by_a_client = "/nacos/v1/cs/configs?tenant=used&group=g&dataId=a&content=b";
+    shop.node.ok("POST", by_a_client, "").await;
     for words in [
+        "config import all.zip -n used",
         "config set orders.yml draft -n prod --group SHOP --create",
         "config set orders.yml draft -n prod --group SHOP",
         "config set orders-2.yaml draft -n prod --group SHOP",
