@@ -19,7 +19,7 @@ use roster_engine::{
 };
 use roster_model::{
     ADMIN_ROLE, Action, Address, ConfigKey, DEFAULT_CLUSTER, DEFAULT_NAMESPACE, HostPort, Millis,
-    ParamName, Resource, ResourceKind, ServiceKey, WatchedName, check_param, limits,
+    ParamName, Resource, ResourceKind, ServiceKey, WatchedName, check_param,
 };
 use roster_ops::{
     configs::search::ConfigFilter,
@@ -112,7 +112,7 @@ async fn nearest_name(context: &Context, name: WatchedName) -> Option<String> {
 fn namespace_id(context: &Context, id: &str) -> ApiResult<CompactString> {
     match ServiceKey::new(id, "", "") {
         Ok(key) => Ok(key.namespace),
-        Err(error) if id.len() > limits::NAMESPACE_NAME => Err(error.into()),
+        Err(error) if check_param(ParamName::NamespaceName, id).is_err() => Err(error.into()),
         Err(error) => Err(ApiError::from(error).suggesting(nearest_namespace(context, id))),
     }
 }

@@ -15,7 +15,7 @@ const SLIPS = [
   ["users", "New permission", "Save", { Role: "shop", Resource: "prod:*:*" }, `Did you mean ${UUID}`],
   ["users", "New permission", "Save", { Role: "shpo", Resource: "dev:*:*" }, "Did you mean shop?"],
   ["users", "New role", "Save", { Role: "ann", "User name": "shop" }, "no such user"],
-  ["services", "Register an instance", "Register", { Service: "db", "IP address": "127.0.0.9:5432", Port: "5432" }, "without a port"],
+  ["services", "Register a persistent instance", "Register", { Service: "db", "IP address or host": "127.0.0.9:5432", Port: "5432" }, "without a port"],
 ];
 
 export async function typeWrongNames(browser, node, pictures) {
