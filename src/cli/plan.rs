@@ -153,6 +153,7 @@ async fn fetch_plan(target: &ApiArgs, requests: &[EndpointRequest]) -> anyhow::R
         plan.services.extend(part.services);
         plan.warnings.extend(part.warnings);
         plan.silent_nodes.extend(part.silent_nodes);
+        plan.down_nodes = part.down_nodes;
     }
     Ok(plan)
 }
@@ -226,8 +227,8 @@ fn describe(plan: &ChangePlan) -> String {
         format!("{count} to {}", variant_name(&action))
     });
     lines.push(format!("Plan: {}.", counts.join(", ")));
-    if !plan.silent_nodes.is_empty() {
-        let nodes = joined(&plan.silent_nodes);
+    let nodes = joined(&[&plan.silent_nodes[..], &plan.down_nodes[..]].concat());
+    if !nodes.is_empty() {
         lines.push(format!("These nodes did not count their clients: {nodes}"));
     }
     for warning in &plan.warnings {

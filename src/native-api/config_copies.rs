@@ -2,15 +2,13 @@
 
 use base64::prelude::{BASE64_STANDARD, Engine};
 use roster_api::http::{ApiError, ApiResult, bad_request, context::Context};
-use roster_engine::acl::OperationId;
 use roster_model::ChangedBy;
 use roster_ops::configs::{
     archive::{self, ArchiveLimits, ConfigArchive},
     batch::{BatchSender, ConflictPolicy, ImportReport},
 };
 use roster_schema::{
-    CHANGED, ChangeResponse, CloneRequest, ErrorCode, ImportAction, ImportPreview, ImportRequest,
-    ImportResponse, PlannedImport, SkippedConfig,
+    CHANGED, ChangeResponse, CloneRequest, ErrorCode, ImportRequest, ImportResponse, SkippedConfig,
 };
 
 use crate::{
@@ -117,50 +115,6 @@ async fn unpack(
         ));
     }
     Ok(archive)
-}
-
-/// `POST /roster/v1/configs/import/preview`: what an import would do with each config, without the
-/// diffs and listeners of a plan. Changes nothing.
-pub(crate) async fn preview_import(
-    context: &Context,
-    request: ImportRequest,
-) -> ApiResult<ImportPreview> {
-    let sender = batch_sender(context, "");
-    let overwrite = request.overwrite;
-    let archive = unpack(context, &sender, request).await?;
-    context
-        .api
-        .prepare_import(&sender, None, archive.configs.clone(), policy(overwrite))
-        .await?;
-
-    let mut configs = Vec::new();
-    for config in archive.configs {
-        let key = sender
-            .principal
-            .authorize(OperationId::PublishConfig, config.key)?;
-        // Somebody who may only write must not learn whether a guess is the content.
-        let may_read = sender
-            .principal
-            .filter(OperationId::GetConfig, &*key)
-            .is_some();
-        let action = match context.api.config(&key, NO_GRAY)? {
-            None => ImportAction::Create,
-            Some(stored) if may_read && stored.md5 == config.md5 => ImportAction::Same,
-            Some(_) if overwrite => ImportAction::Overwrite,
-            Some(_) => ImportAction::Skip,
-        };
-        configs.push(PlannedImport {
-            group: key.group.clone(),
-            data_id: key.id.clone(),
-            format: config.attributes.format.name().into(),
-            bytes: config.content.len(),
-            action,
-        });
-    }
-    Ok(ImportPreview {
-        configs,
-        ignored: archive.unrecognized,
-    })
 }
 
 /// `POST /roster/v1/configs/import`: publishes the configs of a zip file, after checking all of

@@ -12,7 +12,7 @@ use roster_api::http::{
     context::Context,
     route::{Method, Route},
 };
-use roster_model::{NamespaceOperation, Proposal};
+use roster_model::{NamespaceOperation, Proposal, limits::CONFIG_BODY_BYTES};
 use roster_ops::plan::Change;
 use roster_schema::{
     ChangePlan, EXPECTED_PLAN, Endpoint, EndpointInput, ErrorCode, MAX_PLAN_STEPS, PlanRequest,
@@ -137,6 +137,7 @@ pub(crate) async fn plan(
     let mut planner = api.planner(principal)?;
     let mut new_namespaces = Vec::new();
     let mut values = 0;
+    let mut undo_bytes = 0;
     for step in request.steps {
         let change = match prepare(context, &step, &new_namespaces).await {
             Some(Ok(change)) => change,
@@ -155,8 +156,10 @@ pub(crate) async fn plan(
             has_quorum = true;
         }
         values += change.proposals.len() + change.skipped.len() + change.ignored.len();
-        if values > MAX_VALUES {
-            return Err(ApiError::out_of_range("values", 0, MAX_VALUES));
+        // A short step can have a long undo, with all metadata of its instance.
+        undo_bytes += EncodedJson::of(&change.undo).0.len();
+        if values > MAX_VALUES || undo_bytes > CONFIG_BODY_BYTES {
+            return Err(bad_request("the plan is too large; send fewer steps"));
         }
         if let [Proposal::Namespace(NamespaceOperation::Create(namespace))] = &change.proposals[..]
         {

@@ -102,7 +102,6 @@ routes! {
     CLONE_CONFIGS => config_copies::clone as Prepared, CloneConfigs;
     IMPORT_CONFIGS => config_copies::import as Prepared, ImportConfigs,
         body_bytes: CONFIG_BODY_BYTES, timeout: BATCH_TIMEOUT;
-    PREVIEW_IMPORT => config_copies::preview_import, ImportConfigs, body_bytes: CONFIG_BODY_BYTES;
     PLAN_CHANGES => plans::plan, PlanChanges, body_bytes: CONFIG_BODY_BYTES, timeout: BATCH_TIMEOUT;
 
     GET_CLUSTER => cluster_status::show, GetCluster, while_loading: true;

@@ -125,7 +125,12 @@ fn caller_name(subscription: &Subscription) -> &str {
         host if host.parse::<IpAddr>().is_ok() => host,
         _ => subscription.client.id.host_port().0,
     };
-    match subscription.attributes().app.as_str() {
+    app_or_ip(&subscription.attributes().app, ip)
+}
+
+/// The application of a client, or its IP address if it has named none.
+pub(crate) fn app_or_ip<'a>(app: &'a str, ip: &'a str) -> &'a str {
+    match app {
         // Java clients without a name call themselves "unknown" or "-".
         "" | "-" | "unknown" => ip,
         app => app,

@@ -502,46 +502,6 @@ const EXAMPLE_ZIP: &str = "\
     ECFAMUAAAAAAAAACEAQkqpaAgAAAAIAAAAGwAAAAAAAAAAAAAAgAEAAAAAREVGQVVMVF9HUk9VUC9pbXBvcnRlZC55\
     YW1sUEsFBgAAAAABAAEASQAAAEEAAAAAAA==";
 
-/// What an import would do.
-#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
-#[serde(rename_all = "camelCase")]
-pub struct ImportPreview {
-    /// The configs in the zip file.
-    pub configs: Vec<PlannedImport>,
-    /// The files in the zip that are no configs.
-    pub ignored: Vec<String>,
-}
-
-/// What an import would do with one config.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
-#[serde(rename_all = "camelCase")]
-pub struct PlannedImport {
-    /// The group.
-    pub group: CompactString,
-    /// The name of the config.
-    pub data_id: CompactString,
-    /// The format of its content.
-    pub format: CompactString,
-    /// The size of its content.
-    pub bytes: usize,
-    /// What would happen.
-    pub action: ImportAction,
-}
-
-/// What an import does with one config.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-#[serde(rename_all = "lowercase")]
-pub enum ImportAction {
-    /// The config does not exist yet.
-    Create,
-    /// The config already has this content.
-    Same,
-    /// The config has another content, which stays.
-    Skip,
-    /// The config has another content, which is replaced.
-    Overwrite,
-}
-
 /// What an import has done.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]

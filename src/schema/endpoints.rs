@@ -128,10 +128,6 @@ pub static CLONE_CONFIGS: Endpoint<CloneRequest, ChangeResponse> =
 pub static IMPORT_CONFIGS: Endpoint<ImportRequest, ImportResponse> =
     Endpoint::post("/roster/v1/configs/import");
 
-/// Tells what an import would do.
-pub static PREVIEW_IMPORT: Endpoint<ImportRequest, ImportPreview> =
-    Endpoint::post("/roster/v1/configs/import/preview");
-
 /// Tells what some changes would do, without making them.
 pub static PLAN_CHANGES: Endpoint<PlanRequest, ChangePlan> = Endpoint::post("/roster/v1/plans");
 

@@ -69,6 +69,8 @@ pub struct ChangePlan {
     pub warnings: Vec<PlanWarning>,
     /// The nodes that are not down but did not answer, so that their clients are not counted.
     pub silent_nodes: Vec<CompactString>,
+    /// The nodes that are down. Their clients are not counted either.
+    pub down_nodes: Vec<CompactString>,
 }
 
 impl ChangePlan {

@@ -247,17 +247,12 @@ async fn a_zip_with_plain_text_for_an_encrypted_config_imports_nothing() {
     assert_eq!(names(&node, "").await, ["g/cipher-db"]);
 
     let request = json!({"content": BASE64_STANDARD.encode(zipped(&plain)), "overwrite": true});
-    let (status, preview) = ask(
-        &node,
-        "POST",
-        "/roster/v1/configs/import/preview",
-        "",
-        Some(&request),
-    )
-    .await;
+    let step = json!({"method": "POST", "path": "/roster/v1/configs/import", "input": request});
+    let steps = json!({"steps": [step]});
+    let (_, plan) = ask(&node, "POST", "/roster/v1/plans", "", Some(&steps)).await;
     assert!(
-        status == 400 && preview.contains("encryptedDataKey"),
-        "{preview}"
+        plan.contains(r#""refusal":{"code":400"#) && plan.contains("encryptedDataKey"),
+        "{plan}"
     );
 
     // An export has the ciphertext, but not its key.

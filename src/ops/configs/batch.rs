@@ -101,7 +101,7 @@ impl Ops {
             .await
     }
 
-    /// Makes all checks of an import, and decides about each config. Writes nothing. The
+    /// Makes all checks of an import, and decides about each config. Writes nothing.
     /// If `namespace` is given, somebody must have created it, as Nacos demands.
     pub async fn prepare_import(
         &self,

@@ -14,7 +14,7 @@ use roster_schema::{
 };
 
 use super::{Planner, subject::full_name};
-use crate::{Ops, OpsError, subscribers::PushStatus};
+use crate::{Ops, OpsError, dependencies::app_or_ip, subscribers::PushStatus};
 
 /// A plan counts the clients of at most so many configs, and as many services.
 const MAX_COUNTED: usize = 1_000;
@@ -156,6 +156,12 @@ impl Assessment<'_> {
         self.plan.warnings.push(PlanWarning { kind, message });
     }
 
+    /// Whether some node has not counted its clients. One that is down may only be cut off, or its
+    /// clients may still be looking for another node.
+    fn lacks_nodes(&self) -> bool {
+        !self.plan.silent_nodes.is_empty() || !self.plan.down_nodes.is_empty()
+    }
+
     async fn add_listeners(&mut self, contents: &ContentChanges) -> Result<(), OpsError> {
         // The number of listeners of each config that is removed, or overwritten.
         let mut removed = Vec::new();
@@ -187,12 +193,13 @@ impl Assessment<'_> {
                 let (step, index) = change.position;
                 self.plan.steps[step].changes[index].listeners = Some(affected(count, names));
                 self.plan.silent_nodes.extend(list.silent_nodes);
+                self.plan.down_nodes = list.down_nodes;
             }
             if !self.plan.silent_nodes.is_empty() {
-                self.has_unknown_clients |= contents.harmful > 0;
                 break;
             }
         }
+        self.has_unknown_clients |= contents.harmful > 0 && self.lacks_nodes();
         self.has_unknown_clients |= removed.len() + overwritten.len() < contents.harmful;
 
         let listeners: u64 = removed.iter().sum();
@@ -222,6 +229,7 @@ impl Assessment<'_> {
                 .authorize(OperationId::ListSubscribingClients, service.clone())?;
             let answer = self.ops.push_status(&key).await?;
             self.plan.silent_nodes.clone_from(&answer.listed.silent);
+            self.plan.down_nodes.clone_from(&answer.listed.down);
             status = Some(answer);
         }
 
@@ -275,7 +283,7 @@ impl Assessment<'_> {
             }
         }
         self.has_unknown_clients |=
-            !listed.silent.is_empty() || status.count > listed.entries.len() as u64;
+            self.lacks_nodes() || status.count > listed.entries.len() as u64;
     }
 
     fn finish(mut self) -> ChangePlan {
@@ -314,9 +322,7 @@ impl Assessment<'_> {
 fn affected(count: u64, clients: impl Iterator<Item = (String, String)>) -> AffectedClients {
     let mut names = BTreeSet::new();
     for (app, address) in clients {
-        // Dubbo and several SDKs call each application `unknown`.
-        let is_unnamed = app.is_empty() || app == "unknown";
-        names.insert(if is_unnamed { address } else { app });
+        names.insert(app_or_ip(&app, &address).to_owned());
     }
     AffectedClients {
         count,
