@@ -165,7 +165,10 @@ enum OverrideChange {
 
 /// Parses the `key=value` of `--metadata`.
 fn label(text: &str) -> Result<(String, String), String> {
-    let (key, value) = text.split_once('=').ok_or("write metadata as key=value")?;
+    let (key, value) = text
+        .split_once('=')
+        .filter(|(key, _)| !key.is_empty())
+        .ok_or("write metadata as key=value")?;
     Ok((key.to_owned(), value.to_owned()))
 }
 

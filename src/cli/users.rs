@@ -42,6 +42,8 @@ pub(super) enum UserCommand {
         #[command(flatten)]
         password: PasswordSource,
         #[command(flatten)]
+        create: CreateFlag,
+        #[command(flatten)]
         target: ApiArgs,
     },
     /// Set the password of a user. This ends its logins and disconnects its clients.
@@ -212,7 +214,8 @@ pub(super) async fn run_user(command: UserCommand) -> anyhow::Result<ExitCode> {
             name,
             password,
             target,
-        } => create_user(&name, &password, &target).await,
+            create,
+        } => create.around(create_user(&name, &password, &target)).await,
         UserCommand::Password {
             name,
             password,

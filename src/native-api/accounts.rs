@@ -114,6 +114,7 @@ pub(crate) async fn create_user(
     context: &Context,
     request: CreateUserRequest,
 ) -> ApiResult<ChangeResponse> {
+    resolve::new_user(context, &request.user)?;
     let user = user_with_password(
         context,
         &account_name("user", request.user)?,
@@ -273,6 +274,7 @@ pub(crate) async fn grant(context: &Context, request: GrantRequest) -> ApiResult
     if request.password.is_empty() {
         resolve::user(context, &member.user).await?;
     } else {
+        resolve::new_user(context, &member.user)?;
         let user = user_with_password(context, &member.user, &request.password).await?;
         changes.push(AccessOperation::CreateUser(user));
     }

@@ -114,6 +114,7 @@ async fn unpack(
             "the zip has no configs; it needs files GROUP/dataId that its index names",
         ));
     }
+    resolve::import(context, &archive.configs[0].key).await?;
     Ok(archive)
 }
 

@@ -3,14 +3,17 @@
 use std::time::Duration;
 
 use futures_util::FutureExt;
-use roster_api::http::{ApiResult, bad_request, context::Context};
-use roster_model::Proposal;
+use roster_api::http::{ApiError, ApiResult, bad_request, context::Context};
+use roster_auth::Authorized;
+use roster_model::{Proposal, ServiceKey};
 use roster_ops::{
     drain::{DrainReport, DrainTarget},
     origins::{StatusDepth, frozen_notice},
     plan::Change,
 };
-use roster_schema::{DrainProgress, DrainRequest, DrainResponse, WaitingClient, endpoints};
+use roster_schema::{
+    DrainProgress, DrainRequest, DrainResponse, ErrorCode, WaitingClient, endpoints,
+};
 
 use crate::{plans::Prepared, resolve};
 
@@ -28,7 +31,10 @@ pub(crate) async fn drain(
     request: DrainRequest,
 ) -> ApiResult<Prepared<'_, DrainResponse>> {
     let service = if request.undo {
-        resolve::instance(context, &request.service, &request.ip, request.port).await?
+        let service =
+            resolve::instance(context, &request.service, &request.ip, request.port).await?;
+        check_not_disabled(context, &service, &request)?;
+        service
     } else {
         resolve::recent_instance(context, &request.service, &request.ip, request.port).await?
     };
@@ -85,6 +91,30 @@ async fn drain_and_wait(
         instances: report.instances,
         progress: Some(describe_progress(context, report).await),
     })
+}
+
+/// Fails if an instance is disabled instead of drained, so that an undo would not bring it back.
+fn check_not_disabled(
+    context: &Context,
+    service: &Authorized<ServiceKey>,
+    request: &DrainRequest,
+) -> ApiResult<()> {
+    let Some((_, view)) = context.api.service(service)? else {
+        return Ok(());
+    };
+    for (address, _) in context
+        .api
+        .addresses_at(service, &request.ip, request.port)?
+    {
+        let is_enabled = view
+            .instance(&address)
+            .is_none_or(|(_, instance)| instance.enabled);
+        if !is_enabled && !view.is_drained(&address) {
+            return Err(ApiError::conflict(ErrorCode::Conflict)
+                .because("the instance is disabled, and not drained; enable it instead"));
+        }
+    }
+    Ok(())
 }
 
 /// Fails if the timeout or the grace period of a drain is too long.

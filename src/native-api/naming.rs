@@ -13,8 +13,7 @@ use roster_engine::{
 };
 use roster_model::{
     Address, ClientId, ClusterFilter, HostPort, Instance, InstanceId, Metadata, MetadataOperation,
-    ParamName, PersistentOperation, Proposal, Published, ServiceKey, check_param, check_port,
-    limits,
+    ParamName, PersistentOperation, Proposal, Published, ServiceKey, check_param, limits,
 };
 use roster_ops::reads::AllServices;
 use roster_schema::{
@@ -196,11 +195,8 @@ pub(crate) async fn deregister(
     context: &Context,
     params: DeregistrationParams,
 ) -> ApiResult<Prepared<'_, DeregistrationResponse>> {
-    let ip = params.ip.required()?;
-    let port = check_port(params.port.parse_required()?)?;
-
+    let (service, ip, port) = resolve::instance_in_query(context, &params).await?;
     let is_ephemeral = params.ephemeral.parse_or(true)?;
-    let service = resolve::instance(context, &params.service, ip, port).await?;
     check_owner(context, &service, (ip, port), is_ephemeral)?;
 
     let service = service.into_inner();
@@ -274,10 +270,10 @@ pub(crate) async fn protect(
     context: &Context,
     ProtectionRequest { service, threshold }: ProtectionRequest,
 ) -> ApiResult<Prepared<'_, ProtectionResponse>> {
+    let service = resolve::service(context, &service).await?;
     if threshold.is_some_and(|threshold| !(0.0..=1.0).contains(&threshold)) {
         return Err(ApiError::out_of_range("threshold", 0, 1));
     }
-    let service = resolve::service(context, &service).await?;
 
     let service = service.into_inner();
     let proposal = Proposal::Metadata(MetadataOperation::Protect { service, threshold });

@@ -19,14 +19,16 @@ use roster_engine::{
 };
 use roster_model::{
     ADMIN_ROLE, Action, Address, ConfigKey, DEFAULT_CLUSTER, DEFAULT_NAMESPACE, HostPort, Millis,
-    ParamName, Resource, ResourceKind, ServiceKey, WatchedName, check_param,
+    ParamName, Resource, ResourceKind, ServiceKey, WatchedName, check_param, check_port,
 };
 use roster_ops::{
     configs::search::ConfigFilter,
     names::{Presence, is_registered, is_typo, nearest},
     reads::AllServices,
 };
-use roster_schema::{ConfigReference, ErrorCode, STRICT_HANDLING, ServiceReference};
+use roster_schema::{
+    ConfigReference, DeregistrationParams, ErrorCode, STRICT_HANDLING, ServiceReference,
+};
 
 use crate::{not_blank, probes::cluster_name};
 
@@ -157,8 +159,9 @@ pub(crate) fn new_namespace(context: &Context, id: &str, name: &str) -> ApiResul
     for (other, details) in context.api.visible_namespaces(&context.principal)? {
         let other_name = details.as_ref().map_or(&other, |details| &details.name);
         for typed in [id, name] {
-            let is_taken =
-                other.eq_ignore_ascii_case(typed) || other_name.eq_ignore_ascii_case(typed);
+            let is_taken = [&other, other_name]
+                .into_iter()
+                .any(|existing| existing.as_str() == typed || is_typo(typed, existing));
             if is_taken && other != id {
                 return refuse_similar(typed, nearest_namespace(context, other_name));
             }
@@ -363,6 +366,22 @@ fn cluster_not_found(
     error.suggesting(nearest(name, clusters).or(clusters.first()))
 }
 
+/// Whether callers can connect to `text`. `10.0.0`, `10.0.0.256` and `10.0.0.l` are mistyped IP
+/// addresses, and no host names.
+fn is_host(text: &str) -> bool {
+    if let Ok(ip) = text.parse::<IpAddr>() {
+        return !ip.is_unspecified();
+    }
+
+    let labels = text.split('.').count();
+    let numbers = text
+        .split('.')
+        .filter(|label| label.bytes().all(|byte| byte.is_ascii_digit()))
+        .count();
+    let is_mistyped_ip = numbers == labels || (labels == 4 && numbers == 3);
+    !is_mistyped_ip && !text.contains(':') && format!("{text}:1").parse::<HostPort>().is_ok()
+}
+
 /// Fails if no caller could connect to a new instance, or if its cluster is probably a slip.
 pub(crate) fn new_instance(
     context: &Context,
@@ -370,11 +389,7 @@ pub(crate) fn new_instance(
     address: &Address,
 ) -> ApiResult<()> {
     let Address { ip, port, cluster } = address;
-    // A host name has a letter, so `10.0.0` and `10.0.0.256` are mistakes.
-    let is_host_name = !ip.contains(':')
-        && format!("{ip}:1").parse::<HostPort>().is_ok()
-        && !ip.bytes().all(|byte| byte.is_ascii_digit() || byte == b'.');
-    if !is_host_name && ip.parse::<IpAddr>().is_err() {
+    if !is_host(ip) {
         return Err(ApiError::invalid(ErrorCode::InvalidHost).with("ip", ip));
     }
     if *port == 0 {
@@ -397,6 +412,18 @@ pub(crate) async fn instance(
     let key = authorize_service(context, names).await?;
     require_instance(context, &key, ip, port).await?;
     Ok(key)
+}
+
+/// Like [`instance`], for an address in a query, which is parsed after the permission check.
+pub(crate) async fn instance_in_query<'a>(
+    context: &Context,
+    params: &'a DeregistrationParams,
+) -> ApiResult<(Authorized<ServiceKey>, &'a str, u16)> {
+    let key = authorize_service(context, &params.service).await?;
+    let ip = params.ip.required()?;
+    let port = check_port(params.port.parse_required()?)?;
+    require_instance(context, &key, ip, port).await?;
+    Ok((key, ip, port))
 }
 
 /// Like [`instance`], but also accepts an instance that has just left, unless a service of almost
@@ -620,6 +647,14 @@ pub(crate) async fn copy(context: &Context, source: &ConfigKey, copy: &ConfigKey
     check_new_name(context, &copy.id, config_name(copy)).await
 }
 
+/// Checks whether the namespace of an import was forgotten. Its first config stands for all.
+pub(crate) async fn import(context: &Context, first: &ConfigKey) -> ApiResult<()> {
+    if first.namespace != DEFAULT_NAMESPACE {
+        return Ok(());
+    }
+    check_new_name(context, &first.id, config_name(first)).await
+}
+
 /// For a list of configs that is empty. With strict handling, fails if its filter has a group or a
 /// name without a wildcard that does not exist.
 pub(crate) async fn config_filter(
@@ -675,6 +710,12 @@ pub(crate) async fn user(context: &Context, name: &str) -> ApiResult<()> {
     Err(ApiError::not_found(ErrorCode::UserNotFound)
         .with("user", name)
         .suggesting(nearest(name, rules.users())))
+}
+
+/// Checks the name of a new user. Only for admins.
+pub(crate) fn new_user(context: &Context, name: &str) -> ApiResult<()> {
+    let users = context.api.authorizer.rules().users().cloned().collect();
+    check_new_among(context, name, &users)
 }
 
 /// The roles that have a user or a permission, or that single sign-on gives.

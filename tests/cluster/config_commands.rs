@@ -195,8 +195,15 @@ async fn waits_for_listeners_of_other_nodes(cluster: &Cluster, dir: &Path) {
     };
     tokio::select! {
         () = reads => {}
-        () = run("set a.yaml two --tag blue --wait", true, &["1 of 1 listeners have", "is for 0 of them"]) => {}
+        () = run("set a.yaml two --tag blue --wait", false, &["1 of 1 listeners have", "is for 0 of them"]) => {}
     }
+    run(
+        "set a.yaml one --beta-ips 127.0.0.1 --wait",
+        true,
+        &["1 of 1"],
+    )
+    .await;
+    run("stop a.yaml", true, &[]).await;
     run("get a.yaml", true, &["a: 1"]).await;
     run("promote a.yaml --tag blue -m works", true, &[]).await;
     run("history a.yaml", true, &["first", "tag_blue", "works"]).await;
@@ -209,7 +216,7 @@ async fn waits_for_listeners_of_other_nodes(cluster: &Cluster, dir: &Path) {
     expect(
         &cluster.nodes[0],
         dir,
-        &format!("compare a.yaml {}", all[2]["revision"]),
+        &format!("compare a.yaml {}", all[3]["revision"]),
         true,
         &["@@ -1,1 +1,1 @@\n1   - a: 1\n  1 + a: 2"],
     )

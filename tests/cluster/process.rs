@@ -427,8 +427,8 @@ fn commands_print_the_errors_of_the_node() {
             "clusterName",
         ),
         (
-            &["service", "protect", "s", "--threshold", "2"][..],
-            "between 0 and 1",
+            &["service", "protect", "s", "--threshold", "1"][..],
+            "no service",
         ),
     ] {
         let output = node.cli(args);

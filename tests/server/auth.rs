@@ -528,20 +528,19 @@ async fn changes_by_people_are_in_the_audit_trail_without_secrets() {
         "/nacos/v1/ns/instance?serviceName",
         "/roster/v1/instances?service",
     ] {
-        done(
-            &node,
-            "DELETE",
-            &format!("{removal}=orders&ip=10.0.0.1&port=80&ephemeral=false"),
-            &admin,
-        )
-        .await;
-        done(
-            &node,
-            "DELETE",
-            &format!("{removal}=orders&ip=10.0.0.1&port=81"),
-            &admin,
-        )
-        .await;
+        for instance in [
+            "orders&ip=10.0.0.1&port=80&ephemeral=false",
+            "carts&ip=10.0.0.1&port=81",
+        ] {
+            done(
+                &node,
+                "POST",
+                &format!("/nacos/v1/ns/instance?serviceName={instance}"),
+                &admin,
+            )
+            .await;
+            done(&node, "DELETE", &format!("{removal}={instance}"), &admin).await;
+        }
     }
 
     let (_, text) = ask(&node, "GET", "/roster/v1/access/audit", &admin, None).await;

@@ -446,6 +446,13 @@ async fn pages_need_the_permissions_of_the_api() {
         log_in(&node, "ann", "pw").await,
         log_in(&node, "nacos", "an admin").await,
     );
+    let token = crate::auth::log_in(&node, "nacos", "an admin").await;
+    for namespace in ["dev", "public"] {
+        let config = format!(
+            "/nacos/v1/cs/configs?tenant={namespace}&group=DEFAULT_GROUP&dataId=a&content=a"
+        );
+        crate::auth::done(&node, "POST", &config, &token).await;
+    }
     for (target, of_ann) in [
         ("/console/services?namespace=dev", 200),
         ("/console/config?namespace=public&dataId=a", 403),

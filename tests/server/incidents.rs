@@ -93,7 +93,7 @@ async fn a_team_sees_only_the_losses_and_callers_of_its_namespace() {
     done(
         &node,
         "POST",
-        "/v3/console/core/namespace?customNamespaceId=b&namespaceName=b",
+        "/nacos/v1/cs/configs?tenant=b&group=g&dataId=first&content=a",
         &admin,
     )
     .await;

@@ -56,7 +56,7 @@ impl Scene {
         done(
             &node,
             "POST",
-            "/v3/console/core/namespace?customNamespaceId=team&namespaceName=team",
+            "/nacos/v1/cs/configs?tenant=team&group=g&dataId=first&content=a",
             &admin,
         )
         .await;

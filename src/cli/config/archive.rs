@@ -20,6 +20,7 @@ use serde_json::json;
 use super::sql_dump::{self, SqlDialect};
 use crate::{
     ApiArgs, client::download, failover::RequestEffect, grammar, plan::PlanArgs, printable,
+    wrong_names::CreateFlag,
 };
 
 /// The export of the Nacos API. Nodes serve it without a context path too, so the command need not
@@ -53,6 +54,8 @@ pub(crate) struct ImportArgs {
     /// What happens to a config that exists.
     #[arg(long, value_enum, default_value = "skip")]
     existing: ExistingConfigs,
+    #[command(flatten)]
+    create: CreateFlag,
     /// The database that a dump is written for [default: detected]
     #[arg(long, value_enum)]
     dialect: Option<SqlDialect>,
@@ -156,6 +159,22 @@ fn split_into_requests(configs: &[Config]) -> impl Iterator<Item = &[Config]> {
 }
 
 impl ImportArgs {
+    fn is_dump(&self) -> bool {
+        self.file
+            .extension()
+            .unwrap_or_default()
+            .eq_ignore_ascii_case("sql")
+    }
+
+    /// A dump names its own namespaces, so nobody can have forgotten or misspelt one.
+    pub(super) fn create_flag(&self) -> CreateFlag {
+        if self.is_dump() {
+            CreateFlag::GIVEN
+        } else {
+            self.create
+        }
+    }
+
     /// Runs `roster config import`: checks the whole file first, and then imports it or shows a
     /// preview.
     pub(super) async fn run(&self) -> anyhow::Result<ExitCode> {
@@ -199,8 +218,7 @@ impl ImportArgs {
         let bytes = std::fs::read(&self.file).context("cannot read it")?;
         sql_dump::refuse_archive(&bytes)?;
 
-        let extension = self.file.extension().unwrap_or_default();
-        let mut content = if extension.eq_ignore_ascii_case("sql") {
+        let mut content = if self.is_dump() {
             // The variable would not limit the import, but mix two namespaces of the dump.
             ensure!(
                 self.namespace == DEFAULT_NAMESPACE

@@ -80,6 +80,25 @@ impl PollingClients {
 }
 
 impl WaitOption {
+    /// With `--wait`, fails if the gray release `gray` reaches nobody. The wait for it succeeds
+    /// at once, although its tag or its addresses are probably wrong.
+    pub(super) async fn require_audience(
+        &self,
+        target: &ApiArgs,
+        config: ConfigReference,
+        gray: &str,
+    ) -> anyhow::Result<()> {
+        if !self.wait || gray.is_empty() {
+            return Ok(());
+        }
+        let list = fetch_listeners(target, config).await?;
+        anyhow::ensure!(
+            list.listeners.iter().any(|listener| listener.gray == gray),
+            "the gray release {gray} runs, but no listener gets it; see `roster config listeners`"
+        );
+        Ok(())
+    }
+
     /// With `--wait`, polls until all nodes that are not down report that the listeners of these
     /// configs have their content. After `--timeout` it names those that do not, and the exit code
     /// is a failure. With `published_md5`, the MD5 of a new content, it also says if only some

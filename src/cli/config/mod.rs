@@ -250,10 +250,15 @@ impl ConfigArgs {
         done: &str,
     ) -> anyhow::Result<ExitCode> {
         self.target.report(answer, done)?;
-        change
+        let code = change
             .wait
             .until_delivered(&self.target, &[self.reference()], Some(&answer.md5))
-            .await
+            .await?;
+        change
+            .wait
+            .require_audience(&self.target, self.reference(), &answer.gray)
+            .await?;
+        Ok(code)
     }
 
     /// Removes the config, or only its gray release `gray` unless that is empty, and prints the
@@ -341,7 +346,7 @@ pub(super) async fn run(command: ConfigCommand) -> anyhow::Result<ExitCode> {
             create,
         } => create.around(directory.apply(skip_check, &change)).await,
         ConfigCommand::Export(args) => args.run().await,
-        ConfigCommand::Import(args) => CreateFlag::GIVEN.around(args.run()).await,
+        ConfigCommand::Import(args) => args.create_flag().around(args.run()).await,
     }
 }
 

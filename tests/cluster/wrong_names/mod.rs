@@ -115,6 +115,11 @@ async fn other_slips_are_refused_with_advice() {
         hosts[0]["ip"].as_str().expect("an IP")
     );
 
+    let gray = "config set orders.yaml draft -n prod --group SHOP --tag bleu --wait";
+    assert_refused(shop.run(gray), "no listener gets it");
+    shop.run("instance disable cart 127.0.0.5:80 -n prod --group SHOP")
+        .expect("disabled");
+
     // The program has moved from `public` to `prod` a moment ago.
     for verb in ["register", "deregister"] {
         shop.run(&format!("instance {verb} cart 127.0.0.5:80"))
@@ -140,6 +145,16 @@ async fn other_slips_are_refused_with_advice() {
         ("instance register db 127.0.0.9:5432:5432", "IP:PORT"),
         ("instance register db 127.0.0:5432", "no IP address"),
         ("instance register db 127.0.0.256:5432", "no IP address"),
+        ("instance register db 127.0.0.l:5432", "no IP address"),
+        ("instance register db 0.0.0.0:5432", "no IP address"),
+        (
+            "instance drain cart 127.0.0.5:80 -n prod --group SHOP --undo",
+            "enable it",
+        ),
+        ("config import all.zip", "in the namespace prod"),
+        ("user add Alice", "mean alice?"),
+        ("namespace add prdo", "mean prod"),
+        ("service protect cart --threshold 2", "between 0 and 1"),
         ("service check cart --tcp", "ephemeral"),
         ("explain 127.0.0.55", "No instance"),
         (
@@ -191,6 +206,9 @@ async fn what_is_meant_is_not_refused() {
     shop.node.ok("POST", by_a_client, "").await;
     for words in [
         "config import all.zip -n used",
+        "config import all.zip --create",
+        "user add Alice --create",
+        "instance register db 127.0.0.1.example:5432",
         "config set orders.yml draft -n prod --group SHOP --create",
         "config set orders.yml draft -n prod --group SHOP",
         "config set orders-2.yaml draft -n prod --group SHOP",
