@@ -88,6 +88,7 @@ async fn the_header_of_the_console_helps_no_other_site() {
         (&[PAGE], 403),
         // DNS rebinding, to a proxy that changes `Host` and to the node itself.
         (&[("Origin", "http://evil.example.com"), CONSOLE], 403),
+        (&[("Origin", "null"), CONSOLE], 403),
         (&[("Host", "evil.example.com"), CONSOLE], 403),
     ] {
         assert_eq!(

@@ -130,10 +130,13 @@ fn host<'a>(uri: &'a Uri, headers: &'a HeaderMap) -> &'a str {
 }
 
 /// Whether the request has the console's header, and that counts. It counts only where the browser
-/// itself does not say who sent the request, which is without TLS.
+/// itself does not say who sent the request, which is without TLS. A page that hides its origin
+/// is not the console, and would escape the check against DNS rebinding.
 fn has_console_header(headers: &HeaderMap) -> bool {
     const NAME: HeaderName = HeaderName::from_static(CONSOLE_HEADER);
-    headers.contains_key(NAME) && !headers.contains_key(SITE)
+    headers.contains_key(NAME)
+        && !headers.contains_key(SITE)
+        && text(headers, header::ORIGIN) != "null"
 }
 
 /// Whether a page of this node sent the request, judging by `Sec-Fetch-Site`, or else the console's

@@ -147,6 +147,7 @@ async fn serve(api: Arc<Api>, route: &'static Route, request: Request) -> Respon
     };
 
     // This comes before the authentication, because the sender's user or role may be new too.
+    // Strangers cannot multiply the leader's work: all who wait share one request to it.
     let catch_up = CatchUp::of(route, request.headers());
     if let Some(catch_up) = catch_up {
         Box::pin(catch_up.wait(&api)).await;
