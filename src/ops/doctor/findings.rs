@@ -816,7 +816,7 @@ impl Ops {
             let advice = phrase!(language, "restart-with-new-token");
             findings.insert(Finding::warning("token_expired", problem, advice));
         }
-        findings.into_iter().take(MAX_PER_KIND).collect()
+        findings.into_iter().take(SOUGHT_PER_KIND).collect()
     }
 
     /// Checks for programs whose requests were refused lately.
