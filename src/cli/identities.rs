@@ -19,7 +19,7 @@ pub(super) enum IdentityCommand {
     Revoke {
         /// ISSUER#SUBJECT, or the subject alone.
         identity: String,
-        /// Revoke it even if no node has seen it.
+        /// Revoke it even if no node has seen it. This needs ISSUER#SUBJECT.
         #[arg(long)]
         force: bool,
         #[command(flatten)]

@@ -39,7 +39,8 @@ pub(crate) async fn revoke(
     let entries = context.api.identities().await.identities;
     let display_name = match entries.iter().find(|entry| entry.identity == identity) {
         Some(entry) => entry.display_name.clone(),
-        None if request.force => CompactString::default(),
+        // Only the full name, because a display name or a wrong issuer would pass for a subject.
+        None if request.force && identity == request.identity => CompactString::default(),
         None => {
             // People know the display name, and rarely the subject.
             let names = entries

@@ -134,7 +134,12 @@ async fn an_unknown_identity_is_revoked_only_by_force() {
     );
     assert_eq!(ask(&node, "DELETE", &restore, &admin, None).await.0, 404);
 
-    let forced = json!({"identity": "nacos", "force": true});
+    for slip in ["nacos", "https://other.example#nacos"] {
+        let forced = json!({"identity": slip, "force": true});
+        assert_eq!(revoke(&node, &admin, forced).await, 404, "{slip}");
+    }
+
+    let forced = json!({"identity": format!("{}#nacos", issuer.url), "force": true});
     assert_eq!(revoke(&node, &admin, forced).await, 200);
     assert_eq!(
         verdict(&node, &issuer.token("nacos", "platform")).await.0,
