@@ -338,6 +338,13 @@ impl Distro {
             .map(|number| self.records.get(number).version())
     }
 
+    /// The owner of a publication. `None` if it is unknown or removed.
+    pub(crate) fn owner(&self, id: &PublicationId) -> Option<Incarnation> {
+        let record = self.records.get(self.records.find(id)?);
+        record.location?;
+        Some(record.owner())
+    }
+
     /// Whether this node owns a publication.
     pub(crate) fn owns(&self, location: Location) -> bool {
         self.records

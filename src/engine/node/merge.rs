@@ -5,7 +5,7 @@
 //! them, and `node/tests/merge.rs` has a scenario for each. Those that need only the record are in
 //! `Distro::compare_state`.
 
-use roster_model::{Incarnation, Now, PublicationState, limits};
+use roster_model::{Cause, Incarnation, Now, PublicationState, limits};
 
 use crate::{distro::StateComparison, membership::Contact, node::Node};
 
@@ -23,9 +23,19 @@ impl Node {
                     return;
                 }
 
+                // The other half of exception 2: only the owner knows of later heartbeats. So a
+                // replica waits for its decision, and the owner passes on an expiry that it accepts.
+                let owner = self.owner_overruled_by_expiry(state);
+                if owner.is_some_and(|owner| {
+                    owner != from && self.members.contact(owner) == Some(Contact::Current)
+                }) {
+                    return;
+                }
+                let was_owner = owner == Some(self.cluster().this);
+
                 self.apply_replica(now, state);
                 self.send_state(now.tick, &state.id, |member| {
-                    member.needs_relay_of(state.owner.node)
+                    was_owner || member.needs_relay_of(state.owner.node)
                 });
             }
             StateComparison::Older => {
@@ -46,6 +56,19 @@ impl Node {
             // The state is about a client of this node, which no other node can know better.
             StateComparison::Ours => {}
         }
+    }
+
+    /// The owner of a living publication, if `state` says that another node has expired it for lack
+    /// of heartbeats. Both sides of a partition may own an HTTP client.
+    fn owner_overruled_by_expiry(&self, state: &PublicationState) -> Option<Incarnation> {
+        let is_expiry =
+            state.publication.is_none() && matches!(state.ended, Some(Cause::Silence(_)));
+        if !is_expiry {
+            return None;
+        }
+        self.distro
+            .owner(&state.id)
+            .filter(|owner| *owner != state.owner)
     }
 
     /// Whether a received state of the known version must be applied all the same, because it says

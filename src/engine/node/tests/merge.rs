@@ -80,20 +80,40 @@ fn the_node_of_a_connection_ignores_newer_states_of_it() {
     let (mut nodes, state) = replicated();
     let newer = expiry_at(&nodes, THIRD, &state);
     deliver(&mut nodes, THIRD, OWNER, newer.clone());
-    deliver(&mut nodes, THIRD, REPLICA, newer);
+    deliver(&mut nodes, OWNER, REPLICA, newer);
     assert_eq!(nodes.counts("s"), [1, 0, 1]);
 }
 
-#[test]
-fn a_later_heartbeat_wins_over_a_newer_expiry() {
+/// Three nodes that list one instance of an HTTP client, its state, and the index of its owner.
+fn beating() -> (Nodes, PublicationState, usize) {
     let mut nodes = Nodes::start(3);
     nodes.register_beating(80..81);
     nodes.pass(2_000);
     let client = ClientId::address("10.0.0.1", 80);
-    let state = state_at(&mut nodes, 0, client.clone()).expect("is replicated");
-    let owner = (0..3)
-        .find(|index| nodes.cluster(*index).this == state.owner)
-        .expect("one of them");
+    let state = state_at(&mut nodes, 0, client).expect("is replicated");
+    let owner = nodes.index_of(state.owner.node);
+    (nodes, state, owner)
+}
+
+#[test]
+fn a_replica_leaves_the_expiry_by_another_node_to_the_owner() {
+    let (mut nodes, state, owner) = beating();
+    let (other, replica) = ((owner + 1) % 3, (owner + 2) % 3);
+    let expiry = expiry_at(&nodes, other, &state);
+
+    deliver(&mut nodes, other, replica, expiry.clone());
+    assert_eq!(nodes.count(replica, "s"), 1);
+
+    // The owner has no later heartbeat.
+    deliver(&mut nodes, other, owner, expiry);
+    nodes.pass(200);
+    assert_eq!(nodes.count(replica, "s"), 0);
+}
+
+#[test]
+fn a_later_heartbeat_wins_over_a_newer_expiry() {
+    let (mut nodes, state, owner) = beating();
+    let client = state.id.client.clone();
     nodes.handle(
         owner,
         Input::write(client, key("s"), WriteOperation::Beat(None)),
