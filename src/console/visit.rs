@@ -15,7 +15,7 @@ use axum::{
 use compact_str::CompactString;
 use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
-use roster_api::http::{ClientAddress, agent, session_token};
+use roster_api::http::{ClientAddress, agent, cookies, session_token};
 use roster_auth::{AuthError, AuthMode, Credentials, Principal};
 use roster_engine::acl::OperationId;
 use roster_model::{Action, DEFAULT_GROUP, DEFAULT_NAMESPACE, Language, ResourceKind, ServiceKey};
@@ -115,14 +115,8 @@ pub(super) fn params(uri: &Uri) -> Vec<(String, String)> {
 
 /// The decoded value of a cookie.
 pub(super) fn cookie(headers: &HeaderMap, name: &str) -> Option<String> {
-    let lines = headers
-        .get_all(header::COOKIE)
-        .into_iter()
-        .filter_map(|line| line.to_str().ok());
-    let pairs = lines
-        .flat_map(|line| line.split(';'))
-        .flat_map(|pair| form_urlencoded::parse(pair.trim().as_bytes()));
-    pairs
+    cookies(headers)
+        .flat_map(|pair| form_urlencoded::parse(pair.as_bytes()))
         .filter(|(key, _)| key == name)
         .map(|(_, value)| value.into_owned())
         .next()

@@ -79,6 +79,21 @@ async fn a_session_needs_no_host_and_stays_below_the_context_path() {
 }
 
 #[tokio::test]
+async fn the_cookie_of_another_application_hides_none_of_the_console() {
+    let node = Node::start_with(auth_on).await;
+    let token = log_in(&node, "nacos", ADMIN).await;
+    let cookies = format!("user=张三; roster-session={token}; roster-language=zh");
+    let headers = [("Cookie", cookies.as_str()), CONSOLE];
+
+    assert_eq!(post(&node, REGISTER, &headers, "").await.status, 200);
+    let request = HttpRequest::new("GET", "/nacos/console/services").headers(&headers);
+    let page = request.to(&node).await;
+    assert_eq!(page.status, 200);
+    assert!(page.text().contains("<html lang=\"zh"));
+    node.stop().await;
+}
+
+#[tokio::test]
 async fn the_header_of_the_console_helps_no_other_site() {
     let listed = "http://ops.example.com";
     let node = Node::start_with(|raw| raw.cors_origins = listed.parse().ok()).await;

@@ -101,19 +101,31 @@ fn first_of(headers: &HeaderMap, names: [HeaderName; 2]) -> &str {
         .unwrap_or_default()
 }
 
+/// The trimmed items in all lines of a header that is a list. Each is decoded by itself, so that a
+/// malformed one does not hide the others.
+fn list_items(headers: &HeaderMap, name: HeaderName, separator: u8) -> impl Iterator<Item = &str> {
+    headers
+        .get_all(name)
+        .into_iter()
+        .flat_map(move |line| line.as_bytes().split(move |byte| *byte == separator))
+        .filter_map(|item| str::from_utf8(item).ok())
+        .map(str::trim)
+}
+
+/// The cookies of a request, each as `name=value`. Behind a proxy, they include those of the other
+/// applications of the host, which may have any bytes.
+pub fn cookies(headers: &HeaderMap) -> impl Iterator<Item = &str> {
+    list_items(headers, COOKIE, b';').filter(|cookie| cookie.is_ascii())
+}
+
 /// The cookie with the token of somebody who logged in to the console.
 pub const SESSION_COOKIE: &str = "roster-session";
 
 /// The token in the console's session cookie, if the request has one. To prevent CSRF, callers may
 /// use it only for requests for console pages, and for requests that these pages send.
 pub fn session_token(headers: &HeaderMap) -> Option<&str> {
-    let all = headers
-        .get_all(COOKIE)
-        .iter()
-        .filter_map(|value| value.to_str().ok())
-        .flat_map(|all| all.split(';'));
-    let mut pairs = all.filter_map(|pair| pair.trim().split_once('='));
-    pairs
+    cookies(headers)
+        .filter_map(|pair| pair.split_once('='))
         .find(|(name, token)| *name == SESSION_COOKIE && !token.is_empty())
         .map(|(_, token)| token)
 }

@@ -29,7 +29,7 @@ use axum::{
     response::{IntoResponse, Response},
 };
 pub use browser::{BrowserRules, is_from_own_page};
-pub use caller::{ClientAddress, SESSION_COOKIE, agent, session_token};
+pub use caller::{ClientAddress, SESSION_COOKIE, agent, cookies, session_token};
 pub use cors::{WebOrigin, WebOriginError, cors};
 pub use dialect::ApiVersion;
 pub(crate) use dialect::{enveloped, error_object};
