@@ -18,6 +18,8 @@ use crate::{login::TokenFile, wrong_names::prefer_strict};
 
 /// The default main port of a node.
 const DEFAULT_PORT: u16 = 8_848;
+/// The header for a token. A proxy may replace `Authorization` with its own password.
+const TOKEN_HEADER: &str = "accesstoken";
 
 /// The nodes that a command may talk to. Requests and messages refer to the current one.
 #[derive(Args, Debug)]
@@ -178,7 +180,7 @@ impl NodeAddress {
     pub(super) fn request(&self, method: Method, path: &str) -> anyhow::Result<RequestBuilder> {
         let request = prefer_strict(self.client()?.request(method, self.url(path)));
         if let Some(token) = &self.token {
-            return Ok(request.bearer_auth(token));
+            return Ok(request.header(TOKEN_HEADER, token));
         }
         if let Some((user, password)) = login_of_commands() {
             return Ok(request.basic_auth(user, Some(password)));
@@ -188,7 +190,7 @@ impl NodeAddress {
         if let Ok(mut file) = TokenFile::load()
             && let Some(token) = file.take(self)
         {
-            return Ok(request.bearer_auth(token));
+            return Ok(request.header(TOKEN_HEADER, token));
         }
         Ok(request)
     }
@@ -210,6 +212,14 @@ impl fmt::Display for NodeAddress {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_token_leaves_the_authorization_header_to_proxies() {
+        let node = NodeAddress::plain("proxy:80").with_token("t".to_owned());
+        let request = node.request(Method::GET, "/").unwrap().build().unwrap();
+        assert_eq!(request.headers()["accesstoken"], "t");
+        assert!(!request.headers().contains_key("authorization"));
+    }
 
     #[test]
     fn hosts_get_the_default_port_and_slips_are_refused() {

@@ -133,6 +133,8 @@ async fn each_other_login_is_preferred_to_a_basic_header() {
     let token_param = format!("accessToken={token}");
     let password_params = encoded(&[("username", "nacos"), ("password", ADMIN)]);
     let user = ("username", "nacos");
+    let bearer = format!("Bearer {token}");
+    let joined = format!("{bearer},{}", of_proxy.1);
 
     for (headers, params, status) in [
         (vec![of_proxy], token_param.as_str(), 200),
@@ -144,6 +146,8 @@ async fn each_other_login_is_preferred_to_a_basic_header() {
             200,
         ),
         (vec![of_proxy, user, ("password", ADMIN)], "", 200),
+        (vec![of_proxy, ("Authorization", bearer.as_str())], "", 200),
+        (vec![("Authorization", joined.as_str())], "", 200),
         (vec![of_admin, user], "", 200),
         (vec![of_admin], "accessToken=wrong", 403),
         (

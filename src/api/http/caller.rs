@@ -164,12 +164,13 @@ impl HeaderLogin {
             return Self::Token(token.to_owned());
         }
 
-        let authorization = text(headers, AUTHORIZATION);
-        if let Some(token) = authorization.strip_prefix("Bearer ") {
+        // A proxy may add its value as another line, or after a comma.
+        let authorizations = || list_items(headers, AUTHORIZATION, b',');
+        if let Some(token) = authorizations().find_map(|value| value.strip_prefix("Bearer ")) {
             return Self::Token(token.trim().to_owned());
         }
         Self::read_password(headers)
-            .or_else(|| Self::read_basic(authorization))
+            .or_else(|| authorizations().find_map(Self::read_basic))
             .unwrap_or_default()
     }
 
