@@ -142,6 +142,18 @@ impl SourceEndpoint {
         }
     }
 
+    /// Discards the last answer unless it names two of the `announced` members. An announced
+    /// address may lead to another Nacos: behind NAT, or after its machine has left the cluster.
+    fn require_member_of(&mut self, announced: &BTreeSet<String>) {
+        let foreign = self
+            .answer
+            .take_if(|(_, members)| members.addresses.intersection(announced).count() < 2);
+        if foreign.is_some() {
+            tracing::debug!(url = %self.url, "an announced address leads to another Nacos");
+            self.next_check = Some(Instant::now() + FAILURE_BACKOFF);
+        }
+    }
+
     async fn ask(&mut self, mark: &str, migration: &Migration) -> Result<(), BridgeError> {
         let mut server = match self.answer.take() {
             Some((server, _)) => server,
@@ -177,6 +189,8 @@ pub(super) struct SourceEndpoints<'a> {
     pub(super) all: Vec<SourceEndpoint>,
     /// The size of the cluster. None until a member has named it.
     pub(super) member_count: Option<usize>,
+    /// The addresses of the members, as last announced.
+    announced: BTreeSet<String>,
 }
 
 impl<'a> SourceEndpoints<'a> {
@@ -193,6 +207,7 @@ impl<'a> SourceEndpoints<'a> {
             migration,
             all,
             member_count: None,
+            announced: BTreeSet::new(),
         }
     }
 
@@ -222,6 +237,12 @@ impl<'a> SourceEndpoints<'a> {
             checks.push(endpoint.check(self.mark, self.migration));
         }
         join_all(checks).await;
+
+        for endpoint in &mut self.all[first..] {
+            if !self.migration.remote.urls.contains(&endpoint.url) {
+                endpoint.require_member_of(&self.announced);
+            }
+        }
     }
 
     /// Forgets the members that have left the cluster, and returns endpoints for the new ones.
@@ -262,6 +283,7 @@ impl<'a> SourceEndpoints<'a> {
                     .iter()
                     .any(|address| names_member(&endpoint.url, address))
         });
+        self.announced = addresses;
         discovered
     }
 
@@ -304,7 +326,10 @@ impl<'a> SourceEndpoints<'a> {
         self.check().await;
         let mut urls = Vec::new();
         for endpoint in self.ranked(order) {
-            urls.push(endpoint.url.clone());
+            // Only a check shows that an announced address belongs to the source.
+            if endpoint.answer.is_some() || self.migration.remote.urls.contains(&endpoint.url) {
+                urls.push(endpoint.url.clone());
+            }
         }
 
         let mut failure = BridgeError::Invalid("name an address of Nacos".into());

@@ -224,6 +224,27 @@ async fn slow_replication_and_the_loss_of_peers_move_nothing() {
 }
 
 #[tokio::test]
+async fn another_nacos_at_an_announced_address_is_not_used() {
+    with_both_versions(&[], async |sides| {
+        let version = sides.nacos.state().version;
+        let mut other = ScriptedNacos::start(version).await;
+        // Both directions prefer the address that sorts first.
+        if sides.nacos.port.to_string() < other.port.to_string() {
+            std::mem::swap(&mut sides.nacos, &mut other);
+        }
+        let Sides { nacos, node, .. } = &*sides;
+        nacos.state().members.insert(other.port, true);
+        nacos.change(|state| state.register("stock", json!({"port": 2})));
+        other.change(|state| state.register("stock", json!({"port": 3})));
+
+        let _export = start_export(sides, &Operator::new(node, nacos.port)).await;
+        sides.roster_lists("stock", &[2]).await;
+        assert!(export_members(&other).is_empty());
+    })
+    .await;
+}
+
+#[tokio::test]
 async fn a_single_server_is_not_checked_for_peers() {
     with_both_versions(&[], async |sides| {
         let Sides { nacos, cli, .. } = &*sides;
