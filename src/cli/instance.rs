@@ -169,6 +169,14 @@ fn label(text: &str) -> Result<(String, String), String> {
         .split_once('=')
         .filter(|(key, _)| !key.is_empty())
         .ok_or("write metadata as key=value")?;
+
+    // A table shows `a=1,b=2` almost like two entries. Values such as `x,y` and `cn=a,ou=b` pass.
+    if let Some((first, rest)) = value.split_once(',')
+        && !first.contains(['=', '{', '['])
+        && rest.split(',').all(|part| part.contains('='))
+    {
+        return Err("repeat --metadata for each entry".to_owned());
+    }
     Ok((key.to_owned(), value.to_owned()))
 }
 

@@ -382,7 +382,35 @@ fn is_host(text: &str) -> bool {
     !is_mistyped_ip && !text.contains(':') && format!("{text}:1").parse::<HostPort>().is_ok()
 }
 
-/// Fails if no caller could connect to a new instance, or if its cluster is probably a slip.
+/// Fails if a connected client has registered this address. A second registration would hide the
+/// client's metadata, and keep the address in the lists after the client has died.
+fn check_unowned(
+    context: &Context,
+    key: &Authorized<ServiceKey>,
+    ip: &str,
+    port: u16,
+) -> ApiResult<()> {
+    let Ok(Some((_, view))) = context.api.service(key) else {
+        return Ok(());
+    };
+    let is_owned = view
+        .publications
+        .values()
+        .filter(|publisher| !publisher.client.id.is_address())
+        .flat_map(|publisher| publisher.instances())
+        .any(|instance| instance.ip == ip && instance.port == port);
+    if !is_owned {
+        return Ok(());
+    }
+
+    let host = ip.into();
+    Err(ApiError::conflict(ErrorCode::InstanceHasOwner)
+        .with("service", key)
+        .with("address", HostPort { host, port }))
+}
+
+/// Fails if no caller could connect to a new instance, or if its cluster or its address is probably
+/// a slip.
 pub(crate) fn new_instance(
     context: &Context,
     key: &Authorized<ServiceKey>,
@@ -398,6 +426,7 @@ pub(crate) fn new_instance(
 
     if is_strict(context) && context.principal.may_read(key) {
         check_new_among(context, cluster, &clusters_of(context, key))?;
+        check_unowned(context, key, ip, *port)?;
     }
     Ok(())
 }
@@ -633,10 +662,25 @@ pub(crate) async fn new_config(
 ) -> ApiResult<Authorized<ConfigKey>> {
     let key = authorize_config(context, names).await?;
     namespace(context, &key.namespace).await?;
-    if !context.api.has_versions(&key)? {
-        check_new_name(context, &key.id, config_name(&key)).await?;
+    if !context.api.has_versions(&key)?
+        && let Err(error) = check_new_name(context, &key.id, config_name(&key)).await
+        && !is_awaited(context, &key).await?
+    {
+        return Err(error);
     }
     Ok(key)
+}
+
+/// Whether the sender may read a config, and a client listens to it. Its name is then no slip.
+async fn is_awaited(context: &Context, key: &ConfigKey) -> ApiResult<bool> {
+    let Ok(key) = context
+        .principal
+        .authorize(OperationId::GetConfig, key.clone())
+    else {
+        return Ok(false);
+    };
+    let list = context.api.config_listeners(&key).await?;
+    Ok(!list.listeners.is_empty())
 }
 
 /// Checks the group and the name of a copy, if somebody has typed others than those of its source.

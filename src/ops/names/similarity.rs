@@ -3,7 +3,7 @@
 //! A suggestion only decorates an error, so [`nearest`] is generous. [`is_typo`] refuses a new
 //! name, so it leaves alone what people choose on purpose, such as `shard-1` and `shard-2`.
 
-use roster_model::{DEFAULT_GROUP, DEFAULT_NAMESPACE};
+use roster_model::{ConfigFormat, DEFAULT_GROUP, DEFAULT_NAMESPACE};
 
 /// The edit distance takes quadratic time, so only differing parts up to this length are compared.
 const MAX_DIFFERENCE: usize = 24;
@@ -97,19 +97,28 @@ pub fn is_typo(typed: &str, existing: &str) -> bool {
     }
 }
 
+/// Whether `existing` is `typed` with the extension of a config format.
+fn lacks_extension(typed: &str, existing: &str) -> bool {
+    existing
+        .rsplit_once('.')
+        .is_some_and(|(stem, _)| stem == typed)
+        && ConfigFormat::of_file(existing) != ConfigFormat::Text
+}
+
 /// Whether a new service or config is probably a slip for an existing one: its name has a typo,
-/// or its namespace or group was left out. The group `*` of a permission matches all groups.
+/// its extension, namespace or group was left out, or its namespace was given as the group. The
+/// group `*` of a permission matches all groups.
 pub(super) fn is_slip(typed: NameParts<'_>, existing: NameParts<'_>) -> bool {
     let [namespace, group, name] = typed;
     let same_namespace = namespace == existing[0];
     let same_group = group == existing[1] || group == "*";
     if same_namespace && same_group {
-        return is_typo(name, existing[2]);
+        return is_typo(name, existing[2]) || lacks_extension(name, existing[2]);
     }
 
     name == existing[2]
         && (same_namespace || namespace == DEFAULT_NAMESPACE)
-        && (same_group || group == DEFAULT_GROUP)
+        && (same_group || group == DEFAULT_GROUP || (!same_namespace && group == existing[0]))
 }
 
 #[cfg(test)]

@@ -114,6 +114,7 @@ async fn other_slips_are_refused_with_advice() {
         "instance deregister cart {}:81",
         hosts[0]["ip"].as_str().expect("an IP")
     );
+    let duplicate = connected.replace("deregister", "register");
 
     let gray = "config set orders.yaml draft -n prod --group SHOP --tag bleu --wait";
     assert_refused(shop.run(gray), "no listener gets it");
@@ -142,6 +143,19 @@ async fn other_slips_are_refused_with_advice() {
             "add --persistent",
         ),
         (connected.as_str(), "connected client"),
+        (duplicate.as_str(), "connected client"),
+        (
+            "instance register db 127.0.0.9:1 --metadata a=1,b=2",
+            "repeat --metadata",
+        ),
+        (
+            "config set orders draft -n prod --group SHOP",
+            "mean orders.yaml?",
+        ),
+        (
+            "config set orders.yaml draft --group prod",
+            "in the namespace prod",
+        ),
         ("instance register db 127.0.0.9:5432:5432", "IP:PORT"),
         ("instance register db 127.0.0:5432", "no IP address"),
         ("instance register db 127.0.0.256:5432", "no IP address"),
@@ -208,6 +222,8 @@ async fn what_is_meant_is_not_refused() {
         "config import all.zip -n used",
         "config import all.zip --create",
         "user add Alice --create",
+        "instance register db 127.0.0.9:1 --metadata methods=get,put --metadata dn=cn=a,ou=b",
+        "config set orders.yaml draft -n prod --group prod",
         "instance register db 127.0.0.1.example:5432",
         "config set orders.yml draft -n prod --group SHOP --create",
         "config set orders.yml draft -n prod --group SHOP",
@@ -406,4 +422,19 @@ async fn a_node_that_has_lost_its_data_displaces_no_backup() {
     }
     assert!(good.exists());
     assert_eq!(files().len(), 2, "one of each cluster");
+}
+
+#[tokio::test]
+async fn a_name_that_a_client_listens_to_is_no_slip() {
+    let shop = Shop::open().await;
+    let set = "config set orders.yaml draft";
+    assert_refused(shop.run(set), "--create");
+
+    let client = shop.node.connect("Nacos-Java-Client:v2.5.1").await;
+    let listen = json!({"configListenContexts": [{"dataId": "orders.yaml", "md5": ""}]});
+    client
+        .call("ConfigBatchListenRequest", listen)
+        .await
+        .expect("answered");
+    shop.run(set).expect("is awaited");
 }
