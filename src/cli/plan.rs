@@ -115,6 +115,17 @@ impl PlanArgs {
     }
 }
 
+/// Fails if the node would refuse one of the requests. A node of an older release cannot tell.
+pub(super) async fn check_all(
+    target: &ApiArgs,
+    requests: &[EndpointRequest],
+) -> anyhow::Result<()> {
+    match fetch_plan(target, requests).await {
+        Err(error) if reason_of(&error) == Some(ErrorCode::Internal) => Ok(()),
+        plan => check_steps(&plan?),
+    }
+}
+
 /// Asks the node what the requests would do. Very large changes are planned in parts.
 async fn fetch_plan(target: &ApiArgs, requests: &[EndpointRequest]) -> anyhow::Result<ChangePlan> {
     let mut plan = ChangePlan::default();

@@ -36,7 +36,7 @@ pub(super) struct CreateFlag {
 }
 
 impl CreateFlag {
-    /// For names that nobody has typed, such as those in a dump.
+    /// For names that nobody has typed, such as those in a dump, or that were checked already.
     pub(super) const GIVEN: Self = Self { create: true };
 
     /// Runs a command, all of whose requests obey the flag.

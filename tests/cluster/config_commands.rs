@@ -185,6 +185,9 @@ async fn waits_for_listeners_of_other_nodes(cluster: &Cluster, dir: &Path) {
     )
     .await;
     run("listeners a.yaml", true, &["Slow-Client", "outdated"]).await;
+    fs::create_dir_all(dir.join("same/DEFAULT_GROUP")).expect("created");
+    fs::copy(dir.join("one"), dir.join("same/DEFAULT_GROUP/a.yaml")).expect("copied");
+    run("apply same --wait --timeout 200ms", false, &["do not have"]).await;
     let reads = async {
         loop {
             listener

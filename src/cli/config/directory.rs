@@ -23,7 +23,7 @@ use roster_schema::{
 use serde_json::json;
 
 use super::{ChangeOptions, format_diff, read};
-use crate::{ApiArgs, grammar, success_if};
+use crate::{ApiArgs, grammar, plan::check_all, success_if, wrong_names::CreateFlag};
 
 #[derive(Args)]
 pub(crate) struct DirectoryArgs {
@@ -69,6 +69,8 @@ impl DirectoryContents {
 #[derive(Default)]
 struct DirectoryPlan {
     changes: Vec<FileChange>,
+    /// The configs that are equal to their files.
+    unchanged: Vec<ConfigReference>,
     /// What the cluster has now, also for the configs that do not differ.
     stored_md5s: Md5ByPath,
 }
@@ -333,6 +335,8 @@ impl DirectoryArgs {
                 .insert(change.path(), change.stored_md5.clone());
             if change.new_md5() != change.stored_md5 {
                 plan.changes.push(change);
+            } else {
+                plan.unchanged.push(change.reference());
             }
         }
         Ok(plan)
@@ -353,9 +357,19 @@ impl DirectoryArgs {
     }
 
     /// The path in `.roster/` where the last seen MD5s are saved. It is named after the Raft group
-    /// and the namespace, so it does not depend on which node is asked.
+    /// and the namespace, so it does not depend on which node is asked. Fails if the node has no
+    /// quorum, because what it has shown may then be outdated.
     async fn seen_file(&self) -> anyhow::Result<PathBuf> {
         let cluster = self.target.call(endpoints::GET_CLUSTER, &NoInput).await?;
+        ensure!(
+            cluster
+                .raft
+                .problems
+                .iter()
+                .all(|problem| problem.kind != "no_quorum"),
+            "the node has no quorum, so its configs may be outdated; nothing was changed"
+        );
+
         let raft_group = cluster.raft.member.unwrap_or_default().group;
         let name = format!("{raft_group} {}", self.namespace);
         Ok(self
@@ -410,22 +424,32 @@ impl DirectoryArgs {
     ) -> anyhow::Result<ExitCode> {
         let DirectoryPlan {
             changes,
+            unchanged,
             mut stored_md5s,
         } = self.plan().await?;
         let seen_file = self.seen_file().await?;
         check_changes(&changes, load_seen(&seen_file)?.as_ref(), skip_check)?;
 
-        let requests = changes
+        let requests: Vec<_> = changes
             .iter()
             .map(|change| change.request(&options.message))
             .collect();
+        // New names are checked before the first change, and not again. Otherwise a slip would
+        // leave half a release, and one new file could be taken for a slip for another.
+        let has_new_names = changes.iter().any(|change| change.stored_md5.is_empty());
+        if has_new_names && !options.plan.dry_run {
+            check_all(&self.target, &requests)
+                .await
+                .context("nothing was changed")?;
+        }
         let Some(requests) = options.plan.review(&self.target, requests).await? else {
             return Ok(ExitCode::SUCCESS);
         };
 
         let mut done = Vec::new();
         for (change, request) in changes.iter().zip(requests) {
-            if let Err(error) = self.target.send_change(request).await {
+            let sending = CreateFlag::GIVEN.around(self.target.send_change(request));
+            if let Err(error) = sending.await {
                 // The next `apply` must not take the changes so far for somebody else's.
                 save_seen(&seen_file, &stored_md5s);
                 return Err(error.context(format!(
@@ -449,7 +473,12 @@ impl DirectoryArgs {
         let json: Vec<_> = changes.iter().map(FileChange::summary).collect();
         self.target.report(&json, &text)?;
 
-        let configs: Vec<_> = changes.iter().map(FileChange::reference).collect();
+        // A run without changes may repeat one whose wait has failed.
+        let configs = if changes.is_empty() {
+            unchanged
+        } else {
+            changes.iter().map(FileChange::reference).collect()
+        };
         options
             .wait
             .until_delivered(&self.target, &configs, None)

@@ -438,3 +438,42 @@ async fn a_name_that_a_client_listens_to_is_no_slip() {
         .expect("answered");
     shop.run(set).expect("is awaited");
 }
+
+#[tokio::test]
+async fn a_slip_in_a_directory_is_found_before_the_first_change() {
+    let shop = Shop::open().await;
+    let file = |name: &str| shop.dir.path().join("repo/SHOP").join(name);
+    for name in ["item.yaml", "items.yaml", "orders.yml"] {
+        fs::write(file(name), "a: 1").expect("written");
+    }
+
+    let before = shop.state().await;
+    assert_refused(shop.run("config apply repo -n prod"), "mean orders.yaml?");
+    assert_eq!(shop.state().await, before);
+
+    fs::remove_file(file("orders.yml")).expect("removed");
+    shop.run("config apply repo -n prod")
+        .expect("new files may resemble each other");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn commands_name_the_lack_of_a_quorum() {
+    let (mut cluster, _links) = Cluster::start_linked().await;
+    publish_with_retries(&cluster.nodes[0], "first", "write").await;
+    let dir = tempfile::tempdir().expect("a directory");
+    fs::create_dir(dir.path().join("SHOP")).expect("created");
+    fs::write(dir.path().join("SHOP/a"), "a").expect("written");
+    run(&cluster.nodes[0], dir.path(), "config apply .").expect("applied");
+
+    for node in &mut cluster.nodes[1..] {
+        node.kill();
+    }
+    let survivor = &cluster.nodes[0];
+    for words in ["config diff .", "config apply ."] {
+        until(words, DEADLINE, async || {
+            let said = run(survivor, dir.path(), words).err()?;
+            said.contains("has no quorum").then_some(())
+        })
+        .await;
+    }
+}
