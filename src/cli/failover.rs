@@ -30,11 +30,14 @@ impl RequestEffect {
             Some(ErrorCode::Unavailable | ErrorCode::NoQuorum) => self != Self::LongChange,
             Some(ErrorCode::OutcomeUnknown | ErrorCode::Internal) => self == Self::Read,
             Some(_) => false,
-            None => {
-                self == Self::Read || error.downcast_ref().is_some_and(reqwest::Error::is_connect)
-            }
+            None => self == Self::Read || is_unreachable(error),
         }
     }
+}
+
+/// Whether a request was not sent, because there was no connection.
+fn is_unreachable(error: &anyhow::Error) -> bool {
+    error.downcast_ref().is_some_and(reqwest::Error::is_connect)
 }
 
 /// Makes one node after the other the current node of `server`, until `attempt` succeeds or must
@@ -45,6 +48,7 @@ pub(super) async fn with_failover<T>(
     attempt: impl AsyncFn() -> anyhow::Result<T>,
 ) -> anyhow::Result<T> {
     let mut untried = server.positions();
+    let mut refusal = None;
     loop {
         let position = untried.remove(find_ready(server, &untried).await);
         server.select(position);
@@ -52,7 +56,12 @@ pub(super) async fn with_failover<T>(
         match attempt().await {
             Err(error) if !untried.is_empty() && effect.may_repeat_after(&error) => {
                 say(format_args!("warning: {error:#}; trying another node"));
+                if reason_of(&error).is_some() {
+                    refusal = Some(error);
+                }
             }
+            // The answer of a living node says more than that the last one is dead.
+            Err(error) if is_unreachable(&error) => return Err(refusal.unwrap_or(error)),
             result => return result,
         }
     }

@@ -26,10 +26,8 @@ fn run(node: &Node, dir: &Path, words: &str) -> Result<String, String> {
 
 #[track_caller]
 fn assert_refused(result: Result<String, String>, text: &str) {
-    assert!(
-        result.as_ref().is_err_and(|said| said.contains(text)),
-        "{text}: {result:?}"
-    );
+    let said = result.expect_err(text);
+    assert!(said.contains(text), "{text}: {said}");
 }
 
 /// A node that has one thing of each kind, none of it in a default place.
@@ -476,4 +474,7 @@ async fn commands_name_the_lack_of_a_quorum() {
         })
         .await;
     }
+
+    let words = format!("config remove a --server {},127.0.0.1:1", survivor.address);
+    assert_refused(run(survivor, dir.path(), &words), "roster: refused");
 }
