@@ -254,6 +254,13 @@ async fn applies_a_directory(node: &Node, dir: &Path) {
     )
     .await;
     run("diff repo", true, &["no differences"]).await;
+    run(
+        "apply repo --wait",
+        true,
+        &["no listener of a.txt in the namespace public"],
+    )
+    .await;
+    run("list -n *", true, &["NAMESPACE", "public"]).await;
     node.ok(
         "POST",
         "/nacos/v1/cs/configs?group=SHOP&dataId=b.json&content=2",

@@ -130,7 +130,7 @@ impl WaitOption {
                     && list.silent_nodes.is_empty();
 
                 if is_delivered {
-                    say_delivered(&config.data_id, &list, published_md5);
+                    say_delivered(config, &list, published_md5);
                 } else if Instant::now() < deadline {
                     still_pending.push((config, polling));
                 } else {
@@ -157,11 +157,19 @@ async fn fetch_listeners(
 
 /// Says that all listeners of a config are up to date. During a gray release, only some of them
 /// have the content with the MD5 `published_md5`.
-fn say_delivered(name: &str, list: &ConfigListenerList, published_md5: Option<&str>) {
+fn say_delivered(config: &ConfigReference, list: &ConfigListenerList, published_md5: Option<&str>) {
     let total = list.listeners.len();
-    say(format_args!(
-        "{name}: {total} of {total} listeners have their content"
-    ));
+    let name = &config.data_id;
+    if total == 0 {
+        say(format_args!(
+            "warning: found no listener of {name} in the namespace {} and the group {}",
+            config.namespace, config.group
+        ));
+    } else {
+        say(format_args!(
+            "{name}: {total} of {total} listeners have their content"
+        ));
+    }
 
     if let Some(md5) = published_md5 {
         let reached = list.listeners.iter().filter(|listener| listener.md5 == md5);

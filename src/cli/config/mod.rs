@@ -473,10 +473,18 @@ async fn list(args: ListConfigsArgs) -> anyhow::Result<ExitCode> {
     };
     let versions = args.target.call(endpoints::LIST_CONFIGS, &params).await?;
 
-    let mut table = table(&[&VERSION_COLUMNS[..], &["GROUP", "DATA ID", "APP"]].concat());
+    let has_all_namespaces = params.namespace.as_str() == "*";
+    let mut columns = VERSION_COLUMNS.to_vec();
+    columns.extend(has_all_namespaces.then_some("NAMESPACE"));
+    columns.extend(["GROUP", "DATA ID", "APP"]);
+
+    let mut table = table(&columns);
     for version in &versions {
         let names = &version.config;
         let mut cells = version_cells(version);
+        if has_all_namespaces {
+            cells.extend(row(&[&names.namespace]));
+        }
         cells.extend(row(&[&names.group, &names.data_id, &version.app]));
         table.add_row(cells);
     }
