@@ -88,12 +88,12 @@ async fn every_node_lists_the_subscribers_and_connections_of_all_nodes() {
         );
     }
     cluster.nodes[2].signal(Signal::STOP);
-    let left = ask(
-        &cluster.nodes[0],
-        "GET",
-        "/nacos/v1/ns/service/subscribers?serviceName=orders",
-    )
-    .await;
+    // Each request waits for the paused node. After the first one it may already count as down.
+    let get = |target| ask(&cluster.nodes[0], "GET", target);
+    let (left, readers) = tokio::join!(
+        get("/nacos/v1/ns/service/subscribers?serviceName=orders"),
+        get("/roster/v1/services/subscribers?service=orders")
+    );
     assert_eq!(
         left["count"], 4,
         "a node that does not answer is left out: {left}"
@@ -102,12 +102,6 @@ async fn every_node_lists_the_subscribers_and_connections_of_all_nodes() {
         cluster.nodes[0].log().contains("does not respond"),
         "the log says so"
     );
-    let readers = ask(
-        &cluster.nodes[0],
-        "GET",
-        "/roster/v1/services/subscribers?service=orders",
-    )
-    .await;
     assert_eq!(
         (&readers["count"], &readers["silentNodes"]),
         (&json!(4), &json!([cluster.nodes[2].address]))
