@@ -4,11 +4,15 @@ use std::{process::ExitCode, time::Duration};
 
 use clap::Args;
 use roster_model::HostPort;
-use roster_schema::{DrainProgress, DrainRequest, DrainResponse, endpoints};
+use roster_process::terminal::say;
+use roster_schema::{DrainProgress, DrainRequest, DrainResponse, EndpointRequest, endpoints};
 
 use crate::{
-    ApiArgs, ServiceGroup, failover::RequestEffect, grammar, joined, plan::PlanArgs, row,
-    success_if, table,
+    ApiArgs, ServiceGroup,
+    failover::RequestEffect,
+    grammar, joined,
+    plan::{PlanArgs, fetch_plan},
+    row, success_if, table,
 };
 
 /// How much longer than its timeout and its grace period a drain may take: the change itself needs
@@ -65,6 +69,11 @@ pub(super) async fn run(args: DrainArgs) -> anyhow::Result<ExitCode> {
     let Some(request) = plan.review_one(&target, endpoint.request(&request)).await? else {
         return Ok(ExitCode::SUCCESS);
     };
+    let was_drained = if undo {
+        ends_a_drain(&target, &request).await
+    } else {
+        None
+    };
     let longest = timeout.saturating_add(grace).saturating_add(TIMEOUT_MARGIN);
     let result = target
         .call_encoded(RequestEffect::LongChange, longest, endpoint, request)
@@ -73,17 +82,36 @@ pub(super) async fn run(args: DrainArgs) -> anyhow::Result<ExitCode> {
     let text = if result.instances == 0 {
         format!("nothing to do: {service} has no instance {address} any more")
     } else {
-        describe(&format!("{address} of {service}"), &result)
+        describe(&format!("{address} of {service}"), &result, was_drained)
     };
+    if target.json && was_drained == Some(false) {
+        say(format_args!("{text}"));
+    }
     target.report(&result, &text)?;
     Ok(success_if(result.drained || undo))
 }
 
+/// Whether an undo would end a drain, which its response does not tell. `None` if the node shows no
+/// plan, as for a user who may not read the service.
+async fn ends_a_drain(target: &ApiArgs, undo: &EndpointRequest) -> Option<bool> {
+    let plan = fetch_plan(target, std::slice::from_ref(undo)).await.ok()?;
+    if plan.has_refusals() || plan.steps.first()?.fingerprint.is_none() {
+        return None;
+    }
+
+    let mut fields = plan.changes().flat_map(|change| &change.fields);
+    Some(fields.any(|field| field.name == "drained"))
+}
+
 /// Formats the outcome of the drain of `instance`, or of its undo.
-fn describe(instance: &str, result: &DrainResponse) -> String {
+fn describe(instance: &str, result: &DrainResponse, was_drained: Option<bool>) -> String {
     // Only the response to an undo has no progress.
     let Some(progress) = &result.progress else {
-        return format!("{instance} is in lists again");
+        return match was_drained {
+            Some(true) => format!("{instance} is in lists again"),
+            Some(false) => format!("nothing to do: {instance} was not drained"),
+            None => format!("{instance} is not drained now; the node does not say whether it was"),
+        };
     };
 
     let mut lines = describe_unseen_clients(progress);

@@ -127,7 +127,10 @@ pub(super) async fn check_all(
 }
 
 /// Asks the node what the requests would do. Very large changes are planned in parts.
-async fn fetch_plan(target: &ApiArgs, requests: &[EndpointRequest]) -> anyhow::Result<ChangePlan> {
+pub(super) async fn fetch_plan(
+    target: &ApiArgs,
+    requests: &[EndpointRequest],
+) -> anyhow::Result<ChangePlan> {
     let mut plan = ChangePlan::default();
     let mut namespaces: Vec<PlanStep> = Vec::new();
     let mut unplanned = requests.iter().peekable();

@@ -354,13 +354,14 @@ async fn a_suggestion_reveals_nothing_that_the_user_may_not_read() {
     shop.node.start_again();
     shop.node.wait_until_ready().await;
 
-    let refusal = |user: &str, words: &str| {
+    let run_as = |user: &str, words: &str| {
         let mut command = roster();
         command
             .args(words.split(' '))
             .args(["--server", &shop.node.address]);
-        run_command(command.env("ROSTER_LOGIN", format!("{user}:a password"))).expect_err(words)
+        run_command(command.env("ROSTER_LOGIN", format!("{user}:a password")))
     };
+    let refusal = |user: &str, words: &str| run_as(user, words).expect_err(words);
     for words in [
         "instance drain cart 127.0.0.5:80",
         "instance drain cart 127.0.0.5:81 -n prod --group SHOP",
@@ -374,6 +375,10 @@ async fn a_suggestion_reveals_nothing_that_the_user_may_not_read() {
             "{said}"
         );
     }
+
+    let undo = "instance drain cart 127.0.0.5:80 -n prod --group SHOP --undo";
+    let said = run_as("writer", undo).expect(undo);
+    assert!(said.contains("does not say whether it was"), "{said}");
 
     assert!(refusal("reader", "instance list cart").contains("in the namespace prod?"));
     assert!(refusal("reader", "config list -n prdo").contains("mean prod?"));
@@ -477,4 +482,19 @@ async fn commands_name_the_lack_of_a_quorum() {
 
     let words = format!("config remove a --server {},127.0.0.1:1", survivor.address);
     assert_refused(run(survivor, dir.path(), &words), "roster: refused");
+}
+
+#[tokio::test]
+async fn an_undo_says_whether_the_instance_was_drained() {
+    let shop = Shop::open().await;
+    let drain = "instance drain cart 127.0.0.5:80 -n prod --group SHOP";
+    for (flags, text) in [
+        ("--undo", "was not drained"),
+        ("", "drained 127.0.0.5:80"),
+        ("--undo", "is in lists again"),
+        ("--undo --json", "was not drained"),
+    ] {
+        let said = shop.run(&format!("{drain} {flags}")).expect(flags);
+        assert!(said.contains(text), "{text}: {said}");
+    }
 }
