@@ -10,7 +10,7 @@ use roster_ops::health::{Observation, StopBlocker, assess, check_stop};
 use roster_process::terminal::say;
 use roster_schema::{
     ClusterHealth, ClusterStatus, ClusterVerdict, ErrorCode, HealthState, NoInput, NodePhase,
-    PeerState, endpoints,
+    PeerState, RaftGroupStatus, endpoints,
 };
 use roster_wire::peer::{MemberState, Phase};
 use serde_json::json;
@@ -168,16 +168,20 @@ fn report_of(ClusterStatus { raft, .. }: &ClusterStatus) -> HealthReport {
 
     report.has_joined = member.role != RaftRole::Learner;
     report.is_recovered = true;
-    let has_quorum = raft
-        .problems
-        .iter()
-        .all(|problem| problem.kind != "no_quorum");
+    let has_quorum = !lacks_quorum(raft);
     report.leader = match &member.leader {
         Some(_) if has_quorum && member.role == RaftRole::Leader => LeaderContact::Leads,
         Some(leader) if has_quorum => LeaderContact::Follows(leader.into()),
         _ => LeaderContact::None,
     };
     report
+}
+
+/// Whether a node reports that it has lost its quorum.
+pub(super) fn lacks_quorum(raft: &RaftGroupStatus) -> bool {
+    raft.problems
+        .iter()
+        .any(|problem| problem.kind == "no_quorum")
 }
 
 fn phase_of(phase: NodePhase) -> Phase {

@@ -17,7 +17,10 @@ use roster_schema::{
 };
 use serde_json::json;
 
-use super::sql_dump::{self, SqlDialect};
+use super::{
+    sql_dump::{self, SqlDialect},
+    warn_without_quorum,
+};
 use crate::{
     ApiArgs, client::download, failover::RequestEffect, grammar, plan::PlanArgs, printable,
     wrong_names::CreateFlag,
@@ -92,6 +95,7 @@ impl ExportArgs {
             ("groupName", group),
         ];
         let zip = download(&self.target.server, EXPORT_PATH, &query, &self.file).await?;
+        warn_without_quorum(&self.target).await;
 
         self.target.report(
             &json!({"file": self.file, "bytes": zip.bytes}),

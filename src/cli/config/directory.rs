@@ -22,8 +22,11 @@ use roster_schema::{
 };
 use serde_json::json;
 
-use super::{ChangeOptions, format_diff, read};
-use crate::{ApiArgs, grammar, plan::check_all, success_if, wrong_names::CreateFlag};
+use super::{ChangeOptions, NO_QUORUM, format_diff, read};
+use crate::{
+    ApiArgs, cluster_health::lacks_quorum, grammar, plan::check_all, success_if,
+    wrong_names::CreateFlag,
+};
 
 #[derive(Args)]
 pub(crate) struct DirectoryArgs {
@@ -362,12 +365,8 @@ impl DirectoryArgs {
     async fn seen_file(&self) -> anyhow::Result<PathBuf> {
         let cluster = self.target.call(endpoints::GET_CLUSTER, &NoInput).await?;
         ensure!(
-            cluster
-                .raft
-                .problems
-                .iter()
-                .all(|problem| problem.kind != "no_quorum"),
-            "the node has no quorum, so its configs may be outdated; nothing was changed"
+            !lacks_quorum(&cluster.raft),
+            "{NO_QUORUM}; nothing was changed"
         );
 
         let raft_group = cluster.raft.member.unwrap_or_default().group;

@@ -18,18 +18,23 @@ use compact_str::CompactString;
 use listeners::WaitOption;
 use roster_model::{Audience, DEFAULT_GROUP, DEFAULT_NAMESPACE};
 use roster_ops::configs::compare::compare;
+use roster_process::terminal::say;
 use roster_schema::{
     ConfigContentParams, ConfigDocument, ConfigListParams, ConfigParams, ConfigReference,
-    ConfigVersion, ContentDiff, ErrorCode, PromoteRequest, PublishRequest, PublishResponse,
-    RemoveConfigParams, RestoreConfigRequest, endpoints,
+    ConfigVersion, ContentDiff, ErrorCode, NoInput, PromoteRequest, PublishRequest,
+    PublishResponse, RemoveConfigParams, RestoreConfigRequest, endpoints,
 };
 
 use crate::{
-    ApiArgs, grammar, moment,
+    ApiArgs,
+    cluster_health::lacks_quorum,
+    grammar, moment,
     plan::PlanArgs,
     printable, row, table,
     wrong_names::{CreateFlag, IgnoreNotFound},
 };
+
+const NO_QUORUM: &str = "the node has no quorum, so its configs may be outdated";
 
 #[derive(Subcommand)]
 pub(super) enum ConfigCommand {
@@ -336,7 +341,7 @@ pub(super) async fn run(command: ConfigCommand) -> anyhow::Result<ExitCode> {
         ConfigCommand::Listeners(config) => listeners::show(&config).await,
         ConfigCommand::Diff(directory) => Ok(directory.diff().await.unwrap_or_else(|error| {
             // As with diff(1), scripts must be able to tell an error from a difference.
-            roster_process::terminal::say(format_args!("roster: {error:#}"));
+            say(format_args!("roster: {error:#}"));
             ExitCode::from(2)
         })),
         ConfigCommand::Apply {
@@ -350,9 +355,26 @@ pub(super) async fn run(command: ConfigCommand) -> anyhow::Result<ExitCode> {
     }
 }
 
+/// Warns on standard error if the node that has just answered a read has no quorum.
+async fn warn_without_quorum(target: &ApiArgs) {
+    // A failover would get the status of another node.
+    let node = ApiArgs {
+        server: target.server.only(&[target.server.position()]),
+        json: target.json,
+    };
+    match node.call(endpoints::GET_CLUSTER, &NoInput).await {
+        Ok(cluster) if lacks_quorum(&cluster.raft) => say(format_args!("warning: {NO_QUORUM}")),
+        Ok(_) => {}
+        Err(error) => say(format_args!(
+            "warning: cannot tell whether the node has a quorum: {error:#}"
+        )),
+    }
+}
+
 /// Runs `roster config get`: prints the content of a version.
 async fn get(config: &ConfigArgs, revision: Option<u64>) -> anyhow::Result<ExitCode> {
     let version = config.version(revision).await?;
+    warn_without_quorum(&config.target).await;
     if config.target.json {
         return config.target.report(&version, "");
     }
@@ -390,6 +412,7 @@ async fn compare_versions(
 ) -> anyhow::Result<ExitCode> {
     let before = config.version(Some(from)).await?;
     let after = config.version(to).await?;
+    warn_without_quorum(&config.target).await;
 
     let diff = compare(&before.content, &after.content);
     if diff.hunks.is_empty() {
@@ -472,6 +495,7 @@ async fn list(args: ListConfigsArgs) -> anyhow::Result<ExitCode> {
         ..Default::default()
     };
     let versions = args.target.call(endpoints::LIST_CONFIGS, &params).await?;
+    warn_without_quorum(&args.target).await;
 
     let has_all_namespaces = params.namespace.as_str() == "*";
     let mut columns = VERSION_COLUMNS.to_vec();
@@ -500,6 +524,7 @@ async fn history(config: &ConfigArgs) -> anyhow::Result<ExitCode> {
         .target
         .call(endpoints::LIST_CONFIG_VERSIONS, &params)
         .await?;
+    warn_without_quorum(&config.target).await;
 
     let mut table = table(&[&VERSION_COLUMNS[..], &["FOR", "MESSAGE", "STATE"]].concat());
     for entry in &history {

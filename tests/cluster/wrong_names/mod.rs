@@ -467,6 +467,23 @@ async fn commands_name_the_lack_of_a_quorum() {
     fs::create_dir(dir.path().join("SHOP")).expect("created");
     fs::write(dir.path().join("SHOP/a"), "a").expect("written");
     run(&cluster.nodes[0], dir.path(), "config apply .").expect("applied");
+    let check_reads = |node: &Node, warns: bool| {
+        let export = format!("export {warns}.zip");
+        for words in [
+            "get first --group g",
+            "list",
+            "history first --group g",
+            &export,
+        ] {
+            let said = run(node, dir.path(), &format!("config {words}")).expect(words);
+            assert_eq!(
+                said.contains("warning: the node has no quorum"),
+                warns,
+                "{words}: {said}"
+            );
+        }
+    };
+    check_reads(&cluster.nodes[0], false);
 
     for node in &mut cluster.nodes[1..] {
         node.kill();
@@ -479,6 +496,17 @@ async fn commands_name_the_lack_of_a_quorum() {
         })
         .await;
     }
+
+    check_reads(survivor, true);
+    let get = [
+        "config",
+        "get",
+        "first",
+        "--group=g",
+        "--server",
+        &survivor.address,
+    ];
+    assert_eq!(roster().args(get).output().expect("runs").stdout, b"write");
 
     let words = format!("config remove a --server {},127.0.0.1:1", survivor.address);
     assert_refused(run(survivor, dir.path(), &words), "roster: refused");
