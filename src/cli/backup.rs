@@ -3,6 +3,7 @@
 use std::{
     collections::BTreeMap,
     fmt, fs,
+    io::Read,
     num::NonZeroUsize,
     path::{Path, PathBuf},
     process::ExitCode,
@@ -313,8 +314,22 @@ pub(super) fn warn_if_unencrypted(file: &Path, keys: &KeyRing) -> anyhow::Result
     Ok(())
 }
 
+/// Fails if `file` is a zip, whose first byte would pass for the format of another release. A file
+/// that cannot be read is left to the caller.
+pub(super) fn refuse_zip(file: &Path) -> anyhow::Result<()> {
+    let mut magic = [0; 2];
+    let read = fs::File::open(file).and_then(|mut input| input.read_exact(&mut magic));
+    ensure!(
+        read.is_err() || magic != *b"PK",
+        "{} is a zip, and not a backup; `roster config import` reads exported configs",
+        file.display()
+    );
+    Ok(())
+}
+
 /// Verifies a backup by decoding the whole file, as a restore would, and prints what it contains.
 pub(super) fn check(file: &Path, keys: &KeyRing) -> anyhow::Result<()> {
+    refuse_zip(file)?;
     let (state, meta) = read_snapshot(file, keys)?;
     warn_if_unencrypted(file, keys)?;
     let last = meta.last_log_id.map_or(0, |last| last.index);
@@ -387,6 +402,7 @@ fn read_namespace(
     keys: &KeyRing,
     namespace: &str,
 ) -> anyhow::Result<Vec<CommittedValue>> {
+    refuse_zip(file)?;
     let (state, _) = read_snapshot(file, keys)?;
     warn_if_unencrypted(file, keys)?;
 

@@ -238,6 +238,7 @@ async fn finish_upgrade(target: &ApiArgs) -> anyhow::Result<ExitCode> {
 
 /// Writes a backup into the empty data directory of a stopped node.
 async fn restore(file: &Path, node: &StoppedNodeArgs) -> anyhow::Result<()> {
+    backup::refuse_zip(file)?;
     let keys = node.keys.load()?;
     let address = node.advertise.to_compact_string();
     let restored = raft::restore(file, &node.data, &address, &keys).await?;

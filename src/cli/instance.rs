@@ -12,7 +12,9 @@ use roster_schema::{
 };
 
 use crate::{
-    ApiArgs, ServiceGroup, address, drain, grammar, moment,
+    ApiArgs, ServiceGroup, address,
+    client::reason_of,
+    drain, grammar, moment,
     plan::PlanArgs,
     row, service, table, watch,
     wrong_names::{CreateFlag, IgnoreNotFound},
@@ -410,7 +412,14 @@ async fn register(args: RegisterArgs) -> anyhow::Result<ExitCode> {
     let call = args
         .plan
         .call(&args.target, endpoints::REGISTER_INSTANCE, &request);
-    let Some(answer) = call.await? else {
+    // A deregistration gets the same refusal, but has no such flag.
+    let result = call.await.map_err(|error| match reason_of(&error) {
+        Some(ErrorCode::InstanceHasOwner) => {
+            anyhow::anyhow!("{error}. To register it a second time, add --create")
+        }
+        _ => error,
+    });
+    let Some(answer) = result? else {
         return Ok(ExitCode::SUCCESS);
     };
 

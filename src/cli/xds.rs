@@ -5,10 +5,10 @@ use std::process::ExitCode;
 use anyhow::Context;
 use clap::Subcommand;
 use roster_model::{GRPC_OFFSET, HostPort};
-use roster_process::terminal::print;
+use roster_process::terminal::{print, say};
 use serde_json::{Value, json};
 
-use crate::{ServiceGroup, node_address::NodeAddress};
+use crate::{ServiceGroup, node_address::NodeAddress, printable};
 
 #[derive(Subcommand)]
 pub(super) enum XdsCommand {
@@ -26,6 +26,12 @@ pub(super) enum XdsCommand {
 pub(super) fn run(command: &XdsCommand) -> anyhow::Result<ExitCode> {
     let XdsCommand::Bootstrap { place, server } = command;
     print(format_args!("{:#}", bootstrap(place, server)?))?;
+    say(format_args!(
+        "No node was asked whether the namespace {namespace} and the group {group} exist; check \
+         with `roster service list -n {namespace}`",
+        namespace = printable(&place.namespace),
+        group = printable(&place.group),
+    ));
     Ok(ExitCode::SUCCESS)
 }
 

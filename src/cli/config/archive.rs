@@ -2,14 +2,14 @@
 
 use std::{path::PathBuf, process::ExitCode};
 
-use anyhow::{Context, ensure};
+use anyhow::{Context, anyhow, ensure};
 use base64::prelude::{BASE64_STANDARD, Engine};
 use clap::{Args, ValueEnum};
 use roster_model::{
     ChangedBy, Config, ConfigError, DEFAULT_NAMESPACE, Namespace,
     limits::{BATCH_TIMEOUT, CONFIG_BODY_BYTES, CONFIG_BYTES},
 };
-use roster_ops::configs::archive::{self, ArchiveLimits, IndexFormat};
+use roster_ops::configs::archive::{self, ArchiveError, ArchiveLimits, IndexFormat};
 use roster_process::terminal::say;
 use roster_schema::{
     ConfigListParams, CreateNamespaceRequest, EndpointRequest, ImportRequest, ImportResponse,
@@ -131,7 +131,12 @@ fn read_zip(bytes: &[u8], namespace: &str) -> anyhow::Result<ImportContent> {
         namespace,
         &ChangedBy::default(),
         ArchiveLimits::LOCAL,
-    )?;
+    )
+    .map_err(|error| match error {
+        // This message includes its source, which would be printed a second time.
+        ArchiveError::Zip(_) => anyhow!("{error}"),
+        _ => error.into(),
+    })?;
     for config in &zip.configs {
         check(config).with_context(|| config.key.to_string())?;
     }

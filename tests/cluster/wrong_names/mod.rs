@@ -142,6 +142,14 @@ async fn other_slips_are_refused_with_advice() {
         ),
         (connected.as_str(), "connected client"),
         (duplicate.as_str(), "connected client"),
+        (duplicate.as_str(), "add --create"),
+        ("role deny sellers prod:*:* r", "'revoke'"),
+        ("cluster check-backup all.zip", "is a zip"),
+        ("cluster restore-namespace all.zip prod", "is a zip"),
+        (
+            "cluster restore all.zip --data new --advertise 127.0.0.1:1",
+            "is a zip",
+        ),
         (
             "instance register db 127.0.0.9:1 --metadata a=1,b=2",
             "repeat --metadata",
@@ -209,6 +217,25 @@ async fn other_slips_are_refused_with_advice() {
         assert_refused(shop.run(words), text);
     }
     assert_eq!(shop.state().await, before);
+
+    let said = shop.run("config import draft").expect_err("is no zip");
+    assert_eq!(said.matches("invalid Zip archive").count(), 1, "{said}");
+    shop.run(&format!("{duplicate} --create"))
+        .expect("follows the advice");
+}
+
+#[test]
+fn a_bootstrap_file_needs_no_node_and_says_that_its_names_are_unchecked() {
+    let words = "xds bootstrap -n prdo --server 127.0.0.1:1";
+    let output = roster().args(words.split(' ')).output().expect("runs");
+    assert!(output.status.success());
+    serde_json::from_slice::<Value>(&output.stdout).expect("only the file");
+
+    let said = String::from_utf8_lossy(&output.stderr);
+    assert!(
+        said.contains("No node was asked whether the namespace prdo"),
+        "{said}"
+    );
 }
 
 #[tokio::test]
