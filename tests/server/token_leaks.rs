@@ -2,23 +2,37 @@
 //!
 //! The operations come from the tables of the node, so a new one is covered without an edit.
 
-use std::{fs, path::Path};
+use std::{collections::BTreeMap, fs, path::Path};
 
 use base64::{Engine, prelude::BASE64_STANDARD};
+use prost::Message;
 use roster_model::GRPC_OFFSET;
 use roster_process::free_ports;
-use roster_wire::RequestType;
+use roster_wire::{
+    RequestType,
+    proto::{
+        watch::{WatchEvent, WatchRequest},
+        xds::{DeltaDiscoveryResponse, DiscoveryResponse},
+    },
+};
 use serde_json::json;
 use tempfile::TempDir;
-use tokio::process::{Child, Command};
+use tokio::{
+    process::{Child, Command},
+    time::timeout,
+};
+use tokio_stream::{Stream, StreamExt, once, pending};
+use tonic::{Streaming, client::Grpc, metadata::AsciiMetadataKey, transport::Channel};
+use tonic_prost::ProstCodec;
 
 use crate::{
     auth::signed,
     openapi::{self, Described},
     support::{
-        HttpAnswer, HttpRequest, Issuer, Node, RawClient, SETUP, Session, Watch, encoded,
+        DEADLINE, HttpAnswer, HttpRequest, Issuer, Node, RawClient, SETUP, Session, Watch, encoded,
         eventually, instance, parsed, roster,
     },
+    xds::ENDPOINTS,
 };
 
 /// Each token of an [`Issuer`] begins with this header.
@@ -120,6 +134,51 @@ impl Scene {
         assert_clean(&what, &answer.body);
         assert_clean(&what, format!("{:?}", answer.headers).as_bytes());
         answer
+    }
+
+    /// Opens a gRPC stream with a token under all names in its metadata. Neither its first message
+    /// nor its refusal may have a token. `None` if it is refused.
+    async fn open_stream<I: Message + 'static, O: Message + Default + 'static>(
+        &self,
+        path: &str,
+        (authorization, token): (&str, &str),
+        messages: impl Stream<Item = I> + Send + 'static,
+    ) -> Option<Streaming<O>> {
+        let mut request = tonic::Request::new(messages);
+        for name in NAMES.into_iter().chain(["password"]) {
+            let value = if name == "Authorization" {
+                authorization
+            } else {
+                token
+            };
+            let key: AsciiMetadataKey = name.parse().expect("a name");
+            request
+                .metadata_mut()
+                .insert(key, value.parse().expect("text"));
+        }
+
+        let address = format!("http://127.0.0.1:{}", self.port + GRPC_OFFSET);
+        let endpoint = Channel::from_shared(address).expect("an address");
+        let mut client = Grpc::new(endpoint.connect().await.expect("connects"));
+        client.ready().await.expect("ready");
+
+        let exchange = async {
+            let codec = ProstCodec::<I, O>::default();
+            let response = client
+                .streaming(request, path.parse().expect("a path"), codec)
+                .await?;
+            assert_clean(path, format!("{:?}", response.metadata()).as_bytes());
+            let mut stream = response.into_inner();
+            assert_clean(
+                path,
+                &stream.message().await?.expect("open").encode_to_vec(),
+            );
+            Ok::<_, tonic::Status>(stream)
+        };
+        let result = timeout(DEADLINE, exchange).await.expect("in time");
+        result
+            .inspect_err(|status| assert_clean(path, format!("{status:?}").as_bytes()))
+            .ok()
     }
 
     /// Searches what operators read and all files. `operation` must have left its traces there.
@@ -322,6 +381,132 @@ async fn no_grpc_request_leaves_its_token_anywhere() {
         assert_clean(&push.kind, push.body.to_string().as_bytes());
     }
     scene.finish("publishConfig").await;
+}
+
+/// Envoy's `Node`, with fields that Roster's own definition leaves out.
+#[derive(Clone, Message)]
+struct XdsNode {
+    #[prost(string, tag = "1")]
+    id: String,
+    #[prost(string, tag = "2")]
+    cluster: String,
+    #[prost(message, optional, tag = "3")]
+    metadata: Option<ProtoStruct>,
+    #[prost(string, tag = "6")]
+    user_agent_name: String,
+}
+
+/// `google.protobuf.Struct`.
+#[derive(Clone, Message)]
+struct ProtoStruct {
+    #[prost(btree_map = "string, message", tag = "1")]
+    fields: BTreeMap<String, ProtoValue>,
+}
+
+/// `google.protobuf.Value`.
+#[derive(Clone, PartialEq, Message)]
+struct ProtoValue {
+    #[prost(string, tag = "3")]
+    text: String,
+}
+
+#[derive(Message)]
+struct XdsRequest {
+    #[prost(message, optional, tag = "2")]
+    node: Option<XdsNode>,
+    #[prost(string, tag = "3")]
+    resource_name: String,
+    #[prost(string, tag = "4")]
+    type_url: String,
+}
+
+#[derive(Message)]
+struct DeltaXdsRequest {
+    #[prost(message, optional, tag = "1")]
+    node: Option<XdsNode>,
+    #[prost(string, tag = "2")]
+    type_url: String,
+    #[prost(string, tag = "3")]
+    resource_name: String,
+}
+
+/// The first request of each kind of xDS stream, with a token in each field of its node.
+fn xds_requests_with(token: &str) -> (XdsRequest, DeltaXdsRequest) {
+    let fields = NAMES.map(|name| (name.to_owned(), ProtoValue { text: token.into() }));
+    let node = XdsNode {
+        id: token.into(),
+        cluster: token.into(),
+        metadata: Some(ProtoStruct {
+            fields: fields.into(),
+        }),
+        user_agent_name: token.into(),
+    };
+    (
+        XdsRequest {
+            node: Some(node.clone()),
+            resource_name: "orders".into(),
+            type_url: ENDPOINTS.into(),
+        },
+        DeltaXdsRequest {
+            node: Some(node),
+            type_url: ENDPOINTS.into(),
+            resource_name: "orders".into(),
+        },
+    )
+}
+
+#[tokio::test]
+async fn no_xds_stream_or_grpc_watch_leaves_its_token_anywhere() {
+    const XDS: &str = "/envoy.service.discovery.v3.AggregatedDiscoveryService";
+
+    let scene = Scene::start().await;
+    let instance = "/nacos/v1/ns/instance?serviceName=orders&ip=127.0.0.5&port=80";
+    assert_eq!(
+        scene.send(&scene.as_admin("POST", instance)).await.status,
+        200
+    );
+
+    // The streams stay open, so that operators see their clients.
+    let mut streams = Vec::new();
+    for token in scene.tokens("ann") {
+        for authorization in [
+            format!("Bearer {token}"),
+            format!("Basic {}", basic(&token)),
+        ] {
+            let login = (authorization.as_str(), token.as_str());
+            let (full, delta) = xds_requests_with(&token);
+
+            let path = format!("{XDS}/StreamAggregatedResources");
+            let full: Option<Streaming<DiscoveryResponse>> = scene
+                .open_stream(&path, login, once(full).chain(pending()))
+                .await;
+            let path = format!("{XDS}/DeltaAggregatedResources");
+            let delta: Option<Streaming<DeltaDiscoveryResponse>> = scene
+                .open_stream(&path, login, once(delta).chain(pending()))
+                .await;
+            let path = "/roster.watch.v1.ServiceWatch/Watch";
+            let watch: Option<Streaming<WatchEvent>> = scene
+                .open_stream(path, login, once(WatchRequest::default()))
+                .await;
+            streams.push((full, delta, watch));
+        }
+    }
+    assert!(matches!(streams.first(), Some((Some(_), Some(_), Some(_)))));
+    assert!(matches!(streams.last(), Some((None, None, None))));
+
+    // A drain names the xDS clients that do not acknowledge it.
+    let body = json!({"service": "orders", "ip": "127.0.0.5", "port": 80, "timeout": 1});
+    let drain = scene
+        .as_admin("POST", "/roster/v1/instances/drain")
+        .json(&body);
+    eventually(async || {
+        let answer = scene.send(&drain).await;
+        String::from_utf8_lossy(&answer.body)
+            .contains("xDS")
+            .then_some(())
+    })
+    .await;
+    scene.finish("drainInstance").await;
 }
 
 #[tokio::test]

@@ -14,7 +14,7 @@ use crate::support::{DEADLINE, Node};
 
 const LISTENER: &str = "type.googleapis.com/envoy.config.listener.v3.Listener";
 const CLUSTER: &str = "type.googleapis.com/envoy.config.cluster.v3.Cluster";
-const ENDPOINTS: &str = "type.googleapis.com/envoy.config.endpoint.v3.ClusterLoadAssignment";
+pub const ENDPOINTS: &str = "type.googleapis.com/envoy.config.endpoint.v3.ClusterLoadAssignment";
 const ORDERS: &str = "public~DEFAULT_GROUP~orders";
 
 async fn connect(node: &Node) -> AggregatedDiscoveryServiceClient<Channel> {
