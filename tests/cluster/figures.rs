@@ -2,7 +2,7 @@
 
 use crate::{
     incidents::{roster, says},
-    support::{Cluster, metric, publish_with_retries},
+    support::{Cluster, DEADLINE, Ports, all_show, metric, publish_with_retries},
 };
 
 const JAVA: &str = "Nacos-Java-Client:v2.5.1";
@@ -75,4 +75,33 @@ async fn a_list_says_when_a_limit_has_cut_it() {
     assert!(!roster(node, "doctor").await.1.contains("more findings"));
     client.subscribe("one-more").await;
     assert!(roster(node, "doctor").await.1.contains("more findings"));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn instances_that_return_after_a_restart_of_their_node_count_once() {
+    let leases = ["--node-lease", "java=4m", "--reconnect-lease", "java=4m"];
+    let mut cluster = Cluster::start_with(&leases).await;
+    let ports = Ports::from([80, 81, 82]);
+
+    // Each client also registers `marker`, which shows when its registrations have reached a node.
+    let mut clients = Vec::new();
+    let mut register_all = async |cluster: &Cluster, marker: &str| {
+        for port in &ports {
+            let client = cluster.nodes[2].connect(JAVA).await;
+            client.register("orders", *port).await;
+            client.register(marker, *port).await;
+            clients.push(client);
+        }
+        all_show(&cluster.all(), marker, &ports, DEADLINE).await;
+    };
+    register_all(&cluster, "before").await;
+    cluster.nodes[2].kill();
+    cluster.nodes[2].start_again();
+    cluster.wait_until_whole().await;
+    register_all(&cluster, "after").await;
+
+    // `before` proves that the leases of the old connections still last.
+    for node in &cluster.nodes {
+        says(node, "service list", &["before 3", "after 3", "orders 3"]).await;
+    }
 }
