@@ -220,7 +220,12 @@ async fn changes_name_their_author_and_both_values_on_all_nodes() {
     )
     .await;
     says(one, "instance weight far 127.0.0.5:80 5", &["is 5.0"]).await;
-    says(one, "namespace add prod --description live", &[]).await;
+    // A change that has timed out may have been made, and its repetition is then refused.
+    until("the namespace is added", DEADLINE, async || {
+        let (succeeded, said) = roster(one, "namespace add prod --description live").await;
+        (succeeded || said.contains("exist")).then_some(())
+    })
+    .await;
     says(
         other,
         "namespace list",
@@ -228,7 +233,8 @@ async fn changes_name_their_author_and_both_values_on_all_nodes() {
     )
     .await;
     assert!(!roster(other, "namespace remove implicit").await.0);
-    says(other, "namespace remove prod", &["removed"]).await;
+    says(other, "namespace remove prod --ignore-not-found", &[]).await;
+    assert!(!roster(other, "namespace remove prod").await.0);
     says(one, "audit", &["deleteNamespace namespace prod"]).await;
     says(one, "health --json", &[r#"{"alive":true}"#]).await;
 }
