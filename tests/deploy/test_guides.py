@@ -190,7 +190,8 @@ class Reader:
             sleep 3
             roster instance list ledger --server {proxy} | grep 127.0.0.9
             roster bench push --server {proxy} --subscribers 20 --rounds 5
-            for path in roster/v1/cluster/backup nacos/roster/v1/cluster/backup nacos/v2/core/ops/raft; do
+            for path in roster/v1/cluster/backup nacos/roster/v1/cluster/backup \
+                nacos/v2/core/ops/raft; do
                 test "$(curl -s -o /dev/null -w '%{{http_code}}' http://{proxy}/$path)" = 403
             done
             """

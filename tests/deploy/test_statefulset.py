@@ -170,8 +170,7 @@ class StatefulSet:
 
     def write(self, name):
         self.client.sh(
-            f"roster instance register {name} 127.0.0.9:5432 --persistent"
-            f" --server {self.at(0)}"
+            f"roster instance register {name} 127.0.0.9:5432 --persistent --server {self.at(0)}"
         )
 
     def read(self, *names):
