@@ -313,10 +313,10 @@ fn responses(route: &Route, version: ApiVersion, faults: &[u16]) -> Value {
     let mut responses = Map::new();
     responses.insert("200".into(), success(route, version));
     if !route.params.is_empty() {
-        responses.insert("400".into(), refusal(version));
+        responses.insert("400".into(), refusal(route, version));
     }
     for status in faults {
-        responses.insert(status.to_string(), refusal(version));
+        responses.insert(status.to_string(), refusal(route, version));
     }
     Value::Object(responses)
 }
@@ -341,12 +341,13 @@ fn success(route: &Route, version: ApiVersion) -> Value {
 }
 
 /// The OpenAPI response object for an error status of a Nacos route. The v1 API returns errors as
-/// plain text. The others return JSON, or plain text if the parameter check fails.
-fn refusal(version: ApiVersion) -> Value {
+/// plain text, except for batches of configs. The others return JSON, or plain text if the
+/// parameter check fails.
+fn refusal(route: &Route, version: ApiVersion) -> Value {
     let words = json!({"schema": {"type": "string"}});
     let fault = json!({"schema": {"$ref": "#/components/schemas/Fault"}});
     let content = match version {
-        ApiVersion::V1 => json!({"text/plain": words}),
+        ApiVersion::V1 if route.path != "/v1/cs/configs" => json!({"text/plain": words}),
         _ => json!({"application/json": fault, "text/plain": words}),
     };
     json!({"description": "Refused, with the reason.", "content": content})
