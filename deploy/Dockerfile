@@ -1,7 +1,7 @@
 # syntax=docker/dockerfile:1
 # Builds an image with one node. Run this in the root of the repository:
 #
-#     docker build -f deploy/Dockerfile -t roster:0.2.0 .
+#     docker build -f deploy/Dockerfile -t roster:1.0.0-rc.1 .
 #
 # Dockerfile.dockerignore lists the files that the build needs. rust-toolchain.toml is not among them, because it requires tools
 # that the build does not need. The image below has the same version of Rust.
