@@ -28,7 +28,8 @@ const POLL_INTERVAL: Duration = Duration::from_millis(250);
 /// from the last repair, it records the differences as violations.
 pub(crate) async fn converge_lists(target: &Target, load: &ChaosWorkload, repaired: Instant) {
     let journal = &load.checker.journal;
-    let until = (repaired + CONVERGENCE_TIMEOUT).max(Instant::now() + LAST_CHANGES);
+    let limit = target.timing.timeout(CONVERGENCE_TIMEOUT);
+    let until = (repaired + limit).max(Instant::now() + LAST_CHANGES);
     loop {
         let expected = load.expected_lists();
         let node_errors = compare_lists(target, &expected).await;
@@ -55,7 +56,7 @@ pub(crate) async fn converge_raft(target: &Target, journal: &RunJournal) {
     let began = Instant::now();
     let mut goal = None;
     while let Some(difference) = compare_raft_states(target, &mut goal).await {
-        if began.elapsed() > CONVERGENCE_TIMEOUT {
+        if began.elapsed() > target.timing.timeout(CONVERGENCE_TIMEOUT) {
             journal.violated(Promise::OneView, difference);
             return;
         }

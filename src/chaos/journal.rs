@@ -17,7 +17,7 @@ use crate::{
     incident::{self, Incident, Sighting, Violation},
     judge::{Effect, FaultHistory, Judge, Observation, Outage, Period},
     progress::ProgressDisplay,
-    promise::Promise,
+    promise::{Promise, Timing},
     target::{Target, TargetKind},
     workload::ServiceAndAddress,
 };
@@ -80,6 +80,8 @@ pub(crate) struct RunRecords {
     pub history: FaultHistory,
     /// When a sequence had each node stopped.
     pub requested: Vec<Outage>,
+    /// When a node turned out to be a new process.
+    pub restarts: Vec<Outage>,
     pub judge: Judge,
     /// The writes of the ledgers.
     pub writes: Vec<AcknowledgedWrite>,
@@ -102,7 +104,11 @@ impl RunRecords {
 
     /// The outages of a deployed cluster that this command did not cause.
     pub(crate) fn unrequested_outages(&self) -> Vec<Outage> {
-        let mut outages = self.history.outages.clone();
+        let mut outages = match self.history.timing {
+            Timing::Judged => self.history.outages.clone(),
+            // A slow node misses probes without any fault, but it must not crash.
+            Timing::Ignored => self.restarts.clone(),
+        };
         outages.retain(|outage| !self.was_stopped(outage.node, outage.period));
         outages
     }
@@ -123,6 +129,7 @@ impl RunRecords {
             samples: Vec::new(),
             history: FaultHistory::new(votes),
             requested: Vec::new(),
+            restarts: Vec::new(),
             judge: Judge::default(),
             writes: Vec::new(),
             caller_writes: Vec::new(),
@@ -166,6 +173,7 @@ impl RunJournal {
         let mut records = RunRecords::new(&votes);
         records.history.is_local = target.kind == TargetKind::Local;
         records.history.is_current_release = target.is_current_release;
+        records.history.timing = target.timing;
 
         Self {
             began: Instant::now(),

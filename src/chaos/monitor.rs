@@ -113,7 +113,8 @@ impl Monitor {
 
     /// Probes the readiness of a node, and returns what is wrong with it, if anything.
     async fn probe(&self, node: usize) -> Option<Effect> {
-        let answer = timeout(PROBE_TIMEOUT, self.target.is_ready(node)).await;
+        let limit = self.target.timing.timeout(PROBE_TIMEOUT);
+        let answer = timeout(limit, self.target.is_ready(node)).await;
         let now = self.journal.seconds();
 
         let mut states = self.states.lock();
@@ -208,17 +209,20 @@ impl Monitor {
         }
     }
 
-    /// Records the outage of a deployed node that restarted between two readiness probes.
+    /// Records a restart. If a deployed node restarted between two readiness probes, this is also
+    /// the only record of its outage.
     fn record_restart(&self, node: usize, period: Period) {
-        if self.target.kind == TargetKind::Local || self.has_failed_since(node, period.from) {
-            return;
-        }
-        self.states.lock()[node].last_failure = period.until;
         let outage = Outage {
             node,
             effect: Effect::Down,
             period,
         };
+        self.journal.records().restarts.push(outage);
+
+        if self.target.kind == TargetKind::Local || self.has_failed_since(node, period.from) {
+            return;
+        }
+        self.states.lock()[node].last_failure = period.until;
         self.journal.records().history.outages.push(outage);
         self.journal
             .say(format_args!("node {} has restarted", node + 1));

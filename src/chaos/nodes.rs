@@ -30,6 +30,7 @@ use super::{
     fault::NON_VOTER_TIMEOUT,
     http_client::HttpClient,
     platform::Platform,
+    promise::Timing,
     shim::Shim,
     target::{Target, TargetKind, TargetNode},
 };
@@ -90,6 +91,7 @@ impl ChaosCluster {
         let mut target = Target {
             kind: TargetKind::Local,
             is_current_release: platform.previous.is_none(),
+            timing: Timing::Judged,
             nodes: Vec::new(),
             http: HttpClient::new(plaintext_client_builder())?,
         };

@@ -3,6 +3,8 @@
 //! All times are in seconds. They repeat the documented defaults on purpose: if they came from the
 //! nodes' settings or code, a slower node would move its own deadline.
 
+use std::time::Duration;
+
 use clap::ValueEnum;
 use serde::Serialize;
 
@@ -28,6 +30,24 @@ pub(crate) const CUT_OFF_HOLD: f64 = 180.0;
 const SUSPICION: f64 = 8.0 + 4.0;
 /// Until a node has noticed that a suspected provider answers again.
 const SUSPICION_SCAN: f64 = 1.0;
+
+/// Whether a run holds the cluster to its deadlines.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Timing {
+    Judged,
+    /// The machines are known to be too slow, so only loss and recovery count.
+    Ignored,
+}
+
+impl Timing {
+    /// How long to wait for something that takes at most `usual` on an ordinary machine.
+    pub(crate) fn timeout(self, usual: Duration) -> Duration {
+        match self {
+            Self::Judged => usual,
+            Self::Ignored => usual * 5,
+        }
+    }
+}
 
 /// The promises that a cluster must keep. The report prints their descriptions.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, ValueEnum)]

@@ -15,7 +15,7 @@ use crate::{
     journal::RunJournal,
     monitor::Monitor,
     nodes::ChaosCluster,
-    promise::{Deadline, Promise},
+    promise::{Deadline, Promise, Timing},
     report::{ChaosReport, RunCoverage},
     sample::Sampler,
     stall,
@@ -41,6 +41,14 @@ const CHECKED_AT_THE_END: [Promise; 5] = [
     Promise::OneView,
     Promise::FinalPush,
     Promise::Recovers,
+];
+/// The promises that a slow machine can break.
+const WITH_DEADLINES: [Promise; 5] = [
+    Promise::Available,
+    Promise::Fresh,
+    Promise::NoGhosts,
+    Promise::Callable,
+    Promise::Honest,
 ];
 
 /// A run in progress.
@@ -92,7 +100,7 @@ impl ChaosRun {
             stop_explaining.clone(),
         ));
         let coverage = RunCoverage {
-            unchecked: find_invisible_promises(target.kind),
+            unchecked: find_invisible_promises(target),
             has_persistent_instances: load.may_persist_instances,
             ..RunCoverage::default()
         };
@@ -131,7 +139,7 @@ impl ChaosRun {
         sleep(SHORTEST_COOL_DOWN).await;
         wait_until(LONGEST_COOL_DOWN - SHORTEST_COOL_DOWN, &|| {
             !self.load.checker.has_ghost_from_before(repaired_at)
-                && self.has_followed_frozen_providers()
+                && (self.target.timing == Timing::Ignored || self.has_followed_frozen_providers())
         })
         .await;
 
@@ -201,18 +209,23 @@ impl ChaosRun {
 }
 
 /// The promises that cannot be seen in this kind of cluster, each with the reason.
-fn find_invisible_promises(kind: TargetKind) -> BTreeMap<Promise, &'static str> {
+fn find_invisible_promises(target: &Target) -> BTreeMap<Promise, &'static str> {
     let mut promises = BTreeMap::new();
-    if kind != TargetKind::Local {
+    if target.kind != TargetKind::Local {
         promises.insert(
             Promise::Bounded,
             "it needs access to the processes of the nodes",
         );
         promises.insert(Promise::Healthy, "it needs the logs of the nodes");
     }
-    if kind == TargetKind::Foreign {
+    if target.kind == TargetKind::Foreign {
         promises.insert(Promise::Honest, "it needs Roster's health verdict");
         promises.insert(Promise::Linearizable, "it needs Roster's strong reads");
+    }
+    if target.timing == Timing::Ignored {
+        for promise in WITH_DEADLINES {
+            promises.insert(promise, "deadlines were ignored");
+        }
     }
     promises
 }

@@ -12,7 +12,7 @@ use crate::{
     fault::{FaultKind, LONG_FAULT, TargetedFault, name},
     journal::InjectedFault,
     judge::{Effect, Outage, Period},
-    promise::{Promise, WRITE_DEADLINE},
+    promise::{Promise, Timing, WRITE_DEADLINE},
     random::seeded_rng,
     run::ChaosRun,
     target::{TargetKind, name_nodes},
@@ -88,6 +88,11 @@ impl Sequence {
                 let nodes = choose_nodes(run, kind, &mut rng).await?;
                 restart(run, control, kind, &nodes).await?;
             }
+        }
+
+        // No deadline would show a node that takes no writes after the last fault.
+        if run.target.timing == Timing::Ignored {
+            wait_for_health(run).await?;
         }
         Ok(())
     }
@@ -165,7 +170,7 @@ async fn restart(
     result?;
 
     let all_nodes = 0..run.target.nodes.len();
-    wait_until(CLIENT_WAIT, &|| {
+    wait_until(run.target.timing.timeout(CLIENT_WAIT), &|| {
         all_nodes
             .clone()
             .all(|node| has_written_since(run, node, until))
@@ -192,8 +197,9 @@ async fn wait_for_health(run: &ChaosRun) -> Result<()> {
 async fn check_safe_to_stop(run: &ChaosRun) -> Result<()> {
     // A node acknowledges a write only when it has caught up with a quorum.
     let now = run.journal.seconds();
+    let limit = run.target.timing.timeout(CLIENT_WAIT);
     for node in 0..run.target.nodes.len() {
-        if !wait_until(CLIENT_WAIT, &|| has_written_since(run, node, now)).await {
+        if !wait_until(limit, &|| has_written_since(run, node, now)).await {
             bail!(ControlError(format!(
                 "node {} takes no writes, so no further node was stopped",
                 node + 1
@@ -244,8 +250,9 @@ async fn wait_while_stopped(
     nodes: &[usize],
     began: f64,
 ) -> Result<()> {
+    let limit = run.target.timing.timeout(STOP_WAIT);
     for &node in nodes {
-        if !wait_until(STOP_WAIT, &|| run.monitor.has_failed_since(node, began)).await {
+        if !wait_until(limit, &|| run.monitor.has_failed_since(node, began)).await {
             let main = &run.target.nodes[node].main;
             bail!(ControlError(format!(
                 "--stop reported success, but {main} kept answering"
@@ -258,7 +265,7 @@ async fn wait_while_stopped(
     if !matches!(kind, FaultKind::KillMajority | FaultKind::KillAll) {
         let now = run.journal.seconds();
         let others = (0..run.target.nodes.len()).filter(|other| !nodes.contains(other));
-        wait_until(CLIENT_WAIT, &|| {
+        wait_until(run.target.timing.timeout(CLIENT_WAIT), &|| {
             others
                 .clone()
                 .all(|other| has_written_since(run, other, now))

@@ -13,6 +13,7 @@ use roster_schema::{
 
 use crate::{
     http_client::{HttpClient, encode},
+    promise::Timing,
     wait::retry,
 };
 
@@ -62,6 +63,7 @@ pub(crate) struct Target {
     /// Whether the cluster makes all promises of this release. Before cluster version 5 there is no
     /// health verdict, no suspicion of providers, and no help for the clients of a cut-off node.
     pub is_current_release: bool,
+    pub timing: Timing,
     pub nodes: Vec<TargetNode>,
     pub http: HttpClient,
 }
@@ -76,9 +78,10 @@ impl Target {
 
     /// Waits until a node is ready. Fails after [`READY`].
     pub(crate) async fn ready(&self, node: usize) -> Result<()> {
-        retry(READY, || self.check_ready(node))
+        let limit = self.timing.timeout(READY);
+        retry(limit, || self.check_ready(node))
             .await
-            .with_context(|| format!("node {} is not ready in {READY:?}", node + 1))
+            .with_context(|| format!("node {} is not ready in {limit:?}", node + 1))
     }
 
     /// Waits for one node after the other until it is ready.
@@ -125,26 +128,30 @@ impl Target {
     /// Waits until a node calls itself the Raft leader, and returns its index. Fails after
     /// [`READY`].
     pub(crate) async fn leader(&self) -> Result<usize> {
-        retry(READY, || async {
+        let limit = self.timing.timeout(READY);
+        retry(limit, || async {
             for node in 0..self.nodes.len() {
                 if self.is_leader(node).await {
                     return Ok(node);
                 }
             }
-            bail!("there is no leader after {READY:?}")
+            bail!("there is no leader after {limit:?}")
         })
         .await
     }
 
     /// Waits until the cluster is whole. Fails after [`READY`].
     pub(crate) async fn healthy(&self) -> Result<()> {
-        retry(READY, || self.check_each_node()).await
+        retry(self.timing.timeout(READY), || self.check_each_node()).await
     }
 
     /// Fails with the first reason why the cluster is not whole. Of a foreign registry, only the
     /// readiness is known.
     pub(crate) async fn check_health(&self) -> Result<()> {
-        retry(VERDICT_DELAY, || self.check_each_node()).await
+        retry(self.timing.timeout(VERDICT_DELAY), || {
+            self.check_each_node()
+        })
+        .await
     }
 
     async fn check_each_node(&self) -> Result<()> {
@@ -214,7 +221,7 @@ impl Target {
         let target = format!("/v1/ns/cluster?{query}");
 
         // A registry may acknowledge the service before it has it.
-        retry(CALL_TIMEOUT, || {
+        retry(self.timing.timeout(CALL_TIMEOUT), || {
             self.http.require(Method::PUT, main, &target, "")
         })
         .await?;

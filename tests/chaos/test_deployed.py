@@ -9,7 +9,7 @@ import pytest
 
 from chaos.deployment import DATA, PORT, Deployment
 from deploy.hosts import NEEDS_MACHINES, Network
-from harness.chaos import promises
+from harness.chaos import assert_recovered_without_loss, promises
 from harness.waiting import wait_until
 
 pytestmark = [*NEEDS_MACHINES, pytest.mark.needs("curl", "flock", "setsid")]
@@ -151,6 +151,20 @@ def test_a_supervisor_may_restart_the_node_at_once(cluster):
 
     assert [fault["fault"] for fault in report["faults"]] == ["kill-leader"]
     assert {"covered", "recovers"} <= promises(report, "kept").keys()
+
+
+@pytest.mark.parametrize(("signal_name", "verdict"), [("STOP", "passed"), ("KILL", "inconclusive")])
+def test_ignored_deadlines_allow_a_slow_node_but_no_crash(cluster, signal_name, verdict):
+    cluster.supervise()
+    commands = ["--stop", cluster.command("kill"), "--start", "true"]
+    run = cluster.chaos("--ignore-deadlines", "--faults", "kill-leader", *commands)
+    run.wait_for("all faults are repaired")
+
+    node = "$(cat /run/roster.pid)"
+    cluster.hosts[2].sh(f"kill -{signal_name} {node}; sleep 15; kill -CONT {node}")
+    report = run.finish(verdict)
+
+    assert_recovered_without_loss(report)
 
 
 def test_a_failing_stop_command_is_inconclusive(cluster):

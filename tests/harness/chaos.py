@@ -64,3 +64,9 @@ class ChaosRun(Process):
 def promises(report, result):
     """What the report says of each promise that is `kept`, `broken` or `not-checked`."""
     return {each["promise"]: each["says"] for each in report["checks"] if each["result"] == result}
+
+
+def assert_recovered_without_loss(report):
+    """Checks that a run with --ignore-deadlines had the evidence for all that it can judge."""
+    judged = {"durable", "linearizable", "one-view", "never-back", "final-push", "recovers"}
+    assert promises(report, "kept").keys() == judged | {"covered"}, promises(report, "not-checked")

@@ -90,11 +90,12 @@ impl NodeCommands {
     async fn run(&self, template: &str, node: usize) -> Result<()> {
         let line = expand(template, &self.target.nodes[node].main, node);
         let log = self.dir.join(format!("commands-{}.log", node + 1));
+        let limit = self.target.timing.timeout(TIMEOUT);
         let turn = self.turns[node].clone().acquire_owned().await?;
 
         let task = tokio::spawn(async move {
             let _turn = turn;
-            run_in_shell(&line, &log)
+            run_in_shell(&line, &log, limit)
                 .await
                 .with_context(|| ControlError(format!("`{line}` failed")))
         });
@@ -109,13 +110,15 @@ impl NodeControl for NodeCommands {
     }
 
     async fn start(&self, node: usize) -> Result<()> {
-        let until = Instant::now() + TIMEOUT;
+        let limit = self.target.timing.timeout(TIMEOUT);
+        let interval = self.target.timing.timeout(START_INTERVAL);
+        let until = Instant::now() + limit;
         let mut attempts = 0;
         // The first attempt is unconditional: a wrong `--stop` may have hit another node, which
         // `--start` then hits too. It may fail if a supervisor was faster.
         loop {
             let outcome = self.run(&self.start, node).await;
-            if let Ok(Ok(())) = timeout(START_INTERVAL, self.target.ready(node)).await {
+            if let Ok(Ok(())) = timeout(interval, self.target.ready(node)).await {
                 self.stopped.lock().remove(&node);
                 return Ok(());
             }
@@ -126,7 +129,7 @@ impl NodeControl for NodeCommands {
             }
             ensure!(
                 Instant::now() < until,
-                "node {} is not ready {TIMEOUT:?} after --start",
+                "node {} is not ready {limit:?} after --start",
                 node + 1
             );
         }
@@ -145,7 +148,7 @@ fn expand(template: &str, main: &str, index: usize) -> String {
 
 /// Runs a command line, and appends its output to `log`. A pipe would not do: a node that the
 /// command starts in the background would keep it open.
-async fn run_in_shell(line: &str, log: &Path) -> Result<()> {
+async fn run_in_shell(line: &str, log: &Path, limit: Duration) -> Result<()> {
     let output = File::options().create(true).append(true).open(log)?;
     let earlier_bytes = output.metadata()?.len() as usize;
     let mut child = Command::new("sh")
@@ -157,11 +160,11 @@ async fn run_in_shell(line: &str, log: &Path) -> Result<()> {
         .process_group(0)
         .spawn()?;
 
-    let Ok(status) = timeout(TIMEOUT, child.wait()).await else {
+    let Ok(status) = timeout(limit, child.wait()).await else {
         if let Some(group) = child.id().and_then(|id| Pid::from_raw(id.cast_signed())) {
             kill_process_group(group, Signal::KILL)?;
         }
-        bail!("it did not end within {TIMEOUT:?}. It must not wait for a password");
+        bail!("it did not end within {limit:?}. It must not wait for a password");
     };
 
     let status = status?;

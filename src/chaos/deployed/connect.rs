@@ -16,6 +16,7 @@ use tokio::time::{sleep, timeout};
 use crate::{
     args::ChaosArgs,
     http_client::{HttpClient, encode, quote},
+    promise::Timing,
     target::{READINESS_PATH, Target, TargetKind, TargetNode},
 };
 
@@ -108,9 +109,15 @@ pub(super) async fn connect(args: &ChaosArgs, namespace: &str) -> Result<Target>
 fn build_target(args: &ChaosArgs, namespace: &str) -> Result<Target> {
     let scheme = args.server[0].scheme;
     let tls = args.tls.config_for(&format!("{scheme}://"))?;
+    let timing = if args.ignore_deadlines {
+        Timing::Ignored
+    } else {
+        Timing::Judged
+    };
 
     let mut http = HttpClient::new(client_builder(tls.clone()))?;
     http.scheme = scheme;
+    http.timeout = timing.timeout(http.timeout);
     http.namespace = Some(namespace.to_owned());
     http.context_path = match args.context_path.trim_matches('/') {
         "" => String::new(),
@@ -130,6 +137,7 @@ fn build_target(args: &ChaosArgs, namespace: &str) -> Result<Target> {
             node.main
         );
 
+        node.grpc.timeout = timing.timeout(node.grpc.timeout);
         node.grpc.namespace = namespace.into();
         node.grpc.token = http.token.clone();
         if scheme == "https" {
@@ -140,6 +148,7 @@ fn build_target(args: &ChaosArgs, namespace: &str) -> Result<Target> {
     Ok(Target {
         kind: TargetKind::Foreign,
         is_current_release: false,
+        timing,
         nodes,
         http,
     })

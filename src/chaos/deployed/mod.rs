@@ -265,7 +265,7 @@ async fn restore_nodes(run: &mut ChaosRun, commands: &NodeCommands) {
     // Each --stop gets the time to take effect. Otherwise its node would stop after --start.
     commands.wait_for_commands().await;
     let stops = run.journal.records().requested.clone();
-    wait_until(STOP_EFFECT, &|| {
+    wait_until(run.target.timing.timeout(STOP_EFFECT), &|| {
         stops
             .iter()
             .all(|stop| run.monitor.has_failed_since(stop.node, stop.period.from))

@@ -2,6 +2,8 @@
 
 use serde::Serialize;
 
+use crate::promise::Timing;
+
 /// Two reports of a node that are at most this far apart describe one period.
 const REPORT_GAP: f64 = 2.5;
 
@@ -145,6 +147,7 @@ pub(crate) struct FaultHistory {
     pub is_local: bool,
     /// False for an earlier release or another registry, which have wider limits.
     pub is_current_release: bool,
+    pub timing: Timing,
 }
 
 impl FaultHistory {
@@ -160,6 +163,7 @@ impl FaultHistory {
             stalls: Vec::new(),
             is_local: false,
             is_current_release: true,
+            timing: Timing::Judged,
         }
     }
 

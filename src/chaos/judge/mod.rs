@@ -21,7 +21,7 @@ pub(crate) use self::{
 };
 use crate::{
     incident::{Sighting, Violation},
-    promise::{Deadline, Excuse, PUSH_DEADLINE, Promise, WRITE_DEADLINE},
+    promise::{Deadline, Excuse, PUSH_DEADLINE, Promise, Timing, WRITE_DEADLINE},
     workload::ServiceAndAddress,
 };
 
@@ -68,8 +68,13 @@ impl Judge {
                 violations.extend(self.judge_absence(history, absence));
             }
             Observation::Rejoin { node, period } => {
-                violations.extend(self.judge_rejoin(history, node, period));
+                return Vec::from_iter(self.judge_rejoin(history, node, period));
             }
+        }
+
+        // Slowness alone can cause all but a rejoin, because it also lets leases run out.
+        if history.timing == Timing::Ignored {
+            violations.clear();
         }
         violations
     }

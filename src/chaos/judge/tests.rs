@@ -300,6 +300,27 @@ fn a_restart_is_no_cause_to_discard_data() {
 }
 
 #[test]
+fn ignored_deadlines_allow_lateness_but_no_discarded_data() {
+    let mut slow = history(&[]);
+    slow.timing = Timing::Ignored;
+
+    for late in [
+        delay(Deadline::ConfigWrite, 200.0),
+        ghost(Deadline::Killed, 200.0),
+        absence(200.0),
+    ] {
+        assert!(Judge::default().judge(&slow, late).is_empty());
+    }
+
+    let period = Period::new(100.0, 105.0);
+    assert_broken(
+        &slow,
+        Observation::Rejoin { node: 1, period },
+        Promise::Honest,
+    );
+}
+
+#[test]
 fn a_stall_gives_a_ghost_a_lease_only_if_its_node_stalled_too() {
     let mut history = history(&[]);
     history.stalls.push(Period::new(101.0, 103.0));

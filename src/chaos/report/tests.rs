@@ -5,6 +5,7 @@ use crate::{
     http_client::HttpClient,
     journal::{AcknowledgedWrite, VerifiedWrite},
     judge::{Effect, Outage},
+    promise::Timing,
     target::TargetNode,
 };
 
@@ -21,6 +22,7 @@ fn report(records: RunRecords, seconds: f64) -> ChaosReport {
     let target = Target {
         kind: TargetKind::Deployed,
         is_current_release: true,
+        timing: Timing::Judged,
         nodes: (1..=3)
             .map(|port| TargetNode::new("127.0.0.1", port))
             .collect(),

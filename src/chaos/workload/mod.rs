@@ -52,7 +52,7 @@ pub(crate) use self::{
 };
 use crate::{
     journal::RunJournal,
-    promise::Deadline,
+    promise::{Deadline, Timing},
     random::{jitter, seeded_rng},
     target::{Target, TargetKind},
 };
@@ -145,7 +145,8 @@ impl ChaosWorkload {
             load.spawn_callers(seed);
         }
 
-        timeout(BEGINNING, load.wait_for_registrations())
+        let limit = target.timing.timeout(BEGINNING);
+        timeout(limit, load.wait_for_registrations())
             .await
             .context("clients cannot register, although no fault was injected yet")?;
         Ok(load)
@@ -191,7 +192,7 @@ impl ChaosWorkload {
         }
         self.client_tasks
             .spawn(dying::run(self.target.clone(), self.checker.clone()).boxed());
-        if self.target.is_current_release {
+        if self.target.is_current_release && self.target.timing == Timing::Judged {
             self.client_tasks
                 .spawn(freezing::run(self.target.clone(), self.checker.clone()).boxed());
         }
