@@ -260,8 +260,58 @@ fn paths_in_the_documentation_exist() {
     );
 }
 
+/// The lines in the code blocks of a Markdown text, without the comments at their ends.
+fn code_lines(markdown: &str) -> Vec<&str> {
+    let mut lines = Vec::new();
+    for block in markdown.split("```").skip(1).step_by(2) {
+        // The labels of a diagram are translated.
+        if block.contains('─') {
+            continue;
+        }
+
+        // The first line has the language, and in a guide the machines on which tests run it.
+        for line in block.trim_end().lines().skip(1) {
+            let code = line.split_once("  # ").map_or(line, |(code, _)| code);
+            lines.push(code.trim());
+        }
+    }
+    lines
+}
+
+/// Tests run the commands of the English pages only, so a translation must not have others.
+#[test]
+fn chinese_pages_have_the_commands_and_output_of_the_english_ones() {
+    let readme = Path::new(env!("CARGO_MANIFEST_DIR")).join("README.zh-CN.md");
+    let text = fs::read_to_string(&readme).expect("a text");
+    let mut pages = files_below("docs/zh", "md");
+    pages.push((readme, text));
+
+    for (path, chinese) in pages {
+        let page = path.display();
+        let Some((_, link)) = chinese.split_once("[English](") else {
+            panic!("{page} must link to its original as [English](PATH)");
+        };
+        let (original, _) = link.split_once(')').expect("the end of the link");
+        let english = fs::read_to_string(path.with_file_name(original)).expect("the original");
+
+        let (actual, expected) = (code_lines(&chinese), code_lines(&english));
+        for index in 0..actual.len().max(expected.len()) {
+            assert_eq!(
+                actual.get(index),
+                expected.get(index),
+                "the code blocks of {page} differ from those of {original}"
+            );
+        }
+    }
+}
+
 #[test]
 fn rules_notice_what_they_forbid() {
+    assert_eq!(
+        code_lines("a\n```sh on n1\nb  # c\nd#e\n```\nf\n```text\ng ─> h\n```"),
+        ["b", "d#e"]
+    );
+
     let file = "# $no\na = { $b }\n    and { $c }\nd = e";
     assert_eq!(
         Vec::from_iter(messages(file)),
