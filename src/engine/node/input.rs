@@ -115,7 +115,7 @@ pub enum Input {
     /// The node is saturated, and requests wait up to so many milliseconds before they become
     /// inputs. 0 when that is over.
     QueueDelay(Millis),
-    /// The quotas of namespaces. Comes before any instance is added.
+    /// The quotas of namespaces. They replace the earlier ones.
     Quotas(Arc<NamespaceQuotas>),
     /// An operator sets a switch on this node alone.
     Switch(Switch),

@@ -58,10 +58,7 @@ use crate::{
         self_preservation::SelfPreservation,
     },
     push::{FuzzyWatches, PushCounts, PushEngine, PushSettings},
-    registry::{
-        Change, ClientNo, InstanceQuota, Registry, RegistryLimits, RegistrySize, ServiceNo,
-        TraceEntry,
-    },
+    registry::{Change, ClientNo, Registry, RegistryLimits, RegistrySize, ServiceNo, TraceEntry},
     task::DelayedTasks,
 };
 
@@ -430,7 +427,7 @@ impl Node {
             }
             Input::Quotas(quotas) => {
                 self.reader.configs.write().quotas = quotas.clone();
-                self.registry.quota = InstanceQuota::new(quotas);
+                self.registry.set_quotas(quotas);
             }
             Input::Switch(switch) => self.update_switches(|switches| switches.set(switch)),
         }

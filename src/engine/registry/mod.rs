@@ -69,7 +69,7 @@ pub use health_status::StatusKey;
 pub use history::{RevisionError, StateHash};
 pub use listener_departures::DepartedListener;
 pub use listener_table::{HeldContent, ListenerTable, ListeningClient, LongPollEntry};
-pub(crate) use quota::InstanceQuota;
+use quota::InstanceQuota;
 pub use record::address;
 use roster_model::{
     Cause, ClientId, CommittedKey, ConfigKey, HybridTime, Millis, ServiceKey, SteadyTime, Tick,
@@ -176,7 +176,7 @@ pub struct Registry {
     revision: HybridTime,
     trace: trace::Trace,
     size: RegistrySize,
-    pub(crate) quota: InstanceQuota,
+    quota: InstanceQuota,
     /// The time of the current change.
     now: Tick,
     changes: ChangeBatch,

@@ -13,19 +13,12 @@ const RECONNECT_QUOTA_FACTOR: usize = 4;
 
 /// The number of instances of each namespace that has a quota.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct InstanceQuota {
+pub(super) struct InstanceQuota {
     limits: Arc<NamespaceQuotas>,
     counts: BTreeMap<CompactString, usize>,
 }
 
 impl InstanceQuota {
-    pub(crate) fn new(limits: Arc<NamespaceQuotas>) -> Self {
-        Self {
-            limits,
-            counts: BTreeMap::new(),
-        }
-    }
-
     /// The number of instances in a namespace. Always 0 for a namespace without a quota.
     fn count(&self, namespace: &str) -> usize {
         self.counts.get(namespace).copied().unwrap_or_default()
@@ -43,6 +36,23 @@ impl InstanceQuota {
 }
 
 impl Registry {
+    /// Replaces the quotas. Instances beyond a new quota stay.
+    pub(crate) fn set_quotas(&mut self, limits: Arc<NamespaceQuotas>) {
+        if limits.instances == self.quota.limits.instances {
+            return;
+        }
+
+        // Namespaces that had no quota were not counted.
+        self.quota = InstanceQuota {
+            limits,
+            counts: BTreeMap::new(),
+        };
+        for (_, service) in self.services.iter() {
+            let instances = service.lock().instances;
+            self.quota.record(&service.key.namespace, instances, 0);
+        }
+    }
+
     /// Fails if publishing `instances` in place of `replaced` existing ones would make the
     /// namespace grow beyond its quota. If the service already has all their addresses, as after a
     /// reconnect, [`RECONNECT_QUOTA_FACTOR`] times the quota is allowed.

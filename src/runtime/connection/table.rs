@@ -70,7 +70,7 @@ pub struct Limits {
 pub struct ConnectionSettings {
     /// When silent clients get a detection request, and when they are disconnected.
     pub liveness: Liveness,
-    /// Limits for the number of connections.
+    /// Limits for the number of connections, until [`Connections::set_limits`] replaces them.
     pub limits: Limits,
     /// How long a request waits for the set-up of its connection.
     pub setup_hold: Duration,
@@ -123,6 +123,7 @@ pub struct Connections {
 
 #[derive(Default)]
 struct ConnectionTable {
+    limits: Limits,
     connections: HashMap<ClientId, Arc<Connection>>,
     per_ip: HashMap<IpAddr, usize>,
     /// The connections with a watch or an xDS stream. They count against no limit here.
@@ -165,7 +166,10 @@ impl Connections {
             acks: AckQueue::new(runtime.clone(), metrics),
             runtime,
             settings,
-            table: RwLock::default(),
+            table: RwLock::new(ConnectionTable {
+                limits: settings.limits,
+                ..ConnectionTable::default()
+            }),
             idle_queue: Mutex::new(IdleQueue::new()),
             numbered: AtomicU64::new(0),
             accepted: AtomicU32::new(0),
@@ -185,6 +189,11 @@ impl Connections {
     /// The timeouts and limits of client connections.
     pub fn settings(&self) -> &ConnectionSettings {
         &self.settings
+    }
+
+    /// Replaces the limits for the number of connections. Connections beyond them stay open.
+    pub fn set_limits(&self, limits: Limits) {
+        self.table.write().limits = limits;
     }
 
     /// The tasks that wait for changes of services. They are notified only while
@@ -290,9 +299,7 @@ impl Connections {
             ConnectionPhase::Closed(_) => return Err(SetupError::Closed),
         }
 
-        self.table
-            .write()
-            .accept(connection, &self.settings.limits)?;
+        self.table.write().accept(connection)?;
         self.idle_queue
             .lock()
             .insert(connection.id.clone(), connection.accepted);
@@ -566,9 +573,7 @@ impl Connections {
         let connection = {
             let table = self.table.read();
             let client = table.connections.get(id);
-            if client
-                .is_some_and(|client| table.check_limits(client, &self.settings.limits).is_err())
-            {
+            if client.is_some_and(|client| table.check_limits(client).is_err()) {
                 tracing::debug!(connection = %id, "not moved: no room for its return");
                 return;
             }
@@ -866,8 +871,8 @@ impl Connections {
 impl ConnectionTable {
     /// Adds a connection to the table, unless the node or the client's IP address has reached its
     /// limit.
-    fn accept(&mut self, connection: &Arc<Connection>, limits: &Limits) -> Result<(), SetupError> {
-        self.check_limits(connection, limits)?;
+    fn accept(&mut self, connection: &Arc<Connection>) -> Result<(), SetupError> {
+        self.check_limits(connection)?;
         *self.per_ip.entry(connection.peer.ip()).or_default() += 1;
         self.connections
             .insert(connection.id.clone(), connection.clone());
@@ -875,15 +880,16 @@ impl ConnectionTable {
     }
 
     /// Fails if there is no room for one more connection from the IP address of this one.
-    fn check_limits(&self, connection: &Connection, limits: &Limits) -> Result<(), SetupError> {
-        if let Some(total) = limits
+    fn check_limits(&self, connection: &Connection) -> Result<(), SetupError> {
+        if let Some(total) = self
+            .limits
             .total
             .filter(|total| self.connections.len() >= *total)
         {
             return Err(SetupError::Total(total));
         }
         let from_here = self.per_ip.get(&connection.peer.ip()).unwrap_or(&0);
-        if let Some(per_ip) = limits.per_ip.filter(|per_ip| *from_here >= *per_ip) {
+        if let Some(per_ip) = self.limits.per_ip.filter(|per_ip| *from_here >= *per_ip) {
             return Err(SetupError::PerIp(per_ip));
         }
         Ok(())
