@@ -80,6 +80,6 @@ fn run(cli: Cli) -> anyhow::Result<ExitCode> {
 
 /// Prints the error with its causes in one line.
 fn fail(error: &anyhow::Error) -> ExitCode {
-    roster_process::terminal::say(format_args!("roster: {error:#}"));
+    roster_process::terminal::report_fatal(error);
     ExitCode::FAILURE
 }

@@ -13,3 +13,4 @@
 pub mod files;
 pub mod process;
 pub mod sockets;
+pub mod systemd;

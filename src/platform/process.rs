@@ -1,4 +1,4 @@
-//! Signals, limits and clocks of this process, and its supervisor.
+//! Signals, limits and clocks of this process.
 
 use std::{env, io, process::Command, time::Duration};
 
@@ -30,6 +30,28 @@ impl StopSignals {
         tokio::select! {
             _ = self.interrupt.recv() => {}
             _ = self.terminate.recv() => {}
+        }
+    }
+}
+
+/// SIGHUP, which asks for a reload, or says that the terminal was closed. It never arrives on
+/// Windows.
+pub struct HangupSignal(#[cfg(unix)] Signal);
+
+impl HangupSignal {
+    /// From now on the signal does not end the process. One that nobody awaits yet is kept.
+    pub fn listen() -> io::Result<Self> {
+        cfg_select! {
+            unix => signal(SignalKind::hangup()).map(Self),
+            windows => Ok(Self()),
+        }
+    }
+
+    /// Waits for the next signal.
+    pub async fn received(&mut self) {
+        cfg_select! {
+            unix => { self.0.recv().await; }
+            windows => { std::future::pending::<()>().await; }
         }
     }
 }
@@ -86,20 +108,4 @@ pub fn thread_cpu_time() -> Duration {
             START.get_or_init(std::time::Instant::now).elapsed()
         }
     }
-}
-
-/// After how long without [`notify_watchdog`] systemd restarts this process. `None` unless its unit
-/// has `WatchdogSec`.
-pub fn watchdog_timeout() -> Option<Duration> {
-    cfg_select! {
-        unix => sd_notify::watchdog_enabled(),
-        windows => None,
-    }
-}
-
-/// Tells systemd that this process works. Blocks if systemd does not read.
-pub fn notify_watchdog() -> io::Result<()> {
-    #[cfg(unix)]
-    sd_notify::notify(&[sd_notify::NotifyState::Watchdog])?;
-    Ok(())
 }

@@ -1,7 +1,8 @@
 //! Prints messages of the commands.
 //!
 //! `println!` and `eprintln!` panic when the reader has closed the pipe, as in
-//! `roster service list | head -1`. These functions do not.
+//! `roster service list | head -1`. These functions do not. In the journal of systemd, they also
+//! give each line its priority.
 
 use std::{
     fmt,
@@ -9,10 +10,11 @@ use std::{
 };
 
 use anyhow::Context;
+use roster_platform::systemd::{Priority, stderr, stdout};
 
 /// Writes a line to standard output. A closed pipe is not an error, but a full disk is.
 pub fn print(line: fmt::Arguments<'_>) -> anyhow::Result<()> {
-    match writeln!(io::stdout(), "{line}") {
+    match writeln!(stdout(), "{line}") {
         Err(error) if error.kind() != io::ErrorKind::BrokenPipe => {
             Err(error).context("cannot write to standard output")
         }
@@ -22,5 +24,15 @@ pub fn print(line: fmt::Arguments<'_>) -> anyhow::Result<()> {
 
 /// Writes a line to standard error and ignores errors.
 pub fn say(line: fmt::Arguments<'_>) {
-    let _ = writeln!(io::stderr(), "{line}");
+    let _ = writeln!(stderr(Priority::Info), "{line}");
+}
+
+/// Like [`say`], for a warning.
+pub fn warn(line: fmt::Arguments<'_>) {
+    let _ = writeln!(stderr(Priority::Warning), "warning: {line}");
+}
+
+/// Like [`say`], for the error that ends the program, with its causes.
+pub fn report_fatal(error: &anyhow::Error) {
+    let _ = writeln!(stderr(Priority::Error), "roster: {error:#}");
 }

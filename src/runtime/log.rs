@@ -4,12 +4,18 @@
 //! header with a login, or the text of a refusal, which may quote any of these. Text that a client
 //! has chosen goes through [`Quoted`].
 
-use std::{collections::BTreeMap, fmt, io::IsTerminal};
+use std::{
+    fmt,
+    io::{self, IsTerminal},
+};
 
 use parking_lot::Mutex;
+use roster_platform::systemd::{self, Priority, PriorityWriter};
+use tracing::{Level, Metadata};
 use tracing_subscriber::{
     Layer, Registry,
     filter::{LevelFilter, ParseError, Targets},
+    fmt::MakeWriter,
     layer::SubscriberExt,
     reload,
     util::{SubscriberInitExt, TryInitError},
@@ -61,24 +67,46 @@ pub enum LogError {
     Install(#[from] TryInitError),
 }
 
+/// The setting `log`, parsed.
+#[derive(Clone, Debug, PartialEq)]
+pub struct LogFilter(Targets);
+
+/// Writes events to standard error, each with the priority of its level.
+struct EventWriter;
+
+impl MakeWriter<'_> for EventWriter {
+    type Writer = PriorityWriter<io::Stderr>;
+
+    fn make_writer(&self) -> Self::Writer {
+        systemd::stderr(Priority::Info)
+    }
+
+    fn make_writer_for(&self, event: &Metadata<'_>) -> Self::Writer {
+        systemd::stderr(match *event.level() {
+            Level::ERROR => Priority::Error,
+            Level::WARN => Priority::Warning,
+            Level::INFO => Priority::Info,
+            _ => Priority::Debug,
+        })
+    }
+}
+
 /// The log with its current levels.
 pub struct Log {
     /// The filter from the settings.
-    filter: String,
-    /// Levels that were set while the process runs, by module.
-    levels: Mutex<BTreeMap<&'static str, LevelFilter>>,
+    configured: Mutex<LogFilter>,
+    /// The filter in use: the configured one, and the levels that operators have set since.
     handle: reload::Handle<Targets, Registry>,
 }
 
 impl Log {
     /// Installs the global log of this process, which writes to standard error: plain text, or one
-    /// JSON object per line. Fails if `filter`, the setting `log`, is invalid, or if the process
-    /// has a log already.
-    pub fn install(filter: &str, json: bool) -> Result<Self, LogError> {
-        let (parsed, handle) = reload::Layer::new(parse(filter, &BTreeMap::new())?);
+    /// JSON object per line. Fails if the process has a log already.
+    pub fn install(filter: LogFilter, json: bool) -> Result<Self, LogError> {
+        let (parsed, handle) = reload::Layer::new(filter.0.clone());
         let lines = tracing_subscriber::fmt::layer()
-            .with_ansi(std::io::stderr().is_terminal())
-            .with_writer(std::io::stderr);
+            .with_ansi(io::stderr().is_terminal())
+            .with_writer(EventWriter);
         let lines = if json {
             lines.json().boxed()
         } else {
@@ -89,14 +117,26 @@ impl Log {
             .with(lines)
             .try_init()?;
         Ok(Self {
-            filter: filter.to_owned(),
-            levels: Mutex::default(),
+            configured: Mutex::new(filter),
             handle,
         })
     }
 
-    /// Sets the level of a logger until the process ends, overriding the setting `log`. `logger` is
-    /// a name or a module in `LOGGERS`. Unknown loggers and levels are ignored without an error.
+    /// Uses `filter` if it differs from the configured one. That ends the levels from
+    /// [`Self::set`], which would hide the change.
+    pub fn configure(&self, filter: LogFilter) {
+        let mut configured = self.configured.lock();
+        if *configured == filter {
+            return;
+        }
+        match self.handle.reload(filter.0.clone()) {
+            Ok(()) => *configured = filter,
+            Err(error) => tracing::warn!(%error, "log filter not set"),
+        }
+    }
+
+    /// Sets the level of a logger, overriding the setting `log` until that changes. `logger` is a
+    /// name or a module in `LOGGERS`. Unknown loggers and levels are ignored without an error.
     pub fn set(&self, logger: &str, level: &str) {
         let part = LOGGERS
             .iter()
@@ -105,50 +145,47 @@ impl Log {
         let (Some(part), Ok(level)) = (part, level.parse::<LevelFilter>()) else {
             return;
         };
-        let mut levels = self.levels.lock();
-        levels.insert(part, level);
-        let changed = parse(&self.filter, &levels).map(|filter| self.handle.reload(filter));
+        let changed = self
+            .handle
+            .modify(|targets| targets.extend([(part, level)]));
         match changed {
-            Ok(Ok(())) => tracing::info!(part, %level, "log level set"),
-            Ok(Err(error)) => tracing::warn!(part, %error, "log level not set"),
+            Ok(()) => tracing::info!(part, %level, "log level set"),
             Err(error) => tracing::warn!(part, %error, "log level not set"),
         }
     }
 }
 
-/// Builds the log filter from the setting `log`, overridden by the `levels` that operators have set
-/// since the start. Silences the [`NOISY_CRATES`] unless the setting names them.
-fn parse(filter: &str, levels: &BTreeMap<&'static str, LevelFilter>) -> Result<Targets, LogError> {
-    // An empty part would enable everything.
-    let directives: Vec<&str> = filter
-        .split(',')
-        .map(str::trim)
-        .filter(|directive| !directive.is_empty())
-        .collect();
-    let parsed: Targets = directives
-        .join(",")
-        .parse()
-        .map_err(|fault| LogError::Filter(filter.to_owned(), fault))?;
+impl LogFilter {
+    /// Parses the setting `log`. Silences some noisy libraries unless the setting names them.
+    pub fn parse(filter: &str) -> Result<Self, LogError> {
+        // An empty part would enable everything.
+        let directives: Vec<&str> = filter
+            .split(',')
+            .map(str::trim)
+            .filter(|directive| !directive.is_empty())
+            .collect();
+        let parsed: Targets = directives
+            .join(",")
+            .parse()
+            .map_err(|fault| LogError::Filter(filter.to_owned(), fault))?;
 
-    // `roster::api` also names the crate `roster_api`, so a filter need not know how the code is
-    // divided into crates.
-    let mut targets = parsed.clone();
-    for (target, level) in &parsed {
-        targets = targets.with_target(target.replacen("roster::", "roster_", 1), level);
-    }
-
-    // The important messages of these crates reach the operator as errors of Roster. A filter that
-    // names the crate shows all messages.
-    for noisy in NOISY_CRATES {
-        if !filter.contains(noisy) {
-            targets = targets.with_target(noisy, LevelFilter::OFF);
+        // `roster::api` also names the crate `roster_api`, so a filter need not know how the code
+        // is divided into crates.
+        let mut targets = parsed.clone();
+        for (target, level) in &parsed {
+            targets = targets.with_target(target.replacen("roster::", "roster_", 1), level);
         }
-    }
 
-    for (module, level) in levels {
-        targets = targets.with_target(*module, *level);
+        // The important messages of these crates reach the operator as errors of Roster. A filter
+        // that names the crate shows all messages.
+        for noisy in NOISY_CRATES {
+            if !filter.contains(noisy) {
+                targets = targets.with_target(noisy, LevelFilter::OFF);
+            }
+        }
+
+        Ok(Self(targets))
     }
-    Ok(targets)
 }
 
 #[cfg(test)]
@@ -158,7 +195,21 @@ mod tests {
     #[test]
     fn a_level_that_was_set_replaces_the_configured_one() {
         let shown = |filter: &str, levels: &[(&'static str, LevelFilter)]| {
-            let mut directives: Vec<String> = parse(filter, &levels.iter().copied().collect())
+            let filter = LogFilter::parse(filter).expect("a filter");
+            let (_layer, handle) = reload::Layer::new(filter.0.clone());
+            let log = Log {
+                configured: Mutex::new(filter.clone()),
+                handle,
+            };
+            for (logger, level) in levels {
+                log.set(logger, &level.to_string());
+            }
+            // A reload with the same setting keeps these levels.
+            log.configure(filter);
+
+            let mut directives: Vec<String> = log
+                .handle
+                .clone_current()
                 .expect("a filter")
                 .to_string()
                 .split(',')
@@ -187,8 +238,9 @@ mod tests {
     #[test]
     fn a_filter_by_module_applies_to_the_crate_of_that_module() {
         let enables = |filter, target| {
-            parse(filter, &BTreeMap::new())
+            LogFilter::parse(filter)
                 .expect("a filter")
+                .0
                 .would_enable(target, &tracing::Level::DEBUG)
         };
         for filter in [
@@ -207,7 +259,7 @@ mod tests {
 
     #[test]
     fn an_invalid_filter_is_refused_with_its_text() {
-        let refused = parse("roster=loud", &BTreeMap::new())
+        let refused = LogFilter::parse("roster=loud")
             .expect_err("no level")
             .to_string();
         assert!(

@@ -1,18 +1,44 @@
 //! The command `roster server`.
 
-use std::{io, net::SocketAddr, path::PathBuf, pin::pin, process::ExitCode, sync::Arc, thread};
+use std::{
+    io::{self, IsTerminal},
+    net::SocketAddr,
+    path::PathBuf,
+    pin::pin,
+    process::ExitCode,
+    sync::Arc,
+    thread,
+    time::Duration,
+};
 
 use anyhow::Context;
 use clap::{ArgAction, Args};
-use futures_util::{FutureExt, future::LocalBoxFuture};
+use futures_util::{
+    FutureExt,
+    future::{LocalBoxFuture, join3},
+};
 use roster_auth::AuthMode;
-use roster_platform::process::{StopSignals, restart};
-use roster_process::terminal::{print, say};
-use roster_runtime::Log;
-use roster_settings::{LogFormat, RawSettings, ServerSettings};
+use roster_platform::{
+    process::{HangupSignal, StopSignals, restart},
+    systemd::Notification,
+};
+use roster_process::terminal::{print, report_fatal, say};
+use roster_runtime::{Log, LogError};
+use roster_settings::{LogFormat, RawSettings, ServerSettings, SettingsError};
+use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
-use crate::server::{Server, StopCause, nacos_image};
+use crate::server::{
+    OwnEntryError, Server, StartError, StopCause, nacos_image,
+    reload::{ReloadState, Reloader, SettingsLoader},
+    systemd,
+};
+
+/// The exit code after a wrong setting, `EX_CONFIG` of `sysexits.h`. It tells a supervisor that a
+/// restart would not help.
+const EXIT_WRONG_SETTINGS: u8 = 78;
+/// After SIGHUP, the interval between two checks whether the terminal is still open.
+const TERMINAL_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 const SOURCES: &str = "A setting is a flag (--push-window 1s), an environment variable \
                        (ROSTER_PUSH_WINDOW=1s),
@@ -25,6 +51,9 @@ pub struct ServerArgs {
     /// Settings file in TOML; deploy/roster.toml explains all settings.
     #[arg(long, value_name = "PATH")]
     config: Option<PathBuf>,
+    /// Check the settings and the certificates, and exit.
+    #[arg(long)]
+    check: bool,
     /// Stop when standard input is closed, which happens when the parent process ends.
     #[arg(long, hide = true)]
     exit_with_parent: bool,
@@ -38,22 +67,78 @@ pub struct ServerArgs {
     help: Option<bool>,
 }
 
+impl ServerArgs {
+    fn loader(&self) -> SettingsLoader {
+        SettingsLoader {
+            flags: self.settings.clone(),
+            file: self.config.clone(),
+        }
+    }
+}
+
 /// Runs a node until a signal stops it. Fails if a setting is wrong or the node cannot start.
 pub fn run(args: ServerArgs) -> LocalBoxFuture<'static, anyhow::Result<ExitCode>> {
     Box::pin(execute(args))
 }
 
-/// Loads the settings, starts a node, and stops it at a signal or when it cannot go on. If its data
-/// turns out to be rolled back, restarts the process.
+/// Does what the arguments ask for, and tells the supervisor how that has ended.
 async fn execute(args: ServerArgs) -> anyhow::Result<ExitCode> {
     if args.short_help {
         print(format_args!("{}", short_help().trim_end()))?;
         return Ok(ExitCode::SUCCESS);
     }
 
-    let settings = args.settings.load(args.config.as_deref())?;
+    let result = if args.check {
+        check(&args)
+    } else {
+        let result = serve(&args).await;
+        match &result {
+            Ok(()) => systemd::set_status("stopped").await,
+            Err(error) => systemd::set_status(&format!("failed: {error:#}")).await,
+        }
+        result
+    };
+
+    match result {
+        Ok(()) => Ok(ExitCode::SUCCESS),
+        Err(error) if is_wrong_setting(&error) => {
+            report_fatal(&error);
+            Ok(ExitCode::from(EXIT_WRONG_SETTINGS))
+        }
+        Err(error) => Err(error),
+    }
+}
+
+/// Whether only an edit of the settings can end this error. A port, a host name or a key file may
+/// just not be available yet.
+fn is_wrong_setting(error: &anyhow::Error) -> bool {
+    if let Some(error) = error.downcast_ref::<SettingsError>() {
+        return !error.concerns_key_files();
+    }
+    matches!(error.downcast_ref(), Some(LogError::Filter(..)))
+        || matches!(
+            error.downcast_ref(),
+            Some(StartError::OwnEntry(OwnEntryError::NotAPeer(_)))
+        )
+}
+
+/// Runs `--check`. It opens neither a port nor the data, so it works beside a running node.
+fn check(args: &ServerArgs) -> anyhow::Result<()> {
+    args.loader().load()?;
+    print(format_args!("the settings are valid"))
+}
+
+/// Loads the settings, starts a node, and stops it at a signal or when it cannot go on. If its data
+/// turns out to be rolled back, restarts the process.
+async fn serve(args: &ServerArgs) -> anyhow::Result<()> {
+    // Listen before the settings are read, so that no later change of them is missed.
+    let hangup = HangupSignal::listen()?;
+    let terminal_closed = watch_terminal()?;
+
+    let loader = args.loader();
+    let (settings, filter) = loader.load()?;
     let is_json = settings.log_format == LogFormat::Json;
-    let log = Arc::new(Log::install(&settings.log, is_json)?);
+    let log = Arc::new(Log::install(filter, is_json)?);
     nacos_image::check_environment(&settings)?;
 
     // Install the signal handlers before the node opens its ports, so that no signal is missed.
@@ -66,25 +151,47 @@ async fn execute(args: ServerArgs) -> anyhow::Result<ExitCode> {
         tokio::select! {
             () = signals.received() => {}
             () = parent_ended.cancelled() => {}
+            () = terminal_closed => {}
         }
     });
 
+    systemd::set_status("starting: reading the data").await;
+    let mut server = Server::start_with_log(&settings, Some(log.clone())).await?;
+
     // Serve until somebody stops the node, or it cannot go on.
-    let mut server = Server::start_with_log(&settings, Some(log)).await?;
     let ready = server.ready();
     let addresses = server.addresses();
-    // This future never completes, so that the announcement does not end the `select!`.
     let announce_when_ready = async {
         ready.await;
         announce(addresses, &settings);
-        std::future::pending::<()>().await;
     };
+    let parts = server.parts.clone();
+    let reloader = Reloader {
+        loader: &loader,
+        started_with: &settings,
+        log: &log,
+        parts: &parts,
+    };
+    let (reload_sender, reload_state) = watch::channel(ReloadState::Current);
+    // The reloader never completes, so these do not end the `select!`.
+    let while_serving = join3(
+        announce_when_ready,
+        reloader.run(hangup, reload_sender),
+        systemd::report_status(&parts, reload_state),
+    );
     let cause = tokio::select! {
         cause = server.stop_cause() => Some(cause),
         () = &mut asked_to_stop => None,
-        () = announce_when_ready => None,
+        _ = while_serving => None,
     };
+    // The parts hold the lock of the data directory, which a restart needs.
+    drop(parts);
 
+    // After a rollback the process goes on, and systemd would kill one that has promised to exit.
+    if !matches!(cause, Some(StopCause::RolledBack)) {
+        systemd::notify(Notification::Stopping).await;
+    }
+    systemd::set_status("stopping").await;
     tracing::info!(
         "stopping: closing {} connections",
         server.connections().len()
@@ -101,16 +208,16 @@ async fn execute(args: ServerArgs) -> anyhow::Result<ExitCode> {
         Some(StopCause::RolledBack) => {
             // A signal may have arrived during the shutdown.
             if asked_to_stop.now_or_never().is_some() {
-                return Ok(ExitCode::SUCCESS);
+                return Ok(());
             }
             // `restart` replaces the process, and returns only if that fails.
             Err(restart()).context("cannot restart after a rollback; start the node again")
         }
         Some(StopCause::Removed) => {
             tracing::warn!("this node was removed from the cluster");
-            Ok(ExitCode::SUCCESS)
+            Ok(())
         }
-        None => Ok(ExitCode::SUCCESS),
+        None => Ok(()),
     }
 }
 
@@ -125,6 +232,30 @@ fn short_help() -> String {
         }
     });
     command.render_help().to_string()
+}
+
+/// Returns a future that completes when the terminal to which this process prints has hung up. A
+/// node that only reloaded then would keep its ports, where nobody sees it. Under `nohup` or a
+/// supervisor there is no such terminal.
+fn watch_terminal() -> io::Result<impl Future<Output = ()>> {
+    let had_terminal = prints_to_terminal();
+    let mut hangup = HangupSignal::listen()?;
+    Ok(async move {
+        if !had_terminal {
+            std::future::pending::<()>().await;
+        }
+
+        // A shell may pass the signal on before its terminal is closed.
+        hangup.received().await;
+        while prints_to_terminal() {
+            tokio::time::sleep(TERMINAL_CHECK_INTERVAL).await;
+        }
+    })
+}
+
+/// A terminal that has hung up no longer counts as one.
+fn prints_to_terminal() -> bool {
+    io::stdout().is_terminal() || io::stderr().is_terminal()
 }
 
 /// Starts a thread that cancels `ended` when standard input is closed. An error while reading

@@ -11,6 +11,8 @@
 //!   `executor.rs` and `coalesce.rs` make that cheap, and `connection_job.rs` fair.
 //! - `cluster.rs` starts Raft and the peer streams, and delivers the outputs of the engine.
 //!   `own_entry.rs` finds this node in `peers`.
+//! - `command.rs` is the process around the node. `reload.rs` reads the settings again at SIGHUP,
+//!   and `systemd.rs` reports the state of the node.
 
 mod cluster;
 mod cluster_log;
@@ -23,7 +25,9 @@ mod nacos_image;
 mod own_entry;
 mod parts;
 mod ports;
+mod reload;
 mod request_log;
+mod systemd;
 mod tasks;
 mod tls;
 mod transport;
@@ -472,10 +476,14 @@ fn create_runtime(
     };
     let runtime = Runtime::start(settings.node, membership, data)?;
 
-    let reply = runtime.handle(Input::Quotas(settings.quotas.clone()));
-    debug_assert!(reply.is_ok(), "the node never refuses `Input::Quotas`");
+    set_quotas(&runtime, settings);
     restore(&runtime, data);
     Ok(runtime)
+}
+
+fn set_quotas(runtime: &Runtime, settings: &ServerSettings) {
+    let reply = runtime.handle(Input::Quotas(settings.quotas.clone()));
+    debug_assert!(reply.is_ok(), "the node never refuses `Input::Quotas`");
 }
 
 /// Creates the authorizer, with single sign-on if the settings name a provider.

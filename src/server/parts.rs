@@ -13,10 +13,12 @@ use roster_settings::ServerSettings;
 use crate::server::{
     Signals,
     cluster_log::log_changes,
-    tasks::{BackgroundTasks, notify_watchdog, record_events, redirect_clients, sample_statistics},
+    systemd::notify_watchdog,
+    tasks::{BackgroundTasks, record_events, redirect_clients, sample_statistics},
 };
 
 /// The parts that have background work. [`Server::start`](super::Server::start) builds them.
+#[derive(Clone)]
 pub(super) struct NodeParts {
     pub(super) data: Arc<DataDir>,
     pub(super) runtime: Arc<Runtime>,

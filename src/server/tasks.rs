@@ -7,8 +7,7 @@ use roster_auth::Authorizer;
 use roster_cluster::raft::Group;
 use roster_model::EventKind;
 use roster_ops::{Ops, recorder::FlightRecorder, trend::SAMPLE_INTERVAL};
-use roster_platform::process;
-use roster_runtime::{Runtime, connection::Connections};
+use roster_runtime::connection::Connections;
 use tokio::task::{Id, JoinError, JoinSet};
 use tokio_util::sync::CancellationToken;
 use tracing::Instrument;
@@ -99,22 +98,6 @@ pub(super) async fn redirect_clients(
         connections.reset_surplus(0, &[], |connection| {
             authorizer.expired_identity(connection).is_none()
         });
-    }
-}
-
-/// Tells systemd regularly that the engine is live. Stays silent while the dispatcher hangs, so
-/// that the watchdog of systemd fires. Returns at once unless the unit has `WatchdogSec`.
-pub(super) async fn notify_watchdog(runtime: Arc<Runtime>) {
-    let Some(timeout) = process::watchdog_timeout() else {
-        return;
-    };
-    loop {
-        if runtime.is_live()
-            && let Ok(Err(error)) = tokio::task::spawn_blocking(process::notify_watchdog).await
-        {
-            tracing::warn!(%error, "cannot notify the watchdog of systemd");
-        }
-        tokio::time::sleep(timeout / 4).await;
     }
 }
 

@@ -87,4 +87,20 @@ pub struct ServerSettings {
     pub quotas: Arc<NamespaceQuotas>,
     /// The pause between two rounds of automatic rebalancing. None if it is off.
     pub rebalance_interval: Option<Duration>,
+    /// The values from which all of the above were made.
+    given: Arc<raw::CompleteSettings>,
+}
+
+impl ServerSettings {
+    /// The names of the settings that have another value in `other`. A new primary key counts as a
+    /// change of `encryption_key_file`.
+    pub fn differences(&self, other: &Self) -> Vec<&'static str> {
+        let mut names = self.given.differences(&other.given);
+        if self.encryption_keys.primary_id() != other.encryption_keys.primary_id() {
+            names.push("encryption_key_file");
+        }
+        names.sort_unstable();
+        names.dedup();
+        names
+    }
 }

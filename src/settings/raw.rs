@@ -7,6 +7,7 @@
 )]
 
 use std::{
+    fmt,
     net::IpAddr,
     ops::RangeInclusive,
     path::{Path, PathBuf},
@@ -103,9 +104,19 @@ macro_rules! settings {
         }
 
         /// Every setting, with the default where none was given.
-        struct CompleteSettings { $($($name: $kind,)*)* }
+        #[derive(Clone)]
+        pub(crate) struct CompleteSettings { $($($name: $kind,)*)* }
 
         impl CompleteSettings {
+            /// The names of the settings that have another value in `other`.
+            pub(crate) fn differences(&self, other: &Self) -> Vec<&'static str> {
+                let mut names = Vec::new();
+                $($(if self.$name != other.$name {
+                    names.push(stringify!($name));
+                })*)*
+                names
+            }
+
             /// Flags have priority over `given`, and `given` over the defaults.
             fn merge(
                 flags: RawSettings,
@@ -415,10 +426,18 @@ fn limit(value: usize) -> Option<usize> {
     (value > 0).then_some(value)
 }
 
+/// Shows no values, because [`ServerSettings`] has them in their final form.
+impl fmt::Debug for CompleteSettings {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        out.debug_struct("CompleteSettings").finish_non_exhaustive()
+    }
+}
+
 impl CompleteSettings {
     /// Checks all settings, and builds their final form. An error names the first wrong setting and
     /// its problem.
     fn validate(mut self) -> Result<ServerSettings, (&'static str, String)> {
+        let given = Arc::new(self.clone());
         self.check_relations()?;
         self.find_certificates()?;
 
@@ -431,7 +450,7 @@ impl CompleteSettings {
             dns,
             encryption_keys,
             oidc,
-            ..self.into_settings(tls, cluster)
+            ..self.into_settings(given, tls, cluster)
         })
     }
 
@@ -777,6 +796,7 @@ impl CompleteSettings {
     /// default, such as `dns`.
     fn into_settings(
         mut self,
+        given: Arc<Self>,
         tls: Option<TlsSettings>,
         cluster: ClusterSettings,
     ) -> ServerSettings {
@@ -784,6 +804,7 @@ impl CompleteSettings {
         let kubernetes = self.kubernetes_namespaces.0.take();
 
         ServerSettings {
+            given,
             auth: self.auth(),
             recorder: self.recorder(),
             node: self.node(),

@@ -32,6 +32,16 @@ pub struct SettingsError {
     problem: String,
 }
 
+impl SettingsError {
+    /// Whether the setting names files with keys. Another program may still have to deliver those.
+    pub fn concerns_key_files(&self) -> bool {
+        matches!(
+            self.setting.as_str(),
+            "certificates" | "encryption_key_file"
+        )
+    }
+}
+
 /// Fails with the name of the setting and its problem if `wrong` is true.
 pub(crate) fn refuse_if(
     wrong: bool,

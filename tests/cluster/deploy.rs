@@ -289,7 +289,7 @@ fn the_sample_file_has_every_setting_with_its_default() {
         .lines()
         .filter_map(|line| line.trim_start().strip_prefix("--")?.split(' ').next());
     let flags: BTreeSet<String> = flags
-        .filter(|flag| !["config", "help"].contains(flag))
+        .filter(|flag| !["check", "config", "help"].contains(flag))
         .map(|flag| flag.replace('-', "_"))
         .collect();
     let named: BTreeSet<String> = sample

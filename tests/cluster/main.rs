@@ -58,5 +58,6 @@ mod size;
 mod slips;
 mod support;
 mod suspicion;
+mod systemd;
 mod watch;
 mod wrong_names;

@@ -133,7 +133,7 @@ impl Api {
             && self.authorizer.is_ready()
     }
 
-    /// Sets the level of one logger on this node, until the process ends. Does nothing for an
+    /// Sets the level of one logger on this node, over the setting `log`. Does nothing for an
     /// unknown logger or level, or if this process does not control its log, as in tests.
     pub(super) fn set_log_level(&self, logger: &str, level: &str) {
         if let Some(log) = &self.process.log {

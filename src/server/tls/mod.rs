@@ -173,6 +173,19 @@ impl ClientTls {
     }
 }
 
+/// Fails if a node could not use the certificates that `settings` name. Reads their files.
+pub(super) fn check_certificates(settings: &ServerSettings) -> Result<(), TlsError> {
+    if let Some(tls) = &settings.tls {
+        let (credentials, _) = tls.files.load()?;
+        acceptor(tls, &credentials)?;
+    }
+    if let Some(files) = &settings.cluster.tls {
+        let (credentials, _) = files.load()?;
+        renewal::peer_tls(files, &credentials)?;
+    }
+    Ok(())
+}
+
 /// Builds the TLS acceptor for clients from a loaded certificate.
 fn acceptor(settings: &TlsSettings, credentials: &TlsCredentials) -> Result<TlsAcceptor, TlsError> {
     let config = credentials.server(settings.requires_certificate);

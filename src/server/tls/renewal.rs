@@ -64,19 +64,26 @@ pub(crate) fn load_for_nodes(
     runtime: &Arc<Runtime>,
 ) -> Result<(Arc<PeerTls>, CertificateWatch), TlsError> {
     let (credentials, renewal) = files.load()?;
-    let path = files.certificate.clone();
-    let tls = match PeerTls::new(&credentials) {
-        Ok(tls) => Arc::new(tls),
-        Err(cause) => return Err(TlsError::NotForNodes { path, cause }),
-    };
+    let tls = Arc::new(peer_tls(files, &credentials)?);
     let port = Port::Nodes {
         tls: tls.clone(),
-        path,
+        path: files.certificate.clone(),
     };
     Ok((
         tls,
         CertificateWatch::new(port, renewal, &credentials, runtime.clone()),
     ))
+}
+
+/// Builds the TLS configuration for connections between nodes from the `credentials` in `files`.
+pub(super) fn peer_tls(
+    files: &TlsFiles,
+    credentials: &TlsCredentials,
+) -> Result<PeerTls, TlsError> {
+    PeerTls::new(credentials).map_err(|cause| TlsError::NotForNodes {
+        path: files.certificate.clone(),
+        cause,
+    })
 }
 
 /// Watches the files of a certificate.
