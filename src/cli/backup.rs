@@ -3,14 +3,14 @@
 use std::{
     collections::BTreeMap,
     fmt, fs,
-    io::Read,
+    io::{self, Read},
     num::NonZeroUsize,
     path::{Path, PathBuf},
     process::ExitCode,
-    time::SystemTime,
+    time::{Duration, SystemTime},
 };
 
-use anyhow::{Context, bail, ensure};
+use anyhow::{Context, anyhow, bail, ensure};
 use base64::prelude::{BASE64_STANDARD, Engine};
 use clap::Args;
 use roster_cluster::{
@@ -23,17 +23,18 @@ use roster_cluster::{
 use roster_model::{CommittedValue, limits::BATCH_TIMEOUT, md5_of};
 use roster_ops::{names::nearest, restore::restore_stage};
 use roster_platform::{files::create_directory, process::StopSignals};
-use roster_process::terminal::{print, say};
+use roster_process::terminal::{print, say, warn};
 use roster_runtime::durable::{self, UNFINISHED};
 use roster_schema::{
     NoInput, RestoreAction, RestoreNamespaceRequest, RestoreNamespaceResponse, RestoredValue,
     endpoints,
 };
 use roster_wire::raft::{encode_value, encode_values};
+use tokio::time::Instant;
 
 use crate::{
     ApiArgs,
-    client::{DownloadedFile, download},
+    client::{DownloadedFile, download, is_tls_failure},
     encryption::KeyFileArgs,
     failover::RequestEffect,
     plan::PlanArgs,
@@ -46,6 +47,11 @@ const REQUEST_BYTES: usize = 256 * 1024;
 const UNCONFIRMED: &str = ".unconfirmed";
 /// The length of the hash that stands for the cluster in the name of a scheduled backup.
 const CLUSTER_DIGITS: usize = 8;
+/// The pause before the first retry of a scheduled backup. With less than a second, two attempts
+/// could have the same name.
+const FIRST_RETRY_PAUSE: Duration = Duration::from_secs(2);
+/// The pause doubles up to this.
+const MAX_RETRY_PAUSE: Duration = Duration::from_secs(30);
 
 #[derive(Args)]
 pub(super) struct BackupArgs {
@@ -59,6 +65,10 @@ pub(super) struct BackupArgs {
     /// a restore. Those are never deleted.
     #[arg(long, requires = "keep")]
     new_cluster: bool,
+    /// With --keep: try again for this long while no node answers, or the cluster has no leader.
+    #[arg(long, requires = "keep", default_value = "5m", value_name = "DURATION")]
+    #[arg(value_parser = humantime::parse_duration)]
+    retry_for: Duration,
     #[command(flatten)]
     keys: KeyFileArgs,
     #[command(flatten)]
@@ -84,9 +94,18 @@ pub(super) struct RestoreNamespaceArgs {
 
 /// Runs `roster cluster backup`.
 pub(super) async fn save(args: BackupArgs) -> anyhow::Result<()> {
+    let mut signals = StopSignals::listen()?;
+    tokio::select! {
+        result = make_backup(&args) => result,
+        // An unfinished file is removed.
+        () = signals.received() => bail!("interrupted; the backup is not complete"),
+    }
+}
+
+async fn make_backup(args: &BackupArgs) -> anyhow::Result<()> {
     let keys = args.keys.load()?;
     if let Some(keep) = args.keep {
-        return save_scheduled(&args, keep, &keys).await;
+        return save_scheduled(args, keep, &keys).await;
     }
 
     let backup = download_backup(&args.target, &args.file).await?;
@@ -101,9 +120,78 @@ fn report_saved(target: &ApiArgs, file: &Path, backup: &DownloadedFile) -> anyho
     target.report(&json, &text).map(drop)
 }
 
+/// A failure that may pass by itself, as an election or the restart of a node does.
+#[derive(Debug)]
+struct TransientError(anyhow::Error);
+
+impl fmt::Display for TransientError {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(out, "{:#}", self.0)
+    }
+}
+
+impl std::error::Error for TransientError {}
+
+/// Marks the failure of a request as transient, unless a person must act: on a wrong login, a wrong
+/// certificate, or a file that cannot be written.
+fn mark_if_transient(error: anyhow::Error) -> anyhow::Error {
+    // Like reads, all requests of a backup are safe to repeat.
+    if RequestEffect::Read.may_repeat_after(&error)
+        && !error.is::<io::Error>()
+        && !is_tls_failure(&error)
+    {
+        TransientError(error).into()
+    } else {
+        error
+    }
+}
+
+/// Repeats `attempt` after each [`TransientError`], until `--retry-for` has passed since `started`.
+async fn with_retries(
+    args: &BackupArgs,
+    started: Instant,
+    attempt: impl AsyncFn() -> anyhow::Result<()>,
+) -> anyhow::Result<()> {
+    let mut pause = FIRST_RETRY_PAUSE;
+    loop {
+        match attempt().await {
+            Err(error) if error.is::<TransientError>() && started.elapsed() < args.retry_for => {
+                warn(format_args!("{error:#}; trying again in {pause:?}"));
+            }
+            result => return result,
+        }
+
+        tokio::time::sleep(pause).await;
+        pause = MAX_RETRY_PAUSE.min(pause * 2);
+        // A node that is cut off from the leader would send an outdated backup again.
+        args.target.server.select_next();
+    }
+}
+
+/// Makes a scheduled backup, and has the cluster record its time. The two steps are retried
+/// separately, because each further backup would displace an older one.
+async fn save_scheduled(
+    args: &BackupArgs,
+    keep: NonZeroUsize,
+    keys: &KeyRing,
+) -> anyhow::Result<()> {
+    let started = Instant::now();
+    with_retries(args, started, async || {
+        add_to_directory(args, keep, keys).await
+    })
+    .await?;
+
+    with_retries(args, started, async || {
+        let confirmed = args.target.call(endpoints::CONFIRM_BACKUP, &NoInput).await;
+        confirmed.map(drop).map_err(mark_if_transient)
+    })
+    .await
+    .context("the backup is good, but the cluster has not recorded its time")
+}
+
 /// Adds a backup to the directory, and keeps the newest `keep` of this cluster. Old backups are
 /// deleted only after the new one has proved good.
-async fn save_scheduled(
+async fn add_to_directory(
     args: &BackupArgs,
     keep: NonZeroUsize,
     keys: &KeyRing,
@@ -123,7 +211,10 @@ async fn save_scheduled(
         "a backup of {time} exists already; make at most one per second"
     );
 
-    let status = target.call(endpoints::GET_CLUSTER, &NoInput).await?;
+    let status = target
+        .call(endpoints::GET_CLUSTER, &NoInput)
+        .await
+        .map_err(mark_if_transient)?;
     let raft = status.raft.member;
     let cluster = raft
         .as_ref()
@@ -133,7 +224,9 @@ async fn save_scheduled(
 
     // Download under a name that does not count towards `keep`.
     let unconfirmed = dir.join(format!("{name}{UNCONFIRMED}"));
-    let backup = download_backup(target, &unconfirmed).await?;
+    let backup = download_backup(target, &unconfirmed)
+        .await
+        .map_err(mark_if_transient)?;
     discard_if_unencrypted(&unconfirmed, keys, target)?;
     delete_leftovers(dir, &name)?;
 
@@ -142,8 +235,10 @@ async fn save_scheduled(
         .context("the backup has not passed its check, so it does not count")?;
     ensure!(
         backup.is_current,
-        "{} may be outdated, so it does not count",
-        unconfirmed.display()
+        TransientError(anyhow!(
+            "{} may be outdated, so it does not count",
+            unconfirmed.display()
+        ))
     );
 
     // Behind a load balancer, the status and the backup may have come from different nodes.
@@ -151,8 +246,10 @@ async fn save_scheduled(
     let known = raft.unwrap_or_default().voters;
     ensure!(
         members.any(|(_, member)| known.iter().any(|one| one.node == member.node.to_string())),
-        "the cluster of {} is uncertain, so it does not count; ask a healthy member",
-        unconfirmed.display()
+        TransientError(anyhow!(
+            "the cluster of {} is uncertain, so it does not count; ask a healthy member",
+            unconfirmed.display()
+        ))
     );
     check_directory(&existing, &name, args.new_cluster)
         .with_context(|| format!("{} does not count", unconfirmed.display()))?;
@@ -160,13 +257,7 @@ async fn save_scheduled(
     durable::move_to(&unconfirmed, &file)?;
     report_saved(target, &file, &backup)?;
 
-    delete_oldest(dir, &name, keep)?;
-
-    target
-        .call(endpoints::CONFIRM_BACKUP, &NoInput)
-        .await
-        .context("the backup is good, but the cluster has not recorded its time")?;
-    Ok(())
+    delete_oldest(dir, &name, keep)
 }
 
 /// Fails if the `existing` backups are all of other clusters, unless the operator expects that. A
@@ -224,12 +315,7 @@ fn delete_oldest(dir: &Path, name: &ScheduledName, keep: NonZeroUsize) -> anyhow
 
 /// Downloads a backup to a new file.
 async fn download_backup(target: &ApiArgs, file: &Path) -> anyhow::Result<DownloadedFile> {
-    let mut signals = StopSignals::listen()?;
-    tokio::select! {
-        backup = download(&target.server, endpoints::DOWNLOAD_BACKUP.path, &[], file) => backup,
-        // The unfinished file is removed.
-        () = signals.received() => bail!("interrupted; there is no backup"),
-    }
+    download(&target.server, endpoints::DOWNLOAD_BACKUP.path, &[], file).await
 }
 
 /// The name of a scheduled backup, such as `roster-2026-12-30T031700Z-5f3a9c01.backup`. It tells
@@ -306,8 +392,8 @@ fn delete(files: &[PathBuf]) -> anyhow::Result<()> {
 /// Warns somebody who has given a key file that no key vouches for this backup.
 pub(super) fn warn_if_unencrypted(file: &Path, keys: &KeyRing) -> anyhow::Result<()> {
     if keys.primary_id().is_some() && snapshot_key(file)?.is_none() {
-        say(format_args!(
-            "warning: {} is not encrypted, so anybody can read it or may have written it",
+        warn(format_args!(
+            "{} is not encrypted, so anybody can read it or may have written it",
             file.display()
         ));
     }

@@ -8,7 +8,7 @@ use futures_util::future::LocalBoxFuture;
 use reqwest::{Method, RequestBuilder, StatusCode, header::CONTENT_TYPE};
 use roster_cluster::raft::Backup;
 use roster_model::limits::OPERATION_REQUEST_TIMEOUT;
-use roster_process::{login_of_commands, terminal::say};
+use roster_process::{login_of_commands, terminal::warn};
 use roster_schema::{
     Endpoint, EndpointInput, EndpointMethod, EndpointRequest, ErrorCode, ErrorResponse,
 };
@@ -215,6 +215,11 @@ fn unreachable_error(server: &NodeAddress, error: reqwest::Error) -> anyhow::Err
     error.context(format!("cannot reach a node at {server}{remedy}"))
 }
 
+/// Whether a request has failed because of a certificate, or a file with one.
+pub(super) fn is_tls_failure(error: &anyhow::Error) -> bool {
+    error.is::<roster_net::tls::TlsError>() || error.chain().any(|cause| tls_error(cause).is_some())
+}
+
 /// Finds the TLS error in `error`. Looks inside an `io::Error`, whose `source` skips the error that
 /// it wraps.
 fn tls_error<'a>(error: &'a (dyn Error + 'static)) -> Option<&'a rustls::Error> {
@@ -245,8 +250,8 @@ pub(super) async fn download(
     let warning = response.headers().get(Backup::WARNING_HEADER);
     let is_current = warning.is_none();
     if let Some(why) = warning {
-        say(format_args!(
-            "warning: the backup may lack acknowledged changes: {}",
+        warn(format_args!(
+            "the backup may lack acknowledged changes: {}",
             String::from_utf8_lossy(why.as_bytes())
         ));
     }

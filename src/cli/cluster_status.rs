@@ -4,7 +4,7 @@ use std::{process::ExitCode, time::Duration};
 
 use clap::Args;
 use roster_model::{ClusterVersion, Millis};
-use roster_process::terminal::say;
+use roster_process::terminal::warn;
 use roster_schema::{
     ClusterHealth, ClusterStatus, NoInput, NodeReport, PeerNodeStatus, PeerState, endpoints,
 };
@@ -38,7 +38,7 @@ pub(super) async fn run(StatusArgs { wide, target }: StatusArgs) -> anyhow::Resu
     if !target.json {
         match target.call(endpoints::LIST_NODES, &NoInput).await {
             Ok(answer) => reports = answer,
-            Err(error) => say(format_args!("warning: the releases are unknown: {error:#}")),
+            Err(error) => warn(format_args!("the releases are unknown: {error:#}")),
         }
     }
 

@@ -4,7 +4,7 @@
 //! accepts connections, so a change to it would have an unknown outcome. Each node is therefore
 //! probed before it gets a request.
 
-use roster_process::terminal::say;
+use roster_process::terminal::warn;
 use roster_schema::ErrorCode;
 
 use crate::{
@@ -55,7 +55,7 @@ pub(super) async fn with_failover<T>(
 
         match attempt().await {
             Err(error) if !untried.is_empty() && effect.may_repeat_after(&error) => {
-                say(format_args!("warning: {error:#}; trying another node"));
+                warn(format_args!("{error:#}; trying another node"));
                 if reason_of(&error).is_some() {
                     refusal = Some(error);
                 }

@@ -15,7 +15,7 @@ use roster_model::account_label;
 use roster_platform::files::{create_directory, set_private_umask};
 use roster_process::{
     login_of_commands,
-    terminal::{print, say},
+    terminal::{print, say, warn},
 };
 use roster_runtime::durable;
 use roster_schema::{
@@ -111,8 +111,8 @@ pub(super) async fn log_in(LoginArgs { user, server }: LoginArgs) -> anyhow::Res
     ))?;
     let has_login_variable = login_of_commands().is_some();
     if has_login_variable {
-        say(format_args!(
-            "warning: commands use this token only without ROSTER_LOGIN and ROSTER_ADMIN_PASSWORD"
+        warn(format_args!(
+            "commands use this token only without ROSTER_LOGIN and ROSTER_ADMIN_PASSWORD"
         ));
     }
     Ok(ExitCode::SUCCESS)

@@ -13,7 +13,7 @@ use std::{
 
 use anyhow::Context;
 use console::{Alignment, measure_text_width, pad_str};
-use roster_process::terminal::say;
+use roster_process::terminal::{say, warn};
 use roster_schema::{ErrorCode, InstanceList, InstanceListParams, WatchParams, endpoints};
 use tokio::time::{Instant, sleep, timeout};
 
@@ -81,8 +81,8 @@ pub(super) async fn run(
             Some(since) if since.elapsed() > OUTAGE_TIMEOUT => return Err(error),
             Some(_) => {}
             None => {
-                say(format_args!(
-                    "warning: lost the watch at {}; reconnecting",
+                warn(format_args!(
+                    "lost the watch at {}; reconnecting",
                     target.server
                 ));
                 watch.interrupted_at = Some(Instant::now());

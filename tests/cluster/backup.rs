@@ -10,12 +10,13 @@ use std::{
 };
 
 use roster_chaos::flip_bit;
-use roster_process::free_ports;
+use roster_process::{ChildProcess, free_ports};
 use rustix::process::{Pid, Signal, kill_process};
 
 use crate::support::{
-    Cluster, DEADLINE, Launch, Node, Ports, WriteOutcome, all_show, config, eventually, group,
-    leader, publish_with_retries, put, put_done, roster, run_command, same_state, until, voters,
+    Cluster, DEADLINE, Launch, Node, Ports, RunningNode, WriteOutcome, all_show, config,
+    eventually, group, leader, publish_with_retries, put, put_done, roster, run_command,
+    same_state, until, voters,
 };
 
 /// Runs `roster cluster` and returns its output, or its error.
@@ -102,6 +103,8 @@ async fn scheduled_backups_keep_the_newest_and_only_a_good_one_counts() {
             path(dir.path()),
             "--keep",
             keep,
+            "--retry-for",
+            "0s",
             "--server",
             &address,
         ])
@@ -163,6 +166,103 @@ async fn scheduled_backups_keep_the_newest_and_only_a_good_one_counts() {
         "it will never displace a good one: {refused}"
     );
     assert!(age(&cluster.nodes[0]).await > Some(first + 1.0));
+}
+
+/// Starts a scheduled backup into `dir`, and returns when it has failed for `reason` and waits.
+async fn start_failing_backup(dir: &Path, server: &str, reason: &str) -> ChildProcess {
+    let log = dir.with_extension("log");
+    let mut command = roster();
+    command
+        .args([
+            "cluster",
+            "backup",
+            path(dir),
+            "--keep",
+            "5",
+            "--server",
+            server,
+        ])
+        .stdout(Stdio::null())
+        .stderr(fs::File::create(&log).expect("a file"));
+    let child = ChildProcess(command.spawn().expect("starts"));
+
+    eventually(&format!("a retry after `{reason}`"), async || {
+        let log = fs::read_to_string(&log).expect("a log");
+        log.lines()
+            .any(|line| line.contains(reason) && line.contains("; trying again in"))
+    })
+    .await;
+    child
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_scheduled_backup_waits_for_a_leader_and_for_its_node() {
+    let mut cluster = Cluster::start().await;
+    publish_with_retries(&cluster.nodes[0], "db", "secret").await;
+    cluster.nodes[1..].iter_mut().for_each(Node::kill);
+
+    let root = tempfile::tempdir().expect("a directory");
+    let mut backups = Vec::new();
+    for (node, reason) in cluster
+        .nodes
+        .iter()
+        .zip(["may be outdated", "cannot reach"])
+    {
+        let dir = root.path().join(reason);
+        backups.push((start_failing_backup(&dir, &node.address, reason).await, dir));
+    }
+    cluster.nodes[1..].iter_mut().for_each(Node::start_again);
+
+    for (mut backup, dir) in backups {
+        let status = until("it ends", 3 * DEADLINE, async || {
+            backup.0.try_wait().expect("a process")
+        })
+        .await;
+        let log = fs::read_to_string(dir.with_extension("log")).expect("a log");
+        assert!(status.success(), "{log}");
+
+        let files = Vec::from_iter(fs::read_dir(dir).expect("reads").flatten());
+        assert_eq!(files.len(), 1, "failed attempts leave nothing: {files:?}");
+        assert!(path(&files[0].path()).ends_with(".backup"));
+    }
+}
+
+#[tokio::test]
+async fn the_retries_of_a_backup_end_in_time_or_at_a_signal() {
+    let root = tempfile::tempdir().expect("a directory");
+    let dir = root.path().join("backups");
+    let said = run(&[
+        "backup",
+        path(&dir),
+        "--keep=1",
+        "--retry-for=1s",
+        "--server=127.0.0.1:1",
+    ])
+    .expect_err("no node");
+    assert!(said.contains("roster: cannot reach"), "{said}");
+
+    let mut backup = start_failing_backup(&dir, "127.0.0.1:1", "cannot reach").await;
+    backup.signal(Signal::TERM).expect("a process");
+    let status = until("it ends", DEADLINE, async || {
+        backup.0.try_wait().expect("a process")
+    })
+    .await;
+    assert_eq!(status.code(), Some(1));
+}
+
+#[test]
+fn a_backup_without_a_login_is_not_retried() {
+    let root = tempfile::tempdir().expect("a directory");
+    let node = RunningNode::start(&root.path().join("data"), &["--auth", "on"]);
+    let said = run(&[
+        "backup",
+        path(root.path()),
+        "--keep=1",
+        "--server",
+        &node.address,
+    ])
+    .expect_err("no login");
+    assert!(said.starts_with("roster: refused"), "{said}");
 }
 
 #[test]

@@ -12,7 +12,7 @@ mod namespace;
 use std::{path::Path, sync::Arc, time::Duration};
 
 use anyhow::{Context, Result, bail, ensure};
-use roster_process::terminal::say;
+use roster_process::terminal::{say, warn};
 use tokio::{
     signal::unix::{SignalKind, signal},
     time::{Instant, sleep},
@@ -70,8 +70,8 @@ pub(crate) async fn test(args: &ChaosArgs, dir: &Path) -> Result<ChaosReport> {
         Ok(()) => say(format_args!(
             "removed the namespace {namespace}; it is listed until its last leases have ended"
         )),
-        Err(error) => say(format_args!(
-            "warning: the namespace {namespace} stays until the next run: {error:#}"
+        Err(error) => warn(format_args!(
+            "the namespace {namespace} stays until the next run: {error:#}"
         )),
     }
     result

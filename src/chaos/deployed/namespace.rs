@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, anyhow, bail, ensure};
 use reqwest::Method;
-use roster_process::terminal::say;
+use roster_process::terminal::{say, warn};
 use serde_json::Value;
 use tokio::time::sleep;
 
@@ -105,8 +105,8 @@ pub(super) async fn remove_abandoned(target: &Target) -> Result<Vec<String>> {
 
         match remove(target, id).await {
             Ok(()) => say(format_args!("removed the namespace {id} of an earlier run")),
-            Err(error) => say(format_args!(
-                "warning: the namespace {id} of an earlier run stays: {error:#}"
+            Err(error) => warn(format_args!(
+                "the namespace {id} of an earlier run stays: {error:#}"
             )),
         }
     }

@@ -10,7 +10,7 @@ use roster_model::{
     limits::{BATCH_TIMEOUT, CONFIG_BODY_BYTES, CONFIG_BYTES},
 };
 use roster_ops::configs::archive::{self, ArchiveError, ArchiveLimits, IndexFormat};
-use roster_process::terminal::say;
+use roster_process::terminal::{say, warn};
 use roster_schema::{
     ConfigListParams, CreateNamespaceRequest, EndpointRequest, ImportRequest, ImportResponse,
     NamespaceEntry, NoInput, SkippedConfig, endpoints,
@@ -246,7 +246,7 @@ impl ImportArgs {
             "it has no configs; a zip needs files GROUP/dataId, and a dump rows of config_info"
         );
         for warning in &content.warnings {
-            say(format_args!("warning: {}", printable(warning)));
+            warn(format_args!("{}", printable(warning)));
         }
 
         content.configs.sort_by(|a, b| a.key.cmp(&b.key));

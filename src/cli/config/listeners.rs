@@ -3,7 +3,7 @@
 use std::{collections::BTreeMap, process::ExitCode, time::Duration};
 
 use clap::Args;
-use roster_process::terminal::say;
+use roster_process::terminal::{say, warn};
 use roster_schema::{
     ConfigListenerEntry, ConfigListenerList, ConfigParams, ConfigReference, endpoints,
 };
@@ -161,8 +161,8 @@ fn say_delivered(config: &ConfigReference, list: &ConfigListenerList, published_
     let total = list.listeners.len();
     let name = &config.data_id;
     if total == 0 {
-        say(format_args!(
-            "warning: found no listener of {name} in the namespace {} and the group {}",
+        warn(format_args!(
+            "found no listener of {name} in the namespace {} and the group {}",
             config.namespace, config.group
         ));
     } else {

@@ -18,7 +18,7 @@ use compact_str::CompactString;
 use listeners::WaitOption;
 use roster_model::{Audience, DEFAULT_GROUP, DEFAULT_NAMESPACE};
 use roster_ops::configs::compare::compare;
-use roster_process::terminal::say;
+use roster_process::terminal::{say, warn};
 use roster_schema::{
     ConfigContentParams, ConfigDocument, ConfigListParams, ConfigParams, ConfigReference,
     ConfigVersion, ContentDiff, ErrorCode, NoInput, PromoteRequest, PublishRequest,
@@ -363,10 +363,10 @@ async fn warn_without_quorum(target: &ApiArgs) {
         json: target.json,
     };
     match node.call(endpoints::GET_CLUSTER, &NoInput).await {
-        Ok(cluster) if lacks_quorum(&cluster.raft) => say(format_args!("warning: {NO_QUORUM}")),
+        Ok(cluster) if lacks_quorum(&cluster.raft) => warn(format_args!("{NO_QUORUM}")),
         Ok(_) => {}
-        Err(error) => say(format_args!(
-            "warning: cannot tell whether the node has a quorum: {error:#}"
+        Err(error) => warn(format_args!(
+            "cannot tell whether the node has a quorum: {error:#}"
         )),
     }
 }

@@ -44,7 +44,7 @@ fn meaning(command: &str, argument: &str) -> Option<Meaning> {
         ("instance register", "address") => Reference("127.0.0.6:80", "127.0.0.6:80:80"),
         // This needs a provider, so the tests of single sign-on try it.
         (_, "identity") => Free(""),
-        (_, "dialect") => Free(""),
+        (_, "dialect" | "retry_for") => Free(""),
         ("dev restart", "node") => Free("1"),
         (_, "advertise") => Free("127.0.0.1:1"),
         (_, "weight") => Free("2"),
