@@ -58,7 +58,7 @@ SEED ?= 1
 chaos: ## test a real cluster with all faults
 	cargo run --release -- chaos --faults all --duration $(DURATION) --seed $(SEED)
 
-release: ## build an archive, a deb, an rpm, the chart and an SBOM into target/dist
+release: ## build archives, debs, rpms and SBOMs for x86-64 and arm64, and the chart, into target/dist
 	deploy/package/release
 
 audit: ## check the dependencies for advisories and licenses
