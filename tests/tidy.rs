@@ -1,5 +1,6 @@
 //! Finds defects that the compiler and Clippy cannot see: missing translations and icons, stale
-//! paths in the documentation, and handlers that read without authorization.
+//! paths in the documentation, handlers that read without authorization, and tests that would fail
+//! on macOS.
 //!
 //! `rules_notice_what_they_forbid` shows that the rules can fail.
 
@@ -305,12 +306,140 @@ fn chinese_pages_have_the_commands_and_output_of_the_english_ones() {
     }
 }
 
+/// Code that compiles everywhere, but works only on Linux.
+const LINUX_ONLY: &[&str] = &[
+    "\"/proc",
+    "\"/sys/",
+    "\"/dev/full",
+    "\"LD_PRELOAD\"",
+    "shim::install(",
+    "shim::compile(",
+    "seeds::",
+    "ProcessStats::take(",
+    "CpuLimit::start(",
+    "Machine::new(",
+];
+
+struct Function<'a> {
+    name: &'a str,
+    /// The lines above the signature, without white space.
+    attributes: String,
+    body: String,
+}
+
+impl Function<'_> {
+    /// Whether the body calls a free function with this name.
+    fn calls(&self, name: &str) -> bool {
+        [' ', '(', '&', '!']
+            .iter()
+            .any(|before| self.body.contains(&format!("{before}{name}(")))
+    }
+}
+
+/// The functions of a file that rustfmt has formatted.
+fn functions(code: &str) -> Vec<Function<'_>> {
+    let lines: Vec<&str> = code.lines().collect();
+    let mut functions = Vec::new();
+    for (index, line) in lines.iter().enumerate() {
+        let Some((qualifiers, signature)) = line.split_once("fn ") else {
+            continue;
+        };
+
+        let indentation = qualifiers.len() - qualifiers.trim_start().len();
+        let end = format!("{}}}", &line[..indentation]);
+        let body = lines[index + 1..].iter().take_while(|line| **line != end);
+
+        let blank_line = lines[..index].iter().rposition(|line| line.is_empty());
+        let attributes = lines[blank_line.unwrap_or(0)..index].concat();
+        functions.push(Function {
+            name: signature.split(['(', '<']).next().unwrap_or_default(),
+            attributes: attributes.split_whitespace().collect(),
+            body: body.copied().collect(),
+        });
+    }
+    functions
+}
+
+/// The tests of a file that need Linux, directly or through its helpers, and are not ignored on
+/// other systems. `#[cfg]` does not count, because it hides a test without a reason.
+fn unmarked_linux_tests(file: &str) -> Vec<&str> {
+    // Roster itself copes with other systems, so only the code of the tests matters.
+    let code = file.rsplit("\nmod tests {").next().unwrap_or_default();
+    let (mut pending, mut portable): (Vec<_>, Vec<_>) =
+        functions(code).into_iter().partition(|function| {
+            function.attributes.contains("target_os")
+                || LINUX_ONLY.iter().any(|text| function.body.contains(text))
+        });
+
+    let mut unmarked = Vec::new();
+    while let Some(function) = pending.pop() {
+        pending.extend(portable.extract_if(.., |caller| caller.calls(function.name)));
+
+        let attributes = &function.attributes;
+        let is_test = attributes.contains("#[test]") || attributes.contains("#[tokio::test");
+        if is_test && !attributes.contains("ignore=\"") {
+            unmarked.push(function.name);
+        }
+    }
+    unmarked
+}
+
+#[test]
+fn tests_that_need_linux_say_so() {
+    let roots = [
+        "src",
+        "tests/cluster",
+        "tests/decoder",
+        "tests/server",
+        "tests/sim",
+    ];
+    let mut unmarked = Vec::new();
+    for (path, text) in roots.into_iter().flat_map(sources) {
+        for name in unmarked_linux_tests(&text) {
+            unmarked.push(format!("{}: {name}", path.display()));
+        }
+    }
+    assert!(
+        unmarked.is_empty(),
+        "make these tests portable, or mark them with \
+         #[cfg_attr(not(target_os = \"linux\"), ignore = \"needs ...\")]:\n{}",
+        unmarked.join("\n")
+    );
+}
+
 #[test]
 fn rules_notice_what_they_forbid() {
     assert_eq!(
         code_lines("a\n```sh on n1\nb  # c\nd#e\n```\nf\n```text\ng ─> h\n```"),
         ["b", "d#e"]
     );
+
+    let tests = r#"
+        fn uptime() {
+            read("/proc/uptime");
+        }
+
+        #[test]
+        fn portable() {
+            node.uptime();
+        }
+
+        #[tokio::test]
+        async fn unmarked() {
+            uptime();
+        }
+
+        #[test]
+        #[cfg_attr(not(target_os = "linux"), ignore = "needs /proc")]
+        fn marked() {
+            uptime();
+        }
+
+        #[cfg(target_os = "linux")]
+        #[test]
+        fn hidden() {
+        }"#;
+    assert_eq!(unmarked_linux_tests(tests), ["hidden", "unmarked"]);
 
     let file = "# $no\na = { $b }\n    and { $c }\nd = e";
     assert_eq!(

@@ -202,11 +202,12 @@ impl ChaosCluster {
 /// Lets the proxy serve the node with this main port, and returns the address to advertise.
 async fn put_behind_proxy(links: &Arc<ProxyLinks>, number: usize, port: u16) -> Result<String> {
     let real = SocketAddr::from((Ipv4Addr::LOCALHOST, port + PEER_OFFSET));
+    let host = ProxyLinks::host(number);
     links
-        .serve(number, real.port(), real)
+        .serve(number, (host, real.port()).into(), real)
         .await
         .context("cannot listen for connections between nodes")?;
-    Ok(format!("{}:{port}", ProxyLinks::host(number)))
+    Ok(format!("{host}:{port}"))
 }
 
 impl NodeControl for ChaosCluster {

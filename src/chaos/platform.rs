@@ -14,8 +14,7 @@ use std::{
 use anyhow::{Context, Result, bail, ensure};
 use clap::ValueEnum;
 use roster_harness::proxy::ProxyLinks;
-use roster_process::ProcessStats;
-use rustix::process::{Resource, getrlimit, setrlimit};
+use roster_process::{ProcessStats, allow_open_files};
 
 use super::{
     fault::{FaultGroup, FaultKind, LONG_RUN, name},
@@ -24,7 +23,7 @@ use super::{
 
 /// Why some faults are left out with `--previous`.
 const TOO_OLD: &str = "the release of --previous may not withstand these faults";
-/// Enough open files for a connection storm. macOS allows 256 by default.
+/// Enough open files for a connection storm.
 const OPEN_FILES: u64 = 4_096;
 
 /// What works on this machine.
@@ -59,12 +58,8 @@ impl Platform {
     /// Tries the preloaded library, the proxy and `/proc`, to learn which faults and checks work
     /// here. Also raises the limit of open files.
     pub(crate) fn test(dir: &Path, previous: Option<PathBuf>, has_non_voters: bool) -> Self {
-        let mut limit = getrlimit(Resource::Nofile);
-        if limit.current.is_some_and(|current| current < OPEN_FILES) {
-            limit.current = Some(OPEN_FILES);
-            // If this fails, storms are smaller.
-            let _ = setrlimit(Resource::Nofile, limit);
-        }
+        // If this fails, storms are smaller.
+        let _ = allow_open_files(OPEN_FILES);
 
         let measures_processes = ProcessStats::take(process::id()).is_ok();
         Self {

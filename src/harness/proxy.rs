@@ -22,6 +22,7 @@ use std::{
 use fastrand::Rng;
 use parking_lot::Mutex;
 use prost::Message as _;
+use roster_model::PEER_OFFSET;
 use roster_wire::proto::peer::{Handshake, Hello, handshake::Step};
 use tokio::{
     io::{AsyncRead, AsyncReadExt, AsyncWriteExt},
@@ -75,8 +76,12 @@ struct ProxyLink {
 
 /// The proxy's port for one node.
 struct ProxyPort {
-    /// It is bound but never listens. So the port stays taken while it refuses connections.
-    reservation: TcpSocket,
+    /// Where the proxy listens.
+    address: SocketAddr,
+    /// It is bound but never listens. So the port stays taken while it refuses connections. macOS
+    /// would ignore the connections instead, so there the port is not reserved.
+    #[cfg(target_os = "linux")]
+    _reservation: TcpSocket,
     /// Where the node itself listens.
     real: SocketAddr,
     /// The task that accepts connections. Empty while the node is dead.
@@ -108,8 +113,8 @@ impl ProxyLinks {
         })
     }
 
-    /// The loopback IP address at which the proxy listens for `node`. The other nodes know the node
-    /// by this address, so their traffic passes the proxy.
+    /// A loopback IP address of its own for `node`, at which the proxy can use the same port as the
+    /// node. macOS has no such addresses.
     pub fn host(node: usize) -> IpAddr {
         Ipv4Addr::new(
             127,
@@ -147,20 +152,22 @@ impl ProxyLinks {
             .collect()
     }
 
-    /// Takes `port` of the proxy's address for `node`, and returns. Once the node listens at
+    /// Takes `address`, the cluster port that `node` advertises. Once the node listens at
     /// `real`, a background task forwards connections to it until these links are dropped.
     pub async fn serve(
         self: &Arc<Self>,
         node: usize,
-        port: u16,
+        address: SocketAddr,
         real: SocketAddr,
     ) -> io::Result<()> {
-        let reservation = bind_shared((Self::host(node), port).into())?;
+        let reservation = bind_shared(address)?;
         // With this option, any server could take the port while nothing listens on it.
         reservation.set_reuseaddr(false)?;
 
         let port = ProxyPort {
-            reservation,
+            address: reservation.local_addr()?,
+            #[cfg(target_os = "linux")]
+            _reservation: reservation,
             real,
             listener: JoinSet::new(),
         };
@@ -183,7 +190,7 @@ impl ProxyLinks {
         if let Some(port) = self.ports.lock().get_mut(&node)
             && port.listener.is_empty()
         {
-            let socket = bind_shared(port.reservation.local_addr()?)?;
+            let socket = bind_shared(port.address)?;
             port.listener
                 .spawn(Self::accept(Arc::downgrade(self), node, socket, port.real));
         }
@@ -221,9 +228,13 @@ impl ProxyLinks {
         let Step::Hello(hello) = Handshake::decode(&*step).ok()?.step? else {
             return None;
         };
-        let address: SocketAddr = Hello::decode(hello).ok()?.address.parse().ok()?;
-        let node = (0..self.links.len()).find(|node| Self::host(*node) == address.ip())?;
-        Some((node, [&length.to_be_bytes(), &*step].concat()))
+
+        // A node names its main address.
+        let mut address: SocketAddr = Hello::decode(hello).ok()?.address.parse().ok()?;
+        address.set_port(address.port().checked_add(PEER_OFFSET)?);
+        let ports = self.ports.lock();
+        let (node, _) = ports.iter().find(|(_, port)| port.address == address)?;
+        Some((*node, [&length.to_be_bytes(), &*step].concat()))
     }
 
     /// Proxies one connection to node `to`, which listens at `real`. The handshake names the
@@ -342,18 +353,20 @@ fn bind_shared(address: SocketAddr) -> io::Result<TcpSocket> {
     Ok(socket)
 }
 
-#[cfg(all(test, target_os = "linux"))]
+#[cfg(test)]
 mod tests {
     use tokio::{net::TcpListener, time::timeout};
 
     use super::*;
 
     #[tokio::test]
+    #[cfg_attr(not(target_os = "linux"), ignore = "needs reserved ports")]
     async fn the_port_of_a_dead_node_refuses_and_stays_taken() {
         let node = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let links = ProxyLinks::new(1);
-        links.serve(0, 0, node.local_addr().unwrap()).await.unwrap();
-        let address = links.ports.lock()[&0].reservation.local_addr().unwrap();
+        let (any_port, real) = ((Ipv4Addr::LOCALHOST, 0).into(), node.local_addr().unwrap());
+        links.serve(0, any_port, real).await.unwrap();
+        let address = links.ports.lock()[&0].address;
 
         for _ in 0..2 {
             let accepted = async {

@@ -9,12 +9,14 @@
 //! - `launcher.rs` starts nodes as child processes (`child.rs`), and `ports.rs` finds free ports
 //!   for them.
 //! - `process_stats.rs` measures the CPU time and the memory of a process, and `cpu_limit.rs`
-//!   throttles it.
+//!   throttles it. `file_limit.rs` lets this process open more files.
 //! - `terminal.rs` and `login.rs`: what a command prints, and the credentials in its environment.
 
 mod child;
 #[cfg(unix)]
 mod cpu_limit;
+#[cfg(unix)]
+mod file_limit;
 mod launcher;
 mod login;
 mod ports;
@@ -24,6 +26,8 @@ pub mod terminal;
 pub use child::ChildProcess;
 #[cfg(unix)]
 pub use cpu_limit::CpuLimit;
+#[cfg(unix)]
+pub use file_limit::allow_open_files;
 pub use launcher::{ClusterSize, NodeLauncher, this_program};
 pub use login::login_of_commands;
 pub use ports::{free_ports, is_free_port};

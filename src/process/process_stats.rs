@@ -206,6 +206,7 @@ mod tests {
     use super::*;
 
     #[test]
+    #[cfg_attr(not(target_os = "linux"), ignore = "needs /proc")]
     fn a_process_with_an_odd_command_name_can_be_read() {
         // The name is a field of `stat`, in brackets. A thread can be read like a process.
         let thread = std::thread::Builder::new().name("a) b (c)".to_owned());
@@ -218,6 +219,7 @@ mod tests {
     }
 
     #[test]
+    #[cfg_attr(not(target_os = "linux"), ignore = "needs /proc")]
     fn memory_is_in_bytes_and_open_files_are_counted() {
         let block = std::hint::black_box(vec![1_u8; 1 << 19]);
         let stats = ProcessStats::take(std::process::id()).unwrap();
@@ -243,6 +245,7 @@ mod tests {
     }
 
     #[test]
+    #[cfg_attr(not(target_os = "linux"), ignore = "needs /proc")]
     fn this_process_can_be_read() {
         let reading = ProcessStats::take(std::process::id()).unwrap();
         assert!(reading.resident_bytes > 0);

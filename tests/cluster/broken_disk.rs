@@ -163,8 +163,8 @@ async fn a_broken_disk_only_takes_the_vote_of_its_own_node() {
     }
 }
 
-#[cfg(all(target_os = "linux", target_env = "gnu"))]
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs LD_PRELOAD")]
 async fn a_node_whose_disk_hangs_takes_writes_and_serves_current_configs() {
     let dir = tempfile::tempdir().expect("a directory");
     let shim = shim::install(dir.path()).expect("a library");
@@ -182,7 +182,6 @@ async fn a_node_whose_disk_hangs_takes_writes_and_serves_current_configs() {
 
 /// Lets the disk of one node hang, and publishes configs through all nodes meanwhile. Returns when
 /// that node has stored them.
-#[cfg(all(target_os = "linux", target_env = "gnu"))]
 async fn write_while_disk_hangs(cluster: &Cluster, index: usize) {
     let stalled = &cluster.nodes[index];
     stalled.start_fault(ShimFault::Hang);

@@ -299,8 +299,8 @@ async fn a_node_whose_data_differs_from_the_majority_stops_serving_and_keeps_it(
     has_config(rolled_back, "app", "majority").await;
 }
 
-#[cfg(target_os = "linux")]
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs LD_PRELOAD")]
 async fn a_node_with_a_full_disk_or_a_damaged_store_serves_current_data() {
     use roster_chaos::shim::{self, ShimFault};
 

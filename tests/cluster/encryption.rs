@@ -311,8 +311,8 @@ async fn a_running_cluster_is_encrypted_and_rotated_node_by_node_until_no_file_h
     .await;
 }
 
-#[cfg(target_os = "linux")]
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs LD_PRELOAD")]
 async fn a_rotation_without_room_keeps_the_old_key_and_the_vote() {
     use roster_chaos::shim::{self, ShimFault};
 

@@ -68,10 +68,6 @@ async fn all_blame(nodes: &[&Node], service: &str, cause: &str, words: &str) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[cfg_attr(
-    not(target_os = "linux"),
-    ignore = "the proxy listens on other addresses than 127.0.0.1"
-)]
 async fn each_node_names_the_cause_of_an_incident() {
     let (mut cluster, links) = Cluster::start_linked().await;
     let (_client, relay) = provider(&cluster.nodes[0], "killed").await;

@@ -148,8 +148,8 @@ async fn the_node_between_the_ends_of_a_broken_link_knows_that_it_must_not_stop(
         .expect_err("connects the others");
 }
 
-#[cfg(target_os = "linux")]
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs LD_PRELOAD")]
 async fn bad_disks_are_shown_and_halt_a_rollout_but_never_take_all_nodes_out_of_service() {
     use roster_chaos::shim::{self, ShimFault};
 

@@ -125,7 +125,6 @@ async fn a_slow_follower_does_not_keep_the_leader_from_purging_its_log() {
     same_state(&cluster.all(), DEADLINE).await;
 }
 
-#[cfg(target_os = "linux")]
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "writes gigabytes; run by make verify-all"]
 async fn many_versions_of_a_large_config_need_bounded_disk_and_memory() {

@@ -48,7 +48,6 @@ mod paused_node;
 mod peer;
 mod persistent;
 mod plans;
-#[cfg(target_os = "linux")]
 mod power_cut;
 mod process;
 mod releases;

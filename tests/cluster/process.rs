@@ -2,9 +2,9 @@
 //! running node.
 
 use std::{
-    fs::File,
     io,
-    os::unix::fs::PermissionsExt,
+    net::UdpSocket,
+    os::{fd::OwnedFd, unix::fs::PermissionsExt},
     path::Path,
     process::{Command, Output},
     sync::mpsc::sync_channel,
@@ -340,15 +340,12 @@ fn commands_succeed_without_a_reader_of_their_output() {
         assert_eq!(String::from_utf8_lossy(&output.stderr), "", "{args:?}");
         assert!(output.status.success(), "{args:?}: {}", output.status);
     }
-    // Other errors when writing the output are reported.
-    let full = File::options()
-        .write(true)
-        .open("/dev/full")
-        .expect("opens");
+    // Other errors when writing the output are reported. A socket without a peer refuses writes.
+    let unconnected = UdpSocket::bind("127.0.0.1:0").expect("a socket");
     let line = error_of(
         roster()
             .args(["service", "list", "--server", &node.address])
-            .stdout(full),
+            .stdout(OwnedFd::from(unconnected)),
     );
     assert!(
         line.starts_with("cannot write to standard output: "),
@@ -648,24 +645,29 @@ fn an_override_that_ended_is_not_back_after_a_kill() {
     );
 }
 
+/// Checks that only the owner has access to `path`, and to all that is in it.
+fn assert_private(path: &Path) {
+    let mode = path.metadata().expect("exists").permissions().mode();
+    assert_eq!(mode & 0o077, 0, "{} has mode {mode:o}", path.display());
+
+    if path.is_dir() {
+        for entry in path.read_dir().expect("a directory") {
+            assert_private(&entry.expect("an entry").path());
+        }
+    }
+}
+
 #[test]
 fn no_other_account_can_read_data_or_backups() {
     let (data, backups) = (data(), data());
-    let open = |path: &Path| {
-        let found = Command::new("find")
-            .arg(path)
-            .args(["-perm", "/077"])
-            .output()
-            .expect("runs");
-        String::from_utf8(found.stdout).expect("UTF-8")
-    };
     for run in ["new", "existing"] {
         let node = start(data.path());
         node.cli_text(&["instance", "register", run, "10.0.0.5:80", "--persistent"]);
         let backup = backups.path().join(run);
         node.cli_text(&["cluster", "backup", backup.to_str().expect("UTF-8")]);
         drop(node);
-        assert_eq!(open(data.path()) + &open(&backup), "", "{run}");
+        assert_private(data.path());
+        assert_private(&backup);
         assert!(
             Command::new("chmod")
                 .args(["-R", "go+rX"])

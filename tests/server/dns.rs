@@ -274,6 +274,8 @@ async fn a_source_above_its_limit_gets_no_answers() {
 
 #[tokio::test]
 async fn idle_connections_keep_nobody_out() {
+    // This process has both ends of each connection.
+    roster_process::allow_open_files(4_096).expect("a hard limit that is high enough");
     let (node, address) = start().await;
     let mut idle = Vec::new();
     for _ in 0..1_010 {

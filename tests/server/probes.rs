@@ -15,7 +15,8 @@ use tokio::{
 
 use crate::support::{DEADLINE, HttpRequest, Node};
 
-/// A socket with a port of its own. Connections are refused until it listens.
+/// A socket with a port of its own. Until it listens, Linux refuses connections, and macOS ignores
+/// them.
 fn closed() -> (TcpSocket, u16) {
     let socket = TcpSocket::new_v4().expect("a socket");
     socket
@@ -90,6 +91,7 @@ async fn until_healthy(node: &Node, service: &str, port: u16, healthy: bool) -> 
 }
 
 #[tokio::test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs reserved ports")]
 async fn a_dead_port_is_unhealthy_until_somebody_listens() {
     let node = Node::start().await;
     prepare(&node, "tcp", json!({"type": "TCP"})).await;

@@ -397,12 +397,9 @@ mod tests {
         let dir = tempfile::tempdir().expect("a directory");
         let mut segments = Segments::open(dir.path().into(), SETTINGS).expect("opens");
         write(&mut segments, 1);
-        let mut real = segments.open_file.replace(
-            File::options()
-                .write(true)
-                .open("/dev/full")
-                .expect("opens"),
-        );
+        // Each write to a read-only file fails, as on a full disk.
+        let read_only = File::open(path(dir.path(), segments.all[0].begins)).expect("opens");
+        let mut real = segments.open_file.replace(read_only);
         let mut block = EventBlock::default();
         block.add(&Event {
             at: HybridTime::at(2),

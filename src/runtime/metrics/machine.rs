@@ -120,6 +120,7 @@ mod tests {
     use super::*;
 
     #[test]
+    #[cfg_attr(not(target_os = "linux"), ignore = "needs /proc")]
     fn shares_are_between_zero_and_one() {
         let machine = Machine::new();
         for usage in [machine.usage(), machine.usage()] {

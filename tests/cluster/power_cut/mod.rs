@@ -104,6 +104,7 @@ fn cut(dir: &Path, cuts: u64, data_syncs: bool, chance: &mut Chance) -> Vec<Stri
 }
 
 #[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs LD_PRELOAD")]
 fn acknowledged_data_survives_every_power_cut() {
     let (seed, cuts) = (number(SEED, 1), number(CUTS, 150));
     println!("{SEED}={seed} {CUTS}={cuts}");
@@ -125,6 +126,7 @@ fn acknowledged_data_survives_every_power_cut() {
 /// sled alone does not sync its data in this way. A damaged store can leave a thread in an endless
 /// loop, so this test runs in a process of its own.
 #[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs LD_PRELOAD")]
 fn missing_syncs_are_noticed() {
     if env::var_os(IS_CHILD).is_none() {
         let child = Command::new(env::current_exe().expect("this test"))

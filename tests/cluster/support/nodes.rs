@@ -183,7 +183,6 @@ impl Node {
     }
 
     /// From the next start on, faults hit only the files in this folder of the data directory.
-    #[cfg(target_os = "linux")]
     pub fn limit_faults_to(&mut self, folder: &str) {
         let Launch {
             preloaded, data, ..
@@ -286,15 +285,17 @@ impl Cluster {
             ProxyLinks::new(3),
         );
         let ports = free_ports(3).expect("free ports");
-        let known: Vec<String> = (0..3)
-            .map(|number| format!("{}:{}", ProxyLinks::host(number), ports[number]))
+        let proxy_ports = free_ports(3).expect("free ports");
+        let known: Vec<String> = proxy_ports
+            .iter()
+            .map(|port| format!("127.0.0.1:{port}"))
             .collect();
         let mut nodes = Vec::new();
         for (number, port) in ports.into_iter().enumerate() {
-            let peer_port = port + PEER_OFFSET;
-            let real = SocketAddr::from((Ipv4Addr::LOCALHOST, peer_port));
+            let [proxy, real] = [proxy_ports[number], port]
+                .map(|main| SocketAddr::from((Ipv4Addr::LOCALHOST, main + PEER_OFFSET)));
             links
-                .serve(number, peer_port, real)
+                .serve(number, proxy, real)
                 .await
                 .expect("listens between the nodes");
             let node = Node::start(Launch {

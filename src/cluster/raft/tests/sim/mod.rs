@@ -28,6 +28,7 @@ const SEED: &str = "ROSTER_SIM_SEED";
 
 /// Runs the seed from the environment in this process, and prints all events.
 #[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs LD_PRELOAD")]
 fn one() {
     if let Ok(seed) = env::var(SEED) {
         seeds::tell(seed.parse().expect("a number"));
@@ -54,6 +55,7 @@ fn many() {
 }
 
 #[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs LD_PRELOAD")]
 fn a_seed_holds_all_promises_and_repeats_itself_exactly() {
     seeds::repeat(5);
 }
