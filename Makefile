@@ -45,7 +45,7 @@ bench-baseline: ## build an older Roster, and compare the cost of requests, push
 
 FUZZ_SECONDS ?= 60
 fuzz: ## fuzz each target for FUZZ_SECONDS; needs cargo-fuzz
-	cd fuzz && cargo run --bin seeds && for target in $$(cargo fuzz list | grep -v seeds); do \
+	cd fuzz && cargo run --example seeds && for target in $$(cargo fuzz list); do \
 		RUSTC_BOOTSTRAP=1 cargo fuzz run --sanitizer none --codegen-units 16 $$target -- -max_total_time=$(FUZZ_SECONDS) || exit; done
 
 SEEDS ?= 1000

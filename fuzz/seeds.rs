@@ -1,9 +1,11 @@
-//! Writes requests of real clients into the corpus of each target. Run `cargo run --bin seeds` in
-//! this directory.
+//! Writes requests of real clients into the corpus of each target. Run `cargo run --example seeds`
+//! in this directory.
 
 use std::{fs, io, path::Path};
 
 use base64::{Engine, prelude::BASE64_STANDARD};
+// `.ci/fuzz` links this program to instrumented crates, which call into libFuzzer.
+use libfuzzer_sys as _;
 use prost::Message;
 use roster_test_support::decoder::{check, dns, http, peer, raft, samples, xds};
 use roster_wire::envelope::payload;
