@@ -58,6 +58,8 @@ pub enum Excuse {
     NoQuorum,
     /// The node is cut off, and cannot see whether a client that left has reached the others.
     Evacuated,
+    /// A Rust client that a cut-off node sent away may still wait for a machine that has restarted.
+    AwaitsRestartedMachine,
     /// A member was silent or most were down, and the heartbeats of a client may have gone there.
     HeartbeatLease,
     /// A node without a quorum takes an HTTP client over after 3 minutes, and then still gives it

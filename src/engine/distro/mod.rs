@@ -147,6 +147,8 @@ pub(crate) struct Distro {
     /// Until then, clients that an evacuation has moved may be at members that this node does not
     /// hear, so their leases are extended.
     pub(crate) keeps_evacuated_until: Tick,
+    /// Until then, evacuated Rust clients may still wait for a machine that has restarted.
+    awaits_rust_clients_until: Tick,
     counts: DistroCounts,
 }
 
@@ -177,6 +179,7 @@ impl Distro {
             reconcile_from: None,
 
             keeps_evacuated_until: Tick::default(),
+            awaits_rust_clients_until: Tick::default(),
             last_disruption: Tick::default(),
             counts: DistroCounts::default(),
         }

@@ -20,6 +20,9 @@ use crate::{
 /// How long the lease of an evacuated Rust client is extended. Rust 0.8.3 has no timeout for
 /// connecting, so before it returns it waits for minutes for each machine that is switched off.
 const EVACUATED_RUST_MILLIS: Millis = 3_600_000;
+/// How long such a client needs once the machine runs again. Linux repeats a request to connect
+/// after up to 64 s, and the SDK then needs some seconds to register.
+const RUST_RETURN_MILLIS: Millis = 100_000;
 
 /// The lease of a publication without a living owner.
 #[derive(Debug, Default)]
@@ -66,10 +69,48 @@ impl Distro {
     }
 
     /// The milliseconds for which a received state may stay without an owner: the rest of its
-    /// lease, or a whole lease if that has not begun. Never more than this node's setting.
+    /// lease, or a whole lease if that has not begun. Never more than this node would give.
     pub(super) fn remaining_lease(&self, state: &PublicationState) -> Millis {
-        self.node_lease(&state.attributes)
-            .min(state.lease.unwrap_or(Millis::MAX))
+        let whole = self.node_lease(&state.attributes);
+        let was_moved = state.ended == Some(Cause::ReconnectLeaseOver(CloseReason::Moved));
+        let longest = if was_moved && state.attributes.sdk() == Sdk::Rust {
+            whole.max(RUST_RETURN_MILLIS)
+        } else {
+            whole
+        };
+        state.lease.map_or(whole, |rest| rest.min(longest))
+    }
+
+    /// The milliseconds that another node must still keep a publication. `None` without a lease.
+    pub(super) fn lease_to_send(
+        &self,
+        now: Tick,
+        number: RecordNo,
+        registry: &Registry,
+    ) -> Option<Millis> {
+        let mut end = self.orphans.due(number)?;
+        let lease = self.orphans.get(number)?;
+        if self.awaits_rust_client(now, self.records.get(number), lease, registry) {
+            end = end.max(self.awaits_rust_clients_until);
+        }
+        Some(end.since(now))
+    }
+
+    /// Whether this node has sent the Rust client of `record` away, and the client may not have
+    /// noticed yet that the machine to which it connects is running again.
+    fn awaits_rust_client(
+        &self,
+        now: Tick,
+        record: &PublicationRecord,
+        lease: &Lease,
+        registry: &Registry,
+    ) -> bool {
+        now < self.awaits_rust_clients_until
+            && lease.closed == Some(CloseReason::Moved)
+            && record.owner().node == self.this.node
+            && record
+                .location
+                .is_some_and(|(_, client)| registry.client(client).attributes().sdk() == Sdk::Rust)
     }
 
     /// For how many milliseconds after its removal a publication may still be restored from another
@@ -92,6 +133,11 @@ impl Distro {
         members: &mut Members,
     ) -> Option<Arc<Cluster>> {
         for transition in std::mem::take(&mut members.transitions) {
+            // A member that restarts during an evacuation may have been switched off.
+            if matches!(transition, Transition::Replaced(_)) && now < self.keeps_evacuated_until {
+                self.awaits_rust_clients_until = now + RUST_RETURN_MILLIS;
+            }
+
             match transition {
                 Transition::Returned(incarnation) => {
                     self.ended.remove(&incarnation);
@@ -390,7 +436,9 @@ impl Distro {
         // A replica does not say why its connection ended.
         let may_have_moved =
             record.owner().is_detached() && matches!(lease.closed, None | Some(CloseReason::Moved));
-        if !may_have_moved || now >= self.keeps_evacuated_until {
+        let is_awaited = now < self.keeps_evacuated_until
+            || self.awaits_rust_client(now, record, lease, registry);
+        if !may_have_moved || !is_awaited {
             return false;
         }
 

@@ -281,7 +281,7 @@ impl Distro {
             id: record.id.clone(),
             version: record.version(),
             owner: record.owner(),
-            lease: self.orphans.due(number).map(|due| due.since(now)),
+            lease: self.lease_to_send(now, number, registry),
             attributes,
             publication,
             ended,

@@ -24,6 +24,8 @@ const DETECTION: Micros = 2 * SECOND;
 const WITHOUT_QUORUM: Micros = 180 * SECOND;
 /// How long a node still keeps the instances of evacuated clients when it is no longer cut off.
 const AFTER_EVACUATION: Micros = 15 * SECOND;
+/// How long those of Rust clients are kept after a member has restarted during the evacuation.
+const RUST_RETURN: Micros = 100 * SECOND;
 /// How long a node waits for a second broken connection behind a proxy.
 const PROXY_WAIT: Micros = 250 * MILLI;
 
@@ -109,6 +111,10 @@ pub fn overdue_after_connection(
         _ => WITHOUT_QUORUM,
     };
     let is_cut_off = oracle.was_cut_off(host, now.saturating_sub(AFTER_EVACUATION));
+    let may_await_machine = matches!(world.clients[connection.client].kind, Kind::Rust)
+        && connection.close_reason == Some(CloseReason::Moved)
+        && oracle.was_cut_off(owner, end.saturating_sub(AFTER_EVACUATION + RUST_RETURN))
+        && (has_restarted || oracle.began.iter().any(|at| *at > oracle.began[owner]));
 
     // A lease that a fault has delayed begins when the nodes have reconnected, at the latest.
     let recovered = end.max(oracle.disturbed_at) + RECOVERY;
@@ -146,6 +152,10 @@ pub fn overdue_after_connection(
         (
             Excuse::Evacuated,
             may_have_moved && is_cut_off && before(recovered + node_lease + evacuation_hold),
+        ),
+        (
+            Excuse::AwaitsRestartedMachine,
+            may_await_machine && before(recovered + RUST_RETURN),
         ),
     ]);
     (!is_excused).then_some(late)

@@ -160,3 +160,39 @@ fn a_rust_client_that_waits_for_two_silent_machines_stays_listed_and_is_then_lef
     assert_eq!(nodes.moves.len(), 1);
     assert_eq!(nodes.count(0, "s"), 0, "it has not registered again");
 }
+
+/// A node that has been alone for two minutes, and whose Rust client has not returned.
+fn alone_with_absent_rust_client() -> Nodes {
+    let mut nodes = Nodes::start(3);
+    let rust = Attributes::new("Nacos-Rust-Client:0.8.3", "");
+    nodes.handle(0, Input::Connect("rust".into(), rust));
+    nodes.publish(0, "rust", "s", 1);
+    cut_off(&mut nodes);
+    nodes.pass(10_000);
+    nodes.handle(0, Input::Disconnect("rust".into(), CloseReason::Moved));
+    nodes.pass(110_000);
+    nodes
+}
+
+#[test]
+fn a_rust_client_gets_time_to_notice_that_the_machines_are_back() {
+    let mut nodes = alone_with_absent_rust_client();
+    nodes.kill(1);
+    nodes.kill(2);
+    nodes.mend();
+    nodes.run(1);
+    nodes.run(2);
+
+    nodes.pass(90_000);
+    assert_eq!(nodes.counts("s"), [1, 1, 1]);
+    nodes.pass(20_000);
+    assert_eq!(nodes.counts("s"), [0, 0, 0]);
+}
+
+#[test]
+fn a_rust_client_gets_no_such_time_if_the_machines_have_been_running() {
+    let mut nodes = alone_with_absent_rust_client();
+    nodes.mend();
+    nodes.pass(20_000);
+    assert_eq!(nodes.counts("s"), [0, 0, 0]);
+}
