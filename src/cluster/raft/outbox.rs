@@ -51,9 +51,31 @@ const WAITING: usize = 8_192;
 /// faster than a slow link drains it.
 pub const UNCOMMITTED_BYTES: u64 = 8 << 20;
 
+/// The shortest wait for the leader's answer, after which a proposal is sent again.
+const MIN_RETRY_TIMEOUT: Duration = Duration::from_secs(1);
+/// The wait lasts at least so many round trips. One of them may pass in the queue.
+const RETRY_ROUND_TRIPS: u32 = 4;
+/// An older round trip says nothing about the next one, whose connection may have died meanwhile.
+const ROUND_TRIP_LIFETIME: Duration = Duration::from_secs(10);
+
 /// The proposals that wait, and how many requests are under way.
 #[derive(Default)]
 pub(super) struct Outbox(Mutex<OutboxState>);
+
+impl Outbox {
+    /// How long an attempt waits for the leader. As in TCP, it follows the round-trip time: with
+    /// a fixed timeout and slow disks, each attempt would be given up shortly before its commit.
+    pub(super) fn retry_timeout(&self) -> Duration {
+        MIN_RETRY_TIMEOUT.max(self.0.lock().round_trip() * RETRY_ROUND_TRIPS)
+    }
+
+    /// Records how long a request took until its answer, its failure or its timeout.
+    fn record_round_trip(&self, took: Duration) {
+        let mut state = self.0.lock();
+        let estimate = took.max(state.round_trip() / 2);
+        state.last_round_trip = Some((estimate, Instant::now()));
+    }
+}
 
 #[derive(Default)]
 struct OutboxState {
@@ -61,6 +83,9 @@ struct OutboxState {
     last_number: u64,
     under_way: usize,
     linger: Option<Linger>,
+    /// The estimated round-trip time, and when it was updated. It rises at once, and falls by at
+    /// most half with each request.
+    last_round_trip: Option<(Duration, Instant)>,
 }
 
 /// The next request waits for a number of proposals, until a deadline.
@@ -78,6 +103,14 @@ struct QueuedProposal {
 }
 
 impl OutboxState {
+    /// The estimated round-trip time. Zero without a recent request.
+    fn round_trip(&self) -> Duration {
+        match self.last_round_trip {
+            Some((estimate, at)) if at.elapsed() < ROUND_TRIP_LIFETIME => estimate,
+            _ => Duration::ZERO,
+        }
+    }
+
     /// Queues a proposal, and returns its number. `None` if the queue is full.
     fn push(
         &mut self,
@@ -230,6 +263,7 @@ impl Group {
 
         let sent = Instant::now();
         let result = self.propose_to_leader(commands, deadline).await;
+        self.outbox.record_round_trip(sent.elapsed());
 
         // The next batch need not wait until this one is applied here.
         self.delay_next_batch(batch.len(), sent.elapsed());
@@ -574,6 +608,18 @@ mod tests {
             inner.take_batch(Instant::now()).is_none(),
             "enough requests are under way"
         );
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_slow_request_lengthens_the_retry_timeout_only_for_a_while() {
+        let outbox = Outbox::default();
+        outbox.record_round_trip(Duration::from_secs(1));
+        assert_eq!(outbox.retry_timeout(), Duration::from_secs(4));
+        outbox.record_round_trip(Duration::ZERO);
+        assert_eq!(outbox.retry_timeout(), Duration::from_secs(2));
+
+        tokio::time::sleep(ROUND_TRIP_LIFETIME).await;
+        assert_eq!(outbox.retry_timeout(), MIN_RETRY_TIMEOUT);
     }
 
     #[test]

@@ -43,8 +43,8 @@ use crate::raft::{
 /// Pause before the first retry. It doubles up to the longest. An election takes about a second.
 const FIRST_PAUSE: Duration = Duration::from_millis(10);
 const LONGEST_PAUSE: Duration = Duration::from_millis(100);
-/// Timeout of one request to the leader. A live leader answers much faster.
-const ATTEMPT_TIMEOUT: Duration = Duration::from_millis(1_000);
+/// How long the leader waits until a quorum confirms its leadership for a read.
+const CONFIRMATION_TIMEOUT: Duration = Duration::from_millis(1_000);
 
 /// For so many bytes, a proposal may take one more millisecond. The largest config gets 21 s,
 /// within the default `http_timeout`.
@@ -363,7 +363,8 @@ impl Group {
         let mut why_unknown = None;
 
         loop {
-            let attempt_deadline = deadline.min(Instant::now() + ATTEMPT_TIMEOUT) + transfer_time;
+            let retry_at = Instant::now() + self.outbox.retry_timeout();
+            let attempt_deadline = deadline.min(retry_at) + transfer_time;
             let reason = match self.attempt(command, attempt_deadline).await {
                 // The state machine skipped the proposal, because it no longer remembers whether an
                 // earlier attempt was applied.
@@ -492,7 +493,7 @@ impl RunningRaft {
     /// this node still leads.
     pub(super) async fn read_index(&self) -> Result<u64, Attempt> {
         match timeout(
-            ATTEMPT_TIMEOUT,
+            CONFIRMATION_TIMEOUT,
             self.raft.get_read_log_id(ReadPolicy::ReadIndex),
         )
         .await

@@ -200,6 +200,17 @@ fn disks_that_are_all_slow_cause_no_election() {
 }
 
 #[test]
+fn writes_succeed_if_each_commit_takes_longer_than_the_first_retry_timeout() {
+    let (mut cluster, leader, follower) = serving();
+    for node in ALL {
+        slow_down(&cluster, node, 1_100);
+    }
+
+    write(&mut cluster, leader, 2);
+    write(&mut cluster, follower, 3);
+}
+
+#[test]
 fn a_leader_with_the_only_slow_disk_hands_over_once() {
     let (mut cluster, leader, follower) = serving();
 
