@@ -3,23 +3,19 @@ on:
   push:
     branches: [main]
   pull_request:
+  workflow_call:
 permissions:
   contents: read
 
 jobs:
-  test:
+  gate:
     strategy:
       fail-fast: false
       matrix:
-        include:
-        - {os: ubuntu-24.04, command: verify}
-        - {os: ubuntu-24.04-arm, command: verify}
-        - {os: macos-15, command: test}
-    runs-on: ${{ matrix.os }}
-    timeout-minutes: 120
-    steps:
-    - uses: actions/checkout@v4
-    - run: make ${{ matrix.command }}
+        os: [ubuntu-24.04, ubuntu-24.04-arm]
+    uses: ./.github/workflows/suites.yml
+    with:
+      os: ${{ matrix.os }}
 
   laptop:
     strategy:
@@ -27,12 +23,16 @@ jobs:
       matrix:
         os: [macos-15, windows-2025]
     runs-on: ${{ matrix.os }}
-    timeout-minutes: 60
+    timeout-minutes: 120
     defaults:
       run:
         shell: bash
     steps:
-    - uses: actions/checkout@v4
+    - uses: actions/checkout@v5
+    - run: rustup toolchain install
+    - uses: Swatinem/rust-cache@v2
+      with:
+        save-if: ${{ github.ref == 'refs/heads/main' }}
     - run: cargo build --locked --bin roster
     - name: A node starts, and keeps a config when it is killed
       run: |
@@ -46,9 +46,18 @@ jobs:
         $roster health --ready --wait 60s
         $roster config get shop.yaml | grep 'port: 80'
         kill -9 $!
+    # The tests send Unix signals, so they do not run on Windows.
+    - if: runner.os == 'macOS'
+      run: ulimit -Sn 4096 && cargo test --locked --no-fail-fast
 
   audit:
     runs-on: ubuntu-24.04
+    timeout-minutes: 30
     steps:
-    - uses: actions/checkout@v4
+    - uses: actions/checkout@v5
+    - run: rustup toolchain install
+    # It keeps cargo-deny, too.
+    - uses: Swatinem/rust-cache@v2
+      with:
+        save-if: ${{ github.ref == 'refs/heads/main' }}
     - run: make audit

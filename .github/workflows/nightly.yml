@@ -3,18 +3,32 @@ on:
   schedule:
   - cron: "17 2 * * *"
   workflow_dispatch:
+  workflow_call:
 permissions:
   contents: read
 
 jobs:
-  verify-all:
+  list:
     runs-on: ubuntu-24.04
-    timeout-minutes: 360
+    timeout-minutes: 5
+    outputs:
+      suites: ${{ steps.list.outputs.suites }}
     steps:
-    - uses: actions/checkout@v4
-      with:
-        # The upgrade test builds the commit of the last release.
-        fetch-depth: 0
-    - uses: mamba-org/setup-micromamba@v2
-    # As root, because the suites create network namespaces and install packages.
-    - run: sudo --preserve-env env "PATH=$PATH" "HOME=$HOME" make verify-all
+    - uses: actions/checkout@v5
+    - id: list
+      shell: bash
+      run: .ci/run --list | jq --raw-input --null-input --raw-output '"suites=\([inputs])"' >> "$GITHUB_OUTPUT"
+
+  suite:
+    needs: list
+    strategy:
+      fail-fast: false
+      matrix:
+        suite: ${{ fromJSON(needs.list.outputs.suites) }}
+    uses: ./.github/workflows/suites.yml
+    with:
+      suite: ${{ matrix.suite }}
+
+  # It draws new random cases each night, and it keeps the caches from expiring.
+  ci:
+    uses: ./.github/workflows/ci.yml

@@ -4,35 +4,104 @@ on:
     tags: ["v*"]
 permissions:
   contents: read
+defaults:
+  run:
+    shell: bash
 
 jobs:
+  names:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 5
+    outputs:
+      version: ${{ steps.names.outputs.version }}
+      image: ${{ steps.names.outputs.image }}
+    steps:
+    - uses: actions/checkout@v5
+    - name: The tag is the version of the code
+      id: names
+      run: |
+        version=$(sed -n 's/^version = "\(.*\)"$/\1/p' Cargo.toml)
+        [[ $GITHUB_REF_NAME == "v$version" ]] || { echo "::error::The tag must be v$version, as in Cargo.toml"; exit 1; }
+        echo "version=$version" >> "$GITHUB_OUTPUT"
+        # The name of an image has no capital letters.
+        echo "image=ghcr.io/${GITHUB_REPOSITORY,,}" >> "$GITHUB_OUTPUT"
+
+  # The gate and all slow suites.
+  test:
+    needs: names
+    uses: ./.github/workflows/nightly.yml
+
+  # Without caches, so that nothing from an earlier run gets into a release.
   build:
+    needs: [names, test]
     strategy:
       matrix:
-        # The oldest system decides which glibc the binary needs.
-        os: [ubuntu-22.04, ubuntu-22.04-arm, macos-15]
+        # Linux builds for both of its architectures, and packs the chart.
+        os: [ubuntu-24.04, macos-15]
     runs-on: ${{ matrix.os }}
+    timeout-minutes: 240
     steps:
-    - uses: actions/checkout@v4
-    - uses: azure/setup-helm@v4
+    - uses: actions/checkout@v5
+      with: {persist-credentials: false}
+    - uses: actions/setup-go@v6
+      with: {go-version: "1.26", cache: false}
+    - run: rustup toolchain install
     - run: make release
+      env:
+        IMAGE: ${{ needs.names.outputs.image }}
     - uses: actions/upload-artifact@v4
       with:
-        name: ${{ matrix.os }}
-        path: target/dist
+        name: dist-${{ matrix.os }}
+        path: target/dist/roster*
+        if-no-files-found: error
 
   publish:
-    needs: build
+    needs: [names, build]
     runs-on: ubuntu-24.04
+    timeout-minutes: 30
     permissions:
       contents: write
+      packages: write
+    env:
+      VERSION: ${{ needs.names.outputs.version }}
+      IMAGE: ${{ needs.names.outputs.image }}:${{ needs.names.outputs.version }}
     steps:
+    - uses: actions/checkout@v5
+      with: {persist-credentials: false}
     - uses: actions/download-artifact@v4
       with:
+        pattern: dist-*
         path: dist
         merge-multiple: true
-    # Each build has the chart, with other bytes, and only one of them is kept.
-    - run: cd dist && rm SHA256SUMS && shasum -a 256 -- * > ../SHA256SUMS && mv ../SHA256SUMS .
-    - run: gh release create "$GITHUB_REF_NAME" dist/* --draft --verify-tag --repo "$GITHUB_REPOSITORY"
+    - uses: docker/setup-qemu-action@v3
+    - uses: docker/setup-buildx-action@v3
+    - uses: docker/login-action@v3
+      with:
+        registry: ghcr.io
+        username: ${{ github.actor }}
+        password: ${{ github.token }}
+
+    - name: Take the binaries from the packages
+      run: |
+        for arch in amd64 arm64; do
+          dpkg-deb --extract "dist/roster_${VERSION}_$arch.deb" "$RUNNER_TEMP/$arch"
+          install -D "$RUNNER_TEMP/$arch/usr/bin/roster" "target/binaries/$arch/roster"
+        done
+    - name: Try the image, and publish it
+      run: |
+        build=(docker buildx build . --file deploy/Dockerfile --build-arg BINARY=packaged --tag "$IMAGE"
+          --label "org.opencontainers.image.source=$GITHUB_SERVER_URL/$GITHUB_REPOSITORY")
+        for arch in amd64 arm64; do
+          "${build[@]}" --platform "linux/$arch" --load
+          docker run --detach --name "$arch" --platform "linux/$arch" "$IMAGE"
+          docker exec "$arch" roster health --ready --wait 120s || { docker logs "$arch"; exit 1; }
+        done
+        "${build[@]}" --platform linux/amd64,linux/arm64 --push
+    - name: Draft the release
       env:
         GH_TOKEN: ${{ github.token }}
+        PRERELEASE: ${{ contains(env.VERSION, '-') }}
+      run: |
+        (cd dist && sha256sum roster* > SHA256SUMS)
+        gh release create "v$VERSION" dist/* --draft --verify-tag --prerelease="$PRERELEASE" --title "Roster $VERSION" \
+          --notes "See the [changelog]($GITHUB_SERVER_URL/$GITHUB_REPOSITORY/blob/v$VERSION/CHANGELOG.md). The image is \`$IMAGE\`."

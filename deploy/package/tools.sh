@@ -1,4 +1,4 @@
-# What the scripts of this directory share. Above all, it installs their tools in pinned versions.
+# What the scripts of this directory and of .ci share. Above all, it installs their tools in pinned versions.
 # shellcheck shell=bash
 
 # The scripts read the output of other programs.
@@ -19,6 +19,7 @@ require() {
     local tool
     for tool; do
         case $tool in
+            actionlint) provide "$tool" 1.7.12 from_conda actionlint ;;
             cargo-auditable) provide "$tool" 0.7.7 from_cargo ;;
             cargo-bundle-licenses) provide "$tool" 5.0.0 from_cargo ;;
             cargo-cyclonedx) provide "$tool" 0.5.10 from_cargo ;;
@@ -26,6 +27,7 @@ require() {
             cargo-zigbuild) provide "$tool" 0.24.1 from_pypi ;;
             helm) provide "$tool" 3.19.0 from_go helm.sh/helm/v3/cmd/helm ;;
             nfpm) provide "$tool" 2.48.0 from_go github.com/goreleaser/nfpm/v2/cmd/nfpm ;;
+            shellcheck) provide "$tool" 0.11.0 from_conda shellcheck ;;
             ziglang) provide "$tool" 0.17.1 from_pypi ;;
             *) fail "there is no tool $tool" ;;
         esac
@@ -46,9 +48,11 @@ provide() {
 
 from_cargo() { CARGO_PROFILE_DEV_DEBUG=false cargo install --quiet --locked --debug --root "$prefix" "$name@$version"; }
 
+from_conda() { micromamba create --quiet --yes --prefix "$prefix" --override-channels --channel conda-forge "$name==$version"; }
+
 from_conda_or_cargo() {
     if command -v micromamba > /dev/null; then
-        micromamba create --quiet --yes --prefix "$prefix" --override-channels --channel conda-forge "$name==$version"
+        from_conda "$1"
     else
         from_cargo
     fi
