@@ -311,6 +311,18 @@ pub struct TokenKeys {
     pub changed_users: BTreeSet<CompactString>,
 }
 
+impl TokenKeys {
+    /// Whether so many users have changed that further ones may be missing in `changed_users`.
+    pub fn has_too_many_changed_users(&self) -> bool {
+        self.changed_users.len() > limits::CHANGED_USERS
+    }
+
+    /// Whether it is certain that `user` was never deleted and never got another password.
+    pub fn accepts_nacos_tokens_of(&self, user: &str) -> bool {
+        !self.has_too_many_changed_users() && !self.changed_users.contains(user)
+    }
+}
+
 impl std::fmt::Debug for TokenKeys {
     fn fmt(&self, out: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         write!(out, "TokenKeys({} previous)", self.previous.len())

@@ -19,6 +19,9 @@ pub const ACCESS_ENTRIES: usize = 10_000;
 pub const ACCOUNT_NAME: usize = 50;
 /// Logouts that are remembered of one user. With more, the oldest tokens of that user end early.
 pub const LOGOUTS: usize = 256;
+/// Deleted users and users with a new password that are remembered, to refuse their tokens from
+/// Nacos. With more, all tokens from Nacos are refused.
+pub const CHANGED_USERS: usize = ACCESS_ENTRIES;
 /// External identities that a node remembers for lists. It forgets the one that was idle longest.
 pub const SEEN_IDENTITIES: usize = 4_096;
 /// Most old keys whose tokens stay valid.
@@ -117,6 +120,8 @@ pub const XDS_NAME_BYTES: usize = 16 * 1024 * 1024;
 pub const XDS_STREAMS: usize = 50_000;
 /// Open watches of a node over HTTP and gRPC, without xDS.
 pub const WATCHES: usize = 10_000;
+/// Changed names that are kept for a client that watches everything and has not read them yet.
+pub const UNREAD_NAMES: usize = 4_096;
 /// Most instances in one event of a watch: about 40 KB. A watcher that does not read costs little
 /// more than that.
 pub const WATCHED_INSTANCES: usize = 100;

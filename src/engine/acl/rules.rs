@@ -185,6 +185,20 @@ pub struct AccessRules {
     revocations: OrdMap<CompactString, Revocation>,
 }
 
+/// Removes a value from the set of `name`, and the name with its last value.
+fn remove_from_set<T: Clone + Ord>(
+    sets: &mut OrdMap<CompactString, OrdSet<T>>,
+    name: &CompactString,
+    value: &T,
+) {
+    if let Some(set) = sets.get_mut(name) {
+        set.remove(value);
+        if set.is_empty() {
+            sets.remove(name);
+        }
+    }
+}
+
 impl AccessRules {
     /// Applies a committed change of users, roles, permissions or token keys. Returns false for any
     /// other change, and then keeps the same `Arc`, because a new one makes the node review the
@@ -210,9 +224,7 @@ impl AccessRules {
             }
             CommittedChange::Gone(CommittedKey::RoleMember(member)) => {
                 Arc::make_mut(self).members.remove(member);
-                if let Some(roles) = Arc::make_mut(self).roles.get_mut(&member.user) {
-                    roles.remove(&member.role);
-                }
+                remove_from_set(&mut Arc::make_mut(self).roles, &member.user, &member.role);
             }
 
             CommittedChange::Put(CommittedValue::Permission(permission)) => {
@@ -223,9 +235,8 @@ impl AccessRules {
                     .insert(permission.clone());
             }
             CommittedChange::Gone(CommittedKey::Permission(permission)) => {
-                if let Some(of_role) = Arc::make_mut(self).permissions.get_mut(&permission.role) {
-                    of_role.remove(permission);
-                }
+                let permissions = &mut Arc::make_mut(self).permissions;
+                remove_from_set(permissions, &permission.role, permission);
             }
 
             CommittedChange::Put(CommittedValue::TokenKeys(keys)) => {
@@ -302,7 +313,7 @@ impl AccessRules {
 
         // A token of Nacos does not say which password it is for, so any change ends it.
         let Some(keys) = &self.keys else { return false };
-        !keys.changed_users.contains(&user.name)
+        keys.accepts_nacos_tokens_of(&user.name)
     }
 
     /// Whether the token of a session is not among the account's `logouts`, and its key is still
@@ -613,5 +624,23 @@ mod tests {
         rules.apply_committed(&CommittedChange::Gone(CommittedKey::RoleMember(member)));
         assert!(!rules.allows(&local("ann"), OperationId::RegisterInstance, &place("shop")));
         assert_eq!(rules.members().count(), 2);
+    }
+
+    #[test]
+    fn removed_roles_and_permissions_leave_no_names_behind() {
+        let before = rules();
+        let mut rules = before.clone();
+        for member in before.members() {
+            assert!(rules.roles[&member.user].contains(&member.role));
+            let key = CommittedKey::RoleMember(member.clone());
+            rules.apply_committed(&CommittedChange::Gone(key));
+        }
+        for permission in before.permissions() {
+            let key = CommittedKey::Permission(permission.clone());
+            rules.apply_committed(&CommittedChange::Gone(key));
+        }
+
+        assert!(rules.roles.is_empty());
+        assert!(rules.permissions.is_empty());
     }
 }

@@ -2,8 +2,9 @@
 
 use compact_str::CompactString;
 use roster_model::{
-    ADMIN_ROLE, AccessError, AccessOperation, CommittedKey, CommittedValue, Logouts, Millis,
-    Outcome, Permission, RegistryError, Revocation, RoleMember, TokenId, TokenKeys, User, limits,
+    ADMIN_ROLE, AccessError, AccessOperation, ClusterVersion, CommittedKey, CommittedValue,
+    Logouts, Millis, Outcome, Permission, RegistryError, Revocation, RoleMember, TokenId,
+    TokenKeys, User, limits,
 };
 
 use crate::state_machine::apply::Edit;
@@ -126,9 +127,15 @@ impl Edit<'_> {
     /// Invalidates the tokens that Nacos issued for a user. Unlike Roster's own they are not tied
     /// to the password, so they would survive its change.
     fn revoke_nacos_tokens(&mut self, user: &str) {
-        if let Some(CommittedValue::TokenKeys(mut keys)) = self.state.get(&CommittedKey::TokenKeys)
-            && keys.changed_users.insert(user.into())
-        {
+        let Some(CommittedValue::TokenKeys(mut keys)) = self.state.get(&CommittedKey::TokenKeys)
+        else {
+            return;
+        };
+
+        // Older nodes know no limit, and all nodes must reach the same state.
+        let is_full =
+            keys.has_too_many_changed_users() && self.state.version() >= ClusterVersion::V5;
+        if !is_full && keys.changed_users.insert(user.into()) {
             self.put(CommittedValue::TokenKeys(keys));
         }
     }
@@ -399,5 +406,37 @@ mod tests {
             .map(|(key, until)| (key[0], *until))
             .collect();
         assert_eq!((keys.current[0], previous), (5, vec![(3, 115), (4, 121)]));
+    }
+
+    #[test]
+    fn the_names_of_deleted_users_are_limited_and_no_revoked_token_returns() {
+        for (version, beyond_limit) in [(ClusterVersion::OLDEST, 2), (ClusterVersion::V5, 1)] {
+            let group = &mut StandaloneMachine::default();
+            group.propose(Proposal::RaiseVersion(version));
+            let names = (0..limits::CHANGED_USERS).map(|number| number.to_string().into());
+            let keys = TokenKeys {
+                changed_users: names.collect(),
+                ..TokenKeys::default()
+            };
+            assert!(keys.accepts_nacos_tokens_of("bob") && !keys.accepts_nacos_tokens_of("7"));
+            group.state.insert(&CommittedValue::TokenKeys(keys));
+
+            for name in ["ann", "bob"] {
+                assert_eq!(
+                    refused(group, AccessOperation::DeleteUser(name.into())),
+                    None
+                );
+            }
+
+            let Some(CommittedValue::TokenKeys(keys)) = group.state.get(&CommittedKey::TokenKeys)
+            else {
+                panic!("the keys are stored")
+            };
+            assert_eq!(
+                keys.changed_users.len(),
+                limits::CHANGED_USERS + beyond_limit
+            );
+            assert!(!keys.accepts_nacos_tokens_of("bob"));
+        }
     }
 }
