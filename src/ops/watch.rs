@@ -251,7 +251,7 @@ impl Watches {
         let mut changes = self.connections.service_watches().begin();
         match scope.one() {
             Some(service) => changes.add(Arc::new(service)),
-            None => changes.add_everything(),
+            None => changes.add_everything_bounded(),
         }
 
         let rules = self.authorizer.rules();
@@ -368,9 +368,10 @@ impl Watch {
         while Instant::now() < until
             && let Ok(changed) = timeout_at(until, self.changes.changed()).await
         {
-            if changed
-                .iter()
-                .any(|service| self.watcher.scope().matches(service))
+            if connection::KeyWatch::may_be_incomplete(&changed)
+                || changed
+                    .iter()
+                    .any(|service| self.watcher.scope().matches(service))
             {
                 return true;
             }

@@ -107,7 +107,7 @@ impl XdsClient {
     fn subscribe_to_all_clusters(&mut self) -> Result<(), TooManyNamesError> {
         self.has_everything = true;
         // First watch and then read, so that no service is missed.
-        self.watch.add_everything();
+        self.watch.add_everything_bounded();
 
         let clusters = &mut self.subscriptions[ResourceType::Cluster as usize];
         for service in self.source.services() {
@@ -143,7 +143,13 @@ impl XdsClient {
     pub(super) async fn changed(&mut self) {
         sleep_until(self.quiet_until).await;
 
-        for service in self.watch.changed().await {
+        let changed = self.watch.changed().await;
+        if self.has_everything && KeyWatch::may_be_incomplete(&changed) {
+            // New services may be among the dropped names. A client with too many gets no more.
+            let _ = self.subscribe_to_all_clusters();
+        }
+
+        for service in changed {
             for name in self.names.get(&service).into_iter().flatten() {
                 self.subscriptions[ResourceType::Endpoints as usize].changed(name);
             }

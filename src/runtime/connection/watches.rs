@@ -1,7 +1,7 @@
 //! Notifies tasks of changes: long polls of changed configs, and streams of changed services.
 //!
 //! A watch has a set of what changed since it was last read, and no queue. So a slow reader needs
-//! no more memory than its names.
+//! no more memory than its names. A client that watches everything has a limit instead.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -9,6 +9,7 @@ use std::{
 };
 
 use parking_lot::Mutex;
+use roster_model::limits;
 use tokio::sync::Notify;
 
 /// All watches for things that are named by `K`.
@@ -19,8 +20,8 @@ pub struct KeyWatches<K>(Mutex<KeyWatchIndex<K>>);
 struct KeyWatchIndex<K> {
     /// By name and number of the watch.
     by_name: BTreeMap<(K, u64), Arc<ChangedKeys<K>>>,
-    /// Watches for everything.
-    everything: BTreeMap<u64, Arc<ChangedKeys<K>>>,
+    /// Watches for everything, each with the number of unread names from which it gets no more.
+    everything: BTreeMap<u64, (Arc<ChangedKeys<K>>, usize)>,
     last_number: u64,
 }
 
@@ -80,9 +81,17 @@ impl<K: Ord + Clone> KeyWatches<K> {
             .by_name
             .range((name.clone(), 0)..=(name.clone(), u64::MAX))
             .map(|(_, pending)| pending);
-        for pending in of_name.chain(index.everything.values()) {
+        for pending in of_name {
             pending.changed.lock().insert(name.clone());
             pending.wake.notify_one();
+        }
+
+        for (pending, limit) in index.everything.values() {
+            let mut changed = pending.changed.lock();
+            if changed.len() < *limit {
+                changed.insert(name.clone());
+                pending.wake.notify_one();
+            }
         }
     }
 
@@ -123,11 +132,27 @@ impl<K: Ord + Clone> KeyWatch<K> {
 
     /// Starts to watch all names, including those that do not exist yet.
     pub fn add_everything(&mut self) {
+        self.add_everything_up_to(usize::MAX);
+    }
+
+    /// Like [`Self::add_everything`], for a client, which may stop reading for any time. The reader
+    /// must check each result of [`Self::changed`] with [`Self::may_be_incomplete`].
+    pub fn add_everything_bounded(&mut self) {
+        self.add_everything_up_to(limits::UNREAD_NAMES);
+    }
+
+    /// Whether a bounded watch of everything may have dropped names besides `changed`. Names that
+    /// are watched individually are never dropped.
+    pub fn may_be_incomplete(changed: &BTreeSet<K>) -> bool {
+        changed.len() >= limits::UNREAD_NAMES
+    }
+
+    fn add_everything_up_to(&mut self, limit: usize) {
         self.all
             .0
             .lock()
             .everything
-            .insert(self.number, self.pending.clone());
+            .insert(self.number, (self.pending.clone(), limit));
     }
 
     /// Waits until a watched name has changed, and returns all names that have changed since the
@@ -179,5 +204,27 @@ mod tests {
         assert_eq!(one.changed().now_or_never(), Some(['b'].into()));
         drop((one, all));
         assert!(watches.is_empty());
+    }
+
+    #[test]
+    fn a_client_that_does_not_read_keeps_a_bounded_number_of_names() {
+        let last = 2 * limits::UNREAD_NAMES;
+        let watches = Arc::new(KeyWatches::default());
+        let (mut client, mut task) = (watches.begin(), watches.begin());
+        client.add_everything_bounded();
+        client.add(last);
+        task.add_everything();
+        for name in 1..=last {
+            watches.changed(&name);
+        }
+
+        let changed = client.changed().now_or_never().expect("woken");
+        assert_eq!(changed.len(), limits::UNREAD_NAMES + 1);
+        assert!(changed.contains(&last) && KeyWatch::may_be_incomplete(&changed));
+        assert_eq!(task.changed().now_or_never().expect("woken").len(), last);
+
+        watches.changed(&0);
+        let changed = client.changed().now_or_never().expect("woken again");
+        assert!(!KeyWatch::may_be_incomplete(&changed));
     }
 }
