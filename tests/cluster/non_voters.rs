@@ -174,3 +174,17 @@ async fn a_non_voter_is_promoted_and_the_leader_is_demoted() {
         .expect("it may lead now");
     wait_for_role(node, "leader").await;
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_removed_non_voter_leaves_no_metric_series() {
+    let (cluster, non_voters, _data) = start(1).await;
+    let voter = &cluster.nodes[0];
+    let count_links = async || voter.metrics().await.matches("roster_peer_link{").count();
+    eventually("each link has a series", async || count_links().await == 3).await;
+
+    cluster_command(voter, &["remove", &non_voters[0].address])
+        .await
+        .expect("is removed");
+
+    eventually("its series is gone", async || count_links().await == 2).await;
+}

@@ -170,7 +170,7 @@ impl Metrics {
     pub fn render(&self, stats: &Stats, cluster: &Cluster, connections: usize) -> String {
         publish(stats, connections);
         cluster::publish(stats, cluster);
-        self.prometheus.render()
+        without_removed_peers(&self.prometheus.render())
     }
 
     /// When the TLS certificates of this node expire, as times since 1970, for `roster doctor`.
@@ -198,6 +198,14 @@ impl Metrics {
     pub fn upkeep(&self) {
         self.prometheus.run_upkeep();
     }
+}
+
+/// Leaves out the links to removed members, whose value is NaN. The recorder cannot drop a series,
+/// and non-voters may come and go with ever new addresses.
+fn without_removed_peers(page: &str) -> String {
+    page.split_inclusive('\n')
+        .filter(|line| !(line.starts_with(names::PEER_LINK) && line.ends_with(" NaN\n")))
+        .collect()
 }
 
 /// Registers the help text of each metric with the recorder.
