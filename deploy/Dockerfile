@@ -3,10 +3,17 @@
 #
 #     docker build -f deploy/Dockerfile -t roster:1.0.0-rc.1 .
 #
+# With `--build-arg BINARY=packaged` nothing is compiled. The image then gets the binary of a release, which you have put into
+# target/binaries/amd64 or target/binaries/arm64.
+#
 # Dockerfile.dockerignore lists the files that the build needs. rust-toolchain.toml is not among them, because it requires tools
 # that the build does not need. The image below has the same version of Rust.
 
-FROM rust:1.95.0-slim-bookworm AS build
+ARG BINARY=compiled
+
+FROM rust:1.95.0-slim-bookworm AS toolchain
+
+FROM toolchain AS compiled
 WORKDIR /source
 COPY . .
 # What `roster --version` names: --build-arg BUILD_COMMIT="$(git rev-parse --short=12 HEAD)"
@@ -16,6 +23,14 @@ RUN --mount=type=cache,target=/usr/local/cargo/registry \
     cargo build --profile packaged --locked --features kubernetes --bin roster \
     && cp target/packaged/roster /roster
 
+FROM scratch AS packaged
+ARG TARGETARCH
+COPY target/binaries/$TARGETARCH/roster /roster
+
+# This names a stage, which has no tag.
+# hadolint ignore=DL3006
+FROM $BINARY AS binary
+
 FROM debian:bookworm-slim
 # The user id is a number, so that Kubernetes can see that it is not root. The directory belongs to this user, and so do new
 # volumes that are mounted there.
@@ -23,8 +38,8 @@ RUN groupadd --gid 8848 roster \
     && useradd --uid 8848 --gid 8848 --no-create-home --home-dir /var/lib/roster --shell /usr/sbin/nologin roster \
     && install -d -o roster -g roster -m 0700 /var/lib/roster
 # The CAs for connections to a provider of single sign-on, or to another registry.
-COPY --from=build /etc/ssl/certs/ca-certificates.crt /etc/ssl/certs/
-COPY --from=build /roster /usr/local/bin/roster
+COPY --from=toolchain /etc/ssl/certs/ca-certificates.crt /etc/ssl/certs/
+COPY --from=binary /roster /usr/local/bin/roster
 USER 8848:8848
 WORKDIR /var/lib/roster
 # A container must listen on all addresses to be reachable. So clients need a login; see docs/guides/authentication.md.
