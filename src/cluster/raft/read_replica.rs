@@ -340,8 +340,10 @@ impl Group {
         }
 
         // Decoding a whole state may take seconds.
+        let previous = shared.current().state;
         let decoded = off_thread(move || {
-            decode_snapshot("the state of the leader", &*file, file.len() as u64)
+            let size = file.len() as u64;
+            decode_snapshot("the state of the leader", &*file, size, &previous)
         });
         let (state, meta) = decoded.await?.map_err(unreadable)?;
 

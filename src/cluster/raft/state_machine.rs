@@ -169,8 +169,9 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
         // durable before a restart can find the snapshot.
         self.applied.sync_disk().await?;
 
+        let previous = self.shared.current().state;
         let (state, loaded_meta) =
-            off_thread(move || snapshot.load("the snapshot of the leader")).await??;
+            off_thread(move || snapshot.load("the snapshot of the leader", &previous)).await??;
 
         if loaded_meta != *meta {
             return Err(not_as_announced(&loaded_meta).into());

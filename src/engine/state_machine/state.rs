@@ -171,6 +171,28 @@ impl State {
         Ok(())
     }
 
+    /// Loads one pair of a snapshot that will replace `previous`. An unchanged value shares its
+    /// memory with `previous`. A copy would stay for good: the registry only gets the
+    /// [differences](Self::differences), and so keeps the bytes that it has.
+    pub fn restore_sharing(
+        &mut self,
+        key: &[u8],
+        value: &[u8],
+        previous: &Self,
+    ) -> Result<(), DecodeError> {
+        self.restore(key, Some(value))?;
+
+        if !previous.is_empty()
+            && let PairKey::<CommittedKey>::Thing(key) = decode(key)?
+            && let Some(shared) = previous.values.get(&key)
+            && let Some(copy) = self.values.get_mut(&key)
+            && *copy == *shared
+        {
+            *copy = shared.clone();
+        }
+        Ok(())
+    }
+
     /// The changes that turn this state into `newer`, removals first. They update the registry when
     /// the whole state is replaced at once, as by a snapshot. Reads all values of both states.
     pub fn differences(&self, newer: &Self) -> Vec<CommittedChange> {

@@ -85,20 +85,25 @@ fn write_block(out: &mut dyn Write, block: &[u8]) -> io::Result<()> {
 
 /// Decodes and verifies a snapshot of `size` bytes. Returns its state, and its last log entry with
 /// the members. Fails if it is damaged, has another format, or needs a newer release. `from` is its
-/// name in error messages.
+/// name in error messages. Values that `previous` has too share their memory with it.
 pub(crate) fn read(
     from: &str,
     mut input: impl Read,
     size: u64,
+    previous: &State,
 ) -> Result<(State, SnapshotMeta), StoreError> {
-    decode(&mut input, size).map_err(|error| StoreError::Snapshot {
+    decode(&mut input, size, previous).map_err(|error| StoreError::Snapshot {
         from: from.to_owned(),
         what: error.to_string(),
     })
 }
 
 /// Does the work of [`read`]. The error says what is wrong with the snapshot.
-fn decode(input: &mut dyn Read, size: u64) -> Result<(State, SnapshotMeta), Box<dyn Error>> {
+fn decode(
+    input: &mut dyn Read,
+    size: u64,
+    previous: &State,
+) -> Result<(State, SnapshotMeta), Box<dyn Error>> {
     // The last four bytes are the checksum.
     let left = size.checked_sub(4).ok_or("it is cut off")?;
     let mut input = FrameReader {
@@ -129,7 +134,7 @@ fn decode(input: &mut dyn Read, size: u64) -> Result<(State, SnapshotMeta), Box<
                 .into();
         }
         let pair = proto::Pair::decode_length_delimited(&mut block)?;
-        state.restore(&pair.key, Some(&pair.value))?;
+        state.restore_sharing(&pair.key, &pair.value, previous)?;
     }
 
     input.finish()?;

@@ -115,9 +115,14 @@ impl SnapshotData {
     }
 
     /// Decodes and verifies the whole snapshot, which blocks on the disk. Fails if it is damaged,
-    /// or this release cannot read it. `name` is its name in error messages.
-    pub(crate) fn load(&self, name: &str) -> Result<(State, SnapshotMeta), StoreError> {
-        snapshot_file::read(name, self.reader(), self.size)
+    /// or this release cannot read it. `name` is its name in error messages. Values that `previous`
+    /// has too share their memory with it.
+    pub(crate) fn load(
+        &self,
+        name: &str,
+        previous: &State,
+    ) -> Result<(State, SnapshotMeta), StoreError> {
+        snapshot_file::read(name, self.reader(), self.size, previous)
     }
 }
 
@@ -199,8 +204,9 @@ impl Snapshots {
         let mut newest = None;
         let mut applied = AppliedState::default();
         if let Some(name) = names(dir).map_err(failed)?.last() {
-            let data = SnapshotData::open(&dir.join(name), key.as_ref())?;
-            let (state, meta) = data.load(&dir.join(name).display().to_string())?;
+            let path = dir.join(name);
+            let data = SnapshotData::open(&path, key.as_ref())?;
+            let (state, meta) = data.load(&path.display().to_string(), &applied.state)?;
             newest = Some((meta.clone(), data));
             applied = AppliedState { state, meta };
         }
@@ -368,5 +374,5 @@ pub(super) fn read_file(path: &Path, keys: &KeyRing) -> Result<(State, SnapshotM
     let key = snapshot_key(path)?
         .map(|id| keys.find(id, path))
         .transpose()?;
-    SnapshotData::open(path, key)?.load(&path.display().to_string())
+    SnapshotData::open(path, key)?.load(&path.display().to_string(), &State::default())
 }

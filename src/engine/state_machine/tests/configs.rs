@@ -158,6 +158,37 @@ fn the_oldest_versions_go_first() {
     );
 }
 
+/// Applies the proposal with this number, which publishes a config.
+fn publish_in(state: &mut State, number: u64, config: Config) {
+    let id = ProposalId {
+        origin: 1,
+        number,
+        oldest: number,
+    };
+    state.apply(&id, Proposal::Config(ConfigOperation::publish(config)));
+}
+
+#[test]
+fn a_snapshot_shares_unchanged_configs_with_the_state_that_it_replaces() {
+    let mut follower = State::default();
+    publish_in(&mut follower, 1, config("a", &"x".repeat(10_000)));
+    publish_in(&mut follower, 2, config("b", "old"));
+    let mut leader = follower.clone();
+    publish_in(&mut leader, 3, config("b", "new"));
+
+    let mut installed = State::default();
+    for (key, value) in leader.pairs() {
+        installed.restore_sharing(&key, &value, &follower).unwrap();
+    }
+
+    assert!(installed.pairs().eq(leader.pairs()));
+    let large_value = |state: &State| {
+        let (_, value) = state.pairs().max_by_key(|(_, value)| value.len()).unwrap();
+        value.as_ptr()
+    };
+    assert_eq!(large_value(&installed), large_value(&follower));
+}
+
 /// Snapshots and the disk store only the key-value pairs, so the history must follow from them.
 #[test]
 fn a_restored_state_keeps_the_same_versions() {
