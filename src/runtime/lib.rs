@@ -55,7 +55,7 @@ pub use clock_ceiling::CeilingError;
 pub use data_dir::{DataDir, DataDirError};
 pub use fair_share::{FairQueue, KeyedLock, Party, Quota, Share, Turn};
 pub use log::{Log, LogError, LogFilter, Quoted};
-pub use memory::release_memory;
+pub use memory::{MemoryLimit, release_memory};
 pub use node_id::{NodeIdFileError, random_bits};
 use roster_engine::{
     membership::Cluster,

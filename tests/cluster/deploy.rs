@@ -53,6 +53,7 @@ fn metrics_of(expression: &str) -> Vec<Used> {
     let begins = |at: usize| !expression[..at].ends_with(|c: char| is_name(c) || c == '"');
     let positions = expression
         .match_indices("roster_")
+        .chain(expression.match_indices("process_"))
         .map(|(at, _)| at)
         .filter(|at| begins(*at));
     let used = positions.map(|at| {

@@ -213,6 +213,30 @@ async fn dashboards_for_nacos_show_the_values_of_a_node() {
     );
 
     let own = samples(&node.http("GET", "/metrics").await.1);
-    assert!(own.iter().all(|sample| sample.name.starts_with("roster_")));
+    for Sample { name, .. } in own {
+        assert!(name.starts_with("roster_") || name.starts_with("process_"));
+    }
+    node.stop().await;
+}
+
+#[tokio::test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs /proc")]
+async fn the_standard_process_metrics_have_their_units() {
+    let node = Node::start().await;
+    let page = node.http("GET", "/metrics").await.1;
+    assert!(page.contains("# TYPE process_cpu_seconds_total counter\n"));
+    let all = samples(&page);
+    let value = |name: &str| panel(&all, name, &[]).expect(name);
+
+    // The node runs in the process of the tests, which started before it. The kernel rounds that
+    // time to a second.
+    let age = value("roster_start_time_seconds") - value("process_start_time_seconds");
+    assert!((-2.0..86_400.0).contains(&age), "{age}");
+
+    let virtual_memory = value("process_virtual_memory_bytes");
+    assert!((4e6..virtual_memory).contains(&value("process_resident_memory_bytes")));
+    assert!(virtual_memory <= value("process_virtual_memory_max_bytes"));
+    assert!((3.0..value("process_max_fds")).contains(&value("process_open_fds")));
+    assert!(value("process_threads") >= 2.0);
     node.stop().await;
 }

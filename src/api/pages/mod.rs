@@ -72,10 +72,14 @@ fn metrics_as_nacos(api: &Api, _: &Request) -> Response {
 
 /// Updates the gauges, and renders all of Roster's metrics in the text format of Prometheus.
 fn own_metrics(api: &Api, stats: &Stats, health: &ClusterHealth) -> String {
-    raft::publish_metrics(&api.group_status(health));
+    let group = api.group_status(health);
+    raft::publish_metrics(&group);
     roster_ops::health::publish_metrics(health);
-    api.metrics
-        .render(stats, &api.cluster(), api.connections.len())
+
+    let recorded = api
+        .metrics
+        .render(stats, &api.cluster(), api.connections.len());
+    recorded + api.metrics.render_process(group.state_bytes).as_str()
 }
 
 /// A response with metrics that are rendered already, and with the media type of Prometheus' text

@@ -25,6 +25,8 @@ pub struct Status {
     pub problems: Vec<GroupProblem>,
     /// Milliseconds since the last scheduled backup was confirmed. None if there never was one.
     pub backup_age: Option<Millis>,
+    /// Roughly the memory of the applied state.
+    pub state_bytes: u64,
     /// Whether this node can write to its store.
     pub store: StoreState,
     /// The main address of the leader whose entries this node fetches as a read replica.
@@ -145,6 +147,9 @@ impl Group {
             member,
             problems,
             backup_age: self.backup_age(),
+            state_bytes: self
+                .applied()
+                .map_or(0, |applied| applied.current().state.bytes() as u64),
             store: self.store_state(),
             replica_of: self
                 .replica_source

@@ -19,6 +19,9 @@ use crate::state_machine::{
 /// An encoded `PairKey` and its value. No value: the pair is removed.
 pub type Pair = (Bytes, Option<Bytes>);
 
+/// Roughly the bytes of a persistent instance, or of the key and the indexes of another value.
+const ENTRY_BYTES: usize = 500;
+
 /// What a pair is about.
 #[derive(Serialize, Deserialize)]
 enum PairKey<K = CommittedKey> {
@@ -35,6 +38,8 @@ pub struct State {
     /// All but instances, encoded. Keys are long, and the nodes of the map are half empty. So they
     /// hold pointers.
     values: OrdMap<Arc<CommittedKey>, Bytes>,
+    /// The sum of the lengths of `values`.
+    value_bytes: usize,
     pub(super) instances: PersistentInstances,
     /// By origin and number, each with the hash of its pair.
     pub(super) applied: OrdMap<(u128, u64), Arc<(AppliedProposal, u64)>>,
@@ -108,6 +113,11 @@ impl State {
     /// How many committed values there are, including persistent instances.
     pub fn count(&self) -> usize {
         self.values.len() + self.instances.count
+    }
+
+    /// Roughly the memory of all committed values, including the former versions of configs.
+    pub fn bytes(&self) -> usize {
+        self.value_bytes + self.count() * ENTRY_BYTES
     }
 
     /// One `Put` for each committed value, sorted by key. A starting node applies them to fill its
@@ -237,10 +247,12 @@ impl State {
             CommittedValue::Instance { service, instance } => {
                 self.instances.insert(service, (**instance).clone(), new)
             }
-            _ => self
-                .values
-                .insert(Arc::new(key), bytes.clone())
-                .map(|old| pair_hash(&name, &old)),
+            _ => {
+                let old = self.values.insert(Arc::new(key), bytes.clone());
+                self.value_bytes += bytes.len();
+                self.value_bytes -= old.as_ref().map_or(0, Bytes::len);
+                old.map(|old| pair_hash(&name, &old))
+            }
         };
         self.replace_hash(old, Some(new))
             .then_some((name, Some(bytes)))
@@ -251,10 +263,11 @@ impl State {
     pub(super) fn remove(&mut self, key: &CommittedKey) -> Option<Pair> {
         let old = match key {
             CommittedKey::Instance(service, ip, port) => self.instances.remove(service, ip, *port),
-            key => self
-                .values
-                .remove(key)
-                .map(|old| pair_hash(&value_key(key), &old)),
+            key => {
+                let old = self.values.remove(key);
+                self.value_bytes -= old.as_ref().map_or(0, Bytes::len);
+                old.map(|old| pair_hash(&value_key(key), &old))
+            }
         };
         if let CommittedKey::FormerConfig(_, until) = key {
             self.former.remove(*until);

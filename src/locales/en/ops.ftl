@@ -82,6 +82,8 @@ renew-files-node-loads = Renew its files. The node loads them without a restart.
 
 nodes-differ-setting-auth = nodes differ in the setting `auth`: { $modes }
 nodes-unencrypted = Some nodes encrypt their data, but these store it in the clear: { $nodes }
+memory-low = { $address } may run out of memory: { $used } MiB of its limit of { $limit } MiB are in use, and a peak can need { $required } MiB
+raise-memory-limit = Raise the memory limit of its container or unit to { $advised } MiB or more. All nodes hold the same data, so raise theirs too; see docs/guides/monitor.md.
 shared-audience = Single sign-on accepts the audience `account`. Keycloak puts it into the tokens for all applications, so each of them can act in Roster as its users.
 add-audience-mapper = Give the clients of Roster an audience mapper, and remove `account` from oidc_audiences; see docs/guides/single-sign-on.md.
 give-key-file = Give all nodes the key file; see docs/guides/encryption.md.

@@ -82,6 +82,8 @@ renew-files-node-loads = 请更新证书文件。节点无需重启即可加载�
 
 nodes-differ-setting-auth = 节点的 `auth` 设置不一致：{ $modes }
 nodes-unencrypted = 部分节点加密了数据，但这些节点以明文存储：{ $nodes }
+memory-low = { $address } 可能会耗尽内存：上限为 { $limit } MiB，已使用 { $used } MiB，峰值可能需要 { $required } MiB
+raise-memory-limit = 请将其容器或 systemd 单元的内存上限提高到 { $advised } MiB 或以上。所有节点保存相同的数据，因此也请提高其他节点的上限；参见 docs/guides/monitor.md。
 shared-audience = 单点登录接受受众 `account`。Keycloak 会把它写入所有应用的令牌，因此任何应用都能以其用户的身份操作 Roster。
 add-audience-mapper = 请为 Roster 的客户端添加受众映射器，并从 oidc_audiences 中删除 `account`；参见 docs/guides/single-sign-on.md。
 give-key-file = 请为所有节点提供密钥文件；参见 docs/guides/encryption.md。

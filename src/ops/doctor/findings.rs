@@ -16,7 +16,7 @@ use roster_model::{
     Attributes, DEFAULT_GROUP, DEFAULT_NAMESPACE, Language, Millis, Origin, Sdk, ServiceKey,
     limits, phrase,
 };
-use roster_runtime::{Party, admission::OverloadReport, connection::Connection};
+use roster_runtime::{MemoryLimit, Party, admission::OverloadReport, connection::Connection};
 use roster_schema::{ClusterHealth, ClusterVerdict, HealthState, NodeHealth};
 
 use crate::{
@@ -680,6 +680,31 @@ fn check_expiry(
     Some(Finding::warning("certificate", problem, advice))
 }
 
+/// Reports a memory limit that leaves no room for the peaks of the node at `address`. `state_bytes`
+/// is the size of its persistent data.
+fn check_memory_limit(
+    language: Language,
+    address: &str,
+    memory: MemoryLimit,
+    state_bytes: u64,
+) -> Option<Finding> {
+    const MIB: u64 = 1 << 20;
+    let required_bytes = memory.required(state_bytes);
+    if required_bytes <= memory.limit {
+        return None;
+    }
+
+    let used = memory.working_set / MIB;
+    let limit = memory.limit / MIB;
+    let required = required_bytes.div_ceil(MIB);
+    let problem = phrase!(language, "memory-low", address, used, limit, required);
+
+    // A limit that is just enough would bring the warning back with the next change.
+    let advised = (required + required / 2).next_multiple_of(128);
+    let advice = phrase!(language, "raise-memory-limit", advised);
+    Some(Finding::warning("memory_low", problem, advice))
+}
+
 impl Ops {
     /// Runs all diagnostics of this node, and returns the findings, the serious ones first. With
     /// `include_history` it also searches the flight recorder for flapping instances.
@@ -693,6 +718,7 @@ impl Ops {
         let mut findings = Vec::new();
         findings.extend(self.check_members(language, &health));
         findings.extend(self.check_raft(language, &health));
+        findings.extend(self.check_memory(language));
         findings.extend(self.check_origins(language));
         findings.extend(self.check_clients(language));
         findings.extend(self.check_expired_tokens(language));
@@ -757,6 +783,13 @@ impl Ops {
             findings.extend(check_version(language, member));
         }
         findings
+    }
+
+    /// Checks that the memory limit of this node, if it has one, is high enough.
+    fn check_memory(&self, language: Language) -> Option<Finding> {
+        let memory = self.metrics.memory_limit()?;
+        let state_bytes = self.group.status().state_bytes;
+        check_memory_limit(language, &self.cluster().address, memory, state_bytes)
     }
 
     /// Checks the bridges to other registries, and whether callers have failed over to a site.
@@ -996,6 +1029,34 @@ mod tests {
             check_group(Language::English, &waiting)
                 .is_some_and(|finding| finding.serious && finding.problem.contains("n3 is missing"))
         );
+    }
+
+    #[test]
+    fn a_memory_limit_needs_room_for_peaks() {
+        let check = |limit: u64, working_set: u64, state: u64| {
+            let memory = MemoryLimit {
+                limit: limit << 20,
+                working_set: working_set << 20,
+            };
+            check_memory_limit(Language::English, "n1:8848", memory, state << 20)
+        };
+
+        // With 450 configs of 100 kB an idle node uses only 60 %, but the next writes kill it.
+        let finding = check(128, 77, 43).expect("too little room");
+        assert!(!finding.serious);
+        assert_eq!(
+            finding.problem,
+            "n1:8848 may run out of memory: 77 MiB of its limit of 128 MiB are in use, and a peak \
+             can need 168 MiB"
+        );
+        assert!(finding.advice.contains("256 MiB"));
+        assert_eq!(check(256, 120, 43), None, "the advice was followed");
+
+        assert_eq!(check(128, 47, 6), None, "few configs");
+        assert_eq!(check(1_024, 450, 320), None, "the most configs by default");
+        assert!(check(768, 450, 320).is_some());
+        assert_eq!(check(4_096, 3_200, 0), None, "only clients");
+        assert!(check(4_096, 3_300, 0).is_some());
     }
 
     #[test]

@@ -1,6 +1,8 @@
-//! The load of the machine.
+//! The load of the machine, and what this process uses of it.
 
 use parking_lot::Mutex;
+
+use crate::memory::MemoryLimit;
 
 /// The load of the machine. Zero where the system does not report it.
 #[derive(Clone, Copy, Debug, Default)]
@@ -20,13 +22,23 @@ struct CpuTicks {
     total: f64,
 }
 
-/// Reads the load of the machine. Stores the processor times of the last call.
-pub(super) struct Machine(Mutex<CpuTicks>);
+/// Reads the load of the machine, and the limits that it sets.
+pub(super) struct Machine {
+    last_ticks: Mutex<CpuTicks>,
+    cgroups: system::Cgroups,
+}
 
 impl Machine {
     /// Reads the processor times now, as the base for the first measurement of CPU use.
     pub(super) fn new() -> Self {
-        Self(Mutex::new(system::cpu_ticks().unwrap_or_default()))
+        Self {
+            last_ticks: Mutex::new(system::cpu_ticks().unwrap_or_default()),
+            cgroups: system::Cgroups::find(),
+        }
+    }
+
+    pub(super) fn memory_limit(&self) -> Option<MemoryLimit> {
+        self.cgroups.memory_limit()
     }
 
     /// Reads the machine's CPU use since the last call, its load average and its memory use from
@@ -43,7 +55,7 @@ impl Machine {
     /// unknown.
     fn cpu(&self) -> Option<f64> {
         let now = system::cpu_ticks()?;
-        let before = std::mem::replace(&mut *self.0.lock(), now);
+        let before = std::mem::replace(&mut *self.last_ticks.lock(), now);
         fraction(now.busy - before.busy, now.total - before.total)
     }
 }
@@ -53,6 +65,11 @@ pub fn resident_bytes() -> Option<u64> {
     system::resident_bytes()
 }
 
+/// The standard process metrics of Prometheus, by name. Empty without `/proc`.
+pub(super) fn process_metrics() -> Vec<(&'static str, f64)> {
+    system::process_metrics().unwrap_or_default()
+}
+
 /// `part / whole`, clamped to between 0 and 1. `None` unless `whole` is positive.
 fn fraction(part: f64, whole: f64) -> Option<f64> {
     (whole > 0.0).then(|| (part / whole).clamp(0.0, 1.0))
@@ -60,9 +77,14 @@ fn fraction(part: f64, whole: f64) -> Option<f64> {
 
 #[cfg(target_os = "linux")]
 mod system {
-    use procfs::{Current, CurrentSI, KernelStats, LoadAverage, Meminfo, process::Process};
+    use procfs::{
+        Current, CurrentSI, KernelStats, LoadAverage, Meminfo,
+        process::{LimitValue, Process},
+    };
 
     use super::{CpuTicks, fraction};
+    pub(super) use crate::metrics::cgroup::Cgroups;
+    use crate::metrics::names;
 
     pub(super) fn cpu_ticks() -> Option<CpuTicks> {
         let ticks = KernelStats::current().ok()?.total;
@@ -93,11 +115,59 @@ mod system {
         let pages = Process::myself().ok()?.statm().ok()?.resident;
         Some(pages * procfs::page_size())
     }
+
+    pub(super) fn process_metrics() -> Option<Vec<(&'static str, f64)>> {
+        let process = Process::myself().ok()?;
+        let stat = process.stat().ok()?;
+        let limits = process.limits().ok()?;
+        let started = procfs::boot_time_secs().ok()? as f64 + seconds(stat.starttime);
+        let max_virtual = limits.max_address_space.soft_limit;
+        let max_fds = limits.max_open_files.soft_limit;
+
+        Some(vec![
+            (names::PROCESS_CPU, seconds(stat.utime + stat.stime)),
+            (names::PROCESS_RESIDENT, resident_bytes()? as f64),
+            (names::PROCESS_VIRTUAL, stat.vsize as f64),
+            (names::PROCESS_MAX_VIRTUAL, limit(max_virtual)),
+            (names::PROCESS_FDS, process.fd_count().ok()? as f64),
+            (names::PROCESS_MAX_FDS, limit(max_fds)),
+            (names::PROCESS_THREADS, stat.num_threads as f64),
+            (names::PROCESS_START, started),
+        ])
+    }
+
+    fn seconds(ticks: u64) -> f64 {
+        ticks as f64 / procfs::ticks_per_second() as f64
+    }
+
+    /// "Unlimited" is the largest number, as in the Go client of Prometheus.
+    fn limit(value: LimitValue) -> f64 {
+        match value {
+            LimitValue::Value(value) => value as f64,
+            LimitValue::Unlimited => u64::MAX as f64,
+        }
+    }
 }
 
 /// Other systems have no `/proc`, so nothing is known.
 #[cfg(not(target_os = "linux"))]
 mod system {
+    pub(super) struct Cgroups;
+
+    impl Cgroups {
+        pub(super) fn find() -> Self {
+            Self
+        }
+
+        pub(super) fn memory_limit(&self) -> Option<super::MemoryLimit> {
+            None
+        }
+    }
+
+    pub(super) fn process_metrics() -> Option<Vec<(&'static str, f64)>> {
+        None
+    }
+
     pub(super) fn cpu_ticks() -> Option<super::CpuTicks> {
         None
     }

@@ -3,11 +3,14 @@
 //! This module owns the recorder. The core only counts in plain numbers, which are read when the
 //! metrics are requested. Clients cannot create new label values.
 
+#[cfg(target_os = "linux")]
+mod cgroup;
 mod cluster;
 mod http;
 mod machine;
 mod nacos;
 pub mod names;
+mod text;
 mod timer;
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
@@ -23,7 +26,10 @@ use roster_wire::RequestType;
 use strum::VariantNames as _;
 use tokio::time::Instant;
 
-use crate::metrics::{http::Exchanges, machine::Machine, timer::Timer};
+use crate::{
+    memory::MemoryLimit,
+    metrics::{http::Exchanges, machine::Machine, text::PrometheusText, timer::Timer},
+};
 
 /// Buckets for the push delay, in seconds. A push usually takes milliseconds, and a retried one
 /// takes seconds.
@@ -171,6 +177,34 @@ impl Metrics {
         publish(stats, connections);
         cluster::publish(stats, cluster);
         without_removed_peers(&self.prometheus.render())
+    }
+
+    /// Reads the memory limit of this process's cgroup. `None` without a limit.
+    pub fn memory_limit(&self) -> Option<MemoryLimit> {
+        self.machine.memory_limit()
+    }
+
+    /// The metrics of the process and of its memory limit, in the text format of Prometheus.
+    /// `state_bytes` is the size of the persistent data.
+    ///
+    /// They bypass the recorder, whose counters have no fractions, and which would go on showing a
+    /// limit that was lifted.
+    pub fn render_process(&self, state_bytes: u64) -> String {
+        let mut values = BTreeMap::from_iter(machine::process_metrics());
+        if let Some(memory) = self.memory_limit() {
+            values.insert(names::MEMORY_LIMIT, memory.limit as f64);
+            values.insert(names::WORKING_SET, memory.working_set as f64);
+            values.insert(names::MEMORY_REQUIRED, memory.required(state_bytes) as f64);
+        }
+
+        let mut page = PrometheusText(String::new());
+        for metric in names::ALL {
+            if let Some(value) = values.get(metric.name) {
+                page.metric(metric.name, metric.kind.into(), metric.help);
+                page.sample(metric.name, "", *value);
+            }
+        }
+        page.0
     }
 
     /// When the TLS certificates of this node expire, as times since 1970, for `roster doctor`.

@@ -4,51 +4,10 @@
 //! Only metrics with the same meaning are included. They are rendered here and not through the
 //! recorder, so `/metrics` does not contain them.
 
-use std::fmt::Write;
-
 use roster_engine::node::Stats;
 use tokio::time::Instant;
 
-use crate::metrics::{Metrics, http::Exchange, timer::Timer};
-
-/// Text in the format of Prometheus.
-struct PrometheusText(String);
-
-impl PrometheusText {
-    /// Writes the `HELP` and `TYPE` lines of a metric, which must come before its samples.
-    fn metric(&mut self, name: &str, kind: &str, help: &str) {
-        self.write(format_args!("# HELP {name} {help}\n# TYPE {name} {kind}\n"));
-    }
-
-    /// Adds a sample. The labels need no escaping, because clients cannot choose their values.
-    fn sample(&mut self, name: &str, labels: &str, value: f64) {
-        self.write(format_args!("{name}{{{labels}}} {value}\n"));
-    }
-
-    fn write(&mut self, text: std::fmt::Arguments<'_>) {
-        self.0.write_fmt(text).expect("a String takes all");
-    }
-
-    /// Adds timers in the form of Micrometer: a summary, and the longest duration of the last
-    /// minutes as another metric.
-    fn timers(&mut self, name: &str, help: &str, mut timers: Vec<(String, Timer)>) {
-        self.metric(name, "summary", help);
-        for (labels, timer) in &timers {
-            self.sample(&format!("{name}_count"), labels, timer.all().count as f64);
-            self.sample(
-                &format!("{name}_sum"),
-                labels,
-                timer.all().total.as_secs_f64(),
-            );
-        }
-        let name = format!("{name}_max");
-        let now = Instant::now();
-        self.metric(&name, "gauge", "The longest of the last one to two minutes");
-        for (labels, timer) in &mut timers {
-            self.sample(&name, labels, timer.lately(now).longest.as_secs_f64());
-        }
-    }
-}
+use crate::metrics::{Metrics, http::Exchange, text::PrometheusText};
 
 /// Renders the metrics that a Nacos server also has, under their Nacos names and in the text format
 /// of Prometheus, so that dashboards made for Nacos work. `leads` says whether this node is the

@@ -1,7 +1,8 @@
 //! The names, types and descriptions of all metrics.
 
 /// The type of a metric.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, strum::IntoStaticStr)]
+#[strum(serialize_all = "lowercase")]
 pub enum MetricKind {
     /// Only grows.
     Counter,
@@ -201,4 +202,27 @@ metrics! {
     /// Longest recent wait of a connection for its turn, in seconds; 0 unless the node is
     /// saturated.
     pub(crate) QUEUE_DELAY: Gauge "roster_queue_delay_seconds" [];
+    /// Memory limit of this node's container, unit or other cgroup, in bytes. Absent without one.
+    pub(crate) MEMORY_LIMIT: Gauge "roster_memory_limit_bytes" [];
+    /// Bytes that count towards the memory limit, without the page cache. Absent without a limit.
+    pub(crate) WORKING_SET: Gauge "roster_memory_working_set_bytes" [];
+    /// Lowest safe memory limit, in bytes: the working set and room for its peaks. Absent without
+    /// a limit.
+    pub(crate) MEMORY_REQUIRED: Gauge "roster_memory_required_bytes" [];
+    /// User and system CPU time of the process, in seconds. Only on Linux.
+    pub PROCESS_CPU: Counter "process_cpu_seconds_total" [];
+    /// Resident memory of the process, in bytes. Only on Linux.
+    pub PROCESS_RESIDENT: Gauge "process_resident_memory_bytes" [];
+    /// Virtual memory of the process, in bytes. Only on Linux.
+    pub PROCESS_VIRTUAL: Gauge "process_virtual_memory_bytes" [];
+    /// Limit of the virtual memory of the process, in bytes. Only on Linux.
+    pub PROCESS_MAX_VIRTUAL: Gauge "process_virtual_memory_max_bytes" [];
+    /// Open file descriptors, including connections. Only on Linux.
+    pub PROCESS_FDS: Gauge "process_open_fds" [];
+    /// Limit of open file descriptors. Only on Linux.
+    pub PROCESS_MAX_FDS: Gauge "process_max_fds" [];
+    /// Threads of the process. Only on Linux.
+    pub PROCESS_THREADS: Gauge "process_threads" [];
+    /// When the process started, in seconds since 1970 by the clock of the machine. Only on Linux.
+    pub PROCESS_START: Gauge "process_start_time_seconds" [];
 }

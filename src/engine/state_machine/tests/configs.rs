@@ -189,6 +189,16 @@ fn a_snapshot_shares_unchanged_configs_with_the_state_that_it_replaces() {
     assert_eq!(large_value(&installed), large_value(&follower));
 }
 
+#[test]
+fn the_size_of_a_state_counts_the_versions_that_are_kept() {
+    let mut state = State::default();
+    for number in 10..60_u64 {
+        let content = number.to_string().repeat(50_000);
+        publish_in(&mut state, number, config("a", &content));
+    }
+    assert_eq!(state.bytes() / 100_000, 1 + limits::FORMER_CONFIGS);
+}
+
 /// Snapshots and the disk store only the key-value pairs, so the history must follow from them.
 #[test]
 fn a_restored_state_keeps_the_same_versions() {
