@@ -247,6 +247,25 @@ def test_systemd_units():
     run(analyze, "security", "--offline=true", f"--threshold={EXPOSURE}", units[0])
 
 
+@pytest.mark.parametrize("name", ["roster.service", "roster-backup.service"])
+def test_units_avoid_what_breaks_on_an_old_systemd(name):
+    """An old systemd ignores unknown options and values. These are the cases where that hurts."""
+    lines = (DEPLOY / "systemd" / name).read_text().splitlines()
+
+    def values(option):
+        return [line.split("=", 1)[1] for line in lines if line.startswith(f"{option}=")]
+
+    assert values("Type") in (["notify"], ["oneshot"])
+    assert not (values("Type") == ["oneshot"] and values("Restart")), "refused before 244"
+    assert "infinity" not in values("TimeoutStartSec"), "write 0"
+    assert not values("StartLimitIntervalSec"), "write StartLimitInterval"
+    assert all(calls.startswith("~") for calls in values("SystemCallFilter")), "an allow list"
+
+    [state] = values("StateDirectory")
+    assert values("ReadWritePaths") == [f"/var/lib/{state}"]
+    assert f"/var/lib/{state}" in (DEPLOY / "package/debian/postinst").read_text()
+
+
 def test_system_user():
     run(find_tool("systemd-sysusers"), "--dry-run", DEPLOY / "systemd/roster.sysusers.conf")
 
