@@ -40,12 +40,12 @@ class Stage(ExitStack):
         """A node that is not started yet."""
         return self.own(Node(self.roster, self.path("node"), *settings))
 
-    def start_cluster(self, seconds, *, own_groups=False):
+    def start_cluster(self, seconds, *settings, own_groups=False):
         """Starts three nodes as a cluster, and waits until they are ready."""
         nodes = [self.node() for _ in range(3)]
         peers = ",".join(node.address for node in nodes)
         for node in nodes:
-            node.settings = ("--peers", peers)
+            node.settings = ("--peers", peers, *settings)
             node.group = node.port if own_groups else None
             node.launch()
         for node in nodes:

@@ -5,7 +5,6 @@ speaks just enough HTTP/2 for an SDK to register an instance.
 """
 
 import itertools
-import json
 import re
 import socket
 import struct
@@ -14,26 +13,24 @@ import time
 from contextlib import suppress
 
 from harness import HOST
+from harness.frames import (
+    ACK,
+    DATA,
+    END_HEADERS,
+    END_STREAM,
+    HEADERS,
+    PING,
+    PREFACE,
+    SETTINGS,
+    frame,
+    message,
+    read_frames,
+)
 from harness.node import GRPC, free_port
 from harness.waiting import in_background
 
-DATA, HEADERS, SETTINGS, PING = 0, 1, 4, 6
-END_STREAM = ACK = 1
-END_HEADERS = 4
-PREFACE_BYTES = 24
 RESPONSE_HEADERS = b"\x88\x00\x0ccontent-type\x10application/grpc"
 TRAILERS = b"\x00\x0bgrpc-status\x010"
-
-
-def field(number, content):
-    """A field of Protocol Buffers with fewer than 16,384 bytes."""
-    return bytes([number << 3 | 2, len(content) & 127 | 128, len(content) >> 7]) + content
-
-
-def message(kind, **body):
-    """A gRPC message with a Nacos payload."""
-    payload = field(2, field(3, kind.encode())) + field(3, field(2, json.dumps(body).encode()))
-    return struct.pack(">BI", 0, len(payload)) + payload
 
 
 class StandIn:
@@ -70,18 +67,15 @@ class StandIn:
                 in_background(self._serve, self.listener.accept()[0])
 
     def _send(self, connection, kind, flags, stream, content=b""):
-        head = len(content).to_bytes(3, "big") + struct.pack(">BBI", kind, flags, stream)
         with self.writing:
-            connection.sendall(head + content)
+            connection.sendall(frame(kind, flags, stream, content))
 
     def _serve(self, connection):
         connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
         with suppress(OSError), connection, connection.makefile("rb") as frames:
-            frames.read(PREFACE_BYTES)
+            frames.read(len(PREFACE))
             self._send(connection, SETTINGS, 0, 0)
-            while head := frames.read(9):
-                kind, flags, stream = struct.unpack(">BBI", head[3:])
-                content = frames.read(int.from_bytes(head[:3], "big"))
+            for kind, flags, stream, content in read_frames(frames):
                 if kind == SETTINGS and not flags & ACK:
                     self._send(connection, SETTINGS, ACK, 0)
                 elif kind == PING and flags & ACK:

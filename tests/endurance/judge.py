@@ -1,0 +1,173 @@
+"""Judges the samples of an endurance run: `python3 tests/endurance/judge.py SAMPLES`.
+
+The first half of a run fills the bounded stores of a node. After that nothing may grow, so the
+last quarter is compared with the third. docs/development/testing.md lists these stores.
+"""
+
+import json
+import statistics
+import sys
+from pathlib import Path
+
+MIB = 2**20
+SHORTEST_RUN = 7200  # seconds. A node remembers a lost instance for half of that
+FEWEST_SAMPLES = 30  # in a quarter
+
+# What the workload does in a second. A busy machine must achieve at least the share below.
+RATES = {
+    "applications": 1,
+    "logins": 1,
+    "tenants": 0.05,
+    "connections": 2,
+    "services": 5,
+    "configs": 4,
+    "NotifySubscriberRequest": 4,
+    "ConfigChangeNotifyRequest": 12,
+    "NamingFuzzyWatchChangeNotifyRequest": 3,
+}
+# The same as each node counts it.
+NODE_RATES = {
+    'roster_changes_total{change="service_removed"}': 5,
+    'roster_changes_total{change="config_forgotten"}': 4,
+    'roster_raft_index{up_to="applied"}': 8,
+}
+LEAST_SHARE = 0.8
+MOST_FAILURES = 0.01  # as a share of the applications
+
+# By how much the median of the last quarter may exceed that of the third.
+TOLERANCES = {
+    "memory": 4 * MIB,
+    "threads": 4,
+    "open files": 8,
+    "metric series": 20,  # the first error of an operation adds up to four
+    "files on disk": 4,
+    "disk: database": 8 * MIB,
+    "disk: snapshots": MIB / 2,
+    "disk: recorder": MIB / 2,
+    "disk: other": MIB / 8,
+    "roster_raft_pairs": 40,
+    "roster_distro_records": 400,
+}
+# The audit trail is merged less than once in a quarter, so its documented size is checked instead.
+CAPS = {"disk: audit": 32.25 * MIB, "disk: audit merge": 16 * MIB}
+
+# These gauges return to 0 when all clients have left.
+LIVE_GAUGES = (
+    "roster_beating_instances",
+    "roster_clients",
+    "roster_config_bytes",
+    "roster_config_listeners",
+    "roster_configs",
+    "roster_connections",
+    "roster_distro_orphans",
+    "roster_distro_pending",
+    "roster_encoded_bytes",
+    "roster_instances",
+    "roster_probed_instances",
+    "roster_push_pending",
+    "roster_services",
+    "roster_subscribers",
+    "roster_watches",
+)
+
+
+def problems(samples):
+    """Yields each reason why the run has not passed."""
+    if samples[-1]["phase"] == "after":
+        yield from leftovers(samples[-1])
+        yield from unclosed_files(samples[0], samples[-1])
+    else:
+        yield "the run has not ended"
+    yield from exceeded_caps(samples)
+
+    parts = quarters(samples)
+    if min(map(len, parts)) < FEWEST_SAMPLES or parts[-1][-1]["seconds"] < SHORTEST_RUN:
+        yield "too few samples to tell filling from leaking, which takes two hours"
+        return
+
+    yield from missing_work("first half", parts[0][0], parts[2][0])
+    yield from missing_work("third quarter", parts[2][0], parts[3][0])
+    yield from missing_work("last quarter", parts[3][0], parts[3][-1])
+    for name, node, (*_, third, last) in medians(parts, TOLERANCES):
+        if last - third > TOLERANCES[name]:
+            yield f"node {node}: {name} grew from {show(name, third)} to {show(name, last)}"
+
+
+def leftovers(sample):
+    return [
+        f"node {node}: {name} is {values[name]:.0f} without clients"
+        for node, values in enumerate(sample["nodes"], 1)
+        for name in LIVE_GAUGES
+        if values[name]
+    ]
+
+
+def unclosed_files(first, last):
+    for node, (before, after) in enumerate(zip(first["nodes"], last["nodes"], strict=True), 1):
+        more = after["open files"] - before["open files"]
+        if more > TOLERANCES["open files"]:
+            yield f"node {node}: {more} more open files than before the first client"
+
+
+def exceeded_caps(samples):
+    for name, cap in CAPS.items():
+        peak = max(values[name] for sample in samples for values in sample["nodes"])
+        if peak > cap:
+            yield f"{name} reached {show(name, peak)}, but its limit is {show(name, cap)}"
+
+
+def missing_work(period, first, last):
+    """An idle node would level off too."""
+    seconds = last["seconds"] - first["seconds"]
+    witnesses = [("the clients", RATES, first["work"], last["work"])]
+    for node, counts in enumerate(zip(first["nodes"], last["nodes"], strict=True), 1):
+        witnesses.append((f"node {node}", NODE_RATES, *counts))
+
+    for witness, rates, before, after in witnesses:
+        for name, rate in rates.items():
+            done = after.get(name, 0) - before.get(name, 0)
+            if done < LEAST_SHARE * rate * seconds:
+                yield f"{period}: {witness} counted {done:.0f} of {rate * seconds:.0f} {name}"
+
+    failures = last["work"].get("failures", 0) - first["work"].get("failures", 0)
+    if failures > MOST_FAILURES * RATES["applications"] * seconds:
+        yield f"{period}: {failures} applications failed"
+
+
+def quarters(samples):
+    """The samples under load, in four parts of equal duration."""
+    loaded = [sample for sample in samples if sample["phase"] == "load"]
+    parts = [[], [], [], []]
+    for sample in loaded:
+        parts[min(3, int(4 * sample["seconds"] / loaded[-1]["seconds"]))].append(sample)
+    return parts
+
+
+def medians(parts, names):
+    """Yields each name and node with its median in each part, which no short peak can move."""
+    for name in names:
+        for index in range(len(parts[0][0]["nodes"])):
+            series = ([sample["nodes"][index][name] for sample in part] for part in parts)
+            yield name, index + 1, [statistics.median(values) for values in series]
+
+
+def show(name, value):
+    is_bytes = name.startswith(("memory", "disk"))
+    return f"{value / MIB:.2f} MiB" if is_bytes else f"{value:.0f}"
+
+
+def main(path):
+    samples = [json.loads(line) for line in Path(path).read_text().splitlines()]
+    if all(parts := quarters(samples)):
+        print("The median in each quarter of the run:")
+        for name, node, values in medians(parts, [*TOLERANCES, *CAPS]):
+            print(f"{name:22} node {node}", *(f"{show(name, value):>12}" for value in values))
+    print(f"The work in {samples[-1]['seconds']:.0f} s: {samples[-1]['work']}")
+
+    reasons = [f"failed: {problem}" for problem in problems(samples)]
+    print("\n".join(reasons) or "passed: the work was done, and all resources have levelled off")
+    return 1 if reasons else 0
+
+
+if __name__ == "__main__":
+    sys.exit(main(sys.argv[1]))

@@ -1,0 +1,101 @@
+"""The judge passes stores that fill, and fails leaks and runs that prove nothing."""
+
+import json
+
+import pytest
+
+from endurance import judge
+from endurance.judge import MIB
+
+
+@pytest.fixture
+def samples():
+    """A good run. Everything fills for 50 minutes, and then rises and falls with the snapshots."""
+    run = []
+    for seconds in range(0, 7230, 15):
+        level = 20 * min(1, seconds / 3000) + 3 * (seconds % 465 / 465)
+        values = {name: level * tolerance for name, tolerance in judge.TOLERANCES.items()}
+        values |= {name: seconds % 4000 / 4000 * cap for name, cap in judge.CAPS.items()}
+        values |= {name: rate * seconds for name, rate in judge.NODE_RATES.items()}
+        values |= dict.fromkeys(judge.LIVE_GAUGES, 0) | {"open files": 40}
+        work = {name: rate * seconds for name, rate in judge.RATES.items()}
+        nodes = [dict(values) for _ in range(3)]
+        run.append({"seconds": seconds, "phase": "load", "work": work, "nodes": nodes})
+    run[0]["phase"], run[-1]["phase"] = "before", "after"
+    return run
+
+
+def verdict(samples):
+    return "\n".join(judge.problems(samples))
+
+
+def test_filling_and_a_late_peak_are_no_leaks(samples):
+    for sample in samples[-12:-1]:
+        sample["nodes"][0]["memory"] += 100 * MIB
+        sample["nodes"][0]["open files"] += 100
+    assert verdict(samples) == ""
+
+
+@pytest.mark.parametrize(
+    ("name", "amount", "per"),
+    [
+        ("memory", 600, "services"),
+        ("memory", 1500, "connections"),
+        ("threads", 0.1, "tenants"),
+        ("open files", 0.01, "connections"),
+        ("metric series", 1, "tenants"),
+        ("files on disk", 0.1, "tenants"),
+        ("disk: database", 2000, "configs"),
+        ("disk: snapshots", 100, "configs"),
+        ("disk: recorder", 100, "services"),
+        ("disk: other", 20, "services"),
+        ("roster_raft_pairs", 1, "tenants"),
+        ("roster_distro_records", 0.1, "services"),
+    ],
+)
+def test_a_leak_on_one_node_fails(samples, name, amount, per):
+    for sample in samples:
+        sample["nodes"][1][name] += amount * sample["work"][per]
+    assert f"node 2: {name} grew" in verdict(samples)
+
+
+@pytest.mark.parametrize(
+    ("name", "value", "problem"),
+    [
+        ("roster_clients", 1, "roster_clients is 1 without clients"),
+        ("open files", 50, "10 more open files"),
+        ("disk: audit", 33 * MIB, "audit reached 33.00 MiB"),
+    ],
+)
+def test_what_is_left_at_the_end_fails(samples, name, value, problem):
+    samples[-1]["nodes"][2][name] = value
+    assert problem in verdict(samples)
+
+
+@pytest.mark.parametrize("name", [*judge.RATES, *judge.NODE_RATES])
+def test_work_that_stops_fails(samples, name):
+    counts = [sample["work"] if name in judge.RATES else sample["nodes"][0] for sample in samples]
+    for later in counts[400:]:
+        later[name] = counts[400][name]
+    assert verdict(samples).startswith("last quarter")
+    assert verdict(samples).endswith(name)
+
+
+@pytest.mark.parametrize(
+    ("count", "problem"), [(3, ""), (30, "last quarter: 30 applications failed")]
+)
+def test_only_few_applications_may_fail(samples, count, problem):
+    samples[-2]["work"]["failures"] = count
+    assert verdict(samples) == problem
+
+
+def test_a_short_run_or_a_gap_proves_nothing(samples):
+    assert "too few samples" in verdict(samples[:400] + samples[-1:])
+    assert "too few samples" in verdict(samples[:250] + samples[360:])
+
+
+def test_only_a_run_that_has_ended_exits_with_success(samples, tmp_path):
+    path = tmp_path / "samples"
+    for recorded, status in [(samples, 0), (samples[:-1], 1), (samples[:1], 1)]:
+        path.write_text("\n".join(map(json.dumps, recorded)))
+        assert judge.main(path) == status
