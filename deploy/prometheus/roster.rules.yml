@@ -17,6 +17,14 @@ groups:
     annotations:
       summary: "{{ $labels.instance }} was restarted {{ $value }} times in 30 min"
       description: Read the end of its log before each start, and check whether its memory limit is too low.
+  - alert: RosterMemoryLow
+    # The working set swings while a node writes. Without the average, each dip would restart the wait.
+    expr: avg_over_time(roster_memory_required_bytes[1m]) > roster_memory_limit_bytes
+    for: 1m
+    labels: {severity: warning}
+    annotations:
+      summary: "{{ $labels.instance }} may run out of memory: a peak can need {{ $value | humanize1024 }}B"
+      description: Its limit leaves no room for a burst of writes or a snapshot. Raise it on all nodes; roster doctor says how far.
   - alert: RosterNotServing
     expr: roster_phase{phase="serving"} == 0
     for: 2m

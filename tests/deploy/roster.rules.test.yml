@@ -77,6 +77,32 @@ tests:
         summary: b was restarted 4 times in 30 min
         description: Read the end of its log before each start, and check whether its memory limit is too low.
 
+# All have 128 MiB. Node a swings between 120 and 168 MiB, until its limit is raised. Node b has one
+# short peak, and node c just enough room.
+- interval: 25s
+  input_series:
+  - series: 'roster_memory_limit_bytes{job="roster",instance="a"}'
+    values: '134217728x6 268435456x2'
+  - series: 'roster_memory_required_bytes{job="roster",instance="a"}'
+    values: '176160768 125829120 176160768 125829120 176160768 125829120 176160768x3'
+  - series: 'roster_memory_limit_bytes{job="roster",instance="b"}'
+    values: '134217728x9'
+  - series: 'roster_memory_required_bytes{job="roster",instance="b"}'
+    values: '94371840x3 157286400 94371840x4'
+  - series: 'roster_memory_limit_bytes{job="roster",instance="c"}'
+    values: '134217728x9'
+  - series: 'roster_memory_required_bytes{job="roster",instance="c"}'
+    values: '134217728x9'
+  alert_rule_test:
+  - eval_time: 2m
+    alertname: RosterMemoryLow
+    exp_alerts:
+    - exp_labels: {severity: warning, job: roster, instance: a}
+      exp_annotations:
+        summary: "a may run out of memory: a peak can need 144MiB"
+        description: Its limit leaves no room for a burst of writes or a snapshot. Raise it on all nodes; roster doctor says how far.
+  - {eval_time: 3m, alertname: RosterMemoryLow, exp_alerts: []}
+
 # One node has found that its data differs.
 - interval: 1m
   input_series:
