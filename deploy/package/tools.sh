@@ -23,9 +23,9 @@ require() {
             cargo-auditable) provide "$tool" 0.7.7 from_cargo ;;
             cargo-bundle-licenses) provide "$tool" 5.0.0 from_cargo ;;
             cargo-cyclonedx) provide "$tool" 0.5.10 from_cargo ;;
-            cargo-deny) provide "$tool" 0.19.0 from_conda_or_cargo ;;
+            cargo-deny) provide "$tool" 0.19.0 from_conda_or cargo-deny from_cargo ;;
             cargo-zigbuild) provide "$tool" 0.24.1 from_pypi ;;
-            helm) provide "$tool" 3.19.0 from_go helm.sh/helm/v3/cmd/helm ;;
+            helm) provide "$tool" 4.2.0 from_conda_or kubernetes-helm from_go helm.sh/helm/v4/cmd/helm ;;
             nfpm) provide "$tool" 2.48.0 from_go github.com/goreleaser/nfpm/v2/cmd/nfpm ;;
             shellcheck) provide "$tool" 0.11.0 from_conda shellcheck ;;
             ziglang) provide "$tool" 0.17.1 from_pypi ;;
@@ -48,13 +48,14 @@ provide() {
 
 from_cargo() { CARGO_PROFILE_DEV_DEBUG=false cargo install --quiet --locked --debug --root "$prefix" "$name@$version"; }
 
-from_conda() { micromamba create --quiet --yes --prefix "$prefix" --override-channels --channel conda-forge "$name==$version"; }
+from_conda() { micromamba create --quiet --yes --prefix "$prefix" --override-channels --channel conda-forge "$1==$version"; }
 
-from_conda_or_cargo() {
+# from_conda_or PACKAGE INSTALLER...: a download takes much less time than a build.
+from_conda_or() {
     if command -v micromamba > /dev/null; then
         from_conda "$1"
     else
-        from_cargo
+        "${@:2}"
     fi
 }
 
