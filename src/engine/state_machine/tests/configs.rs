@@ -158,6 +158,13 @@ fn the_oldest_versions_go_first() {
     );
 }
 
+/// A config that takes 100 kB. Content would be compressed, so the bytes are in an attribute.
+fn large_config(content: &str) -> Config {
+    let mut config = config("a", content);
+    config.attributes.schema = Some("x".repeat(100_000).into());
+    config
+}
+
 /// Applies the proposal with this number, which publishes a config.
 fn publish_in(state: &mut State, number: u64, config: Config) {
     let id = ProposalId {
@@ -171,7 +178,7 @@ fn publish_in(state: &mut State, number: u64, config: Config) {
 #[test]
 fn a_snapshot_shares_unchanged_configs_with_the_state_that_it_replaces() {
     let mut follower = State::default();
-    publish_in(&mut follower, 1, config("a", &"x".repeat(10_000)));
+    publish_in(&mut follower, 1, large_config("unchanged"));
     publish_in(&mut follower, 2, config("b", "old"));
     let mut leader = follower.clone();
     publish_in(&mut leader, 3, config("b", "new"));
@@ -193,8 +200,7 @@ fn a_snapshot_shares_unchanged_configs_with_the_state_that_it_replaces() {
 fn the_size_of_a_state_counts_the_versions_that_are_kept() {
     let mut state = State::default();
     for number in 10..60_u64 {
-        let content = number.to_string().repeat(50_000);
-        publish_in(&mut state, number, config("a", &content));
+        publish_in(&mut state, number, large_config(&number.to_string()));
     }
     assert_eq!(state.bytes() / 100_000, 1 + limits::FORMER_CONFIGS);
 }
