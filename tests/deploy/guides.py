@@ -2,7 +2,7 @@
 
     ```sh on n1            runs on this machine; `on n1 n2 n3` runs on several machines
     ```sh on n1 in the background   the same for a command that does not end
-    ```sh needs a cluster  for Docker or Kubernetes: the syntax is checked, but it does not run
+    ```sh needs a cluster  test_guides.py leaves it out. Other suites may run it with `commands`
     ```sh not run          the same for other commands, such as a build
 
 The guides show what a person types, so checks and waiting are in comments after a block:
@@ -14,8 +14,11 @@ The guides show what a person types, so checks and waiting are in comments after
 """
 
 import re
+import textwrap
+import time
 
 from harness import ROOT
+from harness.commands import CommandError
 
 # Each guide continues with the machines as the one before it left them.
 NAMES = [
@@ -35,6 +38,13 @@ NAMES = [
 GUIDES = [ROOT / f"docs/guides/{name}.md" for name in NAMES]
 FENCE = re.compile(r"^```(\w+) ?(.*)$")
 NOTE = re.compile(r"^<!-- (\w+): (.*) -->$")
+FIRST_NODE = "192.0.2.11"
+# What `roster cluster status` shows when all is well: a leader, and three healthy voters.
+HEALTHY = [
+    r"^as seen by .* leader 192",
+    r"(?s) healthy .* healthy .* healthy ",
+    r"(^ \d+ +192\S+ .* yes.*\n){3}",
+]
 
 
 class Block:
@@ -103,3 +113,48 @@ def read_to_closing_fence(numbered_lines):
             break
         text += line + "\n"
     return text
+
+
+def commands(guide, text):
+    """The one block of a guide that contains this text. Of a session, only what is typed."""
+    page = (ROOT / f"docs/guides/{guide}.md").read_text()
+    blocks = re.findall(r"^ *```(\w+)[^\n]*\n(.*?)^ *```$", page, re.M | re.S)
+    found = [(language, block) for language, block in blocks if text in block]
+    assert len(found) == 1, f"{guide}.md has {len(found)} blocks with `{text}`"
+
+    language, block = found[0]
+    if language == "console":
+        return "".join(re.findall(r"^ *\$ (.*\n)", block, re.M))
+    return textwrap.dedent(block)
+
+
+def repeat_until(host, script, patterns, seconds=120):
+    """Repeats a script until it succeeds with output that matches all patterns, and returns it."""
+    deadline = time.monotonic() + seconds
+    while True:
+        began = time.monotonic()
+        try:
+            printed = host.sh(script)
+            if all(re.search(pattern, printed, re.M) for pattern in patterns):
+                return printed
+        except CommandError as failure:
+            printed = str(failure)
+        if time.monotonic() > deadline:
+            raise CommandError(
+                f"{host.name} did not show {patterns} within {seconds} s but\n{printed}"
+            )
+        # A slow machine needs its processor for what the script waits for.
+        time.sleep(0.5 + min(10, 3 * (time.monotonic() - began)))
+
+
+def run_block(host, block):
+    """Runs a block on one machine, and waits as the guide says. Returns the output."""
+    printed = (
+        repeat_until(host, block.text, block.eventually)
+        if block.eventually
+        else host.sh(block.text)
+    )
+    if block.waits:
+        node = FIRST_NODE if host.name == "client" else host.address
+        repeat_until(host, f"roster cluster status --server {node}:8848", HEALTHY)
+    return printed

@@ -60,6 +60,18 @@ if not can_create_namespaces():
     NEEDS_MACHINES.append(pytest.mark.skip("needs root, and the right to create namespaces"))
 
 
+def child_of(pid):
+    """The first child of a process."""
+    return int(pathlib.Path(f"/proc/{pid}/task/{pid}/children").read_text().split()[0])
+
+
+def copy_files(source, target, *names):
+    """Copies files from the working directory of one machine to that of another."""
+    archive = source.sh(f"tar -cz {' '.join(names)} | base64")
+    unpack = "base64 -d | tar -xz --no-same-owner -C"
+    run(*target.command("sh", "-c", f"{unpack} {target.sh('pwd')}"), input=archive)
+
+
 class Host:
     """A simulated machine."""
 
@@ -73,8 +85,7 @@ class Host:
         self.holder = subprocess.Popen(["unshare", *spaces, *setup], stdin=subprocess.DEVNULL)
         wait_until((self.dir / "ready").exists, 30, f"the setup of {name}", pause=0.1)
 
-        children = pathlib.Path(f"/proc/{self.holder.pid}/task/{self.holder.pid}/children")
-        self.pid = int(children.read_text().split()[0])
+        self.pid = child_of(self.holder.pid)
         if address:
             network.plug_in(self)
 
@@ -149,9 +160,9 @@ class Network:
         self.hosts.append(self.switch)
         self.switch.sh("ip link add bridge type bridge && ip link set bridge up")
 
-    def host(self, name, address):
+    def host(self, name, address, kind=Host):
         """Creates a machine."""
-        host = Host(self, name, address)
+        host = kind(self, name, address)
         self.hosts.append(host)
         return host
 
@@ -164,6 +175,13 @@ class Network:
         for host in hosts:
             host.sh(f"mount --bind {hosts_file} /etc/hosts")
         return hosts
+
+    def connect_to(self, bridge):
+        """Joins the network with a bridge in the namespace of the test."""
+        peer = ["peer", "name", "uplink", "netns", str(self.switch.pid)]
+        port = f"to{self.switch.pid}"
+        run("ip", "link", "add", port, "master", bridge, "up", "type", "veth", *peer)
+        self.switch.sh("ip link set uplink master bridge up")
 
     def plug_in(self, host):
         port = f"port{next(self.numbers)}"

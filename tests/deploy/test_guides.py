@@ -1,17 +1,16 @@
-"""Runs all commands of the deployment guides in their order, on simulated machines.
+"""Runs all commands of the deployment guides in their order, on machines with systemd.
 
 The binary needs the feature `load`, because `roster bench` plays the clients behind the proxies.
 """
 
 import logging
-import re
 import sys
-import time
 
 import pytest
 
-from deploy.guides import GUIDES, Action, read_steps
-from deploy.hosts import NEEDS_MACHINES
+from deploy.guides import GUIDES, Action, read_steps, repeat_until, run_block
+from deploy.hosts import copy_files
+from deploy.nspawn import NEEDS_SYSTEMD, SystemdHost
 from deploy.tools import HERE, PYTHON_TOOLS, find_tool
 from harness.commands import CommandError
 
@@ -27,50 +26,14 @@ sed -i 's/^advertise = .*/advertise = "ADDRESS:8848"/' /etc/roster/roster.toml
 (umask 077 && echo 'ROSTER_PEER_SECRET=change-me' > /etc/roster/secret.env)
 install -D -m 0644 deploy/systemd/roster.service /etc/systemd/system/roster.service
 """
-# What `roster cluster status` shows when all is well: a leader, and three healthy voters.
-HEALTHY = [
-    r"^as seen by .* leader 192",
-    r"(?s) healthy .* healthy .* healthy ",
-    r"(^ \d+ +192\S+ .* yes.*\n){3}",
-]
 PROXY_ARGUMENTS = {
     "nginx": ["-g", "daemon off;", "-c", "/srv/roster/deploy/proxy/nginx.conf"],
     "haproxy": ["-db", "-f", "/srv/roster/deploy/proxy/haproxy.cfg"],
     "envoy": ["-c", "/srv/roster/deploy/proxy/envoy.yaml", "--log-level", "warning"],
 }
 
-pytestmark = NEEDS_MACHINES
+pytestmark = NEEDS_SYSTEMD
 log = logging.getLogger(__name__)
-
-
-def repeat_until(host, script, patterns, seconds=120):
-    """Repeats a script until it succeeds with output that matches all patterns, and returns it."""
-    deadline = time.monotonic() + seconds
-    while True:
-        try:
-            printed = host.sh(script)
-            if all(re.search(pattern, printed, re.M) for pattern in patterns):
-                return printed
-        except CommandError as failure:
-            printed = str(failure)
-        if time.monotonic() > deadline:
-            raise CommandError(
-                f"{host.name} did not show {patterns} within {seconds} s but\n{printed}"
-            )
-        time.sleep(0.5)
-
-
-def run_block(host, block):
-    """Runs a block on one machine, and waits as the guide says. Returns the output."""
-    printed = (
-        repeat_until(host, block.text, block.eventually)
-        if block.eventually
-        else host.sh(block.text)
-    )
-    if block.waits:
-        node = f"{SUBNET}{NUMBERS['n1']}" if host.name == "client" else host.address
-        repeat_until(host, f"roster cluster status --server {node}:8848", HEALTHY)
-    return printed
 
 
 class Reader:
@@ -87,8 +50,13 @@ class Reader:
             self.add_machine(name)
 
     def add_machine(self, name):
-        host = self.network.host(name, SUBNET + str(NUMBERS[name]))
-        host.sh(f"install -m 0755 '{HERE}/systemctl' /usr/local/bin/systemctl")
+        address = SUBNET + str(NUMBERS[name])
+        if name in ("client", "proxy"):
+            # These two need programs of the real machine.
+            host = self.network.host(name, address)
+        else:
+            host = self.network.host(name, address, SystemdHost)
+            host.boot()
         self.hosts[name] = host
         return host
 
@@ -129,9 +97,7 @@ class Reader:
             case ["copy", "certificates", "to", *names]:
                 self.copy_certificates(names)
             case ["copy", file, "to", name]:
-                copy = self.network.dir / file
-                self.hosts["client"].sh(f"cp {file} {copy}")
-                self.hosts[name].sh(f"cp {copy} {file}")
+                copy_files(self.hosts["client"], self.hosts[name], file)
             case ["see", name, "stop"]:
                 repeat_until(self.hosts[name], "systemctl is-active roster || true", ["^inactive"])
             case ["watch", "lists"]:
@@ -145,14 +111,10 @@ class Reader:
 
     def copy_certificates(self, names):
         """Gives each machine its own files, and the program, which tls.md takes for granted."""
-        copies = self.network.dir / "certificates"
-        self.hosts["client"].sh(f"cp -r roster-certs {copies}")
         for host in map(self.hosts.get, names):
-            own = " ".join(
-                str(copies / file)
-                for file in ("ca.pem", f"{host.address}.pem", f"{host.address}.key")
-            )
-            host.sh(f"install -m 0755 roster /usr/local/bin/roster; mkdir certs; cp {own} certs")
+            own = ["roster-certs/ca.pem", f"roster-certs/{host.address}.*"]
+            copy_files(self.hosts["client"], host, *own)
+            host.sh("install -m 0755 roster /usr/local/bin/roster; mv roster-certs certs")
 
     def begin_watch(self):
         addresses = [f"{self.hosts[name].address}:8848" for name in ("n1", "n2", "n3")]
