@@ -3,6 +3,7 @@
 {{- fail "set the value bridge.namespaces instead of kubernetes_namespaces, so that the nodes get the roles" }}
 {{- end }}
 {{- $onlyTls := include "roster.onlyTls" . }}
+{{- $ownName := printf "localhost.%s-headless.%s" (include "roster.name" .) .Release.Namespace }}
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:
@@ -46,6 +47,11 @@ spec:
       serviceAccountName: {{ include "roster.name" . }}
       {{- end }}
       automountServiceAccountToken: {{ (.Values.bridge).enabled | default false }}
+      {{- if $onlyTls }}
+      # Commands in the pod need a name that the certificate covers. DNS may not know the pod's own name yet, or its old address.
+      hostAliases:
+      - {ip: 127.0.0.1, hostnames: [{{ $ownName }}]}
+      {{- end }}
       # 5 s before the signal, and up to 10 s after it.
       terminationGracePeriodSeconds: 30
       securityContext:
@@ -151,7 +157,7 @@ spec:
         {{- if $onlyTls }}
         # For commands in this container.
         - name: ROSTER_SERVER
-          value: https://$(POD_NAME).$(HEADLESS).{{ .Release.Namespace }}:8848
+          value: https://{{ $ownName }}:8848
         - name: ROSTER_CA
           value: /etc/roster-certificates/ca.pem
         {{- end }}
