@@ -122,6 +122,7 @@ def test_manifests_are_current(pytestconfig):
 @pytest.mark.needs(PYTHON_TOOLS)
 def test_manifests_are_valid():
     validate_objects(MANIFESTS.read_text())
+    validate_objects((DEPLOY / "kubernetes-restore.yaml").read_text())
 
 
 @pytest.mark.needs(PYTHON_TOOLS)
