@@ -166,16 +166,6 @@ class Network:
         self.hosts.append(host)
         return host
 
-    def named_hosts(self, names):
-        """Creates machines that resolve each other's names, like the services of Compose."""
-        hosts = [self.host(name, f"203.0.113.{number}") for number, name in enumerate(names, 11)]
-        lines = [f"{host.address} {host.name}\n" for host in hosts]
-        hosts_file = self.dir / "hosts"
-        hosts_file.write_text("127.0.0.1 localhost\n" + "".join(lines))
-        for host in hosts:
-            host.sh(f"mount --bind {hosts_file} /etc/hosts")
-        return hosts
-
     def connect_to(self, bridge):
         """Joins the network with a bridge in the namespace of the test."""
         peer = ["peer", "name", "uplink", "netns", str(self.switch.pid)]

@@ -6,7 +6,7 @@ If the base images cannot be pulled, debootstrap and this machine's Rust make st
 import re
 import shutil
 
-from deploy.hosts import DEPLOY
+from deploy.hosts import DEPLOY, PATH
 from deploy.tools import HERE
 from harness import ROOT
 from harness.commands import CommandError, run
@@ -16,20 +16,34 @@ DOCKERFILE = DEPLOY / "Dockerfile"
 IGNORE_FILE = DEPLOY / "Dockerfile.dockerignore"
 STORE = ROOT / "target/image"
 TAG = "localhost/roster:test"
-BUILDAH = [
-    "buildah",
-    "--storage-driver",
-    "vfs",
-    "--root",
-    STORE / "root",
-    "--runroot",
-    STORE / "run",
-]
+RUST_IMAGE, SYSTEM_IMAGE = re.findall(r"^FROM (\S+:\S+)", DOCKERFILE.read_text(), re.M)
 CA_BUNDLE = "/etc/ssl/certs/ca-certificates.crt"
 
 
-def buildah(*arguments):
-    return run(*BUILDAH, *arguments).strip()
+class Buildah:
+    """Runs buildah with its images in a directory."""
+
+    def __init__(self, store):
+        # The cache mounts of the Dockerfile are in the temporary directory.
+        self.argv = ["env", f"TMPDIR={store}", "buildah", "--storage-driver", "vfs"]
+        self.argv += ["--root", store / "root", "--runroot", store / "run"]
+
+    def __call__(self, *arguments):
+        return run(*self.argv, *arguments).strip()
+
+    def build_command(self, tag, context, *more_flags):
+        # The format of Docker keeps the health check.
+        flags = ["--isolation", "chroot", "--format", "docker", "--pull-never", "--tag", tag]
+        files = ["--file", DOCKERFILE, "--ignorefile", IGNORE_FILE]
+        return [*self.argv, "build", *flags, *files, *more_flags, context]
+
+    def commit_base(self, container, name):
+        """Turns a container into the stand-in for an official image."""
+        self("config", "--env", f"PATH={PATH}", container)
+        self("commit", "--quiet", "--rm", container, f"docker.io/library/{name}")
+
+
+buildah = Buildah(STORE)
 
 
 class Image(Program):
@@ -51,18 +65,14 @@ class Image(Program):
         super().install()
 
     def build(self):
-        for name in re.findall(r"^FROM (\S+)", DOCKERFILE.read_text(), re.M):
+        for name in (RUST_IMAGE, SYSTEM_IMAGE):
             try:
                 buildah("pull", "--quiet", "--policy", "missing", f"docker.io/library/{name}")
             except CommandError:
                 print(f"cannot pull {name}; making a stand-in", flush=True)
                 make_base(name)
 
-        # The format of Docker keeps the health check.
-        flags = ["--isolation", "chroot", "--format", "docker", "--pull-never", "--tag", TAG]
-        files = ["--file", DOCKERFILE, "--ignorefile", IGNORE_FILE]
-        # The cache mounts of the Dockerfile are in the temporary directory.
-        self.execute("env", f"TMPDIR={STORE}", *BUILDAH, "build", *flags, *files, ROOT)
+        self.execute(*buildah.build_command(TAG, ROOT))
 
 
 IMAGE = Image("image", HERE)
@@ -85,10 +95,4 @@ def make_base(name):
         shutil.copy(CA_BUNDLE, root + CA_BUNDLE)
         buildah("config", "--env", "CARGO_HOME=/usr/local/cargo", container)
 
-    buildah(
-        "config",
-        "--env",
-        "PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin",
-        container,
-    )
-    buildah("commit", "--quiet", "--rm", container, f"docker.io/library/{name}")
+    buildah.commit_base(container, name)

@@ -23,11 +23,16 @@ systemctl daemon-reload
 """
 
 
-def pack_previous_release(directory):
-    """Returns a deb with the binary, units, scripts and settings of the last release."""
+def previous_release():
+    """The commit of the last release, and the binary that `upgrade-test --install` has built."""
     commit = (ROOT / "tests/releases/last").read_text().split()[1]
     target = os.environ.get("CARGO_TARGET_DIR", ROOT / "target")
-    binary = os.environ.get("PREVIOUS_ROSTER") or f"{target}/releases/roster-{commit}"
+    return commit, os.environ.get("PREVIOUS_ROSTER") or f"{target}/releases/roster-{commit}"
+
+
+def pack_previous_release(directory):
+    """Returns a deb with the binary, units, scripts and settings of the last release."""
+    commit, binary = previous_release()
     run("strip", "-o", directory / "roster", binary)
 
     run("git", "-C", ROOT, "archive", "-o", directory / "source.tar", commit)

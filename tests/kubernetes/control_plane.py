@@ -3,63 +3,70 @@
 import contextlib
 import http.client
 import json
+import os
 import secrets
 import shutil
 import ssl
 import subprocess
 from pathlib import Path
 
+import pytest
+
 from harness import HOST, ROOT
 from harness.commands import CommandError, run
 from harness.node import free_port
 from harness.process import Process
 from harness.programs import Program
-from harness.waiting import wait_for_value
+from harness.waiting import lock, wait_for_value
 
 CHART = ROOT / "deploy/helm/roster"
 API_SERVER, CONTROLLERS = "kube-apiserver", "kube-controller-manager"
-PROGRAMS = ["etcd", API_SERVER, CONTROLLERS, "kubectl", "helm"]
-PACKAGES = [
-    "etcd=3.4.16",
-    "kubernetes-server=1.34.3",
-    "kubernetes-client=1.34.3",
-    "kubernetes-helm=4.2.0",
-]
+SERVICE_RANGE = "10.96.0.0/16"
+API_SERVICE = "10.96.0.1"  # where pods reach the API server
+SERVER_PACKAGE = "kubernetes-server=1.34.3"
 
 
 class Kubernetes(Program):
-    """Unless all programs are on the PATH, micromamba installs them (750 MB)."""
+    """Unless all programs are on the PATH, micromamba installs their packages (750 MB)."""
 
-    def __init__(self):
-        super().__init__("kubernetes", Path(__file__).parent)
+    def __init__(self, name, programs, packages):
+        super().__init__(name, Path(__file__).parent)
+        self.packages = packages
         self.bin = self.built / "env/bin"
-        self.is_on_path = all(map(shutil.which, PROGRAMS))
+        self.is_on_path = all(map(shutil.which, programs))
         self.tools = ("openssl",) if self.is_on_path else ("openssl", "micromamba")
 
     def digest(self):
-        return "on the PATH" if self.is_on_path else " ".join(PACKAGES)
+        return "on the PATH" if self.is_on_path else " ".join(self.packages)
 
     def build(self):
         if not self.is_on_path:
-            channel = ["--override-channels", "-c", "conda-forge"]
-            self.execute("micromamba", "create", "-y", "-p", self.bin.parent, *channel, *PACKAGES)
+            flags = ["-y", "-p", self.bin.parent, "--override-channels", "-c", "conda-forge"]
+            with lock("micromamba"):  # two installations would unpack into the same cache
+                self.execute("micromamba", "create", *flags, *self.packages)
 
 
-KUBERNETES = Kubernetes()
+KUBERNETES = Kubernetes(
+    "kubernetes",
+    ["etcd", API_SERVER, CONTROLLERS, "kubectl", "helm"],
+    ["etcd=3.4.16", SERVER_PACKAGE, "kubernetes-client=1.34.3", "kubernetes-helm=4.2.0"],
+)
 
 
 class RequestError(AssertionError):
     """Kubernetes or Roster has refused a request."""
 
 
-def eventually(read, expected=True, seconds=60):
+def eventually(read, expected=True, seconds=60, pause=0.05):
     """Like `wait_for_value`, but a request or a command that fails is repeated too."""
     errors = (RequestError, CommandError, OSError, http.client.HTTPException)
-    return wait_for_value(read, expected, seconds, pause=0.05, retry_on=errors)
+    return wait_for_value(read, expected, seconds, pause, retry_on=errors)
 
 
 class ControlPlane(contextlib.ExitStack):
     """etcd, the API server and the controllers. They are killed on exit."""
+
+    host = HOST  # where the API server listens
 
     def __init__(self, directory):
         super().__init__()
@@ -82,7 +89,8 @@ class ControlPlane(contextlib.ExitStack):
         ca = f"{request} -subj /CN=ca -out ca.pem -keyout ca.key"
         server = (
             f"{request} -subj /CN=api -out api.pem -keyout api.key -CA ca.pem -CAkey ca.key"
-            f" -addext basicConstraints=CA:FALSE -addext subjectAltName=IP:{HOST}"
+            " -addext basicConstraints=CA:FALSE"
+            f" -addext subjectAltName=IP:{self.host},IP:{API_SERVICE}"
         )
         for command in (ca, server):
             run(*command.split(), cwd=self.directory)
@@ -101,11 +109,11 @@ class ControlPlane(contextlib.ExitStack):
             },
             API_SERVER: {
                 "etcd-servers": etcd,
-                "bind-address": HOST,
-                "advertise-address": HOST,
+                "bind-address": self.host,
+                "advertise-address": self.host,
                 "secure-port": self.port,
                 "endpoint-reconciler-type": "none",  # it would refuse the loopback address
-                "service-cluster-ip-range": "10.96.0.0/16,fd96::/112",
+                "service-cluster-ip-range": f"{SERVICE_RANGE},fd96::/112",
                 "tls-cert-file": pem,
                 "tls-private-key-file": key,
                 "token-auth-file": self.directory / "users",
@@ -130,7 +138,7 @@ class ControlPlane(contextlib.ExitStack):
     def kubeconfig(self, name, token):
         parts = {
             "cluster": {
-                "server": f"https://{HOST}:{self.port}",
+                "server": f"https://{self.host}:{self.port}",
                 "certificate-authority": str(self.ca),
             },
             "user": {"token": token},
@@ -144,7 +152,16 @@ class ControlPlane(contextlib.ExitStack):
         return str(file)
 
     def start_all(self):
-        for name in ("etcd", API_SERVER, CONTROLLERS):
+        """Starts the programs. Until the exit, `kubectl` and `helm` reach them as the admin."""
+        patch = self.enter_context(pytest.MonkeyPatch.context())
+        patch.setenv("PATH", str(KUBERNETES.bin), prepend=os.pathsep)
+        patch.setenv("KUBECONFIG", self.admin_kubeconfig)
+        patch.setenv("KUBECACHEDIR", str(self.directory / "kubectl"))
+        for name in list(os.environ):
+            if name.lower().endswith("_proxy") or name.startswith("ROSTER_"):
+                patch.delenv(name)
+
+        for name in self._flags():
             self.start(name)
 
     def start(self, name):
@@ -165,13 +182,15 @@ class ControlPlane(contextlib.ExitStack):
         self._wait_for(f"/api/v1/namespaces/{name}/serviceaccounts/default", 60)
 
     def _wait_for(self, path, seconds):
-        eventually(lambda: bool(self.call("GET", path)), seconds=seconds)
+        eventually(lambda: bool(self.call("GET", path)), seconds=seconds, pause=0.2)
 
     def call(self, method, path, body=None):
         """Sends a request as the admin. Returns the object or the text of the response."""
         content_type = "application/merge-patch+json" if method == "PATCH" else "application/json"
         headers = {"Authorization": f"Bearer {self.token}", "Content-Type": content_type}
-        connection = http.client.HTTPSConnection(HOST, self.port, timeout=30, context=self.trust)
+        connection = http.client.HTTPSConnection(
+            self.host, self.port, timeout=30, context=self.trust
+        )
         with contextlib.closing(connection):
             connection.request(method, path, body and json.dumps(body), headers)
             response = connection.getresponse()
