@@ -37,8 +37,9 @@ MOST_FAILURES = 0.01  # as a share of the applications
 # By how much the median of the last quarter may exceed that of the third.
 TOLERANCES = {
     "memory": 4 * MIB,
-    "threads": 4,
-    "open files": 8,
+    # On a busy machine applications take longer, so up to three times as many run at once.
+    "threads": 8,
+    "open files": 24,
     "metric series": 20,  # the first error of an operation adds up to four
     "files on disk": 4,
     "disk: database": 8 * MIB,
@@ -51,6 +52,7 @@ TOLERANCES = {
 # The audit trail is merged less than once in a quarter, so its documented size is checked instead.
 CAPS = {"disk: audit": 32.25 * MIB, "disk: audit merge": 16 * MIB}
 
+MOST_UNCLOSED_FILES = 4  # after the last client. A node may be writing a snapshot or its journal
 # These gauges return to 0 when all clients have left.
 LIVE_GAUGES = (
     "roster_beating_instances",
@@ -105,7 +107,7 @@ def leftovers(sample):
 def unclosed_files(first, last):
     for node, (before, after) in enumerate(zip(first["nodes"], last["nodes"], strict=True), 1):
         more = after["open files"] - before["open files"]
-        if more > TOLERANCES["open files"]:
+        if more > MOST_UNCLOSED_FILES:
             yield f"node {node}: {more} more open files than before the first client"
 
 

@@ -41,7 +41,7 @@ def test_filling_and_a_late_peak_are_no_leaks(samples):
     [
         ("memory", 600, "services"),
         ("memory", 1500, "connections"),
-        ("threads", 0.1, "tenants"),
+        ("threads", 0.2, "tenants"),
         ("open files", 0.01, "connections"),
         ("metric series", 1, "tenants"),
         ("files on disk", 0.1, "tenants"),
@@ -63,7 +63,7 @@ def test_a_leak_on_one_node_fails(samples, name, amount, per):
     ("name", "value", "problem"),
     [
         ("roster_clients", 1, "roster_clients is 1 without clients"),
-        ("open files", 50, "10 more open files"),
+        ("open files", 45, "5 more open files"),
         ("disk: audit", 33 * MIB, "audit reached 33.00 MiB"),
     ],
 )
