@@ -159,17 +159,19 @@ def plane(guest, roster, tmp_path_factory):
     _, previous = previous_release()
     binaries = {f"{REPOSITORY}:{VERSION}": roster, f"{REPOSITORY}:previous": previous}
 
+    # The images come first, because a running kubelet would slow their import.
+    guest.sh("systemctl start containerd")
+    with PackagedImages(tmp_path_factory.mktemp("images")) as images:
+        images.add_sandbox(SANDBOX_IMAGE)
+        for name, binary in binaries.items():
+            images.add_roster(name, binary)
+        for name in (SANDBOX_IMAGE, *binaries):
+            images.load(guest, name, "ctr --namespace k8s.io images import")
+
     directory = tmp_path_factory.mktemp("kubernetes")
     with pytest.MonkeyPatch.context() as patch, GuestCluster(directory, guest) as plane:
         patch.setenv("PATH", str(WORKER.bin), prepend=os.pathsep)
         plane.start_all()
-
-        with PackagedImages(tmp_path_factory.mktemp("images")) as images:
-            images.add_sandbox(SANDBOX_IMAGE)
-            for name, binary in binaries.items():
-                images.add_roster(name, binary)
-            for name in (SANDBOX_IMAGE, *binaries):
-                images.load(guest, name, "ctr --namespace k8s.io images import")
         yield plane
 
 
