@@ -29,7 +29,7 @@ use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
 use crate::server::{
-    OwnEntryError, Server, StartError, StopCause, nacos_image,
+    OwnEntryError, Server, StopCause, nacos_image,
     reload::{ReloadState, Reloader, SettingsLoader},
     systemd,
 };
@@ -116,10 +116,7 @@ fn is_wrong_setting(error: &anyhow::Error) -> bool {
         return !error.concerns_key_files();
     }
     matches!(error.downcast_ref(), Some(LogError::Filter(..)))
-        || matches!(
-            error.downcast_ref(),
-            Some(StartError::OwnEntry(OwnEntryError::NotAPeer(_)))
-        )
+        || matches!(error.downcast_ref(), Some(OwnEntryError::NotAPeer(_)))
 }
 
 /// Runs `--check`. It opens neither a port nor the data, so it works beside a running node.

@@ -123,12 +123,21 @@ fn choose<'a>(
         }
     }
 
-    if let Some(own) = advertised {
-        let entry = cluster.peers.iter().find(|peer| *peer == own);
-        return entry.ok_or_else(|| OwnEntryError::NotAPeer(own.clone()));
+    match find_advertised(cluster)? {
+        Some(own) => Ok(own),
+        None => find_by_address(cluster, listening, resolver),
     }
+}
 
-    find_by_address(cluster, listening, resolver)
+/// The entry in `peers` that `advertise` names. `None` unless both are set.
+pub(super) fn find_advertised(
+    cluster: &ClusterSettings,
+) -> Result<Option<&HostPort>, OwnEntryError> {
+    match &cluster.advertise {
+        Some(own) if cluster.peers.contains(own) => Ok(Some(own)),
+        Some(own) if !cluster.peers.is_empty() => Err(OwnEntryError::NotAPeer(own.clone())),
+        _ => Ok(None),
+    }
 }
 
 /// Finds the only entry in `peers` that resolves to the address on which this node listens.

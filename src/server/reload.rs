@@ -8,7 +8,9 @@ use roster_runtime::{Log, LogFilter};
 use roster_settings::{RawSettings, ServerSettings};
 use tokio::sync::watch;
 
-use crate::server::{parts::NodeParts, set_quotas, tls::check_certificates};
+use crate::server::{
+    own_entry::find_advertised, parts::NodeParts, set_quotas, tls::check_certificates,
+};
 
 /// The settings that [`Reloader::reload`] applies. All others need a restart.
 const RELOADABLE: [&str; 5] = [
@@ -32,6 +34,7 @@ impl SettingsLoader {
     pub(super) fn load(&self) -> anyhow::Result<(ServerSettings, LogFilter)> {
         let settings = self.flags.clone().load(self.file.as_deref())?;
         let filter = LogFilter::parse(&settings.log)?;
+        find_advertised(&settings.cluster)?;
         check_certificates(&settings)?;
         Ok((settings, filter))
     }

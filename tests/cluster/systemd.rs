@@ -250,7 +250,13 @@ async fn a_reload_applies_all_changes_or_none() {
     let _first = connect().await.expect("no limit");
     let limits = "instance_quota = '*=3'\nconfig_quota = '*=0'\nmax_connections = 1\n";
 
-    for mistake in ["prot = 1", "log = 'roster=loud'", "log = 'debug'\n["] {
+    let stranger = "peers = '127.0.0.1:1'\nadvertise = '127.0.0.1:2'";
+    for mistake in [
+        stranger,
+        "prot = 1",
+        "log = 'roster=loud'",
+        "log = 'debug'\n[",
+    ] {
         service
             .reload(&format!("{limits}{mistake}"), "cannot reload")
             .await;
