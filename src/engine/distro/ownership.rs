@@ -114,10 +114,11 @@ impl Distro {
     }
 
     /// For how many milliseconds after its removal a publication may still be restored from another
-    /// node's journal: a lease, its extension, and the delays. Its tombstone is needed for that
-    /// long.
+    /// node's journal: a lease with its extension or the wait for a Rust client, and the delays.
+    /// Its tombstone is needed for that long.
     pub(super) fn journal_horizon(&self) -> Millis {
-        2 * self.leases.node.longest() + 2 * limits::VERIFY_MILLIS
+        let extended_lease = 2 * self.leases.node.longest();
+        extended_lease.max(RUST_RETURN_MILLIS) + 2 * limits::VERIFY_MILLIS
     }
 
     /// Applies changes of the members: records which incarnations have ended, publishes the new
