@@ -28,6 +28,7 @@ pub mod failpoints;
 pub mod health;
 pub mod import;
 pub mod membership;
+mod namespace_counts;
 pub mod node;
 pub mod push;
 pub mod registry;

@@ -14,6 +14,8 @@ use roster_model::{
     FormerConfig, Millis, NamespaceQuotas, Recipient, VersionEnd,
 };
 
+use crate::namespace_counts::NamespaceCounts;
+
 /// How many of the newest changes can be found by their time.
 const INDEXED_CHANGES: usize = 10_000;
 
@@ -45,24 +47,6 @@ pub struct Configs {
     by_change_time: OrdMap<(Millis, u64), ConfigKey>,
     /// Bytes of all configs and gray releases.
     bytes: usize,
-}
-
-/// A number for each namespace. Has no zeros.
-#[derive(Clone, Debug, Default)]
-struct NamespaceCounts(OrdMap<CompactString, usize>);
-
-impl NamespaceCounts {
-    fn get(&self, namespace: &str) -> usize {
-        self.0.get(namespace).copied().unwrap_or_default()
-    }
-
-    /// Adjusts the count of a namespace after one config began or ceased to count.
-    fn update(&mut self, namespace: &str, was_counted: bool, is_counted: bool) {
-        match self.get(namespace) + usize::from(is_counted) - usize::from(was_counted) {
-            0 => self.0.remove(namespace),
-            count => self.0.insert(namespace.into(), count),
-        };
-    }
 }
 
 /// What a change means for clients.
@@ -174,11 +158,11 @@ impl Configs {
                 self.by_serial.insert(new.serial, new.clone());
             }
             self.counts
-                .update(&key.namespace, old.is_some(), new.is_some());
+                .update(&key.namespace, new.is_some().into(), old.is_some().into());
         }
         let uses_quota = self.uses_quota(key);
         self.quota_usage
-            .update(&key.namespace, used_quota_before, uses_quota);
+            .update(&key.namespace, uses_quota.into(), used_quota_before.into());
 
         match (old, new) {
             (Some(old), Some(new)) if old.md5 == new.md5 && old.audience == new.audience => {
@@ -206,7 +190,7 @@ impl Configs {
 
     /// The namespaces with configs, whether or not somebody created them.
     pub fn namespaces(&self) -> impl Iterator<Item = &CompactString> {
-        self.counts.0.keys()
+        self.counts.namespaces()
     }
 
     /// The approximate uncompressed size of all configs and gray releases. Former versions do not

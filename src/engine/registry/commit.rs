@@ -154,7 +154,8 @@ impl Registry {
         let added = new_instances.len();
         self.size.instances = self.size.instances + added - removed;
         self.quota
-            .record(&self.services[number.slot()].key.namespace, added, removed);
+            .counts
+            .update(&self.services[number.slot()].key.namespace, added, removed);
 
         // The publication counts against the memory limit of its client.
         let mut activity = self.client(client).lock();
