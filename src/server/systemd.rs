@@ -46,7 +46,7 @@ pub(super) async fn report_status(parts: &NodeParts, reload: watch::Receiver<Rel
     let mut shown = String::new();
     let mut has_started = false;
     loop {
-        let is_ready = parts.ops.is_ready_for_clients() && parts.authorizer.is_ready();
+        let is_ready = parts.ops.is_ready_for_clients();
         let readiness = if is_ready { "ready" } else { "not ready" };
         let status = format!("{readiness}: {}", describe(parts, &reload.borrow()));
         if status != shown {

@@ -128,9 +128,7 @@ impl Api {
 
     /// Whether the node can take clients: it runs, its health allows it, and it has an admin.
     pub(super) fn is_ready(&self) -> bool {
-        !self.process.stopping.is_cancelled()
-            && self.is_ready_for_clients()
-            && self.authorizer.is_ready()
+        !self.process.stopping.is_cancelled() && self.is_ready_for_clients()
     }
 
     /// Sets the level of one logger on this node, over the setting `log`. Does nothing for an

@@ -60,11 +60,11 @@ impl Ops {
         self.observe_self(&self.cluster()).reported_state()
     }
 
-    /// Whether [`Ops::health`] finds this node ready. Probes are frequent, so the other members are
-    /// assessed only if the answer depends on them.
+    /// Whether the cluster has an admin, and [`Ops::health`] finds this node ready. Probes are
+    /// frequent, so the other members are assessed only if the answer depends on them.
     pub fn is_ready_for_clients(&self) -> bool {
         let this = self.observe_self(&self.cluster());
-        this.is_ready(|| !self.health().nodes[0].ready)
+        self.authorizer.is_ready() && this.is_ready(|| !self.health().nodes[0].ready)
     }
 
     /// The state of the Raft group. Its problems include a missing quorum, if `health` finds one.
