@@ -109,11 +109,11 @@ async fn execute(args: ServerArgs) -> anyhow::Result<ExitCode> {
     }
 }
 
-/// Whether only an edit of the settings can end this error. A port, a host name or a key file may
+/// Whether only an edit of the settings can end this error. A port, a host name or a file may
 /// just not be available yet.
 fn is_wrong_setting(error: &anyhow::Error) -> bool {
     if let Some(error) = error.downcast_ref::<SettingsError>() {
-        return !error.concerns_key_files();
+        return !error.may_be_temporary();
     }
     matches!(error.downcast_ref(), Some(LogError::Filter(..)))
         || matches!(error.downcast_ref(), Some(OwnEntryError::NotAPeer(_)))

@@ -30,15 +30,19 @@ pub struct SettingsError {
     origin: String,
     /// What is wrong with the value.
     problem: String,
+    /// Whether the settings file could not be opened or read.
+    is_file_unavailable: bool,
 }
 
 impl SettingsError {
-    /// Whether the setting names files with keys. Another program may still have to deliver those.
-    pub fn concerns_key_files(&self) -> bool {
-        matches!(
-            self.setting.as_str(),
-            "certificates" | "encryption_key_file"
-        )
+    /// Whether the error may end without an edit of the settings: the settings file or a file with
+    /// keys may still have to be mounted or delivered.
+    pub fn may_be_temporary(&self) -> bool {
+        self.is_file_unavailable
+            || matches!(
+                self.setting.as_str(),
+                "certificates" | "encryption_key_file"
+            )
     }
 }
 
@@ -120,7 +124,11 @@ impl SettingSources {
         let refused = |problem: &dyn Display| {
             error("config", &format!("the file {}", path.display()), problem)
         };
-        let text = fs::read_to_string(path).map_err(|fault| refused(&fault))?;
+        let bytes = fs::read(path).map_err(|fault| SettingsError {
+            is_file_unavailable: true,
+            ..refused(&fault)
+        })?;
+        let text = String::from_utf8(bytes).map_err(|fault| refused(&fault))?;
         let table: Table = text.parse().map_err(|fault| refused(&fault))?;
         let origin = |value| {
             (
@@ -226,6 +234,7 @@ fn error(setting: &str, origin: &str, problem: &dyn Display) -> SettingsError {
         setting: setting.to_owned(),
         origin: origin.to_owned(),
         problem,
+        is_file_unavailable: false,
     }
 }
 

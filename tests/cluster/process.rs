@@ -376,7 +376,7 @@ fn a_node_keeps_running_without_a_reader_of_its_log() {
         .args(["server", "--config", "/nowhere.toml"])
         .stderr(pipe_without_reader())
         .status();
-    assert_eq!(failed.expect("runs").code(), Some(78));
+    assert_eq!(failed.expect("runs").code(), Some(1));
 }
 
 #[tokio::test]
