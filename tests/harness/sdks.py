@@ -1,5 +1,6 @@
 """The test clients of the official SDKs. tests/clients/README.md describes their commands."""
 
+import os
 import shutil
 from typing import NamedTuple
 
@@ -85,5 +86,5 @@ ALL = OVER_GRPC + OVER_HTTP
 
 
 def available(sdks):
-    """The SDKs whose toolchains are installed."""
-    return [sdk for sdk in sdks if not sdk.missing()]
+    """The SDKs whose toolchains are installed. With FAIL_ON_SKIP, none may be left out."""
+    return [sdk for sdk in sdks if os.environ.get("FAIL_ON_SKIP") or not sdk.missing()]

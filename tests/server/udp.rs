@@ -4,6 +4,8 @@
 
 mod recorded;
 
+use std::io::{Write, stderr};
+
 use serde_json::json;
 
 use crate::support::{Datagram, JAVA, Node, Session, Subscriber};
@@ -193,7 +195,8 @@ async fn a_list_that_is_too_large_for_a_datagram_does_not_delay_others() {
 #[tokio::test]
 async fn one_socket_reaches_ipv4_and_ipv6_clients() {
     if tokio::net::UdpSocket::bind("[::1]:0").await.is_err() {
-        eprintln!("skipped: this machine has no IPv6");
+        // Unlike `eprintln!`, this is not captured, so `.ci/run` sees it.
+        writeln!(stderr(), "\nskipped: this machine has no IPv6").ok();
         return;
     }
     let node = Node::start_with(|settings| {
