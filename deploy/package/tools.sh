@@ -37,12 +37,17 @@ require() {
 # provide NAME VERSION INSTALLER...: all checkouts share one installation. The installers read `name`, `version` and `prefix`.
 provide() {
     local name=$1 version=$2 prefix=${XDG_CACHE_HOME:-$HOME/.cache}/roster-tools/$1-$2
-    if [[ ! -e $prefix/installed ]]; then
-        echo "installing $name $version into $prefix"
-        rm -rf "$prefix"
-        "${@:3}"
-        touch "$prefix/installed"
-    fi
+    mkdir -p "${prefix%/*}"
+    {
+        # Another checkout may be installing the same tool. macOS has no flock.
+        if command -v flock > /dev/null; then flock 9; fi
+        if [[ ! -e $prefix/installed ]]; then
+            echo "installing $name $version into $prefix"
+            rm -rf "$prefix"
+            "${@:3}" 9>&-
+            touch "$prefix/installed"
+        fi
+    } 9> "$prefix.lock"
     PATH=$prefix/bin:$PATH
 }
 

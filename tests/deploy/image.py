@@ -51,9 +51,9 @@ class Image(Program):
     build_timeout = 5000
 
     def sources(self):
-        """The Dockerfile, and what the ignore file lets into the build."""
+        """The Dockerfile, and what the ignore file lets into the build, except binaries."""
         paths = [DOCKERFILE, IGNORE_FILE]
-        for name in re.findall(r"^!(.+)", IGNORE_FILE.read_text(), re.M):
+        for name in re.findall(r"^!(?!target/)(.+)", IGNORE_FILE.read_text(), re.M):
             paths += [ROOT / name, *(ROOT / name).rglob("*")]
         return paths
 
