@@ -34,7 +34,7 @@ NODE_RATES = {
 LEAST_SHARE = 0.8
 MOST_FAILURES = 0.01  # as a share of the applications
 
-# By how much the median of the last quarter may exceed that of the third.
+# By how much the level of the last quarter may exceed that of the third.
 TOLERANCES = {
     "memory": 4 * MIB,
     # On a busy machine applications take longer, so up to three times as many run at once.
@@ -49,6 +49,9 @@ TOLERANCES = {
     "roster_raft_pairs": 40,
     "roster_distro_records": 400,
 }
+# sled adds threads to its pool when the disk is slow, and keeps up to seven. The allocator holds
+# this much free memory for each. The number of threads has its own tolerance.
+THREAD_MEMORY = 4 * MIB
 # The audit trail is merged less than once in a quarter, so its documented size is checked instead.
 CAPS = {"disk: audit": 32.25 * MIB, "disk: audit merge": 16 * MIB}
 
@@ -90,9 +93,18 @@ def problems(samples):
     yield from missing_work("first half", parts[0][0], parts[2][0])
     yield from missing_work("third quarter", parts[2][0], parts[3][0])
     yield from missing_work("last quarter", parts[3][0], parts[3][-1])
-    for name, node, (*_, third, last) in medians(parts, TOLERANCES):
-        if last - third > TOLERANCES[name]:
-            yield f"node {node}: {name} grew from {show(name, third)} to {show(name, last)}"
+    yield from growth(parts[2], parts[3])
+
+
+def growth(earlier, later):
+    for index in range(len(later[0]["nodes"])):
+        new_threads = max(0, level(later, index, "threads") - level(earlier, index, "threads"))
+        tolerances = TOLERANCES | {"memory": TOLERANCES["memory"] + new_threads * THREAD_MEMORY}
+
+        for name, tolerance in tolerances.items():
+            old, new = level(earlier, index, name), level(later, index, name)
+            if new - old > tolerance:
+                yield f"node {index + 1}: {name} grew from {show(name, old)} to {show(name, new)}"
 
 
 def leftovers(sample):
@@ -145,12 +157,14 @@ def quarters(samples):
     return parts
 
 
-def medians(parts, names):
-    """Yields each name and node with its median in each part, which no short peak can move."""
-    for name in names:
-        for index in range(len(parts[0][0]["nodes"])):
-            series = ([sample["nodes"][index][name] for sample in part] for part in parts)
-            yield name, index + 1, [statistics.median(values) for values in series]
+def level(part, index, name):
+    """The typical value of a node in a part of the run, which no short peak can move.
+
+    That is the median, except for memory: buffers that are free but not yet returned add up to
+    40 MiB to most samples. A leak raises all samples, so the first decile shows it with less noise.
+    """
+    values = [sample["nodes"][index][name] for sample in part]
+    return sorted(values)[len(values) // 10] if name == "memory" else statistics.median(values)
 
 
 def show(name, value):
@@ -161,9 +175,11 @@ def show(name, value):
 def main(path):
     samples = [json.loads(line) for line in Path(path).read_text().splitlines()]
     if all(parts := quarters(samples)):
-        print("The median in each quarter of the run:")
-        for name, node, values in medians(parts, [*TOLERANCES, *CAPS]):
-            print(f"{name:22} node {node}", *(f"{show(name, value):>12}" for value in values))
+        print("The level in each quarter of the run:")
+        for name in [*TOLERANCES, *CAPS]:
+            for index in range(len(samples[0]["nodes"])):
+                levels = (f"{show(name, level(part, index, name)):>12}" for part in parts)
+                print(f"{name:22} node {index + 1}", *levels)
     print(f"The work in {samples[-1]['seconds']:.0f} s: {samples[-1]['work']}")
 
     reasons = [f"failed: {problem}" for problem in problems(samples)]

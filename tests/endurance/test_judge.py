@@ -17,7 +17,7 @@ def samples():
         values = {name: level * tolerance for name, tolerance in judge.TOLERANCES.items()}
         values |= {name: seconds % 4000 / 4000 * cap for name, cap in judge.CAPS.items()}
         values |= {name: rate * seconds for name, rate in judge.NODE_RATES.items()}
-        values |= dict.fromkeys(judge.LIVE_GAUGES, 0) | {"open files": 40}
+        values |= dict.fromkeys(judge.LIVE_GAUGES, 0) | {"open files": 40, "threads": 16}
         work = {name: rate * seconds for name, rate in judge.RATES.items()}
         nodes = [dict(values) for _ in range(3)]
         run.append({"seconds": seconds, "phase": "load", "work": work, "nodes": nodes})
@@ -34,6 +34,14 @@ def test_filling_and_a_late_peak_are_no_leaks(samples):
         sample["nodes"][0]["memory"] += 100 * MIB
         sample["nodes"][0]["open files"] += 100
     assert verdict(samples) == ""
+
+
+@pytest.mark.parametrize(("megabytes", "has_grown"), [(8, False), (16, True)])
+def test_new_threads_explain_only_their_own_memory(samples, megabytes, has_grown):
+    for sample in samples[355:]:
+        sample["nodes"][0]["threads"] += 2
+        sample["nodes"][0]["memory"] += megabytes * MIB
+    assert ("memory grew" in verdict(samples)) == has_grown
 
 
 @pytest.mark.parametrize(
