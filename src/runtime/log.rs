@@ -62,6 +62,9 @@ pub enum LogError {
     /// The setting `log` is invalid.
     #[error("setting `log`: `{0}` is not a log filter: {1}")]
     Filter(String, ParseError),
+    /// A part of the setting `log` has no module, and is not a level.
+    #[error("setting `log`: `{0}` is not a level. Use error, warn, info, debug or trace")]
+    Level(String),
     /// The process already has a log.
     #[error("cannot install the log: {0}")]
     Install(#[from] TryInitError),
@@ -164,14 +167,24 @@ impl LogFilter {
             .map(str::trim)
             .filter(|directive| !directive.is_empty())
             .collect();
+        // `Targets` would take `warning` for the name of a module.
+        for directive in &directives {
+            if !directive.contains('=') && directive.parse::<LevelFilter>().is_err() {
+                return Err(LogError::Level((*directive).to_owned()));
+            }
+        }
+
         let parsed: Targets = directives
             .join(",")
             .parse()
             .map_err(|fault| LogError::Filter(filter.to_owned(), fault))?;
 
+        // Asking for the details of one module must not hide the errors of the others.
+        let default_level = parsed.default_level().unwrap_or(LevelFilter::WARN);
+        let mut targets = parsed.clone().with_default(default_level);
+
         // `roster::api` also names the crate `roster_api`, so a filter need not know how the code
         // is divided into crates.
-        let mut targets = parsed.clone();
         for (target, level) in &parsed {
             targets = targets.with_target(target.replacen("roster::", "roster_", 1), level);
         }
@@ -255,6 +268,22 @@ mod tests {
             "roster::server::transport"
         ));
         assert!(!enables("info,roster::api=debug", module_path!()));
+    }
+
+    #[test]
+    fn warnings_are_hidden_only_on_request() {
+        for (text, is_shown) in [
+            ("roster_cluster=debug", true),
+            ("off,roster_cluster=debug", false),
+            ("error", false),
+        ] {
+            let filter = LogFilter::parse(text).expect("a filter");
+            assert_eq!(
+                filter.0.would_enable("roster_api", &Level::WARN),
+                is_shown,
+                "{text}"
+            );
+        }
     }
 
     #[test]

@@ -115,8 +115,10 @@ fn is_wrong_setting(error: &anyhow::Error) -> bool {
     if let Some(error) = error.downcast_ref::<SettingsError>() {
         return !error.may_be_temporary();
     }
-    matches!(error.downcast_ref(), Some(LogError::Filter(..)))
-        || matches!(error.downcast_ref(), Some(OwnEntryError::NotAPeer(_)))
+    matches!(
+        error.downcast_ref(),
+        Some(LogError::Filter(..) | LogError::Level(_))
+    ) || matches!(error.downcast_ref(), Some(OwnEntryError::NotAPeer(_)))
 }
 
 /// Runs `--check`. It opens neither a port nor the data, so it works beside a running node.

@@ -226,6 +226,7 @@ async fn only_a_wrong_setting_has_the_exit_code_that_prevents_a_restart() {
     for (settings, code, reason) in [
         ("prot = 1", 78, "no such setting"),
         ("log = 'roster=loud'", 78, "not a log filter"),
+        ("log = 'warning'", 78, "not a level"),
         (
             "peers = '127.0.0.1:1'\nadvertise = '127.0.0.1:2'",
             78,
