@@ -172,6 +172,14 @@ fn errors_name_the_wrong_setting_and_where_it_came_from() {
 }
 
 #[test]
+fn the_check_reads_the_ca_of_the_identity_provider() {
+    let command = "server --check --auth on --oidc-issuer https://127.0.0.1:1 \
+                   --oidc-client-id a --oidc-roles a=ROLE_ADMIN --oidc-ca /nowhere.pem";
+    let error = error_of(roster().args(command.split_whitespace()));
+    assert!(error.contains("/nowhere.pem"), "{error}");
+}
+
+#[test]
 fn errors_name_the_wrong_cluster_setting_and_where_it_came_from() {
     let peers = error_of(roster().args(["server", "--peers", "a:1,a:1"]));
     assert!(

@@ -9,7 +9,7 @@ use std::{io, net::SocketAddr, sync::Arc, time::Duration};
 use compact_str::CompactString;
 use parking_lot::RwLock;
 pub(super) use renewal::{CertificateWatch, load_for_nodes};
-use roster_net::tls::{TlsCredentials, TlsError};
+use roster_net::tls::{TlsCredentials, TlsError, roots};
 use roster_runtime::{FairLimit, LogLimit, Runtime};
 use roster_settings::{ServerSettings, TlsSettings};
 use tokio::{
@@ -182,6 +182,9 @@ pub(super) fn check_certificates(settings: &ServerSettings) -> Result<(), TlsErr
     if let Some(files) = &settings.cluster.tls {
         let (credentials, _) = files.load()?;
         renewal::peer_tls(files, &credentials)?;
+    }
+    if let Some(ca) = settings.oidc.as_ref().and_then(|oidc| oidc.ca.as_ref()) {
+        roots(ca)?;
     }
     Ok(())
 }
