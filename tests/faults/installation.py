@@ -120,6 +120,17 @@ class Installation:
         provider.process.kill()
         self.providers.remove(provider)
 
+    def gather(self, sdk, node):
+        """Replaces the providers of an SDK until all of them have chosen this node."""
+        for _ in range(25 * PROVIDERS):
+            present = self.providers_at(node)
+            absent = [each for each in filter_by_sdk(self.providers, sdk) if each not in present]
+            if not absent:
+                return
+            self.kill(absent[0])
+            self.fill_up()
+        raise AssertionError(f"{sdk.name} does not choose {node.address}")
+
     def providers_at(self, node):
         """The providers that are connected to a node. Those over HTTP call all nodes."""
         # Ask all nodes, because one that was just frozen does not know yet who has left it.

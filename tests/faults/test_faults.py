@@ -124,7 +124,9 @@ def test_last_survivor(installation, observer, subtests, loss):
     fault = injection.together(*(loss(node) for node in others))
     returning = list(installation.providers)
     if loss is injection.powered_off and not installation.proxy:
-        # This SDK waits minutes for each silent machine. It must stay listed all the same.
+        # This SDK waits minutes for each silent machine. If the survivor has sent it there, it must
+        # stay listed all the same. The clients of the lost nodes only have their node lease.
+        installation.gather(RUST, survivor)
         returning = [provider for provider in returning if provider.sdk is not RUST]
     observer.observe(fault, returning, survivor, kills=False, at_least=LONG_CUT)
     check_measurements(observer, subtests)
