@@ -65,8 +65,8 @@ pub struct ChaosArgs {
     /// Shell command that starts a node again and returns, or `true` if a supervisor does that
     #[arg(long, value_name = "COMMAND", requires = "stop")]
     pub(crate) start: Option<String>,
-    /// Judge only loss and recovery, and wait five times as long for the nodes of --server. For
-    /// emulated or very busy machines
+    /// Judge only loss and recovery, send far fewer requests, and wait five times as long for the
+    /// nodes of --server. For emulated or very busy machines
     #[arg(long, requires = "stop")]
     pub(crate) ignore_deadlines: bool,
     /// The prefix of the Nacos HTTP API at --server

@@ -47,7 +47,7 @@ pub(crate) async fn converge_lists(target: &Target, load: &ChaosWorkload, repair
             }
             return;
         }
-        sleep(POLL_INTERVAL).await;
+        sleep(target.timing.pause(POLL_INTERVAL)).await;
     }
 }
 
@@ -60,7 +60,7 @@ pub(crate) async fn converge_raft(target: &Target, journal: &RunJournal) {
             journal.violated(Promise::OneView, difference);
             return;
         }
-        sleep(POLL_INTERVAL).await;
+        sleep(target.timing.pause(POLL_INTERVAL)).await;
     }
 }
 

@@ -107,7 +107,7 @@ impl Monitor {
                 outage = self.notice(node, effect, last_probe);
             }
             last_probe = began;
-            sleep(READINESS_INTERVAL).await;
+            sleep(self.target.timing.pause(READINESS_INTERVAL)).await;
         }
     }
 
@@ -179,7 +179,7 @@ impl Monitor {
                     had_quarantine = has_quarantine;
                 }
             }
-            sleep(STATUS_INTERVAL).await;
+            sleep(self.target.timing.pause(STATUS_INTERVAL)).await;
         }
     }
 

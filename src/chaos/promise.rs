@@ -47,6 +47,15 @@ impl Timing {
             Self::Ignored => usual * 5,
         }
     }
+
+    /// How long a client pauses between two requests, if it pauses for `usual` on an ordinary
+    /// machine. At the usual rate, three nodes on one emulated processor commit almost no write.
+    pub(crate) fn pause(self, usual: Duration) -> Duration {
+        match self {
+            Self::Judged => usual,
+            Self::Ignored => usual * 10,
+        }
+    }
 }
 
 /// The promises that a cluster must keep. The report prints their descriptions.

@@ -14,7 +14,7 @@ use roster_schema::{
 use crate::{
     http_client::{HttpClient, encode},
     promise::Timing,
-    wait::retry,
+    wait::retry_with,
 };
 
 /// Longest wait for a node to be ready. Nodes may wait 30 s for the data of other nodes.
@@ -79,7 +79,7 @@ impl Target {
     /// Waits until a node is ready. Fails after [`READY`].
     pub(crate) async fn ready(&self, node: usize) -> Result<()> {
         let limit = self.timing.timeout(READY);
-        retry(limit, || self.check_ready(node))
+        retry_with(self.timing, READY, || self.check_ready(node))
             .await
             .with_context(|| format!("node {} is not ready in {limit:?}", node + 1))
     }
@@ -129,7 +129,7 @@ impl Target {
     /// [`READY`].
     pub(crate) async fn leader(&self) -> Result<usize> {
         let limit = self.timing.timeout(READY);
-        retry(limit, || async {
+        retry_with(self.timing, READY, || async {
             for node in 0..self.nodes.len() {
                 if self.is_leader(node).await {
                     return Ok(node);
@@ -142,16 +142,13 @@ impl Target {
 
     /// Waits until the cluster is whole. Fails after [`READY`].
     pub(crate) async fn healthy(&self) -> Result<()> {
-        retry(self.timing.timeout(READY), || self.check_each_node()).await
+        retry_with(self.timing, READY, || self.check_each_node()).await
     }
 
     /// Fails with the first reason why the cluster is not whole. Of a foreign registry, only the
     /// readiness is known.
     pub(crate) async fn check_health(&self) -> Result<()> {
-        retry(self.timing.timeout(VERDICT_DELAY), || {
-            self.check_each_node()
-        })
-        .await
+        retry_with(self.timing, VERDICT_DELAY, || self.check_each_node()).await
     }
 
     async fn check_each_node(&self) -> Result<()> {
@@ -221,7 +218,7 @@ impl Target {
         let target = format!("/v1/ns/cluster?{query}");
 
         // A registry may acknowledge the service before it has it.
-        retry(self.timing.timeout(CALL_TIMEOUT), || {
+        retry_with(self.timing, CALL_TIMEOUT, || {
             self.http.require(Method::PUT, main, &target, "")
         })
         .await?;

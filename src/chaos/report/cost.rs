@@ -14,8 +14,6 @@ use crate::{
 
 /// A write may take so many seconds without any fault.
 const SHORTEST_PAUSE: f64 = 0.05;
-/// The longest time without a write that the writers' own pauses explain.
-const IDLE_GAP: f64 = 1.5 * WRITE_INTERVAL.as_secs_f64();
 
 /// A fault that was injected or noticed, and what clients saw from its start to the next fault.
 #[derive(Serialize)]
@@ -79,12 +77,18 @@ fn find_write_pauses(records: &RunRecords, end: f64) -> Vec<Period> {
     let mut writes = [&records.writes[..], &records.caller_writes[..]].concat();
     writes.sort_by(|a, b| b.at.total_cmp(&a.at));
 
+    let idle_gap = longest_idle_gap(records);
+
     // Go back in time, so that all writes that were waiting during a gap are known.
     let mut pauses = Vec::new();
     let mut next_write = end;
     let mut waiting_since = f64::INFINITY;
     for write in writes {
-        pauses.extend(pause_in(Period::new(write.at, next_write), waiting_since));
+        pauses.extend(pause_in(
+            Period::new(write.at, next_write),
+            waiting_since,
+            idle_gap,
+        ));
         next_write = write.at;
 
         let waited = Period::new(write.sent, write.at);
@@ -92,13 +96,22 @@ fn find_write_pauses(records: &RunRecords, end: f64) -> Vec<Period> {
             waiting_since = waiting_since.min(write.sent);
         }
     }
-    pauses.extend(pause_in(Period::new(0.0, next_write), waiting_since));
+    pauses.extend(pause_in(
+        Period::new(0.0, next_write),
+        waiting_since,
+        idle_gap,
+    ));
     pauses
 }
 
+/// The longest time in seconds without a write that the writers' own pauses explain.
+fn longest_idle_gap(records: &RunRecords) -> f64 {
+    1.5 * records.history.timing.pause(WRITE_INTERVAL).as_secs_f64()
+}
+
 /// The part of a gap between two writes that is a pause of the cluster.
-fn pause_in(mut gap: Period, waiting_since: f64) -> Option<Period> {
-    if gap.length() <= IDLE_GAP {
+fn pause_in(mut gap: Period, waiting_since: f64, idle_gap: f64) -> Option<Period> {
+    if gap.length() <= idle_gap {
         gap.from = gap.from.max(waiting_since);
     }
     (gap.length() >= SHORTEST_PAUSE).then_some(gap)
@@ -164,7 +177,7 @@ impl FaultCost {
     fn measure(&mut self, records: &RunRecords, window: Period, pauses: &[Period]) {
         // A pause must touch the fault, or the pause of the next fault would count.
         for pause in pauses {
-            if pause.overlaps(self.period.extend(IDLE_GAP)) {
+            if pause.overlaps(self.period.extend(longest_idle_gap(records))) {
                 self.write_pause = self.write_pause.max(pause.length());
             }
         }

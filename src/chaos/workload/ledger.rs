@@ -71,7 +71,7 @@ impl Ledger {
         for number in (1..=NAMES).cycle() {
             // A name must not be used again before its entry is removed.
             while self.entries.lock().len() >= usize::from(NAMES - 2) {
-                sleep(WRITE_INTERVAL).await;
+                sleep(self.writer.target.timing.pause(WRITE_INTERVAL)).await;
             }
 
             let kind = if number % 2 == 0 && self.writer.may_persist_instances {
@@ -100,7 +100,7 @@ impl Ledger {
                 at,
                 node: *node,
             });
-            sleep(WRITE_INTERVAL).await;
+            sleep(self.writer.target.timing.pause(WRITE_INTERVAL)).await;
         }
     }
 
@@ -122,7 +122,7 @@ impl Ledger {
                     .write(deadline(entry.kind), Method::DELETE, &target)
                     .await;
             } else {
-                sleep(WRITE_INTERVAL).await;
+                sleep(self.writer.target.timing.pause(WRITE_INTERVAL)).await;
             }
         }
     }

@@ -53,7 +53,7 @@ pub(crate) use self::{
 use crate::{
     journal::RunJournal,
     promise::{Deadline, Timing},
-    random::{jitter, seeded_rng},
+    random::seeded_rng,
     target::{Target, TargetKind},
 };
 
@@ -451,7 +451,7 @@ async fn run_steady_client(
             }
         }
 
-        sleep(jitter(&mut sdk.rng, PAUSE)).await;
+        sdk.pause(PAUSE).await;
         if context.stop_changes.is_cancelled() {
             continue;
         }
@@ -485,7 +485,7 @@ async fn run_churning_client(
             .lock()
             .insert(number, sdk.holds.published.clone());
         sdk.reconnect().await;
-        sleep(jitter(&mut sdk.rng, PAUSE)).await;
+        sdk.pause(PAUSE).await;
         if context.stop_changes.is_cancelled() {
             continue;
         }
@@ -523,7 +523,7 @@ async fn run_churning_client(
 async fn run_subscriber(mut sdk: ReconnectingClient) {
     loop {
         sdk.reconnect().await;
-        sleep(jitter(&mut sdk.rng, PAUSE)).await;
+        sdk.pause(PAUSE).await;
         sdk.check_connection().await;
     }
 }

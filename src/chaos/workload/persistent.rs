@@ -104,7 +104,7 @@ impl PersistentWorkload {
             pause: if is_local {
                 LOCAL_PAUSE
             } else {
-                DEPLOYED_PAUSE
+                target.timing.pause(DEPLOYED_PAUSE)
             },
             has_large_configs: is_local,
         }

@@ -89,6 +89,11 @@ impl ReconnectingClient {
         self.next % self.servers.len()
     }
 
+    /// Waits for a random time between two actions. On an ordinary machine, its mean is `usual`.
+    pub(crate) async fn pause(&mut self, usual: Duration) {
+        sleep(jitter(&mut self.rng, self.target.timing.pause(usual))).await;
+    }
+
     /// Whether the connection is open, as far as the client knows.
     pub(crate) fn is_connected(&self) -> bool {
         self.client

@@ -41,7 +41,7 @@ pub(super) async fn change_instance(writer: Writer, checker: Arc<PushChecker>) {
             .write(Deadline::PersistentWrite, Method::POST, &target)
             .await;
         checker.note_change(&instance, Deadline::PersistentPush, version, writer.node);
-        sleep(CHANGE_INTERVAL).await;
+        sleep(writer.target.timing.pause(CHANGE_INTERVAL)).await;
     }
 }
 
@@ -70,7 +70,7 @@ impl WatchedConfig {
             loop {
                 // The deadline of a change goes on while the listener has no connection.
                 let Err(_) = self.listen().await;
-                sleep(RECONNECT_PAUSE).await;
+                sleep(self.writer.target.timing.pause(RECONNECT_PAUSE)).await;
             }
         });
     }
@@ -93,7 +93,7 @@ impl WatchedConfig {
                 since: journal.seconds(),
             };
             self.pending.lock().expect(journal, change);
-            sleep(CHANGE_INTERVAL).await;
+            sleep(self.writer.target.timing.pause(CHANGE_INTERVAL)).await;
         }
     }
 

@@ -76,7 +76,7 @@ impl Writer {
             .await
         {
             timer.last_error = Some(error.root_cause().to_string());
-            sleep(RETRY_PAUSE).await;
+            sleep(self.target.timing.pause(RETRY_PAUSE)).await;
         }
         timer.is_done = true;
     }
@@ -89,11 +89,11 @@ impl Writer {
                 self.start_timer(Deadline::GrpcWrite, "a registration over gRPC".to_owned());
             while let Err(error) = self.try_grpc(&mut connection).await {
                 timer.last_error = Some(error.to_string());
-                sleep(RETRY_PAUSE).await;
+                sleep(self.target.timing.pause(RETRY_PAUSE)).await;
             }
             timer.is_done = true;
             drop(timer);
-            sleep(EPHEMERAL_PAUSE).await;
+            sleep(self.target.timing.pause(EPHEMERAL_PAUSE)).await;
         }
     }
 
@@ -121,7 +121,7 @@ impl Writer {
             self.write(Deadline::HttpWrite, Method::POST, &target).await;
             self.write(Deadline::HttpWrite, Method::DELETE, &target)
                 .await;
-            sleep(EPHEMERAL_PAUSE).await;
+            sleep(self.target.timing.pause(EPHEMERAL_PAUSE)).await;
         }
     }
 
