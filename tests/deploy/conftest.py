@@ -30,14 +30,19 @@ def network(roster, tmp_path):
 
 
 @pytest.fixture(scope="module")
-def guest(pytestconfig, tmp_path_factory):
+def guest_type():
+    return Guest
+
+
+@pytest.fixture(scope="module")
+def guest(guest_type, pytestconfig, tmp_path_factory):
     """A running virtual machine, which the tests of a module share. They carry `NEEDS_GUEST`."""
     if not os.environ.get("ISOLATED_NETWORK"):
         pytest.skip("needs a network namespace of its own: run it with .ci/isolated")
 
     kept = pytestconfig.option.keep_guest
     directory = kept.resolve() if kept else tmp_path_factory.mktemp("guest")
-    guest = Guest(directory, outlives_test=bool(kept))
+    guest = guest_type(directory, outlives_test=bool(kept))
     try:
         guest.boot()
         yield guest

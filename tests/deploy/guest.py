@@ -82,13 +82,14 @@ class Guest:
 
     name = "guest"
     address = ADDRESS
+    has_own_kernel = True
 
     def __init__(self, directory, outlives_test=False):
         self.dir = directory
         self.outlives_test = outlives_test
 
         create_bridge()
-        directory.mkdir(parents=True, exist_ok=True)
+        (directory / "shared").mkdir(parents=True, exist_ok=True)
         if not (directory / "disk").exists():
             base = ["-b", GUEST_IMAGE.built.resolve() / "disk", "-F", "raw"]
             run("qemu-img", "create", "-f", "qcow2", *base, directory / "disk")
@@ -115,7 +116,7 @@ class Guest:
 
     def command(self, *command):
         """The arguments that run a command in the guest as root, with its input and exit code."""
-        return [*self._ssh(), shlex.join(map(str, command))]
+        return [*self._shell(), shlex.join(map(str, command))]
 
     def sh(self, script, seconds=600, env=None):
         """Runs a script of bash in /root and returns its output. A failure shows the journal."""
@@ -129,6 +130,10 @@ class Guest:
 
     def succeeds(self, script, seconds=600):
         return self._run(script, seconds)[0] == 0
+
+    def start_service(self, command):
+        """Runs a command in the background. Its output appears in `log`."""
+        self.sh(f"systemd-run --collect --unit test-{command.split()[0]} {command}")
 
     def write(self, path, content, mode=0o644):
         """Creates a file and its directories. The content is text or bytes."""
@@ -165,7 +170,7 @@ class Guest:
         exports = "".join(f"export {k}={shlex.quote(v)}\n" for k, v in (env or {}).items())
         try:
             result = subprocess.run(
-                [*self._ssh(), f"set -eu\n{exports}{script}"],
+                [*self._shell(), f"set -eu\n{exports}{script}"],
                 stdin=subprocess.DEVNULL,
                 stdout=subprocess.PIPE,
                 stderr=subprocess.STDOUT,
@@ -174,6 +179,10 @@ class Guest:
         except subprocess.TimeoutExpired as timeout:
             return None, (timeout.stdout or b"").decode(errors="replace")
         return result.returncode, result.stdout.decode(errors="replace")
+
+    def _shell(self):
+        """The arguments before a script that is to run in the guest."""
+        return self._ssh()
 
     def _ssh(self, *arguments):
         options = {
@@ -205,7 +214,6 @@ class Guest:
     def _start_qemu(self):
         processor = "-accel kvm -cpu host -smp 2" if has_kvm() else "-accel tcg -cpu Westmere"
         log.info("booting the guest with %s", processor)
-        (self.dir / "shared").mkdir(exist_ok=True)
 
         command = [
             *([] if self.outlives_test else ["setpriv", "--pdeathsig", "KILL"]),

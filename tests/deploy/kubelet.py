@@ -1,7 +1,7 @@
 """A Kubernetes cluster whose only worker is the guest.
 
-The guest runs containerd, the kubelet and kube-proxy. The control plane and CoreDNS run beside it,
-where they are not emulated. The network of the pods is a bridge, which enforces no policies.
+The guest runs containerd, the kubelet and kube-proxy. The control plane and CoreDNS run beside it.
+The network of the pods is a bridge, which enforces no policies.
 """
 
 import json
@@ -9,7 +9,7 @@ import secrets
 import shutil
 from pathlib import Path
 
-from deploy.containers import TIMEOUT, wait_for
+from deploy.containers import wait_for
 from deploy.guest import GATEWAY
 from harness.commands import run
 from kubernetes.control_plane import (
@@ -64,11 +64,24 @@ KUBELET = {
     # For `kubectl logs` and `kubectl exec`.
     "authentication": {"anonymous": {"enabled": True}, "webhook": {"enabled": False}},
     "authorization": {"mode": "AlwaysAllow"},
-    # These spare the emulated processor an RSA key and statistics, and give it time.
     "tlsCertFile": "/etc/kubernetes/api.pem",
     "tlsPrivateKeyFile": "/etc/kubernetes/api.key",
     "localStorageCapacityIsolation": False,
-    "runtimeRequestTimeout": "10m",
+}
+
+# A worker that shares the kernel must leave its cgroups, profiles and memory management alone.
+CONTAINERD_ON_SHARED_KERNEL = """
+disable_cgroup = true
+disable_apparmor = true
+restrict_oom_score_adj = true
+"""
+KUBELET_ON_SHARED_KERNEL = {
+    "cgroupsPerQOS": False,
+    "enforceNodeAllocatable": [],
+    "evictionHard": {"nodefs.available": "0%"},
+    "failSwapOn": False,
+    "imageGCHighThresholdPercent": 100,
+    "oomScoreAdj": 500,
 }
 
 
@@ -108,15 +121,24 @@ class GuestCluster(ControlPlane):
         (self.directory / "Corefile").write_text(corefile)
 
         super().start_all()
+        self._configure_worker()
         self._start_worker()
         self._create_volumes()
 
-    def _start_worker(self):
+    def _configure_worker(self):
+        containerd, kubelet = CONTAINERD, KUBELET
+        if self.guest.has_own_kernel:
+            self.guest.sh("modprobe -a br_netfilter overlay")
+        else:
+            containerd += CONTAINERD_ON_SHARED_KERNEL
+            kubelet = kubelet | KUBELET_ON_SHARED_KERNEL
+        self.guest.sh("sysctl net.ipv4.ip_forward=1 net.bridge.bridge-nf-call-iptables=1")
+
         kubeconfig = Path(self.admin_kubeconfig).read_text().replace(str(self.ca), self.ca.name)
         files = {
-            "containerd/config.toml": CONTAINERD,
+            "containerd/config.toml": containerd,
             "cni/net.d/pods.conf": json.dumps(POD_NETWORK),
-            "kubernetes/kubelet.json": json.dumps(KUBELET),
+            "kubernetes/kubelet.json": json.dumps(kubelet),
             "kubernetes/kubeconfig": kubeconfig,
         }
         for name in ("ca.pem", "api.pem", "api.key"):
@@ -124,27 +146,19 @@ class GuestCluster(ControlPlane):
         for path, text in files.items():
             self.guest.write(f"/etc/{path}", text)
 
-        programs = [
-            self.guest.share(Path(shutil.which(name))) for name in ("kubelet", "kube-proxy")
-        ]
-        self.callback(self.guest.succeeds, "systemctl stop kubelet kube-proxy")
-        self.guest.sh(
-            f"""
-            install {" ".join(programs)} /usr/local/bin
-            modprobe br_netfilter
-            sysctl net.ipv4.ip_forward=1
-            systemctl restart containerd
+        for name in ("kubelet", "kube-proxy"):
+            self.guest.sh(f"install {self.guest.share(Path(shutil.which(name)))} /usr/local/bin")
 
-            start() {{
-                systemd-run --collect --unit "$1" --property Restart=always --setenv GOGC=400 \\
-                    "$@" --kubeconfig /etc/kubernetes/kubeconfig
-            }}
-            start kubelet --config /etc/kubernetes/kubelet.json --node-ip {self.guest.address} \\
-                --housekeeping-interval 1m
-            start kube-proxy --cluster-cidr {POD_RANGE} --iptables-sync-period 10m
-            """,
-            TIMEOUT,
-        )
+    def _start_worker(self):
+        self.callback(self.guest.succeeds, "pkill -x 'containerd|kubelet|kube-proxy'")
+        self.guest.start_service("containerd")
+        wait_for(lambda: self.guest.succeeds("ctr version"))
+
+        for command in [
+            f"kubelet --config /etc/kubernetes/kubelet.json --node-ip {self.guest.address}",
+            f"kube-proxy --cluster-cidr {POD_RANGE} --conntrack-max-per-core 0",
+        ]:
+            self.guest.start_service(f"{command} --kubeconfig /etc/kubernetes/kubeconfig")
         try:
             wait_for(lambda: is_ready(self.call("GET", f"/api/v1/nodes/{self.guest.name}")))
         except AssertionError as failure:

@@ -16,7 +16,8 @@ from deploy.containers import (
     logs_on_failure,
     wait_for,
 )
-from deploy.guest import NEEDS_GUEST
+from deploy.guest import NEEDS_GUEST, Guest, has_kvm
+from deploy.guest_container import GuestContainer
 from deploy.guides import commands
 from deploy.hosts import DEPLOY
 from deploy.kubelet import SANDBOX_IMAGE, WORKER, GuestCluster, is_ready
@@ -35,7 +36,7 @@ pytestmark = [
 REPOSITORY = "registry.example/roster"
 DOMAIN = "registry.svc.cluster.local"
 PODS = "/api/v1/namespaces/registry/pods"
-# All pods share one worker with one processor.
+# All pods share one small worker.
 ONE_WORKER = ["antiAffinity=preferred", "resources.requests.cpu=150m"]
 
 log = logging.getLogger(__name__)
@@ -153,25 +154,31 @@ def set_flags(*values):
     return "".join(f" --set {shlex.quote(value)}" for value in values)
 
 
-@pytest.fixture(scope="module")
-def plane(guest, roster, tmp_path_factory):
-    """A running Kubernetes, whose worker has the images."""
+def load_images(guest, roster, directory):
     _, previous = previous_release()
     binaries = {f"{REPOSITORY}:{VERSION}": roster, f"{REPOSITORY}:previous": previous}
 
-    # The images come first, because a running kubelet would slow their import.
-    guest.sh("systemctl start containerd")
-    with PackagedImages(tmp_path_factory.mktemp("images")) as images:
+    with PackagedImages(directory) as images:
         images.add_sandbox(SANDBOX_IMAGE)
         for name, binary in binaries.items():
             images.add_roster(name, binary)
         for name in (SANDBOX_IMAGE, *binaries):
             images.load(guest, name, "ctr --namespace k8s.io images import")
 
+
+@pytest.fixture(scope="module")
+def guest_type():
+    return Guest if has_kvm() else GuestContainer
+
+
+@pytest.fixture(scope="module")
+def plane(guest, roster, tmp_path_factory):
+    """A running Kubernetes, whose worker has the images."""
     directory = tmp_path_factory.mktemp("kubernetes")
     with pytest.MonkeyPatch.context() as patch, GuestCluster(directory, guest) as plane:
         patch.setenv("PATH", str(WORKER.bin), prepend=os.pathsep)
         plane.start_all()
+        load_images(guest, roster, tmp_path_factory.mktemp("images"))
         yield plane
 
 
