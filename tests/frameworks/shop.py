@@ -11,7 +11,7 @@ from urllib.request import Request, urlopen
 from harness.node import free_port
 from harness.process import ClientProcess
 
-START = 60  # seconds until a program runs
+START = 180  # seconds until a program runs. On a busy machine, Spring Boot alone takes a minute
 STEP = 100  # seconds until all calls succeed and all providers are used
 END = 40  # seconds until a program has ended after SIGTERM
 STEADY = 40  # successful calls in a row that end a step. They take 8 s

@@ -38,8 +38,11 @@ class Client {
                 .setType(MethodDescriptor.MethodType.UNARY)
                 .setFullMethodName("shop.Orders/Place")
                 .build();
+        // The first call also loads the classes of xDS, which takes a busy machine many seconds.
+        int deadlineSeconds = 30;
         for (int left = Integer.parseInt(args[1]); left > 0; left--) {
-            CallOptions limited = CallOptions.DEFAULT.withDeadlineAfter(5, TimeUnit.SECONDS);
+            CallOptions limited = CallOptions.DEFAULT.withDeadlineAfter(deadlineSeconds, TimeUnit.SECONDS);
+            deadlineSeconds = 5;
             long start = System.nanoTime();
             String result = "CALLED";
             String text;
