@@ -1,5 +1,6 @@
 import os
 import shutil
+from contextlib import contextmanager
 from pathlib import Path
 
 import pytest
@@ -29,26 +30,32 @@ def network(roster, tmp_path):
         yield network
 
 
-@pytest.fixture(scope="module")
-def guest_type():
-    return Guest
-
-
-@pytest.fixture(scope="module")
-def guest(guest_type, pytestconfig, tmp_path_factory):
-    """A running virtual machine, which the tests of a module share. They carry `NEEDS_GUEST`."""
+@pytest.fixture(scope="session")
+def run_guest(pytestconfig, tmp_path_factory):
+    """A context manager that boots a guest of the given type. Its tests carry `NEEDS_GUEST`."""
     if not os.environ.get("ISOLATED_NETWORK"):
         pytest.skip("needs a network namespace of its own: run it with .ci/isolated")
 
-    kept = pytestconfig.option.keep_guest
-    directory = kept.resolve() if kept else tmp_path_factory.mktemp("guest")
-    guest = guest_type(directory, outlives_test=bool(kept))
-    try:
-        guest.boot()
+    @contextmanager
+    def run(guest_type):
+        kept = pytestconfig.option.keep_guest if guest_type.has_own_kernel else None
+        directory = kept.resolve() if kept else tmp_path_factory.mktemp("guest")
+        guest = guest_type(directory, outlives_test=bool(kept))
+        try:
+            guest.boot()
+            yield guest
+        finally:
+            if not kept:
+                guest.cut_power()
+                # pytest keeps its directories, and these files take gigabytes.
+                (directory / "disk").unlink()
+                shutil.rmtree(directory / "shared")
+
+    return run
+
+
+@pytest.fixture(scope="module")
+def guest(run_guest):
+    """A running virtual machine, which the tests of a module share."""
+    with run_guest(Guest) as guest:
         yield guest
-    finally:
-        if not kept:
-            guest.cut_power()
-            # pytest keeps its directories, and these files take gigabytes.
-            (directory / "disk").unlink()
-            shutil.rmtree(directory / "shared")

@@ -67,6 +67,8 @@ def has_kvm():
 def create_bridge():
     """Creates the bridge with the guest's port, unless an earlier guest has left them."""
     if BRIDGE in run("ip", "-brief", "link").split():
+        # The earlier guest may have had another MAC address.
+        run("ip", "neighbour", "flush", "dev", BRIDGE)
         return
 
     Path("/proc/sys/net/ipv4/ip_forward").write_text("0")

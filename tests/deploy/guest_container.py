@@ -1,12 +1,12 @@
 """The programs of the guest in namespaces of this machine, where they run at full speed.
 
-One emulated processor cannot run a kubelet and three nodes: pods stall for over 10 s. So without
-KVM, this is the worker. It has no systemd and no cgroups, and its files are in memory.
+One emulated processor is saturated by three nodes and their container runtime, and they stall for
+over 10 s. The container has no systemd and no cgroups, and its files are in memory.
 """
 
 import subprocess
 
-from deploy.guest import BRIDGE, GATEWAY, GUEST_IMAGE, Guest
+from deploy.guest import BRIDGE, GATEWAY, GUEST_IMAGE, Guest, has_kvm
 from deploy.hosts import PATH, child_of
 from harness.commands import run
 
@@ -38,6 +38,7 @@ class GuestContainer(Guest):
         )
 
     def cut_power(self):
+        subprocess.run(["ip", "link", "delete", "container"], capture_output=True)
         self.holder.kill()
         self.holder.wait()
 
@@ -48,4 +49,9 @@ class GuestContainer(Guest):
         return self._run("tail -n 20 /run/*.log", 60)[1]
 
     def _shell(self):
-        return ["nsenter", "-t", self.init, *NAMESPACES, "env", "-i", f"PATH={PATH}", "bash", "-c"]
+        env = ["env", "--ignore-environment", "--chdir=/root", "HOME=/root", f"PATH={PATH}"]
+        return ["nsenter", "-t", self.init, *NAMESPACES, *env, "bash", "-c"]
+
+
+# For tests that keep a whole cluster busy in one guest.
+FAST_GUEST = Guest if has_kvm() else GuestContainer

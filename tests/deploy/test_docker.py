@@ -1,8 +1,9 @@
-"""Runs the image and the Compose file under a real dockerd, in the guest."""
+"""Runs the image and the Compose file under a real dockerd."""
 
 import json
 import logging
 import re
+import resource
 import shlex
 import subprocess
 from functools import partial
@@ -18,7 +19,8 @@ from deploy.containers import (
     logs_on_failure,
     wait_for,
 )
-from deploy.guest import NEEDS_GUEST
+from deploy.guest import NEEDS_GUEST, Guest
+from deploy.guest_container import FAST_GUEST
 from deploy.guides import commands
 from deploy.hosts import ADMIN, DEPLOY, LOGIN
 from deploy.image import CA_BUNDLE
@@ -42,7 +44,12 @@ class Compose(ContainerCluster):
         super().__init__()
         self.guest = guest
 
-        override = {"services": {service: {"healthcheck": RARE_CHECKS} for service in SERVICES}}
+        if guest.has_own_kernel:
+            changes = {"healthcheck": RARE_CHECKS}
+        else:
+            # Root may lack the right to raise this limit.
+            changes = {"ulimits": {"nofile": resource.getrlimit(resource.RLIMIT_NOFILE)[1]}}
+        override = {"services": dict.fromkeys(SERVICES, changes)}
         guest.write("override.json", json.dumps(override))
         guest.write("deploy/compose/compose.yaml", (DEPLOY / "compose/compose.yaml").read_text())
 
@@ -83,9 +90,20 @@ def read_logs(guest):
     )
 
 
-@pytest.fixture(scope="module")
+@pytest.fixture(scope="class")
+def guest(request, run_guest):
+    """Each class has a guest of its own type."""
+    with run_guest(request.cls.guest_type) as guest:
+        yield guest
+
+
+@pytest.fixture(scope="class")
 def docker(guest, roster, tmp_path_factory):
     """The guest, whose dockerd has the image."""
+    if not guest.has_own_kernel:
+        guest.start_service("dockerd")
+        wait_for(lambda: guest.succeeds("docker version"))
+
     with PackagedImages(tmp_path_factory.mktemp("images")) as images:
         images.add_roster(IMAGE, roster)
         images.load(guest, IMAGE, "docker load --input")
@@ -117,6 +135,8 @@ def compose(project):
 
 
 class TestCompose:
+    guest_type = FAST_GUEST
+
     def test_nodes_are_healthy_and_confined(self, compose):
         compose.check_data()
         compose.sh(f"docker exec {CONTAINERS[0]} test -s {CA_BUNDLE}")
@@ -172,6 +192,59 @@ class TestCompose:
         compose.wait_until_healthy()
         compose.check_data()
 
+
+class TestWithOwnKernel:
+    """Cgroups and a power cut need the virtual machine, even if it is emulated."""
+
+    guest_type = Guest
+
+    def test_a_node_warns_before_it_reaches_its_memory_limit(self, docker, roster):
+        address = f"{docker.address}:7848"
+        flags = "--detach --name limited -m 128m -p 7848:8848 --no-healthcheck"
+        docker.sh(f"docker run {flags} -e ROSTER_ADMIN_PASSWORD {IMAGE}", TIMEOUT, ADMIN)
+        published = 0
+
+        def publish(count):
+            nonlocal published
+            for number in range(published, published + count):
+                config = {
+                    "dataId": f"large-{number}",
+                    "group": "shop",
+                    "content": token_hex(50_000),
+                }
+                wait_for(partial(call, address, "/nacos/v1/cs/configs", **config), "true")
+            published += count
+
+        def metric(name):
+            return float(re.search(rf"^{name} (\S+)", call(address, "/metrics"), re.M)[1])
+
+        def doctor_warns():
+            argv = [roster, "doctor", "--json", "--server", address]
+            doctor = subprocess.run(
+                argv, env=LOGIN, capture_output=True, text=True, timeout=TIMEOUT
+            )
+            assert doctor.stdout, doctor.stderr
+            return "memory_low" in doctor.stdout
+
+        publish(20)
+        assert metric("roster_memory_limit_bytes") == 128 << 20
+        assert metric("process_resident_memory_bytes") > 0
+        assert metric("roster_memory_required_bytes") < 128 << 20
+        assert not doctor_warns()
+
+        while not doctor_warns():
+            assert published < 300, "the kernel kills the node at about 450 configs"
+            publish(20)
+        log.info("doctor warns at %d configs", published)
+
+        # The warning comes in time: the node takes more, and the condition of the alert holds.
+        publish(60)
+        assert metric("roster_memory_required_bytes") > metric("roster_memory_limit_bytes")
+
+        docker.sh("docker update --memory 512m --memory-swap 512m limited")
+        wait_for(doctor_warns, False)
+        docker.sh("docker rm --force --volumes limited")
+
     def test_the_cluster_returns_after_a_power_cut(self, compose):
         # Docker's own files are not under test. The write after the sync is.
         compose.sh("sync")
@@ -183,45 +256,3 @@ class TestCompose:
         compose.expose_loopback()
         compose.wait_until_healthy()
         compose.check_data()
-
-
-def test_a_node_warns_before_it_reaches_its_memory_limit(docker, roster):
-    address = f"{docker.address}:7848"
-    flags = "--detach --name limited -m 128m -p 7848:8848 --no-healthcheck -e ROSTER_ADMIN_PASSWORD"
-    docker.sh(f"docker run {flags} {IMAGE}", TIMEOUT, ADMIN)
-    published = 0
-
-    def publish(count):
-        nonlocal published
-        for number in range(published, published + count):
-            config = {"dataId": f"large-{number}", "group": "shop", "content": token_hex(50_000)}
-            wait_for(partial(call, address, "/nacos/v1/cs/configs", **config), "true")
-        published += count
-
-    def metric(name):
-        return float(re.search(rf"^{name} (\S+)", call(address, "/metrics"), re.M)[1])
-
-    def doctor_warns():
-        argv = [roster, "doctor", "--json", "--server", address]
-        doctor = subprocess.run(argv, env=LOGIN, capture_output=True, text=True, timeout=TIMEOUT)
-        assert doctor.stdout, doctor.stderr
-        return "memory_low" in doctor.stdout
-
-    publish(20)
-    assert metric("roster_memory_limit_bytes") == 128 << 20
-    assert metric("process_resident_memory_bytes") > 0
-    assert metric("roster_memory_required_bytes") < 128 << 20
-    assert not doctor_warns()
-
-    while not doctor_warns():
-        assert published < 300, "the kernel kills the node at about 450 configs"
-        publish(20)
-    log.info("doctor warns at %d configs", published)
-
-    # The warning comes in time: the node takes more, and the condition of the alert holds.
-    publish(60)
-    assert metric("roster_memory_required_bytes") > metric("roster_memory_limit_bytes")
-
-    docker.sh("docker update --memory 512m --memory-swap 512m limited")
-    wait_for(doctor_warns, False)
-    docker.sh("docker rm --force --volumes limited")

@@ -16,8 +16,8 @@ from deploy.containers import (
     logs_on_failure,
     wait_for,
 )
-from deploy.guest import NEEDS_GUEST, Guest, has_kvm
-from deploy.guest_container import GuestContainer
+from deploy.guest import NEEDS_GUEST
+from deploy.guest_container import FAST_GUEST
 from deploy.guides import commands
 from deploy.hosts import DEPLOY
 from deploy.kubelet import SANDBOX_IMAGE, WORKER, GuestCluster, is_ready
@@ -167,8 +167,9 @@ def load_images(guest, roster, directory):
 
 
 @pytest.fixture(scope="module")
-def guest_type():
-    return Guest if has_kvm() else GuestContainer
+def guest(run_guest):
+    with run_guest(FAST_GUEST) as guest:
+        yield guest
 
 
 @pytest.fixture(scope="module")
