@@ -110,8 +110,13 @@ class Machine:
         """The names of the scheduled backups, the oldest first."""
         return self.sh(f"ls {BACKUPS}").split()
 
+    def wait_for_next_second(self):
+        """The name of a backup has its second, so a second backup within it would be refused."""
+        self.wait_for(f"test $(date +%s) != {self.sh('date +%s')}")
+
     def fire_backup_timer(self):
         """Makes the running timer elapse once, without waiting for the night."""
+        self.wait_for_next_second()
         self.sh(
             """
             systemctl is-active roster-backup.timer

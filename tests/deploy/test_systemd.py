@@ -111,6 +111,7 @@ def test_the_package_is_installed_and_removed_and_the_data_stays(machine, packag
 
     # This backup reaches no node, so it is still trying when the package goes.
     machine.sh("echo ROSTER_SERVER=127.0.0.1:1 >> /etc/roster/backup.env")
+    machine.wait_for_next_second()
     machine.sh("systemctl start --no-block roster-backup.service")
     machine.wait_for_log("warning", "trying again")
 
