@@ -19,6 +19,11 @@ fn files_below(root: &str, extension: &str) -> Vec<(PathBuf, String)> {
     fn walk(dir: &Path, extension: &str, found: &mut Vec<(PathBuf, String)>) {
         for entry in fs::read_dir(dir).expect("a directory") {
             let path = entry.expect("an entry").path();
+            // The tools that the suites install are no sources, and Wine's drive Z: links to `/`.
+            if path.ends_with(".cache") {
+                continue;
+            }
+
             if path.is_dir() {
                 walk(&path, extension, found);
             } else if path.extension().is_some_and(|actual| actual == extension) {
