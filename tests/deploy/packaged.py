@@ -111,7 +111,7 @@ class Machine:
         return self.sh(f"ls {BACKUPS}").split()
 
     def wait_for_next_second(self):
-        """The name of a backup has its second, so a second backup within it would be refused."""
+        """Backups are named by their time in seconds, and Roster refuses a name that exists."""
         self.wait_for(f"test $(date +%s) != {self.sh('date +%s')}")
 
     def fire_backup_timer(self):
