@@ -5,7 +5,7 @@ use std::{collections::BTreeMap, fs, time::Duration};
 use futures_util::future::join_all;
 use roster_harness::client::{ListedInstance, ListedService};
 use serde_json::Value;
-use tokio::time::{Instant, sleep};
+use tokio::time::Instant;
 
 use crate::{
     fault::{FaultKind, name},
@@ -47,7 +47,7 @@ pub(crate) async fn converge_lists(target: &Target, load: &ChaosWorkload, repair
             }
             return;
         }
-        sleep(target.timing.pause(POLL_INTERVAL)).await;
+        target.pause(POLL_INTERVAL).await;
     }
 }
 
@@ -60,7 +60,7 @@ pub(crate) async fn converge_raft(target: &Target, journal: &RunJournal) {
             journal.violated(Promise::OneView, difference);
             return;
         }
-        sleep(target.timing.pause(POLL_INTERVAL)).await;
+        target.pause(POLL_INTERVAL).await;
     }
 }
 

@@ -8,7 +8,7 @@ use std::{sync::Arc, time::Duration};
 use parking_lot::Mutex;
 use roster_model::RaftRole;
 use roster_schema::{ClusterStatus, PeerState};
-use tokio::time::{sleep, timeout};
+use tokio::time::timeout;
 
 use crate::{
     journal::{OutageGuard, RunJournal},
@@ -107,7 +107,7 @@ impl Monitor {
                 outage = self.notice(node, effect, last_probe);
             }
             last_probe = began;
-            sleep(self.target.timing.pause(READINESS_INTERVAL)).await;
+            self.target.pause(READINESS_INTERVAL).await;
         }
     }
 
@@ -179,7 +179,7 @@ impl Monitor {
                     had_quarantine = has_quarantine;
                 }
             }
-            sleep(self.target.timing.pause(STATUS_INTERVAL)).await;
+            self.target.pause(STATUS_INTERVAL).await;
         }
     }
 

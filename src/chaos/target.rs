@@ -76,6 +76,12 @@ impl Target {
             .collect()
     }
 
+    /// Sleeps between two requests: for `usual`, or longer if the machine is slow. See
+    /// [`Timing::pause`].
+    pub(crate) async fn pause(&self, usual: Duration) {
+        tokio::time::sleep(self.timing.pause(usual)).await;
+    }
+
     /// Waits until a node is ready. Fails after [`READY`].
     pub(crate) async fn ready(&self, node: usize) -> Result<()> {
         let limit = self.timing.timeout(READY);

@@ -55,7 +55,7 @@ pub(super) async fn run(target: Arc<Target>, checker: Arc<PushChecker>) {
         };
         providers.spawn(provider.run());
 
-        sleep(target.timing.pause(INTERVAL)).await;
+        target.pause(INTERVAL).await;
         // A provider fails if its node has a fault. Nobody knows then whether it is registered.
         while providers.try_join_next().is_some() {}
     }

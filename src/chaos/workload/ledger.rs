@@ -15,7 +15,6 @@ use compact_str::format_compact;
 use parking_lot::Mutex;
 use reqwest::Method;
 use roster_model::md5_of;
-use tokio::time::sleep;
 
 use super::{
     ServiceAndAddress,
@@ -71,7 +70,7 @@ impl Ledger {
         for number in (1..=NAMES).cycle() {
             // A name must not be used again before its entry is removed.
             while self.entries.lock().len() >= usize::from(NAMES - 2) {
-                sleep(self.writer.target.timing.pause(WRITE_INTERVAL)).await;
+                self.writer.target.pause(WRITE_INTERVAL).await;
             }
 
             let kind = if number % 2 == 0 && self.writer.may_persist_instances {
@@ -100,7 +99,7 @@ impl Ledger {
                 at,
                 node: *node,
             });
-            sleep(self.writer.target.timing.pause(WRITE_INTERVAL)).await;
+            self.writer.target.pause(WRITE_INTERVAL).await;
         }
     }
 
@@ -122,7 +121,7 @@ impl Ledger {
                     .write(deadline(entry.kind), Method::DELETE, &target)
                     .await;
             } else {
-                sleep(self.writer.target.timing.pause(WRITE_INTERVAL)).await;
+                self.writer.target.pause(WRITE_INTERVAL).await;
             }
         }
     }

@@ -8,7 +8,7 @@ use parking_lot::Mutex;
 use reqwest::Method;
 use roster_harness::client::{CallError, NacosClient, ignore_pushes};
 use roster_model::md5_of;
-use tokio::time::{sleep, timeout};
+use tokio::time::timeout;
 
 use super::{
     PushChecker,
@@ -41,7 +41,7 @@ pub(super) async fn change_instance(writer: Writer, checker: Arc<PushChecker>) {
             .write(Deadline::PersistentWrite, Method::POST, &target)
             .await;
         checker.note_change(&instance, Deadline::PersistentPush, version, writer.node);
-        sleep(writer.target.timing.pause(CHANGE_INTERVAL)).await;
+        writer.target.pause(CHANGE_INTERVAL).await;
     }
 }
 
@@ -70,7 +70,7 @@ impl WatchedConfig {
             loop {
                 // The deadline of a change goes on while the listener has no connection.
                 let Err(_) = self.listen().await;
-                sleep(self.writer.target.timing.pause(RECONNECT_PAUSE)).await;
+                self.writer.target.pause(RECONNECT_PAUSE).await;
             }
         });
     }
@@ -93,7 +93,7 @@ impl WatchedConfig {
                 since: journal.seconds(),
             };
             self.pending.lock().expect(journal, change);
-            sleep(self.writer.target.timing.pause(CHANGE_INTERVAL)).await;
+            self.writer.target.pause(CHANGE_INTERVAL).await;
         }
     }
 

@@ -6,7 +6,6 @@ use std::{sync::Arc, time::Duration};
 use compact_str::format_compact;
 use reqwest::Method;
 use roster_harness::client::{CallError, ClientInstance, NacosClient, ignore_pushes};
-use tokio::time::sleep;
 
 use super::beats::instance_query;
 use crate::{
@@ -76,7 +75,7 @@ impl Writer {
             .await
         {
             timer.last_error = Some(error.root_cause().to_string());
-            sleep(self.target.timing.pause(RETRY_PAUSE)).await;
+            self.target.pause(RETRY_PAUSE).await;
         }
         timer.is_done = true;
     }
@@ -89,11 +88,11 @@ impl Writer {
                 self.start_timer(Deadline::GrpcWrite, "a registration over gRPC".to_owned());
             while let Err(error) = self.try_grpc(&mut connection).await {
                 timer.last_error = Some(error.to_string());
-                sleep(self.target.timing.pause(RETRY_PAUSE)).await;
+                self.target.pause(RETRY_PAUSE).await;
             }
             timer.is_done = true;
             drop(timer);
-            sleep(self.target.timing.pause(EPHEMERAL_PAUSE)).await;
+            self.target.pause(EPHEMERAL_PAUSE).await;
         }
     }
 
@@ -121,7 +120,7 @@ impl Writer {
             self.write(Deadline::HttpWrite, Method::POST, &target).await;
             self.write(Deadline::HttpWrite, Method::DELETE, &target)
                 .await;
-            sleep(self.target.timing.pause(EPHEMERAL_PAUSE)).await;
+            self.target.pause(EPHEMERAL_PAUSE).await;
         }
     }
 
