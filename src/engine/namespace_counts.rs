@@ -24,13 +24,15 @@ impl NamespaceCounts {
             return;
         }
 
-        let count = (self.get(namespace) + added).saturating_sub(removed);
-        if count == 0 {
+        let count = match self.0.get_mut(namespace) {
+            Some(count) => count,
+            None => self.0.entry(namespace.into()).or_default(),
+        };
+        debug_assert!(removed <= *count + added, "more removed than counted");
+        *count = (*count + added).saturating_sub(removed);
+
+        if *count == 0 {
             self.0.remove(namespace);
-        } else if let Some(stored) = self.0.get_mut(namespace) {
-            *stored = count;
-        } else {
-            self.0.insert(namespace.into(), count);
         }
     }
 }
