@@ -113,9 +113,12 @@ impl Distro {
                 .is_some_and(|(_, client)| registry.client(client).attributes().sdk() == Sdk::Rust)
     }
 
-    /// For how many milliseconds after its removal a publication may still be restored from another
-    /// node's journal: a lease with its extension or the wait for a Rust client, and the delays.
-    /// Its tombstone is needed for that long.
+    /// For how many milliseconds the tombstone of a removed publication is needed.
+    ///
+    /// A node that restarts may restore the publication from its journal, and only the tombstone
+    /// proves that this copy is outdated. The copy lives until its lease ends, which may be
+    /// extended once, or while the node waits for a Rust client. Two rounds of digests are added
+    /// for the nodes to notice the difference.
     pub(super) fn journal_horizon(&self) -> Millis {
         let extended_lease = 2 * self.leases.node.longest();
         extended_lease.max(RUST_RETURN_MILLIS) + 2 * limits::VERIFY_MILLIS
