@@ -48,7 +48,7 @@ def run_guest(pytestconfig, tmp_path_factory):
             if not kept:
                 guest.cut_power()
                 # pytest keeps its directories, and these files take gigabytes.
-                (directory / "disk").unlink()
+                (directory / "disk").unlink(missing_ok=True)
                 shutil.rmtree(directory / "shared")
 
     return run

@@ -92,9 +92,6 @@ class Guest:
 
         create_bridge()
         (directory / "shared").mkdir(parents=True, exist_ok=True)
-        if not (directory / "disk").exists():
-            base = ["-b", GUEST_IMAGE.built.resolve() / "disk", "-F", "raw"]
-            run("qemu-img", "create", "-f", "qcow2", *base, directory / "disk")
 
     def boot(self):
         """Switches the machine on if it is off, and waits until it takes commands."""
@@ -214,6 +211,10 @@ class Guest:
         return pid if is_ours else None
 
     def _start_qemu(self):
+        if not (self.dir / "disk").exists():
+            base = ["-b", GUEST_IMAGE.built.resolve() / "disk", "-F", "raw"]
+            run("qemu-img", "create", "-f", "qcow2", *base, self.dir / "disk")
+
         processor = "-accel kvm -cpu host -smp 2" if has_kvm() else "-accel tcg -cpu Westmere"
         log.info("booting the guest with %s", processor)
 
