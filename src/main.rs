@@ -6,7 +6,7 @@ mod not_built;
 #[cfg(test)]
 mod tests;
 
-use std::{path::PathBuf, process::ExitCode};
+use std::{ffi::c_long, path::PathBuf, process::ExitCode};
 
 use clap::{CommandFactory, FromArgMatches, Parser, Subcommand};
 #[cfg(not(feature = "load"))]
@@ -19,6 +19,13 @@ use roster_cli::OperatorCommand;
 /// Chosen by measurement (`docs/design/load.md`).
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
+
+/// The allocator returns a freed block of at least this size to the system at once.
+///
+/// By default mimalloc waits some seconds, and meanwhile reuses the block for small objects. A few
+/// of those then keep all of it resident. sled's buffers and each password hash leave such blocks,
+/// so a node would hold tens of megabytes that it does not use (`docs/design/load.md`).
+const IMMEDIATE_PURGE_KIB: c_long = 512;
 
 /// A service registry that speaks the Nacos naming protocol.
 #[derive(Parser)]
@@ -53,6 +60,11 @@ enum Subcommands {
 }
 
 fn main() -> ExitCode {
+    mimalloc::option_set(
+        mimalloc::sys::mi_option_arena_purge_immediate_size,
+        IMMEDIATE_PURGE_KIB,
+    );
+
     // `make release` names the commit. Only this file reads it, so a new commit does not compile
     // the library again.
     let commit = option_env!("BUILD_COMMIT").unwrap_or("development build");
