@@ -49,9 +49,9 @@ TOLERANCES = {
     "roster_raft_pairs": 40,
     "roster_distro_records": 400,
 }
-# sled adds threads to its pool when the disk is slow, and keeps up to seven. The allocator holds
+# sled and tokio add threads to their pools when the machine is slow. The allocator holds about
 # this much free memory for each. The number of threads has its own tolerance.
-THREAD_MEMORY = 4 * MIB
+THREAD_MEMORY = 2 * MIB
 # The audit trail is merged less than once in a quarter, so its documented size is checked instead.
 CAPS = {"disk: audit": 32.25 * MIB, "disk: audit merge": 16 * MIB}
 
@@ -160,11 +160,14 @@ def quarters(samples):
 def level(part, index, name):
     """The typical value of a node in a part of the run, which no short peak can move.
 
-    That is the median, except for memory: buffers that are free but not yet returned add up to
-    40 MiB to most samples. A leak raises all samples, so the first decile shows it with less noise.
+    That is the median, except for memory, to which buffers add in many samples. A leak raises all
+    samples, so the first decile shows it with less noise. Threads explain a part of the memory, so
+    they are measured in the same way.
     """
-    values = [sample["nodes"][index][name] for sample in part]
-    return sorted(values)[len(values) // 10] if name == "memory" else statistics.median(values)
+    values = sorted(sample["nodes"][index][name] for sample in part)
+    if name in ("memory", "threads"):
+        return values[len(values) // 10]
+    return statistics.median(values)
 
 
 def show(name, value):

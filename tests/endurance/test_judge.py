@@ -36,9 +36,10 @@ def test_filling_and_a_late_peak_are_no_leaks(samples):
     assert verdict(samples) == ""
 
 
-@pytest.mark.parametrize(("megabytes", "has_grown"), [(8, False), (16, True)])
-def test_new_threads_explain_only_their_own_memory(samples, megabytes, has_grown):
-    for sample in samples[355:]:
+@pytest.mark.parametrize("minute", [74, 88])
+@pytest.mark.parametrize(("megabytes", "has_grown"), [(6, False), (12, True)])
+def test_new_threads_explain_only_their_own_memory(samples, minute, megabytes, has_grown):
+    for sample in samples[4 * minute :]:
         sample["nodes"][0]["threads"] += 2
         sample["nodes"][0]["memory"] += megabytes * MIB
     assert ("memory grew" in verdict(samples)) == has_grown
