@@ -284,9 +284,9 @@ impl Node {
         };
 
         journal.is_replaying = true;
-        let left = journal.states.len().saturating_sub(limits::JOURNAL_BATCH);
         let written_at = journal.at;
-        let batch = journal.states.split_off(left);
+        let batch = take_batch(&mut journal.states);
+        let is_last_batch = journal.states.is_empty();
 
         // The downtime counts against the leases only if clients had another node to move to.
         let downtime = if self.others_serve() {
@@ -306,7 +306,7 @@ impl Node {
             self.restore_state(now, state, downtime);
         }
 
-        if left == 0 {
+        if is_last_batch {
             for member in &mut self.members.all {
                 member.progress.next_digest = now.tick;
             }
@@ -365,4 +365,19 @@ impl Node {
         }
         Some(due)
     }
+}
+
+/// Takes as many states from the end as may be restored under one hold of the node's lock. Their
+/// size counts as well as their number, because one publication can have very many instances.
+fn take_batch(states: &mut Vec<PublicationState>) -> Vec<PublicationState> {
+    let earliest = states.len().saturating_sub(limits::JOURNAL_BATCH);
+    let mut start = states.len();
+    let mut size_units = 0;
+    while start > earliest && size_units < limits::SYNC_INSTANCES {
+        start -= 1;
+        if let Some(publication) = &states[start].publication {
+            size_units += publication.content.size_units();
+        }
+    }
+    states.split_off(start)
 }
