@@ -421,7 +421,7 @@ async fn a_node_that_has_lost_its_data_displaces_no_backup() {
     let back_up = async |shop: &Shop, flags: &str| {
         until("the next second", DEADLINE, async || {
             match shop.run(&format!("cluster backup nightly --keep 1 {flags}")) {
-                Err(said) if said.contains("exists already") => None,
+                Err(said) if said.contains("at most one per second") => None,
                 result => Some(result),
             }
         })
