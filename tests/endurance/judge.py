@@ -98,7 +98,9 @@ def problems(samples):
 
 def growth(earlier, later):
     for index in range(len(later[0]["nodes"])):
-        new_threads = max(0, level(later, index, "threads") - level(earlier, index, "threads"))
+        # The allowance for threads is added to a first decile, so it must use that statistic too.
+        before, after = (first_decile(part, index, "threads") for part in (earlier, later))
+        new_threads = max(0, after - before)
         tolerances = TOLERANCES | {"memory": TOLERANCES["memory"] + new_threads * THREAD_MEMORY}
 
         for name, tolerance in tolerances.items():
@@ -160,14 +162,16 @@ def quarters(samples):
 def level(part, index, name):
     """The typical value of a node in a part of the run, which no short peak can move.
 
-    That is the median, except for memory, to which buffers add in many samples. A leak raises all
-    samples, so the first decile shows it with less noise. Threads explain a part of the memory, so
-    they are measured in the same way.
+    The level is the median, except for memory. Temporary buffers raise many samples of memory,
+    but a leak raises all samples. So the first decile shows a leak with less noise.
     """
-    values = sorted(sample["nodes"][index][name] for sample in part)
-    if name in ("memory", "threads"):
-        return values[len(values) // 10]
-    return statistics.median(values)
+    if name == "memory":
+        return first_decile(part, index, name)
+    return statistics.median(sample["nodes"][index][name] for sample in part)
+
+
+def first_decile(part, index, name):
+    return sorted(sample["nodes"][index][name] for sample in part)[len(part) // 10]
 
 
 def show(name, value):

@@ -36,6 +36,12 @@ def test_filling_and_a_late_peak_are_no_leaks(samples):
     assert verdict(samples) == ""
 
 
+def test_threads_that_start_within_the_last_quarter_fail(samples):
+    for sample in samples[400:]:
+        sample["nodes"][0]["threads"] += 20
+    assert "node 1: threads grew" in verdict(samples)
+
+
 @pytest.mark.parametrize("minute", [74, 88])
 @pytest.mark.parametrize(("megabytes", "has_grown"), [(6, False), (12, True)])
 def test_new_threads_explain_only_their_own_memory(samples, minute, megabytes, has_grown):
