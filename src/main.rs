@@ -22,9 +22,9 @@ static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 /// The allocator returns a freed block of at least this size to the system at once.
 ///
-/// By default mimalloc waits some seconds, and meanwhile reuses the block for small objects. A few
-/// of those then keep all of it resident. sled's buffers and each password hash leave such blocks,
-/// so a node would hold tens of megabytes that it does not use (`docs/design/load.md`).
+/// By default mimalloc waits some seconds, and meanwhile reuses the block for small objects. The
+/// parts of the block that these objects do not fill then stay resident. sled and password hashing
+/// free such blocks often, so a node would hold much unused memory (`docs/design/load.md`).
 const IMMEDIATE_PURGE_KIB: c_long = 512;
 
 /// A service registry that speaks the Nacos naming protocol.

@@ -367,8 +367,9 @@ impl Node {
     }
 }
 
-/// Takes as many states from the end as may be restored under one hold of the node's lock. Their
-/// size counts as well as their number, because one publication can have very many instances.
+/// Removes the next batch from the end of `states`. The node restores a batch while it holds its
+/// lock, so the batch must be small. One publication can have very many instances, so both the
+/// number and the total size of the publications are limited.
 fn take_batch(states: &mut Vec<PublicationState>) -> Vec<PublicationState> {
     let earliest = states.len().saturating_sub(limits::JOURNAL_BATCH);
     let mut start = states.len();
