@@ -44,9 +44,9 @@ pub fn open(payload: Payload) -> (String, Bytes) {
 /// The length of the prefix of a gRPC message: a byte that says whether it is compressed, and its
 /// length.
 pub const PREFIX_BYTES: usize = 5;
-/// A list up to this length is copied into its message. For a longer one, separate HTTP/2 frames
-/// cost less than a copy.
-const COPIED_LIST_BYTES: usize = 16 * 1024;
+/// A list up to this length is copied into its message. For a longer one, separate frames cost
+/// less than a copy.
+pub const COPIED_LIST_BYTES: usize = 16 * 1024;
 /// A list is sent compressed only if that saves so many bytes. It is more than gzip adds around the
 /// list, so a message that is within a client's limit without compression is also within it with
 /// compression.
@@ -97,6 +97,11 @@ impl BodyParts {
     /// The whole JSON in one buffer.
     pub fn concat(&self) -> Vec<u8> {
         [&self.head, &self.hosts, self.tail].concat()
+    }
+
+    /// The three parts of the JSON in their order, without compression and without a copy.
+    pub fn into_plain(self) -> [Bytes; 3] {
+        [self.head, self.hosts, Bytes::from_static(self.tail)]
     }
 }
 

@@ -130,13 +130,6 @@ impl ServiceInfo<'_> {
         BodyParts::around(head, self.list, b"}}")
     }
 
-    /// Writes the list as a JSON object, with `name` as the name of the service.
-    fn write(&self, name: impl Serialize, out: &mut Vec<u8>) {
-        self.write_head(name, out);
-        out.extend_from_slice(&self.list.hosts);
-        out.push(b'}');
-    }
-
     /// Appends the JSON object of the list up to and including `"hosts":`. The caller must append
     /// the array of hosts and the closing brace. `name` is written as the name of the service.
     fn write_head(&self, name: impl Serialize, out: &mut Vec<u8>) {
@@ -188,16 +181,18 @@ impl ServiceInfo<'_> {
     /// The list as a JSON object with the plain service name, without a response around it.
     pub fn to_json(&self) -> Bytes {
         let mut out = Vec::with_capacity(self.size_hint());
-        self.write(&self.service.name, &mut out);
+        self.write_head(&self.service.name, &mut out);
+        out.extend_from_slice(&self.list.hosts);
+        out.push(b'}');
         out.into()
     }
 
     /// The list as a JSON object with the name `group@@service`, which HTTP clients use as their
-    /// cache key.
-    pub fn to_grouped_json(&self) -> Bytes {
-        let mut out = Vec::with_capacity(self.size_hint());
-        self.write(format_args!("{}", self.service.grouped()), &mut out);
-        out.into()
+    /// cache key. The result shares the hosts with the list.
+    pub fn to_grouped_json(&self) -> BodyParts {
+        let mut head = Vec::with_capacity(self.head_size_hint());
+        self.write_head(format_args!("{}", self.service.grouped()), &mut head);
+        BodyParts::around(head, self.list, b"}")
     }
 }
 

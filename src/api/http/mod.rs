@@ -14,6 +14,7 @@ mod dialect;
 mod error;
 mod handler;
 pub(crate) mod params;
+mod parts;
 pub(crate) mod process;
 pub mod route;
 
@@ -24,7 +25,7 @@ use std::{
 };
 
 use axum::{
-    body::Bytes,
+    body::{Body, Bytes},
     http::{HeaderValue, StatusCode, header::CONTENT_TYPE},
     response::{IntoResponse, Response},
 };
@@ -36,6 +37,7 @@ pub(crate) use dialect::{enveloped, error_object};
 pub use error::{ApiError, ApiResult, bad_request, overloaded};
 pub use handler::BoxHandler;
 pub use params::Params;
+pub(crate) use parts::json_parts;
 pub use process::Process;
 use roster_auth::{AuthError, Authorized, PasswordError, oidc::OidcError};
 use roster_cluster::{
@@ -211,15 +213,11 @@ pub(super) fn timed_out() -> Response {
 
 /// A response with a JSON body.
 pub fn json_response(body: &impl Serialize) -> Response {
-    json_bytes(
-        serde_json::to_vec(body)
-            .expect("the keys of all maps are strings")
-            .into(),
-    )
+    json_bytes(serde_json::to_vec(body).expect("the keys of all maps are strings"))
 }
 
 /// A response with a body that is JSON already.
-pub fn json_bytes(body: Bytes) -> Response {
+pub fn json_bytes(body: impl Into<Body>) -> Response {
     let mut response = Response::new(body.into());
     response
         .headers_mut()

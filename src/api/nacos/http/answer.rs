@@ -11,11 +11,12 @@ use axum::{
     response::{AppendHeaders, IntoResponse, Response},
 };
 use roster_model::{Audience, Config};
+use roster_wire::BodyParts;
 use serde::Serialize;
 use serde_json::{Value, json};
 
 use crate::{
-    http::json_bytes,
+    http::{json_bytes, json_parts},
     nacos::http::{ApiVersion, NextStep},
 };
 
@@ -25,6 +26,8 @@ pub(super) enum NacosAnswer {
     Done,
     /// JSON data. The v2 and v3 APIs wrap it in `{"code": 0, "message": …, "data": …}`.
     Data(Bytes),
+    /// Like `Data`, for an instance list that all readers share.
+    List(BodyParts),
     /// JSON that no version wraps.
     Bare(Bytes),
     /// Text that no version wraps.
@@ -76,9 +79,11 @@ impl NacosAnswer {
         let is_v1 = version == ApiVersion::V1;
         match self {
             Self::Done if is_v1 => text("ok".into()),
-            Self::Done => json_bytes(enveloped(br#""ok""#)),
+            Self::Done => enveloped(Bytes::from_static(br#""ok""#).into()),
             Self::Data(body) if is_v1 => json_bytes(body),
-            Self::Data(body) => json_bytes(enveloped(&body)),
+            Self::Data(body) => enveloped(body.into()),
+            Self::List(list) if is_v1 => json_parts(list.into_plain()),
+            Self::List(list) => enveloped(list),
             Self::Bare(body) => json_bytes(body),
             Self::Text(body) => text(body),
             Self::Config(config) => {
@@ -138,12 +143,12 @@ fn encoded(data: &impl Serialize) -> Bytes {
         .into()
 }
 
-/// Puts encoded JSON into the success wrapper of the v2 and v3 APIs:
+/// A response with encoded JSON in the success wrapper of the v2 and v3 APIs:
 /// `{"code":0,"message":"success","data":…}`.
-fn enveloped(data: &[u8]) -> Bytes {
-    [br#"{"code":0,"message":"success","data":"#, data, b"}"]
-        .concat()
-        .into()
+fn enveloped(data: BodyParts) -> Response {
+    let opening = Bytes::from_static(br#"{"code":0,"message":"success","data":"#);
+    let [head, hosts, tail] = data.into_plain();
+    json_parts([opening, head, hosts, tail, Bytes::from_static(b"}")])
 }
 
 /// A successful response with a plain text body.

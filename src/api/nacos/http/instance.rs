@@ -310,7 +310,7 @@ fn list(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
         clusters,
         list: &list,
     };
-    Ok(NacosAnswer::Data(info.to_grouped_json()).into())
+    Ok(NacosAnswer::List(info.to_grouped_json()).into())
 }
 
 /// An instance with the client that publishes it.

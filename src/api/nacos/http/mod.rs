@@ -130,6 +130,7 @@ impl VersionedHandler for Operation {
     fn read_json(&self, context: &Context, route: &Route, version: ApiVersion) -> Option<Bytes> {
         match (self.run)(&NacosCall::new(context, route, version)) {
             Ok(NextStep::Answer(NacosAnswer::Data(body) | NacosAnswer::Bare(body))) => Some(body),
+            Ok(NextStep::Answer(NacosAnswer::List(list))) => Some(list.concat().into()),
             _ => None,
         }
     }
