@@ -6,7 +6,7 @@ mod not_built;
 #[cfg(test)]
 mod tests;
 
-use std::{ffi::c_long, path::PathBuf, process::ExitCode};
+use std::{ffi::c_long, path::PathBuf, process::ExitCode, time::Duration};
 
 use clap::{CommandFactory, FromArgMatches, Parser, Subcommand};
 #[cfg(not(feature = "load"))]
@@ -26,6 +26,13 @@ static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 /// parts of the block that these objects do not fill then stay resident. sled and password hashing
 /// free such blocks often, so a node would hold much unused memory (`docs/design/load.md`).
 const IMMEDIATE_PURGE_KIB: c_long = 512;
+
+/// A thread of tokio's blocking pool ends when it has had no task for this long.
+///
+/// The pool grows while the disk or the CPU is slow, and its threads then take turns. With tokio's
+/// default of 10 s, one task per second would keep ten threads alive, and the allocator holds
+/// megabytes of free memory for each.
+const BLOCKING_THREAD_KEEP_ALIVE: Duration = Duration::from_millis(100);
 
 /// A service registry that speaks the Nacos naming protocol.
 #[derive(Parser)]
@@ -60,10 +67,7 @@ enum Subcommands {
 }
 
 fn main() -> ExitCode {
-    mimalloc::option_set(
-        mimalloc::sys::mi_option_arena_purge_immediate_size,
-        IMMEDIATE_PURGE_KIB,
-    );
+    configure_allocator();
 
     // `make release` names the commit. Only this file reads it, so a new commit does not compile
     // the library again.
@@ -74,9 +78,26 @@ fn main() -> ExitCode {
     run(cli).unwrap_or_else(|error| fail(&error))
 }
 
+/// Limits the free memory that mimalloc keeps. Call this before any thread is started.
+fn configure_allocator() {
+    use mimalloc::{option_set, sys};
+
+    option_set(
+        sys::mi_option_arena_purge_immediate_size,
+        IMMEDIATE_PURGE_KIB,
+    );
+
+    // Only the thread that owns a page can reuse its free blocks, and many threads of a node rarely
+    // allocate. So a thread gives up each page that is full. When it frees a block there, it takes
+    // the page back only if it has no other page for that size. Otherwise any thread may take it.
+    option_set(sys::mi_option_page_full_retain, 0);
+    option_set(sys::mi_option_page_max_reclaim, 0);
+}
+
 fn run(cli: Cli) -> anyhow::Result<ExitCode> {
     let runtime = tokio::runtime::Builder::new_multi_thread()
         .on_thread_park(roster_runtime::release_memory)
+        .thread_keep_alive(BLOCKING_THREAD_KEEP_ALIVE)
         .enable_all()
         .build()?;
     match cli.command {
