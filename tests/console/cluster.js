@@ -39,7 +39,7 @@ export async function watchCluster(browser, program, pictures) {
       await figure("Instances on each node", String(all));
       for (const node of nodes) await clients(node, CLIENTS_PER_NODE);
       must((await edges("good")) === 3 && (await page.locator(".node.leader").count()) === 1, "three lines and one leader");
-      must(/\d+\.\d+\.\d+\s+20\s+60\s+\d+ MiB\s+\d+ %\s+[\d.]+\s+\d+/.test(await row(nodes[1]).innerText()), await row(nodes[1]).innerText());
+      must(/\d+\.\d+\.\d+\S*\s+20\s+60\s+\d+ MiB\s+\d+ %\s+[\d.]+\s+\d+/.test(await row(nodes[1]).innerText()), await row(nodes[1]).innerText());
       await inspect(page, join(pictures, "cluster-healthy.png"));
     });
     await step("moves the leadership", async () => {
