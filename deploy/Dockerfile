@@ -9,7 +9,7 @@
 # Dockerfile.dockerignore lists the files that the build needs. rust-toolchain.toml is not among them, because it requires tools
 # that the build does not need. The image below has the same version of Rust.
 
-ARG BINARY=compiled
+ARG BINARY
 
 FROM rust:1.95.0-slim-bookworm AS toolchain
 
@@ -27,9 +27,10 @@ FROM scratch AS packaged
 ARG TARGETARCH
 COPY target/binaries/$TARGETARCH/roster /roster
 
+# The default is here, because buildah 1.28 ignores the default of an ARG when it decides which stages to skip.
 # This names a stage, which has no tag.
 # hadolint ignore=DL3006
-FROM $BINARY AS binary
+FROM ${BINARY:-compiled} AS binary
 
 FROM debian:bookworm-slim
 # The user id is a number, so that Kubernetes can see that it is not root. The directory belongs to this user, and so do new

@@ -16,7 +16,7 @@ DOCKERFILE = DEPLOY / "Dockerfile"
 IGNORE_FILE = DEPLOY / "Dockerfile.dockerignore"
 STORE = ROOT / "target/image"
 TAG = "localhost/roster:test"
-RUST_IMAGE, SYSTEM_IMAGE = re.findall(r"^FROM (\S+:\S+)", DOCKERFILE.read_text(), re.M)
+RUST_IMAGE, SYSTEM_IMAGE = re.findall(r"^FROM (\w+:\S+)", DOCKERFILE.read_text(), re.M)
 CA_BUNDLE = "/etc/ssl/certs/ca-certificates.crt"
 
 
