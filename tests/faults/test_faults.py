@@ -100,38 +100,6 @@ def test_short_cut(installation, observer, subtests):
     assert before <= connections(node)
 
 
-@changes_firewall
-def test_long_cut(installation, observer, subtests):
-    fault = partial(injection.cut_off, nodes=installation.nodes)
-    observer.hit_each_sdk(fault, at_least=LONG_CUT)
-    check_measurements(observer, subtests)
-
-
-@changes_firewall
-def test_all_cut(installation, observer, subtests):
-    nodes = installation.nodes
-    fault = injection.together(*(injection.cut_off(node, nodes) for node in nodes))
-    # After `heartbeat_lease`, a node may by chance have missed all heartbeats of Java 1.4.
-    observer.observe(fault, [], nodes[0], at_least=SILENCE - 10)
-    check_measurements(observer, subtests)
-
-
-@pytest.mark.parametrize(
-    "loss", [injection.killed, pytest.param(injection.powered_off, marks=changes_firewall)]
-)
-def test_last_survivor(installation, observer, subtests, loss):
-    survivor, *others = installation.nodes
-    fault = injection.together(*(loss(node) for node in others))
-    returning = list(installation.providers)
-    if loss is injection.powered_off and not installation.proxy:
-        # This SDK waits minutes for each silent machine. If the survivor has sent it there, it must
-        # stay listed all the same. The clients of the lost nodes only have their node lease.
-        installation.gather(RUST, survivor)
-        returning = [provider for provider in returning if provider.sdk is not RUST]
-    observer.observe(fault, returning, survivor, kills=False, at_least=LONG_CUT)
-    check_measurements(observer, subtests)
-
-
 def test_rolling_restart(installation, observer, subtests):
     for node in installation.nodes:
         observer.hit(node, injection.restarted, kills=node is installation.nodes[0])
@@ -178,6 +146,42 @@ def test_provider_kill(installation, observer, subtests):
     # Nothing else fails, so a closed connection must not get a lease.
     leases = {sdk: LEASES[sdk] if sdk.http else 0 for sdk in SDKS}
     check_measurements(observer, subtests, leases)
+
+
+# The tests with an evacuation come last, because its longer leases outlast the test. For example,
+# a Rust client that was moved has 100 s after the restart of a member, even if it is killed then.
+
+
+@changes_firewall
+def test_long_cut(installation, observer, subtests):
+    fault = partial(injection.cut_off, nodes=installation.nodes)
+    observer.hit_each_sdk(fault, at_least=LONG_CUT)
+    check_measurements(observer, subtests)
+
+
+@changes_firewall
+def test_all_cut(installation, observer, subtests):
+    nodes = installation.nodes
+    fault = injection.together(*(injection.cut_off(node, nodes) for node in nodes))
+    # After `heartbeat_lease`, a node may by chance have missed all heartbeats of Java 1.4.
+    observer.observe(fault, [], nodes[0], at_least=SILENCE - 10)
+    check_measurements(observer, subtests)
+
+
+@pytest.mark.parametrize(
+    "loss", [injection.killed, pytest.param(injection.powered_off, marks=changes_firewall)]
+)
+def test_last_survivor(installation, observer, subtests, loss):
+    survivor, *others = installation.nodes
+    fault = injection.together(*(loss(node) for node in others))
+    returning = list(installation.providers)
+    if loss is injection.powered_off and not installation.proxy:
+        # This SDK waits minutes for each silent machine. If the survivor has sent it there, it must
+        # stay listed all the same. The clients of the lost nodes only have their node lease.
+        installation.gather(RUST, survivor)
+        returning = [provider for provider in returning if provider.sdk is not RUST]
+    observer.observe(fault, returning, survivor, kills=False, at_least=LONG_CUT)
+    check_measurements(observer, subtests)
 
 
 @pytest.mark.parametrize("sdk", SDKS)
