@@ -157,21 +157,25 @@ def check_changes(mirror):
 
 
 def check_health(mirror):
-    mirror.java.command("batch")
+    """Roster has the true health from its first read on, with and without protection."""
     true_health = {8010: True, 8011: False, 8020: True}
-    wait_for_value(lambda: mirror.instances("healthy"), true_health)
+    mirror.source.write("PUT", "ns/service", serviceName="orders", protectThreshold=0.75)
+    mirror.java.command("batch")
+    wait_until(lambda: 8011 in mirror.instances("ip"), WAIT, "the unhealthy instance")
+    assert mirror.instances("healthy") == true_health
 
     # At the protection threshold, even the catalog of r-nacos calls every instance healthy.
-    mirror.source.write("PUT", "ns/service", serviceName="orders", protectThreshold=0.75)
     catalog = json.loads(mirror.source.get("/nacos/v1/ns/catalog/instances?serviceName=orders"))
     assert [instance["healthy"] for instance in catalog["list"]] == [True] * 3
-    settings = "/nacos/v1/ns/service?serviceName=orders"
-    wait_for_value(lambda: mirror.target.read(settings).get("protectThreshold"), 0.75)
 
-    # A later change proves that Roster has read the service again.
-    mirror.go.command("update 3")
-    wait_for_value(lambda: mirror.instances("weight").get(8020), 3)
-    assert mirror.instances("healthy") == true_health
+    settings = "/nacos/v1/ns/service?serviceName=orders"
+    for threshold, weight in [(0.25, 3), (0.75, 4)]:
+        mirror.source.write("PUT", "ns/service", serviceName="orders", protectThreshold=threshold)
+        # A later change proves that Roster has read the service again.
+        mirror.go.command(f"update {weight}")
+        wait_for_value(lambda: mirror.instances("weight").get(8020), weight)
+        wait_for_value(lambda: mirror.target.read(settings).get("protectThreshold"), threshold)
+        assert mirror.instances("healthy") == true_health
 
 
 def check_disabled_instance(mirror):

@@ -31,6 +31,15 @@ pub(super) struct InstanceCounts {
     healthy: u64,
 }
 
+impl From<&ServiceEntry> for InstanceCounts {
+    fn from(entry: &ServiceEntry) -> Self {
+        Self {
+            total: entry.ip_count,
+            healthy: entry.healthy_instance_count,
+        }
+    }
+}
+
 /// A hash of the instances as a push shows them, independent of their order. It tells whether a
 /// push differs from the last read.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -228,11 +237,8 @@ impl NacosServer {
         let mut services = Vec::new();
         let mut distinct_names = BTreeSet::new();
         for entry in entries {
+            let counts = InstanceCounts::from(&entry);
             let name = entry.name;
-            let counts = InstanceCounts {
-                total: entry.ip_count,
-                healthy: entry.healthy_instance_count,
-            };
             match ServiceKey::new(namespace, &entry.group_name, &name) {
                 Ok(key) => services.push((key, counts)),
                 Err(error) => {
@@ -254,12 +260,8 @@ impl NacosServer {
     }
 
     /// Reads the settings, clusters and instances of a service. The result is empty if the service
-    /// does not exist. `counts` come from the list of services, and are needed only for r-nacos.
-    pub(super) async fn service(
-        &self,
-        key: &ServiceKey,
-        counts: InstanceCounts,
-    ) -> Result<SourceService, BridgeError> {
+    /// does not exist.
+    pub(super) async fn service(&self, key: &ServiceKey) -> Result<SourceService, BridgeError> {
         // Before Nacos 3, the name must repeat the group.
         let grouped = key.grouped().to_string();
         let names = [
@@ -268,7 +270,7 @@ impl NacosServer {
             ("serviceName", self.by_version(grouped.as_str(), &key.name)),
         ];
         if self.dialect == Dialect::RNacos {
-            return self.service_of_r_nacos(key, &names, counts).await;
+            return self.service_of_r_nacos(key, &names).await;
         }
 
         let mut service = SourceService::default();
@@ -384,12 +386,12 @@ impl NacosServer {
         &self,
         key: &ServiceKey,
         names: &[(&str, &str)],
-        counts: InstanceCounts,
     ) -> Result<SourceService, BridgeError> {
         let mut service = SourceService::default();
         // r-nacos ignores the cluster, so one request reads all instances.
         self.read_instances(key, names, DEFAULT_CLUSTER, &mut service)
             .await?;
+        let counts = self.current_counts(key).await?;
         if counts.healthy < counts.total {
             self.correct_health(names, &mut service).await?;
         }
@@ -420,6 +422,27 @@ impl NacosServer {
             Err(error) => return Err(error),
         }
         Ok(service)
+    }
+
+    /// Asks r-nacos for the counts of one service, which are zero if it does not exist. Those of
+    /// the last listing would not do, because they lack the change that a push has just announced.
+    async fn current_counts(&self, key: &ServiceKey) -> Result<InstanceCounts, BridgeError> {
+        let params = [
+            ("namespaceId", key.namespace.as_str()),
+            ("groupNameParam", &key.group),
+            ("serviceNameParam", &key.name),
+        ];
+
+        // The filter also matches longer names (r-nacos 0.8.8).
+        let mut counts = InstanceCounts::default();
+        let mut visit = |entry: ServiceEntry| {
+            if entry.group_name == key.group && entry.name == key.name {
+                counts = InstanceCounts::from(&entry);
+            }
+        };
+        self.visit_pages("/v1/ns/catalog/services", &params, 1_000, &mut visit)
+            .await?;
+        Ok(counts)
     }
 
     /// Asks r-nacos for the true health of each instance, if its catalog has called all of them

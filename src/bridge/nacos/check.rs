@@ -14,7 +14,7 @@ use crate::{
         Dialect, NacosServer,
         connection::NacosConnection,
         members::names_member,
-        queue::{ItemSummary, SourceItem},
+        queue::SourceItem,
         session::{MigrationSession, PARALLEL},
     },
     remote::BridgeError,
@@ -219,16 +219,14 @@ async fn read_all(
     session: &MigrationSession<'_>,
     listing: SourceListing,
 ) -> Result<(), BridgeError> {
-    let read = |(item, summary): (SourceItem, Option<ItemSummary>)| async move {
-        let read = session
-            .synchronize(&item, summary.unwrap_or_default().counts, None, &mut None)
-            .await;
+    let read = |item: SourceItem| async move {
+        let read = session.synchronize(&item, None, &mut None).await;
         session.task.set_differences(
             &item,
             read.unwrap_or_else(|error| vec![item.unreadable(&error)]),
         );
     };
-    stream::iter(listing)
+    stream::iter(listing.into_keys())
         .for_each_concurrent(PARALLEL, read)
         .await;
     session.nacos.ensure_not_restarted().await

@@ -325,7 +325,7 @@ impl NacosMirror<'_> {
         let mut digest = None;
         let read = self
             .session
-            .synchronize(&item, summary.counts, state.announced_at, &mut digest)
+            .synchronize(&item, state.announced_at, &mut digest)
             .await;
         // A failed read must not remove the instances that were imported before.
         if read.is_err()

@@ -9,7 +9,6 @@ use tokio::time::{Instant, timeout};
 use crate::{
     nacos::{
         NacosServer,
-        catalog::InstanceCounts,
         members::{MEMBER_TIMEOUT, SourceEndpoints},
     },
     remote::BridgeError,
@@ -34,7 +33,7 @@ impl ExportSample {
         match self {
             Self::Connection(id) => Ok(server.client_ids().await?.contains(id)),
             Self::Instance(key, wanted) => {
-                let service = server.service(key, InstanceCounts::default()).await?;
+                let service = server.service(key).await?;
                 Ok(service
                     .ephemeral
                     .iter()

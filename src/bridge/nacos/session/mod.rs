@@ -26,7 +26,7 @@ use self::copy::IntactVerdict;
 use crate::{
     blocker::{BlockerKind, Difference},
     nacos::{
-        catalog::{InstanceCounts, PushDigest},
+        catalog::PushDigest,
         connection::NacosConnection,
         queue::{ItemSummary, SourceItem, SourceListing},
     },
@@ -277,12 +277,11 @@ impl<'a> MigrationSession<'a> {
     /// Reads an item from Nacos and, in the mode `Follow`, makes both sides equal. Returns the
     /// remaining differences.
     ///
-    /// `counts` come from the list of services, and `announced_at` is when a change of the item was
-    /// announced. For a service, `digest` is set to the hash of the instances that were read.
+    /// `announced_at` is when a change of the item was announced. For a service, `digest` is set to
+    /// the hash of the instances that were read.
     pub(super) async fn synchronize(
         &self,
         item: &SourceItem,
-        counts: InstanceCounts,
         announced_at: Option<Tick>,
         digest: &mut Option<PushDigest>,
     ) -> Differences {
@@ -291,7 +290,7 @@ impl<'a> MigrationSession<'a> {
             SourceItem::Accounts => self.sync_accounts().await,
             SourceItem::Config(key) => self.sync_config(key, announced_at.is_some()).await,
             SourceItem::Service(key) => {
-                let service = self.nacos.server.service(key, counts).await?;
+                let service = self.nacos.server.service(key).await?;
                 *digest = Some(service.digest);
                 self.sync_service(key, service, announced_at).await
             }
