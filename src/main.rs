@@ -27,6 +27,14 @@ static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 /// free such blocks often, so a node would hold much unused memory (`docs/design/load.md`).
 const IMMEDIATE_PURGE_KIB: c_long = 512;
 
+/// A thread gives up its empty pages after this many allocations on mimalloc's slow path. A smaller
+/// value has the same effect.
+///
+/// Roster cannot call [`roster_runtime::release_memory`] in the threads of sled, and they allocate
+/// rarely. With the default of 10,000 and ten writes per second, they would keep megabytes of free
+/// memory for an hour.
+const ALLOCATIONS_PER_COLLECTION: c_long = 1_000;
+
 /// A thread of tokio's blocking pool ends when it has had no task for this long.
 ///
 /// The pool grows while the disk or the CPU is slow, and its threads then take turns. With tokio's
@@ -86,6 +94,7 @@ fn configure_allocator() {
         sys::mi_option_arena_purge_immediate_size,
         IMMEDIATE_PURGE_KIB,
     );
+    option_set(sys::mi_option_generic_collect, ALLOCATIONS_PER_COLLECTION);
 
     // Only the thread that owns a page can reuse its free blocks, and many threads of a node rarely
     // allocate. So a thread gives up each page that is full. When it frees a block there, it takes
