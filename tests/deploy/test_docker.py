@@ -233,13 +233,17 @@ class TestWithOwnKernel:
         assert not doctor_warns()
 
         while not doctor_warns():
-            assert published < 300, "the kernel kills the node at about 450 configs"
+            assert published < 300, "the first warning is late"
             publish(20)
         log.info("doctor warns at %d configs", published)
 
-        # The warning comes in time: the node takes more, and the condition of the alert holds.
-        publish(60)
-        assert metric("roster_memory_required_bytes") > metric("roster_memory_limit_bytes")
+        # The working set swings by about 15 MiB, so the warning comes and goes up to about 360
+        # configs. It must be steady while the node still takes more.
+        publish(400 - published)
+        for _ in range(20):
+            assert metric("roster_memory_required_bytes") > 128 << 20, f"at {published} configs"
+            publish(5)
+        assert doctor_warns()
 
         docker.sh("docker update --memory 512m --memory-swap 512m limited")
         wait_for(doctor_warns, False)
