@@ -238,7 +238,7 @@ class TestWithOwnKernel:
         log.info("doctor warns at %d configs", published)
 
         # The working set swings by about 15 MiB, so the warning comes and goes up to about 360
-        # configs. It must be steady while the node still takes more.
+        # configs. From 400 on, the warning must be steady, and the node must still accept configs.
         publish(400 - published)
         for _ in range(20):
             assert metric("roster_memory_required_bytes") > 128 << 20, f"at {published} configs"
