@@ -5,7 +5,7 @@ use roster_model::{
     DEFAULT_NAMESPACE, Namespace, NamespaceOperation, ParamError, ParamName, Proposal, check_param,
     limits,
 };
-use roster_ops::names::{Presence, is_registered};
+use roster_ops::names::Presence;
 use roster_schema::{
     CHANGED, ChangeResponse, CreateNamespaceRequest, DeleteNamespaceParams, ErrorCode,
     NamespaceEntry, NoInput,
@@ -109,7 +109,7 @@ fn check_empty(context: &Context, id: &str) -> ApiResult<()> {
     let services = reader
         .complete()?
         .services(Some(id))
-        .filter(|service| is_registered(&service.view()))
+        .filter(|service| service.view().listed)
         .count();
     if configs == 0 && services == 0 {
         return Ok(());

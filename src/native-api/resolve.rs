@@ -23,7 +23,7 @@ use roster_model::{
 };
 use roster_ops::{
     configs::search::ConfigFilter,
-    names::{Presence, is_registered, is_typo, nearest},
+    names::{Presence, is_typo, nearest},
     reads::AllServices,
 };
 use roster_schema::{
@@ -242,7 +242,7 @@ async fn authorize_service(
 }
 
 fn is_registered_here(context: &Context, key: &Authorized<ServiceKey>) -> bool {
-    matches!(context.api.service(key), Ok(Some((_, view))) if is_registered(&view))
+    matches!(context.api.service(key), Ok(Some((_, view))) if view.listed)
 }
 
 async fn require_service(context: &Context, key: &Authorized<ServiceKey>) -> ApiResult<()> {

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use parking_lot::Mutex;
-use roster_model::{HybridTime, ServiceKey, Tick};
+use roster_model::{EventKind, HybridTime, ServiceKey, Tick};
 
 use crate::registry::{
     Change, ClientNo, Registry, ServiceNo, ServiceView, SharedPublisher,
@@ -27,7 +27,8 @@ pub(super) struct ServiceCommit<'a> {
 
 impl ServiceCommit<'_> {
     /// Replaces a client's publication in the locked service, or removes it if `new` is `None`, and
-    /// records that in the history and the trace. Returns the old publication.
+    /// records that in the history and the trace. The first publication also lists the service.
+    /// Returns the old publication.
     fn replace_publisher(
         &mut self,
         now: Tick,
@@ -64,7 +65,20 @@ impl ServiceCommit<'_> {
         self.record_publisher_change(old_publisher, new_publisher, ended_statuses_hash);
         self.trace_publisher(old.as_ref(), new);
         self.set_ephemeral(is_ephemeral);
+        if new.is_some() {
+            self.set_listed(true);
+        }
         old
+    }
+
+    /// Makes the service appear in lists of services or disappear from them, and records that for
+    /// watchers and the flight recorder. Does nothing if that changes nothing.
+    pub(super) fn set_listed(&mut self, listed: bool) {
+        if self.view.listed != listed {
+            self.view.takes_any_kind &= listed;
+            self.note_listed(listed);
+            self.trace_event(None, EventKind::Listed(listed));
+        }
     }
 
     /// Makes a listed service ephemeral or persistent. For watchers, a service that changes its
@@ -83,7 +97,8 @@ impl Registry {
     /// callers again, and notes whether subscribers or only watchers must be notified.
     ///
     /// No reader sees the changed service before the history has the change. Readers of the history
-    /// may see a part of a commit, and can resume from there.
+    /// may see a part of a commit, and can resume from there. Other threads read the service
+    /// between any two commits, so each must leave it consistent.
     pub(super) fn commit<T>(
         &mut self,
         number: ServiceNo,
@@ -92,7 +107,9 @@ impl Registry {
         let revision = self.next_revision();
         let service = &self.services[number.slot()];
         let key = &service.key;
-        let view = &mut *service.lock();
+        let mut guard = service.lock();
+        let view = &mut *guard;
+        let was_listed = view.listed;
         let last_change = view.last_change;
         let was_failed_over = view.standby_site().is_some();
 
@@ -105,6 +122,10 @@ impl Registry {
             statuses: &mut self.statuses,
         };
         let result = change(&mut commit);
+        debug_assert!(
+            commit.view.listed || commit.view.publications.is_empty(),
+            "{key} has instances, and is not listed"
+        );
 
         self.suspects
             .update_ejections(number, &mut commit, last_change);
@@ -121,6 +142,18 @@ impl Registry {
             self.changes.events.push(Change::ServiceChanged(number));
         } else if view.last_change != last_change {
             self.changes.unpushed.push(key.clone());
+        }
+
+        // Readers lock the index before a service, so the service must be unlocked first.
+        let is_listed = view.listed;
+        drop(guard);
+        if is_listed != was_listed {
+            self.views.write_index().set_listed(service, is_listed);
+            if is_listed {
+                self.size.services += 1;
+            } else {
+                self.size.services -= 1;
+            }
         }
         result
     }

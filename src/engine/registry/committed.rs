@@ -112,7 +112,7 @@ impl Registry {
             return;
         }
         self.service(number).lock().ephemeral = ephemeral;
-        self.set_listed(number, true);
+        self.commit(number, |commit| commit.set_listed(true));
         let expiry = self.now + self.limits.empty_service_expiry;
         self.empty_services.add(number, (), expiry);
     }
@@ -205,7 +205,7 @@ impl Registry {
             self.services_with_settings.remove(&number);
         }
         if matches!(key, CommittedKey::Service(_)) && self.empty_services.remove(number).is_some() {
-            self.set_listed(number, false);
+            self.commit(number, |commit| commit.set_listed(false));
         }
         self.forget_if_unused(number);
     }

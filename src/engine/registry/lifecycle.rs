@@ -2,7 +2,7 @@
 
 use std::{hash::BuildHasher as _, sync::Arc};
 
-use roster_model::{EventKind, ServiceKey, limits};
+use roster_model::{ServiceKey, limits};
 
 use crate::registry::{Change, Registry, ServiceNo};
 
@@ -25,25 +25,6 @@ impl Registry {
             self.hasher.hash_one(&self.services[number.slot()].key)
         });
         number
-    }
-
-    /// Makes a service appear in lists of services or disappear from them, and records that for
-    /// watchers and the flight recorder. `listed` must differ from the current value, or the counts
-    /// go wrong.
-    pub(super) fn set_listed(&mut self, number: ServiceNo, listed: bool) {
-        self.commit(number, |commit| {
-            commit.view.takes_any_kind &= listed;
-            commit.note_listed(listed);
-            commit.trace_event(None, EventKind::Listed(listed));
-        });
-        self.views
-            .write_index()
-            .set_listed(self.service(number), listed);
-        self.size.services = if listed {
-            self.size.services + 1
-        } else {
-            self.size.services - 1
-        };
     }
 
     /// Removes a service if it is unlisted and has no publishers, subscribers or settings.
@@ -78,7 +59,7 @@ impl Registry {
             let Some((number, ())) = self.empty_services.pop_due(self.now) else {
                 break;
             };
-            self.set_listed(number, false);
+            self.commit(number, |commit| commit.set_listed(false));
             // What operators set on the service expires later, counting from now.
             if let Some(record) = &mut self.service(number).lock().record {
                 Arc::make_mut(record).idle_since = self.now;

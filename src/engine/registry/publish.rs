@@ -142,8 +142,7 @@ impl Registry {
 
         // The first instance decides whether a new service is ephemeral.
         let is_first = service.publications.is_empty();
-        let is_new = !service.listed;
-        if is_new {
+        if !service.listed {
             service.ephemeral = !publisher.client.id.is_persistent();
         }
         drop(service);
@@ -156,9 +155,6 @@ impl Registry {
             None => publisher.client.lock().publishes.insert(number),
         }
 
-        if is_new {
-            self.set_listed(number, true);
-        }
         if is_first {
             self.empty_services.remove(number);
             self.changes.events.push(Change::ServiceAppeared(number));

@@ -34,11 +34,6 @@ pub enum Presence {
     OnlyAt(CompactString),
 }
 
-/// Whether a service exists for operators. Subscribers alone do not make one.
-pub fn is_registered(view: &ServiceView) -> bool {
-    view.listed || !view.publications.is_empty()
-}
-
 fn has_address(view: &ServiceView, ip: &str, port: u16) -> bool {
     view.publications
         .values()
@@ -116,7 +111,7 @@ impl Ops {
                 || views.listeners.has_namespace(namespace)
                 || views.services(Some(namespace)).any(|service| {
                     let view = service.view();
-                    is_registered(&view) || !view.subscribers.is_empty()
+                    view.listed || !view.subscribers.is_empty()
                 }));
         }
 
@@ -130,7 +125,7 @@ impl Ops {
         };
         Ok(match &request.ip {
             Some(ip) => u16::try_from(request.port).is_ok_and(|port| has_address(&view, ip, port)),
-            None => is_registered(&view),
+            None => view.listed,
         })
     }
 }

@@ -7,7 +7,7 @@ use roster_engine::acl::OperationId;
 use roster_model::{ConfigKey, Language, ServiceKey, WatchedName, phrase};
 
 use super::{
-    has_address, is_registered,
+    has_address,
     similarity::{NameParts, is_slip, is_typo, nearest, rank},
 };
 use crate::{Ops, blocking::run_blocking};
@@ -159,7 +159,7 @@ impl Ops {
         let candidates = neighbours
             .chain(views.namesakes(&typed.name))
             .chain(others.filter(|service| service.key.namespace != typed.namespace))
-            .filter(|service| is_registered(&service.view()))
+            .filter(|service| service.view().listed)
             .map(|service| WatchedName::Service(service.key.clone()));
         Some(candidates.collect())
     }

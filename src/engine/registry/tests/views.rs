@@ -400,3 +400,27 @@ fn readers_and_the_node_never_deadlock() {
     done.store(true, std::sync::atomic::Ordering::Relaxed);
     reader.join().expect("no panic");
 }
+
+#[test]
+#[expect(clippy::disallowed_methods, reason = "it tests concurrent readers")]
+fn a_reader_that_sees_the_first_instance_sees_the_service_listed() {
+    let mut scene = Scene::new();
+    let service = key("", "", "s");
+    // The subscriber keeps the service in the registry while it is unlisted.
+    scene.subscribe("a", &service, "");
+    let shared = scene.registry.views().find(&service).expect("subscribed");
+
+    let node = std::thread::spawn(move || {
+        for _ in 0..100 * proptest::test_runner::Config::default().cases {
+            scene.register("a", &service, &[instance(1)]);
+            scene.deregister("a", &service);
+            scene.now = scene.now + 60_001;
+            scene.change(Registry::expire);
+        }
+    });
+    while !node.is_finished() {
+        let view = shared.view();
+        assert!(view.listed || view.publications.is_empty());
+    }
+    node.join().expect("no panic");
+}
