@@ -229,8 +229,13 @@ impl Views {
             .cloned()
             .collect();
         drop(index);
+
+        // A service may have got its first instance since the index was read.
         some.into_iter()
-            .filter(|service| !service.lock().subscribers.is_empty())
+            .filter(|service| {
+                let view = service.lock();
+                !view.listed && !view.subscribers.is_empty()
+            })
             .collect()
     }
 

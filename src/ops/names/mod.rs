@@ -34,6 +34,17 @@ pub enum Presence {
     OnlyAt(CompactString),
 }
 
+impl Presence {
+    /// Combines this result with that of a later lookup. A node that had the name, and is silent
+    /// now, has not said that the name is gone.
+    fn followed_by(self, later: Self) -> Self {
+        match (&self, &later) {
+            (Self::OnlyAt(node), Self::Missing(silent)) if silent.contains(node) => self,
+            _ => later,
+        }
+    }
+}
+
 fn has_address(view: &ServiceView, ip: &str, port: u16) -> bool {
     view.publications
         .values()
@@ -78,12 +89,12 @@ impl Ops {
         };
 
         let deadline = Instant::now() + REPLICATION_TIMEOUT;
-        loop {
-            match self.look_up(&request).await? {
-                Presence::OnlyAt(_) if Instant::now() < deadline => sleep(PAUSE).await,
-                presence => return Ok(presence),
-            }
+        let mut presence = self.look_up(&request).await?;
+        while matches!(presence, Presence::OnlyAt(_)) && Instant::now() < deadline {
+            sleep(PAUSE).await;
+            presence = presence.followed_by(self.look_up(&request).await?);
         }
+        Ok(presence)
     }
 
     async fn look_up(&self, request: &LookupRequest) -> Result<Presence, NodeError> {
@@ -127,5 +138,20 @@ impl Ops {
             Some(ip) => u16::try_from(request.port).is_ok_and(|port| has_address(&view, ip, port)),
             None => view.listed,
         })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_name_is_not_missing_because_the_node_that_had_it_has_fallen_silent() {
+        let at_a = || Presence::OnlyAt("a".into());
+        let unless_at = |silent: &str| Presence::Missing(vec![silent.into()]);
+
+        assert_eq!(at_a().followed_by(unless_at("a")), at_a());
+        assert_eq!(at_a().followed_by(unless_at("b")), unless_at("b"));
+        assert_eq!(at_a().followed_by(Presence::Found), Presence::Found);
     }
 }
