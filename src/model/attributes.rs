@@ -2,7 +2,7 @@
 
 use compact_str::CompactString;
 
-use crate::{Millis, limits};
+use crate::{Fingerprint, Millis, limits};
 
 /// How a client describes itself (Nacos `ClientAttributes`). Used for lists, message limits and
 /// leases, and to recognize a client after it reconnected.
@@ -86,6 +86,16 @@ impl Attributes {
     /// The family of its SDK.
     pub fn sdk(&self) -> Sdk {
         Sdk::of(&self.agent)
+    }
+
+    /// A hash that recognizes a program when it connects again. The protocol has no id for that, so
+    /// programs with the same SDK, application and host count as one.
+    pub fn program(&self) -> u64 {
+        let mut program = Fingerprint::default();
+        for text in [&self.agent, &self.app, &self.host] {
+            program.text(text);
+        }
+        program.finish()
     }
 
     /// Whether the way to move this client is to close its connection: it ignores a

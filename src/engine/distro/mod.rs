@@ -147,6 +147,9 @@ pub(crate) struct Distro {
     /// Until then, clients that an evacuation has moved may be at members that this node does not
     /// hear, so their leases are extended.
     pub(crate) keeps_evacuated_until: Tick,
+    /// The programs that an evacuation has moved, each until a node lease after its last move. The
+    /// key is [`roster_model::Attributes::program`].
+    evacuees: DelayedTasks<u64, ()>,
     /// Until then, evacuated Rust clients may still wait for a machine that has restarted.
     awaits_rust_clients_until: Tick,
     counts: DistroCounts,
@@ -179,6 +182,7 @@ impl Distro {
             reconcile_from: None,
 
             keeps_evacuated_until: Tick::default(),
+            evacuees: DelayedTasks::default(),
             awaits_rust_clients_until: Tick::default(),
             last_disruption: Tick::default(),
             counts: DistroCounts::default(),

@@ -88,29 +88,42 @@ impl Distro {
         number: RecordNo,
         registry: &Registry,
     ) -> Option<Millis> {
-        let mut end = self.orphans.due(number)?;
+        let end = self.orphans.due(number)?;
         let lease = self.orphans.get(number)?;
-        if self.awaits_rust_client(now, self.records.get(number), lease, registry) {
-            end = end.max(self.awaits_rust_clients_until);
-        }
-        Some(end.since(now))
+        let awaited_until = self.awaited_until(self.records.get(number), lease, registry);
+        Some(end.max(awaited_until.unwrap_or(end)).since(now))
     }
 
-    /// Whether this node has sent the Rust client of `record` away, and the client may not have
-    /// noticed yet that the machine to which it connects is running again.
-    fn awaits_rust_client(
+    /// Gives a client that an evacuation moves a whole node lease from `now`, also for what it has
+    /// published over earlier connections. A client that returns may be moved again before it has
+    /// registered: Python 3.2.0 tries that only every 30 s.
+    pub(crate) fn await_evacuee(&mut self, now: Tick, client: &Attributes) {
+        let program = client.program();
+        self.evacuees.remove(program);
+        self.evacuees
+            .add(program, (), now + self.node_lease(client));
+    }
+
+    /// Until when the client of `record` may need to register again, if it was moved and this node
+    /// has sent it away. The time may have passed.
+    fn awaited_until(
         &self,
-        now: Tick,
         record: &PublicationRecord,
         lease: &Lease,
         registry: &Registry,
-    ) -> bool {
-        now < self.awaits_rust_clients_until
-            && lease.closed == Some(CloseReason::Moved)
-            && record.owner().node == self.this.node
-            && record
-                .location
-                .is_some_and(|(_, client)| registry.client(client).attributes().sdk() == Sdk::Rust)
+    ) -> Option<Tick> {
+        if lease.closed != Some(CloseReason::Moved) {
+            return None;
+        }
+        let (_, client) = record.location?;
+        let attributes = registry.client(client).attributes();
+        let after_last_move = self.evacuees.due(attributes.program());
+
+        // A Rust client may not have noticed yet that the machine to which it connects runs again.
+        if attributes.sdk() == Sdk::Rust && record.owner().node == self.this.node {
+            return after_last_move.max(Some(self.awaits_rust_clients_until));
+        }
+        after_last_move
     }
 
     /// For how many milliseconds the tombstone of a removed publication is needed.
@@ -363,6 +376,11 @@ impl Distro {
 
         self.end_due_leases(now, registry, members, &mut may_remove, &mut actions);
         self.forget_expired(now, members);
+        for _ in 0..limits::EXPIRED_PER_POLL {
+            if self.evacuees.pop_due(now).is_none() {
+                break;
+            }
+        }
         actions
     }
 
@@ -437,11 +455,13 @@ impl Distro {
         lease: &Lease,
         registry: &Registry,
     ) -> bool {
-        // A replica does not say why its connection ended.
+        // A replica may not say why its connection ended.
         let may_have_moved =
             record.owner().is_detached() && matches!(lease.closed, None | Some(CloseReason::Moved));
         let is_awaited = now < self.keeps_evacuated_until
-            || self.awaits_rust_client(now, record, lease, registry);
+            || self
+                .awaited_until(record, lease, registry)
+                .is_some_and(|end| now < end);
         if !may_have_moved || !is_awaited {
             return false;
         }
@@ -571,6 +591,7 @@ impl Distro {
     /// which no node served, must not count against clients.
     pub(crate) fn postpone_leases(&mut self, by: Millis) {
         self.orphans.postpone(by);
+        self.evacuees.postpone(by);
         self.discount_silences(by);
         for since in self.ended.values_mut() {
             *since = *since + by;

@@ -24,7 +24,7 @@ use crate::{
 /// reconnected by then. The shortest node lease leaves 12 s more for the moves.
 const START_MILLIS: Millis = 8_000;
 /// How long instances are still kept after the evacuation. The links to the members return one by
-/// one, and the clients that were asked last may not have registered again yet.
+/// one, and only then does this node learn which clients have registered there.
 const SETTLE_MILLIS: Millis = 15_000;
 
 /// The pace: [`MOVES_PER_BATCH`] clients in this time, or 1,000 a second.
@@ -96,8 +96,8 @@ struct Evacuation {
 /// A connection that is to be moved.
 #[derive(Clone, Copy, Debug)]
 struct Evacuee {
-    /// Recognizes the client if it returns. The protocol has no id for a program, so this is a hash
-    /// of its SDK, application and host, or of the source address of a watcher.
+    /// Recognizes the client if it returns: [`roster_model::Attributes::program`], or a hash of
+    /// the source address of a watcher.
     program: u64,
     /// None for a watcher.
     sdk: Option<Sdk>,
@@ -109,20 +109,17 @@ struct Evacuee {
 
 impl Evacuee {
     fn new(id: &ClientId, registry: &Registry) -> Self {
-        let mut program = Fingerprint::default();
-        let mut sdk = None;
-        if let Some(client) = registry.client_no(id) {
+        let (program, sdk) = if let Some(client) = registry.client_no(id) {
             let attributes = registry.client(client).attributes();
-            for text in [&attributes.agent, &attributes.app, &attributes.host] {
-                program.text(text);
-            }
-            sdk = Some(attributes.sdk());
+            (attributes.program(), Some(attributes.sdk()))
         } else {
-            program.text(id.host_port().0);
-        }
+            let mut source = Fingerprint::default();
+            source.text(id.host_port().0);
+            (source.finish(), None)
+        };
 
         Self {
-            program: program.finish(),
+            program,
             sdk,
             attempts: 0,
             is_asked: false,
@@ -384,7 +381,7 @@ impl Node {
         };
     }
 
-    fn move_batch(&self, now: Tick, evacuation: &mut Evacuation, out: &mut Vec<Output>) {
+    fn move_batch(&mut self, now: Tick, evacuation: &mut Evacuation, out: &mut Vec<Output>) {
         if now < evacuation.next_batch {
             return;
         }
@@ -418,6 +415,10 @@ impl Node {
                     .add(id, evacuee, now + FAST_RETRY_MILLIS);
             } else {
                 evacuation.record_attempt(now, id.clone(), evacuee);
+                if let Some(client) = client {
+                    self.distro
+                        .await_evacuee(now, self.registry.client(client).attributes());
+                }
                 out.push(Output::Move(id));
             }
         }

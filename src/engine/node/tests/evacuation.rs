@@ -196,3 +196,49 @@ fn a_rust_client_gets_no_such_time_if_the_machines_have_been_running() {
     nodes.pass(20_000);
     assert_eq!(nodes.counts("s"), [0, 0, 0]);
 }
+
+/// Python 3.2.0 registers again only every 30 s, so it may be sent away many times before it does.
+#[test]
+fn each_move_of_a_returning_client_renews_its_lease_and_not_that_of_another_program() {
+    let python = |app: &str| Attributes {
+        app: app.into(),
+        ..Attributes::new("Nacos-Python-Client:v3.2.0", "")
+    };
+    let lease = SETTINGS.leases.node.of(roster_model::Sdk::Python);
+
+    for do_members_restart in [true, false] {
+        let mut nodes = Nodes::start(3);
+        for (port, app) in [(1, "returns"), (2, "dies")] {
+            nodes.handle(0, Input::Connect(app.into(), python(app)));
+            nodes.publish(0, app, app, port);
+        }
+        cut_off(&mut nodes);
+        nodes.pass(10_000);
+        for (_, client) in std::mem::take(&mut nodes.moves) {
+            nodes.handle(0, Input::Disconnect(client, CloseReason::Moved));
+        }
+
+        // The first leases are over when one client is moved again, just before the cut ends.
+        nodes.pass(2 * lease);
+        nodes.handle(0, Input::Connect("again".into(), python("returns")));
+        nodes.pass(1_100);
+        assert_eq!(nodes.moves.len(), 1);
+        nodes.handle(0, Input::Disconnect("again".into(), CloseReason::Moved));
+        if do_members_restart {
+            nodes.kill(1);
+            nodes.kill(2);
+            nodes.mend();
+            nodes.run(1);
+            nodes.run(2);
+        } else {
+            nodes.mend();
+        }
+
+        nodes.pass(20_000);
+        assert_eq!(nodes.counts("dies"), [0, 0, 0]);
+        nodes.pass(lease - 22_000);
+        assert_eq!(nodes.counts("returns"), [1, 1, 1]);
+        nodes.pass(5_000);
+        assert_eq!(nodes.counts("returns"), [0, 0, 0]);
+    }
+}
