@@ -75,7 +75,7 @@ pub struct Connection {
     pub close_reason: Option<CloseReason>,
     /// When the pause of its node began, if the node found it closed afterwards.
     pub closed_in_pause: Option<Micros>,
-    /// Whether its node was cut off, and asked the client to move.
+    /// Whether a node that was cut off asked the client to move, over it or a later connection.
     pub is_evacuated: bool,
     /// The services that were ever registered over it.
     pub services: BTreeSet<u8>,

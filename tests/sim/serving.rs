@@ -312,8 +312,10 @@ impl World {
         let client = session.client;
 
         self.oracle.move_requests += 1;
-        if let Some(facts) = self.oracle.connections.get_mut(id) {
-            facts.is_evacuated = true;
+        // The move also renews the leases that earlier moves of the client have begun.
+        for (other, facts) in &mut self.oracle.connections {
+            let was_moved = facts.close_reason == Some(CloseReason::Moved);
+            facts.is_evacuated |= other == id || (facts.client == client && was_moved);
         }
         if self.clients[client].kind.attributes().moves_when_closed() {
             self.tell(host, connection, |connection| AtClient::Lost { connection });

@@ -144,9 +144,9 @@ pub(crate) struct Distro {
     /// The last time at which the members changed or could not all reach each other. Tombstones are
     /// kept longer after that.
     last_disruption: Tick,
-    /// Until then, clients that an evacuation has moved may be at members that this node does not
-    /// hear, so their leases are extended.
-    pub(crate) keeps_evacuated_until: Tick,
+    /// The last time at which this node was evacuating. The clients that it has moved may be at
+    /// members that it does not hear, so their leases are extended.
+    pub(crate) last_evacuating: Option<Tick>,
     /// The programs that an evacuation has moved, each until a node lease after its last move. The
     /// key is [`roster_model::Attributes::program`].
     evacuees: DelayedTasks<u64, ()>,
@@ -181,7 +181,7 @@ impl Distro {
             ended: BTreeMap::new(),
             reconcile_from: None,
 
-            keeps_evacuated_until: Tick::default(),
+            last_evacuating: None,
             evacuees: DelayedTasks::default(),
             awaits_rust_clients_until: Tick::default(),
             last_disruption: Tick::default(),

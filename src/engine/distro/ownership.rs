@@ -17,6 +17,9 @@ use crate::{
     registry::Registry,
 };
 
+/// How long instances are still kept after an evacuation. The links to the members return one by
+/// one, and only then does this node learn which clients have registered there.
+const SETTLE_MILLIS: Millis = 15_000;
 /// How long the lease of an evacuated Rust client is extended. Rust 0.8.3 has no timeout for
 /// connecting, so before it returns it waits for minutes for each machine that is switched off.
 const EVACUATED_RUST_MILLIS: Millis = 3_600_000;
@@ -88,10 +91,15 @@ impl Distro {
         number: RecordNo,
         registry: &Registry,
     ) -> Option<Millis> {
-        let end = self.orphans.due(number)?;
+        let mut end = self.orphans.due(number)?;
         let lease = self.orphans.get(number)?;
-        let awaited_until = self.awaited_until(self.records.get(number), lease, registry);
-        Some(end.max(awaited_until.unwrap_or(end)).since(now))
+        let record = self.records.get(number);
+        if let Some(awaited_until) = self.awaited_until(record, lease, registry)
+            && self.may_be_evacuated(now, record, lease, registry)
+        {
+            end = end.max(awaited_until);
+        }
+        Some(end.since(now))
     }
 
     /// Gives a client that an evacuation moves a whole node lease from `now`, also for what it has
@@ -151,7 +159,9 @@ impl Distro {
     ) -> Option<Arc<Cluster>> {
         for transition in std::mem::take(&mut members.transitions) {
             // A member that restarts during an evacuation may have been switched off.
-            if matches!(transition, Transition::Replaced(_)) && now < self.keeps_evacuated_until {
+            if matches!(transition, Transition::Replaced(_))
+                && self.was_evacuating(now, SETTLE_MILLIS)
+            {
                 self.awaits_rust_clients_until = now + RUST_RETURN_MILLIS;
             }
 
@@ -446,6 +456,11 @@ impl Distro {
         }
     }
 
+    /// Whether this node was evacuating in the last `within` milliseconds.
+    fn was_evacuating(&self, now: Tick, within: Millis) -> bool {
+        self.last_evacuating.is_some_and(|at| now < at + within)
+    }
+
     /// Whether an evacuation may have sent the client of `record` across the cut. Its publication
     /// then stays as long as those of the members over there, unless its successor is known.
     fn may_be_evacuated(
@@ -458,18 +473,24 @@ impl Distro {
         // A replica may not say why its connection ended.
         let may_have_moved =
             record.owner().is_detached() && matches!(lease.closed, None | Some(CloseReason::Moved));
-        let is_awaited = now < self.keeps_evacuated_until
-            || self
-                .awaited_until(record, lease, registry)
-                .is_some_and(|end| now < end);
-        if !may_have_moved || !is_awaited {
+        let Some((service, client)) = record.location.filter(|_| may_have_moved) else {
+            return false;
+        };
+        let sdk = registry.client(client).attributes().sdk();
+
+        // Another node that was cut off too may have moved the client again at the last moment.
+        let settle = match lease.closed {
+            Some(_) => self.leases.reconnect.of(sdk).max(SETTLE_MILLIS),
+            None => SETTLE_MILLIS,
+        };
+        let is_awaited = self
+            .awaited_until(record, lease, registry)
+            .is_some_and(|end| now < end);
+        if !is_awaited && !self.was_evacuating(now, settle) {
             return false;
         }
 
-        let Some((service, client)) = record.location else {
-            return false;
-        };
-        let limit = match registry.client(client).attributes().sdk() {
+        let limit = match sdk {
             Sdk::Rust => EVACUATED_RUST_MILLIS,
             _ => ALONE_MILLIS,
         };

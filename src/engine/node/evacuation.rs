@@ -23,9 +23,6 @@ use crate::{
 /// How long the node is cut off before the evacuation begins. After a cut of 5 s, the nodes have
 /// reconnected by then. The shortest node lease leaves 12 s more for the moves.
 const START_MILLIS: Millis = 8_000;
-/// How long instances are still kept after the evacuation. The links to the members return one by
-/// one, and only then does this node learn which clients have registered there.
-const SETTLE_MILLIS: Millis = 15_000;
 
 /// The pace: [`MOVES_PER_BATCH`] clients in this time, or 1,000 a second.
 const BATCH_MILLIS: Millis = 50;
@@ -358,7 +355,7 @@ impl Node {
     /// Begins, continues or ends the evacuation, and appends the moves that are due to `out`.
     pub(super) fn poll_evacuation(&mut self, now: Tick, out: &mut Vec<Output>) {
         if self.evacuator.is_evacuating() {
-            self.distro.keeps_evacuated_until = now + SETTLE_MILLIS;
+            self.distro.last_evacuating = Some(now);
         }
 
         let cluster = self.members.cluster();

@@ -193,7 +193,10 @@ fn a_rust_client_gets_time_to_notice_that_the_machines_are_back() {
 fn a_rust_client_gets_no_such_time_if_the_machines_have_been_running() {
     let mut nodes = alone_with_absent_rust_client();
     nodes.mend();
+    // Only the node that was cut off waits, for the reconnect lease of 25 s.
     nodes.pass(20_000);
+    assert_eq!(nodes.counts("s"), [1, 0, 0]);
+    nodes.pass(10_000);
     assert_eq!(nodes.counts("s"), [0, 0, 0]);
 }
 
@@ -234,9 +237,15 @@ fn each_move_of_a_returning_client_renews_its_lease_and_not_that_of_another_prog
             nodes.mend();
         }
 
-        nodes.pass(20_000);
+        // Another cut-off node could have moved the second program, so this one waits for 40 s.
+        for millis in [10_000, 28_000] {
+            nodes.pass(millis);
+            assert_eq!(nodes.counts("dies"), [1, 0, 0]);
+        }
+        nodes.pass(7_000);
         assert_eq!(nodes.counts("dies"), [0, 0, 0]);
-        nodes.pass(lease - 22_000);
+
+        nodes.pass(lease - 47_000);
         assert_eq!(nodes.counts("returns"), [1, 1, 1]);
         nodes.pass(5_000);
         assert_eq!(nodes.counts("returns"), [0, 0, 0]);
