@@ -102,9 +102,9 @@ impl Distro {
         Some(end.since(now))
     }
 
-    /// Gives a client that an evacuation moves a whole node lease from `now`, also for what it has
-    /// published over earlier connections. A client that returns may be moved again before it has
-    /// registered: Python 3.2.0 tries that only every 30 s.
+    /// Records that an evacuation moves a client. The publications of the client get a new node
+    /// lease from `now`, including those from earlier connections. Python 3.2.0 needs this: that
+    /// SDK registers only every 30 s, and may be moved several times in between.
     pub(crate) fn await_evacuee(&mut self, now: Tick, client: &Attributes) {
         let program = client.program();
         self.evacuees.remove(program);
@@ -112,8 +112,8 @@ impl Distro {
             .add(program, (), now + self.node_lease(client));
     }
 
-    /// Until when the client of `record` may need to register again, if it was moved and this node
-    /// has sent it away. The time may have passed.
+    /// Until when this node waits for the client of `record` to register again after a move. `None`
+    /// or a time in the past means that this node does not wait.
     fn awaited_until(
         &self,
         record: &PublicationRecord,
