@@ -105,7 +105,7 @@ impl Distro {
     /// Records that an evacuation moves a client. The publications of the client get a new node
     /// lease from `now`, including those from earlier connections. Python 3.2.0 needs this: that
     /// SDK registers only every 30 s, and may be moved several times in between.
-    pub(crate) fn await_evacuee(&mut self, now: Tick, client: &Attributes) {
+    pub(crate) fn record_move(&mut self, now: Tick, client: &Attributes) {
         let program = client.program();
         self.evacuees.remove(program);
         self.evacuees

@@ -414,7 +414,7 @@ impl Node {
                 evacuation.record_attempt(now, id.clone(), evacuee);
                 if let Some(client) = client {
                     self.distro
-                        .await_evacuee(now, self.registry.client(client).attributes());
+                        .record_move(now, self.registry.client(client).attributes());
                 }
                 out.push(Output::Move(id));
             }
