@@ -224,7 +224,7 @@ pub struct Group {
     /// The state that the registry shows. It outlasts raft. None if no store was read.
     pub(super) applied: Mutex<Option<Arc<SharedAppliedState>>>,
     /// The leader that this node follows as a read replica.
-    pub(super) replica_source: Mutex<Option<Leader>>,
+    pub(super) replica_source: watch::Sender<Option<Leader>>,
     /// Set once Raft has run on this node, which shows that its store worked at the start.
     pub(super) has_run: SetOnce<()>,
     /// What the last check against the other nodes has found.
@@ -307,7 +307,7 @@ impl Group {
             control: Arc::new(ClientPool::new(calls, None)),
             reads: ReadBatcher::new(),
             applied: Mutex::default(),
-            replica_source: Mutex::default(),
+            replica_source: watch::Sender::new(None),
             has_run: SetOnce::new(),
             problems: Mutex::default(),
             outsiders: Mutex::default(),
@@ -401,7 +401,7 @@ impl Group {
     /// comes first, because Raft learns of no election while the disk hangs. Without one, fails
     /// with the reason if Raft does not run.
     pub(super) fn leader(&self) -> Result<Option<Leader>, String> {
-        if let Some(source) = self.replica_source.lock().clone() {
+        if let Some(source) = self.replica_source.borrow().clone() {
             return Ok(Some(source));
         }
 
@@ -422,22 +422,38 @@ impl Group {
             .filter(|running| running.identity == leader.identity)
     }
 
-    /// Returns when Raft learns of another leader than `known`, or than its present one for `None`.
-    /// Never returns on a read replica.
+    /// Returns when this node learns of another leader than `known`, either from Raft or as a read
+    /// replica. For `None`, returns when either of the two begins to follow a new leader.
     pub(super) async fn leader_replaced(&self, known: Option<&Leader>) {
-        match self.running() {
-            Ok(running) if !self.is_read_replica() => {
-                running
-                    .wait_for_other_leader(known.map(|leader| leader.identity.id))
-                    .await;
+        let id_of = |leader: &Leader| leader.identity.id;
+        let mut sources = self.replica_source.subscribe();
+        let known = known.or(sources.borrow().as_ref()).map(id_of);
+        let is_other = |source: &Option<Leader>| {
+            source
+                .as_ref()
+                .is_some_and(|leader| Some(id_of(leader)) != known)
+        };
+
+        let elected = async {
+            match self.running() {
+                Ok(running) if !self.is_read_replica() => {
+                    running.wait_for_other_leader(known).await;
+                }
+                // The Raft of a read replica may still name a former leader.
+                _ => std::future::pending().await,
             }
-            _ => std::future::pending().await,
+        };
+        tokio::select! {
+            biased;
+            () = elected => {}
+            // This fails only without a sender, and `self` holds it.
+            _ = sources.wait_for(is_other) => {}
         }
     }
 
     /// Whether this node fetches the entries of a leader, because its disk has failed or hangs.
     pub(super) fn is_read_replica(&self) -> bool {
-        self.replica_source.lock().is_some()
+        self.replica_source.borrow().is_some()
     }
 
     /// Returns when the group removes this node.

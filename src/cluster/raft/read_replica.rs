@@ -28,20 +28,22 @@ use crate::raft::{
 const LONG_POLL: Duration = Duration::from_millis(500);
 /// Pause before the replica looks for the leader again.
 const PAUSE: Duration = Duration::from_millis(200);
+/// A search for the leader that takes longer than this is hedged by another one.
+const SEARCH_HEDGE_DELAY: Duration = Duration::from_secs(1);
 
 /// Names the leader that this node follows as a read replica, until it is dropped.
 struct ReplicaSourceGuard<'a>(&'a Group);
 
 impl<'a> ReplicaSourceGuard<'a> {
     fn new(group: &'a Group, source: &Leader) -> Self {
-        *group.replica_source.lock() = Some(source.clone());
+        group.replica_source.send_replace(Some(source.clone()));
         Self(group)
     }
 }
 
 impl Drop for ReplicaSourceGuard<'_> {
     fn drop(&mut self) {
-        *self.0.replica_source.lock() = None;
+        self.0.replica_source.send_replace(None);
     }
 }
 
@@ -109,11 +111,24 @@ impl Group {
         }
     }
 
+    /// Searches for the leader like [`Self::search_once`]. A search that began before an election
+    /// may wait for a silent node until its timeout, although the others know the new leader by
+    /// then. So further searches start meanwhile, and the first result counts.
+    async fn find_source(&self, group: Option<u128>) -> Option<Leader> {
+        let mut searches = FuturesUnordered::new();
+        loop {
+            searches.push(self.search_once(group));
+            if let Ok(Some(found)) = timeout(SEARCH_HEDGE_DELAY, searches.next()).await {
+                return found;
+            }
+        }
+    }
+
     /// Asks voters and seeds for the leader of the Raft group with the id `group`. If that id is
     /// lost, trusts any node that accepts this one as a member. None if no leader is found, or its
     /// cluster version is too new. Without a leader, records a problem if nodes belong to another
     /// group.
-    async fn find_source(&self, group: Option<u128>) -> Option<Leader> {
+    async fn search_once(&self, group: Option<u128>) -> Option<Leader> {
         let members = self.runtime.members();
         let mut addresses = BTreeSet::new();
         addresses.extend(&self.bootstrap.seeds);
@@ -285,7 +300,7 @@ impl Group {
         loop {
             sleep(PAUSE).await;
             // The search also asks the silent leader, so it may not end by itself.
-            let search = Box::pin(self.find_source(Some(source.identity.group)));
+            let search = Box::pin(self.search_once(Some(source.identity.group)));
             if let Ok(Some(leader)) = timeout(LONG_POLL, search).await
                 && leader.identity != source.identity
             {

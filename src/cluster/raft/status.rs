@@ -153,7 +153,7 @@ impl Group {
             store: self.store_state(),
             replica_of: self
                 .replica_source
-                .lock()
+                .borrow()
                 .as_ref()
                 .map(|source| source.address.to_string()),
         }

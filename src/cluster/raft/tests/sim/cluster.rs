@@ -153,11 +153,17 @@ impl Cluster {
             .map(|(node, _)| node)
     }
 
-    /// Sends a request to a node and waits for the answer. None if the node does not run.
-    pub(super) fn ask(&mut self, node: usize, request: Request) -> Option<Answer> {
-        let (answer, mut answered) = oneshot::channel();
+    /// Sends a request to a node without waiting for the answer. None if the node does not run.
+    pub(super) fn send(&self, node: usize, request: Request) -> Option<oneshot::Receiver<Answer>> {
+        let (answer, answered) = oneshot::channel();
         let requests = self.machines[node].lock().requests.clone()?;
         requests.try_send(Call { request, answer }).ok()?;
+        Some(answered)
+    }
+
+    /// Sends a request to a node and waits for the answer. None if the node does not run.
+    pub(super) fn ask(&mut self, node: usize, request: Request) -> Option<Answer> {
+        let mut answered = self.send(node, request)?;
         loop {
             self.step();
             match answered.try_recv() {

@@ -6,13 +6,15 @@ use super::{
     cluster::Cluster,
     faults::is_whole,
     machine::address,
-    non_voters::started,
+    non_voters::{add_non_voter, started},
     requests::{Answer, Request},
 };
 use crate::raft::MemberChange;
 
 const ALL: [usize; 3] = [0, 1, 2];
 const BOUND: Duration = Duration::from_secs(30);
+/// A write that may wait over 15 s for the leader, while the node's later writes wait behind it.
+const LARGE_WRITE: Request = Request::Publish(1_000_000);
 
 /// Three voters that have each taken a write. Returns them with the leader and a follower.
 fn serving() -> (Cluster, usize, usize) {
@@ -118,6 +120,72 @@ fn a_leader_whose_disk_hangs_hands_over_and_votes_again_when_it_returns() {
     let successor = cluster.leader().expect("was elected");
     cluster.crash(successor, false, false);
     write(&mut cluster, leader, 4);
+}
+
+#[test]
+fn a_large_write_blocks_no_others_after_a_stalled_leader_has_handed_over() {
+    let (mut cluster, leader, _) = serving();
+
+    let _hang = cluster.machines[leader].lock().disk.hang();
+    let mut large = cluster.send(leader, LARGE_WRITE).expect("runs");
+    let pause = write(&mut cluster, leader, 2);
+
+    assert!(pause < Duration::from_secs(10), "{pause:?}");
+    cluster.pass(Duration::from_secs(1));
+    assert_eq!(large.try_recv(), Ok(Answer::Done));
+}
+
+#[test]
+fn a_large_write_blocks_no_others_after_the_leader_of_a_read_replica_was_replaced() {
+    let (mut cluster, leader, _) = serving();
+    let replica = add_non_voter(&mut cluster);
+    cluster.pass(Duration::from_secs(5));
+    write(&mut cluster, replica, 2);
+    cluster.machines[replica].lock().disk.fill();
+    write(&mut cluster, replica, 3);
+    assert_eq!(cluster.seen[replica].part, "broken");
+
+    let _hang = cluster.machines[leader].lock().disk.hang();
+    let _large = cluster.send(replica, LARGE_WRITE).expect("runs");
+    let pause = write(&mut cluster, replica, 4);
+
+    assert!(pause < Duration::from_secs(10), "{pause:?}");
+}
+
+#[test]
+fn a_large_write_goes_on_when_its_node_becomes_a_read_replica_of_the_same_leader() {
+    let (mut cluster, leader, follower) = serving();
+    let applied = cluster.seen[leader].applied;
+
+    let _hang = cluster.machines[follower].lock().disk.hang();
+    slow_down(&cluster, (follower + 1) % 3, 4_000);
+
+    assert_eq!(cluster.ask(follower, LARGE_WRITE), Some(Answer::Done));
+    cluster.pass(Duration::from_secs(10));
+    assert_eq!(
+        cluster.seen[leader].applied,
+        applied + 1,
+        "it was sent once"
+    );
+}
+
+#[test]
+fn a_stalled_leader_finds_its_successor_without_waiting_for_a_silent_voter() {
+    let mut cluster = Cluster::new(1, 5);
+    cluster.until("all follow one leader", BOUND, |cluster| {
+        is_whole(cluster, &[0, 1, 2, 3, 4])
+    });
+    let leader = cluster.leader().expect("was elected");
+    write(&mut cluster, leader, 1);
+
+    let silent = (leader + 1) % 5;
+    cluster.each_pair(&[silent], &cluster.others(silent), |a, b| {
+        cluster.sim.hold(a, b);
+    });
+    let _hang = cluster.machines[leader].lock().disk.hang();
+    let pause = write(&mut cluster, leader, 2);
+
+    assert!(pause < Duration::from_secs(4), "{pause:?}");
 }
 
 #[test]

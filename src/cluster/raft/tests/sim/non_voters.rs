@@ -24,7 +24,7 @@ pub(super) fn started() -> Cluster {
     cluster
 }
 
-fn add_non_voter(cluster: &mut Cluster) -> usize {
+pub(super) fn add_non_voter(cluster: &mut Cluster) -> usize {
     let node = cluster.add(
         VOTERS.map(|voter| address(&cluster.name(voter))).into(),
         false,

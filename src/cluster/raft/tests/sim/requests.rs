@@ -4,10 +4,10 @@
 use std::sync::Arc;
 
 use compact_str::CompactString;
-use roster_engine::registry::Selection;
+use roster_engine::{registry::Selection, test_support::Chance};
 use roster_model::{
-    Address, Amended, AmendedMetadata, Amendment, CommittedKey, CommittedValue, Instance,
-    MetadataOperation, PersistentOperation, Proposal, ServiceKey,
+    Address, Amended, AmendedMetadata, Amendment, CommittedKey, CommittedValue, Config, ConfigKey,
+    ConfigOperation, Instance, MetadataOperation, PersistentOperation, Proposal, ServiceKey,
 };
 use tokio::sync::{mpsc, oneshot};
 
@@ -27,6 +27,8 @@ pub(super) enum Request {
     Make(u64),
     /// Asks how many instances that service has. The node answers from its own state.
     Count(u64),
+    /// Publishes a config of so many bytes.
+    Publish(usize),
     Members(MemberChange),
 }
 
@@ -92,6 +94,7 @@ async fn answer_one(group: &Group, request: Request) -> Answer {
                 Err(rejection) => Err(rejection.into()),
             }
         }
+        Request::Publish(bytes) => group.propose(publication(bytes)).await.map(drop),
         Request::Members(change) => group.change_members(change).await.map(drop),
     };
     match result {
@@ -171,6 +174,17 @@ fn deregistration(key: u16) -> Proposal {
         ip: host(),
         port: key,
     })
+}
+
+fn publication(bytes: usize) -> Proposal {
+    let key = ConfigKey::new("", "", "config").expect("legal");
+    // Random, because the content of a config is compressed.
+    let mut chance = Chance::new(1, 1);
+    let content: String = (0..bytes)
+        .map(|_| char::from(chance.within(33, 126) as u8))
+        .collect();
+    let config = Config::new(key, &content, Default::default(), Default::default());
+    Proposal::Config(ConfigOperation::publish(config))
 }
 
 fn amendment(key: u16, version: u64) -> Proposal {
