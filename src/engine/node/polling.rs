@@ -1,6 +1,6 @@
 //! Subscribers that are reached over UDP (Nacos `EphemeralIpPortClientManager` with `PushClient`).
 //! They subscribe by polling a service, and their subscription ends `limits::POLLED_MILLIS` after
-//! the last poll or acknowledged push.
+//! the last poll or acknowledged push. During an evacuation only polls count.
 
 use std::net::{IpAddr, SocketAddr};
 
@@ -99,8 +99,12 @@ impl Node {
         }
 
         // The push counts as a poll. The Go SDK 1.x restarts its polling timer with each push, so
-        // it does not poll at all while the service keeps changing.
-        *last = now;
+        // it does not poll at all while the service keeps changing. But a node that is cut off must
+        // let go of a client that polls other nodes, or its outdated lists would replace theirs.
+        if !self.evacuator.is_evacuating() {
+            *last = now;
+        }
+
         let interval = self.reader.switches().push_cache();
         let lifetime = subscription.attributes().list_lifetime(interval);
         self.registry.service(service).note_read(now + lifetime);

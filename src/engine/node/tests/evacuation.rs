@@ -129,6 +129,43 @@ fn heartbeats_that_keep_coming_are_redirected_less_often() {
     assert_eq!(redirected, [2, 4, 8, 16]);
 }
 
+/// Subscribes over UDP at node 0, and changes the service every 10 s for a minute. The client
+/// acknowledges each push. Returns whether the last change was pushed.
+fn still_pushes_over_udp(nodes: &mut Nodes, keeps_polling: bool) -> bool {
+    let poll = polling::poll(([10, 0, 0, 1], 55_000).into(), "s");
+    for port in 1..=6 {
+        if port == 1 || keeps_polling {
+            nodes.handle(0, Input::Poll(poll.clone()));
+        }
+        nodes.pushed = Some(Vec::new());
+        nodes.publish(0, &format!("provider{port}"), "s", port);
+        nodes.pass(10_000);
+    }
+    nodes
+        .pushed
+        .take()
+        .is_some_and(|clients| !clients.is_empty())
+}
+
+#[test]
+fn a_node_that_is_cut_off_pushes_over_udp_only_to_clients_that_still_poll_it() {
+    for (is_cut_off, keeps_polling, pushes) in [
+        (true, false, false),
+        (true, true, true),
+        (false, false, true),
+    ] {
+        let mut nodes = Nodes::start(3);
+        if is_cut_off {
+            cut_off(&mut nodes);
+        }
+        assert_eq!(
+            still_pushes_over_udp(&mut nodes, keeps_polling),
+            pushes,
+            "cut off: {is_cut_off}, keeps polling: {keeps_polling}"
+        );
+    }
+}
+
 #[test]
 fn a_saturated_node_asks_only_providers_and_only_once() {
     let mut nodes = Nodes::start(3);

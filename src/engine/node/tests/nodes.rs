@@ -11,6 +11,7 @@ use roster_wire::peer::{JournalTime, Message};
 use super::*;
 use crate::{
     membership::Cluster,
+    push::Push,
     timeline::{NodeEvents, Timeline},
 };
 
@@ -83,6 +84,21 @@ pub(super) fn one(port: u16) -> Published {
         port,
         ..Instance::default()
     })
+}
+
+/// The answer of a subscriber to a push, over UDP or on its stream.
+fn acknowledgement(push: &Push) -> Input {
+    match push.client.udp_address() {
+        Some(address) => Input::AckedByUdp {
+            from: address.ip(),
+            push: push.number,
+        },
+        None => Input::Acked {
+            client: push.client.clone(),
+            push: Some(push.number),
+            success: true,
+        },
+    }
 }
 
 impl Nodes {
@@ -330,14 +346,7 @@ impl Nodes {
                 && let Some(pushed) = &mut self.pushed
             {
                 pushed.push(push.client.clone());
-                self.handle(
-                    index,
-                    Input::Acked {
-                        client: push.client.clone(),
-                        push: Some(push.number),
-                        success: true,
-                    },
-                );
+                self.handle(index, acknowledgement(push));
             }
             let Output::Peer { to, message } = output else {
                 continue;

@@ -107,7 +107,7 @@ impl Scene {
     }
 }
 
-fn poll(from: SocketAddr, service: &str) -> Poll {
+pub(super) fn poll(from: SocketAddr, service: &str) -> Poll {
     let attributes = Attributes {
         agent: "Nacos-Java-Client:v1.4.8".into(),
         ..Attributes::default()
