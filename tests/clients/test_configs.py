@@ -4,7 +4,7 @@ import pytest
 
 from clients.configs import ABSENT, HEARD, LISTENING, encode, md5, read_md5
 from clients.pairs import ring
-from harness.sdks import ALL
+from harness.sdks import ALL, NODE
 from harness.stage import START
 
 BACK = 45  # seconds until a client is back after a restart of the node
@@ -62,3 +62,16 @@ def check_kill_of_node(node, writer, reader):
     # Both clients connect again by themselves.
     writer.insist(f"write {ID} {encode('later')}", BACK)
     reader.expect(f"CHANGED {ID} {md5('later')}", BACK)
+
+
+@pytest.mark.needs(NODE)
+def test_nodejs_clients_write_to_their_own_servers(stage):
+    """nacos 2.6.3 needs the variable that docs/reference/clients.md recommends for this."""
+    for content in ("first", "second"):
+        node = stage.node()
+        node.start()
+        writer = stage.launch(NODE, node.address, "configs")
+        writer.expect("READY", START)
+        writer.command(f"write {ID} {encode(content)}")
+
+        assert node.get(f"/nacos/v1/cs/configs?dataId={ID}&group=DEFAULT_GROUP") == content

@@ -43,7 +43,10 @@ class GoSdk(Sdk, GoProgram):
 
 
 class NodeSdk(Sdk, NodeProgram):
-    pass
+    def argv(self, directory):
+        # Otherwise a config client may talk to the node of another test that runs at the same time.
+        # See findings/node-config-clients-share-a-server.sh.
+        return ["env", "NODE_CLUSTER_CLIENT_PORT=0", *super().argv(directory)]
 
 
 class JavaSdk(Sdk, JavaProgram):
