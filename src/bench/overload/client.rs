@@ -1,9 +1,9 @@
-//! A client that times out, retries and moves as the Java SDK 2.5.1 does.
+//! A client that times out, retries and fails over as the Java SDK 2.5.1 does.
 
 use std::{
     sync::{
         Arc,
-        atomic::{AtomicBool, Ordering::Relaxed},
+        atomic::{AtomicBool, AtomicUsize, Ordering::Relaxed},
     },
     time::Duration,
 };
@@ -35,7 +35,10 @@ pub(super) struct JavaClient {
     /// Set from the timeout of a request until a health check passes. Meanwhile the SDK fails
     /// requests without sending them.
     is_unhealthy: AtomicBool,
-    is_at_first_node: AtomicBool,
+    /// The index of the node of the latest connection.
+    node: AtomicUsize,
+    /// The index of the node to try first after a request to move, modulo the number of nodes.
+    move_target: AtomicUsize,
 }
 
 impl JavaClient {
@@ -47,18 +50,35 @@ impl JavaClient {
             service,
             connection: watch::Sender::new(None),
             is_unhealthy: false.into(),
-            is_at_first_node: false.into(),
+            node: 0.into(),
+            move_target: number.into(),
         })
+    }
+
+    /// The index of the node of the client's latest connection.
+    pub(super) fn node(&self) -> usize {
+        self.node.load(Relaxed)
     }
 
     /// Whether the client's latest connection is to the first of its nodes, which is the one that
     /// gets overloaded.
     pub(super) fn is_at_first_node(&self) -> bool {
-        self.is_at_first_node.load(Relaxed)
+        self.node() == 0
+    }
+
+    /// Shifts by one the node to which the client goes whenever it is asked to move.
+    ///
+    /// The SDK instead goes one node further with each request. But the nodes cannot all ask at the
+    /// same instant, so a late one also sends away the clients that have just arrived. The next
+    /// node would then have twice its share, and stay overloaded, because rebalancing is off.
+    pub(super) fn advance_move_target(&self) {
+        self.move_target.fetch_add(1, Relaxed);
     }
 
     /// Keeps the client connected, and moves to the next node when the connection fails. After each
     /// connect it registers its instance and subscribes to `subscribed`. Never completes.
+    ///
+    /// [`Self::advance_move_target`] determines where the client goes if its node asks it to move.
     pub(super) async fn run(
         self: Arc<Self>,
         nodes: Vec<ServerEndpoint>,
@@ -66,8 +86,10 @@ impl JavaClient {
         on_push: PushCallback,
     ) {
         // Counting from the number of the client spreads the clients over the nodes.
-        for attempt in self.number.. {
-            let index = attempt % nodes.len();
+        let mut next_node = self.number;
+        loop {
+            let index = next_node % nodes.len();
+            next_node += 1;
             let connecting =
                 NacosClient::connect_as(JAVA_AGENT, &nodes[index], Arc::default(), on_push.clone());
             let Ok(Ok(client)) = timeout(TIMEOUT, connecting).await else {
@@ -77,7 +99,7 @@ impl JavaClient {
 
             let client = Arc::new(client);
             self.is_unhealthy.store(false, Relaxed);
-            self.is_at_first_node.store(index == 0, Relaxed);
+            self.node.store(index, Relaxed);
             self.connection.send_replace(Some(client.clone()));
 
             // `redo` registers and subscribes again, like the SDK, and then waits forever. So this
@@ -87,6 +109,9 @@ impl JavaClient {
                 () = self.until_unhealthy(&client) => {}
             }
             self.connection.send_replace(None);
+            if client.is_asked_to_move() {
+                next_node = self.move_target.load(Relaxed);
+            }
         }
     }
 

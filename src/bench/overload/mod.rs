@@ -117,6 +117,8 @@ struct OverloadResult {
     goodput: f64,
     /// None if the latency was not back to normal within the limit.
     recovery_seconds: Option<f64>,
+    /// How many busy clients each node had in the end. A node with most of them cannot recover.
+    busy_clients: [usize; NODES],
     generator_late: bool,
 }
 
@@ -153,7 +155,7 @@ impl OverloadResult {
         let cause = self.cause.to_possible_value().expect("none is hidden");
         let recovery = match self.recovery_seconds {
             Some(seconds) => format!("recovered in {seconds:.0} s"),
-            None => "no recovery".to_owned(),
+            None => format!("no recovery, busy clients by node: {:?}", self.busy_clients),
         };
 
         print(format_args!(
@@ -348,8 +350,18 @@ impl OverloadScenario {
             slowest_quiet_seconds: base.quiet.take().max_latency().as_secs_f64(),
             goodput: in_time_per_second / base.capacity,
             recovery_seconds,
+            busy_clients: self.busy_clients_by_node(),
             generator_late: usual.is_late() || extra.is_late(),
         })
+    }
+
+    /// How many busy clients have their latest connection to each node.
+    fn busy_clients_by_node(&self) -> [usize; NODES] {
+        let mut counts = [0; NODES];
+        for client in self.busy.iter().flatten() {
+            counts[client.node()] += 1;
+        }
+        counts
     }
 
     /// Inflicts one cause of overload for `--duration`. Returns the statistics of the fixed-rate
@@ -418,6 +430,10 @@ impl OverloadScenario {
         let path = "/nacos/v2/core/loader/reloadCurrent?count=0";
         let end = Instant::now() + duration;
         while Instant::now() < end {
+            let groups = self.busy.iter().chain([&self.watched, &self.largest]);
+            for client in groups.flatten() {
+                client.advance_move_target();
+            }
             for node in 0..NODES {
                 self.admin.call(node, Method::GET, path).await?;
             }
