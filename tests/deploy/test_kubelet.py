@@ -250,7 +250,9 @@ class TestCluster:
         cluster.kubectl("cordon guest")
         try:
             cluster.plane.guest.sh("pkill -KILL -f '^roster server .*--advertise roster-[12]'")
-            cluster.kubectl("delete pod roster-1 roster-2 --grace-period=1")
+            # The wait of kubectl 1.34.3 can hang, so the test waits for the replacements itself.
+            cluster.kubectl("delete pod roster-1 roster-2 --grace-period=1 --wait=false")
+            wait_for(lambda: {cluster.pod(node)["status"]["phase"] for node in (1, 2)}, {"Pending"})
             wait_for(lambda: cluster.status(0)["health"]["verdict"], "no-quorum")
 
             container = cluster.pod(0)["spec"]["containers"][0]
