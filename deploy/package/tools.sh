@@ -24,8 +24,11 @@ require() {
             cargo-bundle-licenses) provide "$tool" 5.0.0 from_cargo ;;
             cargo-cyclonedx) provide "$tool" 0.5.10 from_cargo ;;
             cargo-deny) provide "$tool" 0.19.0 from_conda_or cargo-deny from_cargo ;;
+            cargo-nextest) provide "$tool" 0.9.132 from_conda_or cargo-nextest from_cargo ;;
             cargo-zigbuild) provide "$tool" 0.24.1 from_pypi ;;
             helm) provide "$tool" 4.2.0 from_conda_or kubernetes-helm from_go helm.sh/helm/v4/cmd/helm ;;
+            lychee) provide "$tool" 0.23.0 from_conda_or lychee from_cargo ;;
+            mdbook) provide "$tool" 0.5.2 from_conda_or mdbook from_cargo ;;
             nfpm) provide "$tool" 2.48.0 from_go github.com/goreleaser/nfpm/v2/cmd/nfpm ;;
             shellcheck) provide "$tool" 0.11.0 from_conda shellcheck ;;
             ziglang) provide "$tool" 0.17.1 from_pypi ;;
