@@ -235,23 +235,21 @@ mod tests {
 
     #[test]
     fn a_client_that_never_polls_again_does_not_count_as_current() {
-        let listener = |current: bool| ConfigListenerEntry {
+        let current = || ConfigListenerEntry {
             address: "127.0.0.1".into(),
-            current,
-            answered: !current,
+            current: true,
+            answered: false,
             ..Default::default()
         };
+        let outdated = || ConfigListenerEntry {
+            current: false,
+            answered: true,
+            ..current()
+        };
+
         let mut polling = PollingClients::default();
-        assert!(
-            polling
-                .track_vanished(&[listener(false), listener(false)])
-                .is_empty()
-        );
-        assert_eq!(polling.track_vanished(&[listener(true)]), [listener(false)]);
-        assert!(
-            polling
-                .track_vanished(&[listener(true), listener(true)])
-                .is_empty()
-        );
+        assert!(polling.track_vanished(&[outdated(), outdated()]).is_empty());
+        assert_eq!(polling.track_vanished(&[current()]), [outdated()]);
+        assert!(polling.track_vanished(&[current(), current()]).is_empty());
     }
 }

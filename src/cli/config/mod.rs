@@ -283,12 +283,9 @@ impl ConfigArgs {
         };
 
         let name = &self.data_id;
-        let done = match (answer.removed, gray) {
-            (true, "") => format!("removed {name}"),
-            (true, _) => format!("stopped the gray release {gray} of {name}"),
-            // Only a node of an older release answers like this.
-            (false, "") => anyhow::bail!("there is no config {name}"),
-            (false, _) => anyhow::bail!("{name} has no gray release {gray}"),
+        let done = match gray {
+            "" => format!("removed {name}"),
+            _ => format!("stopped the gray release {gray} of {name}"),
         };
         self.target.report(&answer, &done)?;
 

@@ -1,11 +1,12 @@
 //! Reads the tables `config_info` and `tenant_info` from a dump of the database of Nacos, which is
 //! MySQL or PostgreSQL.
 //!
-//! sqlparser splits the dump into tokens, so it deals with quotes and comments. Only the statements
-//! for these two tables are read further. The others may have any syntax, and tools write much that
-//! no parser knows.
+//! `lexer.rs` splits the dump into tokens, so it deals with quotes and comments. Only the
+//! statements for these two tables are read further. The others may have any syntax, and tools
+//! write much that no parser knows.
 
 mod dialect;
+mod lexer;
 mod postgres;
 #[cfg(test)]
 mod tests;
@@ -21,8 +22,8 @@ use roster_model::{
     ChangedBy, Config, ConfigAttributes, ConfigFormat, ConfigKey, DEFAULT_NAMESPACE, Namespace,
     ParamName, check_param, limits::CONFIG_ATTRIBUTE_CHARS,
 };
-use sqlparser::tokenizer::{Token, TokenWithSpan};
 
+use self::lexer::{Token, TokenKind};
 pub(super) use self::{dialect::SqlDialect, postgres::refuse_archive};
 use super::archive::{self, ImportContent};
 
@@ -67,7 +68,7 @@ const CONSTRAINTS: [&str; 8] = [
     "check",
 ];
 
-type Tokens<'a> = &'a [TokenWithSpan];
+type Tokens<'a> = &'a [Token<'a>];
 
 /// The values of a row, by column.
 struct DumpRow<'a> {
@@ -158,7 +159,7 @@ pub(super) fn read(
     default_namespace: &str,
     dialect: Option<SqlDialect>,
 ) -> Result<ImportContent> {
-    let text = &*postgres::without_restrict_key(decode(bytes)?);
+    let text = decode(bytes)?;
     let tables = match dialect.or_else(|| SqlDialect::detect(text)) {
         Some(dialect) => read_as(dialect, text, default_namespace)?,
         None => read_unknown_dialect(text, default_namespace)?,
@@ -180,9 +181,9 @@ fn read_as(dialect: SqlDialect, text: &str, default_namespace: &str) -> Result<D
         ..DumpTables::default()
     };
     for statement in tokens.split(is_semicolon) {
-        if let Some(Token::CopyData {
-            terminated: false, ..
-        }) = statement.last().map(|last| &last.token)
+        if let Some(TokenKind::CopyRows {
+            is_complete: false, ..
+        }) = statement.last().map(|last| &last.kind)
         {
             bail!(
                 "line {}: the dump ends in the rows of this COPY",
@@ -254,8 +255,8 @@ fn decode(bytes: &[u8]) -> Result<&str> {
     Ok(text.trim_start_matches('\u{feff}'))
 }
 
-fn is_semicolon(token: &TokenWithSpan) -> bool {
-    token.token == Token::SemiColon
+fn is_semicolon(token: &Token<'_>) -> bool {
+    token.kind == TokenKind::Symbol(';')
 }
 
 /// Fails if an insert of configs or namespaces begins inside `statement`, where its rows would be
@@ -285,14 +286,15 @@ fn decode_hex(digits: &str) -> Option<String> {
 
 /// The line of the dump in which the tokens begin, for messages. 0 if there are no tokens.
 fn line_of(tokens: Tokens<'_>) -> u64 {
-    tokens.first().map_or(0, |token| token.span.start.line)
+    tokens.first().map_or(0, |token| token.line)
 }
 
 /// The keyword or name at the start, in lower case. Empty if something else is there.
 fn first_word(tokens: Tokens<'_>) -> String {
-    match tokens.first().map(|first| &first.token) {
-        Some(Token::Word(word)) => word.value.to_lowercase(),
-        Some(Token::DoubleQuotedString(name)) => name.to_lowercase(),
+    match tokens.first().map(|first| &first.kind) {
+        Some(
+            TokenKind::Word(word) | TokenKind::Backticked(word) | TokenKind::DoubleQuoted(word),
+        ) => word.to_lowercase(),
         _ => String::new(),
     }
 }
@@ -307,9 +309,11 @@ fn has_ignore_modifier(insert: Tokens<'_>) -> bool {
     first_word(&insert[1..]) == "ignore" || first_word(&insert[2..]) == "ignore"
 }
 
-/// Removes the first of `tokens` if it is `expected`, and returns whether it did.
-fn skip(tokens: &mut Tokens<'_>, expected: &Token) -> bool {
-    tokens.first().is_some_and(|first| first.token == *expected)
+/// Removes the first of `tokens` if it is `symbol`, and returns whether it did.
+fn skip(tokens: &mut Tokens<'_>, symbol: char) -> bool {
+    tokens
+        .first()
+        .is_some_and(|first| first.kind == TokenKind::Symbol(symbol))
         && tokens.split_off_first().is_some()
 }
 
@@ -317,7 +321,7 @@ fn skip(tokens: &mut Tokens<'_>, expected: &Token) -> bool {
 /// between its commas. If no complete list begins there, returns `None` and leaves `tokens`
 /// unchanged.
 fn take_list<'a>(tokens: &mut Tokens<'a>) -> Option<Vec<Tokens<'a>>> {
-    if tokens.first()?.token != Token::LParen {
+    if tokens.first()?.kind != TokenKind::Symbol('(') {
         return None;
     }
 
@@ -326,14 +330,14 @@ fn take_list<'a>(tokens: &mut Tokens<'a>) -> Option<Vec<Tokens<'a>>> {
     // The parentheses that are open inside the current item, as in `md5('x')`.
     let mut depth = 0;
     for (index, token) in tokens.iter().enumerate().skip(1) {
-        match token.token {
-            Token::LParen => depth += 1,
-            Token::RParen if depth > 0 => depth -= 1,
-            Token::Comma if depth == 0 => {
+        match token.kind {
+            TokenKind::Symbol('(') => depth += 1,
+            TokenKind::Symbol(')') if depth > 0 => depth -= 1,
+            TokenKind::Symbol(',') if depth == 0 => {
                 items.push(&tokens[item_start..index]);
                 item_start = index + 1;
             }
-            Token::RParen => {
+            TokenKind::Symbol(')') => {
                 items.push(&tokens[item_start..index]);
                 *tokens = &tokens[index + 1..];
                 return Some(items);
@@ -353,7 +357,7 @@ fn find_table<'a>(statement: Tokens<'a>, names: &[&str]) -> Option<(String, Toke
     }
     if rest
         .get(1)
-        .is_some_and(|second| second.token == Token::Period)
+        .is_some_and(|second| second.kind == TokenKind::Symbol('.'))
     {
         rest = &rest[2..];
     }
@@ -377,18 +381,14 @@ impl DumpRow<'_> {
             value
         };
 
-        let tokens: Vec<&Token> = literal.iter().map(|token| &token.token).collect();
-        let text = match tokens[..] {
-            [Token::SingleQuotedString(text) | Token::NationalStringLiteral(text)] => {
-                Some(self.dialect.unescape(text, '\''))
-            }
-            [Token::DoubleQuotedString(text)] => Some(self.dialect.unescape(text, '"')),
-            // These are decoded already.
-            [Token::EscapedStringLiteral(text)] => Some(text.clone()),
-            [Token::DollarQuotedString(text)] => Some(text.value.clone()),
-            [Token::Number(digits, _)] => Some(digits.clone()),
-            [Token::HexStringLiteral(digits)] => decode_hex(digits),
-            [Token::Word(_)] if ["null", "default"].contains(&first_word(literal).as_str()) => {
+        let kinds: Vec<_> = literal.iter().map(|token| &token.kind).collect();
+        let text = match kinds[..] {
+            [TokenKind::SingleQuoted(text)] => Some(self.dialect.unescape(text, '\'')),
+            [TokenKind::DoubleQuoted(text)] => Some(self.dialect.unescape(text, '"')),
+            [TokenKind::Decoded(text)] => Some(text.clone()),
+            [TokenKind::Number(digits)] => Some(digits.to_string()),
+            [TokenKind::Hex(digits)] => decode_hex(digits),
+            [TokenKind::Word(_)] if ["null", "default"].contains(&first_word(literal).as_str()) => {
                 Some(String::new())
             }
             _ => None,
@@ -422,8 +422,8 @@ impl DumpTables {
     /// add rows. Skips statements for other tables, notes updates and gray releases as ignored, and
     /// fails where configs could be misread.
     fn apply(&mut self, mut statement: Tokens<'_>, default_namespace: &str) -> Result<()> {
-        // The tokenizer leaves minus signs of a ruler such as `------` before the statement.
-        while skip(&mut statement, &Token::Minus) {}
+        // The lexer leaves minus signs of a ruler such as `------` before the statement.
+        while skip(&mut statement, '-') {}
         let verb = first_word(statement);
         let first_line = line_of(statement);
         // After a missing semicolon, the next insert would be skipped as part of this statement.
@@ -531,7 +531,7 @@ impl DumpTables {
             let row = columns.take_row(&mut rest, current_line)?;
             self.add_row(table, &row, default_namespace, keeps_first)?;
 
-            if !skip(&mut rest, &Token::Comma) {
+            if !skip(&mut rest, ',') {
                 break;
             }
         }

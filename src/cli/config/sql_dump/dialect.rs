@@ -1,13 +1,13 @@
 //! The dialects of SQL in which dumps come, and how to tell them apart.
 
-use anyhow::{Result, anyhow};
+use anyhow::Result;
 use clap::ValueEnum;
-use sqlparser::{
-    dialect::{Dialect, MySqlDialect, PostgreSqlDialect},
-    tokenizer::{Token, TokenWithSpan, Tokenizer, Whitespace},
-};
 
-use super::{CONFIGS, NAMESPACES, Tokens, first_word, postgres};
+use super::{
+    CONFIGS, NAMESPACES, Tokens, first_word,
+    lexer::{Cursor, Token, TokenKind},
+    postgres,
+};
 
 /// The database that a dump is written for.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, ValueEnum)]
@@ -21,16 +21,13 @@ impl SqlDialect {
     /// Looks for something that only one of the databases writes. Strings do not count, because a
     /// config may contain SQL.
     pub(super) fn detect(text: &str) -> Option<Self> {
-        // In the wrong dialect the tokenizer may fail. The tokens before that are enough.
+        // In the wrong dialect the lexer may fail. The tokens before that are enough.
         let mut tokens = Vec::new();
-        let _ = Self::Mysql
-            .tokenizer(text)
-            .tokenize_with_location_into_buf(&mut tokens);
+        let _ = Cursor::new(text).scan_mysql(&mut tokens);
 
         for (index, token) in tokens.iter().enumerate() {
             // From here on the dialects disagree about what is inside a string.
-            if let Token::SingleQuotedString(text) | Token::NationalStringLiteral(text) =
-                &token.token
+            if let TokenKind::SingleQuoted(text) = token.kind
                 && text.contains("\\'")
             {
                 break;
@@ -44,18 +41,18 @@ impl SqlDialect {
 
     /// The dialect that alone has what `tokens` begin with.
     fn revealed_by(tokens: Tokens<'_>) -> Option<Self> {
-        match &tokens.first()?.token {
-            Token::Whitespace(Whitespace::SingleLineComment { comment, .. }) => {
+        match tokens.first()?.kind {
+            TokenKind::LineComment(comment) => {
                 let is_header =
                     comment.starts_with(" MySQL dump") || comment.starts_with(" MariaDB dump");
                 is_header.then_some(Self::Mysql)
             }
-            Token::Word(word) if word.quote_style == Some('`') => Some(Self::Mysql),
-            Token::Word(_) | Token::DoubleQuotedString(_) => match first_word(tokens).as_str() {
+            TokenKind::Backticked(_) => Some(Self::Mysql),
+            TokenKind::Word(_) | TokenKind::DoubleQuoted(_) => match first_word(tokens).as_str() {
                 "auto_increment" | "innodb" | "utf8mb4" => Some(Self::Mysql),
                 "standard_conforming_strings" | "pg_catalog" | "stdin" => Some(Self::Postgresql),
                 // The default schema, as in `public.config_info`.
-                "public" => {
+                "public" if tokens.get(1)?.kind == TokenKind::Symbol('.') => {
                     let table = first_word(tokens.get(2..)?);
                     [CONFIGS, NAMESPACES]
                         .contains(&table.as_str())
@@ -67,26 +64,19 @@ impl SqlDialect {
         }
     }
 
-    fn tokenizer(self, text: &str) -> Tokenizer<'_> {
-        let dialect: &'static dyn Dialect = match self {
-            Self::Mysql => &MySqlDialect {},
-            Self::Postgresql => &PostgreSqlDialect {},
-        };
-        Tokenizer::new(dialect, text).with_unescape(false)
-    }
-
     /// Splits a dump into tokens, without white space and comments. Plain strings keep their
     /// escapes.
-    pub(super) fn tokenize(self, text: &str) -> Result<Vec<TokenWithSpan>> {
-        let mut tokens = self
-            .tokenizer(text)
-            .tokenize_with_location()
-            .map_err(|error| anyhow!("line {}: {}", error.location.line, error.message))?;
-        tokens.retain(|token| !matches!(token.token, Token::Whitespace(_)));
-
-        if self == Self::Postgresql {
-            postgres::remove_meta_commands(&mut tokens);
-            postgres::apply_string_setting(&mut tokens)?;
+    pub(super) fn tokenize(self, text: &str) -> Result<Vec<Token<'_>>> {
+        let mut tokens = Vec::new();
+        match self {
+            Self::Mysql => {
+                Cursor::new(text).scan_mysql(&mut tokens)?;
+                tokens.retain(|token| !matches!(token.kind, TokenKind::LineComment(_)));
+            }
+            Self::Postgresql => {
+                Cursor::new(text).scan_postgresql(&mut tokens)?;
+                postgres::apply_string_setting(&mut tokens)?;
+            }
         }
         Ok(tokens)
     }
@@ -100,8 +90,7 @@ impl SqlDialect {
     }
 }
 
-/// The value of a string literal by the rules of MySQL. sqlparser 0.64 would turn `\a` and `\f`
-/// into control characters.
+/// The value of a string literal by the rules of MySQL.
 fn unescape_mysql(literal: &str, quote: char) -> String {
     let mut value = String::new();
     let mut chars = literal.chars();

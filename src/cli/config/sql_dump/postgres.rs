@@ -1,11 +1,16 @@
-//! What only dumps of PostgreSQL have: `COPY`, commands for `psql`, and a setting for strings.
+//! What only dumps of PostgreSQL have: `COPY`, strings with escapes, and a setting for strings.
 
-use std::borrow::Cow;
+use std::ops::RangeInclusive;
 
 use anyhow::{Context, Result, bail, ensure};
-use sqlparser::tokenizer::{Token, TokenWithSpan};
+use winnow::{
+    Parser,
+    combinator::{alt, preceded, repeat},
+    error::ContextError,
+    token::{any, none_of, one_of, take_while},
+};
 
-use super::{DumpTables, SqlDialect, Tokens, first_word, is_semicolon, line_of};
+use super::{DumpTables, Token, TokenKind, Tokens, first_word, is_semicolon, line_of};
 
 /// Fails, with the way to convert it, if a file has the custom or the tar format of `pg_dump`.
 pub(in crate::config) fn refuse_archive(bytes: &[u8]) -> Result<()> {
@@ -27,76 +32,92 @@ pub(super) fn lacks_trailer(text: &str) -> bool {
             .any(|line| line == "-- PostgreSQL database dump complete")
 }
 
-/// Removes the commands `\restrict` and `\unrestrict`, with which `pg_dump` encloses a dump. Their
-/// key is random, and the tokenizer would refuse one that begins like a number, such as `0xZ`.
-pub(super) fn without_restrict_key(text: &str) -> Cow<'_, str> {
-    let first_command = text
-        .lines()
-        .find(|line| !line.is_empty() && !line.starts_with("--"));
-    match first_command.and_then(|line| line.strip_prefix(r"\restrict ")) {
-        Some(key) => text
-            .replace(&format!("\n\\restrict {key}"), "\n")
-            .replace(&format!("\n\\unrestrict {key}"), "\n")
-            .into(),
-        None => text.into(),
-    }
-}
-
-/// Removes the commands for `psql`, such as `\connect`. They end with their line.
-pub(super) fn remove_meta_commands(tokens: &mut Vec<TokenWithSpan>) {
-    let mut command_line = None;
-    let mut is_between_statements = true;
-    tokens.retain(|token| {
-        let line = Some(token.span.start.line);
-        if is_between_statements && token.token == Token::Backslash {
-            command_line = line;
-        }
-        if line == command_line {
-            return false;
-        }
-        is_between_statements = is_semicolon(token);
-        true
-    });
-}
-
-/// While `standard_conforming_strings` is off, `'text'` means `E'text'`. Rewrites these strings.
-pub(super) fn apply_string_setting(tokens: &mut [TokenWithSpan]) -> Result<()> {
+/// While `standard_conforming_strings` is off, `'text'` means `E'text'`. Decodes these strings.
+pub(super) fn apply_string_setting(tokens: &mut [Token<'_>]) -> Result<()> {
     let mut has_escapes = false;
     for statement in tokens.split_mut(is_semicolon) {
-        if let [.., name, _, value] = &*statement
-            && first_word(statement) == "set"
-            && name
-                .token
-                .to_string()
-                .eq_ignore_ascii_case("standard_conforming_strings")
-        {
-            let value = value.token.to_string().to_lowercase();
-            has_escapes = ["off", "false", "no", "0"].contains(&value.trim_matches('\''));
+        if let Some(value) = new_string_setting(statement) {
+            has_escapes = ["off", "false", "no", "0"].contains(&value.as_str());
         }
         if !has_escapes {
             continue;
         }
 
         for token in statement {
-            if let Token::SingleQuotedString(literal) = &token.token {
-                let escaped = SqlDialect::Postgresql.tokenize(&format!("E'{literal}'"));
-                let Ok([string]) = escaped.as_deref() else {
-                    bail!(
-                        "line {}: this string has an invalid escape",
-                        token.span.start.line
-                    );
-                };
-                token.token = string.token.clone();
+            if let TokenKind::SingleQuoted(literal) = token.kind {
+                let text = unescape(literal).with_context(|| {
+                    format!("line {}: this string has an invalid escape", token.line)
+                })?;
+                token.kind = TokenKind::Decoded(text);
             }
         }
     }
     Ok(())
 }
 
+/// The value, in lower case, to which a statement sets `standard_conforming_strings`.
+fn new_string_setting(statement: Tokens<'_>) -> Option<String> {
+    let assignment @ [_name, _operator, value] = statement.last_chunk::<3>()?;
+    if first_word(statement) != "set" || first_word(assignment) != "standard_conforming_strings" {
+        return None;
+    }
+
+    match value.kind {
+        TokenKind::Word(text) | TokenKind::SingleQuoted(text) | TokenKind::Number(text) => {
+            Some(text.to_lowercase())
+        }
+        _ => None,
+    }
+}
+
+/// The value of `E'text'`, given the text between its quotes. `None` if an escape is invalid.
+pub(super) fn unescape(literal: &str) -> Option<String> {
+    let character = alt((
+        none_of(['\\', '\'']),
+        "''".value('\''),
+        preceded('\\', escape),
+    ));
+    repeat(0.., character).parse(literal).ok()
+}
+
+/// The character for what follows a backslash in `E'text'`. Fails for NUL, which no text may
+/// contain, and for a byte that is only a part of a character.
+fn escape(input: &mut &str) -> winnow::Result<char> {
+    let byte = alt((preceded('x', digits(1..=2, 16)), digits(1..=3, 8)));
+    let code_point = alt((
+        preceded('u', digits(4..=4, 16)),
+        preceded('U', digits(8..=8, 16)),
+    ));
+    let letter = any.map(|letter| match letter {
+        'b' => '\x08',
+        'f' => '\x0c',
+        'n' => '\n',
+        'r' => '\r',
+        't' => '\t',
+        other => other,
+    });
+
+    alt((
+        // Three octal digits can exceed a byte. PostgreSQL drops the highest bit.
+        byte.map(|code| char::from_u32(code & 0xff).filter(char::is_ascii)),
+        code_point.map(char::from_u32),
+        one_of(['u', 'U']).value(None),
+        letter.map(Some),
+    ))
+    .verify_map(|character: Option<char>| character.filter(|c| *c != '\0'))
+    .parse_next(input)
+}
+
+/// A number with `count` digits.
+fn digits<'a>(count: RangeInclusive<usize>, radix: u32) -> impl Parser<&'a str, u32, ContextError> {
+    take_while(count, move |c: char| c.is_digit(radix))
+        .try_map(move |digits| u32::from_str_radix(digits, radix))
+}
+
 /// Whether a statement is a `COPY` with at least one row.
 pub(super) fn copies_rows(statement: Tokens<'_>) -> bool {
-    let last = statement.last().map(|last| &last.token);
-    matches!(last, Some(Token::CopyData { data, .. }) if !data.is_empty())
+    let last = statement.last().map(|last| &last.kind);
+    matches!(last, Some(TokenKind::CopyRows { rows, .. }) if !rows.is_empty())
 }
 
 /// The text in a field of `COPY`, which is empty for `NULL`. `None` if the field has an escape that
@@ -140,9 +161,9 @@ impl DumpTables {
         let [
             _from,
             _stdin,
-            TokenWithSpan {
-                token: Token::CopyData { data, .. },
-                span,
+            Token {
+                kind: TokenKind::CopyRows { rows, .. },
+                line: first_line,
             },
         ] = rest
         else {
@@ -152,13 +173,14 @@ impl DumpTables {
             );
         };
 
-        for (line, fields) in (span.start.line..).zip(data.lines()) {
+        for (line, fields) in (*first_line..).zip(rows.lines()) {
             let mut values = Vec::new();
             for field in fields.split('\t') {
                 let text = decode_field(field).with_context(|| {
                     format!("line {line}: the row has an escape that pg_dump does not write")
                 })?;
-                values.push(TokenWithSpan::wrap(Token::EscapedStringLiteral(text)));
+                let kind = TokenKind::Decoded(text);
+                values.push(Token { kind, line });
             }
 
             let row = columns.row(values.chunks(1).collect(), line)?;
