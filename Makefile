@@ -2,8 +2,8 @@
 
 .PHONY: run verify verify-all test fix book manifests origins-measure liveness-measure bench bench-baseline fuzz sim chaos release audit
 
-run: ## start a node on this machine
-	cargo run --release -- server
+run: ## start three nodes on this machine
+	cargo run -- dev
 
 verify: ## all checks that a change must pass
 	.ci/run
@@ -18,6 +18,7 @@ test: ## the tests that only need Rust
 fix: ## format the code and apply the fixes of clippy and ruff
 	cargo fmt
 	cargo clippy --all-targets --fix --allow-dirty --allow-staged
+	cargo clippy --test slow --fix --allow-dirty --allow-staged
 	tests/run ruff check --fix-only tests
 	tests/run ruff format tests
 

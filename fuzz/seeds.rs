@@ -42,7 +42,7 @@ fn main() -> io::Result<()> {
             .iter()
             .map(|frame| [&[0], &frame[..]].concat()),
     )?;
-    let commands = include_str!("../tests/releases/0.2.0/proposals")
+    let commands = include_str!("../tests/releases/1.0.0-rc.1/proposals")
         .lines()
         .flat_map(|line| BASE64_STANDARD.decode(line));
     let commands: Vec<_> = commands.collect();
@@ -52,7 +52,7 @@ fn main() -> io::Result<()> {
             .windows(3)
             .map(|some| raft::append_request(some.to_vec())),
     )?;
-    let backup = include_bytes!("../tests/releases/0.2.0/backup");
+    let backup = include_bytes!("../tests/releases/1.0.0-rc.1/backup");
     write("backup", [&backup[..backup.len() - 4]])?;
     let as_query_and_form = |(operation, number): (http::Operation, u8)| {
         let example = operation.example.as_bytes();

@@ -397,6 +397,7 @@ fn tests_that_need_linux_say_so() {
         "tests/decoder",
         "tests/server",
         "tests/sim",
+        "tests/slow",
     ];
     let mut unmarked = Vec::new();
     for (path, text) in roots.into_iter().flat_map(sources) {

@@ -518,79 +518,81 @@ mod tests {
         );
     }
 
+    const SMALL_FILE_BYTES: u64 = 10 * ENTRY_BYTES as u64;
+
+    /// A trail whose files have room for ten entries of the largest size.
+    fn small_trail(dir: &Path) -> Arc<AuditTrail> {
+        Arc::new(AuditTrail {
+            dir: dir.to_owned(),
+            file_bytes: SMALL_FILE_BYTES,
+            writing: Mutex::default(),
+        })
+    }
+
+    /// Writes more than a file holds, at each of the times 0 to 3.
+    async fn flood(trail: &Arc<AuditTrail>) {
+        for at in 0..4 {
+            let long = AuditEntry {
+                request: "x".repeat(ENTRY_BYTES - 1_000).into(),
+                ..entry(at, "orders")
+            };
+            trail.write(vec![long; 11]).await;
+        }
+    }
+
     #[tokio::test]
     async fn the_files_have_a_bound_and_keep_the_newest_entries() {
         let dir = tempfile::tempdir().expect("a directory");
-        let file_bytes = 10 * ENTRY_BYTES as u64;
-        let trail = Arc::new(AuditTrail {
-            dir: dir.path().to_owned(),
-            file_bytes,
-            writing: Mutex::default(),
-        });
+        let trail = small_trail(dir.path());
 
-        let long = AuditEntry {
-            request: "x".repeat(ENTRY_BYTES - 1_000).into(),
-            ..entry(0, "orders")
-        };
-        let rare = [
-            AuditEntry {
-                operation: "createUser".into(),
-                ..entry(0, "rare")
-            },
-            AuditEntry {
-                user: Some("bob".into()),
-                ..entry(0, "rare")
-            },
-        ];
-        trail.write(rare.to_vec()).await;
-        for round in 0..4 {
-            trail
-                .write(
-                    (0..11)
-                        .map(|_| AuditEntry {
-                            at: round,
-                            ..long.clone()
-                        })
-                        .collect(),
-                )
-                .await;
-        }
+        flood(&trail).await;
 
         let size: u64 = fs::read_dir(dir.path())
             .expect("reads")
             .map(|file| file.expect("a file").metadata().expect("known").len())
             .sum();
-        assert!(size < 3 * file_bytes, "{size}");
+        assert!(size < 3 * SMALL_FILE_BYTES, "{size}");
 
-        let kept = trail
-            .read(
-                4,
-                AuditFilter {
-                    target: "rare".into(),
-                    ..AuditFilter::default()
-                },
-            )
-            .await;
-        assert_eq!(
-            kept.expect("reads").len(),
-            rare.len(),
-            "other users and operations are not pushed out"
-        );
-        assert_eq!(
-            trail.read(4, AuditFilter::default()).await.expect("reads")[0].at,
-            3
-        );
+        let entries = trail.read(4, AuditFilter::default()).await.expect("reads");
+        assert_eq!(entries[0].at, 3);
+    }
 
-        trail
-            .write(vec![AuditEntry {
-                request: json!({"ip": "a", "pad": "x".repeat(ENTRY_BYTES)}),
-                ..long
-            }])
-            .await;
-        assert_eq!(
-            trail.read(4, AuditFilter::default()).await.expect("reads")[0].request,
-            json!({"ip": "a", "...": "too long"})
-        );
+    #[tokio::test]
+    async fn a_flood_does_not_push_out_other_users_and_operations() {
+        let dir = tempfile::tempdir().expect("a directory");
+        let trail = small_trail(dir.path());
+        let other_operation = AuditEntry {
+            operation: "createUser".into(),
+            ..entry(0, "rare")
+        };
+        let other_user = AuditEntry {
+            user: Some("bob".into()),
+            ..entry(0, "rare")
+        };
+        trail.write(vec![other_operation, other_user]).await;
+
+        flood(&trail).await;
+
+        let rare = AuditFilter {
+            target: "rare".into(),
+            ..AuditFilter::default()
+        };
+        assert_eq!(trail.read(4, rare).await.expect("reads").len(), 2);
+    }
+
+    #[tokio::test]
+    async fn an_oversized_request_keeps_only_its_short_fields() {
+        let dir = tempfile::tempdir().expect("a directory");
+        let trail = small_trail(dir.path());
+        let oversized = AuditEntry {
+            request: json!({"ip": "a", "pad": "x".repeat(ENTRY_BYTES)}),
+            ..entry(0, "orders")
+        };
+
+        trail.write(vec![oversized]).await;
+
+        let entries = trail.read(4, AuditFilter::default()).await.expect("reads");
+        assert_eq!(entries[0].request, json!({"ip": "a", "...": "too long"}));
     }
 
     #[test]

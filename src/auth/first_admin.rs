@@ -8,7 +8,7 @@ use std::{
     time::Duration,
 };
 
-use roster_model::{AccessOperation, ClusterVersion, FIRST_ADMIN, Proposal};
+use roster_model::{AccessOperation, FIRST_ADMIN, Proposal};
 use roster_platform::files::{PRIVATE, create_with_mode};
 
 use crate::{AuthMode, Authorizer};
@@ -52,17 +52,9 @@ impl FirstAdmin {
         }
     }
 
-    /// Proposes a signing key until the cluster has one. During an upgrade that is left to the first
-    /// login, because older nodes disconnect the clients of single sign-on when the key appears.
+    /// Proposes a signing key until the cluster has one.
     async fn create_signing_key(&self) {
-        let authorizer = &self.authorizer;
-        let member = authorizer.group.status().member;
-        let is_upgraded = member.is_some_and(|member| member.version >= ClusterVersion::V5);
-        if authorizer.rules().has_admin() && !is_upgraded {
-            return;
-        }
-
-        while let Err(error) = authorizer.ensure_signing_key().await {
+        while let Err(error) = self.authorizer.ensure_signing_key().await {
             tracing::debug!(%error, "the signing key is not created yet; trying again");
             tokio::time::sleep(PAUSE).await;
         }

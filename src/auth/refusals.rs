@@ -226,7 +226,10 @@ mod tests {
             (vec![1], vec![])
         );
 
-        (0..=u8::MAX).for_each(|host| (0..8).for_each(|net| note([10, 1, net, host])));
+        for host in 0..MAX_REFUSALS as u16 + 10 {
+            let [high, low] = host.to_be_bytes();
+            note([10, 1, high, low]);
+        }
         assert_eq!(refusals.all().len(), MAX_REFUSALS);
     }
 

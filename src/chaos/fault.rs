@@ -265,17 +265,11 @@ impl FaultKind {
     }
 
     /// Whether the fault makes a disk lose or change what it has acknowledged.
-    pub(crate) fn changes_files(self) -> bool {
+    fn changes_files(self) -> bool {
         matches!(self, Self::DamagedFile | Self::RolledBackDisk)
     }
 
-    /// Whether the fault shows that leases cover the time that the Java SDK needs to register
-    /// again.
-    pub(crate) fn tests_leases(self) -> bool {
-        matches!(self, Self::Freeze | Self::ProxyReset | Self::MoveClients)
-    }
-
-    /// Whether the fault begins and ends with a healthy verdict, which earlier releases lack.
+    /// Whether the fault begins and ends with a healthy verdict.
     pub(crate) fn checks_verdict(self) -> bool {
         matches!(
             self,
@@ -290,11 +284,6 @@ impl FaultKind {
     /// Whether the fault needs a cluster with non-voters.
     pub(crate) fn needs_non_voters(self) -> bool {
         matches!(self, Self::KillNonVoters | Self::LostNonVoter)
-    }
-
-    /// Whether the fault overloads a node.
-    pub(crate) fn overloads(self) -> bool {
-        matches!(self, Self::CpuLimit | Self::Flood)
     }
 
     /// Whether the fault needs the binary of another release.

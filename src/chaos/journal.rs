@@ -172,7 +172,7 @@ impl RunJournal {
         let votes: Vec<bool> = target.nodes.iter().map(|node| node.votes).collect();
         let mut records = RunRecords::new(&votes);
         records.history.is_local = target.kind == TargetKind::Local;
-        records.history.is_current_release = target.is_current_release;
+        records.history.is_roster = target.is_roster();
         records.history.timing = target.timing;
 
         Self {

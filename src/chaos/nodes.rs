@@ -90,7 +90,6 @@ impl ChaosCluster {
         let mut all = Vec::new();
         let mut target = Target {
             kind: TargetKind::Local,
-            is_current_release: platform.previous.is_none(),
             timing: Timing::Judged,
             nodes: Vec::new(),
             http: HttpClient::new(plaintext_client_builder())?,
@@ -146,12 +145,10 @@ impl ChaosCluster {
         };
         let command = &mut launcher.command;
         command.args(["--context-path", "/nacos", "--log-format", "json"]);
-        if self.target.is_current_release {
-            command.arg(format!(
-                "--non-voter-timeout={}s",
-                NON_VOTER_TIMEOUT.as_secs()
-            ));
-        }
+        command.arg(format!(
+            "--non-voter-timeout={}s",
+            NON_VOTER_TIMEOUT.as_secs()
+        ));
         if let Some(shim) = &node.shim {
             shim.preload_into(command);
         }

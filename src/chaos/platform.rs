@@ -21,8 +21,6 @@ use super::{
     shim::{self, Shim, ShimFault},
 };
 
-/// Why some faults are left out with `--previous`.
-const TOO_OLD: &str = "the release of --previous may not withstand these faults";
 /// Enough open files for a connection storm.
 const OPEN_FILES: u64 = 4_096;
 
@@ -87,17 +85,8 @@ impl Platform {
             kinds.retain(|kind| !kind.needs_non_voters());
         }
 
-        // An earlier release gets these faults only on request.
-        let mut obstacles = self.obstacles();
-        if self.previous.is_some() {
-            obstacles.push(Obstacle {
-                reason: TOO_OLD.to_owned(),
-                prevents: |kind| kind.tests_leases() || kind.overloads(),
-            });
-        }
-
         let mut skipped = Vec::new();
-        for Obstacle { reason, prevents } in obstacles {
+        for Obstacle { reason, prevents } in self.obstacles() {
             skipped.push(format!("{}: {reason}", join_names(&kinds, prevents)));
             kinds.retain(|kind| !prevents(*kind));
         }
@@ -146,12 +135,6 @@ impl Platform {
             obstacles.push(Obstacle {
                 reason: "it needs /proc".to_owned(),
                 prevents: |kind| kind == FaultKind::CpuLimit,
-            });
-        }
-        if self.previous.is_some() {
-            obstacles.push(Obstacle {
-                reason: TOO_OLD.to_owned(),
-                prevents: |kind| kind.changes_files() || kind.checks_verdict(),
             });
         }
         obstacles
@@ -227,7 +210,7 @@ mod tests {
             assert_ne!(kinds.contains(kind), is_named, "{kind:?}");
             assert_eq!(
                 platform.check_requested(&[*kind]).is_err(),
-                is_named && !kind.tests_leases() && *kind != FaultKind::Flood,
+                is_named,
                 "{kind:?}"
             );
         }

@@ -151,7 +151,7 @@ impl ChaosRun {
         let judge = &self.journal.records().judge;
         let has_seen_suspicion =
             judge.has_seen(Deadline::Suspected) && judge.has_seen(Deadline::Resumed);
-        judge.has_seen(Deadline::Frozen) && (has_seen_suspicion || !self.target.is_current_release)
+        judge.has_seen(Deadline::Frozen) && (has_seen_suspicion || !self.target.is_roster())
     }
 
     /// Stops the changes, and compares the nodes with what the clients were told. Fails if the

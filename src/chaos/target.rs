@@ -7,8 +7,7 @@ use reqwest::Method;
 use roster_harness::client::{ListedService, ServerEndpoint};
 use roster_model::{GRPC_OFFSET, RaftRole};
 use roster_schema::{
-    ClusterHealth, ClusterStatus, ClusterVerdict, HealthState, NoInput, PeerState,
-    RaftMemberStatus, endpoints,
+    ClusterHealth, ClusterStatus, ClusterVerdict, HealthState, NoInput, RaftMemberStatus, endpoints,
 };
 
 use crate::{
@@ -60,15 +59,18 @@ impl TargetNode {
 
 pub(crate) struct Target {
     pub kind: TargetKind,
-    /// Whether the cluster makes all promises of this release. Before cluster version 5 there is no
-    /// health verdict, no suspicion of providers, and no help for the clients of a cut-off node.
-    pub is_current_release: bool,
     pub timing: Timing,
     pub nodes: Vec<TargetNode>,
     pub http: HttpClient,
 }
 
 impl Target {
+    /// Whether the cluster is a Roster. Other registries have no health verdict, no suspicion of
+    /// providers, and no help for the clients of a cut-off node.
+    pub(crate) fn is_roster(&self) -> bool {
+        self.kind != TargetKind::Foreign
+    }
+
     /// The indices of the voters.
     pub(crate) fn voters(&self) -> Vec<usize> {
         (0..self.nodes.len())
@@ -160,7 +162,7 @@ impl Target {
     async fn check_each_node(&self) -> Result<()> {
         for (node, TargetNode { main, .. }) in self.nodes.iter().enumerate() {
             ensure!(self.is_ready(node).await, "{main} is not ready");
-            if self.kind != TargetKind::Foreign {
+            if self.is_roster() {
                 let status = self.cluster(node).await;
                 let status = status.with_context(|| format!("{main} reports no status"))?;
                 self.check_status(node, &status)?;
@@ -172,13 +174,7 @@ impl Target {
     /// Fails unless this status of a node says that the cluster is healthy.
     pub(crate) fn check_status(&self, node: usize, status: &ClusterStatus) -> Result<()> {
         let main = &self.nodes[node].main;
-        if !self.is_current_release {
-            return check_without_verdict(main, status);
-        }
-
-        let Some(health) = &status.health else {
-            bail!("{main} reports no health verdict");
-        };
+        let health = &status.health;
         for member in &health.nodes {
             ensure!(
                 member.state == HealthState::Healthy,
@@ -197,7 +193,7 @@ impl Target {
 
     /// The health of the cluster, as one node reports it.
     pub(crate) async fn health(&self, node: usize) -> Result<ClusterHealth> {
-        let health = self.cluster(node).await.and_then(|status| status.health);
+        let health = self.cluster(node).await.map(|status| status.health);
         health.with_context(|| format!("node {} reports no health verdict", node + 1))
     }
 
@@ -230,33 +226,6 @@ impl Target {
         .await?;
         Ok(())
     }
-}
-
-/// Fails unless the node `main`, whose cluster has no verdict yet, reaches all peers and a leader.
-fn check_without_verdict(main: &str, status: &ClusterStatus) -> Result<()> {
-    for peer in &status.members {
-        ensure!(
-            peer.state == PeerState::Up,
-            "{main} cannot reach {}",
-            peer.address
-        );
-    }
-
-    let Some(raft) = &status.raft.member else {
-        bail!(
-            "{main} takes no part in Raft: {}",
-            status.raft.why.as_deref().unwrap_or_default()
-        );
-    };
-    ensure!(raft.leader.is_some(), "{main} knows no leader");
-    for member in &raft.voters {
-        ensure!(
-            member.votes || member.non_voter,
-            "{} does not vote yet",
-            member.address
-        );
-    }
-    Ok(())
 }
 
 /// Names nodes for reports, where they count from 1: `node 2` or `nodes 2, 3`.

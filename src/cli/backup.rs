@@ -271,14 +271,14 @@ fn check_directory(
         .iter()
         .partition(|(name, _)| name.cluster == new.cluster);
     ensure!(
-        is_new_cluster || !own.is_empty() || others.iter().all(|(name, _)| name.cluster.is_none()),
+        is_new_cluster || !own.is_empty() || others.is_empty(),
         "the backups in this directory are of another cluster. If this one has lost its data, \
          restore one of them. After a restore, run this once with --new-cluster"
     );
 
     if !others.is_empty() {
         say(format_args!(
-            "{} backups of other clusters or older releases stay until you delete them",
+            "{} backups of other clusters stay until you delete them",
             others.len()
         ));
     }
@@ -323,7 +323,8 @@ async fn download_backup(target: &ApiArgs, file: &Path) -> anyhow::Result<Downlo
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
 struct ScheduledName {
     time: String,
-    /// A hash of the id of the Raft group. Older releases leave it out.
+    /// A hash of the id of the Raft group. `None` if the node that was asked is no member. Its
+    /// backup stays unconfirmed.
     cluster: Option<String>,
 }
 

@@ -218,14 +218,6 @@ async fn transfer_leadership(
 
 /// Raises the cluster version to that of the release that all nodes run.
 async fn finish_upgrade(target: &ApiArgs) -> anyhow::Result<ExitCode> {
-    // A release that reports no health does not know the request either.
-    let cluster = target.call(endpoints::GET_CLUSTER, &NoInput).await?;
-    ensure!(
-        cluster.health.is_some(),
-        "{} runs an older release; upgrade all members first",
-        target.server
-    );
-
     let answer = target
         .call_within(SLOW_CALL_TIMEOUT, endpoints::FINISH_UPGRADE, &NoInput)
         .await?;

@@ -5,14 +5,12 @@ use std::{process::ExitCode, time::Duration};
 use anyhow::Context;
 use clap::Args;
 use compact_str::{CompactString, ToCompactString};
-use roster_model::{HealthReport, HostPort, LeaderContact, RaftRole, StoreState};
-use roster_ops::health::{Observation, StopBlocker, assess, check_stop};
+use roster_model::HostPort;
+use roster_ops::health::{StopBlocker, check_stop};
 use roster_process::terminal::say;
 use roster_schema::{
-    ClusterHealth, ClusterStatus, ClusterVerdict, ErrorCode, HealthState, NoInput, NodePhase,
-    PeerState, RaftGroupStatus, endpoints,
+    ClusterHealth, ClusterVerdict, ErrorCode, HealthState, NoInput, RaftGroupStatus, endpoints,
 };
-use roster_wire::peer::{MemberState, Phase};
 use serde_json::json;
 use tokio::time::{Instant, sleep};
 
@@ -80,7 +78,7 @@ async fn check_once(args: &OkToStopArgs) -> anyhow::Result<CompactString> {
     let reports = args.target.call(endpoints::LIST_NODES, &NoInput).await?;
     let cluster = args.target.call(endpoints::GET_CLUSTER, &NoInput).await?;
 
-    let mut health = health_of(&cluster);
+    let mut health = cluster.health;
     let mut confirmed = Vec::new();
     for report in reports {
         if let Some(node) = health
@@ -103,93 +101,11 @@ async fn check_once(args: &OkToStopArgs) -> anyhow::Result<CompactString> {
     Ok(address)
 }
 
-/// The health in a status. A node of an older build sends none, so it is assessed from the rest of
-/// the status. An upgrade needs that before its first node.
-pub(super) fn health_of(cluster: &ClusterStatus) -> ClusterHealth {
-    if let Some(health) = &cluster.health {
-        return health.clone();
-    }
-
-    let mut nodes = vec![Observation {
-        address: cluster.node.address.clone(),
-        liveness: MemberState::Up,
-        phase: phase_of(cluster.node.phase),
-        report: Some(report_of(cluster)),
-        ..Observation::default()
-    }];
-    let mut voters = Vec::new();
-    if !cluster.node.non_voter {
-        voters.push(cluster.node.address.clone());
-    }
-
-    // The status does not say whom the peers hear, so none of them vouches for a silent member.
-    let silent = cluster
-        .members
-        .iter()
-        .filter(|peer| peer.state != PeerState::Up);
-    let silent: Vec<_> = silent.map(|peer| peer.address.clone()).collect();
-    for peer in &cluster.members {
-        let (liveness, silent_for) = match peer.state {
-            PeerState::Up => (MemberState::Up, None),
-            PeerState::Suspect => (MemberState::Suspect, peer.heard.or(Some(0))),
-            PeerState::Down => (MemberState::Down, peer.heard.or(Some(0))),
-        };
-        nodes.push(Observation {
-            address: peer.address.clone(),
-            liveness,
-            phase: phase_of(peer.phase),
-            silent_for,
-            report: None,
-            unreachable: silent.clone(),
-        });
-        if !peer.non_voter {
-            voters.push(peer.address.clone());
-        }
-    }
-
-    // A member that is still joining is meant to vote, but does not count yet.
-    if let Some(raft) = &cluster.raft.member {
-        for learner in raft.voters.iter().filter(|member| !member.votes) {
-            voters.retain(|voter| *voter != learner.address);
-        }
-    }
-    assess(&nodes, vec![voters])
-}
-
-/// The report that a node of an older build would give of itself.
-fn report_of(ClusterStatus { raft, .. }: &ClusterStatus) -> HealthReport {
-    let mut report = HealthReport::default();
-    let Some(member) = &raft.member else {
-        if raft.part == "broken" {
-            report.store = StoreState::Failed;
-        }
-        return report;
-    };
-
-    report.has_joined = member.role != RaftRole::Learner;
-    report.is_recovered = true;
-    let has_quorum = !lacks_quorum(raft);
-    report.leader = match &member.leader {
-        Some(_) if has_quorum && member.role == RaftRole::Leader => LeaderContact::Leads,
-        Some(leader) if has_quorum => LeaderContact::Follows(leader.into()),
-        _ => LeaderContact::None,
-    };
-    report
-}
-
 /// Whether a node reports that it has lost its quorum.
 pub(super) fn lacks_quorum(raft: &RaftGroupStatus) -> bool {
     raft.problems
         .iter()
         .any(|problem| problem.kind == "no_quorum")
-}
-
-fn phase_of(phase: NodePhase) -> Phase {
-    match phase {
-        NodePhase::Loading => Phase::Loading,
-        NodePhase::Serving => Phase::Serving,
-        NodePhase::Leaving => Phase::Leaving,
-    }
 }
 
 /// The verdict in one line.
@@ -208,7 +124,7 @@ pub(super) fn format_health(health: &ClusterHealth) -> String {
     for node in &health.nodes {
         let address = printable(&node.address);
         let remark = match node.state {
-            HealthState::Unknown => " (its release reports no health)",
+            HealthState::Unknown => " (it runs another release)",
             _ if node.ready && !node.has_leader => " (its persistent data may be old)",
             _ => "",
         };
@@ -230,34 +146,4 @@ pub(super) fn format_health(health: &ClusterHealth) -> String {
         }
     }
     lines.join("\n")
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn the_status_of_an_older_release_gets_a_verdict() {
-        let health = |states: [&str; 2]| {
-            let members = [("b:1", states[0]), ("c:1", states[1])].map(|(address, state)| {
-                json!({"address": address, "state": state, "phase": "serving", "skewed": false,
-                    "linked": true, "owns": 0, "behind": 0})
-            });
-            let status = json!({
-                "node": {"id": "a", "since": 7, "address": "a:1", "phase": "serving"},
-                "members": members,
-                "raft": {"part": "member", "group": "1", "id": 1, "role": "leader", "term": 1,
-                    "leader": "a:1", "hash": "0", "pairs": 0, "voters": []},
-            });
-            health_of(&serde_json::from_value(status).unwrap())
-        };
-
-        let confirmed = ["b:1".into(), "c:1".into()];
-        assert_eq!(check_stop(&health(["up", "up"]), "a:1", &confirmed), Ok(()));
-        assert!(check_stop(&health(["up", "down"]), "a:1", &confirmed).is_err());
-        assert_eq!(
-            format_verdict(&health(["suspect"; 2])),
-            "read-only: no quorum"
-        );
-    }
 }

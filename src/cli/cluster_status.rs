@@ -9,11 +9,7 @@ use roster_schema::{
     ClusterHealth, ClusterStatus, NoInput, NodeReport, PeerNodeStatus, PeerState, endpoints,
 };
 
-use crate::{
-    ApiArgs,
-    cluster_health::{format_health, health_of},
-    printable, row, success_if, table,
-};
+use crate::{ApiArgs, cluster_health::format_health, printable, row, success_if, table};
 
 /// Stands for a value that is not known, or does not apply.
 const NO_VALUE: &str = "-";
@@ -31,7 +27,7 @@ pub(super) struct StatusArgs {
 /// script.
 pub(super) async fn run(StatusArgs { wide, target }: StatusArgs) -> anyhow::Result<ExitCode> {
     let cluster = target.call(endpoints::GET_CLUSTER, &NoInput).await?;
-    let health = health_of(&cluster);
+    let health = &cluster.health;
 
     // The status is needed most when little else works.
     let mut reports = Vec::new();
@@ -43,9 +39,9 @@ pub(super) async fn run(StatusArgs { wide, target }: StatusArgs) -> anyhow::Resu
     }
 
     let parts = [
-        format_health(&health),
-        format_members(&cluster, &health, &reports, wide),
-        format_summary(&cluster, &health, wide),
+        format_health(health),
+        format_members(&cluster, health, &reports, wide),
+        format_summary(&cluster, health, wide),
     ];
     target.report(&cluster, &parts.join("\n\n"))?;
     Ok(success_if(!health.verdict.is_read_only()))
@@ -181,11 +177,27 @@ fn ago(millis: Millis) -> String {
 
 #[cfg(test)]
 mod tests {
+    use roster_schema::{HealthState, NodeHealth};
+
     use super::*;
 
     #[test]
     fn nothing_is_made_up_for_a_member_that_is_down() {
+        let node = |address: &str, state| NodeHealth {
+            address: address.into(),
+            state,
+            ..NodeHealth::default()
+        };
+        let health = ClusterHealth {
+            voter_sets: vec![vec!["n1:1".into(), "n2:1".into()]],
+            nodes: vec![
+                node("n1:1", HealthState::Joining),
+                node("n2:1", HealthState::Down),
+            ],
+            ..ClusterHealth::default()
+        };
         let cluster = serde_json::from_value(serde_json::json!({
+            "health": health,
             "node": {"id": "a", "since": 7, "address": "n1:1", "phase": "serving"},
             "members": [{"address": "n2:1", "id": null, "state": "down", "phase": "loading",
                 "skewed": true, "linked": false, "heard": 120_500, "owns": 3, "behind": 2,
@@ -193,7 +205,6 @@ mod tests {
             "raft": {"part": "waiting"},
         }))
         .expect("a status");
-        let health = health_of(&cluster);
 
         let table = format_members(&cluster, &health, &[], true);
         let cells = Vec::from_iter(table.lines().nth(2).unwrap().split_whitespace());
@@ -202,5 +213,28 @@ mod tests {
             "- n2:1 down follower no - - - no 2m ago 3 2 -"
         );
         assert!(format_summary(&cluster, &health, false).contains("the clock of n2:1 differs"));
+    }
+
+    #[test]
+    fn only_an_unfinished_upgrade_gets_a_reminder() {
+        for (version, has_reminder) in [(1, false), (5, true), (6, false)] {
+            let health = ClusterHealth::default();
+            let cluster = serde_json::from_value(serde_json::json!({
+                "health": health,
+                "node": {"id": "a", "since": 7, "address": "n1:1", "phase": "serving",
+                    "newestVersion": 6},
+                "members": [],
+                "raft": {"part": "member", "group": "1", "id": 1, "role": "leader", "term": 1,
+                    "hash": "0", "pairs": 0, "voters": [], "version": version},
+            }))
+            .expect("a status");
+
+            let summary = format_summary(&cluster, &health, false);
+            assert_eq!(
+                summary.contains("finish-upgrade"),
+                has_reminder,
+                "{summary}"
+            );
+        }
     }
 }

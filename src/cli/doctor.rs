@@ -37,7 +37,7 @@ fn describe(report: &DoctorReport) -> String {
         return format!("no problem found (nodes asked: {})", report.nodes.len());
     }
 
-    let mut lines = Vec::from_iter(report.health.as_ref().map(format_verdict));
+    let mut lines = vec![format_verdict(&report.health)];
     for finding in &report.findings {
         let kind = if finding.serious {
             "PROBLEM"

@@ -3,11 +3,7 @@
 
 use std::ffi::OsString;
 
-use clap::{
-    ArgMatches, Command,
-    error::{ContextKind, ContextValue},
-    parser::ValueSource,
-};
+use clap::{ArgMatches, Command, parser::ValueSource};
 use roster_model::HostPort;
 use roster_process::terminal::say;
 
@@ -30,16 +26,7 @@ const SHARED_OPTIONS: [&str; 6] = [
 /// Parses the arguments of this process. Exits if they are wrong, or ask for help.
 pub fn parse_arguments(root: Command) -> ArgMatches {
     let words = move_options_behind_command(&root, std::env::args_os());
-    let matches = root
-        .try_get_matches_from(&words)
-        .unwrap_or_else(|mut error| {
-            // clap suggests only similar spellings, and `deny` is the former name of `revoke`.
-            if matches!(&words[..], [_, family, verb, ..] if family == "role" && verb == "deny") {
-                let meant = ContextValue::String("revoke".into());
-                error.insert(ContextKind::SuggestedSubcommand, meant);
-            }
-            error.exit()
-        });
+    let matches = root.get_matches_from(words);
 
     // A variable that was set hours ago is easily forgotten.
     if let Some(namespace) = namespace_from_variable(&matches) {

@@ -8,13 +8,12 @@ use roster_model::limits::{BATCH_TIMEOUT, CONFIG_BODY_BYTES};
 use roster_process::terminal::say;
 use roster_schema::{
     AffectedClients, ChangePlan, EXPECTED_PLAN, Endpoint, EndpointInput, EndpointRequest,
-    ErrorCode, MAX_PLAN_STEPS, MergeOutcome, PlanAction, PlanRequest, PlanStep, PlannedChange,
-    endpoints,
+    MAX_PLAN_STEPS, MergeOutcome, PlanAction, PlanRequest, PlanStep, PlannedChange, endpoints,
 };
 
 use crate::{
     ApiArgs,
-    client::{CHANGE_TIMEOUT, reason_of, refused},
+    client::{CHANGE_TIMEOUT, refused},
     config::format_diff,
     failover::RequestEffect,
     joined, printable, variant_name,
@@ -22,8 +21,6 @@ use crate::{
 
 /// The steps of one request for a plan have at most so many bytes, beside new namespaces.
 const PART_BYTES: usize = CONFIG_BODY_BYTES / 8 * 7;
-
-const NO_PREVIEW: &str = "the node gives no preview; it may have an older release";
 
 // The options of all commands whose changes have a plan.
 #[derive(Args)]
@@ -79,15 +76,7 @@ impl PlanArgs {
             return Ok(Some(requests));
         }
 
-        let plan = match fetch_plan(target, &requests).await {
-            // The answer for an unknown path has no error code.
-            Err(error) if reason_of(&error) == Some(ErrorCode::Internal) => {
-                ensure!(!self.dry_run, "{NO_PREVIEW}. Nothing was changed");
-                confirm(NO_PREVIEW)?;
-                return Ok(Some(requests));
-            }
-            plan => plan?,
-        };
+        let plan = fetch_plan(target, &requests).await?;
         if self.dry_run {
             return report_dry_run(target, &plan).map(|()| None);
         }
@@ -115,15 +104,12 @@ impl PlanArgs {
     }
 }
 
-/// Fails if the node would refuse one of the requests. A node of an older release cannot tell.
+/// Fails if the node would refuse one of the requests.
 pub(super) async fn check_all(
     target: &ApiArgs,
     requests: &[EndpointRequest],
 ) -> anyhow::Result<()> {
-    match fetch_plan(target, requests).await {
-        Err(error) if reason_of(&error) == Some(ErrorCode::Internal) => Ok(()),
-        plan => check_steps(&plan?),
-    }
+    check_steps(&fetch_plan(target, requests).await?)
 }
 
 /// Asks the node what the requests would do. Very large changes are planned in parts.

@@ -108,8 +108,8 @@ pub(super) struct ClusterSummary {
 impl ClusterSummary {
     /// Asks the API for the cluster as this node sees it. No other node is asked.
     pub(super) async fn read(visit: &Visit) -> Result<Self, PageError> {
-        let mut cluster = visit.ask(endpoints::GET_CLUSTER, &NoInput).await?;
-        let health = cluster.health.take().unwrap_or_default();
+        let cluster = visit.ask(endpoints::GET_CLUSTER, &NoInput).await?;
+        let health = &cluster.health;
         let count = health.failure_tolerance;
         let verdict = match health.verdict {
             ClusterVerdict::Healthy => {
@@ -123,7 +123,7 @@ impl ClusterSummary {
             ClusterVerdict::NoLeader | ClusterVerdict::NoQuorum => None,
         };
 
-        let leader = health.leader;
+        let leader = health.leader.clone();
         let mut nodes = Vec::new();
         for node in &health.nodes {
             nodes.push(NodeRow::new(visit, node, &cluster, leader.as_deref()));

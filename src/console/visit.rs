@@ -470,7 +470,7 @@ pub(super) async fn serve(
     };
     visit.load_namespaces().await;
     if let Ok(cluster) = visit.ask(endpoints::GET_CLUSTER, &NoInput).await {
-        visit.verdict = cluster.health.map(|health| health.verdict);
+        visit.verdict = Some(cluster.health.verdict);
     }
 
     match render(&visit).await {

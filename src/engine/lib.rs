@@ -34,8 +34,12 @@ pub mod push;
 pub mod registry;
 pub mod state_machine;
 pub mod task;
-#[cfg(any(test, feature = "test-support"))]
+#[cfg(test)]
 pub mod test_support;
 pub mod timeline;
+
+// `test_support` is also a crate, so it names the engine as other crates do.
+#[cfg(test)]
+extern crate self as roster_engine;
 
 roster_model::catalog!("engine");

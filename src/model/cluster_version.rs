@@ -15,12 +15,17 @@ impl ClusterVersion {
     /// The version at which each log begins. A new cluster has it until all of its members have
     /// answered the leader, which usually takes a moment. It allows the same data as `OLDEST`.
     pub const FIRST: Self = Self(1);
-    /// The oldest version to which a cluster can be raised, that of Roster 0.2.0.
-    pub const OLDEST: Self = Self(4);
-    /// Formats that a node of version 4 cannot ignore stay off below this version.
-    pub const V5: Self = Self(5);
+    /// The oldest version to which a cluster can be raised.
+    pub const OLDEST: Self = Self(5);
     /// The newest that this binary understands. `docs/reference/compatibility.md` lists them all.
-    pub const NEWEST: Self = Self::V5;
+    pub const NEWEST: Self = Self(5);
+
+    /// Whether the cluster has left [`Self::FIRST`]. A few rules of the state machine apply only
+    /// from then on: the start of existing logs was applied without them, and a replay must give
+    /// the same state.
+    pub fn was_raised(self) -> bool {
+        self > Self::FIRST
+    }
 }
 
 impl Default for ClusterVersion {
@@ -48,7 +53,7 @@ impl DataTooOld {
     /// Fails if `data` was raised to a version below [`ClusterVersion::OLDEST`]. Data that was
     /// never raised passes, because each new cluster begins like that.
     pub fn check(data: ClusterVersion) -> Result<(), Self> {
-        if data != ClusterVersion::FIRST && data < ClusterVersion::OLDEST {
+        if data.was_raised() && data < ClusterVersion::OLDEST {
             return Err(Self(data));
         }
         Ok(())

@@ -270,9 +270,7 @@ impl Config {
     ) -> Result<(), ConfigError> {
         let name = &self.key;
         let lacks_data_key = name.is_cipher() && self.attributes.data_key.is_none();
-        // A log begins at version `FIRST`, and the first raise is to `OLDEST` or higher.
-        let was_version_raised = version >= ClusterVersion::OLDEST;
-        let needs_check = lacks_data_key && was_version_raised;
+        let needs_check = lacks_data_key && version.was_raised();
         if !needs_check {
             return Ok(());
         }

@@ -67,9 +67,6 @@ impl Proposal {
     pub fn since(&self) -> ClusterVersion {
         match self {
             Self::Requested(_, change) => change.since(),
-            Self::Eviction(_) | Self::Access(AccessOperation::SetRevocation(_)) => {
-                ClusterVersion::V5
-            }
             Self::Instance(_)
             | Self::Metadata(_)
             | Self::Namespace(_)
@@ -79,6 +76,7 @@ impl Proposal {
             | Self::Config(_)
             | Self::Origin(_)
             | Self::ConfirmBackup(_)
+            | Self::Eviction(_)
             | Self::RaiseVersion(_) => ClusterVersion::FIRST,
         }
     }

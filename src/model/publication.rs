@@ -163,19 +163,4 @@ impl Publication {
             && !is_rerank
             && self.content.instances() == before.content.instances()
     }
-
-    /// For tests: a publication without heartbeats that is newer than all that this function
-    /// returned before.
-    #[cfg(feature = "test-support")]
-    pub fn newest(content: Published) -> Self {
-        use std::sync::atomic::{AtomicU64, Ordering};
-        static LAST: AtomicU64 = AtomicU64::new(0);
-        Self {
-            published: HybridTime(LAST.fetch_add(1, Ordering::Relaxed)),
-            rank: SteadyTime::default(),
-            beating: false,
-            suspected_at: None,
-            content,
-        }
-    }
 }

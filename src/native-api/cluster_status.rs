@@ -107,7 +107,7 @@ fn cluster_status(
 ) -> ClusterStatus {
     let Incarnation { node, since } = cluster.this;
     ClusterStatus {
-        health: Some(health),
+        health,
         node: LocalNodeStatus {
             id: node.to_string(),
             since,

@@ -44,7 +44,7 @@ pub(crate) async fn doctor(context: &Context, params: DoctorParams) -> ApiResult
             nodes: found_by,
         });
     Ok(DoctorReport {
-        health: Some(context.api.health()),
+        health: context.api.health(),
         findings: findings.collect(),
         nodes,
     })

@@ -406,7 +406,7 @@ fn choose_targets(nodes: &BTreeMap<CompactString, u64>, average: f64) -> Vec<Str
 
 /// Whether the node at `own` runs the automatic rounds: it has the lowest address, and all members
 /// are healthy. Non-voters that are down do not count, because a large cluster may be without some
-/// of them for long. A node of an older release says in each round whether it takes clients.
+/// of them for long. A node whose health is unknown says in each round whether it takes clients.
 fn coordinates(own: &str, health: &ClusterHealth) -> bool {
     health.nodes.iter().all(|node| match node.state {
         HealthState::Healthy | HealthState::Unknown => own <= node.address.as_str(),

@@ -291,10 +291,7 @@ impl Ops {
             }
         }
         let mut timeline = Timeline::new(sources, node_names);
-        // Nodes of an older release answer for all namespaces.
-        timeline.retain(|service| {
-            filter.includes_namespace(&service.namespace) && principal.may_read(service)
-        });
+        timeline.retain(|service| principal.may_read(service));
 
         // `is_cut` must not reveal that services which the principal may not read have events at
         // this address.

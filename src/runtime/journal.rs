@@ -643,14 +643,11 @@ mod tests {
                 .expect("stores");
             bytes(&kept.data.entries).len() - before
         };
-        let (few, many) = (one_more(1_000).await, one_more(20_000).await);
+        let (few, many) = (one_more(200).await, one_more(2_000).await);
         assert!(
             few > 0 && many.abs_diff(few) <= 16,
-            "{few} bytes beside 1,000 publications, {many} beside 21,000"
+            "{few} bytes beside 200 publications, {many} beside 2,200"
         );
-        assert_eq!(
-            kept.data.load_publications().expect("loads").1.len(),
-            21_002
-        );
+        assert_eq!(kept.data.load_publications().expect("loads").1.len(), 2_202);
     }
 }

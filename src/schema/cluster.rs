@@ -13,8 +13,8 @@ use crate::ClusterHealth;
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct ClusterStatus {
-    /// The verdict, and the health of each member. Older builds leave it out.
-    pub health: Option<ClusterHealth>,
+    /// The verdict, and the health of each member.
+    pub health: ClusterHealth,
     /// The node that was asked.
     pub node: LocalNodeStatus,
     /// The other members.

@@ -344,7 +344,7 @@ pub struct RestoreConfigResponse {
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct RemoveConfigResponse {
-    /// Always true. An older release answers false instead of status 404.
+    /// Always true.
     pub removed: bool,
 }
 

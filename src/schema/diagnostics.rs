@@ -12,8 +12,8 @@ use crate::{ClusterHealth, ConfigReference, ServiceName};
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct DoctorReport {
-    /// The verdict of the node that was asked. Older builds leave it out.
-    pub health: Option<ClusterHealth>,
+    /// The verdict of the node that was asked.
+    pub health: ClusterHealth,
     /// The findings, beginning with serious ones and with causes.
     pub findings: Vec<DoctorFinding>,
     /// The nodes that answered.

@@ -41,7 +41,7 @@ pub use self::{
 };
 
 /// The name and the value of the header with which tools for people ask a node to refuse what is
-/// probably a slip. Unlike a parameter, a node of an older release ignores it.
+/// probably a slip.
 pub const STRICT_HANDLING: (&str, &str) = ("prefer", "handling=strict");
 
 /// Confirms a change that has no other result.

@@ -240,7 +240,7 @@ mod tests {
 
     use super::*;
 
-    fn cluster(incarnation: Option<u64>, state: MemberState, skewed: bool) -> Arc<Cluster> {
+    fn cluster(incarnation: Option<u64>, state: MemberState) -> Arc<Cluster> {
         let incarnation = incarnation.map(|since| Incarnation {
             node: NodeId(2),
             since,
@@ -249,7 +249,6 @@ mod tests {
             incarnation,
             state,
             phase: Phase::Serving,
-            skewed,
             ..Peer::unheard("n2:1".into())
         };
         let this = Incarnation {
@@ -265,36 +264,41 @@ mod tests {
         })
     }
 
+    fn with_skewed_clock(mut cluster: Arc<Cluster>) -> Arc<Cluster> {
+        Arc::make_mut(&mut cluster).peers[0].skewed = true;
+        cluster
+    }
+
     #[test]
     fn each_change_of_a_member_is_logged_once() {
-        let mut log = ClusterLog::new(cluster(None, MemberState::Down, false), 0);
+        let mut log = ClusterLog::new(cluster(None, MemberState::Down), 0);
         let peer = || CompactString::from("n2:1");
         let steps = [
-            (cluster(Some(1), MemberState::Down, false), vec![]),
-            (cluster(Some(1), MemberState::Suspect, false), vec![]),
-            (cluster(Some(1), MemberState::Up, false), vec![]),
-            (cluster(Some(1), MemberState::Up, false), vec![]),
+            (cluster(Some(1), MemberState::Down), vec![]),
+            (cluster(Some(1), MemberState::Suspect), vec![]),
+            (cluster(Some(1), MemberState::Up), vec![]),
+            (cluster(Some(1), MemberState::Up), vec![]),
             (
-                cluster(Some(1), MemberState::Suspect, true),
+                with_skewed_clock(cluster(Some(1), MemberState::Suspect)),
                 vec![
                     ClusterEvent::Suspect(peer()),
                     ClusterEvent::ClockDiffers(peer()),
                 ],
             ),
             (
-                cluster(Some(1), MemberState::Down, true),
+                with_skewed_clock(cluster(Some(1), MemberState::Down)),
                 vec![ClusterEvent::Down(peer())],
             ),
             (
-                cluster(Some(1), MemberState::Up, false),
+                cluster(Some(1), MemberState::Up),
                 vec![ClusterEvent::Up(peer()), ClusterEvent::ClockAgrees(peer())],
             ),
             (
-                cluster(Some(2), MemberState::Down, false),
+                cluster(Some(2), MemberState::Down),
                 vec![ClusterEvent::Restarted(peer())],
             ),
             (
-                cluster(Some(2), MemberState::Up, false),
+                cluster(Some(2), MemberState::Up),
                 vec![ClusterEvent::Up(peer())],
             ),
         ];
@@ -306,7 +310,7 @@ mod tests {
     #[test]
     fn added_and_removed_members_are_logged() {
         let with = |peers: &[(&str, MemberState)]| {
-            let mut cluster = (*cluster(None, MemberState::Down, false)).clone();
+            let mut cluster = (*cluster(None, MemberState::Down)).clone();
             let peer = |(told, state): &(&str, MemberState)| Peer {
                 state: *state,
                 ..Peer::unheard((*told).into())
@@ -354,7 +358,7 @@ mod tests {
 
     #[test]
     fn delayed_expiries_are_logged_at_the_start_and_at_the_end() {
-        let mut log = ClusterLog::new(cluster(None, MemberState::Down, false), 3);
+        let mut log = ClusterLog::new(cluster(None, MemberState::Down), 3);
         let told = [3, 3, 7, 9, 12, 12, 12, 13].map(|all| log.update_delayed_expiries(all));
         let expected = [
             None,

@@ -81,118 +81,71 @@ fn cluster_settings_are_read_from_flags_and_file() {
     assert_eq!((cluster.name.as_str(), cluster.secret), ("roster", None));
 }
 
-#[test]
-fn a_wrong_value_is_refused_with_the_name_of_its_setting() {
-    for (file, words) in [
-        ("peers = 'n1'", "setting `peers`", "`n1` is no host:port"),
-        (
-            "peers = ['n1:8848', 5]",
-            "setting `peers`",
-            "expected a string",
-        ),
-        (
-            "peers = 'n1:0'",
-            "setting `peers`",
-            "`n1:0` is no host:port",
-        ),
-        ("peers = 'n1:64535'", "setting `peers`", "at most 64534"),
-        (
-            "peers = 'n1:1,N1:1'",
-            "setting `peers`",
-            "n1:1 is listed twice",
-        ),
-        (
-            "advertise = 'n1:65535'",
-            "setting `advertise`",
-            "at most 64534",
-        ),
-        ("peers = 'n1:1'\nport = 0", "setting `port`", "not 0"),
-        ("cluster = ' '", "setting `cluster`", "must not be empty"),
-        (
-            "peer_secret = ''",
-            "setting `peer_secret`",
-            "must not be empty",
-        ),
-        (
-            "peer_previous_secret = 'old'",
-            "setting `peer_previous_secret`",
-            "the new peer_secret",
-        ),
-        (
-            "peer_tls_optional = true",
-            "setting `peer_tls_optional`",
-            "needs certificates",
-        ),
-        (
-            "peer_secret = 4711",
-            "setting `peer_secret`",
-            "double quotes",
-        ),
-        (
-            "peer_route = 'n1=n2'",
-            "setting `peer_route`",
-            "`n1=n2` is no route",
-        ),
-        (
-            "peer_suspect = '500ms'",
-            "setting `peer_suspect`",
-            "must be longer than peer_heartbeat",
-        ),
-        (
-            "peer_heartbeat = '0s'",
-            "setting `peer_heartbeat`",
-            "at least 1ms",
-        ),
-        (
-            "node_lease = 'kotlin=5s'",
-            "setting `node_lease`",
-            "`kotlin=5s` is no lease",
-        ),
-        (
-            "node_lease = 'java=5m'",
-            "setting `node_lease`",
-            "at most 240s",
-        ),
-        (
-            "reconnect_lease = 'go=1m'",
-            "setting `reconnect_lease`",
-            "not be longer than node_lease",
-        ),
-        (
-            "self_preservation = 101",
-            "setting `self_preservation`",
-            "at most 100",
-        ),
-        (
-            "context_path = '/a b'",
-            "setting `context_path`",
-            "`/a b` is not a valid path",
-        ),
-        (
-            "context_path = '/metrics'",
-            "setting `context_path`",
-            "always serves other pages",
-        ),
-        (
-            "cors_origins = 'ops.example.com'",
-            "setting `cors_origins`",
-            "`ops.example.com` is not an origin",
-        ),
-        (
-            "cors_origins = ['*', 'http://a']",
-            "setting `cors_origins`",
-            "* alone allows all",
-        ),
-    ]
-    .map(|(file, setting, problem)| (file, [setting, "from the file", problem]))
-    {
-        let fault = loaded(RawSettings::default(), file)
-            .expect_err(file)
-            .to_string();
-        assert!(
-            words.iter().all(|word| fault.contains(word)),
-            "{file}: {fault}"
-        );
-        assert!(!fault.contains("4711"), "{fault}");
+/// Asserts that a file is refused, and that the message names the problem and the setting in the
+/// first line of the file. Returns the message.
+#[track_caller]
+fn assert_refused(file: &str, problem: &str) -> String {
+    let (name, _) = file.split_once(" = ").expect("a setting");
+    let error = loaded(RawSettings::default(), file).expect_err(file);
+
+    let message = error.to_string();
+    for words in [&format!("setting `{name}`"), "from the file", problem] {
+        assert!(message.contains(words), "{file}: {message}");
     }
+    message
+}
+
+#[test]
+fn a_wrong_address_is_refused() {
+    assert_refused("peers = 'n1'", "`n1` is no host:port");
+    assert_refused("peers = ['n1:8848', 5]", "expected a string");
+    assert_refused("peers = 'n1:0'", "`n1:0` is no host:port");
+    assert_refused("peers = 'n1:64535'", "at most 64534");
+    assert_refused("peers = 'n1:1,N1:1'", "n1:1 is listed twice");
+
+    assert_refused("advertise = 'n1:65535'", "at most 64534");
+    assert_refused("port = 0\npeers = 'n1:1'", "not 0");
+    assert_refused("peer_route = 'n1=n2'", "`n1=n2` is no route");
+}
+
+#[test]
+fn incomplete_credentials_of_a_node_are_refused() {
+    assert_refused("cluster = ' '", "must not be empty");
+    assert_refused("peer_secret = ''", "must not be empty");
+    assert_refused("peer_previous_secret = 'old'", "the new peer_secret");
+    assert_refused("peer_tls_optional = true", "needs certificates");
+}
+
+#[test]
+fn a_secret_without_quotes_is_refused_and_not_printed() {
+    let message = assert_refused("peer_secret = 4711", "double quotes");
+
+    assert!(!message.contains("4711"), "{message}");
+}
+
+#[test]
+fn wrong_settings_of_failure_detection_are_refused() {
+    assert_refused(
+        "peer_suspect = '500ms'",
+        "must be longer than peer_heartbeat",
+    );
+    assert_refused("peer_heartbeat = '0s'", "at least 1ms");
+
+    assert_refused("node_lease = 'kotlin=5s'", "`kotlin=5s` is no lease");
+    assert_refused("node_lease = 'java=5m'", "at most 240s");
+    assert_refused("reconnect_lease = 'go=1m'", "not be longer than node_lease");
+
+    assert_refused("self_preservation = 101", "at most 100");
+}
+
+#[test]
+fn a_wrong_context_path_or_cors_origin_is_refused() {
+    assert_refused("context_path = '/a b'", "`/a b` is not a valid path");
+    assert_refused("context_path = '/metrics'", "always serves other pages");
+
+    assert_refused(
+        "cors_origins = 'ops.example.com'",
+        "`ops.example.com` is not an origin",
+    );
+    assert_refused("cors_origins = ['*', 'http://a']", "* alone allows all");
 }

@@ -139,12 +139,19 @@ fn check_complete(
 
 #[cfg(test)]
 mod tests {
+    use self::ClientCertificate::{Optional, Required};
     use super::*;
+
+    #[derive(PartialEq, Eq)]
+    enum ClientCertificate {
+        Optional,
+        Required,
+    }
 
     fn new(
         given: &str,
         mode: Option<&str>,
-        required: bool,
+        client: ClientCertificate,
     ) -> Result<Option<TlsSettings>, &'static str> {
         let file = |name: &str| {
             given
@@ -158,16 +165,16 @@ mod tests {
             client_ca: file("ca"),
         };
         let mode = mode.map(|mode| mode.parse().expect("a mode"));
-        TlsSettings::new(files, mode, required).map_err(|(setting, _)| setting)
+        TlsSettings::new(files, mode, client == Required).map_err(|(setting, _)| setting)
     }
 
     #[test]
     fn a_certificate_turns_tls_on_and_plain_text_not_off() {
-        assert_eq!(new("", None, false), Ok(None));
-        assert_eq!(new("", Some("off"), false), Ok(None));
-        assert_eq!(new("certificate key", Some("off"), false), Ok(None));
+        assert_eq!(new("", None, Optional), Ok(None));
+        assert_eq!(new("", Some("off"), Optional), Ok(None));
+        assert_eq!(new("certificate key", Some("off"), Optional), Ok(None));
         for (mode, accepts_plain) in [(None, true), (Some("both"), true), (Some("only"), false)] {
-            let tls = new("certificate key", mode, false)
+            let tls = new("certificate key", mode, Optional)
                 .expect("legal")
                 .expect("on");
             assert_eq!(
@@ -176,7 +183,7 @@ mod tests {
             );
         }
         assert!(
-            new("certificate key ca", Some("only"), true)
+            new("certificate key ca", Some("only"), Required)
                 .expect("legal")
                 .expect("on")
                 .requires_certificate
@@ -186,16 +193,16 @@ mod tests {
 
     #[test]
     fn settings_that_protect_nothing_are_refused() {
-        assert_eq!(new("certificate", None, false), Err("tls_certificate"));
-        assert_eq!(new("key", None, false), Err("tls_key"));
-        assert_eq!(new("ca", None, false), Err("tls_client_ca"));
-        assert_eq!(new("", Some("only"), false), Err("tls"));
+        assert_eq!(new("certificate", None, Optional), Err("tls_certificate"));
+        assert_eq!(new("key", None, Optional), Err("tls_key"));
+        assert_eq!(new("ca", None, Optional), Err("tls_client_ca"));
+        assert_eq!(new("", Some("only"), Optional), Err("tls"));
         assert_eq!(
-            new("certificate key", Some("only"), true),
+            new("certificate key", Some("only"), Required),
             Err("tls_client_certificate_required")
         );
         assert_eq!(
-            new("certificate key ca", None, true),
+            new("certificate key ca", None, Required),
             Err("tls_client_certificate_required")
         );
     }

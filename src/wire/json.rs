@@ -2,7 +2,7 @@
 //!
 //! `null` is the default of a field; numbers, booleans and texts convert into each other as Jackson
 //! converts them; an array is never an object. What does not convert is an error, as in Nacos.
-//! Recorded cases: `tests/server/golden`.
+//! Recorded cases: `tests/slow/server/golden`.
 
 use std::{borrow::Cow, fmt, marker::PhantomData};
 

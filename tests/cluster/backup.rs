@@ -1,6 +1,7 @@
 //! Backup and restore, and recovery after most nodes were lost, with the commands for operators.
 
 use std::{
+    collections::BTreeSet,
     fs,
     io::{Read, Write},
     net::{TcpListener, TcpStream},
@@ -15,18 +16,9 @@ use rustix::process::{Pid, Signal, kill_process};
 
 use crate::support::{
     Cluster, DEADLINE, Launch, Node, Ports, RunningNode, WriteOutcome, all_show, config,
-    eventually, group, leader, publish_with_retries, put, put_done, roster, run_command,
+    eventually, group, leader, path, publish_with_retries, put, put_done, roster, run_cluster,
     same_state, until, voters,
 };
-
-/// Runs `roster cluster` and returns its output, or its error.
-pub fn run(arguments: &[&str]) -> Result<String, String> {
-    run_command(roster().arg("cluster").args(arguments))
-}
-
-pub fn path(path: &Path) -> &str {
-    path.to_str().expect("a text")
-}
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_restored_backup_is_a_new_cluster() {
@@ -38,9 +30,9 @@ async fn a_restored_backup_is_a_new_cluster() {
         put_done(&node, "ledger", port, 1).await;
     }
     let file = dir.path().join("backup");
-    run(&["backup", path(&file), "--server", &node.address]).expect("copies");
+    run_cluster(&["backup", path(&file), "--server", &node.address]).expect("copies");
     assert!(
-        run(&["backup", path(&file), "--server", &node.address]).is_err(),
+        run_cluster(&["backup", path(&file), "--server", &node.address]).is_err(),
         "an existing file is not replaced"
     );
     assert_eq!(
@@ -61,8 +53,8 @@ async fn a_restored_backup_is_a_new_cluster() {
         "--advertise",
         &address,
     ];
-    run(&restore).expect("restores");
-    let refused = run(&restore).expect_err("the directory is not empty");
+    run_cluster(&restore).expect("restores");
+    let refused = run_cluster(&restore).expect_err("the directory is not empty");
     assert!(refused.contains("empty directory"), "{refused}");
     let restored = Node::start(Launch {
         port,
@@ -85,87 +77,110 @@ async fn a_restored_backup_is_a_new_cluster() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn scheduled_backups_keep_the_newest_and_only_a_good_one_counts() {
+    let dir = tempfile::tempdir().expect("a directory");
     let mut cluster = Cluster::start_with(&["--write-deadline", "5s"]).await;
     publish_with_retries(&cluster.nodes[0], "db", "secret").await;
-    let dir = tempfile::tempdir().expect("a directory");
-    let age = async |node: &Node| {
-        node.metrics().await.lines().find_map(|line| {
-            line.strip_prefix("roster_backup_age_seconds ")?
-                .parse::<f64>()
-                .ok()
-        })
-    };
-    assert_eq!(age(&cluster.nodes[0]).await, None);
-    let address = cluster.nodes[0].address.clone();
-    let back_up = |keep| {
-        run(&[
-            "backup",
-            path(dir.path()),
-            "--keep",
-            keep,
-            "--retry-for",
-            "0s",
-            "--server",
-            &address,
-        ])
-    };
+    assert_eq!(backup_age(&cluster.nodes[0]).await, None);
     eventually("the cluster has its version", async || {
-        group(&cluster.nodes[0])
-            .await
-            .is_some_and(|raft| raft["version"] != 1)
+        let raft = group(&cluster.nodes[0]).await;
+        raft.is_some_and(|raft| raft["version"] != 1)
     })
     .await;
-    back_up("2").expect("succeeds");
-    let first = fs::read_dir(dir.path())
-        .expect("reads")
-        .flatten()
-        .next()
-        .expect("a backup")
-        .path();
-    let (_, ending) = path(&first).rsplit_once('-').expect("names its cluster");
-    fs::remove_file(&first).expect("removes");
 
-    let old = [
+    check_only_old_backups_of_this_cluster_are_removed(&cluster.nodes[0], dir.path());
+    let age = check_age_is_known_after_a_restart(&mut cluster).await;
+
+    cluster.nodes[1..].iter_mut().for_each(Node::kill);
+    check_unconfirmed_backup_removes_nothing(&cluster.nodes[0], dir.path());
+    assert!(
+        backup_age(&cluster.nodes[0]).await > Some(age),
+        "an unconfirmed backup does not reset the age"
+    );
+}
+
+/// The seconds since the last good backup, if there was one.
+async fn backup_age(node: &Node) -> Option<f64> {
+    let metrics = node.metrics().await;
+    let age = metrics
+        .lines()
+        .find_map(|line| line.strip_prefix("roster_backup_age_seconds "))?;
+    age.parse().ok()
+}
+
+/// Makes one attempt at a scheduled backup.
+fn back_up_into(dir: &Path, node: &Node, keep: usize) -> Result<String, String> {
+    let keep = format!("--keep={keep}");
+    let server = format!("--server={}", node.address);
+    run_cluster(&["backup", path(dir), &keep, "--retry-for=0s", &server])
+}
+
+fn file_names(dir: &Path) -> BTreeSet<String> {
+    fs::read_dir(dir)
+        .expect("a directory")
+        .map(|entry| entry.expect("an entry").file_name())
+        .map(|name| name.into_string().expect("UTF-8"))
+        .collect()
+}
+
+fn check_only_old_backups_of_this_cluster_are_removed(node: &Node, dir: &Path) {
+    // The name of a backup ends with the id of its cluster.
+    back_up_into(dir, node, 2).expect("succeeds");
+    let first = file_names(dir).pop_first().expect("a backup");
+    let (_, ending) = first.rsplit_once('-').expect("names its cluster");
+    fs::remove_file(dir.join(&first)).expect("removes");
+
+    let to_remove = BTreeSet::from([
         format!("roster-2001-01-01T000000Z-{ending}"),
+        format!("roster-2003-01-01T000000Z-{ending}.unconfirmed"),
+        format!("roster-2003-01-01T000000Z-{ending}.unconfirmed.new"),
+    ]);
+    let to_keep = BTreeSet::from([
         format!("roster-2002-01-01T000000Z-{ending}"),
         format!("roster-2999-01-01T000000Z-{ending}"),
         "roster-before-the-upgrade.backup".to_owned(),
         "roster-2000-01-01T000000Z.backup".to_owned(),
-    ];
-    let leftovers =
-        ["", ".new"].map(|end| format!("roster-2003-01-01T000000Z-{ending}.unconfirmed{end}"));
-    for name in old.iter().chain(&leftovers) {
-        fs::write(dir.path().join(name), "").expect("writes");
+    ]);
+    for name in to_remove.union(&to_keep) {
+        fs::write(dir.join(name), "").expect("writes");
     }
-    let exist = || old.each_ref().map(|name| dir.path().join(name).exists());
-    back_up("2").expect("succeeds");
-    assert_eq!(
-        (exist(), fs::read_dir(dir.path()).expect("reads").count()),
-        ([false, true, true, true, true], 5)
-    );
 
+    back_up_into(dir, node, 2).expect("succeeds");
+    let names = file_names(dir);
+    assert!(names.is_disjoint(&to_remove), "{names:?}");
+    assert!(names.is_superset(&to_keep), "{names:?}");
+    assert_eq!(names.len(), to_keep.len() + 1, "one is new: {names:?}");
+}
+
+/// Returns an age of at least a second that the last backup has reached.
+async fn check_age_is_known_after_a_restart(cluster: &mut Cluster) -> f64 {
     cluster.nodes[1].kill();
     cluster.nodes[1].start_again();
     cluster.wait_until_whole().await;
-    let first = until("a restarted node knows the age", DEADLINE, async || {
-        age(&cluster.nodes[1]).await
+
+    let restarted = &cluster.nodes[1];
+    let age = until("a restarted node knows the age", DEADLINE, async || {
+        backup_age(restarted).await
     })
     .await;
-    until("a second has passed", DEADLINE, async || {
-        age(&cluster.nodes[1])
-            .await
-            .filter(|age| *age > first + 1.0)
+    eventually("the age grows", async || {
+        backup_age(restarted).await > Some(age + 1.0)
     })
     .await;
-    cluster.nodes[1..].iter_mut().for_each(Node::kill);
-    let refused = back_up("1").expect_err("no leader confirms it");
+    age + 1.0
+}
+
+fn check_unconfirmed_backup_removes_nothing(node: &Node, dir: &Path) {
+    let before = file_names(dir);
+
+    let refused = back_up_into(dir, node, 1).expect_err("no leader confirms it");
     assert!(refused.contains("may be outdated"), "{refused}");
-    assert_eq!(exist(), [false, true, true, true, true]);
     assert!(
         refused.contains(".backup.unconfirmed"),
         "it will never displace a good one: {refused}"
     );
-    assert!(age(&cluster.nodes[0]).await > Some(first + 1.0));
+
+    let after = file_names(dir);
+    assert!(after.is_superset(&before), "{before:?} became {after:?}");
 }
 
 /// Starts a scheduled backup into `dir`, and returns when it has failed for `reason` and waits.
@@ -231,7 +246,7 @@ async fn a_scheduled_backup_waits_for_a_leader_and_for_its_node() {
 async fn the_retries_of_a_backup_end_in_time_or_at_a_signal() {
     let root = tempfile::tempdir().expect("a directory");
     let dir = root.path().join("backups");
-    let said = run(&[
+    let said = run_cluster(&[
         "backup",
         path(&dir),
         "--keep=1",
@@ -254,7 +269,7 @@ async fn the_retries_of_a_backup_end_in_time_or_at_a_signal() {
 fn a_backup_without_a_login_is_not_retried() {
     let root = tempfile::tempdir().expect("a directory");
     let node = RunningNode::start(&root.path().join("data"), &["--auth", "on"]);
-    let said = run(&[
+    let said = run_cluster(&[
         "backup",
         path(root.path()),
         "--keep=1",
@@ -282,7 +297,7 @@ fn a_scheduled_backup_does_not_replace_one_of_the_same_second() {
         )
         .expect("is written");
     }
-    let refused = run(&[
+    let refused = run_cluster(&[
         "backup",
         path(dir.path()),
         "--keep",
@@ -377,7 +392,7 @@ async fn a_single_remaining_node_recovers_and_the_others_join_it() {
         cluster.nodes[0].address.clone(),
     );
     let recover = ["recover", "--data", path(&data), "--advertise", &address];
-    let refused = run(&recover).expect_err("the node is running");
+    let refused = run_cluster(&recover).expect_err("the node is running");
     assert!(refused.contains("in use"), "{refused}");
     for node in &mut cluster.nodes {
         node.kill();
@@ -385,9 +400,9 @@ async fn a_single_remaining_node_recovers_and_the_others_join_it() {
     for node in &cluster.nodes[1..] {
         fs::remove_dir_all(&node.launch.data).expect("its data");
     }
-    let message = run(&[&recover[..], &["--dry-run"]].concat()).expect("says");
+    let message = run_cluster(&[&recover[..], &["--dry-run"]].concat()).expect("says");
     assert!(message.contains("Nothing was changed"), "{message}");
-    run(&recover).expect("recovers");
+    run_cluster(&recover).expect("recovers");
     for node in &mut cluster.nodes {
         node.start_again();
     }
@@ -401,52 +416,63 @@ async fn a_single_remaining_node_recovers_and_the_others_join_it() {
     same_state(&cluster.all(), DEADLINE).await;
 }
 
+/// The persistent instance of the namespace `shop`.
+const SHOP_INSTANCE: &str =
+    "/nacos/v2/ns/instance?namespaceId=shop&serviceName=db&ip=127.0.0.9&port=1&ephemeral=false";
+
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_namespace_is_restored_into_the_running_cluster_after_a_preview() {
     let dir = tempfile::tempdir().expect("a directory");
     let node = Node::start_in(dir.path().join("data"), None);
-    for name in [
-        "changed&tenant=shop",
-        "deleted&tenant=shop",
-        "same&tenant=shop",
-        "other",
-    ] {
-        publish_with_retries(&node, name, "old").await;
-    }
-    let instance =
-        "/nacos/v2/ns/instance?namespaceId=shop&serviceName=db&ip=127.0.0.9&port=1&ephemeral=false";
-    node.ok("POST", instance, "").await;
-    node.ok("PUT", &format!("{instance}&weight=7"), "").await;
     let file = dir.path().join("backup");
-    assert!(
-        !run(&["backup", path(&file), "--server", &node.address])
-            .expect("copies")
-            .contains("warning")
-    );
-    let contents = run(&["check-backup", path(&file)]).expect("is intact");
-    assert!(
-        contents.contains("namespace shop: 3 configs, 1 persistent instances"),
-        "{contents}"
-    );
+    fill_shop(&node).await;
+    check_backup_has_shop(&node, &file);
+    change_shop(&node).await;
 
-    for name in ["changed&tenant=shop", "added&tenant=shop", "other"] {
-        publish_with_retries(&node, name, "new").await;
+    check_preview_changes_nothing(&node, &file).await;
+    check_restore_changes_only_what_the_backup_has(&node, &file).await;
+    check_damaged_backup_is_refused(&node, &file);
+}
+
+/// Fills the namespace `shop`, and adds one config outside of it.
+async fn fill_shop(node: &Node) {
+    for name in ["changed", "deleted", "same"] {
+        publish_with_retries(node, &format!("{name}&tenant=shop"), "old").await;
     }
-    node.ok(
-        "DELETE",
-        "/nacos/v1/cs/configs?group=g&dataId=deleted&tenant=shop",
-        "",
-    )
-    .await;
-    node.ok("DELETE", instance, "").await;
-    let restore = [
-        "restore-namespace",
-        path(&file),
-        "shop",
-        "--server",
-        &node.address,
-    ];
-    let preview = run(&restore).expect("compares");
+    publish_with_retries(node, "other", "old").await;
+
+    let weighted = format!("{SHOP_INSTANCE}&weight=7");
+    node.ok("POST", SHOP_INSTANCE, "").await;
+    node.ok("PUT", &weighted, "").await;
+}
+
+async fn change_shop(node: &Node) {
+    for name in ["changed&tenant=shop", "added&tenant=shop", "other"] {
+        publish_with_retries(node, name, "new").await;
+    }
+
+    let deleted = "/nacos/v1/cs/configs?group=g&dataId=deleted&tenant=shop";
+    node.ok("DELETE", deleted, "").await;
+    node.ok("DELETE", SHOP_INSTANCE, "").await;
+}
+
+fn restore_shop(node: &Node, file: &Path, options: &[&str]) -> Result<String, String> {
+    let server = format!("--server={}", node.address);
+    let restore = ["restore-namespace", path(file), "shop", &server];
+    run_cluster(&[&restore[..], options].concat())
+}
+
+fn check_backup_has_shop(node: &Node, file: &Path) {
+    let said = run_cluster(&["backup", path(file), "--server", &node.address]).expect("copies");
+    assert!(!said.contains("warning"), "{said}");
+
+    let contents = run_cluster(&["check-backup", path(file)]).expect("is intact");
+    let summary = "namespace shop: 3 configs, 1 persistent instances";
+    assert!(contents.contains(summary), "{contents}");
+}
+
+async fn check_preview_changes_nothing(node: &Node, file: &Path) {
+    let preview = restore_shop(node, file, &[]).expect("compares");
     for line in [
         "replace  config shop:g:changed",
         "create   config shop:g:deleted",
@@ -455,32 +481,32 @@ async fn a_namespace_is_restored_into_the_running_cluster_after_a_preview() {
     ] {
         assert!(preview.contains(line), "{preview}");
     }
-    assert_eq!(
-        config(&node, "deleted&tenant=shop").await.0,
-        404,
-        "a preview changes nothing"
-    );
 
-    run(&[&restore[..], &["--apply"]].concat()).expect("restores");
+    assert_eq!(config(node, "deleted&tenant=shop").await.0, 404);
+}
+
+async fn check_restore_changes_only_what_the_backup_has(node: &Node, file: &Path) {
+    restore_shop(node, file, &["--apply"]).expect("restores");
+
     for (name, content) in [
         ("changed&tenant=shop", "old"),
         ("deleted&tenant=shop", "old"),
         ("added&tenant=shop", "new"),
         ("other", "new"),
     ] {
-        assert_eq!(config(&node, name).await.1, content, "{name}");
+        assert_eq!(config(node, name).await.1, content, "{name}");
     }
-    assert_eq!(
-        node.hosts("db&namespace=shop").await.expect("answers")[0]["weight"],
-        7.0
-    );
-    assert!(
-        run(&restore)
-            .expect("compares")
-            .contains("Plan: 0 to create, 0 to replace, 0 to remove")
-    );
+    let hosts = node.hosts("db&namespace=shop").await.expect("answers");
+    assert_eq!(hosts[0]["weight"], 7.0);
 
-    flip_bit(&file, fastrand::u64(..)).expect("a file");
-    run(&["check-backup", path(&file)]).expect_err("is damaged");
-    run(&restore).expect_err("is damaged");
+    let preview = restore_shop(node, file, &[]).expect("compares");
+    let empty_plan = "Plan: 0 to create, 0 to replace, 0 to remove";
+    assert!(preview.contains(empty_plan), "{preview}");
+}
+
+fn check_damaged_backup_is_refused(node: &Node, file: &Path) {
+    flip_bit(file, fastrand::u64(..)).expect("a file");
+
+    run_cluster(&["check-backup", path(file)]).expect_err("is damaged");
+    restore_shop(node, file, &[]).expect_err("is damaged");
 }

@@ -2,80 +2,67 @@
 
 use serde_json::{Value, json};
 
-use crate::support::{Cluster, DEADLINE, Node, doctor, same_state, until};
+use crate::support::{Cluster, DEADLINE, Node, doctor, eventually, same_state, until};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn doctor_names_what_is_wrong_and_what_to_do() {
     let mut cluster = Cluster::start().await;
     same_state(&cluster.all(), DEADLINE).await;
-    assert_eq!(
-        doctor(&cluster.nodes[0]).await,
-        (Some(0), json!([])),
-        "nothing is wrong"
-    );
+    let (code, findings) = doctor(&cluster.nodes[0]).await;
+    assert_eq!((code, findings), (Some(0), json!([])), "nothing is wrong");
 
-    // The group of the consumer is wrong.
-    let client = cluster.nodes[1].connect("consumer").await;
-    client.subscribe("orders").await;
+    // The only instance is unhealthy, and its consumer looks for it in the wrong group.
+    let consumer = cluster.nodes[1].connect("consumer").await;
+    consumer.subscribe("orders").await;
     let register =
         "/nacos/v1/ns/instance?serviceName=orders&groupName=shop&ip=10.0.0.1&port=80&healthy=false";
     cluster.nodes[2].ok("POST", register, "").await;
-    let problems = async |node: &Node| {
-        let (code, findings) = doctor(node).await;
-        let text = |found: &Value, name: &str| found[name].as_str().expect("a text").to_owned();
-        let all = findings.as_array().expect("a list").iter();
-        (
-            code,
-            all.map(|found| {
-                (
-                    text(found, "problem"),
-                    text(found, "advice"),
-                    found["nodes"].clone(),
-                )
-            })
-            .collect::<Vec<_>>(),
-        )
-    };
-    let failing = "clients call no instance of orders in group shop of namespace public, because \
-                   all are unhealthy, disabled or without a weight (instances: 1)";
-    let found = until("all nodes have the instance", DEADLINE, async || {
-        let (code, found) = problems(&cluster.nodes[0]).await;
-        let found_by_all = |nodes: &Value| {
-            nodes
-                .as_array()
-                .is_some_and(|nodes| nodes.len() == cluster.nodes.len())
-        };
-        (code == Some(1)
-            && found
-                .iter()
-                .any(|(problem, _, nodes)| problem == failing && found_by_all(nodes)))
-        .then_some(found)
-    });
-    let found = found.await;
-    let [_, (problem, advice, nodes)] = &found[..] else {
-        panic!("{found:?}")
-    };
-    assert!(problem.ends_with(
-        "subscribe to orders in group DEFAULT_GROUP of namespace public, but nobody registers it"
-    ));
-    assert!(
-        advice.contains("orders in group shop of namespace public"),
-        "{advice}"
-    );
-    assert_eq!(
-        *nodes,
-        json!([cluster.nodes[1].address]),
-        "the node of the client"
-    );
 
-    let dead = cluster.nodes[2].address.clone();
+    let findings = wait_until_all_find_the_unhealthy_service(&cluster).await;
+    assert_eq!(findings.len(), 2, "{findings:?}");
+    check_wrong_group_is_named(&findings[1], &cluster.nodes[1]);
+    check_dead_node_is_named(&mut cluster).await;
+}
+
+fn text<'a>(finding: &'a Value, field: &str) -> &'a str {
+    finding[field].as_str().expect("a text")
+}
+
+/// Returns all findings.
+async fn wait_until_all_find_the_unhealthy_service(cluster: &Cluster) -> Vec<Value> {
+    let problem = "clients call no instance of orders in group shop of namespace public, because \
+                   all are unhealthy, disabled or without a weight (instances: 1)";
+    let is_found_by_all = |finding: &Value| {
+        let nodes = finding["nodes"].as_array().map(Vec::len);
+        finding["problem"] == problem && nodes == Some(cluster.nodes.len())
+    };
+
+    until("all nodes have the instance", DEADLINE, async || {
+        let (code, findings) = doctor(&cluster.nodes[0]).await;
+        let findings = findings.as_array().expect("a list").clone();
+        (code == Some(1) && findings.iter().any(is_found_by_all)).then_some(findings)
+    })
+    .await
+}
+
+fn check_wrong_group_is_named(finding: &Value, consumer_node: &Node) {
+    let problem =
+        "subscribe to orders in group DEFAULT_GROUP of namespace public, but nobody registers it";
+    assert!(text(finding, "problem").ends_with(problem), "{finding}");
+
+    let meant = "orders in group shop of namespace public";
+    assert!(text(finding, "advice").contains(meant), "{finding}");
+    assert_eq!(finding["nodes"], json!([consumer_node.address]));
+}
+
+async fn check_dead_node_is_named(cluster: &mut Cluster) {
     cluster.nodes[2].kill();
-    until("the dead node is named", DEADLINE, async || {
-        let (_, found) = problems(&cluster.nodes[0]).await;
-        found
-            .iter()
-            .any(|(problem, ..)| problem.starts_with(&format!("{dead} is down")))
-            .then_some(())
+
+    let problem = format!("{} is down", cluster.nodes[2].address);
+    eventually(&problem, async || {
+        let (_, findings) = doctor(&cluster.nodes[0]).await;
+        let mut findings = findings.as_array().expect("a list").iter();
+        findings.any(|finding| text(finding, "problem").starts_with(problem.as_str()))
     })
     .await;
 }

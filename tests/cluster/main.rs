@@ -1,10 +1,8 @@
-//! Real processes: clusters with the official Rust client while nodes are killed, paused and
-//! restarted, single nodes, the cluster port, and power cuts.
+//! Real processes: the main job with the official Rust SDK, a test of each other feature, single
+//! nodes, the cluster port, and power cuts.
 //!
-//! `make verify-all` also runs the slow tests:
-//!
-//!     cargo build --release --features load
-//!     ROSTER_TEST_BINARY=target/release/roster cargo test --test cluster -- --ignored --nocapture
+//! Plain `cargo test` runs these tests, so each should take only a few seconds. One that must wait
+//! for leases or timeouts belongs in `tests/slow`.
 
 #![allow(
     clippy::print_stdout,
@@ -14,47 +12,25 @@
 
 mod any_node;
 mod backup;
-mod broken_disk;
-mod catch_up;
 mod certificates;
-mod clocks;
 mod config_commands;
-mod cut_off_node;
-mod damaged_data;
-mod debug_log;
 mod deploy;
 mod dev;
 mod doctor;
-mod drain;
 mod encryption;
 mod evacuation;
-mod explain;
-mod figures;
 mod foreign_nodes;
-mod full_restart;
 mod grammar;
-mod health;
-mod identity;
-mod incidents;
-mod killed_node;
-mod large_values;
 mod loading_node;
+mod main_job;
 mod members;
-mod migration;
 mod nacos_image;
-mod non_voters;
 mod operators;
-mod paused_node;
+mod origins;
 mod peer;
-mod persistent;
-mod plans;
 mod power_cut;
 mod process;
 mod releases;
-mod rolling_restart;
-mod sites;
-mod size;
-mod slips;
 mod support;
 mod suspicion;
 mod systemd;

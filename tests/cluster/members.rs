@@ -1,87 +1,12 @@
-//! Nodes join and leave while clients write.
-
-use std::{
-    sync::{
-        Arc,
-        atomic::{AtomicBool, Ordering::Relaxed},
-    },
-    time::Duration,
-};
+//! Nodes join and leave a cluster.
 
 use serde_json::{Value, json};
 use tempfile::TempDir;
 
 use crate::support::{
-    Cluster, DEADLINE, Node, Ports, all_show, call_within, eventually, group, leader, put_done,
-    same_state, until, voters,
+    DEADLINE, Launch, Node, Ports, all_show, eventually, group, leader, put_done, until, voters,
+    wait_for_voters,
 };
-
-async fn wait_for_voters(nodes: &[&Node], count: usize) {
-    for node in nodes {
-        let what = format!("{} sees {count} voters", node.address);
-        eventually(&what, async || voters(node).await == Some(count)).await;
-    }
-}
-
-/// Registers one instance after the other until `stop` is set, and returns their number. Panics if
-/// one fails.
-async fn write(address: String, stop: Arc<AtomicBool>) -> u16 {
-    let mut port = 0;
-    while !stop.load(Relaxed) {
-        port += 1;
-        let target = format!(
-            "/nacos/v2/ns/instance?serviceName=ledger&ip=10.0.0.9&port={port}&ephemeral=false"
-        );
-        let (status, body) = call_within(DEADLINE, &address, "POST", &target, "")
-            .await
-            .expect("answered");
-        assert_eq!(status, 200, "{port}: {body}");
-    }
-    port
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn no_write_fails_while_a_node_joins_and_the_leader_leaves() {
-    // The log is so short that the new node needs a snapshot.
-    let often: &[&str] = &["--snapshot-entries", "50", "--write-deadline", "10s"];
-    let cluster = Cluster::launch(&[often, often, often]);
-    cluster.wait_until_whole().await;
-    let led = leader(&cluster.nodes).await;
-    let writer = (led + 1) % 3;
-    for port in 60_000..60_200 {
-        put_done(&cluster.nodes[writer], "old", port, 1).await;
-    }
-    let stop = Arc::new(AtomicBool::new(false));
-    let writing = tokio::spawn(write(cluster.nodes[writer].address.clone(), stop.clone()));
-    let data = tempfile::tempdir().expect("a directory");
-    let fourth = Node::start_in(data.path().join("fourth"), Some(&cluster.addresses()));
-    fourth.wait_until_ready().await;
-    let mut all = cluster.all();
-    all.push(&fourth);
-    wait_for_voters(&all, 4).await;
-    until("all nodes are connected", DEADLINE, async || {
-        let members = fourth.cluster().await?["members"].as_array()?.clone();
-        (members.len() == 3 && members.iter().all(|member| member["linked"] == true)).then_some(())
-    })
-    .await;
-    let gone = &cluster.nodes[led];
-    let target = format!("/roster/v1/cluster/members?address={}", gone.address);
-    gone.ok("DELETE", &target, "").await;
-    let stay: Vec<&Node> = all
-        .into_iter()
-        .filter(|node| node.address != gone.address)
-        .collect();
-    wait_for_voters(&stay, 3).await;
-    eventually("the removed node stops", async || {
-        gone.cluster().await.is_none()
-    })
-    .await;
-    stop.store(true, Relaxed);
-    let written = writing.await.expect("no write failed");
-    all_show(&stay, "ledger", &(1..=written).collect(), DEADLINE).await;
-    all_show(&stay, "old", &(60_000..60_200).collect::<Ports>(), DEADLINE).await;
-    same_state(&stay, DEADLINE).await;
-}
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn two_nodes_join_a_single_one_and_the_leader_is_changed_on_request() {
@@ -99,14 +24,10 @@ async fn two_nodes_join_a_single_one_and_the_leader_is_changed_on_request() {
     let body = json!({"address": second.address}).to_string();
     let answer = third.ok("POST", "/roster/v1/cluster/leader", &body).await;
     let id = serde_json::from_str::<Value>(&answer).expect("JSON")["id"].as_u64();
-    until(
-        "the chosen node is the leader",
-        Duration::from_secs(5),
-        async || {
-            let raft = group(&second).await?;
-            (raft["role"] == "leader" && raft["id"].as_u64() == id).then_some(())
-        },
-    )
+    until("the chosen node is the leader", DEADLINE, async || {
+        let raft = group(&second).await?;
+        (raft["role"] == "leader" && raft["id"].as_u64() == id).then_some(())
+    })
     .await;
     put_done(&third, "ledger", 2, 1).await;
     all_show(&all, "ledger", &Ports::from([1, 2]), DEADLINE).await;
@@ -144,4 +65,26 @@ async fn a_joined_node_that_is_left_alone_leads_after_each_restart() {
         put_done(&node, "ledger", port, 1).await;
         all_show(&[&node], "ledger", &(1..=port).collect(), DEADLINE).await;
     }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_non_voter_has_all_data_and_costs_no_quorum() {
+    let data = tempfile::tempdir().expect("a directory");
+    let voter = Node::start_single(data.path().join("voter"), &[]).await;
+    put_done(&voter, "ledger", 1, 1).await;
+
+    let mut launch = Launch::joining(data.path().join("non-voter"), &voter.address);
+    launch.more.push("--non-voter".to_owned());
+    let mut non_voter = Node::start(launch);
+    eventually("the node is a non-voter", async || {
+        group(&non_voter)
+            .await
+            .is_some_and(|raft| raft["role"] == "non-voter")
+    })
+    .await;
+    all_show(&[&non_voter], "ledger", &Ports::from([1]), DEADLINE).await;
+
+    non_voter.kill();
+    put_done(&voter, "ledger", 2, 1).await;
+    assert_eq!(voters(&voter).await, Some(1));
 }

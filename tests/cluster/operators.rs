@@ -22,94 +22,76 @@ fn apps(list: &Value, name: &str) -> Vec<String> {
     all
 }
 
+const V1_SUBSCRIBERS: &str = "/nacos/v1/ns/service/subscribers?serviceName=orders";
+const NATIVE_SUBSCRIBERS: &str = "/roster/v1/services/subscribers?service=orders";
+/// The agents of six subscribers. Each node has two clients of the same program.
+const AGENTS: [&str; 6] = ["v1", "v1", "v2", "v2", "v3", "v3"];
+
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn every_node_lists_the_subscribers_and_connections_of_all_nodes() {
-    let mut cluster = Cluster::start().await;
+    let cluster = Cluster::start().await;
     let mut clients = Vec::new();
-    for (node, version) in cluster.nodes.iter().zip(["v1", "v2", "v3"]) {
-        // Two clients of the same program.
-        for _ in 0..2 {
-            let client = node.connect(version).await;
-            client.subscribe("orders").await;
-            clients.push(client);
-        }
+    for (number, agent) in AGENTS.into_iter().enumerate() {
+        let client = cluster.nodes[number / 2].connect(agent).await;
+        client.subscribe("orders").await;
+        clients.push(client);
     }
+
     for node in &cluster.nodes {
-        let v1 = ask(
-            node,
-            "GET",
-            "/nacos/v1/ns/service/subscribers?serviceName=orders",
-        )
-        .await;
-        assert_eq!(
-            (&v1["count"], apps(&v1["subscribers"], "agent")),
-            (
-                &json!(6),
-                ["v1", "v1", "v2", "v2", "v3", "v3"]
-                    .map(String::from)
-                    .to_vec()
-            )
-        );
-        for path in ["/nacos/v3/admin/ns", "/v3/console/ns"] {
-            let list = format!("{path}/service/subscribers?serviceName=orders");
-            let all = &ask(node, "GET", &list).await["data"];
-            assert_eq!(
-                (&all["totalCount"], apps(&all["pageItems"], "agent").len()),
-                (&json!(6), 6),
-                "{all}"
-            );
-            let own = &ask(node, "GET", &format!("{list}&aggregation=false")).await["data"];
-            assert_eq!(own["totalCount"], 2, "{own}");
-        }
-        let readers = ask(
-            node,
-            "GET",
-            "/roster/v1/services/subscribers?service=orders",
-        )
-        .await;
-        assert_eq!(
-            (&readers["count"], &readers["silentNodes"]),
-            (&json!(6), &json!([]))
-        );
-        assert_eq!(
-            apps(&readers["subscribers"], "agent"),
-            ["v1", "v1", "v2", "v2", "v3", "v3"]
-        );
-        let connections = ask(node, "GET", "/nacos/v2/core/loader/cluster").await;
-        assert_eq!(
-            (&connections["total"], &connections["completed"]),
-            (&json!(6), &json!(true)),
-            "{connections}"
-        );
-        assert_eq!(
-            (&connections["max"], &connections["min"]),
-            (&json!(2), &json!(2)),
-            "{connections}"
-        );
+        check_v1_subscribers(node).await;
+        check_v3_subscribers(node).await;
+        check_native_subscribers(node).await;
+        check_connections(node).await;
     }
-    cluster.nodes[2].signal(Signal::STOP);
+    check_paused_node_is_left_out(&cluster.nodes[0], &cluster.nodes[2]).await;
+}
+
+async fn check_v1_subscribers(node: &Node) {
+    let answer = ask(node, "GET", V1_SUBSCRIBERS).await;
+    assert_eq!(answer["count"], 6, "{answer}");
+    assert_eq!(apps(&answer["subscribers"], "agent"), AGENTS);
+}
+
+async fn check_v3_subscribers(node: &Node) {
+    for path in ["/nacos/v3/admin/ns", "/v3/console/ns"] {
+        let list = format!("{path}/service/subscribers?serviceName=orders");
+        let all = ask(node, "GET", &list).await;
+        assert_eq!(all["data"]["totalCount"], 6, "{all}");
+        assert_eq!(apps(&all["data"]["pageItems"], "agent").len(), 6, "{all}");
+
+        let own = ask(node, "GET", &format!("{list}&aggregation=false")).await;
+        assert_eq!(own["data"]["totalCount"], 2, "{own}");
+    }
+}
+
+async fn check_native_subscribers(node: &Node) {
+    let answer = ask(node, "GET", NATIVE_SUBSCRIBERS).await;
+    assert_eq!(answer["count"], 6, "{answer}");
+    assert_eq!(answer["silentNodes"], json!([]));
+    assert_eq!(apps(&answer["subscribers"], "agent"), AGENTS);
+}
+
+async fn check_connections(node: &Node) {
+    let answer = ask(node, "GET", "/nacos/v2/core/loader/cluster").await;
+    assert_eq!(answer["completed"], true, "{answer}");
+    assert_eq!(answer["total"], 6, "{answer}");
+    assert_eq!(answer["min"], 2, "{answer}");
+    assert_eq!(answer["max"], 2, "{answer}");
+}
+
+async fn check_paused_node_is_left_out(asked: &Node, paused: &Node) {
     // Each request waits for the paused node. After the first one it may already count as down.
-    let get = |target| ask(&cluster.nodes[0], "GET", target);
-    let (left, readers) = tokio::join!(
-        get("/nacos/v1/ns/service/subscribers?serviceName=orders"),
-        get("/roster/v1/services/subscribers?service=orders")
+    paused.signal(Signal::STOP);
+    let (v1, native) = tokio::join!(
+        ask(asked, "GET", V1_SUBSCRIBERS),
+        ask(asked, "GET", NATIVE_SUBSCRIBERS)
     );
-    assert_eq!(
-        left["count"], 4,
-        "a node that does not answer is left out: {left}"
-    );
-    assert!(
-        cluster.nodes[0].log().contains("does not respond"),
-        "the log says so"
-    );
-    assert_eq!(
-        (&readers["count"], &readers["silentNodes"]),
-        (&json!(4), &json!([cluster.nodes[2].address]))
-    );
-    cluster.nodes[2].signal(Signal::CONT);
-    for node in &mut cluster.nodes {
-        node.kill();
-    }
+    paused.signal(Signal::CONT);
+
+    assert_eq!(v1["count"], 4, "{v1}");
+    assert_eq!(native["count"], 4, "{native}");
+    assert_eq!(native["silentNodes"], json!([paused.address]));
+    assert!(asked.log().contains("does not respond"), "the log says so");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

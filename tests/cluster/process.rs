@@ -14,7 +14,7 @@ use roster_process::{ChildProcess, free_ports};
 use rustix::process::Signal;
 use serde_json::Value;
 
-use crate::support::{RunningNode, eventually, roster};
+use crate::support::{RunningNode, eventually, roster, run_command};
 
 fn start(data: &Path) -> RunningNode {
     RunningNode::start(data, &[])
@@ -510,89 +510,95 @@ fn operators_can_change_the_log_level() {
     assert!(line.to_lowercase().contains("level=info"), "{line}");
 }
 
+/// `roster cert` with the usual umask. Other tests open data directories, which changes the umask
+/// of this process.
+fn cert_command(dir: &Path, names: &str) -> Command {
+    let mut command = Command::new("sh");
+    command
+        .args(["-c", r#"umask 022 && exec "$0" "$@""#])
+        .arg(roster().get_program());
+    command.args(["cert", names, "--dir"]).arg(dir);
+    command
+}
+
+#[test]
+fn only_the_owner_can_read_the_keys_of_new_certificates() {
+    let data = data();
+    let certs = data.path().join("certs");
+    run_command(&mut cert_command(&certs, "10.0.0.1,n1.example")).expect("creates");
+
+    for (name, expected) in [
+        ("ca.key", 0o600),
+        ("10.0.0.1.key", 0o600),
+        ("ca.pem", 0o644),
+    ] {
+        let metadata = certs.join(name).metadata().expect("exists");
+        assert_eq!(metadata.permissions().mode() & 0o777, expected, "{name}");
+    }
+}
+
+#[test]
+fn no_certificate_is_created_twice_or_for_a_name_with_a_port() {
+    let data = data();
+    let certs = data.path().join("certs");
+    run_command(&mut cert_command(&certs, "n2.example")).expect("creates");
+
+    let twice = error_of(&mut cert_command(&certs, "n2.example"));
+    assert!(twice.contains("n2.example.key exists already"), "{twice}");
+
+    let with_port = run_command(&mut cert_command(&certs, "n3:8848")).expect_err("is no name");
+    assert!(with_port.contains("without a port"), "{with_port}");
+}
+
 #[test]
 fn commands_use_tls_and_the_log_says_why_a_client_is_refused() {
     let data = data();
     let certs = data.path().join("certs");
+    for names in ["10.0.0.1,n1.example", "n2.example"] {
+        run_command(&mut cert_command(&certs, names)).expect("creates");
+    }
     let file = |name: &str| certs.join(name).to_string_lossy().into_owned();
-    let create = |name: &str| {
-        // Other tests open data directories, which changes the umask of this process.
-        let mut command = Command::new("sh");
-        command
-            .args(["-c", r#"umask 022 && exec "$0" "$@""#])
-            .arg(roster().get_program());
-        command.args(["cert", name, "--dir"]).arg(&certs);
-        command
-    };
-    assert!(
-        create("10.0.0.1,n1.example")
-            .status()
-            .expect("runs")
-            .success()
-    );
-    assert!(
-        create("n2.example").status().expect("runs").success(),
-        "the same CA"
-    );
-    assert!(error_of(&mut create("n2.example")).contains("n2.example.key exists already"));
-    let refused = create("n3:8848").output().expect("runs").stderr;
-    assert!(String::from_utf8_lossy(&refused).contains("without a port"));
-    let mode = |name: &str| {
-        std::fs::metadata(file(name))
-            .expect("there")
-            .permissions()
-            .mode()
-            & 0o777
-    };
-    assert_eq!(
-        [mode("ca.key"), mode("10.0.0.1.key"), mode("ca.pem")],
-        [0o600, 0o600, 0o644]
-    );
 
     let (certificate, key) = (file("10.0.0.1.pem"), file("10.0.0.1.key"));
     let settings = [
-        "--tls",
-        "only",
+        "--tls=only",
+        "--advertise=n1.example:8848",
         "--tls-certificate",
         &certificate,
         "--tls-key",
         &key,
-        "--advertise",
-        "n1.example:8848",
     ];
     let node = RunningNode::start(&data.path().join("node"), &settings);
-    let url = format!("https://{}", node.address);
-    let health = |flags: &[&str]| {
-        let mut command = roster();
-        command.args(["health", "--server"]).args(flags);
-        command
-    };
-    assert!(
-        health(&[&url, "--ca", &file("ca.pem")])
-            .status()
-            .expect("runs")
-            .success()
-    );
-    let variables = [("ROSTER_SERVER", &url), ("ROSTER_CA", &file("ca.pem"))];
-    assert!(
-        roster()
-            .arg("health")
-            .envs(variables)
-            .status()
-            .expect("runs")
-            .success()
-    );
-    assert!(
-        error_of(&mut health(&[&url, "--ca", &file("n2.example.pem")])).contains("certificate")
-    );
-    node.wait_for_log("does not accept the certificate of this node");
-    assert!(error_of(&mut health(&[&node.address])).contains("only accepts TLS"));
-    node.wait_for_log("Write https:// in front");
 
-    for (from, to) in [("n2.example.key", &key), ("n2.example.pem", &certificate)] {
-        std::fs::copy(file(from), to).expect("copied");
-    }
+    check_ca_is_taken_from_a_flag_or_a_variable(&node, &file("ca.pem"));
+    check_wrong_ca_is_explained(&node, &file("n2.example.pem"));
+    check_plaintext_is_explained(&node);
+
+    // The node reloads its files, and warns that clients will refuse the certificate of another.
+    std::fs::copy(file("n2.example.key"), &key).expect("copied");
+    std::fs::copy(file("n2.example.pem"), &certificate).expect("copied");
     node.wait_for_log("has no subject alternative name n1.example");
+}
+
+fn check_ca_is_taken_from_a_flag_or_a_variable(node: &RunningNode, ca: &str) {
+    let url = format!("https://{}", node.address);
+    run_command(roster().args(["health", "--server", &url, "--ca", ca])).expect("connects");
+
+    let variables = [("ROSTER_SERVER", url.as_str()), ("ROSTER_CA", ca)];
+    run_command(roster().arg("health").envs(variables)).expect("connects");
+}
+
+fn check_wrong_ca_is_explained(node: &RunningNode, wrong_ca: &str) {
+    let url = format!("https://{}", node.address);
+    let error = error_of(roster().args(["health", "--server", &url, "--ca", wrong_ca]));
+    assert!(error.contains("certificate"), "{error}");
+    node.wait_for_log("does not accept the certificate of this node");
+}
+
+fn check_plaintext_is_explained(node: &RunningNode) {
+    let error = error_of(roster().args(["health", "--server", &node.address]));
+    assert!(error.contains("only accepts TLS"), "{error}");
+    node.wait_for_log("Write https:// in front");
 }
 
 #[test]

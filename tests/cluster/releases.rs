@@ -24,6 +24,9 @@ use crate::support::{Node, eventually, group, leader, put_done, read, roster, ru
 /// What a node logs after an upgrade.
 const RAISED: &str = "the cluster version was raised";
 
+/// The oldest release whose data can be read. Its directory also has the special samples.
+const FIRST_RELEASE: &str = "1.0.0-rc.1";
+
 /// Requests that make the data, each with a request that shows it and a text in the response.
 const DATA: [[&str; 3]; 7] = [
     [
@@ -211,7 +214,7 @@ async fn the_data_directory_and_the_backup_of_each_release_can_be_used() {
 #[test]
 fn a_data_directory_with_a_newer_cluster_version_is_refused_and_not_changed() {
     let dir = tempfile::tempdir().expect("a directory");
-    unpack(&releases().join("0.2.0"), dir.path());
+    unpack(&releases().join(FIRST_RELEASE), dir.path());
     let line = format!("roster-cluster-version {}", ClusterVersion::NEWEST.0 + 1);
     let sealed = format!("{line} {:08x}\n", crc32fast::hash(line.as_bytes()));
     fs::write(dir.path().join("raft/version"), sealed).expect("is written");
@@ -247,8 +250,8 @@ fn assert_directory_is_refused(data: &Path, words: &str) {
 
 #[test]
 fn data_of_a_development_build_is_refused_and_not_changed() {
-    const TOO_OLD: DataTooOld = DataTooOld(ClusterVersion(3));
-    let sample = releases().join("0.2.0/version-3");
+    const TOO_OLD: DataTooOld = DataTooOld(ClusterVersion(4));
+    let sample = releases().join(FIRST_RELEASE).join("version-4");
     let dir = tempfile::tempdir().expect("a directory");
     let raft = dir.path().join("raft");
     unpack(&sample, dir.path());
@@ -258,12 +261,12 @@ fn data_of_a_development_build_is_refused_and_not_changed() {
         checked,
         Err(VersionFileError::DataTooOld(_, TOO_OLD))
     ));
-    assert_directory_is_refused(dir.path(), "has cluster version 3");
+    assert_directory_is_refused(dir.path(), "has cluster version 4");
 
     // A recovery finds the version in the data itself.
     fs::write(raft.join("version"), "damaged").expect("is written");
     let recover = ["cluster", "recover", "--advertise", "127.0.0.1:8848"];
-    assert_refused(&recover, dir.path(), "has cluster version 3");
+    assert_refused(&recover, dir.path(), "has cluster version 4");
 
     let (snapshot, _) = content(&raft.join("store/snapshots"))
         .pop_first()
@@ -275,40 +278,29 @@ fn data_of_a_development_build_is_refused_and_not_changed() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn an_upgrade_can_be_rolled_back_until_a_command_finishes_it() {
+async fn a_cluster_with_the_newest_version_has_no_upgrade_to_finish() {
     const REMINDER: &str = "roster cluster finish-upgrade";
     let dir = tempfile::tempdir().expect("a directory");
-    let data = dir.path().join("data");
-    unpack(&releases().join("0.2.0"), &data);
-    let old_release_starts = || check_version(&data.join("raft"), ClusterVersion::OLDEST).is_ok();
-
-    let node = start(&data).await;
+    let node = start(&dir.path().join("data")).await;
     let run = |words: &[&str]| run_command(roster().args(words).args(["--server", &node.address]));
-    let reminders = || {
-        [&["doctor"][..], &["cluster", "status"]].map(|words| {
-            run(words)
-                .unwrap_or_else(|printed| printed)
-                .contains(REMINDER)
-        })
-    };
-    put_done(&node, "ledger", 2, 1).await;
-    assert_eq!(reminders(), [true, true]);
-    assert!(old_release_starts());
 
+    for command in [&["doctor"][..], &["cluster", "status"]] {
+        let printed = run(command).unwrap_or_else(|printed| printed);
+        assert!(!printed.contains(REMINDER), "{printed}");
+    }
+
+    // A script may end each upgrade with the command.
     let printed = run(&["cluster", "finish-upgrade", "--json"]).expect("finishes");
     assert_eq!(
         printed.trim(),
         json!({"version": ClusterVersion::NEWEST}).to_string()
     );
-    eventually("the raise is logged", async || node.log().contains(RAISED)).await;
-    assert_eq!(reminders(), [false, false]);
-    assert!(!old_release_starts());
 }
 
 #[test]
 fn a_replay_gives_the_state_of_the_release_that_wrote_the_log() {
-    for name in ["0.2.0", "0.2.0/before-raise", "0.2.0/late-raise"] {
-        let sample = releases().join(name);
+    for name in [".", "before-raise", "late-raise"] {
+        let sample = releases().join(FIRST_RELEASE).join(name);
         let dir = tempfile::tempdir().expect("a directory");
         unpack(&sample, dir.path());
 
@@ -326,7 +318,7 @@ fn a_replay_gives_the_state_of_the_release_that_wrote_the_log() {
 async fn data_from_before_the_first_raise_is_used_and_the_raise_is_logged() {
     let dir = tempfile::tempdir().expect("a directory");
     let data = dir.path().join("data");
-    unpack(&releases().join("0.2.0/before-raise"), &data);
+    unpack(&releases().join(FIRST_RELEASE).join("before-raise"), &data);
 
     let node = start(&data).await;
     assert_eq!(read(&node.address, "ledger", 1).await, Ok(Some(7)));

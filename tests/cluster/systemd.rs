@@ -26,9 +26,8 @@ use tokio::{
     time::{Instant, timeout_at},
 };
 
-use crate::{
-    certificates,
-    support::{DEADLINE, RawClient, call, eventually, roster, run_command, until},
+use crate::support::{
+    DEADLINE, RawClient, call, certificates, eventually, roster, run_command, until,
 };
 
 /// A node with the environment that systemd gives to a service.

@@ -1,4 +1,4 @@
-// Somebody types wrong names into forms and URLs. tests/cluster/wrong_names/forms.rs tries every field without a browser.
+// Somebody types wrong names into forms and URLs. tests/slow/wrong_names/forms.rs tries every field without a browser.
 
 import { join } from "node:path";
 import { PASSWORD } from "./node.js";

@@ -8,6 +8,7 @@ mod releases;
 use proptest::{prelude::*, sample::Index};
 use prost::Message;
 use roster_api::xds::ResourceType;
+use roster_engine_test_support::few_or_all;
 use roster_test_support::decoder::{
     check::{self, Outcome},
     dns, http, peer, raft,
@@ -200,7 +201,7 @@ fn endless_nesting_is_refused_without_a_stack_overflow() {
         "{\"headers\":",
         "{\"instances\":[",
     ] {
-        for (kind, _) in SAMPLES {
+        for (kind, _) in SAMPLES.iter().take(few_or_all(2, SAMPLES.len())) {
             let outcome = check::body(kind, open.repeat(100_000).as_bytes());
             assert_ne!(outcome, Outcome::Accepted, "{kind}");
         }
@@ -255,7 +256,7 @@ fn a_dns_question_whose_name_points_into_the_header_is_a_format_error() {
 
 /// The backup of the first release, without its checksum.
 fn backup() -> Vec<u8> {
-    let whole = include_bytes!("../releases/0.2.0/backup");
+    let whole = include_bytes!("../releases/1.0.0-rc.1/backup");
     whole[..whole.len() - 4].to_vec()
 }
 

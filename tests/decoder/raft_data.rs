@@ -636,9 +636,3 @@ fn revocation() -> Revocation {
         restored: Some(5),
     }
 }
-
-#[test]
-fn a_revocation_waits_for_the_cluster_version_that_has_it() {
-    let proposal = Proposal::Access(AccessOperation::SetRevocation(revocation()));
-    assert_eq!(proposal.since(), ClusterVersion::V5);
-}

@@ -2,11 +2,12 @@
 //! the same values to the same bytes.
 //!
 //! A file has one sample on each line, in Base64. A sample may be added to this version, but never
-//! changed.
+//! changed. `tests/releases/README.md` names the exception for messages between nodes.
 
 use std::{fs, path::Path};
 
 use base64::{Engine, prelude::BASE64_STANDARD};
+use bytes::Bytes;
 use prost::Message;
 use roster_cluster::raft::{decode_entry, encode_entry};
 use roster_test_support::decoder::peer;
@@ -65,78 +66,89 @@ fn distro_messages_are_those_of_all_releases() {
     assert_unchanged("distro-messages", &peer::samples());
 }
 
-#[test]
-fn raft_messages_are_those_of_all_releases() {
-    let node = Some(Node { high: 1, low: 2 });
-    let (target, vote) = (
-        Some(Identity { group: node, id: 3 }),
-        Some(Ballot {
-            term: 4,
-            node: 5,
-            committed: true,
-        }),
-    );
-    let at = |index| {
-        Some(LogId {
-            term: 4,
-            node: 5,
-            index,
-        })
+const NODE: Option<Node> = Some(Node { high: 1, low: 2 });
+const TARGET: Option<Identity> = Some(Identity { group: NODE, id: 3 });
+const VOTE: Option<Ballot> = Some(Ballot {
+    term: 4,
+    node: 5,
+    committed: true,
+});
+
+fn log_id(index: u64) -> Option<LogId> {
+    Some(LogId {
+        term: 4,
+        node: 5,
+        index,
+    })
+}
+
+/// A log entry of each kind, as the log encodes it: a blank one, a membership, and `command`.
+fn entries(command: Bytes) -> Vec<Entry> {
+    let membership = Membership {
+        configs: vec![Voters { ids: vec![3] }],
+        members: vec![Member {
+            id: 3,
+            address: "n3:8848".into(),
+            node: NODE,
+            non_voter: false,
+        }],
     };
-    let members = vec![Member {
-        id: 3,
-        address: "n3:8848".into(),
-        node,
-        non_voter: false,
-    }];
-    let command = bytes::Bytes::from(raft_data::commands().swap_remove(0));
     let payloads = [
         None,
-        Some(Payload::Membership(Membership {
-            configs: vec![Voters { ids: vec![3] }],
-            members,
-        })),
-        Some(Payload::Command(command.clone())),
+        Some(Payload::Membership(membership)),
+        Some(Payload::Command(command)),
     ];
-    let entries = payloads
-        .map(|payload| encode_entry(&decode_entry(Entry { id: at(8), payload }).expect("valid")));
+
+    let mut entries = Vec::new();
+    for payload in payloads {
+        let id = log_id(8);
+        let decoded = decode_entry(Entry { id, payload }).expect("valid");
+        entries.push(encode_entry(&decoded));
+    }
+    entries
+}
+
+#[test]
+fn raft_messages_are_those_of_all_releases() {
+    let command = Bytes::from(raft_data::commands().swap_remove(0));
+
+    let append = AppendRequest {
+        target: TARGET,
+        vote: VOTE,
+        previous: log_id(7),
+        entries: entries(command.clone()),
+        committed: log_id(6),
+        acknowledged: None,
+    };
+    let vote = VoteRequest {
+        target: TARGET,
+        vote: VOTE,
+        last: log_id(7),
+        transfer: true,
+        pre: true,
+    };
+    let propose = ProposeRequest {
+        target: TARGET,
+        commands: vec![command],
+        timeout: 900,
+    };
     let status = StatusAnswer {
-        identity: target,
+        identity: TARGET,
         has_data: true,
         initial_members: vec!["n3:8848".into()],
         leader: "n5:8848".into(),
-        node,
+        node: NODE,
         members: vec![3, 5],
         members_at: 6,
         newest_version: 2,
-        allowed_version: 1,
         version: 1,
         ..StatusAnswer::default()
     };
+
     let samples = [
-        AppendRequest {
-            target,
-            vote,
-            previous: at(7),
-            entries: entries.into(),
-            committed: at(6),
-            acknowledged: None,
-        }
-        .encode_to_vec(),
-        VoteRequest {
-            target,
-            vote,
-            last: at(7),
-            transfer: true,
-            pre: true,
-        }
-        .encode_to_vec(),
-        ProposeRequest {
-            target,
-            commands: vec![command],
-            timeout: 900,
-        }
-        .encode_to_vec(),
+        append.encode_to_vec(),
+        vote.encode_to_vec(),
+        propose.encode_to_vec(),
         status.encode_to_vec(),
     ];
     assert_unchanged("raft-messages", &samples);

@@ -11,6 +11,8 @@ from harness.commands import run
 
 SETTINGS = "/etc/roster/roster.toml"
 BACKUPS = "/var/lib/roster-backups"
+# Missing until a release is published. Meanwhile this build stands in for the previous one.
+LAST_RELEASE = ROOT / "tests/releases/last"
 # Seconds for anything that must happen. An emulated machine says nothing about speed.
 TIMEOUT = 600
 
@@ -25,7 +27,7 @@ systemctl daemon-reload
 
 def previous_release():
     """The commit of the last release, and the binary that `upgrade-test --install` has built."""
-    commit = (ROOT / "tests/releases/last").read_text().split()[1]
+    commit = LAST_RELEASE.read_text().split()[1]
     target = os.environ.get("CARGO_TARGET_DIR", ROOT / "target")
     return commit, os.environ.get("PREVIOUS_ROSTER") or f"{target}/releases/roster-{commit}"
 

@@ -61,7 +61,9 @@ class PackagedImages:
     def add_roster(self, name, binary):
         context = self.dir / "context"
         run("install", "-D", "--strip", binary, context / "target/binaries/amd64/roster")
-        run(*self.buildah.build_command(name, context, "--build-arg=BINARY=packaged"))
+        # The label gives each image its own id, even if two have the same binary.
+        flags = ["--build-arg=BINARY=packaged", f"--label=name={name}"]
+        run(*self.buildah.build_command(name, context, *flags))
 
     def add_sandbox(self, name):
         """Adds the image whose idle process holds the namespaces of a pod."""

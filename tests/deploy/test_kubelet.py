@@ -21,7 +21,7 @@ from deploy.guest_container import FAST_GUEST
 from deploy.guides import commands
 from deploy.hosts import DEPLOY
 from deploy.kubelet import SANDBOX_IMAGE, WORKER, GuestCluster, is_ready
-from deploy.packaged import previous_release
+from deploy.packaged import LAST_RELEASE, previous_release
 from deploy.packaged_image import SYSTEM_FILES, VERSION, PackagedImages
 from harness.commands import run
 from harness.process import ClientProcess
@@ -155,7 +155,7 @@ def set_flags(*values):
 
 
 def load_images(guest, roster, directory):
-    _, previous = previous_release()
+    previous = previous_release()[1] if LAST_RELEASE.exists() else roster
     binaries = {f"{REPOSITORY}:{VERSION}": roster, f"{REPOSITORY}:previous": previous}
 
     with PackagedImages(directory) as images:
@@ -320,8 +320,7 @@ def test_upgrade_and_rollback(release):
     release.write()
     previous = release.images()
 
-    # The guide says to leave out its first line if the old image lacks that command.
-    upgrade = commands("upgrade", "image.tag=NEW").split("&&")[1]
+    upgrade = commands("upgrade", "image.tag=NEW")
     release.sh(upgrade.replace("NEW", VERSION).replace("10m", f"{2 * TIMEOUT}s"))
     release.wait_for_rollout()
     release.wait_until_healthy()

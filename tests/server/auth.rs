@@ -3,26 +3,21 @@
 use std::os::unix::fs::PermissionsExt;
 
 use roster_auth::PASSWORD_FILE;
-use roster_settings::RawSettings;
 use serde_json::{Value, json};
 
 use crate::{
-    openapi::{self, Described},
-    support::{HttpRequest, Node, Session, encoded, eventually, named, parsed, payload},
+    support::{
+        HttpRequest, Node, Session,
+        auth::{
+            ADMIN, EXPIRED_TOKEN, RECORDED_KEY, ask, auth_on, call_signed, closed, done, log_in,
+            post_json, read, signed, user,
+        },
+        data_directory, named,
+        openapi::{self, Described},
+        parsed,
+    },
     xds,
 };
-
-pub const ADMIN: &str = "an admin";
-/// The key of the recorded Nacos servers.
-const RECORDED_KEY: &str = "VGhpc0lzTXlDdXN0b21TZWNyZXRLZXkwMTIzNDU2Nzg5MDEyMzQ1Njc4OQ==";
-/// A token of the recorded Nacos 2.5.1. It has expired, which only its key can tell.
-pub const EXPIRED_TOKEN: &str = "eyJhbGciOiJIUzI1NiJ9.eyJzdWIiOiJuYWNvcyIsImV4cCI6MTc5NTI3MTI1M30.\
-                                 BxKRV0LldRAQ1AecadIaKje07ohlcmxGy29G5CjfcA0";
-
-pub fn auth_on(raw: &mut RawSettings) {
-    raw.auth = "on".parse().ok();
-    raw.admin_password = ADMIN.parse().ok();
-}
 
 /// Starts a node with permissions. Returns a token of the admin.
 async fn start() -> (Node, String) {
@@ -31,103 +26,14 @@ async fn start() -> (Node, String) {
     (node, admin)
 }
 
-/// Starts a node with permissions, and with the admin and the key of the recorded Nacos servers.
-/// Returns a token of the admin.
-pub async fn start_as_recorded(password: &str) -> (Node, String) {
-    let chosen = password.parse().ok();
-    let node =
-        Node::start_with(|raw| (raw.auth, raw.admin_password) = ("on".parse().ok(), chosen)).await;
-    let token = log_in(&node, "nacos", password).await;
-    let key = json!({ "key": RECORDED_KEY });
-    let (status, body) = ask(&node, "POST", "/roster/v1/access/key", &token, Some(&key)).await;
-    assert_eq!(status, 200, "{body}");
-    (node, token)
-}
-
-/// Sends a request with a token. Returns the status and the body.
-pub async fn ask(
-    node: &Node,
-    method: &str,
-    target: &str,
-    token: &str,
-    body: Option<&Value>,
-) -> (u16, String) {
-    let mut request =
-        HttpRequest::new(method, target).headers(&[("Content-Type", "application/json")]);
-    request.headers.extend(
-        (!token.is_empty()).then(|| ("Authorization".to_owned(), format!("Bearer {token}"))),
-    );
-    request.body = body.map(|body| body.to_string().into_bytes());
-    let answer = request.to(node).await;
-    (
-        answer.status,
-        String::from_utf8_lossy(&answer.body).into_owned(),
-    )
-}
-
-/// A gRPC request with a token.
-pub fn signed(
-    kind: &str,
-    body: &dyn std::fmt::Display,
-    token: &str,
-) -> roster_wire::proto::Payload {
-    let mut request = payload(kind, body.to_string());
-    request
-        .metadata
-        .as_mut()
-        .expect("metadata")
-        .headers
-        .insert("accessToken".into(), token.into());
-    request
-}
-
-pub async fn done(node: &Node, method: &str, target: &str, token: &str) {
-    let (status, body) = ask(node, method, target, token, None).await;
-    assert_eq!(status, 200, "{method} {target}: {body}");
-}
-
-/// Logs in until it works, because the first admin is created after the start.
-pub async fn log_in(node: &Node, user: &str, password: &str) -> String {
-    let path = format!(
-        "/nacos/v1/auth/users/login?{}",
-        encoded(&[("username", user), ("password", password)])
-    );
-    let (_, login) = eventually(async || {
-        Some(node.http("POST", &path).await).filter(|(status, _)| *status == 200)
-    })
-    .await;
-    parsed(&login)["accessToken"]
-        .as_str()
-        .expect("a token")
-        .to_owned()
-}
-
-/// Creates a user that may do `action` with `resource`, and logs in. Returns the token.
-pub async fn user(node: &Node, admin: &str, name: &str, resource: &str, action: &str) -> String {
-    for change in [
-        format!("user?username={name}&password=pw"),
-        format!("role?role=of-{name}&username={name}"),
-        format!("permission?role=of-{name}&resource={resource}&action={action}"),
-    ] {
-        done(node, "POST", &format!("/nacos/v3/auth/{change}"), admin).await;
-    }
-    log_in(node, name, "pw").await
-}
-
 /// The hash of all that Raft committed, and the list of services.
 async fn state(node: &Node, admin: &str) -> (Value, String) {
-    let cluster = parsed(&ask(node, "GET", "/roster/v1/cluster", admin, None).await.1);
+    let cluster = parsed(&read(node, "/roster/v1/cluster", admin).await);
     let hash = cluster["raft"]["hash"].clone();
     assert!(hash.is_string(), "{cluster}");
-    let (_, services) = ask(
-        node,
-        "GET",
-        "/nacos/v1/ns/catalog/services?pageNo=1&pageSize=100",
-        admin,
-        None,
-    )
-    .await;
-    (hash, services)
+
+    let catalog = "/nacos/v1/ns/catalog/services?pageNo=1&pageSize=100";
+    (hash, read(node, catalog, admin).await)
 }
 
 /// Whether a user may do something that needs this.
@@ -171,94 +77,105 @@ impl Users {
             );
         }
     }
+
+    /// The same for a gRPC request.
+    async fn check_grpc(&self, session: &Session, kind: &str, body: &str, needs: &str) {
+        for (who, token, may) in &self.0 {
+            let answer = call_signed(session, kind, &body, token).await;
+            assert_eq!(
+                answer["errorCode"] != 403,
+                may(needs),
+                "{who}, {kind} needs {needs}: {answer}"
+            );
+        }
+    }
+}
+
+/// Creates the service and the config that the examples of the OpenAPI description name.
+async fn create_orders(node: &Node, admin: &str) {
+    for target in [
+        "/nacos/v1/ns/instance?serviceName=orders&ip=10.0.0.1&port=8080&ephemeral=false",
+        "/nacos/v1/cs/configs?dataId=orders.yaml&group=DEFAULT_GROUP&content=a",
+    ] {
+        done(node, "POST", target, admin).await;
+    }
+}
+
+/// The permission that the example of an operation needs. Usually it is the described one.
+fn needs_of_example(operation: &Described) -> &str {
+    let Described { target, needs, .. } = operation;
+
+    // Anybody is told that the first admin exists.
+    if target.contains("/auth/user") && target.contains("/admin") {
+        return "nothing";
+    }
+
+    // These examples name a service or a config, so there is nothing to leave out.
+    if target.contains("/explain") {
+        return "read service";
+    }
+    if target.starts_with("/roster/v1/configs/clone")
+        || target.starts_with("/roster/v1/configs/import")
+    {
+        return "write config";
+    }
+
+    // `config_tools.rs` checks the permission of each config.
+    let is_nacos_search = ["/list?", "/searchDetail?", "/history/configs?", "/export"]
+        .iter()
+        .any(|part| target.contains("/cs/") && target.contains(part));
+    if needs.ends_with("each config") && !is_nacos_search {
+        return "login";
+    }
+
+    needs
 }
 
 #[tokio::test]
 async fn each_http_operation_needs_its_permission_and_a_refused_one_changes_nothing() {
     let (node, admin) = start().await;
     let users = Users::create(&node, &admin).await;
-    done(
-        &node,
-        "POST",
-        "/nacos/v1/ns/instance?serviceName=orders&ip=10.0.0.1&port=8080&ephemeral=false",
-        &admin,
-    )
-    .await;
-    done(
-        &node,
-        "POST",
-        "/nacos/v1/cs/configs?dataId=orders.yaml&group=DEFAULT_GROUP&content=a",
-        &admin,
-    )
-    .await;
+    create_orders(&node, &admin).await;
     let before = state(&node, &admin).await;
-    for Described {
-        method,
-        target,
-        body,
-        needs,
-        is_stream,
-        ..
-    } in openapi::all(&node).await
-    {
+
+    for operation in openapi::all(&node).await {
         // A login is answered by the password, and a logout would end the tokens of this test.
-        if !is_stream && !target.contains("/login") && !target.contains("/logout") {
-            // The example names a service, so there is nothing to leave out.
-            let needs = if target.contains("/explain") {
-                "read service"
-            } else {
-                &needs
-            };
-            // Anybody is told that the first admin exists.
-            let is_first_admin = target.contains("/auth/user") && target.contains("/admin");
-            let needs = if is_first_admin { "nothing" } else { needs };
-            // These examples name a config.
-            let names_one = ["/roster/v1/configs/clone", "/roster/v1/configs/import"]
-                .iter()
-                .any(|path| target.starts_with(path));
-            let needs = if names_one { "write config" } else { needs };
-            // `config_tools.rs` checks the permission of each config.
-            let is_nacos_search = ["/list?", "/searchDetail?", "/history/configs?", "/export"]
-                .iter()
-                .any(|part| target.contains("/cs/") && target.contains(part));
-            let needs = if needs.ends_with("each config") && !is_nacos_search {
-                "login"
-            } else {
-                needs
-            };
-            users
-                .check(&node, (method, &target), body.as_ref(), needs)
-                .await;
+        let target = operation.target.as_str();
+        if operation.is_stream || target.contains("/login") || target.contains("/logout") {
+            continue;
         }
+
+        let request = (operation.method, target);
+        let body = operation.body.as_ref();
+        let needs = needs_of_example(&operation);
+        users.check(&node, request, body, needs).await;
     }
+
+    assert_eq!(state(&node, &admin).await, before);
+    node.stop().await;
+}
+
+#[tokio::test]
+async fn the_permission_is_checked_before_the_values_of_other_parameters() {
+    let (node, admin) = start().await;
+    let users = Users::create(&node, &admin).await;
+    create_orders(&node, &admin).await;
+    let before = state(&node, &admin).await;
+
+    let bad_address = json!({"service": "orders", "ip": "", "port": 0});
+    let bad_threshold = json!({"service": "orders", "threshold": 2});
+    let bad_path = json!({"service": "orders", "checker": {"type": "HTTP", "path": "\n"}});
     for (method, path, body) in [
-        (
-            "POST",
-            "instances",
-            Some(json!({"service": "orders", "ip": "", "port": 0})),
-        ),
+        ("POST", "instances", Some(&bad_address)),
         ("DELETE", "instances?service=orders", None),
-        (
-            "POST",
-            "services/protection",
-            Some(json!({"service": "orders", "threshold": 2})),
-        ),
-        (
-            "POST",
-            "services/check",
-            Some(json!({"service": "orders", "checker": {"type": "HTTP", "path": "\n"}})),
-        ),
+        ("POST", "services/protection", Some(&bad_threshold)),
+        ("POST", "services/check", Some(&bad_path)),
     ] {
-        // The permission is checked before the values of the other parameters.
-        users
-            .check(
-                &node,
-                (method, &format!("/roster/v1/{path}")),
-                body.as_ref(),
-                "write service",
-            )
-            .await;
+        let target = format!("/roster/v1/{path}");
+        let request = (method, target.as_str());
+        users.check(&node, request, body, "write service").await;
     }
+
     assert_eq!(state(&node, &admin).await, before);
     node.stop().await;
 }
@@ -268,93 +185,44 @@ async fn each_grpc_request_needs_its_permission() {
     let (node, admin) = start().await;
     let users = Users::create(&node, &admin).await;
     let session = Session::connect(&node).await;
-    let with = |members| named("orders", members);
+
     let instance = json!({"ip": "10.0.0.1", "port": 1});
-    for (kind, body, needs) in [
-        (
-            "InstanceRequest",
-            with(json!({"type": "registerInstance", "instance": instance})),
-            "write service",
-        ),
-        (
-            "InstanceRequest",
-            with(json!({"type": "deregisterInstance", "instance": instance})),
-            "write service",
-        ),
-        (
-            "PersistentInstanceRequest",
-            with(json!({"type": "registerInstance", "instance": instance})),
-            "write service",
-        ),
-        (
-            "BatchInstanceRequest",
-            with(json!({"type": "batchRegisterInstance", "instances": [instance]})),
-            "write service",
-        ),
-        (
-            "ServiceQueryRequest",
-            with(json!({"cluster": ""})),
-            "read service",
-        ),
-        (
-            "SubscribeServiceRequest",
-            with(json!({"subscribe": true, "clusters": ""})),
-            "read service",
-        ),
-        (
-            "SubscribeServiceRequest",
-            with(json!({"subscribe": false, "clusters": ""})),
-            "login",
-        ),
-        (
-            "ServiceListRequest",
-            with(json!({"pageNo": 1, "pageSize": 10})),
-            "read group",
-        ),
-        (
-            "ConfigQueryRequest",
-            json!({"dataId": "a"}).to_string(),
-            "read config",
-        ),
-        (
-            "ConfigPublishRequest",
-            json!({"dataId": "a", "content": "x"}).to_string(),
-            "write config",
-        ),
-        (
-            "ConfigRemoveRequest",
-            json!({"dataId": "a"}).to_string(),
-            "write config",
-        ),
-        (
-            "ConfigBatchListenRequest",
-            json!({"listen": true}).to_string(),
-            "login",
-        ),
-        ("InstanceRequest", "no JSON".into(), "login"),
-        ("HealthCheckRequest", "{}".into(), "nothing"),
-        ("ServerCheckRequest", "{}".into(), "nothing"),
+    let register = json!({"type": "registerInstance", "instance": instance});
+    let deregister = json!({"type": "deregisterInstance", "instance": instance});
+    let batch = json!({"type": "batchRegisterInstance", "instances": [instance]});
+    let query = json!({"cluster": ""});
+    let subscribe = json!({"subscribe": true, "clusters": ""});
+    let unsubscribe = json!({"subscribe": false, "clusters": ""});
+    let page = json!({"pageNo": 1, "pageSize": 10});
+    for (kind, members, needs) in [
+        ("InstanceRequest", &register, "write service"),
+        ("InstanceRequest", &deregister, "write service"),
+        ("PersistentInstanceRequest", &register, "write service"),
+        ("BatchInstanceRequest", &batch, "write service"),
+        ("ServiceQueryRequest", &query, "read service"),
+        ("SubscribeServiceRequest", &subscribe, "read service"),
+        ("SubscribeServiceRequest", &unsubscribe, "login"),
+        ("ServiceListRequest", &page, "read group"),
     ] {
-        for (who, token, may) in &users.0 {
-            let request = signed(kind, &body, token);
-            let answer = session.client.unary(request).await.expect("answered");
-            let code = answer.body["errorCode"].as_i64().unwrap_or_default();
-            assert_eq!(
-                code != 403,
-                may(needs),
-                "{who}, {kind} needs {needs}: {}",
-                answer.body
-            );
-        }
+        let body = named("orders", members.clone());
+        users.check_grpc(&session, kind, &body, needs).await;
     }
-    let (_, list) = ask(
-        &node,
-        "GET",
-        "/nacos/v1/ns/instance/list?serviceName=orders",
-        &admin,
-        None,
-    )
-    .await;
+
+    let draft = r#"{"dataId":"a","content":"x"}"#;
+    for (kind, body, needs) in [
+        ("ConfigQueryRequest", r#"{"dataId":"a"}"#, "read config"),
+        ("ConfigPublishRequest", draft, "write config"),
+        ("ConfigRemoveRequest", r#"{"dataId":"a"}"#, "write config"),
+        ("ConfigBatchListenRequest", r#"{"listen":true}"#, "login"),
+        ("InstanceRequest", "no JSON", "login"),
+        ("HealthCheckRequest", "{}", "nothing"),
+        ("ServerCheckRequest", "{}", "nothing"),
+    ] {
+        users.check_grpc(&session, kind, body, needs).await;
+    }
+
+    let target = "/nacos/v1/ns/instance/list?serviceName=orders";
+    let list = read(&node, target, &admin).await;
     assert!(list.contains(r#""hosts":[]"#), "{list}");
     node.stop().await;
 }
@@ -420,6 +288,7 @@ async fn a_login_works_in_all_forms_that_clients_use() {
             HttpRequest::new("GET", &format!("{list}{extra}")).headers(&[(header.0, &header.1)]);
         assert_eq!(request.to(&node).await.status, 200, "{} {extra}", header.0);
     }
+
     for wrong in [
         "username=nacos&password=x",
         "username=x&password=x",
@@ -428,18 +297,15 @@ async fn a_login_works_in_all_forms_that_clients_use() {
         let (status, body) = node
             .http("POST", &format!("/nacos/v1/auth/login?{wrong}"))
             .await;
-        assert_eq!(
-            (status, body.starts_with("user not found!")),
-            (403, true),
-            "{wrong}: {body}"
-        );
+        assert_eq!(status, 403, "{wrong}: {body}");
+        assert!(body.starts_with("user not found!"), "{wrong}: {body}");
     }
     node.stop().await;
 }
 
 #[tokio::test]
 async fn a_token_from_before_permissions_were_needed_stays_valid() {
-    let data = tempfile::tempdir().expect("a directory");
+    let data = data_directory();
     let start = |auth: &'static str| {
         let path = data.path().join("node");
         Node::start_with(move |raw| (raw.auth, raw.data) = (auth.parse().ok(), Some(path)))
@@ -461,154 +327,98 @@ async fn a_token_from_before_permissions_were_needed_stays_valid() {
     node.stop().await;
 }
 
-/// The entries in an answer with the audit trail.
-fn changes(answer: &str) -> Vec<Value> {
-    serde_json::from_value(parsed(answer)["changes"].take()).expect("a list")
+/// The entries of the audit trail that match `query`, newest first.
+async fn audit_trail(node: &Node, admin: &str, query: &str) -> Vec<Value> {
+    let answer = read(node, &format!("/roster/v1/access/audit?{query}"), admin).await;
+    serde_json::from_value(parsed(&answer)["changes"].take()).expect("a list")
+}
+
+fn operations(trail: &[Value]) -> Vec<&str> {
+    trail
+        .iter()
+        .map(|entry| entry["operation"].as_str().expect("a name"))
+        .collect()
 }
 
 #[tokio::test]
-async fn changes_by_people_are_in_the_audit_trail_without_secrets() {
+async fn the_audit_trail_shows_who_changed_what_and_with_which_result() {
     let (node, admin) = start().await;
-    let instance = "serviceName=orders&ip=10.0.0.1&port=80&ephemeral=false";
-    done(
-        &node,
-        "POST",
-        &format!("/nacos/v1/ns/instance?{instance}"),
-        &admin,
-    )
-    .await;
-    done(
-        &node,
-        "PUT",
-        &format!("/nacos/v1/ns/instance?{instance}&weight=5"),
-        &admin,
-    )
-    .await;
-    let padding: String = (0..900).map(|number| format!("&{number}=")).collect();
-    done(
-        &node,
-        "POST",
-        &format!("/nacos/v3/auth/user?username=ann&password=hidden-password{padding}"),
-        &admin,
-    )
-    .await;
+    let instance = "/nacos/v1/ns/instance?serviceName=orders&ip=10.0.0.1&port=80&ephemeral=false";
+    done(&node, "POST", instance, &admin).await;
+
+    done(&node, "PUT", &format!("{instance}&weight=5"), &admin).await;
     let protection = json!({"service": "orders", "threshold": 0.5});
+    let status = post_json(&node, "/roster/v1/services/protection", &admin, &protection).await;
+    assert_eq!(status, 200);
+    let service = "/nacos/v1/ns/service?serviceName=orders";
+    assert_eq!(ask(&node, "DELETE", service, &admin, None).await.0, 400);
+
+    let trail = audit_trail(&node, &admin, "").await;
     assert_eq!(
-        ask(
-            &node,
-            "POST",
-            "/roster/v1/services/protection",
-            &admin,
-            Some(&protection)
-        )
-        .await
-        .0,
-        200
+        operations(&trail),
+        ["removeService", "protectService", "updateInstance"]
     );
+    let (refused, protected, updated) = (&trail[0], &trail[1], &trail[2]);
+    assert_eq!(refused["status"], 400);
+    assert_eq!(protected["after"]["protectThreshold"], 0.5, "{protected}");
+
+    assert_eq!(updated["user"], "nacos");
+    assert_eq!(updated["from"], "127.0.0.1");
+    assert_eq!(
+        updated["target"],
+        "public:DEFAULT_GROUP:naming/orders 10.0.0.1:80"
+    );
+    assert_eq!(updated["status"], 200);
+    assert_eq!(updated["before"]["weight"], 1.0, "{updated}");
+    assert_eq!(updated["after"]["weight"], 5.0, "{updated}");
+
+    let newest = audit_trail(&node, &admin, "target=naming/orders&limit=2").await;
+    assert_eq!(newest.len(), 2);
+    node.stop().await;
+}
+
+#[tokio::test]
+async fn the_audit_trail_has_no_secrets_and_no_undeclared_parameters() {
+    let (node, admin) = start().await;
+
+    let padding: String = (0..900).map(|number| format!("&{number}=")).collect();
+    let new_user = format!("/nacos/v3/auth/user?username=ann&password=hidden-password{padding}");
+    done(&node, "POST", &new_user, &admin).await;
     let key = json!({"key": "aGlkZGVuIGtleSBoaWRkZW4ga2V5IGhpZGRlbiBrZXkgaGlkZGVu"});
-    assert_eq!(
-        ask(&node, "POST", "/roster/v1/access/key", &admin, Some(&key))
-            .await
-            .0,
-        200
-    );
-    assert_eq!(
-        ask(
-            &node,
-            "DELETE",
-            "/nacos/v1/ns/service?serviceName=orders",
-            &admin,
-            None
-        )
-        .await
-        .0,
-        400
-    );
+    let status = post_json(&node, "/roster/v1/access/key", &admin, &key).await;
+    assert_eq!(status, 200);
+
+    let trail = audit_trail(&node, &admin, "").await;
+    assert_eq!(operations(&trail), ["changeTokenKey", "createUser"]);
+    assert_eq!(trail[1]["request"], json!({"username": "ann"}));
+
+    let text = read(&node, "/roster/v1/access/audit", &admin).await;
+    assert!(!text.contains("hidden"), "{text}");
+    assert!(!text.contains("aGlkZGVu"), "{text}");
+    node.stop().await;
+}
+
+#[tokio::test]
+async fn a_deregistration_is_audited_only_for_a_persistent_instance() {
+    let (node, admin) = start().await;
+    let persistent = "orders&ip=10.0.0.1&port=80&ephemeral=false";
+    let ephemeral = "carts&ip=10.0.0.1&port=81";
+
     for removal in [
         "/nacos/v1/ns/instance?serviceName",
         "/roster/v1/instances?service",
     ] {
-        for instance in [
-            "orders&ip=10.0.0.1&port=80&ephemeral=false",
-            "carts&ip=10.0.0.1&port=81",
-        ] {
-            done(
-                &node,
-                "POST",
-                &format!("/nacos/v1/ns/instance?serviceName={instance}"),
-                &admin,
-            )
-            .await;
+        for instance in [persistent, ephemeral] {
+            let registration = format!("/nacos/v1/ns/instance?serviceName={instance}");
+            done(&node, "POST", &registration, &admin).await;
             done(&node, "DELETE", &format!("{removal}={instance}"), &admin).await;
         }
     }
 
-    let (_, text) = ask(&node, "GET", "/roster/v1/access/audit", &admin, None).await;
-    assert!(
-        !text.contains("hidden") && !text.contains("aGlkZGVu"),
-        "{text}"
-    );
-    let all = changes(&text);
-    let operations: Vec<_> = all
-        .iter()
-        .map(|entry| entry["operation"].as_str().expect("a name"))
-        .collect();
-    assert_eq!(
-        operations,
-        [
-            "deregisterInstance",
-            "deregisterInstance",
-            "removeService",
-            "changeTokenKey",
-            "protectService",
-            "createUser",
-            "updateInstance"
-        ]
-    );
-    let [_, _, refused, _, protected, created, updated] = &all[..] else {
-        unreachable!("seven")
-    };
-    let shown = |entry: &Value| {
-        json!([
-            entry["user"],
-            entry["from"],
-            entry["target"],
-            entry["status"]
-        ])
-    };
-    assert_eq!(
-        shown(updated),
-        json!([
-            "nacos",
-            "127.0.0.1",
-            "public:DEFAULT_GROUP:naming/orders 10.0.0.1:80",
-            200
-        ])
-    );
-    assert_eq!(
-        (&updated["before"]["weight"], &updated["after"]["weight"]),
-        (&json!(1.0), &json!(5.0)),
-        "{updated}"
-    );
-    assert_eq!(
-        protected["after"]["protectThreshold"],
-        json!(0.5),
-        "{protected}"
-    );
-    assert_eq!(
-        (&created["request"], &refused["status"]),
-        (&json!({"username": "ann"}), &json!(400))
-    );
-    let found = ask(
-        &node,
-        "GET",
-        "/roster/v1/access/audit?target=naming/orders&limit=2",
-        &admin,
-        None,
-    )
-    .await
-    .1;
-    assert_eq!(changes(&found).len(), 2);
+    let trail = audit_trail(&node, &admin, "").await;
+    assert_eq!(operations(&trail), ["deregisterInstance"; 2]);
+    let of_orders = audit_trail(&node, &admin, "target=naming/orders").await;
+    assert_eq!(of_orders, trail);
     node.stop().await;
 }
 
@@ -647,7 +457,7 @@ async fn observing_refuses_nothing_and_lists_who_would_be_refused() {
 
 #[tokio::test]
 async fn the_first_admin_has_a_random_password_in_a_private_file() {
-    let data = tempfile::tempdir().expect("a directory");
+    let data = data_directory();
     let directory = data.path().join("node");
     let path = directory.clone();
     let node =
@@ -715,14 +525,6 @@ async fn another_key_for_tokens_keeps_the_old_tokens_valid() {
         "{status} {body}"
     );
     node.stop().await;
-}
-
-/// Waits until the node closes the connection.
-pub async fn closed(session: &Session) {
-    assert_eq!(
-        session.stream.wait_end().await,
-        Some(tonic::Code::Unavailable)
-    );
 }
 
 #[tokio::test]

@@ -5,10 +5,7 @@ use hyper_util::rt::{TokioExecutor, TokioIo};
 use serde_json::{Value, json};
 use tokio::time::timeout;
 
-use crate::{
-    auth,
-    support::{DEADLINE, HttpRequest, Node, RawClient, Session, eventually, payload},
-};
+use crate::support::{DEADLINE, HttpRequest, Node, RawClient, Session, auth, eventually, payload};
 
 const MIB: usize = 1024 * 1024;
 

@@ -1,65 +1,20 @@
 //! What tools do with configs beyond the recorded cases: gray releases over gRPC, bad zips, and
 //! permissions of batches.
 
-use std::io::{Cursor, Write};
-
 use base64::prelude::{BASE64_STANDARD, Engine};
 use roster_model::ClusterVersion;
 use serde_json::{Value, json};
-use zip::{ZipArchive, ZipWriter, write::SimpleFileOptions};
 
-use crate::{
-    auth::{ask, done, signed, start_as_recorded, user},
-    support::{HttpRequest, Node, Session, encoded, eventually, parsed, payload},
+use crate::support::{
+    HttpAnswer, HttpRequest, Node, Session,
+    auth::{ask, call_signed, done, post_json, read, start_as_recorded, user},
+    encoded, eventually, parsed, payload,
+    zip::{unzipped, upload, zipped},
 };
 
 const ADMIN: &str = "/nacos/v3/admin/cs/config";
 const CONSOLE: &str = "/v3/console/cs/config";
 const V1: &str = "/nacos/v1/cs/configs";
-
-/// A zip with these names and texts.
-fn zipped(files: &[(impl AsRef<str>, impl AsRef<str>)]) -> Vec<u8> {
-    let mut zip = ZipWriter::new(Cursor::new(Vec::new()));
-    for (name, text) in files {
-        zip.start_file(name.as_ref(), SimpleFileOptions::default())
-            .expect("written");
-        zip.write_all(text.as_ref().as_bytes()).expect("written");
-    }
-    zip.finish().expect("written").into_inner()
-}
-
-/// A request with these files as a zip, and these other fields.
-pub fn upload(
-    target: &str,
-    fields: &[(String, String)],
-    files: &[(impl AsRef<str>, impl AsRef<str>)],
-) -> HttpRequest {
-    let part = |name: &str| {
-        format!("--a-boundary\r\nContent-Disposition: form-data; name=\"{name}\"\r\n\r\n")
-    };
-    let head: String = fields
-        .iter()
-        .map(|(name, value)| format!("{}{value}\r\n", part(name)))
-        .chain([part("file")])
-        .collect();
-    let body = [head.as_bytes(), &zipped(files), b"\r\n--a-boundary--\r\n"].concat();
-    HttpRequest::new("POST", target).body("multipart/form-data; boundary=a-boundary", &body)
-}
-
-/// The names and texts of the files in a zip. None if it is no zip.
-pub fn unzipped(bytes: &[u8]) -> Option<Vec<(String, String)>> {
-    let mut zip = ZipArchive::new(Cursor::new(bytes)).ok()?;
-    let file = |index| {
-        let file = zip.by_index(index).ok()?;
-        Some((
-            file.name().ok()?.into_owned(),
-            std::io::read_to_string(file).ok()?,
-        ))
-    };
-    (0..ZipArchive::new(Cursor::new(bytes)).ok()?.len())
-        .map(file)
-        .collect()
-}
 
 async fn call(session: &Session, kind: &str, members: Value) -> Value {
     session
@@ -76,85 +31,74 @@ async fn names(node: &Node, token: &str) -> Vec<String> {
     all.as_array().expect("a list").iter().map(name).collect()
 }
 
+/// Publishes the config `a` over gRPC, with this `additionMap`.
+async fn publish(session: &Session, content: &str, additions: Value) {
+    let request = json!({"dataId": "a", "content": content, "additionMap": additions});
+    let answer = call(session, "ConfigPublishRequest", request).await;
+    assert_eq!(answer["errorCode"], 0, "{answer}");
+}
+
+/// Reads the config `a` over gRPC, with this tag in the request.
+async fn query(session: &Session, tag: &str) -> Value {
+    let request = json!({"dataId": "a", "tag": tag});
+    call(session, "ConfigQueryRequest", request).await
+}
+
+#[tokio::test]
+async fn a_publication_over_grpc_keeps_the_details_of_a_config() {
+    let node = Node::start().await;
+    let session = Session::connect(&node).await;
+
+    let details = json!({
+        "type": "yaml", "desc": "d", "config_tags": "red", "src_user": "ann",
+        "encryptedDataKey": "a2V5",
+    });
+    publish(&session, "all", details).await;
+
+    let target = format!("{ADMIN}?dataId=a&groupName=DEFAULT_GROUP");
+    let shown = &node.get(&target).await["data"];
+    assert_eq!(shown["desc"], "d");
+    assert_eq!(shown["configTags"], "red");
+    assert_eq!(shown["createUser"], "ann");
+    assert_eq!(query(&session, "").await["encryptedDataKey"], "a2V5");
+    node.stop().await;
+}
+
 #[tokio::test]
 async fn a_connection_gets_the_gray_release_of_its_address_or_tag() {
     let node = Node::start().await;
+    let plain = Session::connect(&node).await;
     let setup = r#"{"abilityTable":{},"labels":{"app_Vipserver-Tag":"blue"}}"#;
-    let (plain, blue) = (
-        Session::connect(&node).await,
-        Session::connect_as(&node, setup).await,
-    );
-    let publish = async |content: &str, more: Value| {
-        let answer = call(
-            &plain,
-            "ConfigPublishRequest",
-            json!({"dataId": "a", "content": content, "additionMap": more}),
-        )
-        .await;
-        assert_eq!(answer["errorCode"], 0, "{answer}");
-    };
-    let read = async |session, tag: &str| {
-        call(
-            session,
-            "ConfigQueryRequest",
-            json!({"dataId": "a", "tag": tag}),
-        )
-        .await
-    };
-    let contents = async || {
-        [
-            read(&plain, "").await["content"].clone(),
-            read(&blue, "").await["content"].clone(),
-        ]
-    };
-    publish(
-        "all",
-        json!({"type": "yaml", "desc": "d", "config_tags": "red", "src_user": "ann", "encryptedDataKey": "a2V5"}),
-    )
-    .await;
-    let detail = &node
-        .get(&format!("{ADMIN}?dataId=a&groupName=DEFAULT_GROUP"))
-        .await["data"];
-    assert_eq!(
-        ["desc", "configTags", "createUser"].map(|name| detail[name].clone()),
-        ["d", "red", "ann"]
-    );
-    assert_eq!(read(&plain, "").await["encryptedDataKey"], "a2V5");
-    publish("tagged", json!({"tag": "blue"})).await;
-    assert_eq!(contents().await, ["all", "tagged"]);
-    assert_eq!(
-        (
-            &read(&plain, "blue").await["contentType"],
-            &read(&plain, "red").await["errorCode"]
-        ),
-        (&json!("yaml"), &json!(300))
-    );
-    // The address that the clients name when they connect.
-    publish("beta", json!({"betaIps": "10.9.9.9"})).await;
-    assert_eq!(
-        (contents().await, read(&blue, "").await["beta"].clone()),
-        ([json!("beta"), json!("beta")], json!(true))
-    );
-    node.ok(
-        "DELETE",
-        &format!("{ADMIN}/beta?dataId=a&groupName=DEFAULT_GROUP"),
-    )
-    .await;
-    call(
-        &plain,
-        "ConfigRemoveRequest",
-        json!({"dataId": "a", "tag": "blue"}),
-    )
-    .await;
-    assert_eq!(contents().await, ["all", "all"]);
-    let audit = node
-        .get("/roster/v1/access/audit?operation=removeConfig")
-        .await;
+    let blue = Session::connect_as(&node, setup).await;
+    let content = async |session| query(session, "").await["content"].take();
+    publish(&plain, "all", json!({"type": "yaml", "config_tags": "red"})).await;
+
+    publish(&plain, "tagged", json!({"tag": "blue"})).await;
+    assert_eq!(content(&plain).await, "all");
+    assert_eq!(content(&blue).await, "tagged");
+
+    // A request can name the tag of a gray release, but not a tag that only describes the config.
+    assert_eq!(query(&plain, "blue").await["contentType"], "yaml");
+    assert_eq!(query(&plain, "red").await["errorCode"], 300);
+
+    // Both clients name this address when they connect. An address outranks a tag.
+    publish(&plain, "beta", json!({"betaIps": "10.9.9.9"})).await;
+    assert_eq!(content(&plain).await, "beta");
+    assert_eq!(content(&blue).await, "beta");
+    assert_eq!(query(&blue, "").await["beta"], true);
+
+    let beta = format!("{ADMIN}/beta?dataId=a&groupName=DEFAULT_GROUP");
+    node.ok("DELETE", &beta).await;
+    let tagged = json!({"dataId": "a", "tag": "blue"});
+    call(&plain, "ConfigRemoveRequest", tagged).await;
+    assert_eq!(content(&plain).await, "all");
+    assert_eq!(content(&blue).await, "all");
+
+    let removals = "/roster/v1/access/audit?operation=removeConfig";
+    let trail = node.get(removals).await.to_string();
     assert!(
-        audit
-            .to_string()
-            .contains(r#""before":{"gray release beta":"#),
-        "{audit}"
+        trail.contains(r#""before":{"gray release beta":"#),
+        "{trail}"
     );
     node.stop().await;
 }
@@ -268,145 +212,131 @@ async fn a_zip_with_plain_text_for_an_encrypted_config_imports_nothing() {
     node.stop().await;
 }
 
-#[tokio::test]
-async fn batches_show_and_change_only_what_the_caller_may() {
-    let (node, admin) = start_as_recorded("an admin").await;
-    let ann = user(&node, &admin, "ann", "public:mine:*", "rw").await;
-    let mut ids = Vec::new();
-    for group in ["mine", "theirs"] {
-        let config = format!("{ADMIN}?dataId=a&groupName={group}");
-        done(&node, "POST", &format!("{config}&content={group}"), &admin).await;
-        ids.push(
-            parsed(&ask(&node, "GET", &config, &admin, None).await.1)["data"]["id"]
-                .as_str()
-                .expect("an id")
-                .to_owned(),
-        );
-    }
-    let bearer = format!("Bearer {ann}");
-    let send = async |request: HttpRequest| {
-        request
-            .headers(&[("Authorization", &bearer)])
-            .to(&node)
-            .await
-    };
-    let page = parsed(
-        &send(HttpRequest::new(
-            "GET",
-            &format!("{ADMIN}/list?configDetail=*"),
-        ))
-        .await
-        .text(),
-    );
-    assert_eq!(
-        (&page["data"]["totalCount"], names(&node, &ann).await),
-        (&json!(1), vec!["mine/a".to_owned()])
-    );
-    let by_ids = format!("{ADMIN}/export?ids={}", ids.join(","));
-    assert_eq!(send(HttpRequest::new("GET", &by_ids)).await.status, 403);
-    let zip = send(HttpRequest::new("GET", &format!("{ADMIN}/export")))
-        .await
-        .body;
-    assert!(
-        unzipped(&zip)
-            .is_some_and(|files| files.len() == 2 && !format!("{files:?}").contains("theirs"))
-    );
-    let clone = async |id: &str, group: &str| {
-        let body = json!([{"configId": id, "targetDataId": "copy", "targetGroupName": group}]);
-        ask(
-            &node,
-            "POST",
-            &format!("{ADMIN}/clone?namespaceId=public"),
-            &ann,
-            Some(&body),
-        )
-        .await
-        .0
-    };
-    assert_eq!(
-        [clone(&ids[1], "mine").await, clone(&ids[0], "theirs").await],
-        [400, 403]
-    );
-    assert_eq!(
-        send(HttpRequest::new(
-            "DELETE",
-            &format!("{ADMIN}/batch?ids={}", ids.join(","))
-        ))
-        .await
-        .status,
-        403
-    );
-    let import = format!("{ADMIN}/import");
-    assert_eq!(
-        send(upload(&import, &[], &[("mine/b", "x"), ("theirs/b", "x")]))
-            .await
-            .status,
-        403
-    );
-    assert_eq!(names(&node, &admin).await, ["mine/a", "theirs/a"]);
+/// A node with the configs `mine/a` and `theirs/a`. The user `ann` may use only the group `mine`.
+struct TwoGroups {
+    node: Node,
+    /// The tokens of the two users.
+    admin: String,
+    ann: String,
+    /// The ids of the two configs.
+    mine: String,
+    theirs: String,
+}
 
+impl TwoGroups {
+    async fn start() -> Self {
+        let (node, admin) = start_as_recorded("an admin").await;
+        let ann = user(&node, &admin, "ann", "public:mine:*", "rw").await;
+
+        let publish_in = async |group: &str| {
+            let config = format!("{ADMIN}?dataId=a&groupName={group}");
+            done(&node, "POST", &format!("{config}&content={group}"), &admin).await;
+            let detail = parsed(&read(&node, &config, &admin).await);
+            detail["data"]["id"].as_str().expect("an id").to_owned()
+        };
+        let mine = publish_in("mine").await;
+        let theirs = publish_in("theirs").await;
+
+        Self {
+            node,
+            admin,
+            ann,
+            mine,
+            theirs,
+        }
+    }
+
+    async fn send_as_ann(&self, request: HttpRequest) -> HttpAnswer {
+        let bearer = format!("Bearer {}", self.ann);
+        let request = request.headers(&[("Authorization", &bearer)]);
+        request.to(&self.node).await
+    }
+
+    /// Lets `ann` clone a config to the name `copy` in `group`. Returns the status.
+    async fn clone_to(&self, id: &str, group: &str) -> u16 {
+        let target = format!("{ADMIN}/clone?namespaceId=public");
+        let body = json!([{"configId": id, "targetDataId": "copy", "targetGroupName": group}]);
+        post_json(&self.node, &target, &self.ann, &body).await
+    }
+
+    /// Lets `ann` import a zip with these files. Returns the status.
+    async fn import(&self, files: &[(&str, &str)]) -> u16 {
+        let request = upload(&format!("{ADMIN}/import"), &[], files);
+        self.send_as_ann(request).await.status
+    }
+
+    /// Lets `ann` remove the configs with these ids. Returns the status.
+    async fn remove(&self, ids: &[&str]) -> u16 {
+        let target = format!("{ADMIN}/batch?ids={}", ids.join(","));
+        ask(&self.node, "DELETE", &target, &self.ann, None).await.0
+    }
+}
+
+#[tokio::test]
+async fn lists_and_exports_have_only_the_configs_that_the_caller_may_read() {
+    let groups = TwoGroups::start().await;
+    let TwoGroups { node, ann, .. } = &groups;
+
+    let page = parsed(&read(node, &format!("{ADMIN}/list?configDetail=*"), ann).await);
+    assert_eq!(page["data"]["totalCount"], 1);
+    assert_eq!(names(node, ann).await, ["mine/a"]);
+
+    let by_ids = format!("{ADMIN}/export?ids={},{}", groups.mine, groups.theirs);
+    assert_eq!(ask(node, "GET", &by_ids, ann, None).await.0, 403);
+
+    let export = HttpRequest::new("GET", &format!("{ADMIN}/export"));
+    let files = unzipped(&groups.send_as_ann(export).await.body).expect("a zip");
+    assert_eq!(files.len(), 2, "one config and the index: {files:?}");
+    assert!(!format!("{files:?}").contains("theirs"), "{files:?}");
+    groups.node.stop().await;
+}
+
+#[tokio::test]
+async fn a_batch_changes_configs_only_if_the_caller_may_change_all_of_them() {
+    let groups = TwoGroups::start().await;
+    let TwoGroups { node, admin, .. } = &groups;
+    let (mine, theirs) = (&groups.mine, &groups.theirs);
+
+    assert_eq!(groups.clone_to(theirs, "mine").await, 400);
+    assert_eq!(groups.clone_to(mine, "theirs").await, 403);
+    assert_eq!(groups.remove(&[mine, theirs]).await, 403);
+    let mixed = [("mine/b", "x"), ("theirs/b", "x")];
+    assert_eq!(groups.import(&mixed).await, 403);
+    assert_eq!(names(node, admin).await, ["mine/a", "theirs/a"]);
+
+    assert_eq!(groups.clone_to(mine, "mine").await, 200);
+    assert_eq!(groups.import(&[("mine/b", "x")]).await, 200);
+    assert_eq!(groups.remove(&[mine]).await, 200);
     assert_eq!(
-        (
-            clone(&ids[0], "mine").await,
-            send(upload(&import, &[], &[("mine/b", "x")])).await.status
-        ),
-        (200, 200)
-    );
-    done(
-        &node,
-        "DELETE",
-        &format!("{ADMIN}/batch?ids={}", ids[0]),
-        &ann,
-    )
-    .await;
-    assert_eq!(
-        names(&node, &admin).await,
+        names(node, admin).await,
         ["mine/b", "mine/copy", "theirs/a"]
     );
-    let trail = ask(
-        &node,
-        "GET",
-        "/roster/v1/access/audit?user=ann&target=mine",
-        &admin,
-        None,
-    )
-    .await
-    .1;
-    assert!(
-        ["config/b", "config/copy", "removeConfig"]
-            .iter()
-            .all(|part| trail.contains(part)),
-        "{trail}"
-    );
 
-    let session = Session::connect(&node).await;
+    let trail = read(node, "/roster/v1/access/audit?user=ann&target=mine", admin).await;
+    for part in ["config/b", "config/copy", "removeConfig"] {
+        assert!(trail.contains(part), "{part}: {trail}");
+    }
+    groups.node.stop().await;
+}
+
+#[tokio::test]
+async fn a_fuzzy_watch_names_only_the_configs_that_the_caller_may_read() {
+    let groups = TwoGroups::start().await;
+    assert_eq!(groups.clone_to(&groups.mine, "mine").await, 200);
+
+    let session = Session::connect(&groups.node).await;
     let watch =
         json!({"watchType": "WATCH", "initializing": true, "groupKeyPattern": "public>>*>>*"});
-    session
-        .client
-        .unary(signed("ConfigFuzzyWatchRequest", &watch, &ann))
-        .await
-        .expect("answered");
-    let told = |messages: &[crate::support::Message]| {
-        let all = format!(
-            "{:?}",
-            messages
-                .iter()
-                .map(|message| message.body.to_string())
-                .collect::<Vec<_>>()
-        );
-        all.contains("FINISH").then_some(all)
-    };
-    let told = session
-        .stream
-        .wait(told)
-        .await
-        .expect("the watcher hears of all");
-    assert!(
-        told.contains("copy+mine+public") && !told.contains("theirs"),
-        "{told}"
-    );
-    node.stop().await;
+    call_signed(&session, "ConfigFuzzyWatchRequest", &watch, &groups.ann).await;
+
+    let finished = session.stream.wait(|messages| {
+        let bodies: String = messages.iter().map(|push| push.body.to_string()).collect();
+        bodies.contains("FINISH").then_some(bodies)
+    });
+    let pushed = finished.await.expect("the watcher hears of all");
+    assert!(pushed.contains("copy+mine+public"), "{pushed}");
+    assert!(!pushed.contains("theirs"), "{pushed}");
+    groups.node.stop().await;
 }
 
 #[tokio::test]

@@ -2,9 +2,10 @@
 
 use serde_json::{Value, json};
 
-use crate::{
-    auth::{start_as_recorded, user},
-    support::{HttpAnswer, HttpRequest, Node, Session, encoded, eventually},
+use crate::support::{
+    HttpAnswer, HttpRequest, Node, Session,
+    auth::{done, start_as_recorded, user},
+    encoded, eventually,
 };
 
 const PAGES: [&str; 23] = [
@@ -403,57 +404,45 @@ async fn log_in(node: &Node, name: &str, password: &str) -> String {
 }
 
 #[tokio::test]
-async fn pages_need_the_permissions_of_the_api() {
+async fn a_visitor_must_log_in_with_the_right_password_on_the_consoles_own_page() {
     let (node, admin) = start_as_recorded("an admin").await;
+    user(&node, &admin, "ann", "dev:*:*", "r").await;
+
     let answer = ask(&node, "GET", "/console/services?namespace=dev", &[], None).await;
     let login = "/console/login?to=%2Fconsole%2Fservices%3Fnamespace%3Ddev";
-    assert_eq!(
-        (answer.status, answer.header("location")),
-        (303, Some(login))
-    );
-    assert!(
-        page(&node, login, &[])
-            .await
-            .1
-            .contains("type=\"password\"")
-    );
-    user(&node, &admin, "ann", "dev:*:*", "r").await;
+    assert_eq!(answer.status, 303);
+    assert_eq!(answer.header("location"), Some(login));
+    let (_, shown) = page(&node, login, &[]).await;
+    assert!(shown.contains("type=\"password\""), "{shown}");
+
     let own = format!("http://127.0.0.1:{}", node.http_port());
-    let wrong = ask(
-        &node,
-        "POST",
-        "/console/login",
-        &[("Origin", &own)],
-        Some("username=ann&password=x"),
-    )
-    .await;
-    assert_eq!((wrong.status, wrong.header("set-cookie")), (403, None));
-    let other = [("Origin", "https://evil.example.com")];
-    let forged = ask(
-        &node,
-        "POST",
-        "/console/login",
-        &other,
-        Some("username=ann&password=pw"),
-    )
-    .await;
-    assert_eq!(
-        (forged.status, forged.header("set-cookie")),
-        (403, None),
-        "a login by another site"
-    );
-    let (ann, admin) = (
-        log_in(&node, "ann", "pw").await,
-        log_in(&node, "nacos", "an admin").await,
-    );
-    let token = crate::auth::log_in(&node, "nacos", "an admin").await;
+    for (origin, form) in [
+        (own.as_str(), "username=ann&password=x"),
+        ("https://evil.example.com", "username=ann&password=pw"),
+    ] {
+        let headers = [("Origin", origin)];
+        let refused = ask(&node, "POST", "/console/login", &headers, Some(form)).await;
+        assert_eq!(refused.status, 403, "{form} from {origin}");
+        assert_eq!(refused.header("set-cookie"), None, "{form} from {origin}");
+    }
+    node.stop().await;
+}
+
+#[tokio::test]
+async fn pages_need_the_permissions_of_the_api() {
+    let (node, token) = start_as_recorded("an admin").await;
+    user(&node, &token, "ann", "dev:*:*", "r").await;
     for namespace in ["dev", "public"] {
         let config = format!(
             "/nacos/v1/cs/configs?tenant={namespace}&group=DEFAULT_GROUP&dataId=a&content=a"
         );
-        crate::auth::done(&node, "POST", &config, &token).await;
+        done(&node, "POST", &config, &token).await;
     }
-    for (target, of_ann) in [
+
+    let ann = log_in(&node, "ann", "pw").await;
+    let admin = log_in(&node, "nacos", "an admin").await;
+    let status = async |target, cookie| page(&node, target, &[("Cookie", cookie)]).await.0;
+    for (target, status_for_ann) in [
         ("/console/services?namespace=dev", 200),
         ("/console/config?namespace=public&dataId=a", 403),
         ("/console/cluster", 200),
@@ -461,23 +450,13 @@ async fn pages_need_the_permissions_of_the_api() {
         ("/console/origins", 403),
         ("/console/audit", 403),
     ] {
-        assert_eq!(
-            page(&node, target, &[("Cookie", &ann)]).await.0,
-            of_ann,
-            "{target}"
-        );
-        assert_eq!(
-            page(&node, target, &[("Cookie", &admin)]).await.0,
-            200,
-            "{target}"
-        );
+        assert_eq!(status(target, &ann).await, status_for_ann, "{target}");
+        assert_eq!(status(target, &admin).await, 200, "{target}");
     }
-    assert!(
-        !page(&node, "/console/cluster", &[("Cookie", &ann)])
-            .await
-            .1
-            .contains("/console/users")
-    );
+
+    // The menu has no link to a forbidden page.
+    let (_, shown) = page(&node, "/console/cluster", &[("Cookie", &ann)]).await;
+    assert!(!shown.contains("/console/users"), "{shown}");
     node.stop().await;
 }
 

@@ -1,6 +1,8 @@
 //! CORS: which sites may call the node from a browser.
 
-use crate::support::{HttpAnswer, HttpRequest, Node};
+use tokio::{io::AsyncWriteExt, net::TcpStream};
+
+use crate::support::{HttpAnswer, HttpRequest, Node, read_head};
 
 const OPS: &str = "https://ops.example.com";
 const LIST: &str = "/nacos/v1/ns/instance/list?serviceName=s";
@@ -108,13 +110,17 @@ async fn a_page_can_read_a_timeout_error() {
         settings.http_timeout = Some("20ms".parse().expect("legal"));
     })
     .await;
+
     // The body is announced but never sent.
-    let headers = [
-        ("Origin", OPS),
-        ("Content-Length", "10"),
-        ("Content-Type", "application/x-www-form-urlencoded"),
-    ];
-    let answer = ask(&node, "GET", LIST, &headers).await;
+    let head = format!(
+        "GET {LIST} HTTP/1.1\r\nHost: 127.0.0.1\r\nOrigin: {OPS}\r\nContent-Length: 10\r\n\
+         Content-Type: application/x-www-form-urlencoded\r\n\r\n"
+    );
+    let connecting = TcpStream::connect(("127.0.0.1", node.http_port()));
+    let mut socket = connecting.await.expect("the node accepts");
+    socket.write_all(head.as_bytes()).await.expect("written");
+
+    let answer = read_head(&mut socket).await;
     assert_eq!(
         (answer.status, answer.header("access-control-allow-origin")),
         (408, Some(OPS))

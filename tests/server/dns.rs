@@ -57,14 +57,11 @@ fn question(id: u16, name: &str, rtype: Rtype) -> Vec<u8> {
     message.finish()
 }
 
-/// The code, whether records are missing, and the number of records.
-fn summary(answer: &[u8]) -> (Rcode, bool, u16) {
+/// The code of an answer that is not cut, and the number of its records.
+fn summary(answer: &[u8]) -> (Rcode, u16) {
     let message = Message::from_slice(answer).expect("a header");
-    (
-        message.header().rcode(),
-        message.header().tc(),
-        message.header_counts().ancount(),
-    )
+    assert!(!message.header().tc(), "records are missing");
+    (message.header().rcode(), message.header_counts().ancount())
 }
 
 async fn connect(to: SocketAddr) -> UdpSocket {
@@ -103,18 +100,19 @@ async fn read_over_tcp(stream: &mut TcpStream) -> Vec<u8> {
 async fn a_long_answer_is_cut_over_udp_and_complete_over_tcp() {
     let (node, address) = start().await;
     publish(&node, "orders", 1_000);
+
     let cut = udp(address, "orders.service.nacos", Rtype::SRV).await;
-    let (rcode, is_cut, count) = summary(&cut);
-    assert!(
-        rcode == Rcode::NOERROR && is_cut && count == 11 && cut.len() <= 512,
-        "{count} in {}",
-        cut.len()
-    );
+    let message = Message::from_slice(&cut).expect("a header");
+    assert_eq!(message.header().rcode(), Rcode::NOERROR);
+    assert!(message.header().tc(), "the answer says that it is cut");
+    assert_eq!(message.header_counts().ancount(), 11);
+    assert!(cut.len() <= 512, "{} bytes", cut.len());
     assert_eq!(
         udp(address, "orders.service.nacos", Rtype::SRV).await,
         cut,
         "the same bytes"
     );
+
     let mut stream = TcpStream::connect(address).await.expect("accepted");
     for _ in 0..3 {
         send_over_tcp(
@@ -124,9 +122,10 @@ async fn a_long_answer_is_cut_over_udp_and_complete_over_tcp() {
         .await;
         assert_eq!(
             summary(&read_over_tcp(&mut stream).await),
-            (Rcode::NOERROR, false, 1_000)
+            (Rcode::NOERROR, 1_000)
         );
     }
+
     let metrics = node.http("GET", "/metrics").await.1;
     for line in [
         r#"roster_dns_queries_total{result="answered"}"#,
@@ -148,7 +147,7 @@ async fn questions_on_one_connection_are_answered_in_order() {
     for id in 0..100_u16 {
         let answer = read_over_tcp(&mut stream).await;
         assert_eq!(
-            (&answer[..2], summary(&answer).2),
+            (&answer[..2], summary(&answer).1),
             (&id.to_be_bytes()[..], 3)
         );
     }
@@ -174,7 +173,7 @@ async fn the_next_answer_after_a_change_has_it() {
     for count in [3, 2, 5, 0, 1] {
         publish(&node, "orders", count);
         let answer = udp(address, "orders.service.nacos", Rtype::A).await;
-        assert_eq!(summary(&answer), (Rcode::NOERROR, false, count as u16));
+        assert_eq!(summary(&answer), (Rcode::NOERROR, count as u16));
     }
     assert_eq!(
         summary(&udp(address, "missing.service.nacos", Rtype::A).await).0,

@@ -2,9 +2,10 @@
 
 use serde_json::Value;
 
-use crate::{
+use crate::support::{
+    Node,
     auth::{self, ask},
-    support::{Node, parsed},
+    parsed,
 };
 
 const INSTANCE: &str = "/nacos/v1/ns/instance?serviceName=orders&ip=10.0.0.5&port=80";

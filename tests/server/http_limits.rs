@@ -10,7 +10,7 @@ use tokio::{
     time::{Instant, interval, timeout},
 };
 
-use crate::support::{DEADLINE, HttpRequest, Node};
+use crate::support::{DEADLINE, HttpRequest, Node, read_head};
 
 const BODY_BYTES: usize = 1024 * 1024;
 const HEAD_BYTES: usize = 64 * 1024;
@@ -248,7 +248,11 @@ async fn the_number_of_clusters_is_limited_in_all_versions() {
 
 #[tokio::test]
 async fn a_client_that_sends_headers_too_slowly_is_disconnected() {
-    let node = node_with_short_timeouts().await;
+    let node = Node::start_with(|settings| {
+        settings.setup_deadline = Some("200ms".parse().expect("a span"));
+    })
+    .await;
+
     let socket = open(&node, "POST /nacos HTTP/1.1\r\nX-Pad: ").await;
     let (_, took) = cut_off(socket, b"x").await;
     in_bounds(took);
@@ -286,10 +290,12 @@ async fn a_client_that_sends_its_body_too_slowly_gets_a_timeout() {
 #[tokio::test]
 async fn idle_connections_are_closed() {
     let node = node_with_short_timeouts().await;
-    let (_, took) = cut_off(open(&node, "").await, b"").await;
-    in_bounds(took);
-    let socket = open(&node, "GET /nacos/v1/nothing HTTP/1.1\r\nHost: a\r\n\r\n").await;
-    let (said, took) = cut_off(socket, b"").await;
+    let unused = open(&node, "").await;
+    let used = open(&node, "GET /nacos/v1/nothing HTTP/1.1\r\nHost: a\r\n\r\n").await;
+
+    let ((_, unused_took), (said, took)) = tokio::join!(cut_off(unused, b""), cut_off(used, b""));
+
+    in_bounds(unused_took);
     assert!(said.starts_with("HTTP/1.1 404"), "{said}");
     assert!(
         took >= BOUND,
@@ -304,28 +310,19 @@ async fn idle_connections_are_closed() {
 /// `tests/faults`).
 #[tokio::test]
 async fn the_java_sdk_cannot_reuse_a_direct_connection() {
-    let node = node_with_short_timeouts().await;
-    for (headers, closes) in [
-        ("User-Agent: Nacos-Java-Client:v1.4.8", true),
-        (
-            "User-Agent: Nacos-Java-Client:v1.4.8\r\nX-Forwarded-For: 127.0.0.9",
-            false,
-        ),
-        ("User-Agent: curl/8.5.0", false),
-    ] {
-        let socket = open(
-            &node,
-            &format!("POST {REGISTER} HTTP/1.1\r\nHost: a\r\n{headers}\r\n\r\n"),
-        )
-        .await;
-        let (said, _) = cut_off(socket, b"").await;
-        assert!(said.starts_with("HTTP/1.1 "), "{said}");
-        assert_eq!(
-            said.contains("connection: close"),
-            closes,
-            "{headers}: {said}"
-        );
-    }
+    let node = Node::start().await;
+    let connection_header = async |headers: &str| {
+        let request = format!("POST {REGISTER} HTTP/1.1\r\nHost: a\r\n{headers}\r\n\r\n");
+        let answer = read_head(&mut open(&node, &request).await).await;
+        answer.header("connection").map(str::to_owned)
+    };
+
+    let java = "User-Agent: Nacos-Java-Client:v1.4.8";
+    assert_eq!(connection_header(java).await.as_deref(), Some("close"));
+
+    let behind_proxy = format!("{java}\r\nX-Forwarded-For: 127.0.0.9");
+    assert_eq!(connection_header(&behind_proxy).await, None);
+    assert_eq!(connection_header("User-Agent: curl/8.5.0").await, None);
     node.stop().await;
 }
 
@@ -349,6 +346,7 @@ async fn a_change_of_members_may_take_longer_than_other_requests() {
         settings.http_timeout = Some("200ms".parse().expect("a span"));
     })
     .await;
+
     // This member accepts connections but does not answer. The node waits some seconds for it.
     let silent = TcpListener::bind("127.0.0.1:0").await.expect("a port");
     let address = format!(
@@ -357,8 +355,9 @@ async fn a_change_of_members_may_take_longer_than_other_requests() {
     );
     let request = HttpRequest::new("POST", "/roster/v1/cluster/members")
         .json(&serde_json::json!({"address": address}));
+
     let answer = request.to(&node).await;
-    let said = String::from_utf8_lossy(&answer.body);
+    let said = answer.text();
     assert_eq!(answer.status, 503, "{said}");
     assert!(said.contains("timed out"), "{said}");
     node.stop().await;

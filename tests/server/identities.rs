@@ -6,9 +6,12 @@ use tokio::time::timeout;
 use tonic::Code;
 
 use crate::{
-    auth::{ADMIN, ask, auth_on, closed, done, log_in, signed},
     single_sign_on::{SERVICES, start, status, verdict},
-    support::{DEADLINE, Issuer, Node, Session, Watch, eventually, instance, named, parsed},
+    support::{
+        DEADLINE, Issuer, Node, Session, Watch,
+        auth::{ADMIN, ask, auth_on, closed, done, log_in, signed},
+        eventually, instance, named, parsed,
+    },
     xds,
 };
 
@@ -27,7 +30,7 @@ fn token(issuer: &Issuer, groups: &[&str], age: u64, remaining: u64) -> String {
 
 /// A token that is about to expire. On a busy machine, a test may have to try another one.
 fn short_token(issuer: &Issuer) -> String {
-    token(issuer, &["shop-team"], 0, 3)
+    token(issuer, &["shop-team"], 0, 2)
 }
 
 fn registration(port: u16, token: &str) -> roster_wire::proto::Payload {

@@ -2,9 +2,10 @@
 
 use serde_json::{Value, json};
 
-use crate::{
-    auth::{ask, done, log_in, signed, start_as_recorded},
-    support::{Node, Session, eventually, instance, named, parsed},
+use crate::support::{
+    Node, Session,
+    auth::{ask, call_signed, done, log_in, post_json, read, signed, start_as_recorded},
+    eventually, instance, named, parsed,
 };
 
 #[tokio::test]
@@ -76,121 +77,98 @@ async fn a_vanished_service_is_found_with_its_missing_instances() {
     node.stop().await;
 }
 
+const GRANT: &str = "/roster/v1/access/grant";
+
+/// Starts a node with permissions, whose namespace `b` has a config. Returns a token of the admin.
+async fn start_with_namespace_b() -> (Node, String) {
+    let (node, admin) = start_as_recorded("an admin").await;
+    let config = "/nacos/v1/cs/configs?tenant=b&group=g&dataId=first&content=a";
+    done(&node, "POST", config, &admin).await;
+    (node, admin)
+}
+
+/// A grant that creates the user `bea`, with this action in the namespace `b`.
+fn grant_to_bea(action: &str) -> Value {
+    json!({
+        "role": "team-b", "namespace": "b", "action": action,
+        "user": "bea", "password": "a password",
+    })
+}
+
+#[tokio::test]
+async fn a_grant_is_validated_and_audited_and_replaces_the_earlier_one() {
+    let (node, admin) = start_with_namespace_b().await;
+
+    for (name, value) in [
+        ("namespace", "*"),
+        ("action", "x"),
+        ("role", "ROLE_ADMIN"),
+        ("namespace", ""),
+    ] {
+        let mut bad = grant_to_bea("r");
+        bad[name] = value.into();
+        assert_eq!(post_json(&node, GRANT, &admin, &bad).await, 400, "{bad}");
+    }
+
+    let read_write = grant_to_bea("rw");
+    let read_only = json!({"role": "team-b", "namespace": "b", "action": "r", "user": "bea"});
+    assert_eq!(post_json(&node, GRANT, &admin, &read_write).await, 200);
+    assert_eq!(post_json(&node, GRANT, &admin, &read_only).await, 200);
+
+    let bea = log_in(&node, "bea", "a password").await;
+    let service = "/nacos/v1/ns/service?serviceName=s&namespaceId=b";
+    let (status, _) = ask(&node, "POST", service, &bea, None).await;
+    assert_eq!(status, 403, "the second grant replaced the first");
+
+    let new_user = "/nacos/v3/auth/user?username=zed&password=a-password";
+    done(&node, "POST", new_user, &admin).await;
+    let trail = read(&node, "/roster/v1/access/audit", &admin).await;
+    for target in ["role team-b of user bea", "user zed"] {
+        let member = format!(r#""target":"{target}""#);
+        assert!(trail.contains(&member), "{trail}");
+    }
+    node.stop().await;
+}
+
 #[tokio::test]
 async fn a_team_sees_only_the_losses_and_callers_of_its_namespace() {
-    let (node, admin) = start_as_recorded("an admin").await;
-    let grant = async |body: Value| {
-        ask(
-            &node,
-            "POST",
-            "/roster/v1/access/grant",
-            &admin,
-            Some(&body),
-        )
-        .await
-        .0
-    };
-    done(
-        &node,
-        "POST",
-        "/nacos/v1/cs/configs?tenant=b&group=g&dataId=first&content=a",
-        &admin,
-    )
-    .await;
-    let team = json!({"role": "team-b", "namespace": "b", "action": "r", "user": "bea"});
-    let with = |name: &str, value: &str| {
-        let mut body = team.clone();
-        (body["password"], body[name]) = ("a password".into(), value.into());
-        body
-    };
-    for bad in [
-        with("namespace", "*"),
-        with("action", "x"),
-        with("role", "ROLE_ADMIN"),
-        with("namespace", ""),
-    ] {
-        assert_eq!(grant(bad.clone()).await, 400, "{bad}");
-    }
-    assert_eq!(
-        (grant(with("action", "rw")).await, grant(team.clone()).await),
-        (200, 200)
-    );
+    let (node, admin) = start_with_namespace_b().await;
+    let status = post_json(&node, GRANT, &admin, &grant_to_bea("r")).await;
+    assert_eq!(status, 200);
     let bea = log_in(&node, "bea", "a password").await;
-    let get = async |token: &str, path: &str| {
-        ask(&node, "GET", &format!("/roster/v1{path}"), token, None)
-            .await
-            .1
-    };
-    done(
-        &node,
-        "POST",
-        "/nacos/v3/auth/user?username=zed&password=a-password",
-        &admin,
-    )
-    .await;
-    let trail = get(&admin, "/access/audit").await;
-    for target in ["role team-b of user bea", "user zed"] {
-        assert!(
-            trail.contains(&format!(r#""target":"{target}""#)),
-            "{trail}"
-        );
-    }
 
-    let write = ask(
-        &node,
-        "POST",
-        "/nacos/v1/ns/service?serviceName=s&namespaceId=b",
-        &bea,
-        None,
-    )
-    .await;
-    assert_eq!(write.0, 403, "the second grant replaced the first");
+    // A service of another namespace calls `reports`.
+    let caller = Session::connect(&node).await;
+    let register = json!({"type": "registerInstance", "instance": instance(80)});
+    let register = named("secret", register);
+    let subscribe = json!({"namespace": "b", "serviceName": "reports", "subscribe": true});
+    call_signed(&caller, "InstanceRequest", &register, &admin).await;
+    call_signed(&caller, "SubscribeServiceRequest", &subscribe, &admin).await;
 
-    let secret = Session::connect(&node).await;
-    let register = named(
-        "secret",
-        json!({"type": "registerInstance", "instance": instance(80)}),
-    );
-    let subscribe =
-        json!({"namespace": "b", "serviceName": "reports", "subscribe": true}).to_string();
-    for (kind, body) in [
-        ("InstanceRequest", register),
-        ("SubscribeServiceRequest", subscribe),
-    ] {
-        secret
-            .client
-            .unary(signed(kind, &body, &admin))
-            .await
-            .expect("answered");
-    }
+    // Each namespace loses an instance.
     for service in ["reports&namespaceId=b", "secret-too"] {
-        for method in ["POST", "DELETE"] {
-            done(
-                &node,
-                method,
-                &format!("/nacos/v1/ns/instance?ip=10.0.0.1&port=80&serviceName={service}"),
-                &admin,
-            )
-            .await;
-        }
+        let target = format!("/nacos/v1/ns/instance?ip=10.0.0.1&port=80&serviceName={service}");
+        done(&node, "POST", &target, &admin).await;
+        done(&node, "DELETE", &target, &admin).await;
     }
+
     for path in [
-        "/losses",
-        "/services/dependencies?namespace=b&service=reports",
-        "/services/search?namespace=*&failing=true",
+        "/roster/v1/losses",
+        "/roster/v1/services/dependencies?namespace=b&service=reports",
+        "/roster/v1/services/search?namespace=*&failing=true",
     ] {
-        eventually(async || get(&admin, path).await.contains("secret").then_some(())).await;
-        assert!(!get(&bea, path).await.contains("secret"), "{path}");
+        let sees_secret = async |token: &str| read(&node, path, token).await.contains("secret");
+        eventually(async || sees_secret(&admin).await.then_some(())).await;
+        assert!(!sees_secret(&bea).await, "{path}");
     }
-    let losses = parsed(&get(&bea, "/losses").await);
+
+    let losses = parsed(&read(&node, "/roster/v1/losses", &bea).await);
     let text = losses["incidents"][0]["text"].as_str().expect("a sentence");
-    assert!(
-        text.starts_with("reports lost its only instance")
-            && text.ends_with("1 client subscribes to it"),
-        "{text}"
-    );
+    assert!(text.starts_with("reports lost its only instance"), "{text}");
+    assert!(text.ends_with("1 client subscribes to it"), "{text}");
+
     assert_eq!(
-        parsed(&get(&bea, "/namespaces").await),
+        parsed(&read(&node, "/roster/v1/namespaces", &bea).await),
         json!([{"id": "b", "name": "b", "description": null, "created": false}])
     );
     node.stop().await;

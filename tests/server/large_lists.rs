@@ -26,8 +26,16 @@ async fn publish(publisher: &Session, count: u16) {
     assert_eq!(answer.body["resultCode"], 200, "{}", answer.body);
 }
 
-async fn subscribe(session: &Session, subscribe: bool) -> Value {
-    let body = named("huge", json!({"subscribe": subscribe, "clusters": ""}));
+async fn subscribe(session: &Session) -> Value {
+    change_subscription(session, json!({"subscribe": true, "clusters": ""})).await
+}
+
+async fn unsubscribe(session: &Session) -> Value {
+    change_subscription(session, json!({"subscribe": false, "clusters": ""})).await
+}
+
+async fn change_subscription(session: &Session, request: Value) -> Value {
+    let body = named("huge", request);
     let answer = session
         .client
         .call("SubscribeServiceRequest", body)
@@ -70,22 +78,19 @@ async fn no_client_gets_a_list_above_its_limit() {
     // The list would shrink to a few kilobytes, but SDKs apply their limit after they have
     // decompressed a message.
     python.client.accepts_gzip = true;
-    assert_eq!(instances(&subscribe(&java, true).await), Some(80));
-    let refused = subscribe(&python, true).await;
-    assert_eq!(
-        (
-            &refused["resultCode"],
-            &refused["success"],
-            instances(&refused)
-        ),
-        (&500.into(), &false.into(), None)
-    );
+
+    assert_eq!(instances(&subscribe(&java).await), Some(80));
+    let refused = subscribe(&python).await;
+    assert_eq!(refused["resultCode"], 500);
+    assert_eq!(refused["success"], false);
+    assert_eq!(instances(&refused), None);
     let message = refused["message"].as_str().expect("a message");
     assert!(
         message
             .contains("this client reads 4194304 at most. Split the service DEFAULT_GROUP@@huge"),
         "{message}"
     );
+
     let query = named("huge", json!({"cluster": ""}));
     let refused = python
         .client
@@ -102,6 +107,7 @@ async fn no_client_gets_a_list_above_its_limit() {
         .await
         .expect("an answer");
     assert_eq!(instances(&taken.body), Some(80));
+
     publish(&publisher, 81).await;
     wait_for_push(&java, 81).await;
     publish(&publisher, 2).await;
@@ -113,8 +119,9 @@ async fn no_client_gets_a_list_above_its_limit() {
             .iter()
             .all(|push| instances(&push.body).is_none_or(|count| count < 80))
     );
+
     publish(&publisher, 80).await;
-    let done = subscribe(&python, false).await;
+    let done = unsubscribe(&python).await;
     assert_eq!(
         (&done["resultCode"], instances(&done)),
         (&200.into(), Some(0)),

@@ -119,73 +119,42 @@ async fn null_means_the_same_as_a_missing_value() {
 #[tokio::test]
 async fn unused_parameters_are_not_checked() {
     let node = Node::start().await;
-    let register = [("serviceName", "s"), ("ip", "10.0.0.1"), ("port", "80")];
-    let odd = [
+    let address = "serviceName=s&ip=10.0.0.1&port=80";
+    let invalid = [
         ("metadata", "{\"a\""),
         ("clusterName", "a b"),
         ("weight", "-1"),
         ("healthy", "perhaps"),
     ];
-    let unused = |used: &[&str]| -> Vec<(&str, &str)> {
-        odd.iter()
-            .filter(|(name, _)| !used.contains(name))
-            .copied()
-            .collect()
-    };
-    for (method, path, more, used) in [
-        ("PUT", "/v1/ns/instance/beat", &[][..], &[][..]),
-        (
-            "POST",
-            "/v3/client/ns/instance",
-            &[("heartBeat", "true")],
-            &[],
-        ),
-        ("GET", "/v1/ns/instance/list", &[], &[]),
-        ("GET", "/v2/ns/instance/list", &[], &["clusterName"]),
-        ("GET", "/v2/ns/instance", &[], &["clusterName"]),
-        (
-            "PUT",
-            "/v1/ns/instance",
-            &[("ephemeral", "perhaps")],
-            &["clusterName", "weight", "metadata"],
-        ),
-        (
-            "PUT",
-            "/v2/ns/instance",
-            &[("ephemeral", "perhaps")],
-            &["clusterName", "weight", "metadata"],
-        ),
-        ("GET", "/v1/ns/service/subscribers", &[], &[]),
-        (
-            "GET",
-            "/v3/admin/ns/client/service/subscriber/list",
-            &[],
-            &[],
-        ),
-        (
-            "GET",
-            "/v1/ns/operator/switches",
-            &[("namespaceId", "a b")],
-            &[],
-        ),
-        (
-            "GET",
-            "/v1/console/namespaces",
-            &[("serviceName", "@@")],
-            &[],
-        ),
-        ("DELETE", "/v1/ns/instance", &[], &[]),
-        ("DELETE", "/v2/ns/instance", &[], &[]),
-        ("DELETE", "/v3/client/ns/instance", &[], &[]),
+
+    // Each operation gets all invalid parameters, except those that it uses.
+    let none: &[&str] = &[];
+    let cluster = &["clusterName"];
+    let changeable = &["clusterName", "weight", "metadata"];
+    for (method, target, used) in [
+        ("PUT", "/v1/ns/instance/beat?", none),
+        ("POST", "/v3/client/ns/instance?heartBeat=true&", none),
+        ("GET", "/v1/ns/instance/list?", none),
+        ("GET", "/v2/ns/instance/list?", cluster),
+        ("GET", "/v2/ns/instance?", cluster),
+        ("PUT", "/v1/ns/instance?ephemeral=perhaps&", changeable),
+        ("PUT", "/v2/ns/instance?ephemeral=perhaps&", changeable),
+        ("GET", "/v1/ns/service/subscribers?", none),
+        ("GET", "/v3/admin/ns/client/service/subscriber/list?", none),
+        ("GET", "/v1/ns/operator/switches?namespaceId=a+b&", none),
+        ("GET", "/v1/console/namespaces?serviceName=%40%40&", none),
+        ("DELETE", "/v1/ns/instance?", none),
+        ("DELETE", "/v2/ns/instance?", none),
+        ("DELETE", "/v3/client/ns/instance?", none),
     ] {
-        assert_eq!(
-            ask(&node, "POST", "/v1/ns/instance", &register).await.0,
-            200
-        );
-        let pairs = [&register[..], more, &unused(used)].concat();
-        let (status, answer) = ask(&node, method, path, &pairs).await;
-        assert_eq!(status, 200, "{method} {path}: {answer}");
+        node.instance("POST", "s", 80, "").await;
+
+        let mut unused = invalid.to_vec();
+        unused.retain(|(name, _)| !used.contains(name));
+        let target = format!("/nacos{target}{address}&{}", encoded(&unused));
+        node.ok(method, &target).await;
     }
+
     assert_eq!(hosts(&node, "s").await, 0, "deregistered");
     node.stop().await;
 }

@@ -1,5 +1,7 @@
 //! Lists for operators, as far as there are no recordings.
 
+use roster_engine::node::{Input, WriteOperation};
+use roster_model::{Attributes, Instance, Published, ServiceKey};
 use serde_json::{Value, json};
 
 use crate::support::{Node, Session, instance};
@@ -19,98 +21,78 @@ fn members(list: &Value, name: &str) -> Vec<String> {
         .collect()
 }
 
+/// The id of a session's connection, and the client's IP and port that are part of it.
+async fn identify(session: &Session) -> (String, String, u16) {
+    let id = session.client.id().await.to_string();
+    let (_, address) = id.split_once('_').expect("a time and an address");
+    let (ip, port) = address.rsplit_once('_').expect("an IP and a port");
+    (id.clone(), ip.to_owned(), port.parse().expect("a port"))
+}
+
 #[tokio::test]
-async fn a_connected_client_is_shown_with_its_publications_and_subscriptions() {
+async fn a_connected_client_is_shown_with_its_address_and_its_sdk() {
+    let node = Node::start().await;
+    let session = Session::connect_as(&node, SETUP).await;
+    session.client.register("made", instance(1)).await;
+    let (id, ip, port) = identify(&session).await;
+
+    assert_eq!(data(&node, "/nacos/v2/ns/client/list").await, json!([id]));
+
+    let v2 = data(&node, &format!("/nacos/v2/ns/client?clientId={id}")).await;
+    let updated = v2["lastUpdatedTime"].as_u64().expect("a time");
+    assert!(updated > 1_600_000_000_000, "{v2}");
+    assert_eq!(v2["clientPort"], port.to_string());
+
+    let v3 = data(&node, &format!("/nacos/v3/admin/ns/client?clientId={id}")).await;
+    assert_eq!(v3["version"], "Nacos-Java-Client:v2.5.1");
+    assert_eq!(v3["clientPort"], port);
+
+    for shown in [v2, v3] {
+        assert_eq!(shown["clientType"], "connection", "{shown}");
+        assert_eq!(shown["connectType"], "GRPC", "{shown}");
+        assert_eq!(shown["appName"], "shop", "{shown}");
+        assert_eq!(shown["clientIp"], ip, "{shown}");
+    }
+    node.stop().await;
+}
+
+#[tokio::test]
+async fn publications_and_subscriptions_are_listed_by_client_and_by_service() {
     let node = Node::start().await;
     let session = Session::connect_as(&node, SETUP).await;
     session.client.register("made", instance(1)).await;
     session.client.subscribe("wanted", "c1,c2").await;
-    let id = session.client.id().await.to_string();
-    let (ip, port) = id
-        .split_once('_')
-        .expect("an id")
-        .1
-        .rsplit_once('_')
-        .expect("an id");
-    let port: u16 = port.parse().expect("a port");
+    let (id, ip, port) = identify(&session).await;
 
-    assert_eq!(data(&node, "/nacos/v2/ns/client/list").await, json!([id]));
-    let v2 = data(&node, &format!("/nacos/v2/ns/client?clientId={id}")).await;
-    assert!(
-        v2["lastUpdatedTime"]
-            .as_u64()
-            .is_some_and(|millis| millis > 1_600_000_000_000),
-        "{v2}"
-    );
-    assert_eq!(v2["clientPort"], port.to_string());
-    let v3 = data(&node, &format!("/nacos/v3/admin/ns/client?clientId={id}")).await;
-    for (name, value) in [
-        ("clientType", "connection"),
-        ("connectType", "GRPC"),
-        ("appName", "shop"),
-        ("clientIp", ip),
-    ] {
-        assert_eq!(
-            (&v2[name], &v3[name]),
-            (&value.into(), &value.into()),
-            "{name}"
-        );
-    }
+    let path = format!("/nacos/v2/ns/client/publish/list?clientId={id}");
+    let publication = &data(&node, &path).await[0];
+    assert_eq!(publication["serviceName"], "made");
     assert_eq!(
-        (&v3["version"], &v3["clientPort"]),
-        (&json!("Nacos-Java-Client:v2.5.1"), &json!(port))
+        publication["registeredInstance"],
+        json!({"ip": "10.7.7.7", "port": 1, "cluster": "DEFAULT"})
     );
 
-    let published = data(
-        &node,
-        &format!("/nacos/v2/ns/client/publish/list?clientId={id}"),
-    )
-    .await;
-    let instance = json!({"ip": "10.7.7.7", "port": 1, "cluster": "DEFAULT"});
+    let path = format!("/nacos/v2/ns/client/subscribe/list?clientId={id}");
+    let subscription = &data(&node, &path).await[0];
+    assert_eq!(subscription["serviceName"], "wanted");
     assert_eq!(
-        (
-            &published[0]["serviceName"],
-            &published[0]["registeredInstance"]
-        ),
-        (&json!("made"), &instance)
-    );
-    let address = format!("{ip}:{port}");
-    let subscribed = data(
-        &node,
-        &format!("/nacos/v2/ns/client/subscribe/list?clientId={id}"),
-    )
-    .await;
-    let info = json!({"app": "shop", "agent": "Nacos-Java-Client:v2.5.1", "addr": address});
-    assert_eq!(
-        (
-            &subscribed[0]["serviceName"],
-            &subscribed[0]["subscriberInfo"]
-        ),
-        (&json!("wanted"), &info)
+        subscription["subscriberInfo"],
+        json!({"app": "shop", "agent": "Nacos-Java-Client:v2.5.1", "addr": format!("{ip}:{port}")})
     );
 
-    let publishers = "client/service/publisher/list?serviceName=made";
-    let publishers = data(&node, &format!("/nacos/v3/admin/ns/{publishers}")).await;
+    let publishers = "/nacos/v3/admin/ns/client/service/publisher/list?serviceName=made";
     assert_eq!(
-        publishers,
+        data(&node, publishers).await,
         json!([{"clientId": id, "ip": "10.7.7.7", "port": 1, "clusterName": "DEFAULT"}])
     );
-    let by_service = "/nacos/v2/ns/client/service/subscriber/list?serviceName=wanted";
-    assert_eq!(
-        data(&node, by_service).await,
-        json!([{"clientId": id, "ip": ip, "port": port}])
-    );
-    assert_eq!(
-        data(&node, &format!("{by_service}&ip={ip}&port={port}"))
-            .await
-            .as_array()
-            .map(Vec::len),
-        Some(1)
-    );
-    assert_eq!(
-        data(&node, &format!("{by_service}&ip=10.1.1.1")).await,
-        json!([])
-    );
+
+    let subscribers = "/nacos/v2/ns/client/service/subscriber/list?serviceName=wanted";
+    let this_client = json!([{"clientId": id, "ip": ip, "port": port}]);
+    assert_eq!(data(&node, subscribers).await, this_client);
+    let at_its_address = format!("{subscribers}&ip={ip}&port={port}");
+    assert_eq!(data(&node, &at_its_address).await, this_client);
+    let elsewhere = format!("{subscribers}&ip=10.1.1.1");
+    assert_eq!(data(&node, &elsewhere).await, json!([]));
     node.stop().await;
 }
 
@@ -239,30 +221,50 @@ async fn the_console_can_deregister_persistent_instances() {
     node.stop().await;
 }
 
+/// Gives each of these services one instance, without the cost of a request for each.
+fn register_all(node: &Node, names: &[String]) {
+    let runtime = node.server().connections().runtime();
+    let connect = Input::Connect("publisher".into(), Attributes::default());
+    runtime.handle(connect).expect("never refused");
+
+    for name in names {
+        let service = ServiceKey::new("", "", name).expect("legal");
+        let instance = Instance {
+            ip: "10.7.7.7".into(),
+            port: 1,
+            ..Instance::default()
+        };
+        let register = WriteOperation::Register(Published::One(instance));
+        let write = Input::write("publisher".into(), service, register);
+        runtime.handle(write).expect("registers");
+    }
+}
+
 #[tokio::test]
 async fn a_page_can_contain_all_entries() {
     const SERVICES: usize = 2_100;
     let node = Node::start().await;
-    let session = Session::connect(&node).await;
     let mut names: Vec<String> = (0..SERVICES).map(|n| format!("s{n}")).collect();
-    for name in &names {
-        session.client.register(name, instance(1)).await;
-    }
+    register_all(&node, &names);
     names.sort();
+
     let list = "/nacos/v3/admin/ns/service/list";
     let all = data(&node, &format!("{list}?pageSize=5000")).await;
     assert_eq!(
         (&all["totalCount"], &members(&all["pageItems"], "name")),
         (&json!(SERVICES), &names)
     );
+
     let whole = data(&node, &format!("{list}?pageSize=5000&withInstances=true")).await;
     assert_eq!(members(&whole["pageItems"], "serviceName"), names);
     assert_eq!(
         whole["pageItems"][SERVICES - 1]["clusterMap"]["DEFAULT"]["hosts"][0]["ip"],
         "10.7.7.7"
     );
+
     let some = data(&node, &format!("{list}?pageSize=7&pageNo=150")).await;
     assert_eq!(members(&some["pageItems"], "name"), names[149 * 7..150 * 7]);
+
     let found = data(&node, &format!("{list}?serviceNameParam=20*9&pageSize=100")).await;
     let expected: Vec<_> = names
         .iter()
@@ -274,8 +276,10 @@ async fn a_page_can_contain_all_entries() {
         expected.iter().all(|name| exact.contains(name)) && exact.is_sorted(),
         "{exact:?}"
     );
+
     let names_v1 = node.get("/nacos/v1/ns/service/names").await;
     assert_eq!(names_v1["count"], SERVICES);
+
     let targets = node.get("/nacos/prometheus").await;
     assert_eq!(targets.as_array().map(Vec::len), Some(SERVICES));
     let one = node

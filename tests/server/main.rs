@@ -1,5 +1,8 @@
 //! A node in the process of the test, with real sockets. The official Rust client uses it, and so
-//! do clients that send any data. Recorded traffic with Nacos is replayed.
+//! do clients that send any data.
+//!
+//! The replays of recorded traffic and the searches for leaks take long, and are in
+//! `tests/slow/server`.
 
 #![allow(clippy::print_stdout, reason = "it prints reports for developers")]
 
@@ -15,14 +18,11 @@ mod cors;
 mod dns;
 mod drain;
 mod explain;
-mod golden;
 mod http;
-mod http_golden;
 mod http_limits;
 mod identities;
 mod incidents;
 mod large_lists;
-mod leaks;
 mod lenient;
 mod listing;
 mod metadata;
@@ -40,11 +40,9 @@ mod sdk;
 mod sdk_configs;
 mod search;
 mod sessions;
-mod settings;
 mod single_sign_on;
 mod support;
 mod tls;
-mod token_leaks;
 mod udp;
 mod watch;
 mod xds;

@@ -17,21 +17,21 @@ fn request(service: &str, port: u16, metadata: &Value) -> Value {
         "instance": {"ip": "10.0.0.1", "port": port, "metadata": metadata}})
 }
 
-/// Registers an instance over HTTP, with the parameters in a form or in the query. Returns the
-/// status.
-async fn post(node: &Node, service: &str, metadata: &Value, in_form: bool) -> u16 {
-    let metadata = metadata.to_string();
-    let pairs = [
+const INSTANCE: &str = "/nacos/v1/ns/instance";
+
+/// The parameters of a registration over HTTP.
+fn parameters(service: &str, metadata: &Value) -> String {
+    encoded(&[
         ("serviceName", service),
         ("ip", "10.0.0.1"),
         ("port", "80"),
-        ("metadata", &metadata),
-    ];
-    let path = "/nacos/v1/ns/instance";
-    let request = match in_form {
-        true => HttpRequest::new("POST", path).form(&encoded(&pairs)),
-        false => HttpRequest::new("POST", &format!("{path}?{}", encoded(&pairs))),
-    };
+        ("metadata", &metadata.to_string()),
+    ])
+}
+
+/// Registers an instance over HTTP, with the parameters in a form. Returns the status.
+async fn post(node: &Node, service: &str, metadata: &Value) -> u16 {
+    let request = HttpRequest::new("POST", INSTANCE).form(&parameters(service, metadata));
     request.to(node).await.status
 }
 
@@ -57,6 +57,7 @@ async fn all_registrations_accept_long_metadata() {
     let node = Node::start().await;
     let session = Session::connect(&node).await;
     let (most, more) = (metadata(DEFAULT_LIMIT), metadata(DEFAULT_LIMIT + 1));
+
     for (kind, service) in [
         ("InstanceRequest", "grpc"),
         ("PersistentInstanceRequest", "persistent"),
@@ -75,6 +76,7 @@ async fn all_registrations_accept_long_metadata() {
             message.contains("'Metadata' is illegal, the param length should not exceed 65536"),
             "{message}"
         );
+
         let taken = session
             .client
             .call(kind, request(service, 80, &most).to_string())
@@ -83,13 +85,17 @@ async fn all_registrations_accept_long_metadata() {
         assert_eq!(taken.body["resultCode"], 200, "{}", taken.body);
         assert_eq!(shown(&node, service).await, most);
     }
-    assert_eq!(post(&node, "form", &more, true).await, 400);
-    assert_eq!(post(&node, "form", &most, true).await, 200);
+
+    assert_eq!(post(&node, "form", &more).await, 400);
+    assert_eq!(post(&node, "form", &most).await, 200);
     assert_eq!(shown(&node, "form").await, most);
+
     // All headers together may have the same length as metadata.
     let half = metadata(DEFAULT_LIMIT / 2);
-    assert_eq!(post(&node, "query", &half, false).await, 200);
+    let target = format!("{INSTANCE}?{}", parameters("query", &half));
+    node.ok("POST", &target).await;
     assert_eq!(shown(&node, "query").await, half);
+
     let beat = json!({"ip": "10.0.0.2", "port": 80, "metadata": half}).to_string();
     let beat: String = form_urlencoded::byte_serialize(beat.as_bytes()).collect();
     let (status, _) = node
@@ -106,8 +112,8 @@ async fn all_registrations_accept_long_metadata() {
 #[tokio::test]
 async fn the_limit_for_metadata_can_be_set() {
     let node = Node::start_with(|settings| settings.metadata_bytes = Some(100)).await;
-    assert_eq!(post(&node, "s", &metadata(101), true).await, 400);
-    assert_eq!(post(&node, "s", &metadata(100), true).await, 200);
+    assert_eq!(post(&node, "s", &metadata(101)).await, 400);
+    assert_eq!(post(&node, "s", &metadata(100)).await, 200);
     node.stop().await;
 }
 
@@ -116,7 +122,7 @@ async fn the_limit_for_metadata_can_be_set() {
 async fn metadata_from_several_requests_has_one_limit() {
     let node = Node::start().await;
     let long = "x".repeat(40 * 1024);
-    assert_eq!(post(&node, "one", &json!({}), true).await, 200);
+    assert_eq!(post(&node, "one", &json!({})).await, 200);
     assert_eq!(label(&node, "one", &json!({ "a": long })).await, 200);
     assert_eq!(label(&node, "one", &json!({ "b": long })).await, 400);
     assert_eq!(

@@ -126,12 +126,16 @@ async fn use_all(node: &Node) -> Session {
     session
 }
 
+/// The page that dashboards for Nacos read.
+const ACTUATOR: &str = "/nacos/actuator/prometheus";
+
 #[tokio::test]
 async fn dashboards_for_nacos_show_the_values_of_a_node() {
     let node = Node::start().await;
     let _session = use_all(&node).await;
-    let page = node.ok("GET", "/nacos/actuator/prometheus").await;
+    let page = node.ok("GET", ACTUATOR).await;
     let all = samples(&page);
+
     let monitor = |name| panel(&all, "nacos_monitor", &[("name", name)]);
     for (name, value) in [
         ("configCount", 0.0),
@@ -145,76 +149,69 @@ async fn dashboards_for_nacos_show_the_values_of_a_node() {
     ] {
         assert_eq!(monitor(name), Some(value), "{name}");
     }
-    assert!(
-        monitor("totalPush") >= Some(2.0) && monitor("emptyPush") >= Some(1.0),
-        "{page}"
-    );
-    assert!(
-        monitor("avgPushCost") >= Some(0.0) && monitor("maxPushCost") >= monitor("avgPushCost"),
-        "{page}"
-    );
+    assert!(monitor("totalPush") >= Some(2.0), "{page}");
+    assert!(monitor("emptyPush") >= Some(1.0), "{page}");
+    assert!(monitor("avgPushCost") >= Some(0.0), "{page}");
+    assert!(monitor("maxPushCost") >= monitor("avgPushCost"), "{page}");
 
-    let http = |end: &str, labels: &[_]| {
-        panel(&all, &format!("http_server_requests_seconds_{end}"), labels)
-    };
-    let list = [("uri", "/ns/instance/list"), ("method", "GET")];
-    assert_eq!(http("count", &list), Some(3.0));
-    assert_eq!(
-        http(
-            "count",
-            &[
-                list[0],
-                ("status", "200"),
-                ("outcome", "SUCCESS"),
-                ("exception", "None")
-            ]
-        ),
-        Some(2.0)
-    );
-    assert_eq!(
-        http(
-            "count",
-            &[list[0], ("status", "400"), ("outcome", "CLIENT_ERROR")]
-        ),
-        Some(1.0)
-    );
-    assert!(
-        http("sum", &list) > Some(0.0) && http("max", &list) > Some(0.0),
-        "{page}"
-    );
-    assert_eq!(
-        http("count", &[("uri", "/v2/ns/instance/statuses/{key}")]),
-        Some(1.0),
-        "the path of the route"
-    );
-    assert_eq!(http("count", &[("uri", "UNKNOWN")]), Some(2.0));
-    assert!(
-        !page.contains("whatever") && !page.contains("BREW"),
-        "callers must not create series"
-    );
-    let grpc = |end: &str, labels: &[_]| {
-        panel(&all, &format!("grpc_server_requests_seconds_{end}"), labels)
-    };
-    assert_eq!(
-        grpc(
-            "count",
-            &[("requestClass", "InstanceRequest"), ("success", "true")]
-        ),
-        Some(2.0)
-    );
-    assert!(grpc("sum", &[]) > Some(0.0));
-    assert!(
-        panel(&all, "system_cpu_usage", &[]).is_some()
-            && panel(&all, "system_load_average_1m", &[]).is_some()
-    );
-    assert!(
-        panel(&all, "roster_connections", &[]).is_some(),
-        "the page also has Roster's own metrics"
-    );
+    assert!(panel(&all, "system_cpu_usage", &[]).is_some());
+    assert!(panel(&all, "system_load_average_1m", &[]).is_some());
+    node.stop().await;
+}
 
-    let own = samples(&node.http("GET", "/metrics").await.1);
+#[tokio::test]
+async fn dashboards_for_nacos_show_requests_by_route_and_result() {
+    let node = Node::start().await;
+    let _session = use_all(&node).await;
+    let page = node.ok("GET", ACTUATOR).await;
+    let all = samples(&page);
+
+    let count = |labels: &[_]| panel(&all, "http_server_requests_seconds_count", labels);
+    let list = ("uri", "/ns/instance/list");
+    let get = ("method", "GET");
+    let succeeded = [
+        list,
+        ("status", "200"),
+        ("outcome", "SUCCESS"),
+        ("exception", "None"),
+    ];
+    let refused = [list, ("status", "400"), ("outcome", "CLIENT_ERROR")];
+    assert_eq!(count(&[list, get]), Some(3.0));
+    assert_eq!(count(&succeeded), Some(2.0));
+    assert_eq!(count(&refused), Some(1.0));
+    for statistic in ["sum", "max"] {
+        let name = format!("http_server_requests_seconds_{statistic}");
+        assert!(panel(&all, &name, &[list, get]) > Some(0.0), "{page}");
+    }
+
+    // The label has the path of the route, because callers must not create series.
+    let route = ("uri", "/v2/ns/instance/statuses/{key}");
+    assert_eq!(count(&[route]), Some(1.0));
+    assert_eq!(count(&[("uri", "UNKNOWN")]), Some(2.0));
+    assert!(!page.contains("whatever") && !page.contains("BREW"));
+
+    let writes = [("requestClass", "InstanceRequest"), ("success", "true")];
+    let grpc_count = panel(&all, "grpc_server_requests_seconds_count", &writes);
+    assert_eq!(grpc_count, Some(2.0));
+    assert!(panel(&all, "grpc_server_requests_seconds_sum", &[]) > Some(0.0));
+    node.stop().await;
+}
+
+#[tokio::test]
+async fn both_pages_have_rosters_own_metrics_but_only_one_those_of_nacos() {
+    let node = Node::start().await;
+    let _session = use_all(&node).await;
+
+    let for_nacos = samples(&node.ok("GET", ACTUATOR).await);
+    assert!(panel(&for_nacos, "roster_connections", &[]).is_some());
+
+    let own = samples(&node.ok("GET", "/metrics").await);
+    assert!(panel(&own, "roster_connections", &[]).is_some());
     for Sample { name, .. } in own {
-        assert!(name.starts_with("roster_") || name.starts_with("process_"));
+        assert!(
+            name.starts_with("roster_") || name.starts_with("process_"),
+            "{name}"
+        );
     }
     node.stop().await;
 }

@@ -8,15 +8,14 @@ use std::collections::BTreeMap;
 
 use serde_json::{Map, Value, json};
 
-use crate::{
-    auth,
-    config_tools::{unzipped, upload},
-    support::{HttpRequest, Node, Session},
+use crate::support::{
+    HttpRequest, Node, Session, auth,
+    openapi::{Described, all, by_tag},
+    parsed,
+    zip::{unzipped, upload},
 };
 
 const ANSWERS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/src/native-api/examples.json");
-/// In this order, one example prepares the next one.
-const METHODS: [&str; 5] = ["post", "put", "patch", "get", "delete"];
 /// Members whose values differ between runs.
 const VOLATILE: [&str; 16] = [
     "lisentersGroupkeyStatus",
@@ -36,22 +35,6 @@ const VOLATILE: [&str; 16] = [
     "mem",
     "namespaceCreated",
 ];
-
-/// An operation of the description.
-pub struct Described {
-    pub key: String,
-    tag: String,
-    pub method: &'static str,
-    /// Who may do it.
-    pub needs: String,
-    /// The path and query of the example.
-    pub target: String,
-    /// The JSON body of the example.
-    pub body: Option<Value>,
-    /// Whether the response never ends.
-    pub is_stream: bool,
-    documented: Option<Value>,
-}
 
 #[tokio::test]
 async fn the_responses_to_all_examples_are_as_described() {
@@ -163,91 +146,104 @@ const FAILING_EXAMPLES: &[&str] = &[
     "DELETE /roster/v1/access/revocations",
 ];
 
+/// The operations whose responses the description has no JSON schema for.
+const WITHOUT_SCHEMA: [&str; 2] = [
+    "GET /roster/v1/cluster/backup",
+    "GET /roster/v1/openapi.json",
+];
+
+/// Checks responses against the schemas of a description.
+struct SchemaValidator {
+    compiler: boon::Compiler,
+    schemas: boon::Schemas,
+}
+
+impl SchemaValidator {
+    const URL: &str = "file:///openapi.json";
+
+    fn new(description: &Value) -> Self {
+        let mut compiler = boon::Compiler::new();
+        compiler
+            .add_resource(Self::URL, description.clone())
+            .expect("a document");
+        Self {
+            compiler,
+            schemas: boon::Schemas::new(),
+        }
+    }
+
+    /// Panics unless the schema at `pointer` accepts `body`, and refuses nonsense.
+    fn assert_matches(&mut self, pointer: &str, body: &Value, operation: &str) {
+        let location = format!("{}#{pointer}", Self::URL);
+        let schema = self.compiler.compile(&location, &mut self.schemas);
+        let schema = schema.expect("a schema");
+
+        if let Err(error) = self.schemas.validate(body, schema) {
+            panic!("{operation}: {error:#}\n{body}");
+        }
+        assert!(
+            self.schemas.validate(&json!([{}]), schema).is_err(),
+            "the schema of {operation} allows anything"
+        );
+    }
+}
+
+/// Where the description has the schema for a response with this status.
+fn schema_pointer(operation: &Described, status: u16) -> String {
+    let (path, _) = operation.target.split_once('?').expect("a query");
+    let path = path.replace('/', "~1");
+    let method = operation.method;
+    let response = if status == 200 { "200" } else { "default" };
+    format!("/paths/{path}/{method}/responses/{response}/content/application~1json/schema")
+}
+
+/// Fits an example to the config of this node, because no example can know its revision or MD5.
+fn fit_to_config(operation: &mut Described, revision: &Value) {
+    if operation.key.ends_with("/configs/restore") {
+        operation.body.as_mut().expect("a body")["revision"] = revision.clone();
+    } else if operation.key.ends_with("/configs/content") {
+        let mut parts: Vec<&str> = operation.target.split('&').collect();
+        parts.retain(|pair| !pair.starts_with("revision=") && *pair != "expectedMd5=");
+        operation.target = parts.join("&");
+    }
+}
+
 #[tokio::test]
 async fn the_responses_of_rosters_own_api_match_their_schemas() {
     let node = Node::start().await;
     prepare(&node).await;
     let subscriber = Session::connect(&node).await;
-    subscriber
-        .client
-        .call(
-            "SubscribeServiceRequest",
-            r#"{"serviceName":"orders","subscribe":true}"#,
-        )
-        .await
-        .expect("subscribed");
+    subscriber.client.subscribe("orders", "").await;
+    let config = "/roster/v1/configs/content?dataId=orders.yaml";
+    let revision = node.get(config).await["revision"].take();
+
     let description = node.get("/roster/v1/openapi.json").await;
-    let mut compiler = boon::Compiler::new();
-    let mut schemas = boon::Schemas::new();
-    compiler
-        .add_resource("file:///openapi.json", description.clone())
-        .expect("a document");
+    let mut validator = SchemaValidator::new(&description);
+    let mut operations = by_tag(&description).remove("roster").expect("operations");
+    operations.retain(|operation| !operation.is_stream);
+
     let mut failing = Vec::new();
-    let revision = node
-        .get("/roster/v1/configs/content?dataId=orders.yaml")
-        .await["revision"]
-        .clone();
-    for mut one in by_tag(&description)
-        .remove("roster")
-        .expect("its operations")
-        .into_iter()
-        .filter(|one| !one.is_stream)
-    {
-        // No example can know the revision or the MD5 of a config.
-        if one.key.ends_with("/configs/restore") {
-            one.body.as_mut().expect("a body")["revision"] = revision.clone();
-        } else if one.key.ends_with("/configs/content") {
-            one.target = one
-                .target
-                .split('&')
-                .filter(|pair| !pair.starts_with("revision=") && *pair != "expectedMd5=")
-                .collect::<Vec<_>>()
-                .join("&");
-        }
-        let (status, body) = auth::ask(&node, one.method, &one.target, "", one.body.as_ref()).await;
-        let path = one
-            .target
-            .split('?')
-            .next()
-            .expect("a path")
-            .replace('/', "~1");
-        let response = if status == 200 { "200" } else { "default" };
-        let pointer = format!(
-            "/paths/{path}/{}/responses/{response}/content/application~1json/schema",
-            one.method
-        );
-        if description
-            .pointer(&pointer)
-            .is_none_or(|schema| *schema == json!({}))
-        {
-            assert!(
-                [
-                    "GET /roster/v1/cluster/backup",
-                    "GET /roster/v1/openapi.json"
-                ]
-                .contains(&&*one.key),
-                "{}",
-                one.key
-            );
+    for mut operation in operations {
+        fit_to_config(&mut operation, &revision);
+        let Described { key, target, .. } = &operation;
+        let example = operation.body.as_ref();
+        let (status, body) = auth::ask(&node, operation.method, target, "", example).await;
+
+        let pointer = schema_pointer(&operation, status);
+        let schema = description.pointer(&pointer);
+        if schema.is_none_or(|schema| *schema == json!({})) {
+            assert!(WITHOUT_SCHEMA.contains(&key.as_str()), "{key}");
             continue;
         }
-        let schema = compiler
-            .compile(&format!("file:///openapi.json#{pointer}"), &mut schemas)
-            .expect("a schema");
-        let body: Value = serde_json::from_str(&body).expect("JSON");
-        if let Err(error) = schemas.validate(&body, schema) {
-            panic!("{}: {error:#}\n{body}", one.key);
-        }
-        assert!(
-            schemas.validate(&json!([{}]), schema).is_err(),
-            "the schema of {} allows anything",
-            one.key
-        );
+
+        let body = parsed(&body);
+        validator.assert_matches(&pointer, &body, key);
         if status != 200 {
-            assert_ne!(body["reason"], "internal", "{}: {body}", one.key);
-            failing.push(one.key);
+            assert_ne!(body["reason"], "internal", "{key}: {body}");
+            failing.push(operation.key);
         }
     }
+
     assert_eq!(failing, FAILING_EXAMPLES);
     node.stop().await;
 }
@@ -293,14 +289,6 @@ async fn errors_have_a_code_and_details_and_the_language_of_the_request() {
     node.stop().await;
 }
 
-/// All operations of a node over HTTP.
-pub async fn all(node: &Node) -> Vec<Described> {
-    by_tag(&node.get("/roster/v1/openapi.json").await)
-        .into_values()
-        .flatten()
-        .collect()
-}
-
 /// Creates an instance for the examples. Its cluster has no health checker, so that its health can
 /// be set.
 async fn prepare(node: &Node) {
@@ -321,70 +309,6 @@ async fn prepare(node: &Node) {
         "role?role=shop&username=bob",
     ] {
         node.ok("POST", &format!("/nacos/v3/auth/{one}")).await;
-    }
-}
-
-/// All operations, in an order in which their examples work.
-fn by_tag(description: &Value) -> BTreeMap<String, Vec<Described>> {
-    let paths = description["paths"].as_object().expect("paths");
-    let mut all: BTreeMap<String, Vec<Described>> = BTreeMap::new();
-    for method in METHODS {
-        let mut of_method: Vec<Described> = paths
-            .iter()
-            .filter_map(|(path, methods)| Some(described(path, method, methods.get(method)?)))
-            .collect();
-        if method == "delete" {
-            of_method.reverse();
-        }
-        for one in of_method {
-            all.entry(one.tag.clone()).or_default().push(one);
-        }
-    }
-    all
-}
-
-/// All operations with the method GET.
-pub fn readers(description: &Value) -> Vec<Described> {
-    let paths = description["paths"].as_object().expect("paths");
-    paths
-        .iter()
-        .filter_map(|(path, methods)| Some(described(path, "get", methods.get("get")?)))
-        .collect()
-}
-
-fn described(path: &str, method: &'static str, operation: &Value) -> Described {
-    let mut target = path.to_owned();
-    let mut query = form_urlencoded::Serializer::new(String::new());
-    for param in operation["parameters"].as_array().expect("parameters") {
-        let name = param["name"].as_str().expect("a name");
-        let example = match &param["example"] {
-            // Only a plan gives a valid value.
-            Value::Null if name == "expectedPlan" => continue,
-            Value::String(text) => text.clone(),
-            other => other.to_string(),
-        };
-        if param["in"] == "path" {
-            let encoded: String = form_urlencoded::byte_serialize(example.as_bytes()).collect();
-            target = target.replace(&format!("{{{name}}}"), &encoded);
-        } else {
-            query.append_pair(name, &example);
-        }
-    }
-    let content = operation["responses"]["200"]["content"].as_object();
-    let documented = content
-        .and_then(|content| content.iter().find(|(_, content)| content.get("example").is_some()))
-        .map(|(content_type, content)| json!({"content_type": content_type, "body": content["example"]}));
-    Described {
-        key: format!("{} {path}", method.to_uppercase()),
-        tag: operation["tags"][0].as_str().expect("a tag").to_owned(),
-        method,
-        needs: operation["x-needs"].as_str().expect("a need").to_owned(),
-        target: format!("{target}?{}", query.finish()),
-        body: operation["requestBody"]["content"]["application/json"]
-            .get("example")
-            .cloned(),
-        is_stream: content.is_some_and(|content| content.contains_key("text/event-stream")),
-        documented,
     }
 }
 

@@ -3,6 +3,7 @@
 
 use serde_json::{Value, json};
 
+use self::Health::{Healthy, Unhealthy};
 use crate::support::{HttpRequest, Node, Outcome, RawClient, Session, instance, named, payload};
 
 fn request(operation: &str, service: &str, port: u16) -> String {
@@ -32,27 +33,31 @@ async fn register(client: &RawClient, service: &str, port: u16) {
     assert_eq!(code(&answer), ("InstanceResponse", 0, ""));
 }
 
-/// Waits until a subscriber has exactly these instances: port, health, and whether they are
-/// ephemeral.
-async fn shown(session: &Session, expected: &[(u64, bool, bool)]) {
-    let host = |host: &Value| {
-        (
-            host["port"].as_u64(),
-            host["healthy"].as_bool(),
-            host["ephemeral"].as_bool(),
-        )
-    };
-    let expected: Vec<_> = expected
-        .iter()
-        .map(|(port, healthy, kind)| (Some(*port), Some(*healthy), Some(*kind)))
-        .collect();
+#[derive(Clone, Copy, Debug, PartialEq)]
+enum Health {
+    Healthy,
+    Unhealthy,
+}
+
+/// The port and the health of an instance in a list. `None` unless it is persistent.
+fn persistent_instance(host: &Value) -> Option<(u64, Health)> {
+    if host["ephemeral"] != false {
+        return None;
+    }
+    let is_healthy = host["healthy"].as_bool()?;
+    let health = if is_healthy { Healthy } else { Unhealthy };
+    Some((host["port"].as_u64()?, health))
+}
+
+/// Waits until a subscriber has exactly the persistent instances with these ports.
+async fn shown(session: &Session, expected: &[(u64, Health)]) {
     let pushed = session.stream.wait(|messages| {
         let last = messages
             .iter()
-            .rev()
-            .find(|message| message.kind == "NotifySubscriberRequest")?;
+            .rfind(|message| message.kind == "NotifySubscriberRequest")?;
         let hosts = last.body["serviceInfo"]["hosts"].as_array()?;
-        (hosts.iter().map(host).collect::<Vec<_>>() == expected).then_some(())
+        let instances: Option<Vec<_>> = hosts.iter().map(persistent_instance).collect();
+        (instances? == expected).then_some(())
     });
     assert!(
         pushed.await.is_some(),
@@ -61,12 +66,10 @@ async fn shown(session: &Session, expected: &[(u64, bool, bool)]) {
     );
 }
 
-async fn done(node: &Node, method: &str, path: &str) {
-    assert_eq!(
-        node.http(method, path).await,
-        (200, "ok".to_owned()),
-        "{method} {path}"
-    );
+/// Changes the service `store` with the v1 API. An instance has the IP of those over gRPC.
+async fn change(node: &Node, method: &str, resource: &str, query: &str) {
+    let path = format!("/nacos/v1/ns/{resource}?serviceName=store&ip=10.7.7.7&{query}");
+    assert_eq!(node.ok(method, &path).await, "ok", "{method} {path}");
 }
 
 #[tokio::test]
@@ -74,63 +77,30 @@ async fn subscribers_get_changes_over_all_protocols() {
     let node = Node::start().await;
     let (publisher, watcher) = (Session::connect(&node).await, Session::connect(&node).await);
     watcher.client.subscribe("store", "").await;
-    register(&publisher.client, "store", 1).await;
-    shown(&watcher, &[(1, true, false)]).await;
-    let at = "serviceName=store&ip=10.7.7.7";
-    done(
-        &node,
-        "POST",
-        &format!("/nacos/v1/ns/instance?{at}&port=2&ephemeral=false"),
-    )
-    .await;
-    shown(&watcher, &[(1, true, false), (2, true, false)]).await;
 
-    let checker =
-        "checkPort=80&useInstancePort4Check=true&healthChecker=%7B%22type%22%3A%22NONE%22%7D";
-    done(
-        &node,
-        "PUT",
-        &format!("/nacos/v1/ns/cluster?serviceName=store&clusterName=DEFAULT&{checker}"),
-    )
-    .await;
-    done(
-        &node,
-        "PUT",
-        &format!("/nacos/v1/ns/health?{at}&port=1&healthy=false"),
-    )
-    .await;
-    shown(&watcher, &[(1, false, false), (2, true, false)]).await;
-    done(
-        &node,
-        "PUT",
-        &format!("/nacos/v1/ns/instance?{at}&port=2&enabled=false"),
-    )
-    .await;
-    shown(&watcher, &[(1, false, false)]).await;
+    register(&publisher.client, "store", 1).await;
+    shown(&watcher, &[(1, Healthy)]).await;
+    change(&node, "POST", "instance", "port=2&ephemeral=false").await;
+    shown(&watcher, &[(1, Healthy), (2, Healthy)]).await;
+
+    // The health can only be set in a cluster without a checker.
+    let no_checker = "clusterName=DEFAULT&checkPort=80&useInstancePort4Check=true&\
+                      healthChecker=%7B%22type%22%3A%22NONE%22%7D";
+    change(&node, "PUT", "cluster", no_checker).await;
+    change(&node, "PUT", "health", "port=1&healthy=false").await;
+    shown(&watcher, &[(1, Unhealthy), (2, Healthy)]).await;
+    change(&node, "PUT", "instance", "port=2&enabled=false").await;
+    shown(&watcher, &[(1, Unhealthy)]).await;
 
     // The instance does not belong to the connection, so any client may deregister it.
     drop(publisher);
-    done(
-        &node,
-        "PUT",
-        &format!("/nacos/v1/ns/health?{at}&port=1&healthy=true"),
-    )
-    .await;
-    shown(&watcher, &[(1, true, false)]).await;
-    done(
-        &node,
-        "DELETE",
-        &format!("/nacos/v1/ns/instance?{at}&port=2&ephemeral=false"),
-    )
-    .await;
-    let answer = watcher
-        .client
-        .call(
-            "PersistentInstanceRequest",
-            request("deregisterInstance", "store", 1),
-        )
-        .await;
-    assert_eq!(code(&answer), ("InstanceResponse", 0, ""));
+    change(&node, "PUT", "health", "port=1&healthy=true").await;
+    shown(&watcher, &[(1, Healthy)]).await;
+
+    change(&node, "DELETE", "instance", "port=2&ephemeral=false").await;
+    let removal = request("deregisterInstance", "store", 1);
+    let answer = watcher.client.call("PersistentInstanceRequest", removal);
+    assert_eq!(code(&answer.await), ("InstanceResponse", 0, ""));
     shown(&watcher, &[]).await;
     node.stop().await;
 }

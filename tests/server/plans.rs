@@ -2,13 +2,15 @@
 
 use serde_json::{Value, json};
 
-use crate::{
-    auth::{ask, done, start_as_recorded, user},
-    support::{HttpRequest, Node},
+use crate::support::{
+    HttpRequest, Node,
+    auth::{ask, done, read, start_as_recorded, user},
 };
 
 const CONTENT: &str = "/roster/v1/configs/content";
 const CLONE: &str = "/roster/v1/configs/clone";
+const PROMOTE: &str = "/roster/v1/configs/promote";
+const AUDIT: &str = "/roster/v1/access/audit";
 const OVERRIDE: &str = "/roster/v1/instances/override";
 
 async fn post(node: &Node, token: &str, target: &str, body: &Value) -> Value {
@@ -127,84 +129,80 @@ async fn the_steps_of_a_plan_add_up() {
     node.stop().await;
 }
 
-#[tokio::test]
-async fn a_plan_needs_the_permissions_of_its_steps_and_shows_nothing_unreadable() {
+/// Starts a node with permissions, whose configs `db` and `guess` have the content `secret`. So
+/// does a gray release of `db`. Returns the tokens of the admin, and of a user who may write all
+/// configs but read only `guess`.
+async fn start_with_secrets() -> (Node, String, String) {
     let (node, admin) = start_as_recorded("a long password").await;
     let writer = user(&node, &admin, "writer", "public:*:*", "w").await;
-    let reader = user(&node, &admin, "reader", "public:*:*", "r").await;
     let may_read =
         "/nacos/v3/auth/permission?role=of-writer&resource=public:*:config/guess&action=r";
     done(&node, "POST", may_read, &admin).await;
+
     for name in ["db", "db&tag=x", "guess"] {
         publish(&node, &admin, name, "secret").await;
     }
-    let trail = async || ask(&node, "GET", "/roster/v1/access/audit", &admin, None).await;
-    let trail_before = trail().await;
+    (node, admin, writer)
+}
 
-    // Right and wrong guesses get the same answer.
+#[tokio::test]
+async fn a_plan_does_not_confirm_a_guess_of_an_unreadable_config() {
+    let (node, admin, writer) = start_with_secrets().await;
+    let trail_before = read(&node, AUDIT, &admin).await;
+
     let draft = json!({"dataId": "db", "content": "x"});
     let hidden = plan(&node, &writer, CONTENT, &[&draft]).await;
     assert_eq!(hidden["warnings"][0]["kind"], "unreadable");
     assert_eq!(hidden["steps"][0]["changes"], json!([]));
-    for (path, input) in [
-        (CONTENT, json!({"dataId": "db", "content": "secret"})),
-        (
-            CONTENT,
-            json!({"dataId": "db", "content": "x", "expectedMd5": "0"}),
-        ),
-        (
-            CLONE,
-            json!({"dataId": "guess", "toDataId": "db", "overwrite": true}),
-        ),
-        (
-            "/roster/v1/configs/promote",
-            json!({"dataId": "db", "gray": "tag_x", "expectedMd5": "0"}),
-        ),
-    ] {
-        assert_eq!(
-            plan(&node, &writer, path, &[&input]).await,
-            hidden,
-            "{input}"
-        );
-    }
 
-    for (token, path, input, reason) in [
-        (&reader, CONTENT, draft.clone(), "permission-denied"),
-        (
-            &writer,
-            CLONE,
-            json!({"dataId": "db", "toDataId": "guess"}),
-            "permission-denied",
-        ),
-        (
-            &writer,
-            "/roster/v1/namespaces",
-            json!({"name": "n"}),
-            "permission-denied",
-        ),
-        (
-            &admin,
-            "/roster/v1/access/key",
-            json!({}),
-            "invalid-request",
-        ),
-        (
-            &admin,
-            CONTENT,
-            json!({"dataID": "db"}),
-            "unknown-parameter",
-        ),
+    // Right and wrong guesses get the same answer.
+    let right_content = json!({"dataId": "db", "content": "secret"});
+    let wrong_md5 = json!({"dataId": "db", "content": "x", "expectedMd5": "0"});
+    let equal_source = json!({"dataId": "guess", "toDataId": "db", "overwrite": true});
+    let wrong_gray_md5 = json!({"dataId": "db", "gray": "tag_x", "expectedMd5": "0"});
+    for (path, input) in [
+        (CONTENT, right_content),
+        (CONTENT, wrong_md5),
+        (CLONE, equal_source),
+        (PROMOTE, wrong_gray_md5),
     ] {
-        let refused = plan(&node, token, path, &[&input]).await;
-        assert_eq!(refused["steps"][0]["refusal"]["reason"], reason, "{input}");
+        let answer = plan(&node, &writer, path, &[&input]).await;
+        assert_eq!(answer, hidden, "{input}");
     }
 
     let shown = plan(&node, &admin, CONTENT, &[&draft]).await;
     assert!(shown.to_string().contains("- secret"), "{shown}");
-    assert_eq!(trail().await, trail_before);
+    assert_eq!(read(&node, AUDIT, &admin).await, trail_before);
 
     // Nor does a fingerprint confirm a guess.
     let answer = post(&node, &writer, &tied(CONTENT, &shown), &draft).await;
     assert_eq!(answer["reason"], "plan-outdated");
+    node.stop().await;
+}
+
+#[tokio::test]
+async fn a_plan_refuses_forbidden_and_invalid_steps() {
+    let (node, admin, writer) = start_with_secrets().await;
+    let reader = user(&node, &admin, "reader", "public:*:*", "r").await;
+    let trail_before = read(&node, AUDIT, &admin).await;
+    let refusal = async |token: &str, path: &str, input: Value| {
+        plan(&node, token, path, &[&input]).await["steps"][0]["refusal"]["reason"].take()
+    };
+
+    for (token, path, input) in [
+        (&reader, CONTENT, json!({"dataId": "db", "content": "x"})),
+        (&writer, CLONE, json!({"dataId": "db", "toDataId": "guess"})),
+        (&writer, "/roster/v1/namespaces", json!({"name": "n"})),
+    ] {
+        let reason = refusal(token, path, input).await;
+        assert_eq!(reason, "permission-denied", "{path}");
+    }
+
+    let without_plan = refusal(&admin, "/roster/v1/access/key", json!({})).await;
+    assert_eq!(without_plan, "invalid-request");
+    let misspelled = refusal(&admin, CONTENT, json!({"dataID": "db"})).await;
+    assert_eq!(misspelled, "unknown-parameter");
+
+    assert_eq!(read(&node, AUDIT, &admin).await, trail_before);
     node.stop().await;
 }

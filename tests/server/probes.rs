@@ -66,28 +66,31 @@ async fn register(node: &Node, service: &str, port: u16) {
     node.ok("POST", &target).await;
 }
 
-/// Waits until an instance has this health. Returns the instance in Roster's own API.
-async fn until_healthy(node: &Node, service: &str, port: u16, healthy: bool) -> Value {
+async fn until_healthy(node: &Node, service: &str, port: u16) -> Value {
+    until_instance(node, service, port, |host| host["healthy"] == true).await
+}
+
+async fn until_unhealthy(node: &Node, service: &str, port: u16) -> Value {
+    until_instance(node, service, port, |host| host["healthy"] == false).await
+}
+
+/// Waits until `holds` is true for an instance. Returns the instance in Roster's own API.
+async fn until_instance(node: &Node, service: &str, port: u16, holds: fn(&Value) -> bool) -> Value {
+    let path = format!("/roster/v1/instances?service={service}");
     let mut seen = Value::Null;
     let waiting = async {
         loop {
-            seen = node
-                .get(&format!("/roster/v1/instances?service={service}"))
-                .await;
-            let host = seen["hosts"]
-                .as_array()
-                .into_iter()
-                .flatten()
-                .find(|host| host["port"] == port)
-                .cloned();
-            if let Some(host) = host.filter(|host| host["healthy"] == healthy) {
-                return host;
+            seen = node.get(&path).await;
+            let mut hosts = seen["hosts"].as_array().into_iter().flatten();
+            if let Some(host) = hosts.find(|host| host["port"] == port && holds(host)) {
+                return host.clone();
             }
             tokio::time::sleep(std::time::Duration::from_millis(20)).await;
         }
     };
+
     let found = tokio::time::timeout(DEADLINE, waiting).await;
-    found.unwrap_or_else(|_| panic!("port {port} never had the health {healthy}: {seen}"))
+    found.unwrap_or_else(|_| panic!("port {port} never had the expected health: {seen}"))
 }
 
 #[tokio::test]
@@ -99,7 +102,7 @@ async fn a_dead_port_is_unhealthy_until_somebody_listens() {
     let _alive = alive.listen(16).expect("listens");
     register(&node, "tcp", port).await;
     register(&node, "tcp", other).await;
-    let shown = until_healthy(&node, "tcp", port, false).await;
+    let shown = until_unhealthy(&node, "tcp", port).await;
     let reason = shown["healthReason"].as_str().expect("a reason");
     assert!(
         reason.starts_with("connect: refused, 1 of 1 from node "),
@@ -116,14 +119,14 @@ async fn a_dead_port_is_unhealthy_until_somebody_listens() {
         "SDKs may fail on unknown members"
     );
     let _listener = dead.listen(16).expect("listens");
-    let shown = until_healthy(&node, "tcp", port, true).await;
+    let shown = until_healthy(&node, "tcp", port).await;
     assert!(
         shown["healthReason"]
             .as_str()
             .is_some_and(|reason| reason.starts_with("works"))
     );
     assert_eq!(
-        until_healthy(&node, "tcp", other, true).await["healthReason"],
+        until_healthy(&node, "tcp", other).await["healthReason"],
         Value::Null,
         "it always worked"
     );
@@ -168,18 +171,18 @@ async fn an_http_check_needs_the_expected_status() {
     .await;
     register(&node, "web", port).await;
     status.store(500, Relaxed);
-    let shown = until_healthy(&node, "web", port, false).await;
+    let shown = until_unhealthy(&node, "web", port).await;
     assert!(
         shown["healthReason"]
             .as_str()
             .is_some_and(|reason| reason.starts_with("GET /up: status 500, "))
     );
     status.store(204, Relaxed);
-    until_healthy(&node, "web", port, true).await;
+    until_healthy(&node, "web", port).await;
 
     // Somebody sets the health without checks. Old results do not count any more when checks begin
     // again.
-    until_healthy(&node, "web", port, true).await;
+    until_healthy(&node, "web", port).await;
     let set = async |checker: Value| {
         post(
             &node,
@@ -194,11 +197,11 @@ async fn an_http_check_needs_the_expected_status() {
     node.ok("PUT", &unhealthy).await;
     set(json!({"type": "TCP", "interval": "10m", "failures": 9})).await;
     assert_eq!(
-        until_healthy(&node, "web", port, false).await["healthReason"],
+        until_unhealthy(&node, "web", port).await["healthReason"],
         Value::Null
     );
     set(json!({"type": "HTTP", "path": "/up", "expectedResponseCode": 204, "interval": "1s", "recoveries": 1})).await;
-    until_healthy(&node, "web", port, true).await;
+    until_healthy(&node, "web", port).await;
 
     // The API of Nacos does not know the pace, so it keeps it.
     let checker = "%7B%22type%22%3A%22HTTP%22%2C%22path%22%3A%22%2Fgone%22%7D";
@@ -212,7 +215,7 @@ async fn an_http_check_needs_the_expected_status() {
         (&kept["checker"]["path"], &kept["checker"]["interval"]),
         (&json!("/gone"), &json!("1s"))
     );
-    let shown = until_healthy(&node, "web", port, false).await;
+    let shown = until_unhealthy(&node, "web", port).await;
     assert!(
         shown["healthReason"]
             .as_str()
@@ -265,14 +268,14 @@ async fn a_mysql_check_reads_the_greeting() {
     let node = Node::start().await;
     prepare(&node, "db", json!({"type": "MYSQL"})).await;
     register(&node, "db", port).await;
-    let shown = until_healthy(&node, "db", port, false).await;
+    let shown = until_unhealthy(&node, "db", port).await;
     let reason = shown["healthReason"].as_str().expect("a reason");
     assert!(
         reason.starts_with("MySQL: Too many connections (1040), 1 of 1"),
         "{reason}"
     );
     greets.store(1, Relaxed);
-    until_healthy(&node, "db", port, true).await;
+    until_healthy(&node, "db", port).await;
     node.stop().await;
 }
 
@@ -314,8 +317,16 @@ async fn illegal_checks_are_refused() {
     node.stop().await;
 }
 
+#[derive(PartialEq)]
+enum Probing {
+    Checked,
+    NotChecked,
+}
+
 /// Checks that all views for operators agree on whether the only instance of `ledger` is probed.
-async fn assert_not_checked(node: &Node, expected: bool) {
+async fn assert_shown_as(node: &Node, probing: Probing) {
+    let expected = probing == Probing::NotChecked;
+
     for (path, list) in [
         ("instances", "hosts"),
         ("services/instances", "instances"),
@@ -359,7 +370,7 @@ async fn an_instance_at_an_excluded_address_is_shown_as_not_checked() {
     let node = Node::start().await;
     let target = "/nacos/v2/ns/instance?serviceName=ledger&ip=localhost&port=1&ephemeral=false";
     node.ok("POST", target).await;
-    assert_not_checked(&node, true).await;
+    assert_shown_as(&node, Probing::NotChecked).await;
     node.stop().await;
 }
 
@@ -369,10 +380,10 @@ async fn an_instance_is_shown_as_not_checked_once_its_check_is_off() {
     let (socket, port) = closed();
     let _listener = socket.listen(128).expect("listens");
     register(&node, "ledger", port).await;
-    assert_not_checked(&node, false).await;
+    assert_shown_as(&node, Probing::Checked).await;
 
     let check = json!({"service": "ledger", "checker": {"type": "NONE"}});
     post(&node, "check", check).await;
-    assert_not_checked(&node, true).await;
+    assert_shown_as(&node, Probing::NotChecked).await;
     node.stop().await;
 }

@@ -3,9 +3,10 @@
 
 use serde_json::Value;
 
-use crate::{
+use crate::support::{
+    HttpAnswer, HttpRequest, Node, Session,
     auth::{ADMIN, auth_on, log_in},
-    support::{HttpAnswer, HttpRequest, Node, Session, encoded, parsed},
+    encoded, parsed,
 };
 
 type Header<'a> = (&'a str, &'a str);

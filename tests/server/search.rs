@@ -2,7 +2,7 @@
 
 use serde_json::{Value, json};
 
-use crate::{auth, support::Node};
+use crate::support::{Node, auth};
 
 async fn search(node: &Node, query: &str) -> Value {
     node.get(&format!("/roster/v1/services/search?{query}"))

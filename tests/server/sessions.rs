@@ -6,8 +6,10 @@ use serde_json::{Value, json};
 use tokio::net::UdpSocket;
 
 use crate::{
-    auth::{ask, closed, done, log_in, signed, start_as_recorded, user},
-    support::{HttpRequest, JAVA, Node, Session, Subscriber, Watch},
+    support::{
+        HttpRequest, JAVA, Node, Session, Subscriber, Watch,
+        auth::{ask, closed, done, log_in, signed, start_as_recorded, user},
+    },
     xds,
 };
 
@@ -156,9 +158,7 @@ async fn a_logout_ends_a_udp_subscription_that_only_acks_have_renewed() {
     let mut pace = tokio::time::interval(std::time::Duration::from_secs(1));
     for weight in 1..=35 {
         pace.tick().await;
-        subscriber
-            .acknowledge(&subscriber.receive().await, true)
-            .await;
+        subscriber.acknowledge(&subscriber.receive().await).await;
         let change =
             format!("/nacos/v1/ns/instance?serviceName=orders&ip=10.0.0.1&port=1&weight={weight}");
         done(&node, "POST", &change, &admin).await;

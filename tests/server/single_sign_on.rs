@@ -7,12 +7,10 @@ use base64::{Engine, prelude::BASE64_URL_SAFE_NO_PAD as BASE64};
 use serde_json::{Value, json};
 use tokio::{io::AsyncWriteExt, process::Command};
 
-use crate::{
+use crate::support::{
+    DEADLINE, HttpRequest, Issuer, Node, Session, Watch,
     auth::{ADMIN, ask, auth_on, done, log_in, signed, user},
-    support::{
-        DEADLINE, HttpRequest, Issuer, Node, Session, Watch, encoded, eventually, instance, named,
-        parsed, roster,
-    },
+    data_directory, encoded, eventually, instance, named, parsed, roster,
 };
 
 pub const SERVICES: &str = "/roster/v1/services";
@@ -286,11 +284,11 @@ async fn a_session_counts_only_while_its_provider_is_configured() {
 #[tokio::test]
 async fn a_node_starts_without_the_provider_follows_its_keys_and_keeps_them_while_it_is_down() {
     let issuer = Issuer::start().await;
-    issuer.set_down(true);
+    issuer.go_down();
     let (node, admin) = start(&issuer).await;
     let old = issuer.token("ann", "platform");
     assert_eq!(status(&node, SERVICES, &old).await, 503);
-    issuer.set_down(false);
+    issuer.come_back();
     assert_eq!(verdict(&node, &old).await.0, 200);
     let session = log_in(&node, "ann", &old).await;
 
@@ -301,7 +299,7 @@ async fn a_node_starts_without_the_provider_follows_its_keys_and_keeps_them_whil
     );
     assert_eq!(verdict(&node, &old).await.0, 403, "its key was withdrawn");
 
-    issuer.set_down(true);
+    issuer.go_down();
     assert_eq!(
         status(&node, SERVICES, &old).await,
         503,
@@ -316,7 +314,7 @@ async fn a_node_starts_without_the_provider_follows_its_keys_and_keeps_them_whil
 #[tokio::test]
 async fn a_node_that_restarts_while_the_provider_is_down_uses_the_stored_keys() {
     let issuer = Issuer::start().await;
-    let data = tempfile::tempdir().expect("a directory");
+    let data = data_directory();
     let start = || {
         Node::start_with(|raw| {
             auth_on(raw);
@@ -332,13 +330,13 @@ async fn a_node_that_restarts_while_the_provider_is_down_uses_the_stored_keys() 
         .await;
     node.stop().await;
 
-    issuer.set_down(true);
+    issuer.go_down();
     let node = start().await;
     assert_eq!(verdict(&node, &token).await.0, 200);
     node.stop().await;
 
     issuer.rotate_key();
-    issuer.set_down(false);
+    issuer.come_back();
     let node = start().await;
     assert_eq!(verdict(&node, &token).await.0, 403, "its key was withdrawn");
     node.stop().await;
@@ -462,37 +460,35 @@ async fn roster_login_keeps_a_token_in_a_private_file_for_one_address_until_the_
     let home = tempfile::tempdir().expect("a directory");
     let [server, alias] =
         ["127.0.0.1", "localhost"].map(|host| format!("{host}:{}", node.http_port()));
-    let expect = async |server: &str, words: &str, input: &str, succeeds: bool, text: &str| {
-        let (succeeded, said) = run(home.path(), server, words, input).await;
-        assert!(
-            succeeded == succeeds && said.contains(text),
-            "roster {words}: {said}"
-        );
+
+    let succeeds = async |words: &str, input: &str, text: &str| {
+        let (succeeded, said) = run(home.path(), &server, words, input).await;
+        assert!(succeeded && said.contains(text), "roster {words}: {said}");
     };
-    expect(&server, "login", "", false, "name a local user with --user").await;
-    expect(
-        &server,
-        "login --user nacos",
-        "wrong\n",
-        false,
-        "the user or the password is wrong",
-    )
-    .await;
-    expect(&server, "user list", "", false, "run `roster login`").await;
-    expect(&server, "login --user nacos", ADMIN, true, "as nacos").await;
-    expect(&server, "user list", "", true, "ROLE_ADMIN").await;
-    expect(&alias, "user list", "", false, "run `roster login`").await;
+    let fails = async |server: &str, words: &str, input: &str, text: &str| {
+        let (succeeded, said) = run(home.path(), server, words, input).await;
+        assert!(!succeeded && said.contains(text), "roster {words}: {said}");
+    };
+
+    fails(&server, "login", "", "name a local user with --user").await;
+    let refusal = "the user or the password is wrong";
+    fails(&server, "login --user nacos", "wrong\n", refusal).await;
+    fails(&server, "user list", "", "run `roster login`").await;
+
+    succeeds("login --user nacos", ADMIN, "as nacos").await;
+    succeeds("user list", "", "ROLE_ADMIN").await;
+    fails(&alias, "user list", "", "run `roster login`").await;
 
     let file = home.path().join(".roster/tokens.json");
-    assert_eq!(
-        file.metadata().expect("the file").permissions().mode() & 0o077,
-        0
-    );
+    let mode = file.metadata().expect("the file").permissions().mode();
+    assert_eq!(mode & 0o077, 0);
     let saved = std::fs::read_to_string(&file).expect("the file");
     assert!(!saved.contains(ADMIN));
-    expect(&server, "logout", "", true, "logged out").await;
-    expect(&server, "user list", "", false, "run `roster login`").await;
+
+    // The logout ends the token at the node too, so a copy of the file is useless.
+    succeeds("logout", "", "logged out").await;
+    fails(&server, "user list", "", "run `roster login`").await;
     std::fs::write(&file, saved).expect("written");
-    expect(&server, "user list", "", false, "Run `roster login` again").await;
+    fails(&server, "user list", "", "Run `roster login` again").await;
     node.stop().await;
 }

@@ -231,14 +231,20 @@ async fn a_renewed_certificate_is_used_and_no_connection_closes() {
 async fn a_client_that_stops_sending_is_closed_in_time() {
     let certificates = Certificates::create(&["n1"]);
     let node = node(&certificates, "both", |settings| {
-        settings.setup_deadline = "300ms".parse().ok();
+        settings.setup_deadline = "100ms".parse().ok();
     })
     .await;
+
+    let mut sockets = Vec::new();
     for sent in [&b""[..], b"\x16", b"\x16\x03\x01\x02\x00\x01", b"G"] {
         let mut socket = TcpStream::connect(("127.0.0.1", node.grpc_port()))
             .await
             .expect("accepted");
         socket.write_all(sent).await.expect("sent");
+        sockets.push(socket);
+    }
+
+    for mut socket in sockets {
         let mut rest = Vec::new();
         // An error also means that the node closed the connection.
         let _ = timeout(Duration::from_secs(5), socket.read_to_end(&mut rest))

@@ -2,8 +2,6 @@
 //! subscriptions take seconds, so they are tested in simulated time: `src/engine/push/tests/udp.rs`,
 //! `src/engine/node/tests/polling.rs`.
 
-mod recorded;
-
 use std::io::{Write, stderr};
 
 use serde_json::json;
@@ -17,7 +15,7 @@ async fn subscribed(node: &Node) -> (Subscriber, Datagram) {
     let subscriber = Subscriber::new().await;
     assert_eq!(subscriber.poll(node, LIST, JAVA).await.0, 200);
     let first = subscriber.receive().await;
-    subscriber.acknowledge(&first, true).await;
+    subscriber.acknowledge(&first).await;
     (subscriber, first)
 }
 
@@ -25,12 +23,14 @@ async fn subscribed(node: &Node) -> (Subscriber, Datagram) {
 async fn a_poll_subscribes_to_pushes_that_all_come_from_one_socket() {
     let node = Node::start().await;
     let (subscriber, first) = subscribed(&node).await;
-    assert_eq!((first.ports(), first.compressed), (vec![], false));
+    assert!(first.ports().is_empty());
+    assert!(!first.compressed);
     node.until(|node| node.stats().pushes.acked == 1).await;
+
     node.instance("POST", "s", 1, "").await;
     let second = subscriber.receive().await;
     assert_eq!((second.ports(), second.from), (vec![1], first.from));
-    subscriber.acknowledge(&second, false).await;
+    subscriber.acknowledge_with(&second, &second.token).await;
     node.until(|node| node.stats().pushes.acked == 2).await;
     node.stop().await;
 }
@@ -41,8 +41,10 @@ async fn a_long_datagram_is_compressed() {
     for port in 1..=6 {
         node.instance("POST", "s", port, "").await;
     }
+
     let (_, push) = subscribed(&node).await;
-    assert_eq!((push.ports(), push.compressed), ((1..=6).collect(), true));
+    assert_eq!(push.ports(), [1, 2, 3, 4, 5, 6]);
+    assert!(push.compressed);
     assert!(push.text.len() > 1_024);
     node.stop().await;
 }
@@ -121,7 +123,7 @@ async fn polls_of_all_api_versions_subscribe() {
             "{target}"
         );
         let push = subscriber.receive().await;
-        subscriber.acknowledge(&push, true).await;
+        subscriber.acknowledge(&push).await;
     }
     node.until(|node| node.stats().pushes.acked == 4).await;
     node.stop().await;
@@ -149,7 +151,7 @@ async fn datagrams_that_are_no_acks_are_ignored() {
         subscriber.send(&push, bytes).await;
     }
     assert_eq!(node.stats().pushes.acked, 0);
-    subscriber.acknowledge(&push, true).await;
+    subscriber.acknowledge(&push).await;
     node.until(|node| node.stats().pushes.acked == 1).await;
     node.stop().await;
 }
@@ -215,7 +217,7 @@ async fn one_socket_reaches_ipv4_and_ipv6_clients() {
             200
         );
         let push = subscriber.receive().await;
-        subscriber.acknowledge(&push, true).await;
+        subscriber.acknowledge(&push).await;
         node.until(|node| node.stats().pushes.acked == before + 1)
             .await;
     }

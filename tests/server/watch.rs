@@ -1,89 +1,103 @@
 //! Watches of services over HTTP and gRPC.
 
+use std::time::Duration;
+
 use roster_net::grpc::service_watch_client::ServiceWatchClient;
 use roster_wire::proto::watch::{WatchEvent, WatchRequest, watch_event::Event as GrpcEvent};
 use serde_json::{Value, json};
 use tokio::time::timeout;
 use tonic::{Streaming, metadata::MetadataValue};
 
-use crate::{
-    auth,
-    support::{DEADLINE, Node, Session, Watch},
-};
+use crate::support::{DEADLINE, Node, Session, Watch, auth, skip_time};
+
+/// How often a node sends something to a watcher whose services do not change.
+const KEEP_ALIVE: Duration = Duration::from_secs(10);
+
+/// Opens a watch without a login, and follows it up to its first revision.
+async fn begin(node: &Node, query: &str) -> Watch {
+    let mut watch = Watch::open(node.http_port(), query, "").await;
+    watch.follow().await;
+    watch
+}
 
 #[tokio::test]
-async fn watchers_get_what_they_asked_for_and_then_only_changes() {
+async fn watchers_get_the_changes_of_the_services_that_they_asked_for() {
     let node = Node::start().await;
     node.instance("POST", "orders", 80, "").await;
-    let queries = [
-        "",
-        "service=orders",
-        "service=o*",
-        "namespace=*",
-        "service=b*",
-    ];
+
+    let (orders, bills) = (("orders", 81), ("bills", 90));
     let mut watches = Vec::new();
-    for query in queries {
-        let mut watch = Watch::open(node.http_port(), query, "").await;
-        watch.follow().await;
+    for (query, expected) in [
+        ("", vec![orders, bills]),
+        ("service=orders", vec![orders]),
+        ("service=o*", vec![orders]),
+        ("namespace=*", vec![orders, bills]),
+        ("service=b*", vec![bills]),
+    ] {
+        let watch = begin(&node, query).await;
         assert_eq!(watch.resets, ["the watch begins"]);
-        watches.push(watch);
+        watches.push((watch, query, expected));
     }
+
     node.instance("POST", "orders", 81, "").await;
     node.instance("POST", "bills", 90, "").await;
     node.instance("DELETE", "orders", 80, "").await;
-    let sees = |query: &str, service| match query {
-        "" | "namespace=*" => true,
-        "service=b*" => service == "bills",
-        _ => service == "orders",
-    };
-    for (watch, query) in watches.iter_mut().zip(queries) {
-        for (service, port) in [("orders", 81), ("bills", 90)] {
-            if sees(query, service) {
-                watch.until(service, &[port]).await;
-            }
+
+    for (mut watch, query, expected) in watches {
+        for &(service, port) in &expected {
+            watch.until(service, &[port]).await;
         }
-        assert_eq!(
-            watch.known.len(),
-            ["orders", "bills"]
-                .iter()
-                .filter(|service| sees(query, service))
-                .count()
-        );
+        assert_eq!(watch.known.len(), expected.len(), "{query}");
     }
-    // A watcher that was away gets the changes since then, and one with an unknown revision
-    // everything.
-    let revision = std::mem::take(&mut watches[0].revision);
-    drop(watches);
+    node.stop().await;
+}
+
+#[tokio::test]
+async fn the_revision_of_a_watcher_decides_what_it_gets_first() {
+    let node = Node::start().await;
+    node.instance("POST", "orders", 81, "").await;
+    node.instance("POST", "bills", 90, "").await;
+    let revision = begin(&node, "").await.revision;
     node.instance("POST", "orders", 82, "").await;
-    let mut again = Watch::open(node.http_port(), &format!("revision={revision}"), "").await;
-    again.until("orders", &[82]).await;
-    assert_eq!(
-        (again.known.len(), again.resets.len()),
-        (1, 0),
-        "only the change"
-    );
-    let mut unknown = Watch::open(node.http_port(), "revision=0123456789abcdef", "").await;
+
+    // A watcher that was away gets only the changes since then.
+    let mut resumed = begin(&node, &format!("revision={revision}")).await;
+    resumed.until("orders", &[82]).await;
+    assert_eq!(resumed.known.len(), 1);
+    assert!(resumed.resets.is_empty(), "{:?}", resumed.resets);
+
+    // With an unknown revision it gets everything.
+    let mut unknown = begin(&node, "revision=0123456789abcdef").await;
     unknown.until("orders", &[81, 82]).await;
     assert_eq!(
         unknown.resets,
         ["this node does not remember the state with this revision"]
     );
+
+    // With `now` it gets nothing of what exists.
     for query in ["revision=now", "service=orders&revision=now"] {
-        let mut later = Watch::open(node.http_port(), query, "").await;
-        later.follow().await;
-        assert_eq!(
-            (later.known.len(), later.resets.len()),
-            (0, 0),
-            "nothing of what exists"
-        );
+        let mut later = begin(&node, query).await;
+        assert!(later.known.is_empty(), "{:?}", later.known);
+        assert!(later.resets.is_empty(), "{:?}", later.resets);
+
         node.instance("POST", "orders", 83, "").await;
         later.until("orders", &[83]).await;
         node.instance("DELETE", "orders", 83, "").await;
     }
-    // A node that stops ends all watches, so that clients go on at another one.
     node.stop().await;
-    while again.next().await.is_some() {}
+}
+
+#[tokio::test]
+async fn a_node_that_stops_ends_its_watches_so_that_clients_move() {
+    let node = Node::start().await;
+    let mut watch = begin(&node, "").await;
+
+    // An idle watch notices the stop at its next keep-alive, unless the process ends before.
+    node.stop().await;
+    skip_time(KEEP_ALIVE).await;
+
+    let end = async { while watch.next().await.is_some() {} };
+    timeout(DEADLINE, end).await.expect("the watch ends");
 }
 
 #[tokio::test]
@@ -112,63 +126,72 @@ async fn one_change_of_a_service_with_10_000_instances_is_short() {
     node.stop().await;
 }
 
-#[tokio::test]
-async fn a_watcher_gets_only_services_that_it_may_read() {
+/// Starts a node with permissions and three services, of which `ann` may read `orders`. Returns the
+/// tokens of the admin and of `ann`.
+async fn start_with_ann() -> (Node, String, String) {
     let (node, admin) = auth::start_as_recorded("secret").await;
     for service in ["orders", "bills", "users"] {
         node.instance("POST", service, 80, &format!("&accessToken={admin}"))
             .await;
     }
-    let token = auth::user(
-        &node,
-        &admin,
-        "ann",
-        "public:DEFAULT_GROUP:naming/orders",
-        "r",
-    )
-    .await;
-    let mut watch = Watch::open(node.http_port(), "namespace=*", &token).await;
+
+    let orders = "public:DEFAULT_GROUP:naming/orders";
+    let ann = auth::user(&node, &admin, "ann", orders, "r").await;
+    (node, admin, ann)
+}
+
+async fn let_ann_read(node: &Node, admin: &str, service: &str) {
+    let resource = format!("public:DEFAULT_GROUP:naming/{service}");
+    let target = format!("/nacos/v3/auth/permission?role=of-ann&resource={resource}&action=r");
+    auth::done(node, "POST", &target, admin).await;
+}
+
+#[tokio::test]
+async fn an_open_watch_has_only_the_services_that_its_user_may_read_now() {
+    let (node, admin, ann) = start_with_ann().await;
+    let mut watch = Watch::open(node.http_port(), "namespace=*", &ann).await;
     watch.follow().await;
     assert_eq!(watch.known.keys().collect::<Vec<_>>(), ["orders"]);
-    // A new permission counts for open watches, too.
-    let permission = "permission?role=of-ann&resource=public:DEFAULT_GROUP:naming/bills&action=r";
-    node.ok(
-        "POST",
-        &format!("/nacos/v3/auth/{permission}&accessToken={admin}"),
-    )
-    .await;
+
+    // While no service changes, a watch notices a new permission at its next keep-alive.
+    let_ann_read(&node, &admin, "bills").await;
+    skip_time(KEEP_ALIVE).await;
     watch.until("bills", &[80]).await;
-    // A watcher that was away meanwhile must hear of services that it could not read before.
-    let revision = std::mem::take(&mut watch.revision);
-    let permission = "permission?role=of-ann&resource=public:DEFAULT_GROUP:naming/users&action=r";
-    node.ok(
-        "POST",
-        &format!("/nacos/v3/auth/{permission}&accessToken={admin}"),
-    )
-    .await;
-    let mut resumed = Watch::open(
-        node.http_port(),
-        &format!("namespace=*&revision={revision}"),
-        &token,
-    )
-    .await;
-    resumed.follow().await;
-    assert_eq!((resumed.resets.len(), resumed.known.len()), (1, 3));
-    let revision = std::mem::take(&mut resumed.revision);
-    let mut again = Watch::open(
-        node.http_port(),
-        &format!("namespace=*&revision={revision}"),
-        &token,
-    )
-    .await;
-    again.follow().await;
+    node.stop().await;
+}
+
+#[tokio::test]
+async fn a_watcher_that_resumes_with_other_permissions_starts_over() {
+    let (node, admin, ann) = start_with_ann().await;
+    let watch_as_ann = async |query: &str| {
+        let mut watch = Watch::open(node.http_port(), query, &ann).await;
+        watch.follow().await;
+        watch
+    };
+    let revision = watch_as_ann("namespace=*").await.revision;
+
+    // The watcher must hear of the services that it could not read before.
+    let_ann_read(&node, &admin, "bills").await;
+    let_ann_read(&node, &admin, "users").await;
+    let resumed = watch_as_ann(&format!("namespace=*&revision={revision}")).await;
+    assert_eq!(resumed.resets.len(), 1);
+    assert_eq!(resumed.known.len(), 3);
+
+    let again = watch_as_ann(&format!("namespace=*&revision={}", resumed.revision)).await;
     assert_eq!(again.resets.len(), 0, "the permissions are the same");
+    node.stop().await;
+}
+
+#[tokio::test]
+async fn a_watch_needs_a_login_over_both_protocols() {
+    let (node, admin, ann) = start_with_ann().await;
+    let_ann_read(&node, &admin, "bills").await;
+
     assert_eq!(node.http("GET", "/roster/v1/watch").await.0, 403);
-    let refused = over_grpc(&node, "", "")
-        .await
-        .expect_err("a login is needed");
+    let refused = over_grpc(&node, "", "").await.expect_err("no login");
     assert_eq!(refused.code(), tonic::Code::Unauthenticated);
-    let mut events = over_grpc(&node, "", &token).await.expect("authorized");
+
+    let mut events = over_grpc(&node, "", &ann).await.expect("authorized");
     let mut services = Vec::new();
     loop {
         match next(&mut events).await {
@@ -177,7 +200,7 @@ async fn a_watcher_gets_only_services_that_it_may_read() {
             GrpcEvent::Reset(_) | GrpcEvent::Gone(_) => {}
         }
     }
-    assert_eq!(services, ["bills", "orders", "users"]);
+    assert_eq!(services, ["bills", "orders"]);
     node.stop().await;
 }
 
@@ -217,10 +240,12 @@ async fn grpc_has_the_same_events_and_revisions() {
     let node = Node::start().await;
     node.instance("POST", "orders", 80, "").await;
     let mut events = over_grpc(&node, "", "").await.expect("open");
+
     let GrpcEvent::Reset(reset) = next(&mut events).await else {
         panic!("a reset is first")
     };
     assert_eq!(reset.reason, "the watch begins");
+
     let GrpcEvent::Service(update) = next(&mut events).await else {
         panic!("then the service")
     };
@@ -231,22 +256,23 @@ async fn grpc_has_the_same_events_and_revisions() {
         (address.ip.as_str(), address.port, address.cluster.as_str()),
         ("10.0.0.1", 80, "DEFAULT")
     );
+
     let GrpcEvent::Revision(revision) = next(&mut events).await else {
         panic!("then the revision")
     };
     let mut over_http = Watch::open(node.http_port(), "namespace=*", "").await;
     over_http.follow().await;
     assert_eq!(over_http.revision, revision);
+
     node.instance("DELETE", "orders", 80, "").await;
     let mut events = over_grpc(&node, &revision, "").await.expect("open");
     let GrpcEvent::Service(update) = next(&mut events).await else {
         panic!("only the change")
     };
-    assert_eq!(
-        (update.replace, update.settings, update.instances.len()),
-        (false, None, 0)
-    );
+    assert!(!update.replace && update.instances.is_empty());
+    assert_eq!(update.settings, None);
     assert_eq!(update.removed, [address]);
+
     let refused = over_grpc(&node, "x", "").await.expect_err("no revision");
     assert_eq!(refused.code(), tonic::Code::InvalidArgument);
     node.stop().await;

@@ -10,11 +10,10 @@ use tokio::sync::mpsc::{Sender, channel};
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Streaming, metadata::MetadataValue, transport::Channel};
 
-use crate::support::{DEADLINE, Node};
+use crate::support::{DEADLINE, ENDPOINTS, Node};
 
 const LISTENER: &str = "type.googleapis.com/envoy.config.listener.v3.Listener";
 const CLUSTER: &str = "type.googleapis.com/envoy.config.cluster.v3.Cluster";
-pub const ENDPOINTS: &str = "type.googleapis.com/envoy.config.endpoint.v3.ClusterLoadAssignment";
 const ORDERS: &str = "public~DEFAULT_GROUP~orders";
 
 async fn connect(node: &Node) -> AggregatedDiscoveryServiceClient<Channel> {

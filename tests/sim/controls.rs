@@ -29,7 +29,7 @@ pub fn one_provider(kind: Kind) -> (Plan, usize) {
 
     // A trial run shows the host. It is too short for the final checks, so its verdict is ignored.
     plan.ends_at = FAULTS_FROM;
-    let mut world = World::new(&plan, false, None);
+    let mut world = World::new(&plan);
     world.run();
     let host = world.clients[0].host().expect("it is connected");
 

@@ -1,11 +1,11 @@
 //! Databases: persistent instances, which the nodes probe. Each works for a while, and then does
 //! not. After the last fault they stay as they are.
 
-use roster_engine::test_support::Chance;
 use roster_engine::{
     health::ScheduledProbe,
     node::{Input, Output},
 };
+use roster_engine_test_support::Chance;
 use roster_model::{CommittedChange, CommittedValue, Instance, ProbeResult, ServiceKey, limits};
 
 use crate::{

@@ -2,6 +2,8 @@
 
 use std::ops::Range;
 
+use roster_engine_test_support::few_or_all;
+
 use crate::{
     client::{Kind, Route},
     deliberate_bug::DeliberateBug,
@@ -17,9 +19,9 @@ const START: Micros = 31 * SECOND;
 /// Longer than each lease, and shorter than a node without a quorum keeps instances.
 const LONG: Micros = 100 * SECOND;
 
-/// Two providers of each SDK, and one more that begins only if a test says so.
+/// One or two providers of each SDK, and one more that begins only if a test says so.
 fn providers(seed: u64, hosts: usize, lasts: Micros) -> Plan {
-    let mut plan = short_plan(seed, hosts, &Kind::SDKS.repeat(2));
+    let mut plan = short_plan(seed, hosts, &Kind::SDKS.repeat(few_or_all(1, 2)));
     for client in 0..plan.clients.len() {
         publish(&mut plan, FAULTS_FROM, client);
     }
@@ -74,7 +76,7 @@ fn check(
     for seed in seeds() {
         let mut plan = providers(seed, hosts, lasts);
         faults(&mut plan);
-        let mut world = World::new(&plan, false, None);
+        let mut world = World::new(&plan);
         for client in &mut world.clients {
             client.route = route;
         }
@@ -98,13 +100,14 @@ fn the_quorum_misses_no_provider_however_long_the_cut_lasts() {
 fn providers_are_missing_without_the_evacuation() {
     let mut plan = providers(1, 3, LONG);
     split(1, LONG)(&mut plan);
-    let mut world = World::new(&plan, false, Some(DeliberateBug::KeepsItsClients));
+    let mut world = World::new(&plan).with_bug(DeliberateBug::KeepsItsClients);
     assert!(!lists_all(&mut world, 1..3, START));
 }
 
 #[test]
 fn a_cut_that_heals_during_the_moves_leaves_no_gap() {
-    for lasts in [10 * SECOND, 14 * SECOND, 45 * SECOND] {
+    for seconds in few_or_all(vec![14], vec![10, 14, 45]) {
+        let lasts = seconds * SECOND;
         check(3, 0..3, lasts, Route::NextNode, split(1, lasts));
     }
 }
@@ -150,7 +153,7 @@ fn a_client_that_arrives_during_the_cut_reaches_the_quorum() {
         publish(&mut plan, START + 40 * SECOND, newcomer);
 
         let witness = (host + 1) % 3;
-        let mut world = World::new(&plan, false, None);
+        let mut world = World::new(&plan);
         assert!(lists_all(
             &mut world,
             witness..witness + 1,
@@ -173,7 +176,8 @@ fn the_last_survivor_loses_nothing() {
 fn three_nodes_that_are_cut_from_each_other_lose_nothing() {
     // Any node may drop a provider over HTTP after the heartbeat lease, whether it moves or not.
     let lasts = 170 * SECOND;
-    for route in [Route::NextNode, Route::SameNode] {
+    let routes = [Route::NextNode, Route::SameNode];
+    for &route in few_or_all(&routes[..1], &routes) {
         check(3, 0..3, lasts, route, |plan| {
             for kind in plan.clients.iter_mut().filter(|kind| kind.beats()) {
                 *kind = Kind::Java;
@@ -214,7 +218,7 @@ fn many_nodes_without_a_quorum_do_not_keep_passing_clients_around() {
         fault(&mut plan, START, LONG, Fault::Crash { host });
     }
 
-    let mut world = World::new(&plan, false, None);
+    let mut world = World::new(&plan);
     assert!(lists_all(&mut world, 2..9, START));
     let moves = world.oracle.move_requests;
     // One move every 3 s would make 30 for each client.

@@ -4,13 +4,13 @@
 use std::{ops::Range, sync::Arc};
 
 use roster_engine::node::{Beat, Input, NodeError, Reply, Write, WriteOperation};
-use roster_model::{ClientId, PublicationState, Published, SteadyTime, limits};
+use roster_model::{ClientId, PublicationState, SteadyTime, limits};
 
 use crate::{
     client_ip,
     event::{Answer, AtClient, AtHost, Event, MILLI, Micros, Request, SECOND},
     properties, publication, service,
-    serving::content,
+    serving::instances,
     world::World,
 };
 
@@ -265,9 +265,7 @@ fn write_operation(client: usize, request: &Request) -> Option<(u8, WriteOperati
             shared,
             ..
         } => {
-            let Published::One(instance) = content(client, *revision, ports, *shared, false) else {
-                unreachable!("not a batch")
-            };
+            let instance = instances(client, *revision, ports, *shared).remove(0);
             Some((
                 *service,
                 WriteOperation::RegisterBeating(Box::new(instance)),

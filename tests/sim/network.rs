@@ -5,7 +5,7 @@
 //! are lost. A wild network also loses, repeats and reorders single messages. TCP never does this,
 //! but nodes must tolerate it.
 
-use roster_engine::test_support::Chance;
+use roster_engine_test_support::Chance;
 use roster_model::{Incarnation, NodeId};
 use roster_wire::peer::Message;
 
@@ -168,7 +168,7 @@ impl Network {
         let at = link.arrival(now, wild);
         if wild && link.chance.percent(3) {
             link.in_flight += 1;
-            return Fate::Twice(at, link.arrival(now, true) + link.chance.below(SECOND));
+            return Fate::Twice(at, link.arrival(now, wild) + link.chance.below(SECOND));
         }
         Fate::Arrives(at)
     }

@@ -3,7 +3,7 @@
 
 use std::fmt;
 
-use roster_engine::test_support::Chance;
+use roster_engine_test_support::Chance;
 use roster_model::Suffrage;
 
 use crate::{
@@ -34,6 +34,9 @@ pub struct Plan {
     pub actions: Vec<Action>,
     pub heal_at: Micros,
     pub ends_at: Micros,
+    /// Whether the slowest checks run less often. Plain `cargo test` saves time with that in the
+    /// plans that are written by hand.
+    pub is_sampled: bool,
 }
 
 #[derive(Clone, Debug)]
@@ -242,6 +245,7 @@ impl Plan {
             actions: Vec::new(),
             heal_at: script::FAULTS_FROM + fault_time,
             ends_at: 0,
+            is_sampled: false,
         };
         script::write(&mut plan, &mut chance);
         plan.ends_at = plan.heal_at + SETTLES + 10 * SECOND;

@@ -5,6 +5,8 @@
 //! need no exact timing have their scenarios in the engine: `node/tests/merge.rs` and
 //! `node/tests/regressions.rs`.
 
+use roster_engine_test_support::is_thorough;
+
 use crate::{
     client::Kind::{self, CSharp, Eager, Go, Java, Node, Python, Rust},
     controls::one_provider,
@@ -35,6 +37,25 @@ fn empty_plan(
         actions: Vec::new(),
         heal_at,
         ends_at: heal_at + SETTLES,
+        is_sampled: !is_thorough(),
+    }
+}
+
+/// Publishes instances at the client's own address.
+fn publish(service: u8, ports: &[u16]) -> Act {
+    Act::Publish {
+        service,
+        ports: ports.to_vec(),
+        shared: false,
+    }
+}
+
+/// Publishes instances at the address that several clients share.
+fn publish_shared(service: u8, ports: &[u16]) -> Act {
+    Act::Publish {
+        service,
+        ports: ports.to_vec(),
+        shared: true,
     }
 }
 
@@ -50,28 +71,13 @@ fn a_node_that_was_alone_restarts_its_heartbeat_timeouts() {
         4,
         125_000_000,
     );
+
     act(plan, 5_526_528, 0, Act::Begin);
-    act(
-        plan,
-        6_479_989,
-        0,
-        Act::Publish {
-            service: 3,
-            ports: vec![80],
-            shared: false,
-        },
-    );
+    act(plan, 6_479_989, 0, publish(3, &[80]));
+
     act(plan, 12_895_463, 1, Act::Begin);
-    act(
-        plan,
-        13_026_959,
-        1,
-        Act::Publish {
-            service: 0,
-            ports: vec![80],
-            shared: false,
-        },
-    );
+    act(plan, 13_026_959, 1, publish(0, &[80]));
+
     fault(
         plan,
         25_513_795,
@@ -82,6 +88,7 @@ fn a_node_that_was_alone_restarts_its_heartbeat_timeouts() {
         },
     );
     fault(plan, 36_675_273, 88_324_727, Fault::Split { set: 5 });
+
     assert_eq!(run::run(plan).failure, None);
 }
 
@@ -97,18 +104,12 @@ fn a_paused_node_distrusts_the_digests_that_waited_for_it() {
         4,
         236_435_904,
     );
+
     act(plan, 17_034_773, 2, Act::Begin);
-    act(
-        plan,
-        17_114_380,
-        2,
-        Act::Publish {
-            service: 2,
-            ports: vec![80],
-            shared: false,
-        },
-    );
+    act(plan, 17_114_380, 2, publish(2, &[80]));
+
     fault(plan, 87_213_427, 44_243_436, Fault::Pause { host: 1 });
+
     assert_eq!(run::run(plan).failure, None);
 }
 
@@ -123,54 +124,22 @@ fn a_node_that_stops_while_loading_keeps_its_journal() {
         3,
         122_000_000,
     );
+
     act(plan, 5_173_632, 2, Act::Begin);
-    act(
-        plan,
-        5_503_823,
-        2,
-        Act::Publish {
-            service: 0,
-            ports: vec![80],
-            shared: true,
-        },
-    );
-    act(
-        plan,
-        6_130_628,
-        2,
-        Act::Publish {
-            service: 1,
-            ports: vec![80],
-            shared: false,
-        },
-    );
+    act(plan, 5_503_823, 2, publish_shared(0, &[80]));
+    act(plan, 6_130_628, 2, publish(1, &[80]));
+
     act(plan, 6_653_561, 0, Act::Begin);
-    act(
-        plan,
-        6_933_964,
-        0,
-        Act::Publish {
-            service: 2,
-            ports: vec![80],
-            shared: false,
-        },
-    );
-    act(
-        plan,
-        7_308_435,
-        0,
-        Act::Publish {
-            service: 0,
-            ports: vec![80, 82],
-            shared: false,
-        },
-    );
+    act(plan, 6_933_964, 0, publish(2, &[80]));
+    act(plan, 7_308_435, 0, publish(0, &[80, 82]));
+
     fault(plan, 20_322_929, 2_347_320, Fault::Crash { host: 1 });
     fault(plan, 20_322_929, 2_347_320, Fault::Crash { host: 2 });
     fault(plan, 20_322_929, 2_347_320, Fault::Crash { host: 0 });
     fault(plan, 22_939_286, 7_427_841, Fault::Cut { from: 1, to: 0 });
     fault(plan, 22_939_286, 7_427_841, Fault::Cut { from: 1, to: 2 });
     fault(plan, 25_203_031, 2_642_404, Fault::Stop { host: 0 });
+
     assert_eq!(run::run(plan).failure, None);
 }
 
@@ -185,6 +154,7 @@ fn the_new_id_of_a_member_reaches_a_node_that_is_cut_off_from_it() {
         4,
         143_000_000,
     );
+
     fault(plan, 24_959_995, 17_181_207, Fault::Crash { host: 0 });
     fault(
         plan,
@@ -199,6 +169,7 @@ fn the_new_id_of_a_member_reaches_a_node_that_is_cut_off_from_it() {
     fault(plan, 56_075_753, 57_106_075, Fault::Cut { from: 1, to: 2 });
     fault(plan, 56_457_467, 2_138_289, Fault::Wipe { host: 0 });
     fault(plan, 107_404_222, 35_595_778, Fault::Crash { host: 1 });
+
     assert_eq!(run::run(plan).failure, None);
 }
 
@@ -214,20 +185,14 @@ fn a_node_without_streams_notices_its_pause() {
         1,
         78_000_000,
     );
+
     act(plan, 13_305_373, 4, Act::Begin);
-    act(
-        plan,
-        13_488_470,
-        4,
-        Act::Publish {
-            service: 0,
-            ports: vec![80],
-            shared: false,
-        },
-    );
+    act(plan, 13_488_470, 4, publish(0, &[80]));
+
     fault(plan, 21_066_157, 9_946_603, Fault::Cut { from: 1, to: 0 });
     fault(plan, 21_066_157, 9_946_603, Fault::Cut { from: 1, to: 2 });
     fault(plan, 27_988_147, 5_251_990, Fault::Pause { host: 1 });
+
     assert_eq!(run::run(plan).failure, None);
 }
 
@@ -242,8 +207,10 @@ fn a_death_does_not_shorten_the_wait_before_a_first_probe() {
         2,
         158_000_000,
     );
+
     fault(plan, 27_329_865, 24_056_640, Fault::Crash { host: 1 });
     fault(plan, 51_118_625, 18_670_136, Fault::Crash { host: 0 });
+
     assert_eq!(run::run(plan).failure, None);
 }
 
@@ -258,9 +225,11 @@ fn a_paused_node_waits_before_it_probes_again() {
         1,
         148_000_000,
     );
+
     fault(plan, 39_867_553, 1_843_384, Fault::Crash { host: 2 });
     fault(plan, 98_500_134, 2_535_711, Fault::Pause { host: 2 });
     fault(plan, 100_765_811, 2_689_090, Fault::Stop { host: 2 });
+
     assert_eq!(run::run(plan).failure, None);
 }
 
@@ -272,9 +241,11 @@ fn a_lease_that_begins_just_after_a_cut_is_relayed() {
     let to = (from + 1) % 3;
     plan.heal_at = 130_000_000;
     plan.ends_at = plan.heal_at + SETTLES;
+
     fault(&mut plan, 60_000_000, 70_000_000, Fault::Cut { from, to });
     act(&mut plan, 60_500_000, 0, Act::Move);
     act(&mut plan, 60_500_000, 0, Act::Die);
+
     assert_eq!(run::run(&plan).failure, None);
 }
 
@@ -289,74 +260,25 @@ fn a_forwarded_write_is_not_repeated_when_its_answer_is_overtaken() {
         2,
         123_000_000,
     );
+
     act(plan, 8_063_375, 0, Act::Begin);
-    act(
-        plan,
-        8_085_787,
-        0,
-        Act::Publish {
-            service: 0,
-            ports: vec![80],
-            shared: false,
-        },
-    );
-    act(
-        plan,
-        8_376_583,
-        0,
-        Act::Publish {
-            service: 1,
-            ports: vec![80, 82],
-            shared: false,
-        },
-    );
-    act(
-        plan,
-        8_513_886,
-        0,
-        Act::Publish {
-            service: 1,
-            ports: vec![80],
-            shared: false,
-        },
-    );
+    act(plan, 8_085_787, 0, publish(0, &[80]));
+    act(plan, 8_376_583, 0, publish(1, &[80, 82]));
+    act(plan, 8_513_886, 0, publish(1, &[80]));
+
     act(plan, 9_023_770, 1, Act::Begin);
     act(plan, 9_240_092, 1, Act::Subscribe { service: 0 });
-    act(
-        plan,
-        9_772_461,
-        1,
-        Act::Publish {
-            service: 0,
-            ports: vec![80],
-            shared: false,
-        },
-    );
+    act(plan, 9_772_461, 1, publish(0, &[80]));
+
     act(plan, 14_226_956, 2, Act::Begin);
-    act(
-        plan,
-        14_571_799,
-        2,
-        Act::Publish {
-            service: 0,
-            ports: vec![80, 82],
-            shared: false,
-        },
-    );
-    act(
-        plan,
-        14_947_767,
-        2,
-        Act::Publish {
-            service: 1,
-            ports: vec![80],
-            shared: false,
-        },
-    );
+    act(plan, 14_571_799, 2, publish(0, &[80, 82]));
+    act(plan, 14_947_767, 2, publish(1, &[80]));
     act(plan, 15_083_688, 2, Act::Subscribe { service: 0 });
+
     act(plan, 20_000_000, 0, Act::KeepUpdating);
     act(plan, 20_000_000, 1, Act::KeepUpdating);
     act(plan, 20_000_000, 2, Act::KeepUpdating);
+
     fault(
         plan,
         21_399_321,
@@ -371,6 +293,7 @@ fn a_forwarded_write_is_not_repeated_when_its_answer_is_overtaken() {
     fault(plan, 23_973_092, 8_197_888, Fault::Cut { from: 3, to: 2 });
     fault(plan, 23_973_092, 8_197_888, Fault::Cut { from: 3, to: 4 });
     fault(plan, 31_325_597, 4_290_688, Fault::Pause { host: 2 });
+
     assert_eq!(run::run(plan).failure, None);
 }
 
@@ -385,17 +308,14 @@ fn a_provider_that_answers_and_then_moves_at_once_is_no_longer_suspected() {
         3,
         67_000_000,
     );
-    let publish = |service, ports: &[u16], shared| Act::Publish {
-        service,
-        ports: ports.to_vec(),
-        shared,
-    };
 
     act(plan, 11_238_000, 0, Act::Begin);
-    act(plan, 11_379_000, 0, publish(1, &[80, 82], false));
+    act(plan, 11_379_000, 0, publish(1, &[80, 82]));
+
     fault(plan, 22_595_000, 44_400_000, Fault::Split { set: 2 });
     fault(plan, 41_448_000, 25_550_000, Fault::Split { set: 1 });
     act(plan, 47_849_000, 0, Act::Freeze(10_000_000));
-    act(plan, 55_908_000, 0, publish(2, &[80], true));
+    act(plan, 55_908_000, 0, publish_shared(2, &[80]));
+
     assert_eq!(run::run(plan).failure, None);
 }

@@ -21,6 +21,9 @@ use crate::{
     world::World,
 };
 
+/// Prints all events of the seed in `SIM_SEED`.
+pub const REPLAY_COMMAND: &str = "cargo test -p roster-sim replay -- --ignored --nocapture";
+
 pub struct Outcome {
     pub failure: Option<String>,
     /// Simulated seconds, multiplied by the number of hosts.
@@ -34,16 +37,16 @@ pub struct Outcome {
 
 /// Runs a plan. A panic counts as a failure.
 pub fn run(plan: &Plan) -> Outcome {
-    run_world(plan, World::new(plan, false, None))
+    run_world(plan, World::new(plan))
 }
 
 pub fn run_traced(plan: &Plan) -> Outcome {
-    run_world(plan, World::new(plan, true, None))
+    run_world(plan, World::new(plan).traced())
 }
 
 /// Runs a plan in which all nodes have this bug.
 pub fn run_with(plan: &Plan, bug: DeliberateBug) -> Outcome {
-    run_world(plan, World::new(plan, false, Some(bug)))
+    run_world(plan, World::new(plan).with_bug(bug))
 }
 
 /// The first seed that fails with this bug, and does not fail without it.
@@ -167,10 +170,7 @@ pub fn explain(plan: &Plan) -> String {
     };
     let (plan, failure) = quietly(|| shrink(plan, &failure));
     let hosts = plan.skews.len();
-    format!(
-        "{plan}\n{failure}\nagain: HOSTS={hosts} SIM_SEED={seed}{origins} cargo test -p \
-         roster-sim replay -- --nocapture\n"
-    )
+    format!("{plan}\n{failure}\nagain: HOSTS={hosts} SIM_SEED={seed}{origins} {REPLAY_COMMAND}\n")
 }
 
 /// Hides the messages of panics, because they are reported as failures.

@@ -2,6 +2,7 @@
 //! `roster chaos`, with hosts counted from 0.
 
 use roster_engine::node::NodeSettings;
+use roster_engine_test_support::is_thorough;
 
 use crate::{
     client::Kind,
@@ -34,6 +35,7 @@ pub fn short_plan(seed: u64, hosts: usize, clients: &[Kind]) -> Plan {
         actions: Vec::new(),
         heal_at: at(12_000),
         ends_at: at(12_000) + SETTLES,
+        is_sampled: !is_thorough(),
     };
     (0..clients.len()).for_each(|client| act(&mut plan, at(0) - 3 * SECOND, client, Act::Begin));
     plan

@@ -1,6 +1,7 @@
 //! Creates the actions of a plan.
 
-use roster_engine::{node::NodeSettings, test_support::Chance};
+use roster_engine::node::NodeSettings;
+use roster_engine_test_support::Chance;
 
 use crate::{
     event::{MILLI, Micros, SECOND},

@@ -412,30 +412,27 @@ impl World {
     }
 }
 
-/// The instances that `client` publishes. Their weight is the revision, so that readers can see it.
-pub fn content(
-    client: usize,
-    revision: u32,
-    ports: &[u16],
-    shared: bool,
-    batch: bool,
-) -> Published {
-    let ip = if shared {
-        SHARED_IP.into()
-    } else {
-        client_ip(client).into()
-    };
-    let one = |port: &u16| Instance {
-        ip,
-        port: *port,
+/// An instance of `client`. Its weight is the revision, so that readers can see it.
+pub fn instance(client: usize, revision: u32, port: u16) -> Instance {
+    Instance {
+        ip: client_ip(client).into(),
+        port,
         weight: revision.into(),
         ..Instance::default()
-    };
-    if batch {
-        let instances = ports.iter().map(|port| one.clone()(port));
-        return Published::Batch(instances.collect());
     }
-    Published::One(one(&ports[0]))
+}
+
+/// The instances that `client` publishes. With `shared`, they have the address that several
+/// clients publish.
+pub fn instances(client: usize, revision: u32, ports: &[u16], shared: bool) -> Vec<Instance> {
+    let at_port = |port: &u16| {
+        let mut instance = instance(client, revision, *port);
+        if shared {
+            instance.ip = SHARED_IP.into();
+        }
+        instance
+    };
+    ports.iter().map(at_port).collect()
 }
 
 fn session_input(id: ClientId, client: usize, request: &Request) -> Input {
@@ -447,7 +444,12 @@ fn session_input(id: ClientId, client: usize, request: &Request) -> Input {
             shared,
             batch,
         } => {
-            let content = content(client, *revision, ports, *shared, *batch);
+            let mut instances = instances(client, *revision, ports, *shared);
+            let content = if *batch {
+                Published::Batch(instances.into())
+            } else {
+                Published::One(instances.remove(0))
+            };
             Input::write(id, service(*to), WriteOperation::Register(content))
         }
         Request::Withdraw { service: of, .. } => {

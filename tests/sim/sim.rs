@@ -2,8 +2,8 @@
 //!
 //! `cargo test -p roster-sim` runs some seeds, and `make sim SEEDS=1000 FROM=1` runs more. A
 //! failing seed is shortened and printed.
-//! `SIM_SEED=17 cargo test -p roster-sim replay -- --nocapture` prints all events of a seed. With
-//! `SIM_SHORT=1` it first shortens the plan.
+//! `SIM_SEED=17 cargo test -p roster-sim replay -- --ignored --nocapture` prints all events of a
+//! seed. With `SIM_SHORT=1` it first shortens the plan.
 
 #![allow(clippy::print_stdout, reason = "it prints reports for developers")]
 
@@ -38,16 +38,19 @@ mod world;
 
 use std::{env, sync::Arc};
 
+use roster_engine_test_support::few_or_all;
 use roster_model::{ClientId, PublicationId, ServiceKey};
 
-use crate::{deliberate_bug::DeliberateBug, plan::Plan, properties::Moves};
+use crate::{
+    deliberate_bug::DeliberateBug, event::SECOND, plan::Plan, properties::Moves,
+    script::FAULTS_FROM,
+};
 
 /// An address that several clients publish.
 const SHARED_IP: &str = "10.9.9.9";
 /// The number of failing seeds that are shortened and printed.
 const EXPLAINED: usize = 3;
-/// The number of seeds that `cargo test` runs, and that `make verify-all` runs.
-const FEW_SEEDS: u64 = 6;
+/// The number of seeds that `make verify-all` runs.
 const SEEDS: u64 = 120;
 
 /// The address of a client. It publishes this one unless it uses the shared one.
@@ -109,7 +112,7 @@ fn sweep(plan: fn(u64) -> Plan, from: u64, count: u64) {
 
 #[test]
 fn seeds() {
-    sweep(Plan::new, 1, FEW_SEEDS);
+    sweep(Plan::new, 1, few_or_all(1, 6));
 }
 
 #[test]
@@ -120,8 +123,11 @@ fn many() {
 
 #[test]
 fn the_same_seed_gives_the_same_run() {
-    let plan = Plan::new(1);
+    let mut plan = Plan::new(1);
+    plan.ends_at = few_or_all(FAULTS_FROM + 20 * SECOND, plan.ends_at);
+
     let (first, second) = (run::run_traced(&plan), run::run_traced(&plan));
+
     assert!(first.trace.len() > 100, "too few events");
     let differs = first.trace.iter().zip(&second.trace).find(|(a, b)| a != b);
     assert_eq!((differs, first.trace.len()), (None, second.trace.len()));
@@ -156,11 +162,16 @@ fn all_bugs_are_found() {
 
 /// Prints all events of the seed in `SIM_SEED`.
 #[test]
+#[ignore = "repeats the seed in SIM_SEED"]
 fn replay() {
     let Ok(seed) = env::var("SIM_SEED") else {
-        return;
+        panic!(
+            "name a seed, for example: SIM_SEED=17 {}",
+            run::REPLAY_COMMAND
+        );
     };
     let seed = seed.parse().expect("a number");
+
     let mut plan = if env::var("SIM_ORIGINS").is_ok() {
         origins::plan(seed)
     } else {
@@ -171,11 +182,13 @@ fn replay() {
     {
         plan = shrink::shrink(&plan, &failure).0;
     }
+
     let outcome = run::run_traced(&plan);
     println!("{plan}");
     for line in &outcome.trace {
         println!("{line}");
     }
     println!("excuses: {:?}", outcome.excuses);
+
     assert_eq!(outcome.failure, None, "seed {seed}");
 }

@@ -84,7 +84,7 @@ impl Queue {
 }
 
 impl World {
-    pub fn new(plan: &Plan, traced: bool, bug: Option<DeliberateBug>) -> Self {
+    pub fn new(plan: &Plan) -> Self {
         let hosts = plan.skews.len();
         let clients = plan.clients.iter().enumerate();
         let mut world = Self {
@@ -99,10 +99,10 @@ impl World {
             properties: Properties::default(),
             databases: Databases::new(plan),
             origins: plan.origins.map(|how| Origins::new(plan, how)),
-            trace: traced.then(Vec::new),
+            trace: None,
             failure: None,
             excuses: RefCell::default(),
-            bug,
+            bug: None,
             sent_states: SentStates::new(),
             outputs: Vec::new(),
             last_number: 0,
@@ -122,6 +122,18 @@ impl World {
         world.at(CHECK_PERIOD, Event::Check);
         world.follow_origins();
         world
+    }
+
+    /// Records all events.
+    pub fn traced(mut self) -> Self {
+        self.trace = Some(Vec::new());
+        self
+    }
+
+    /// Gives all nodes this bug.
+    pub fn with_bug(mut self, bug: DeliberateBug) -> Self {
+        self.bug = Some(bug);
+        self
     }
 
     /// Runs until the end of the plan, or until the first failure.

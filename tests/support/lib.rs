@@ -1,7 +1,7 @@
 //! What the test programs in `tests/` and the fuzz targets share.
 //!
 //! This crate depends on the whole server. Helpers that need only the engine are in
-//! `roster_engine::test_support`, so that its tests and its simulator stay small builds.
+//! `roster-engine-test-support`, so that its tests and its simulator stay small builds.
 
 pub mod decoder;
 mod handlers;

@@ -1,6 +1,9 @@
 //! A client that watches services over HTTP, and applies all events.
 
-use std::{collections::BTreeMap, time::Duration};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    time::Duration,
+};
 
 use roster_net::http::plaintext_client_builder;
 use serde_json::Value;
@@ -97,13 +100,11 @@ impl Watch {
                     if data["replace"] == true {
                         ports.clear();
                     }
-                    let port = |one: &Value| one["port"].as_u64().expect("a port");
-                    let [hosts, removed] =
-                        ["hosts", "removed"].map(|list| data[list].as_array().expect("a list"));
-                    ports.retain(|known| {
-                        !hosts.iter().chain(removed).any(|one| port(one) == *known)
-                    });
-                    ports.extend(hosts.iter().map(port));
+
+                    let (hosts, removed) = (ports_in(&data["hosts"]), ports_in(&data["removed"]));
+                    let changed: BTreeSet<u64> = hosts.iter().copied().chain(removed).collect();
+                    ports.retain(|known| !changed.contains(known));
+                    ports.extend(hosts);
                     ports.sort_unstable();
                 }
                 "gone" => drop(self.known.remove(&name)),
@@ -128,4 +129,12 @@ impl Watch {
             self.follow().await;
         }
     }
+}
+
+fn ports_in(instances: &Value) -> Vec<u64> {
+    let instances = instances.as_array().expect("a list");
+    instances
+        .iter()
+        .map(|instance| instance["port"].as_u64().expect("a port"))
+        .collect()
 }

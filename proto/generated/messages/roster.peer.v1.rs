@@ -119,7 +119,7 @@ pub struct Heartbeat {
     /// How many other members the sender has.
     #[prost(uint32, tag = "11")]
     pub peer_count: u32,
-    /// Absent if the sender has an older release.
+    /// Absent until the sender has assessed itself.
     #[prost(message, optional, tag = "20")]
     pub health: ::core::option::Option<HealthReport>,
 }
@@ -328,7 +328,7 @@ pub struct Publication {
     /// Steady time. Of two instances with the same address, lists show the one with the higher rank.
     #[prost(fixed64, tag = "4")]
     pub rank: u64,
-    /// When the owner found that the client does not answer, in seconds since 1970. Zero while it answers. Since cluster version 5.
+    /// When the owner found that the client does not answer, in seconds since 1970. Zero while it answers.
     #[prost(uint32, tag = "5")]
     pub suspected_at: u32,
 }

@@ -41,11 +41,9 @@ pub struct StatusAnswer {
     pub members: ::prost::alloc::vec::Vec<u64>,
     #[prost(uint64, tag = "7")]
     pub members_at: u64,
-    /// The newest cluster version that the node understands, and the newest that it allows. They differ only in early builds.
+    /// The newest cluster version that the node understands.
     #[prost(uint32, tag = "8")]
     pub newest_version: u32,
-    #[prost(uint32, tag = "9")]
-    pub allowed_version: u32,
     /// The cluster version that it has applied. 0 if it is no member.
     #[prost(uint32, tag = "10")]
     pub version: u32,

@@ -11,11 +11,8 @@ use domain::{
     rdata::{A, Aaaa, Soa, Srv},
 };
 use fastrand::Rng;
-use roster_engine::{
-    node::{Input, Membership, Node, NodeSettings, WriteOperation},
-    state_machine::StandaloneMachine,
-    task::steps,
-};
+use roster_engine::node::{Input, Membership, Node, NodeSettings, WriteOperation};
+use roster_engine_test_support::StandaloneMachine;
 use roster_model::{
     Attributes, Instance, MetadataOperation, NodeId, Now, Proposal, Published, ServiceKey,
     ServiceMetadata, Tick,
@@ -723,7 +720,10 @@ fn raw(scene: &mut DnsFixture, asked: &[u8]) -> Option<Vec<u8>> {
 }
 
 #[test]
+#[cfg(debug_assertions)] // A release build counts no steps.
 fn an_unchanged_service_is_not_read_again() {
+    use roster_engine::task::steps;
+
     let mut scene = DnsFixture::new();
     scene.register("orders", many(1_000));
     scene.srv("orders.service.nacos");

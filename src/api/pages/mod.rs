@@ -168,13 +168,16 @@ mod tests {
             node: NodeId(1),
             since: 1,
         };
-        let peer = |address: &str, skewed| Peer {
+        let peer = |address: &str| Peer {
             state: MemberState::Up,
             phase: Phase::Serving,
-            skewed,
             ..Peer::unheard(address.into())
         };
-        let peers = vec![peer("n1:1", false), peer("n2:1", true)];
+        let skewed = Peer {
+            skewed: true,
+            ..peer("n2:1")
+        };
+        let peers = vec![peer("n1:1"), skewed];
         let mut cluster = Cluster {
             this,
             address: "own:1".into(),

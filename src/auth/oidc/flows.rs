@@ -411,7 +411,7 @@ impl Authorizer {
             let provider = self.provider()?;
             provider.check_rate_limit(sender)?;
             let (_, client) = provider.client().await?;
-            // A code from a node of an older release has no verifier.
+            // Only a made-up code lacks the verifier, and the provider refuses such a code.
             let (device_code, verifier) =
                 code.rsplit_once(VERIFIER_SEPARATOR).unwrap_or((code, ""));
             let authorization = provider.device_authorization(device_code);
@@ -429,11 +429,10 @@ impl Authorizer {
                 pending()
             };
             let timeout = None;
-            let mut request = client.exchange_device_access_token(&authorization);
-            if !verifier.is_empty() {
-                request = request.add_extra_param("code_verifier", verifier);
-            }
-            let polling = request.request_async(&http, sleep_for_ever, timeout);
+            let polling = client
+                .exchange_device_access_token(&authorization)
+                .add_extra_param("code_verifier", verifier)
+                .request_async(&http, sleep_for_ever, timeout);
             let response = tokio::select! {
                 response = polling => response,
                 length = first_pause.wait() => return http.status_from_pause(*length),

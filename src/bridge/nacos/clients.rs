@@ -44,8 +44,7 @@ impl NacosServer {
 
         let connections = self.connections().await?;
         for (id, connection) in &connections {
-            // Nacos nests the details in `meta_info`. Older releases of Roster do not.
-            let about = connection.meta_info.as_deref().unwrap_or(connection);
+            let about = &connection.meta_info;
             let agent = about.version.as_deref().unwrap_or_default();
             let app = about.app_name.as_deref().unwrap_or_default();
             let source = about

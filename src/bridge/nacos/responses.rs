@@ -125,11 +125,17 @@ pub(super) struct MemberEntry {
     pub(super) state: CompactString,
 }
 
-/// A gRPC connection. Nacos describes it in `meta_info`, and an older Roster at the top.
+/// A gRPC connection.
 #[derive(Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub(super) struct ConnectionEntry {
-    pub(super) meta_info: Option<Box<ConnectionEntry>>,
+    pub(super) meta_info: ConnectionDetails,
+}
+
+/// What a client has said about itself when it connected.
+#[derive(Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub(super) struct ConnectionDetails {
     pub(super) version: Option<CompactString>,
     pub(super) app_name: Option<CompactString>,
     pub(super) labels: Labels,
@@ -300,10 +306,7 @@ mod tests {
                 "/v2/core/loader/current" | "/v3/admin/core/loader/current" => {
                     let all: BTreeMap<String, ConnectionEntry> =
                         serde_json::from_str(data).expect("connections");
-                    assert!(
-                        all.into_values()
-                            .all(|one| one.meta_info.is_some_and(|about| about.version.is_some()))
-                    );
+                    assert!(all.into_values().all(|one| one.meta_info.version.is_some()));
                 }
                 _ => reads::<ConfigDetail>(data, "content"),
             }

@@ -6,7 +6,7 @@ use anyhow::{Context, Result, bail, ensure};
 use bytes::Bytes;
 use reqwest::{Method, Url};
 use roster_harness::client::{AccessToken, EndpointTls, NacosClient, ignore_pushes};
-use roster_model::{ClusterVersion, GRPC_OFFSET};
+use roster_model::GRPC_OFFSET;
 use roster_net::http::client_builder;
 use roster_process::login_of_commands;
 use roster_schema::{ClusterStatus, NoInput, endpoints};
@@ -81,10 +81,6 @@ pub(super) async fn connect(args: &ChaosArgs, namespace: &str) -> Result<Target>
     }
     if statuses.len() == target.nodes.len() {
         target.kind = TargetKind::Deployed;
-        target.is_current_release = statuses
-            .iter()
-            .filter_map(|status| status.raft.member.as_ref()?.version)
-            .any(|version| version >= ClusterVersion::V5.0);
         identify_members(&mut target.nodes, &statuses)?;
     } else {
         ensure!(
@@ -147,7 +143,6 @@ fn build_target(args: &ChaosArgs, namespace: &str) -> Result<Target> {
     }
     Ok(Target {
         kind: TargetKind::Foreign,
-        is_current_release: false,
         timing,
         nodes,
         http,

@@ -19,13 +19,7 @@ impl Injector {
     /// failed, and for `BROKEN` more. Then repairs the disk and restarts the node. The result has
     /// no evidence if the node reported nothing within `NOTICED`.
     pub(super) async fn break_disk(&mut self, node: usize, fault: ShimFault) -> Result<Injection> {
-        let forwards_writes = self.target.is_current_release;
-        let effect = if forwards_writes {
-            Effect::NoDisk
-        } else {
-            Effect::NoVote
-        };
-        let _outage = self.journal.outage(node, effect);
+        let _outage = self.journal.outage(node, Effect::NoDisk);
         self.shim(node)?.set(fault)?;
 
         let report = retry(NOTICED, || async {

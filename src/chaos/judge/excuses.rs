@@ -101,7 +101,7 @@ pub(super) fn excuse_ghost(history: &FaultHistory, ghost: &Ghost) -> Option<Excu
     }
 
     if ghost.death.owner.is_none()
-        && history.is_current_release
+        && history.is_roster
         && seconds_held(history, ghost) > LONGEST_HEARTBEAT_HOLD + GHOST_MARGIN
     {
         return None;
@@ -269,7 +269,7 @@ fn cut_outlasts_lease(history: &FaultHistory, cut: &Outage, absence: &Absence, l
     );
     // A lease counts from the last heartbeat, which may be 5 s older than the cut.
     let silence = so_far.length() + GHOST_MARGIN;
-    if !history.is_current_release {
+    if !history.is_roster {
         return silence >= lease;
     }
 

@@ -145,8 +145,8 @@ pub(crate) struct FaultHistory {
     pub stalls: Vec<Period>,
     /// Whether the nodes run on that machine, and so stall with it.
     pub is_local: bool,
-    /// False for an earlier release or another registry, which have wider limits.
-    pub is_current_release: bool,
+    /// False for another registry, which has wider limits.
+    pub is_roster: bool,
     pub timing: Timing,
 }
 
@@ -162,7 +162,7 @@ impl FaultHistory {
             outages: Vec::new(),
             stalls: Vec::new(),
             is_local: false,
-            is_current_release: true,
+            is_roster: true,
             timing: Timing::Judged,
         }
     }

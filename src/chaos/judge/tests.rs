@@ -235,9 +235,9 @@ fn a_long_cut_excuses_gaps_only_in_the_lists_of_the_cut_off_node() {
 }
 
 #[test]
-fn an_earlier_release_may_lack_a_provider_after_a_cut_has_outlasted_its_lease() {
+fn another_registry_may_lack_a_provider_after_a_cut_has_outlasted_its_lease() {
     let mut cut = history(&[(1, Effect::CutOff, 100.0, 175.0)]);
-    cut.is_current_release = false;
+    cut.is_roster = false;
     assert_broken(&cut, absence(120.0), Promise::Callable);
     assert_excused(&cut, absence(135.0), Excuse::LeaseRanOut);
     assert_broken(&cut, absence(190.0), Promise::Callable);

@@ -139,8 +139,8 @@ impl ChaosReport {
             let reason = "persistent instances: this registry cannot turn their probes off";
             coverage.skipped.push(reason.to_owned());
         }
-        if !target.is_current_release {
-            let reason = "providers that freeze and resume: that needs Roster's cluster version 5";
+        if !target.is_roster() {
+            let reason = "providers that freeze and resume: only Roster suspects them";
             coverage.skipped.push(reason.to_owned());
         }
 
@@ -329,7 +329,7 @@ fn find_missing_evidence(
         if deadline.promise() != promise || (is_persistent && !coverage.has_persistent_instances) {
             continue;
         }
-        if deadline.needs_suspicion() && !records.history.is_current_release {
+        if deadline.needs_suspicion() && !records.history.is_roster {
             continue;
         }
         if observed <= deadline.seconds() {

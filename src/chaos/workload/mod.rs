@@ -192,7 +192,7 @@ impl ChaosWorkload {
         }
         self.client_tasks
             .spawn(dying::run(self.target.clone(), self.checker.clone()).boxed());
-        if self.target.is_current_release && self.target.timing == Timing::Judged {
+        if self.target.is_roster() && self.target.timing == Timing::Judged {
             self.client_tasks
                 .spawn(freezing::run(self.target.clone(), self.checker.clone()).boxed());
         }
@@ -235,7 +235,7 @@ impl ChaosWorkload {
                 sdk.behavior = ReconnectBehavior::Pinned;
             }
             sdk.holds.watched = ephemeral_services(self.target.kind);
-            if self.target.is_current_release {
+            if self.target.is_roster() {
                 sdk.holds.watched.push(FREEZING.to_owned());
             }
             if self.may_persist_instances {

@@ -52,10 +52,12 @@ pub(crate) enum HandshakeError {
     /// The other side sends something else than a handshake.
     #[error("the other side does not speak the cluster protocol of Roster: {0}")]
     Illegible(#[from] MessageError),
-    /// The other node has another version of the protocol.
+    /// The other node has another version of the protocol. The text names neither side as "this
+    /// node", because both write it to their logs.
     #[error(
-        "the other node speaks version {0} of the cluster protocol, and this node speaks version \
-         {PROTOCOL_VERSION}"
+        "the two nodes run releases of Roster that cannot form a cluster (versions {0} and \
+         {PROTOCOL_VERSION} of the cluster protocol). Stop all nodes, give them the same binary, \
+         and start them again (docs/guides/upgrade.md)"
     )]
     Version(u32),
     /// The other node belongs to another cluster.
@@ -124,6 +126,19 @@ impl From<io::Error> for HandshakeError {
 }
 
 impl HandshakeError {
+    /// The error for a refusal by the other node, which gave the reason `why`.
+    fn from_refusal(why: &str) -> Self {
+        // Up to version 6 of the protocol, a node names its version without saying what to do.
+        if let Some((_, version)) = why.split_once("protocol, and this node speaks version ")
+            && let Ok(version) = version.parse()
+        {
+            return Self::Version(version);
+        }
+
+        // The reason goes into the log, and the other side may be anybody.
+        Self::RefusedByPeer(why.replace(char::is_control, " "))
+    }
+
     /// The gRPC status for this error.
     pub(super) fn status(&self) -> Status {
         let code = match self {
@@ -446,10 +461,7 @@ async fn receive(socket: &mut (impl AsyncRead + Unpin)) -> Result<Step, Handshak
         .and_then(|handshake| handshake.step);
 
     match step.ok_or(MessageError::Missing("a step of the handshake"))? {
-        // The reason goes into the log, and the other side may be anybody.
-        Step::Refusal(why) => Err(HandshakeError::RefusedByPeer(
-            why.replace(char::is_control, " "),
-        )),
+        Step::Refusal(why) => Err(HandshakeError::from_refusal(&why)),
         step => Ok(step),
     }
 }

@@ -13,9 +13,7 @@ use std::{collections::BTreeMap, time::Duration};
 use compact_str::CompactString;
 use futures_util::future::join_all;
 use openraft::errors::{InitializeError, RaftError};
-use roster_model::{
-    ClusterVersion, DataTooOld, Millis, NodeId, Suffrage, limits::OPERATION_TIMEOUT,
-};
+use roster_model::{ClusterVersion, Millis, NodeId, Suffrage, limits::OPERATION_TIMEOUT};
 use roster_net::is_refused;
 use roster_runtime::random_bits;
 use roster_wire::{
@@ -71,16 +69,14 @@ pub(super) struct NodeStatus {
     pub(super) members_at: u64,
     /// The main addresses of these members.
     pub(super) addresses: Vec<String>,
-    /// The newest cluster version that it understands, and the newest that it allows. They differ
-    /// only in early builds, which had a setting for that.
+    /// The newest cluster version that it understands.
     pub(super) newest_version: ClusterVersion,
-    pub(super) allowed_version: ClusterVersion,
     /// The cluster version that it has applied.
     pub(super) version: ClusterVersion,
     /// Its applied state, and whether its history contradicts the checkpoint in the request.
     pub(super) applied: Checkpoint,
     pub(super) contradicts: bool,
-    /// The main address that it advertises. Empty if its release does not say.
+    /// The main address that it advertises.
     pub(super) advertised: String,
     has_quorum: bool,
     has_user_data: bool,
@@ -548,10 +544,6 @@ fn plan_join(member: &NodeStatus, running: Option<&RunningRaft>) -> BootstrapSte
         );
     }
 
-    if let Err(why) = check_not_too_old(member) {
-        return BootstrapStep::Wait(format!("cannot join {}: {why}", member.address));
-    }
-
     // Ask the leader if one is known. But a single member may have stored an address that only its
     // own machine reaches, so it is asked at the address where it has just answered.
     if member.leader.is_empty() || member.members.len() == 1 {
@@ -559,25 +551,6 @@ fn plan_join(member: &NodeStatus, running: Option<&RunningRaft>) -> BootstrapSte
     } else {
         BootstrapStep::Join(member.leader.as_str().into())
     }
-}
-
-/// Fails with the reason if the data or the binary of `member` is too old for this node.
-fn check_not_too_old(member: &NodeStatus) -> Result<(), String> {
-    // A node reports its version only while Raft runs there.
-    if member.group().is_some() {
-        DataTooOld::check(member.version).map_err(|error| error.to_string())?;
-    }
-
-    // The check above passes a group whose version was never raised, however old its binaries are.
-    if member.newest_version < ClusterVersion::OLDEST {
-        return Err(format!(
-            "it understands only cluster versions up to {}, and this node needs at least {} \
-             (docs/reference/compatibility.md)",
-            member.newest_version,
-            ClusterVersion::OLDEST
-        ));
-    }
-    Ok(())
 }
 
 fn decode_status(
@@ -603,15 +576,13 @@ fn decode_status(
         members_at: answer.members_at,
         addresses: answer.addresses,
         newest_version: ClusterVersion(answer.newest_version),
-        allowed_version: ClusterVersion(answer.allowed_version),
         version: ClusterVersion(answer.version),
         is_leaderless: answer.is_leaderless,
         sync_latency: Duration::from_millis(answer.sync_latency),
         applied: answer.applied.map(Checkpoint::decode).unwrap_or_default(),
         contradicts: answer.contradicts,
         advertised: answer.address,
-        // An older release says only whether it has a leader.
-        has_quorum: answer.has_quorum || !answer.is_leaderless,
+        has_quorum: answer.has_quorum,
         has_user_data: answer.has_user_data,
         callers: answer.callers,
         evicted: answer.evicted,
@@ -623,68 +594,4 @@ fn decode_status(
         has_key: answer.has_key,
         lacks_key: answer.lacks_key,
     })
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    const ADDRESS: &str = "n1:8848";
-    const TOO_OLD: ClusterVersion = ClusterVersion(ClusterVersion::OLDEST.0 - 1);
-
-    /// The only member of a group whose data has `version`.
-    fn member(version: ClusterVersion) -> NodeStatus {
-        let answer = proto::StatusAnswer {
-            identity: Some(MemberIdentity { group: 7, id: 1 }.encode()),
-            node: Some(roster_wire::peer::encode_node(NodeId(1))),
-            has_data: true,
-            members: vec![1],
-            version: version.0,
-            newest_version: ClusterVersion::NEWEST.0,
-            ..proto::StatusAnswer::default()
-        };
-        decode_status(ADDRESS.into(), answer).expect("a complete answer")
-    }
-
-    /// Where a new node asks to join if `member` is its only seed, or why it waits.
-    fn join_address(member: &NodeStatus) -> Result<CompactString, String> {
-        match plan_join(member, None) {
-            BootstrapStep::Join(address) => Ok(address),
-            BootstrapStep::Wait(why) => Err(why),
-            BootstrapStep::Bootstrap(_) => panic!("a group exists already"),
-        }
-    }
-
-    #[test]
-    fn joins_a_new_group_and_one_with_a_supported_version() {
-        for version in [ClusterVersion::FIRST, ClusterVersion::OLDEST] {
-            assert_eq!(join_address(&member(version)), Ok(ADDRESS.into()));
-        }
-    }
-
-    #[test]
-    fn waits_if_the_data_of_the_group_is_too_old() {
-        let error = DataTooOld::check(TOO_OLD).expect_err("too old");
-        assert_eq!(
-            join_address(&member(TOO_OLD)),
-            Err(format!("cannot join {ADDRESS}: {error}"))
-        );
-    }
-
-    #[test]
-    fn waits_if_a_group_that_was_never_raised_has_old_binaries() {
-        let mut member = member(ClusterVersion::FIRST);
-        member.newest_version = TOO_OLD;
-
-        let why = join_address(&member).expect_err("waits");
-        assert!(why.contains(&format!("versions up to {TOO_OLD}")), "{why}");
-    }
-
-    #[test]
-    fn ignores_the_missing_version_of_a_node_where_raft_does_not_run() {
-        let mut member = member(ClusterVersion(0));
-        member.identity = None;
-
-        assert_eq!(join_address(&member), Ok(ADDRESS.into()));
-    }
 }

@@ -6,7 +6,7 @@
 
 use std::{collections::BTreeMap, time::Duration};
 
-use roster_model::{ClusterVersion, EvictedMember, EvictionOperation, Millis, Proposal};
+use roster_model::{EvictedMember, EvictionOperation, Millis, Proposal};
 use tokio::time::Instant;
 
 use crate::raft::{
@@ -106,10 +106,7 @@ impl Group {
     /// If this node leads, evicts the dead non-voters. After a failure the next check tries again.
     pub(super) async fn evict_dead_non_voters(&self, running: &RunningRaft) {
         let timeout = self.settings.non_voter_timeout;
-        if !running.raft.is_leader()
-            || running.shared.version() < ClusterVersion::V5
-            || running.dead_non_voters(timeout).is_empty()
-        {
+        if !running.raft.is_leader() || running.dead_non_voters(timeout).is_empty() {
             return;
         }
 

@@ -120,7 +120,7 @@ impl Group {
                 let call = self.control.hedged(&address, |mut client| async move {
                     client.probe_leader(request).await
                 });
-                // A voter that is dead, or of a release without this call, confirms nothing.
+                // A voter that is dead confirms nothing.
                 (id, call.await.unwrap_or_default())
             });
         }

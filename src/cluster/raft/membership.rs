@@ -20,7 +20,7 @@ use openraft::{
     errors::{ChangeMembershipError, ClientWriteError, ForwardToLeader, RaftError},
 };
 use roster_model::{
-    BinaryTooOld, ClusterVersion, EvictionOperation, StoreState, Suffrage,
+    BinaryTooOld, EvictionOperation, StoreState, Suffrage,
     limits::{CLUSTER_SIZE, OPERATION_TIMEOUT},
 };
 use roster_wire::{
@@ -232,8 +232,7 @@ impl Group {
         }
 
         let node = self.fetch_status(address).await?;
-        let needed_version = running.shared.version().max(ClusterVersion::OLDEST);
-        BinaryTooOld::check(needed_version, node.newest_version)
+        BinaryTooOld::check(running.shared.version(), node.newest_version)
             .map_err(|error| format!("{address} cannot join: {error}"))?;
 
         let (id, suffrage) = self.add_as_learner(running, &node).await?;
@@ -266,7 +265,7 @@ impl Group {
         {
             return Ok((*id, member.suffrage));
         }
-        if !node.advertised.is_empty() && node.advertised != address {
+        if node.advertised != address {
             let advertised = &node.advertised;
             return Err(
                 format!("{address} advertises {advertised}; add it by that address").into(),

@@ -148,14 +148,7 @@ impl Consensus for Group {
                     non_voter: suffrage.is_non_voter(),
                 })
             }
-            MemberChange::FinishUpgrade => {
-                // The leader checks this too, but an older release does not know the request.
-                let running = self.running().map_err(GroupError::Unavailable)?;
-                self.check_all_upgraded(&running)
-                    .await
-                    .map_err(GroupError::Unavailable)?;
-                Change::FinishUpgrade(proto::FinishUpgrade {})
-            }
+            MemberChange::FinishUpgrade => Change::FinishUpgrade(proto::FinishUpgrade {}),
             MemberChange::Transfer(address) => Change::Transfer(proto::TransferTo {
                 address: address.unwrap_or_default(),
             }),

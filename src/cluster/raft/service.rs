@@ -193,7 +193,6 @@ impl Raft for RaftService {
                 .collect(),
             node: Some(encode_node(group.disk_id)),
             newest_version: group.settings.newest_version.0,
-            allowed_version: group.settings.newest_version.0,
             non_voter: group.bootstrap.suffrage.is_non_voter(),
             address: group.address().into(),
             has_key: group.has_key(),

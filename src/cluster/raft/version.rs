@@ -147,14 +147,14 @@ impl Group {
     /// allow. Logs which members prevent that, and asks them again every 2 s. Never returns.
     pub(super) async fn set_first_version(&self, running: &RunningRaft) {
         let mut logged_blockers = Vec::new();
-        while running.shared.version() == ClusterVersion::FIRST {
+        while !running.shared.version().was_raised() {
             let wait = running.raft.wait(None);
             let has_stopped = wait
                 .state(ServerState::Leader, "this node leads")
                 .await
                 .is_err();
             // Another leader may have raised the version meanwhile.
-            if has_stopped || running.shared.version() > ClusterVersion::FIRST {
+            if has_stopped || running.shared.version().was_raised() {
                 break;
             }
 
@@ -163,7 +163,7 @@ impl Group {
             {
                 tracing::info!(
                     ?members,
-                    "the cluster version stays: these members are too old, or do not answer"
+                    "the cluster version stays: these members do not answer"
                 );
                 logged_blockers = members;
             }
@@ -184,7 +184,7 @@ impl Group {
         let version = self.first_version(running).await?;
 
         // A leader that has not applied its whole log yet takes an upgraded cluster for a new one.
-        if self.catch_up().await.is_err() || running.shared.version() > ClusterVersion::FIRST {
+        if self.catch_up().await.is_err() || running.shared.version().was_raised() {
             return Ok(());
         }
 
@@ -213,15 +213,15 @@ impl Group {
 
     /// Fails with a message for the operator unless all members answer, and understand the same
     /// cluster versions.
-    pub(super) async fn check_all_upgraded(&self, running: &RunningRaft) -> Result<(), String> {
-        let (answers, silent) = self.ask_all(self.members_to_ask(running)).await;
+    async fn check_all_upgraded(&self, running: &RunningRaft) -> Result<(), String> {
+        let (answers, silent) = self.ask_all(running.other_addresses()).await;
         let own = self.settings.newest_version;
 
         let mut blockers = Vec::new();
         if answers.iter().any(|other| other.newest_version > own) {
             blockers.push(format!("{} runs an older release", self.address()));
         }
-        for other in answers.iter().filter(|other| other.allowed_version < own) {
+        for other in answers.iter().filter(|other| other.newest_version < own) {
             blockers.push(format!("{} runs an older release", other.address));
         }
         for (address, _) in silent {
@@ -245,15 +245,6 @@ impl Group {
             .map(drop)
     }
 
-    /// The other members that must agree to a raise. Dead non-voters must not hold back the very
-    /// version that their eviction needs.
-    fn members_to_ask(&self, running: &RunningRaft) -> Vec<CompactString> {
-        let dead = running.dead_non_voters(self.settings.non_voter_timeout);
-        let mut living = running.other_addresses();
-        living.retain(|address| dead.values().all(|member| member.address != *address));
-        living
-    }
-
     /// In a new, empty cluster: waits for the first raise of the cluster version, so that it does
     /// not look like an unfinished upgrade. Skips that if a member prevents the raise, and gives up
     /// after the `recovery` timeout. In any cluster it then waits until the registry shows all
@@ -274,28 +265,18 @@ impl Group {
     }
 
     /// Asks the members for the newest cluster version that all allow. The error lists the
-    /// members that prevent a raise, including those that do not answer, because they may come back
-    /// with an old binary.
+    /// members that do not answer. They prevent a raise, because they may come back with an old
+    /// binary.
     async fn first_version(
         &self,
         running: &RunningRaft,
     ) -> Result<ClusterVersion, Vec<CompactString>> {
-        let (answers, silent) = self.ask_all(self.members_to_ask(running)).await;
-
-        let mut allowed = self.settings.newest_version;
-        let mut blockers = Vec::new();
-        for other in answers {
-            allowed = allowed.min(other.allowed_version);
-            if other.allowed_version < ClusterVersion::OLDEST {
-                blockers.push(other.address);
-            }
+        let (answers, silent) = self.ask_all(running.other_addresses()).await;
+        if !silent.is_empty() {
+            return Err(silent.into_iter().map(|(address, _)| address).collect());
         }
-        blockers.extend(silent.into_iter().map(|(address, _)| address));
 
-        if blockers.is_empty() {
-            Ok(allowed)
-        } else {
-            Err(blockers)
-        }
+        let versions = answers.iter().map(|other| other.newest_version);
+        Ok(versions.fold(self.settings.newest_version, Ord::min))
     }
 }

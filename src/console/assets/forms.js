@@ -107,7 +107,7 @@ async function send({ method, path, input }, fingerprint, handling = "strict") {
   if (["not-logged-in", "token-invalid", "token-expired"].includes(answer.reason)) throw new Refusal(texts.loggedOut);
   if (answer.reason === "similar-name" && (await confirmedAsNew(answer.message))) return send({ method, path, input }, fingerprint, "lenient");
   if (!response.ok) throw new Refusal(answer.message, answer.reason);
-  if (answer.deregistered === false || answer.removed === false) throw new Refusal(texts.nothingRemoved);
+  if (answer.deregistered === false) throw new Refusal(texts.nothingRemoved);
   return answer;
 }
 

@@ -120,14 +120,17 @@ impl SelfPreservation {
 
 #[cfg(test)]
 mod tests {
-    use roster_model::{ClientId, Publication, Published, ServiceKey};
+    use roster_model::{ClientId, Published, ServiceKey};
 
     use super::*;
-    use crate::registry::{Registry, RegistryLimits};
+    use crate::{
+        registry::{Registry, RegistryLimits},
+        test_support::newest_publication,
+    };
 
     fn service_in(registry: &mut Registry, name: &str) -> ServiceNo {
         let key = ServiceKey::new("", "", name).expect("legal");
-        let publication = Publication::newest(Published::One(Default::default()));
+        let publication = newest_publication(Published::One(Default::default()));
         registry
             .register(&ClientId::address("10.0.0.1", 1), &key, publication)
             .expect("not refused")

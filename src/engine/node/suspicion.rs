@@ -1,7 +1,7 @@
 //! Writes the verdicts of the [`SuspicionDetector`](crate::health::SuspicionDetector) into the
 //! publications of their clients. Distro replicates them like any other change of the owner.
 
-use roster_model::{Cause, ClientId, ClusterVersion, Now, SuspicionTime, limits};
+use roster_model::{Cause, ClientId, Now, SuspicionTime, limits};
 
 use crate::{node::Node, registry::ServiceNo};
 
@@ -17,10 +17,7 @@ pub(super) struct PendingSuspicion {
 impl Node {
     /// Schedules the marking of a client's publications as suspected.
     pub(super) fn suspect(&mut self, now: Now, client: ClientId) {
-        // A member with an older release would drop the mark, and have other digests and lists.
-        if self.cluster_version >= ClusterVersion::V5 {
-            self.schedule_suspicion(client, Some(SuspicionTime::at(self.time(now))));
-        }
+        self.schedule_suspicion(client, Some(SuspicionTime::at(self.time(now))));
     }
 
     /// Ends the suspicion of a client, if there is one. The first batch is written at once, because

@@ -120,6 +120,7 @@ fn spelling_after(key: &str, before: &str) -> Option<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::test_support::few_or_all;
 
     #[test]
     fn all_spellings_are_found_in_byte_order_among_any_neighbours() {
@@ -131,7 +132,7 @@ mod tests {
         });
         let all: Vec<String> = all.chain([String::new(), "a".to_owned()]).collect();
         // Each name is there or not, depending on one bit of a number.
-        for seed in 0..2_000_u64 {
+        for seed in 0..few_or_all(100_u64, 2_000) {
             let bits = seed.wrapping_mul(0x9E37_79B9_7F4A_7C15);
             let kept = all
                 .iter()

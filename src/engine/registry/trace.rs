@@ -484,12 +484,13 @@ mod tests {
     use crate::{
         node::NodeSettings,
         registry::tests::{instance, key},
+        test_support::newest_publication,
     };
 
     /// The events when a replica of the ports 1 and 2 is changed, each with its port.
     fn events_of(change: impl FnOnce(&mut Publication)) -> Vec<(u16, EventKind)> {
         let mut registry = Registry::new(NodeSettings::DEFAULT.registry);
-        let mut publication = Publication::newest(Published::Batch([1, 2].map(instance).into()));
+        let mut publication = newest_publication(Published::Batch([1, 2].map(instance).into()));
         registry.replicate(&"a".into(), &key("s"), publication.clone());
         registry.enable_trace();
         change(&mut publication);

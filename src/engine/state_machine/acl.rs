@@ -2,9 +2,8 @@
 
 use compact_str::CompactString;
 use roster_model::{
-    ADMIN_ROLE, AccessError, AccessOperation, ClusterVersion, CommittedKey, CommittedValue,
-    Logouts, Millis, Outcome, Permission, RegistryError, Revocation, RoleMember, TokenId,
-    TokenKeys, User, limits,
+    ADMIN_ROLE, AccessError, AccessOperation, CommittedKey, CommittedValue, Logouts, Millis,
+    Outcome, Permission, RegistryError, Revocation, RoleMember, TokenId, TokenKeys, User, limits,
 };
 
 use crate::state_machine::apply::Edit;
@@ -132,9 +131,9 @@ impl Edit<'_> {
             return;
         };
 
-        // Older nodes know no limit, and all nodes must reach the same state.
-        let is_full =
-            keys.has_too_many_changed_users() && self.state.version() >= ClusterVersion::V5;
+        // The start of existing logs was applied without the limit, and a replay must give the same
+        // state.
+        let is_full = keys.has_too_many_changed_users() && self.state.version().was_raised();
         if !is_full && keys.changed_users.insert(user.into()) {
             self.put(CommittedValue::TokenKeys(keys));
         }
@@ -283,10 +282,10 @@ impl Edit<'_> {
 
 #[cfg(test)]
 mod tests {
-    use roster_model::Proposal;
+    use roster_model::{ClusterVersion, Proposal};
 
     use super::*;
-    use crate::state_machine::StandaloneMachine;
+    use crate::test_support::StandaloneMachine;
 
     fn user(name: &str) -> User {
         User::new(name, "hash")
@@ -410,7 +409,7 @@ mod tests {
 
     #[test]
     fn the_names_of_deleted_users_are_limited_and_no_revoked_token_returns() {
-        for (version, beyond_limit) in [(ClusterVersion::OLDEST, 2), (ClusterVersion::V5, 1)] {
+        for (version, beyond_limit) in [(ClusterVersion::FIRST, 2), (ClusterVersion::OLDEST, 1)] {
             let group = &mut StandaloneMachine::default();
             group.propose(Proposal::RaiseVersion(version));
             let names = (0..limits::CHANGED_USERS).map(|number| number.to_string().into());

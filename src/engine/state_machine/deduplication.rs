@@ -8,7 +8,7 @@
 
 use std::iter;
 
-use roster_model::{ClusterVersion, Outcome, ProposalId, limits};
+use roster_model::{Outcome, ProposalId, limits};
 use serde::{Deserialize, Serialize};
 
 use crate::state_machine::{State, apply::Edit};
@@ -24,8 +24,6 @@ pub(super) const ORIGINS: usize = 4 * limits::CLUSTER_SIZE;
 /// The same before the first raise of the cluster version. The start of existing logs was applied
 /// with this limit, and a replay must forget the same origins to give the same state.
 pub(super) const INITIAL_ORIGINS: usize = 32;
-/// The cluster version from which existing logs were applied with [`ORIGINS`].
-const ORIGINS_SINCE: ClusterVersion = ClusterVersion(3);
 /// How many outcomes each proposal may remove, so that no proposal takes long.
 const FORGOTTEN_AT_ONCE: usize = 4;
 
@@ -70,7 +68,7 @@ impl State {
 
     /// How many origins the cluster version lets this state remember.
     fn max_origins(&self) -> usize {
-        if self.version() >= ORIGINS_SINCE {
+        if self.version().was_raised() {
             ORIGINS
         } else {
             INITIAL_ORIGINS

@@ -13,13 +13,9 @@ mod configs;
 mod deduplication;
 mod instances;
 mod origins;
-#[cfg(any(test, feature = "test-support"))]
-mod standalone;
 mod state;
 #[cfg(test)]
 mod tests;
 
 pub use apply::ApplyResult;
-#[cfg(any(test, feature = "test-support"))]
-pub use standalone::StandaloneMachine;
 pub use state::{Pair, State};

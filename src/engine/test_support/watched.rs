@@ -6,7 +6,9 @@ use std::{collections::BTreeMap, sync::Arc};
 
 use roster_model::{Address, Instance, ServiceKey, ServiceMetadata};
 
-use crate::registry::{ServiceView, StateHash, Views, WatchEvent, WatchScope, Watcher, address};
+use roster_engine::registry::{
+    ServiceView, StateHash, Views, WatchEvent, WatchScope, Watcher, address,
+};
 
 /// A service as a watcher knows it.
 #[derive(Clone, Debug, Default, PartialEq)]

@@ -919,12 +919,9 @@ mod tests {
 
     use super::*;
 
-    fn member(skewed: bool) -> MemberDetail {
+    fn member() -> MemberDetail {
         MemberDetail {
-            peer: Peer {
-                skewed,
-                ..Peer::unheard("n2:8848".into())
-            },
+            peer: Peer::unheard("n2:8848".into()),
             heard: Some(3_000),
             ..MemberDetail::default()
         }
@@ -932,24 +929,22 @@ mod tests {
 
     #[test]
     fn members_are_judged_by_their_state_and_clock() {
-        let problem = |state, skewed| {
-            check_member(
-                Language::English,
-                &member(skewed),
-                state,
-                ClusterVerdict::Degraded,
-            )
-            .map(|finding| (finding.serious, finding.problem))
+        let mut skewed = member();
+        skewed.peer.skewed = true;
+        let problem = |member: &MemberDetail, state| {
+            check_member(Language::English, member, state, ClusterVerdict::Degraded)
+                .map(|finding| (finding.serious, finding.problem))
         };
-        assert_eq!(problem(HealthState::Healthy, false), None);
+
+        assert_eq!(problem(&member(), HealthState::Healthy), None);
         let down = "n2:8848 is down: it has not responded for 3 s".to_owned();
-        assert_eq!(problem(HealthState::Down, true), Some((true, down)));
+        assert_eq!(problem(&skewed, HealthState::Down), Some((true, down)));
         assert_eq!(
-            problem(HealthState::Suspect, false).map(|finding| finding.0),
+            problem(&member(), HealthState::Suspect).map(|finding| finding.0),
             Some(false)
         );
         assert!(
-            problem(HealthState::Healthy, true)
+            problem(&skewed, HealthState::Healthy)
                 .is_some_and(|(_, problem)| problem.contains("clock"))
         );
     }
@@ -960,12 +955,7 @@ mod tests {
             (ClusterVerdict::Degraded, "cluster remove"),
             (ClusterVerdict::NoQuorum, "cluster recover"),
         ] {
-            let finding = check_member(
-                Language::English,
-                &member(false),
-                HealthState::Down,
-                verdict,
-            );
+            let finding = check_member(Language::English, &member(), HealthState::Down, verdict);
             assert!(finding.expect("it is down").advice.contains(command));
         }
     }
@@ -999,10 +989,10 @@ mod tests {
 
     #[test]
     fn a_node_reports_its_state_and_a_missing_leader() {
-        let kinds = |state, has_leader, verdict| {
+        let kinds = |state, verdict| {
             let node = NodeHealth {
                 state,
-                has_leader,
+                has_leader: verdict != ClusterVerdict::NoQuorum,
                 ready: true,
                 ..NodeHealth::default()
             };
@@ -1010,13 +1000,13 @@ mod tests {
             Vec::from_iter(findings.into_iter().map(|finding| finding.kind))
         };
 
-        assert!(kinds(HealthState::Healthy, true, ClusterVerdict::Degraded).is_empty());
+        assert!(kinds(HealthState::Healthy, ClusterVerdict::Degraded).is_empty());
         assert_eq!(
-            kinds(HealthState::CatchingUp, true, ClusterVerdict::Degraded),
+            kinds(HealthState::CatchingUp, ClusterVerdict::Degraded),
             ["catching_up"]
         );
         assert_eq!(
-            kinds(HealthState::StoreStalled, false, ClusterVerdict::NoQuorum),
+            kinds(HealthState::StoreStalled, ClusterVerdict::NoQuorum),
             ["store_stalled", "no_leader", "stale_data"]
         );
 

@@ -14,7 +14,7 @@ const RETURN_MILLIS: Millis = 30_000;
 
 /// What the observing node knows of one member, or of itself.
 #[derive(Clone, Debug, Default)]
-pub struct Observation {
+pub(super) struct Observation {
     /// The main address of the member.
     pub address: CompactString,
     /// What the observer's failure detector says.
@@ -23,7 +23,7 @@ pub struct Observation {
     pub phase: Phase,
     /// For how long no message of the member has arrived. `None` while its messages arrive.
     pub silent_for: Option<Millis>,
-    /// The member's current report. `None` if it is silent, or runs an older release.
+    /// The member's current report. `None` if it is silent, or has sent none that is known here.
     pub report: Option<HealthReport>,
     /// The main addresses of the members that it does not hear. Empty if it is silent.
     pub unreachable: Vec<CompactString>,
@@ -101,7 +101,7 @@ impl Observation {
 }
 
 /// Computes the state of each member and the verdict. The first of the `nodes` is the observer.
-pub fn assess(nodes: &[Observation], voter_sets: Vec<Vec<CompactString>>) -> ClusterHealth {
+pub(super) fn assess(nodes: &[Observation], voter_sets: Vec<Vec<CompactString>>) -> ClusterHealth {
     let mut health = ClusterHealth {
         voter_sets,
         ..ClusterHealth::default()

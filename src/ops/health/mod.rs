@@ -1,7 +1,7 @@
 //! One health state for each node, and one verdict for the cluster (`docs/design/health.md`).
 //!
 //! Each node sends a [`HealthReport`] with its heartbeats. [`Ops::health`] passes the reports and
-//! the view of the failure detector to [`assess`], a pure function. Probes, the address server,
+//! the view of the failure detector to `assess`, a pure function. Probes, the address server,
 //! rebalancing, the commands, the console and the metrics all use its result. `stop.rs` decides
 //! from that result whether a node can be stopped.
 
@@ -27,11 +27,9 @@ use roster_wire::peer::MemberState;
 use strum::VariantArray;
 use tokio::time::sleep;
 
+use self::assess::{Observation, assess};
 pub(crate) use self::lag::LagTracker;
-pub use self::{
-    assess::{Observation, assess},
-    stop::{StopBlocker, check_stop},
-};
+pub use self::stop::{StopBlocker, check_stop};
 use crate::Ops;
 
 /// How often a node renews the report that its heartbeats carry.

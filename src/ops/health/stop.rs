@@ -38,8 +38,8 @@ impl StopBlocker {
 
 /// Checks that the cluster keeps its quorum and its clients without the member at `address`.
 ///
-/// Heartbeats show a death only after seconds, and an older release reports no health. So only the
-/// `confirmed` voters count: those that have just answered, with all changes applied.
+/// Heartbeats show a death only after seconds. So only the `confirmed` voters count: those that
+/// have just answered, with all changes applied.
 pub fn check_stop(
     health: &ClusterHealth,
     address: &str,

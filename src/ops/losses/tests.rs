@@ -1,6 +1,7 @@
 //! Outages and harmless changes of a registry, and what counts as a loss.
 
 use roster_engine::registry::{Registry, RegistryLimits, address};
+use roster_engine_test_support::newest_publication;
 use roster_model::{
     ClientId, CloseReason, Event, EventKind, HybridTime, Instance, Publication, Published,
 };
@@ -77,7 +78,7 @@ impl Fleet {
             &key(service),
             Publication {
                 published,
-                ..Publication::newest(content)
+                ..newest_publication(content)
             },
         );
         let (service, address) = (Some(key(service)), Some(address(&instance(host))));
@@ -376,7 +377,8 @@ fn losses_with_a_common_cause_are_one_incident() {
 }
 
 #[test]
-fn a_flood_of_harmless_departures_is_bounded_and_displaces_no_loss() {
+#[ignore = "slow; the gate runs it"]
+fn slow_a_flood_of_harmless_departures_is_bounded_and_displaces_no_loss() {
     let mut fleet = Fleet::of(&["orders"], &[1]);
     fleet.stop("orders", 1, KILLED);
     for name in (0..12_000).map(|number| format!("job-{number}")) {
@@ -391,7 +393,8 @@ fn a_flood_of_harmless_departures_is_bounded_and_displaces_no_loss() {
 }
 
 #[test]
-fn large_outages_keep_their_numbers_and_displace_no_other() {
+#[ignore = "slow; the gate runs it"]
+fn slow_large_outages_keep_their_numbers_and_displace_no_other() {
     let (names, hosts) = (
         Vec::from_iter((0..40).map(|number| format!("large-{number}"))),
         Vec::from_iter(1..=250),

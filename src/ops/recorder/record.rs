@@ -244,81 +244,76 @@ mod tests {
         all
     }
 
-    #[test]
-    fn events_are_found_by_service_address_and_time() {
-        let set = Override {
+    /// Events at the times 1 to 6. The fourth has no address, and the last has no service either.
+    fn six_events() -> [Event; 6] {
+        let inherited = EventKind::Inherited(Override {
             weight: Some(0.5),
             ..Override::default()
-        };
-        let events = [
+        });
+        [
             ended(1, "orders", "10.0.0.1"),
             ended(2, "orders", "10.0.0.2"),
             ended(3, "carts", "10.0.0.1"),
             event(4, Some("orders"), None, EventKind::Listed(false)),
-            event(
-                5,
-                Some("orders"),
-                Some("10.0.0.1"),
-                EventKind::Inherited(set),
-            ),
+            event(5, Some("orders"), Some("10.0.0.1"), inherited),
             event(6, None, None, EventKind::Lost(7)),
-        ];
+        ]
+    }
 
+    /// Records the six events, and returns those that match.
+    fn matching(filter: &EventFilter) -> Vec<Event> {
         let mut block = EventBlock::default();
-        events.iter().for_each(|event| block.add(event));
-        let bytes = &block.finish();
-        let times = |filter: &EventFilter| {
-            found(bytes, filter)
-                .iter()
-                .map(|event| event.at.millis())
-                .collect::<Vec<_>>()
-        };
+        for event in &six_events() {
+            block.add(event);
+        }
 
-        let service = Some(ServiceKey::new("", "", "orders").expect("legal"));
+        found(&block.finish(), filter)
+    }
+
+    fn matching_times(filter: &EventFilter) -> Vec<u64> {
+        matching(filter)
+            .iter()
+            .map(|event| event.at.millis())
+            .collect()
+    }
+
+    #[test]
+    fn an_event_is_read_as_it_was_recorded() {
+        assert_eq!(matching(&EventFilter::default())[0], six_events()[0]);
+    }
+
+    #[test]
+    fn events_are_found_by_service_address_and_time() {
         let by_service = EventFilter {
-            service,
+            service: Some(ServiceKey::new("", "", "orders").expect("legal")),
             ..EventFilter::default()
         };
-        assert_eq!(
-            found(
-                bytes,
-                &EventFilter {
-                    service: None,
-                    ..by_service.clone()
-                }
-            )[0],
-            events[0]
-        );
-        assert_eq!(times(&by_service), [1, 2, 4, 5, 6]);
+        assert_eq!(matching_times(&by_service), [1, 2, 4, 5, 6]);
 
         let by_address = EventFilter {
             ip: Some("10.0.0.1".into()),
             port: Some(80),
             ..by_service
         };
-        assert_eq!(times(&by_address), [1, 4, 5, 6]);
-        assert_eq!(
-            times(&EventFilter {
-                since: 5,
-                ..by_address.clone()
-            }),
-            [5, 6]
-        );
-        assert_eq!(
-            times(&EventFilter {
-                service: None,
-                ..by_address.clone()
-            }),
-            [1, 3, 5, 6],
-            "in all services"
-        );
-        assert_eq!(
-            times(&EventFilter {
-                port: Some(81),
-                ..by_address
-            }),
-            [4, 6]
-        );
+        assert_eq!(matching_times(&by_address), [1, 4, 5, 6]);
+
+        let recent = EventFilter {
+            since: 5,
+            ..by_address.clone()
+        };
+        assert_eq!(matching_times(&recent), [5, 6]);
+
+        let in_all_services = EventFilter {
+            service: None,
+            ..by_address.clone()
+        };
+        assert_eq!(matching_times(&in_all_services), [1, 3, 5, 6]);
+
+        let other_port = EventFilter {
+            port: Some(81),
+            ..by_address
+        };
+        assert_eq!(matching_times(&other_port), [4, 6]);
     }
 
     #[test]

@@ -3,7 +3,8 @@
 use std::collections::BTreeSet;
 
 use roster_engine::registry::{Registry, RegistryLimits};
-use roster_model::{Instance, Publication, Published};
+use roster_engine_test_support::newest_publication;
+use roster_model::{Instance, Published};
 
 use super::*;
 
@@ -15,6 +16,19 @@ const NAMES: [&str; 6] = [
     "OldOrders",
     "users",
     "user_orders",
+];
+/// What the random queries search for.
+const WORDS: [&str; 10] = [
+    "",
+    "order",
+    "ORDERS",
+    "service",
+    "acme.ord",
+    "10.0.0.1",
+    "10.0.0.1:80",
+    "zone=b",
+    "b2",
+    "none",
 ];
 
 fn registry() -> Registry {
@@ -91,108 +105,94 @@ fn expected(views: &Views, query: &SearchQuery) -> BTreeSet<Arc<ServiceKey>> {
         .collect()
 }
 
+/// Replaces a few random publications, and updates the index.
+fn change_randomly(registry: &mut Registry, search: &mut SearchIndex, rng: &mut fastrand::Rng) {
+    for _ in 0..rng.usize(1..8) {
+        let namespace = ["", "prod"][rng.usize(..2)];
+        let service = ServiceKey::new(namespace, GROUPS[rng.usize(..2)], NAMES[rng.usize(..6)]);
+        let count = rng.usize(0..4);
+        let published = Published::Batch((0..count).map(|_| instance(rng)).collect());
+        let client = format!("client{}", rng.u8(..3)).as_str().into();
+        registry.replicate(
+            &client,
+            &service.expect("legal"),
+            newest_publication(published),
+        );
+    }
+
+    search.follow(registry.views());
+}
+
+fn random_query(rng: &mut fastrand::Rng) -> SearchQuery {
+    SearchQuery {
+        text: format!("{} {}", WORDS[rng.usize(..10)], WORDS[rng.usize(..10)]),
+        namespace: [None, Some("public".into()), Some("prod".into())][rng.usize(..3)].clone(),
+        failing: rng.u8(..4) == 0,
+        unhealthy: rng.u8(..4) == 0,
+        after: None,
+        skipped: BTreeSet::new(),
+        size: rng.usize(1..5),
+    }
+}
+
 #[test]
-fn pages_have_each_service_that_matches_once() {
-    let mut registry = registry();
-    let mut search = SearchIndex::new(true);
+fn pages_have_each_service_that_matches_once_with_its_counts() {
+    let (mut registry, mut search) = (registry(), SearchIndex::new(true));
     let mut rng = fastrand::Rng::with_seed(7);
-    let texts = [
-        "",
-        "order",
-        "ORDERS",
-        "service",
-        "acme.ord",
-        "10.0.0.1",
-        "10.0.0.1:80",
-        "zone=b",
-        "b2",
-        "none",
-    ];
 
     let mut total_hits = 0;
     for round in 0..300 {
-        for _ in 0..rng.usize(1..8) {
-            let namespace = ["", "prod"][rng.usize(..2)];
-            let service = ServiceKey::new(namespace, GROUPS[rng.usize(..2)], NAMES[rng.usize(..6)]);
-            let count = rng.usize(0..4);
-            let published = Published::Batch((0..count).map(|_| instance(&mut rng)).collect());
-            let client = format!("client{}", rng.u8(..3)).as_str().into();
-            registry.replicate(
-                &client,
-                &service.expect("legal"),
-                Publication::newest(published),
-            );
-        }
-        search.follow(registry.views());
+        change_randomly(&mut registry, &mut search, &mut rng);
+        let query = random_query(&mut rng);
 
-        let text = format!("{} {}", texts[rng.usize(..10)], texts[rng.usize(..10)]);
-        let namespace = [None, Some("public".into()), Some("prod".into())][rng.usize(..3)].clone();
-        let query = SearchQuery {
-            namespace,
-            text,
-            failing: rng.u8(..4) == 0,
-            unhealthy: rng.u8(..4) == 0,
-            after: None,
-            skipped: BTreeSet::new(),
-            size: rng.usize(1..5),
-        };
+        let hits = all(&search, &query);
+        total_hits += hits.len();
 
-        let found = all(&search, &query);
-        let names: BTreeSet<_> = found.iter().map(|found| found.service.clone()).collect();
-        assert_eq!(names.len(), found.len(), "no service twice: {query:?}");
+        let names: BTreeSet<_> = hits.iter().map(|hit| hit.service.clone()).collect();
+        assert_eq!(names.len(), hits.len(), "no service twice: {query:?}");
         assert_eq!(
             names,
             expected(registry.views(), &query),
             "round {round}: {query:?}"
         );
-        total_hits += found.len();
 
-        for SearchHit {
-            service,
-            instances,
-            healthy,
-            ..
-        } in found
-        {
-            let summary = registry
-                .views()
-                .find(&service)
-                .expect("listed")
-                .view()
-                .summary();
-            assert_eq!(
-                (instances, healthy),
-                (summary.instances, summary.healthy),
-                "{service:?}"
-            );
+        for hit in hits {
+            let service = registry.views().find(&hit.service).expect("listed");
+            let summary = service.view().summary();
+            assert_eq!(hit.instances, summary.instances, "{:?}", hit.service);
+            assert_eq!(hit.healthy, summary.healthy, "{:?}", hit.service);
         }
     }
+
     assert!(
         total_hits > 500,
         "the searches find something: {total_hits}"
     );
+}
 
-    let everything = all(
-        &search,
-        &SearchQuery {
-            size: 7,
-            ..SearchQuery::default()
-        },
-    );
-    let totals = search.totals(&|_| true);
-    let sum = |count: fn(&SearchHit) -> usize| everything.iter().map(count).sum::<usize>();
-    assert_eq!(
-        (totals.services, totals.instances),
-        (everything.len(), sum(|found| found.instances))
-    );
-    let failing = everything
+#[test]
+fn the_totals_are_the_sums_of_all_services() {
+    let (mut registry, mut search) = (registry(), SearchIndex::new(true));
+    let mut rng = fastrand::Rng::with_seed(7);
+    for _ in 0..300 {
+        change_randomly(&mut registry, &mut search, &mut rng);
+    }
+
+    let everything = SearchQuery {
+        size: 7,
+        ..SearchQuery::default()
+    };
+    let hits = all(&search, &everything);
+    let sum = |count: fn(&SearchHit) -> usize| hits.iter().map(count).sum::<usize>();
+    let failing = hits
         .iter()
-        .filter(|found| found.instances > 0 && found.callable == 0)
-        .count();
-    assert_eq!(
-        (totals.healthy, totals.failing),
-        (sum(|found| found.healthy), failing)
-    );
+        .filter(|hit| hit.instances > 0 && hit.callable == 0);
+
+    let totals = search.totals(&|_| true);
+    assert_eq!(totals.services, hits.len());
+    assert_eq!(totals.instances, sum(|hit| hit.instances));
+    assert_eq!(totals.healthy, sum(|hit| hit.healthy));
+    assert_eq!(totals.failing, failing.count());
 }
 
 #[test]
@@ -208,7 +208,7 @@ fn a_request_looks_at_a_limited_number_of_entries() {
         registry.replicate(
             &"a".into(),
             &service,
-            Publication::newest(Published::One(instance)),
+            newest_publication(Published::One(instance)),
         );
     }
     let mut search = SearchIndex::new(true);
@@ -261,7 +261,7 @@ fn a_large_service_of_others_is_in_no_cursor_and_hides_nothing() {
         registry.replicate(
             &"client".into(),
             &service,
-            Publication::newest(Published::Batch(all.collect())),
+            newest_publication(Published::Batch(all.collect())),
         );
     }
     search.follow(registry.views());

@@ -86,30 +86,36 @@ mod tests {
     use super::*;
     use crate::metrics::Metrics;
 
-    #[test]
-    fn all_cluster_metrics_are_rendered_with_a_description() {
-        let peer = |state, skewed| Peer {
+    /// A loading node with three peers. One peer is suspect, and two have skewed clocks.
+    fn cluster() -> Cluster {
+        let peer = |state| Peer {
             state,
             phase: Phase::Serving,
-            skewed,
             ..Peer::unheard("n:1".into())
         };
-        let peers = vec![
-            peer(MemberState::Up, true),
-            peer(MemberState::Up, false),
-            peer(MemberState::Suspect, true),
-        ];
-        let this = Incarnation {
-            node: NodeId(1),
-            since: 1_500,
+        let skewed = |state| Peer {
+            skewed: true,
+            ..peer(state)
         };
-        let cluster = Cluster {
-            this,
+
+        Cluster {
+            this: Incarnation {
+                node: NodeId(1),
+                since: 1_500,
+            },
             address: "own:1".into(),
             phase: Phase::Loading,
             suffrage: Suffrage::Voter,
-            peers,
-        };
+            peers: vec![
+                skewed(MemberState::Up),
+                peer(MemberState::Up),
+                skewed(MemberState::Suspect),
+            ],
+        }
+    }
+
+    /// Each count has another value, so that swapped metrics are noticed.
+    fn stats() -> Stats {
         let distro = DistroCounts {
             records: 101,
             orphans: 102,
@@ -125,15 +131,17 @@ mod tests {
             leases_over: 112,
             claimed: 113,
         };
-        let stats = Stats {
+
+        Stats {
             distro,
             held_back: 114,
             ..Stats::default()
-        };
-        let shown = Metrics::install()
-            .expect("a recorder")
-            .render(&stats, &cluster, 0);
-        let lines = [
+        }
+    }
+
+    #[test]
+    fn all_cluster_metrics_are_rendered_with_a_description() {
+        let expected = [
             "roster_start_time_seconds 1.5",
             "roster_phase{phase=\"loading\"} 1",
             "roster_phase{phase=\"serving\"} 0",
@@ -157,14 +165,19 @@ mod tests {
             "roster_distro_claimed_total 113",
             "roster_removals_held_back_total 114",
         ];
-        for line in lines {
+
+        let metrics = Metrics::install().expect("a recorder");
+        let rendered = metrics.render(&stats(), &cluster(), 0);
+
+        for line in expected {
             assert!(
-                shown.lines().any(|found| found == line),
-                "{line} in {shown}"
+                rendered.lines().any(|found| found == line),
+                "{line} in {rendered}"
             );
+
             let name = line.split(['{', ' ']).next().expect("a name");
             assert!(
-                shown.contains(&format!("# HELP {name} ")),
+                rendered.contains(&format!("# HELP {name} ")),
                 "{name} has a help text"
             );
         }

@@ -46,9 +46,16 @@ async fn check_silent(checker: HealthChecker) -> ProbeResult {
     .await
 }
 
-fn failed(certain: bool, reason: &str) -> ProbeResult {
+fn certain_failure(reason: &str) -> ProbeResult {
     ProbeResult::Failed {
-        certain,
+        certain: true,
+        reason: reason.into(),
+    }
+}
+
+fn uncertain_failure(reason: &str) -> ProbeResult {
+    ProbeResult::Failed {
+        certain: false,
         reason: reason.into(),
     }
 }
@@ -79,6 +86,7 @@ async fn a_tcp_check_needs_somebody_who_listens() {
         outcome(probe("localhost", port, HealthChecker::Tcp)).await,
         ProbeResult::Passed
     );
+
     #[cfg(target_os = "linux")]
     {
         let listener = listener.into_std().expect("a socket");
@@ -92,25 +100,36 @@ async fn a_tcp_check_needs_somebody_who_listens() {
     }
     #[cfg(not(target_os = "linux"))]
     drop(listener);
+
     assert_eq!(
         check(port, HealthChecker::Tcp).await,
-        failed(true, "connect: refused")
+        certain_failure("connect: refused")
     );
+}
+
+#[tokio::test]
+async fn a_host_that_cannot_be_resolved_does_not_pass() {
     // No DNS query can contain an empty label, so the lookup fails on this machine.
     let unknown = Probe {
         timeout: 500,
         ..probe("no-such-host..invalid", 80, HealthChecker::Tcp)
     };
+
     assert_ne!(outcome(unknown).await, ProbeResult::Passed);
-    assert_eq!(
-        run(
-            &probe("a", 80, HealthChecker::Tcp),
-            ProbeTargets::All,
-            Arc::new(Semaphore::new(0))
-        )
-        .await,
-        ProbeResult::Unknown
-    );
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_result_is_unknown_while_all_lookups_are_busy() {
+    let no_permits = Arc::new(Semaphore::new(0));
+
+    let result = run(
+        &probe("a", 80, HealthChecker::Tcp),
+        ProbeTargets::All,
+        no_permits,
+    )
+    .await;
+
+    assert_eq!(result, ProbeResult::Unknown);
 }
 
 #[tokio::test]
@@ -137,28 +156,31 @@ async fn an_http_check_reads_the_status_only() {
     for (answer, expected) in [
         (
             &b"HTTP/1.1 503 Busy\r\n\r\n"[..],
-            failed(false, "GET /up%20now?x=%31: status 503"),
+            uncertain_failure("GET /up%20now?x=%31: status 503"),
         ),
         (
             b"HTTP/1.1 302 Found\r\nLocation: /\r\n\r\n",
-            failed(false, "GET /up%20now?x=%31: status 302"),
+            uncertain_failure("GET /up%20now?x=%31: status 302"),
         ),
         (
             b"HTTP/1.1 404 No\r\n\r\n",
-            failed(true, "GET /up%20now?x=%31: status 404"),
+            certain_failure("GET /up%20now?x=%31: status 404"),
         ),
         (
             b"220 mail.example ESMTP\r\n",
-            failed(true, "GET /up%20now?x=%31: no HTTP response"),
+            certain_failure("GET /up%20now?x=%31: no HTTP response"),
         ),
-        (b"", failed(false, "GET /up%20now?x=%31: connection closed")),
+        (
+            b"",
+            uncertain_failure("GET /up%20now?x=%31: connection closed"),
+        ),
     ] {
         let (port, _served) = server(answer).await;
         assert_eq!(check(port, http("")).await, expected);
     }
     assert_eq!(
         check_silent(http("")).await,
-        failed(false, "GET /up%20now?x=%31: timeout after 100ms")
+        uncertain_failure("GET /up%20now?x=%31: timeout after 100ms")
     );
 }
 
@@ -182,8 +204,15 @@ async fn receive(socket: &mut TcpStream) -> Vec<u8> {
     packet
 }
 
+/// What the MySQL server says to the password.
+#[derive(PartialEq, Eq)]
+enum Login {
+    Accepted,
+    Denied,
+}
+
 /// A MySQL server for one connection. `read_only` is the answer to the query.
-async fn mysql_server(password_is_right: bool, read_only: &'static [u8]) -> u16 {
+async fn mysql_server(outcome: Login, read_only: &'static [u8]) -> u16 {
     let (listener, port) = listen().await;
     tokio::spawn(async move {
         let (mut socket, _) = listener.accept().await.expect("a connection");
@@ -229,7 +258,7 @@ async fn mysql_server(password_is_right: bool, read_only: &'static [u8]) -> u16 
         )
         .await;
         assert_eq!(receive(&mut socket).await.len(), 20);
-        if !password_is_right {
+        if outcome == Login::Denied {
             return send(
                 &mut socket,
                 4,
@@ -263,15 +292,15 @@ async fn a_mysql_check_logs_in_and_asks() {
         command: Some("SELECT @@read_only".into()),
     };
     assert_eq!(
-        check(mysql_server(true, b"\x010").await, checker()).await,
+        check(mysql_server(Login::Accepted, b"\x010").await, checker()).await,
         ProbeResult::Passed
     );
-    let replica = check(mysql_server(true, b"\x011").await, checker()).await;
-    assert_eq!(replica, failed(true, "MySQL: the server is read-only"));
-    let refused = check(mysql_server(false, b"").await, checker()).await;
+    let replica = check(mysql_server(Login::Accepted, b"\x011").await, checker()).await;
+    assert_eq!(replica, certain_failure("MySQL: the server is read-only"));
+    let refused = check(mysql_server(Login::Denied, b"").await, checker()).await;
     assert_eq!(
         refused,
-        failed(true, "MySQL: Access denied for user 'checker' (1045)")
+        certain_failure("MySQL: Access denied for user 'checker' (1045)")
     );
     let greeting = HealthChecker::Mysql {
         user: None,
@@ -279,12 +308,12 @@ async fn a_mysql_check_logs_in_and_asks() {
         command: None,
     };
     assert_eq!(
-        check(mysql_server(true, b"").await, greeting.clone()).await,
+        check(mysql_server(Login::Accepted, b"").await, greeting.clone()).await,
         ProbeResult::Passed
     );
     assert_eq!(
         check_silent(greeting).await,
-        failed(false, "MySQL: timeout after 100ms")
+        uncertain_failure("MySQL: timeout after 100ms")
     );
 }
 

@@ -102,7 +102,7 @@ pub struct Heartbeat {
     /// How many other members the sender has. It tells a starting node whether its own list is
     /// complete.
     pub peer_count: u32,
-    /// The sender's report of its own health. `None` if its release sends none.
+    /// The sender's report of its own health. `None` until it has assessed itself.
     pub health: Option<Box<HealthReport>>,
 }
 

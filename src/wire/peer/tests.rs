@@ -545,121 +545,135 @@ fn a_digest_has_all_its_buckets() {
     }
 }
 
+/// Sends the example after `spoil` has changed it, and returns why the receiver refuses it.
+fn refusal(spoil: impl FnOnce(&mut proto::PublicationState)) -> String {
+    let states = vec![Arc::new(example())];
+    let mut frame = encode(&Message::Sync { number: 1, states });
+    let Some(proto::frame::Message::Sync(sync)) = &mut frame.message else {
+        panic!("a sync")
+    };
+
+    spoil(&mut sync.states[0]);
+    decode(frame).expect_err("illegal").to_string()
+}
+
+fn id_mut(state: &mut proto::PublicationState) -> &mut proto::PublicationId {
+    state.id.as_mut().expect("an id")
+}
+
+fn content_mut(state: &mut proto::PublicationState) -> &mut proto::Content {
+    let publication = state.publication.as_mut().expect("a publication");
+    publication.content.as_mut().expect("a content")
+}
+
 #[test]
-fn what_cannot_be_is_refused() {
-    let refused = |spoil: &dyn Fn(&mut proto::PublicationState)| {
-        let mut frame = encode(&Message::Sync {
-            number: 1,
-            states: vec![Arc::new(example())],
-        });
-        let Some(proto::frame::Message::Sync(sync)) = &mut frame.message else {
-            panic!("a sync")
-        };
-        spoil(&mut sync.states[0]);
-        decode(frame).expect_err("illegal").to_string()
-    };
-    fn first(state: &mut proto::PublicationState) -> &mut proto::Publication {
-        state.publication.as_mut().expect("a publication")
-    }
-    fn content(state: &mut proto::PublicationState) -> &mut proto::Content {
-        first(state).content.as_mut().expect("a content")
-    }
-    fn id(state: &mut proto::PublicationState) -> &mut proto::PublicationId {
-        state.id.as_mut().expect("an id")
-    }
-    fn one(state: &mut proto::PublicationState) -> &mut proto::Instance {
-        &mut content(state).instances[0]
-    }
-    assert_eq!(
-        refused(&|state| id(state).client.clear()),
-        "a client's id has a wrong length: 0 bytes"
+fn a_state_with_an_illegal_client_or_service_is_refused() {
+    let no_client = refusal(|state| id_mut(state).client.clear());
+    assert_eq!(no_client, "a client's id has a wrong length: 0 bytes");
+
+    // Persistent instances are replicated only through Raft.
+    let persistent = refusal(|state| id_mut(state).client = "10.0.0.7:80#false".into());
+    assert_eq!(persistent, "the kind of a client is out of range");
+
+    let no_service = refusal(|state| id_mut(state).service = None);
+    assert_eq!(no_service, "a service is missing or unknown");
+
+    let illegal_name = refusal(|state| {
+        id_mut(state).service.as_mut().expect("a service").name = "a@@b".into();
+    });
+    assert!(
+        illegal_name.contains("illegal characters"),
+        "{illegal_name}"
     );
-    let persistent = refused(&|state| id(state).client = "10.0.0.7:80#false".into());
+}
+
+#[test]
+fn only_a_single_instance_of_an_http_client_can_have_heartbeats() {
+    let connection = refusal(|state| id_mut(state).client = "7_10.0.0.7_80".into());
+    let batch = refusal(|state| content_mut(state).batch = true);
+    let empty_batch = refusal(|state| {
+        content_mut(state).batch = true;
+        content_mut(state).instances.clear();
+    });
+
+    let expected = "only a single instance of an HTTP client can have heartbeats";
+    assert_eq!([connection, batch, empty_batch], [expected; 3]);
+}
+
+#[test]
+fn a_state_needs_a_version_from_its_owner() {
+    let no_version = refusal(|state| state.version = None);
+    assert_eq!(no_version, "a version is missing or unknown");
+
+    let no_owner = refusal(|state| state.owner = None);
+    assert_eq!(no_owner, "an incarnation is missing or unknown");
+
+    let other_node = refusal(|state| {
+        let version = state.version.as_mut().expect("a version");
+        version.node = Some(crate::peer::encode_node(NodeId(9)));
+    });
     assert_eq!(
-        persistent, "the kind of a client is out of range",
-        "all nodes agree on those"
-    );
-    let beating = "only a single instance of an HTTP client can have heartbeats";
-    assert_eq!(
-        refused(&|state| id(state).client = "7_10.0.0.7_80".into()),
-        beating
-    );
-    assert_eq!(refused(&|state| content(state).batch = true), beating);
-    let no_batch = |state: &mut proto::PublicationState| {
-        content(state).batch = true;
-        content(state).instances.clear();
-    };
-    assert_eq!(
-        refused(&no_batch),
-        beating,
-        "whoever took that client over ended"
-    );
-    assert_eq!(
-        refused(&|state| state.version = None),
-        "a version is missing or unknown"
-    );
-    assert_eq!(
-        refused(&|state| state.owner = None),
-        "an incarnation is missing or unknown"
-    );
-    let stranger = |state: &mut proto::PublicationState| {
-        state.version.as_mut().expect("a version").node = Some(crate::peer::encode_node(NodeId(9)));
-    };
-    assert_eq!(
-        refused(&stranger),
+        other_node,
         "a version was not made by the owner of its publication"
     );
-    assert_eq!(
-        refused(&|state| id(state).service = None),
-        "a service is missing or unknown"
-    );
-    assert_eq!(
-        refused(&|state| one(state).port = 65_536),
-        "a port is out of range"
-    );
-    assert_eq!(
-        refused(&|state| one(state).weight = f64::NAN.to_bits()),
-        "a weight is out of range"
-    );
-    let none = refused(&|state| content(state).instances.clear());
-    assert_eq!(none, "the number of instances is out of range");
-    let name =
-        refused(&|state| id(state).service.as_mut().expect("a service").name = "a@@b".into());
-    assert!(name.contains("illegal characters"), "{name}");
+}
 
-    let unordered = Message::Compared {
+#[test]
+fn a_state_with_illegal_instances_is_refused() {
+    let port = refusal(|state| content_mut(state).instances[0].port = 65_536);
+    assert_eq!(port, "a port is out of range");
+
+    let weight = refusal(|state| content_mut(state).instances[0].weight = f64::NAN.to_bits());
+    assert_eq!(weight, "a weight is out of range");
+
+    let no_instance = refusal(|state| content_mut(state).instances.clear());
+    assert_eq!(no_instance, "the number of instances is out of range");
+}
+
+#[test]
+fn a_comparison_names_each_bucket_once() {
+    let repeated = Message::Compared {
         number: 1,
         differ: vec![2, 2],
     };
-    assert!(
-        decode(encode(&unordered)).is_err(),
-        "a bucket is named once"
-    );
-    let states = std::iter::repeat_n(Arc::new(example()), limits::SYNC_STATES + 1).collect();
-    let many = Message::Sync { number: 1, states };
-    assert_eq!(
-        decode(encode(&many)),
-        Err(MessageError::TooMany("states", limits::SYNC_STATES + 1))
-    );
 
+    assert!(decode(encode(&repeated)).is_err());
+}
+
+#[test]
+fn a_sync_with_too_many_states_is_refused() {
+    let count = limits::SYNC_STATES + 1;
+    let states = vec![Arc::new(example()); count];
+
+    let decoded = decode(encode(&Message::Sync { number: 1, states }));
+
+    assert_eq!(decoded, Err(MessageError::TooMany("states", count)));
+}
+
+#[test]
+fn an_empty_frame_is_refused() {
     assert_eq!(
         decode(proto::Frame::default()),
         Err(MessageError::Missing("a message"))
     );
+}
+
+#[test]
+fn a_truncated_journal_or_one_of_another_version_is_refused() {
     assert_eq!(decode_states(&[]), Err(StatesError::Short));
     assert_eq!(decode_states(&[4]), Err(StatesError::Version(4)));
-    let whole = encode_states(&[example()]);
-    assert!(
-        matches!(
-            decode_states(&whole[..whole.len() - 1]),
-            Err(StatesError::Encoding(_))
-        ),
-        "cut off"
-    );
-    let mut gone = whole;
-    append_state(0, None, &mut gone);
-    assert_eq!(
-        decode_states(&gone),
-        Ok((AT, vec![(0, Some(example())), (0, None)]))
-    );
+
+    let journal = encode_states(&[example()]);
+    let truncated = decode_states(&journal[..journal.len() - 1]);
+    assert!(matches!(truncated, Err(StatesError::Encoding(_))));
+}
+
+#[test]
+fn a_journal_records_the_removal_of_a_state() {
+    let mut journal = encode_states(&[example()]);
+
+    append_state(0, None, &mut journal);
+
+    let entries = vec![(0, Some(example())), (0, None)];
+    assert_eq!(decode_states(&journal), Ok((AT, entries)));
 }

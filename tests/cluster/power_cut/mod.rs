@@ -14,7 +14,7 @@ mod writer;
 use std::{env, fs, path::Path, process::Command};
 
 use roster_chaos::shim;
-use roster_engine::test_support::Chance;
+use roster_engine_test_support::Chance;
 use tempfile::TempDir;
 use trace::Files;
 

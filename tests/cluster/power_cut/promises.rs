@@ -7,8 +7,10 @@ use openraft::{
     EntryPayload, RaftLogReader,
     storage::{RaftLogStorage, RaftStateMachine},
 };
-use roster_cluster::encryption::KeyRing;
-use roster_cluster::raft::{store::Store, types::Entry};
+use roster_cluster::{
+    encryption::KeyRing,
+    raft::{store::Store, types::Entry},
+};
 use roster_engine::state_machine::State;
 use roster_wire::raft::decode_command;
 

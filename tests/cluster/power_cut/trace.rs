@@ -9,7 +9,7 @@ use std::{
     path::Path,
 };
 
-use roster_engine::test_support::Chance;
+use roster_engine_test_support::Chance;
 
 const PAGE: usize = 4_096;
 const CREATE: u64 = 0o100;

@@ -15,13 +15,15 @@ use openraft::{
     vote::RaftLeaderId,
 };
 use parking_lot::Mutex;
-use roster_cluster::encryption::KeyRing;
-use roster_cluster::raft::{
-    store::{LogStore, StateMachine, Store, encode_snapshot},
-    types::{Entry, LeaderId, LogId, RaftCommand, SnapshotMeta, TypeConfig, Vote},
+use roster_cluster::{
+    encryption::KeyRing,
+    raft::{
+        store::{LogStore, StateMachine, Store, encode_snapshot},
+        types::{Entry, LeaderId, LogId, RaftCommand, SnapshotMeta, TypeConfig, Vote},
+    },
 };
 use roster_engine::state_machine::State;
-use roster_engine::test_support::Chance;
+use roster_engine_test_support::Chance;
 use roster_model::{
     Instance, Namespace, NamespaceOperation, PersistentOperation, Proposal, ProposalId, ServiceKey,
 };

@@ -1,6 +1,6 @@
 //! Runs the commands for operators.
 
-use std::process::Command;
+use std::{path::Path, process::Command};
 
 use serde_json::Value;
 
@@ -15,6 +15,30 @@ pub fn run_command(command: &mut Command) -> Result<String, String> {
     } else {
         Err(printed)
     }
+}
+
+/// Runs `roster cluster` and returns its output, or its error.
+pub fn run_cluster(arguments: &[&str]) -> Result<String, String> {
+    run_command(roster().arg("cluster").args(arguments))
+}
+
+/// Runs a command at a node, and returns its output. It must succeed. `words` are its arguments,
+/// separated by spaces.
+#[track_caller]
+pub fn run_at(node: &Node, words: &str) -> String {
+    let mut command = roster();
+    command
+        .args(words.split(' '))
+        .args(["--server", &node.address]);
+    match run_command(&mut command) {
+        Ok(printed) => printed,
+        Err(printed) => panic!("`roster {words}` failed: {printed}"),
+    }
+}
+
+/// A path as an argument of a command.
+pub fn path(path: &Path) -> &str {
+    path.to_str().expect("a text")
 }
 
 /// The exit code and the findings of the command.

@@ -1,7 +1,14 @@
 //! Nodes as processes, clients of several kinds, and checks of what nodes show.
+//!
+//! The test programs `cluster` and `slow` both include this module.
 
+#![allow(dead_code, unused_imports, reason = "each program uses only a part")]
+
+pub mod certificates;
 mod commands;
 mod configs;
+pub mod evacuation;
+mod freezable;
 mod http;
 mod nodes;
 mod persistent;
@@ -12,12 +19,13 @@ mod sdk;
 
 use std::{collections::BTreeSet, time::Duration};
 
-pub use commands::{doctor, first_finding, run_command};
+pub use commands::{doctor, first_finding, path, run_at, run_cluster, run_command};
 pub use configs::{config, has_config, publish, publish_with_retries, random_text};
+pub use freezable::{FreezableClient, SUSPICION_SETTINGS, wait_for_healthy};
 pub use http::{call, call_within, metric, shown};
 pub use nodes::{Cluster, LONG_WRITE_DEADLINE, Launch, Node};
 pub use persistent::{
-    WriteOutcome, delete, group, leader, put, put_done, read, same_state, voters,
+    WriteOutcome, delete, group, leader, put, put_done, read, same_state, voters, wait_for_voters,
 };
 pub use poller::Poller;
 pub use raw::RawClient;

@@ -16,9 +16,11 @@ use roster_process::{ChildProcess, NodeLauncher, free_ports};
 use rustix::process::Signal;
 use serde_json::Value;
 use tempfile::TempDir;
-use tokio::time::Instant;
+use tokio::time::{Instant, sleep};
 
-use super::{DEADLINE, Ports, RawClient, call, eventually, metric, roster, shown, until};
+use super::{
+    DEADLINE, POLL_PAUSE, Ports, RawClient, call, eventually, leader, metric, roster, shown, until,
+};
 
 /// The number of log lines that are printed when a test fails.
 const SHOWN_LINES: usize = 40;
@@ -35,6 +37,27 @@ pub struct Launch {
     pub more: Vec<String>,
     /// A library to preload. It simulates faults of the disk and the clock.
     pub preloaded: Option<PathBuf>,
+}
+
+impl Launch {
+    /// A node on a free port that bootstraps a cluster alone.
+    pub fn single(data: PathBuf) -> Self {
+        Self {
+            port: free_ports(1).expect("a free port")[0],
+            data,
+            ..Self::default()
+        }
+    }
+
+    /// A node on a free port that joins the cluster of these members.
+    pub fn joining(data: PathBuf, members: &str) -> Self {
+        let mut launch = Self::single(data);
+        let address = format!("127.0.0.1:{}", launch.port);
+        launch.more = ["--join", members, "--advertise", &address]
+            .map(str::to_owned)
+            .into();
+        launch
+    }
 }
 
 pub struct Node {
@@ -63,17 +86,22 @@ impl Node {
     /// Starts a node with its data in `data`. It joins the cluster of these members, or bootstraps
     /// one alone.
     pub fn start_in(data: PathBuf, members: Option<&str>) -> Self {
-        let port = free_ports(1).expect("a free port")[0];
-        let address = format!("127.0.0.1:{port}");
-        let more = members
-            .into_iter()
-            .flat_map(|members| ["--join", members, "--advertise", &address]);
-        Self::start(Launch {
-            port,
-            data,
-            more: more.map(str::to_owned).collect(),
-            ..Launch::default()
+        Self::start(match members {
+            Some(members) => Launch::joining(data, members),
+            None => Launch::single(data),
         })
+    }
+
+    /// Starts a cluster of one node with more arguments, and waits until it leads.
+    pub async fn start_single(data: PathBuf, more: &[&str]) -> Self {
+        let mut launch = Launch::single(data);
+        let arguments = LONG_WRITE_DEADLINE.iter().chain(more);
+        launch.more = arguments.map(|argument| (*argument).to_owned()).collect();
+
+        let node = Self::start(launch);
+        node.wait_until_ready().await;
+        leader(std::slice::from_ref(&node)).await;
+        node
     }
 
     /// Starts the process again with the same settings and data.
@@ -280,6 +308,11 @@ impl Cluster {
 
     /// Three nodes that reach each other only over links that can be cut.
     pub async fn start_linked() -> (Self, Arc<ProxyLinks>) {
+        Self::start_linked_with(&[]).await
+    }
+
+    /// The same, with more arguments for each node.
+    pub async fn start_linked_with(more: &[&str]) -> (Self, Arc<ProxyLinks>) {
         let (data, links) = (
             tempfile::tempdir().expect("a directory"),
             ProxyLinks::new(3),
@@ -298,11 +331,12 @@ impl Cluster {
                 .serve(number, proxy, real)
                 .await
                 .expect("listens between the nodes");
+            let arguments = [&["--advertise", known[number].as_str()], more].concat();
             let node = Node::start(Launch {
                 port,
                 peers: known.join(","),
                 data: data.path().join(format!("node{number}")),
-                more: vec!["--advertise".to_owned(), known[number].clone()],
+                more: arguments.into_iter().map(str::to_owned).collect(),
                 preloaded: None,
             });
             nodes.push(node);
@@ -325,6 +359,7 @@ impl Cluster {
                 return None;
             }
             assert!(Instant::now() < end, "no cluster");
+            sleep(POLL_PAUSE).await;
         }
         Some(self)
     }

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use serde_json::{Value, json};
 
-use super::{DEADLINE, Node, call, until};
+use super::{DEADLINE, Node, call, eventually, until};
 
 /// The address of all persistent instances in these tests.
 const IP: &str = "10.0.0.9";
@@ -140,4 +140,12 @@ pub async fn same_state(nodes: &[&Node], within: Duration) {
         },
     )
     .await;
+}
+
+/// Waits until all these nodes see `count` voters.
+pub async fn wait_for_voters(nodes: &[&Node], count: usize) {
+    for node in nodes {
+        let what = format!("{} sees {count} voters", node.address);
+        eventually(&what, async || voters(node).await == Some(count)).await;
+    }
 }

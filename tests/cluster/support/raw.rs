@@ -12,6 +12,7 @@ use roster_net::{
 };
 use roster_wire::envelope;
 use serde_json::{Value, json};
+use tokio::sync::oneshot;
 use tonic::{
     Status,
     transport::{Channel, Endpoint},
@@ -69,14 +70,22 @@ impl RawClient {
             max_message_bytes: usize::MAX,
             accepts_gzip: true,
         };
+
+        // A node that refuses a client ends its stream. The handshake would wait for its timeout.
+        let (end, ended) = oneshot::channel();
+        let on_end = move |error| drop(end.send(error));
+        let stream = tokio::select! {
+            biased;
+            stream = channel.handshake(options, Box::new(on_request), Box::new(on_end)) => stream?,
+            Ok(error) = ended => return Err(error),
+        };
+
         Ok(Self {
             calls,
             pushed,
             redirected,
             token: None,
-            _stream: channel
-                .handshake(options, Box::new(on_request), Box::new(drop))
-                .await?,
+            _stream: stream,
         })
     }
 

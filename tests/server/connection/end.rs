@@ -5,7 +5,7 @@ use tokio::time::{Duration, Instant, sleep};
 use tonic::Code;
 
 use super::{count, wait_for_push};
-use crate::support::{DEADLINE, Node, SETUP, Session, instance, named};
+use crate::support::{DEADLINE, Node, SETUP, Session, instance, named, skip_time};
 
 async fn publisher(node: &Node, observer: &Session, service: &str) -> Session {
     let publisher = Session::connect(node).await;
@@ -81,11 +81,8 @@ async fn an_operator_can_send_a_client_to_another_node() {
     assert_eq!(node.http("GET", &path).await, (200, "success".to_owned()));
     let path = format!("/nacos/v3/admin/core/loader/reloadClient?connectionId={id}");
     let (status, body) = node.http("POST", &path).await;
-    assert_eq!(
-        (status, body.contains(r#""code":0"#)),
-        (200, true),
-        "{body}"
-    );
+    assert_eq!(status, 200, "{body}");
+    assert!(body.contains(r#""code":0"#), "{body}");
 
     let resets = session.stream.wait(|all| {
         let resets: Vec<_> = all
@@ -170,15 +167,18 @@ async fn a_moved_client_keeps_its_instance_until_it_deregisters_over_its_next_co
 #[tokio::test]
 async fn doctor_names_a_client_that_never_acknowledges_a_push() {
     let node = Node::start().await;
+    node.server().ready().await;
     let (polite, quiet) = (Session::connect(&node).await, Session::quiet(&node).await);
     let _provider = publisher(&node, &polite, "orders").await;
+    node.until(|node| node.stats().pushes.acked > 0).await;
     quiet.client.subscribe("orders", "").await;
-    let findings = wait_for_text(
-        &node,
-        "/roster/v1/doctor",
-        "quiet:v1) has never acknowledged a push",
-    )
-    .await;
+    wait_for_push(&quiet, "orders", 1).await;
+
+    // A client has this long for its first ack.
+    skip_time(Duration::from_secs(10)).await;
+
+    let finding = "quiet:v1) has never acknowledged a push";
+    let findings = wait_for_text(&node, "/roster/v1/doctor", finding).await;
     assert_eq!(findings.matches("pushes_ignored").count(), 1, "{findings}");
     node.stop().await;
 }
@@ -192,6 +192,6 @@ async fn wait_for_text(node: &Node, path: &str, text: &str) -> String {
             return body;
         }
         assert!(began.elapsed() < 3 * DEADLINE, "{body}");
-        sleep(Duration::from_millis(100)).await;
+        sleep(Duration::from_millis(20)).await;
     }
 }

@@ -223,6 +223,19 @@ impl HttpAnswer {
     }
 }
 
+/// Reads the status and the headers of a response, without waiting for the end of the connection.
+pub async fn read_head(socket: &mut TcpStream) -> HttpAnswer {
+    let reading = async {
+        let mut head = Vec::new();
+        while !head.ends_with(b"\r\n\r\n") {
+            head.push(socket.read_u8().await.expect("all headers"));
+        }
+        HttpAnswer::read(&head).expect("an HTTP/1.1 response")
+    };
+    let head = tokio::time::timeout(DEADLINE, reading).await;
+    head.expect("answered in time")
+}
+
 /// The body without the sizes of its chunks. `None` if the last chunk is missing.
 fn joined(mut rest: &[u8]) -> Option<Vec<u8>> {
     let mut body = Vec::new();

@@ -116,7 +116,12 @@ impl Issuer {
         self.state.lock().key = new_key();
     }
 
-    pub fn set_down(&self, is_down: bool) {
-        self.state.lock().is_down = is_down;
+    /// Answers all requests with an error from now on.
+    pub fn go_down(&self) {
+        self.state.lock().is_down = true;
+    }
+
+    pub fn come_back(&self) {
+        self.state.lock().is_down = false;
     }
 }

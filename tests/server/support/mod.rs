@@ -1,18 +1,25 @@
 //! A node in the process of the test, and clients that can send anything.
+//!
+//! The test programs `server` and `slow` both include this module.
 
+#![allow(dead_code, unused_imports, reason = "each program uses only a part")]
+
+pub mod auth;
 mod certificates;
 mod http;
 mod issuer;
 mod node;
+pub mod openapi;
 mod raw;
 mod stream;
 mod transport;
 mod udp;
+pub mod zip;
 
 use std::time::Duration;
 
 pub use certificates::Certificates;
-pub use http::{HttpAnswer, HttpConnection, HttpRequest};
+pub use http::{HttpAnswer, HttpConnection, HttpRequest, read_head};
 pub use issuer::Issuer;
 pub use node::Node;
 pub use raw::{Outcome, RawClient, payload};
@@ -20,6 +27,7 @@ pub use roster_test_support::Watch;
 use roster_wire::proto::Payload;
 use serde_json::{Value, json};
 pub use stream::{BiStream, Message, acknowledge};
+use tempfile::TempDir;
 pub use udp::{Datagram, JAVA, Subscriber, member_order};
 
 /// How long anything may take. Only failing tests wait that long.
@@ -27,6 +35,9 @@ pub const DEADLINE: Duration = Duration::from_secs(10);
 
 /// The set-up of an unknown SDK.
 pub const SETUP: &str = r#"{"clientVersion":"Raw-Client:v1","labels":{"source":"sdk","module":"naming"},"abilityTable":{}}"#;
+
+/// The type of the endpoints of a service in xDS.
+pub const ENDPOINTS: &str = "type.googleapis.com/envoy.config.endpoint.v3.ClusterLoadAssignment";
 
 /// Repeats `find` until it finds something.
 pub async fn eventually<T>(mut find: impl AsyncFnMut() -> Option<T>) -> T {
@@ -41,6 +52,23 @@ pub async fn eventually<T>(mut find: impl AsyncFnMut() -> Option<T>) -> T {
     tokio::time::timeout(DEADLINE, finding)
         .await
         .expect("comes true in time")
+}
+
+/// Moves the clock of a test and its node forward, so that their timers fire without a wait.
+///
+/// The test must have a single-threaded runtime. Raft has a thread of its own, whose clock stays
+/// behind, so write no persistent data afterwards.
+pub async fn skip_time(span: Duration) {
+    tokio::time::pause();
+    tokio::time::advance(span).await;
+    tokio::time::resume();
+}
+
+/// A directory for the data of a node, in memory if the system offers that. On a disk, a node
+/// spends most of its start in `fsync`.
+pub fn data_directory() -> TempDir {
+    let directory = tempfile::tempdir_in("/dev/shm").or_else(|_| tempfile::tempdir());
+    directory.expect("a directory for the node")
 }
 
 pub fn parsed(body: &str) -> Value {

@@ -8,7 +8,7 @@ use roster_settings::{RawSettings, ServerSettings};
 use serde_json::Value;
 use tempfile::TempDir;
 
-use super::{HttpConnection, eventually, parsed};
+use super::{HttpConnection, data_directory, eventually, parsed};
 
 pub struct Node {
     server: Server,
@@ -17,12 +17,12 @@ pub struct Node {
 }
 
 impl Node {
-    /// Starts a node with default settings.
+    /// Starts a node with the default settings for tests.
     pub async fn start() -> Self {
         Self::start_with(|_| {}).await
     }
 
-    /// Starts a node with default settings, changed by `change`.
+    /// Starts a node with the default settings for tests, changed by `change`.
     pub async fn start_with(change: impl FnOnce(&mut RawSettings)) -> Self {
         Self::launch(change, |_| {}).await
     }
@@ -51,7 +51,8 @@ impl Node {
             leak, None,
             "tests need an environment without settings of the server"
         );
-        let data = tempfile::tempdir().expect("a directory for the node");
+
+        let data = data_directory();
         let mut raw = RawSettings {
             port: Some(0),
             data: Some(data.path().join("node")),
@@ -60,7 +61,12 @@ impl Node {
         // Tests and recordings have instances at addresses that may exist in the network of this
         // machine.
         raw.probe_targets = Some("loopback".parse().expect("legal"));
+        // No other node takes the clients, so closing their connections in groups only takes time.
+        raw.shutdown_grace = Some("0s".parse().expect("a span"));
+        // Tests wait for the push of one change before they make the next, so nothing would merge.
+        raw.push_window = Some("10ms".parse().expect("a span"));
         change(&mut raw);
+
         let mut settings = raw.load(None).expect("legal settings");
         amend(&mut settings);
         let server = Server::start(&settings).await.expect("the node starts");
@@ -120,17 +126,17 @@ impl Node {
         &self.server
     }
 
-    /// Waits until a connection is set up, or until it has ended.
-    pub async fn wait_for(&self, connection: &ClientId, set_up: bool) {
-        self.until(|node| {
-            node.server
-                .connections()
-                .all()
-                .iter()
-                .any(|open| open.id() == connection)
-                == set_up
-        })
-        .await;
+    pub async fn until_set_up(&self, connection: &ClientId) {
+        self.until(|node| node.is_set_up(connection)).await;
+    }
+
+    pub async fn until_ended(&self, connection: &ClientId) {
+        self.until(|node| !node.is_set_up(connection)).await;
+    }
+
+    fn is_set_up(&self, connection: &ClientId) -> bool {
+        let all = self.server.connections().all();
+        all.iter().any(|open| open.id() == connection)
     }
 
     pub async fn stop(self) {

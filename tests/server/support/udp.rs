@@ -116,13 +116,15 @@ impl Subscriber {
         self.socket.send_to(bytes, to.from).await.expect("sent");
     }
 
-    /// Acknowledges a push. Some clients send the number as a text.
-    pub async fn acknowledge(&self, push: &Datagram, as_text: bool) {
-        let quote = if as_text { "\"" } else { "" };
-        let ack = format!(
-            r#"{{"type": "push-ack", "lastRefTime": {quote}{}{quote}, "data":""}}"#,
-            push.token
-        );
+    /// Acknowledges a push, with its number as a text.
+    pub async fn acknowledge(&self, push: &Datagram) {
+        let as_text = push.token.to_string().into();
+        self.acknowledge_with(push, &as_text).await;
+    }
+
+    /// Sends an ack with this `lastRefTime`. Some clients send a number, and others a text.
+    pub async fn acknowledge_with(&self, push: &Datagram, token: &Value) {
+        let ack = format!(r#"{{"type": "push-ack", "lastRefTime": {token}, "data":""}}"#);
         self.send(push, ack.as_bytes()).await;
     }
 }

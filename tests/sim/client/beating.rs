@@ -17,8 +17,8 @@ impl Client {
         self.ticket == Some(ticket)
     }
 
-    /// The next request. Missing changes come first, then heartbeats for each service in turn.
-    fn next_request(&self, beats: bool) -> Option<Request> {
+    /// The next change that the node has not confirmed.
+    fn next_change(&self) -> Option<Request> {
         let withdrawn = self.publishes.iter().find_map(|(service, one)| {
             let revision = one.leftover.filter(|_| one.wanted.is_none())?;
             Some(Request::Withdraw {
@@ -33,21 +33,26 @@ impl Client {
                 .is_none_or(|(revision, _)| revision != wanted.revision);
             unconfirmed.then(|| wanted.publish(*service))
         });
-        let oldest = self
-            .publishes
+        withdrawn.or(published)
+    }
+
+    /// The heartbeat for the service that has waited longest.
+    fn next_beat(&self) -> Option<Request> {
+        self.publishes
             .iter()
-            .filter(|(_, one)| one.wanted.is_some() && beats);
-        let beat = oldest
+            .filter(|(_, one)| one.wanted.is_some())
             .min_by_key(|(_, one)| one.beaten)
-            .map(|(service, _)| Request::Beat { service: *service });
-        withdrawn.or(published).or(beat)
+            .map(|(service, _)| Request::Beat { service: *service })
     }
 }
 
 impl World {
     /// The timer of the client. It sends a request, unless an earlier one may still be answered.
     pub fn beat(&mut self, client: usize) {
-        self.beating_asks_one(client, true);
+        let beating = &self.clients[client];
+        let request = beating.next_change().or_else(|| beating.next_beat());
+        self.beating_asks_one(client, request);
+
         let beating = &self.clients[client];
         let wanted = beating
             .publishes
@@ -60,14 +65,14 @@ impl World {
     }
 
     pub fn beating_asks(&mut self, client: usize) {
-        self.beating_asks_one(client, false);
+        self.beating_asks_one(client, self.clients[client].next_change());
     }
 
-    fn beating_asks_one(&mut self, client: usize, beats: bool) {
+    fn beating_asks_one(&mut self, client: usize, request: Option<Request>) {
         let hosts = self.hosts.len();
         let ticket = self.number();
         let asker = &mut self.clients[client];
-        let Some(request) = asker.next_request(beats) else {
+        let Some(request) = request else {
             return;
         };
         // A client has one request in flight at a time.

@@ -8,7 +8,7 @@ mod session;
 use std::collections::BTreeMap;
 
 pub use held::{Held, entries};
-use roster_engine::test_support::Chance;
+use roster_engine_test_support::Chance;
 use roster_model::Attributes;
 
 use crate::event::{MILLI, Micros, SECOND, Timer};

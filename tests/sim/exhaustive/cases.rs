@@ -1,13 +1,13 @@
 //! The cases. Each begins with revision 1 of one instance, which a client has registered at node 0.
 
 use roster_engine::node::{Input, WriteOperation};
-use roster_model::{Attributes, ClientId, CloseReason, Millis};
+use roster_model::{Attributes, ClientId, CloseReason, Millis, Published};
 
 use super::{
     Handover,
     histories::{Histories, RESTARTED, Step, link},
 };
-use crate::{deliberate_bug::DeliberateBug, service, serving::content};
+use crate::{deliberate_bug::DeliberateBug, service, serving::instance};
 
 /// When node 0 continues after a pause.
 const RESUMED: Millis = 4_500;
@@ -19,7 +19,7 @@ fn connection(process: usize) -> ClientId {
 
 /// The client connects if necessary, and registers a revision.
 fn register(process: usize, at: Millis, revision: u32) -> Step {
-    let what = WriteOperation::Register(content(0, revision, &[80], false, false));
+    let what = WriteOperation::Register(Published::One(instance(0, revision, 80)));
     let connect = Input::Connect(connection(process), Attributes::default());
     Step {
         process,

@@ -15,6 +15,7 @@ use roster_engine::{
     node::{Input, WriteOperation},
     registry::address,
 };
+use roster_engine_test_support::few_or_all;
 use roster_model::{
     ClientId, CommittedChange, CommittedValue, Instance, Metadata, Millis, Origin, OriginSettings,
     Published, ServiceKey, ServiceMetadata, SiteLink, SitePolicy,
@@ -75,7 +76,7 @@ fn key(name: &str) -> ServiceKey {
     ServiceKey::new("", "", name).expect("legal")
 }
 
-fn linked(site: &str, priority: u32, hold: Millis, is_stale: bool) -> Origin {
+fn linked(site: &str, priority: u32, hold: Millis) -> Origin {
     let settings = Some(OriginSettings::Site(SiteLink {
         priority,
         hold,
@@ -85,8 +86,15 @@ fn linked(site: &str, priority: u32, hold: Millis, is_stale: bool) -> Origin {
         name: site.into(),
         settings,
         mark: "us".into(),
-        stale_since: is_stale.then_some(1),
         ..Origin::default()
+    }
+}
+
+/// The same origin after its link has gone down.
+fn stale(origin: Origin) -> Origin {
+    Origin {
+        stale_since: Some(1),
+        ..origin
     }
 }
 
@@ -136,12 +144,11 @@ impl Origins {
             HOLD
         };
         for source in self.sources.iter().filter(|source| source.is_site()) {
-            let origin = linked(
-                NAMES[source.number],
-                source.number as u32,
-                hold,
-                source.is_stale(world.now),
-            );
+            let mut origin = linked(NAMES[source.number], source.number as u32, hold);
+            if source.is_stale(world.now) {
+                origin = stale(origin);
+            }
+
             if known.get(&origin.name) != Some(&origin) {
                 if let Following::WithPolicy(wrong) = self.how {
                     world.feed(host, policy(wrong));
@@ -342,7 +349,7 @@ pub fn plan(seed: u64) -> Plan {
 
 #[test]
 fn seeds() {
-    crate::sweep(plan, 1, 3);
+    crate::sweep(plan, 1, few_or_all(1, 3));
 }
 
 #[test]

@@ -2,19 +2,19 @@
 
 use std::{collections::BTreeMap, sync::Arc};
 
-use roster_engine::test_support::Watched;
 use roster_engine::{
     import::{ImportRules, ImportedService, Importer},
     node::{Input, Membership, Node, NodeSettings, WriteOperation},
     registry::{ServiceView, StateHash, WatchScope, Watcher, address},
 };
+use roster_engine_test_support::Watched;
 use roster_model::{
     Attributes, ClientId, CloseReason, CommittedChange, CommittedKey, CommittedValue, HybridTime,
     Instance, Millis, NodeId, Now, Origin, PersistentOperation, Proposal, Published, ServiceKey,
     Tick,
 };
 
-use super::{HOLD, RULES, SERVICES, checks::query, key, linked, policy, put};
+use super::{HOLD, RULES, SERVICES, checks::query, key, linked, policy, put, stale};
 
 const IP: &str = "127.0.3.1";
 
@@ -73,8 +73,8 @@ impl Site {
             writes: 0,
         };
         site.feed(Input::CeilingStored(2 * now.wall));
-        site.set(linked("west", 1, HOLD, false));
-        site.set(linked("south", 2, HOLD, false));
+        site.set(linked("west", 1, HOLD));
+        site.set(linked("south", 2, HOLD));
         site
     }
 
@@ -289,7 +289,7 @@ fn a_standby_site_that_fails_or_is_unlinked_is_left_at_once() {
     site.got(&[&[11, 12], &[12], &[21, 22, 23]]);
     site.set(Origin {
         settings: None,
-        ..linked("south", 2, HOLD, false)
+        ..linked("south", 2, HOLD)
     });
     site.got(&[&[1]]);
 }
@@ -340,7 +340,7 @@ fn the_policy_and_the_priority_choose_the_sites() {
     let mut site = three_sites();
     site.feed(policy("local"));
     site.deregister(1);
-    site.set(linked("south", 0, HOLD, false));
+    site.set(linked("south", 0, HOLD));
     site.feed(policy("reserve"));
     site.got(&[&[], south]);
 }
@@ -349,9 +349,9 @@ fn the_policy_and_the_priority_choose_the_sites() {
 fn a_stale_site_is_used_only_as_a_last_resort() {
     let mut site = three_sites();
     site.deregister(1);
-    site.set(linked("west", 1, HOLD, true));
+    site.set(stale(linked("west", 1, HOLD)));
     site.got(&[&[11, 12], &[21, 22, 23]]);
-    site.set(linked("south", 2, HOLD, true));
+    site.set(stale(linked("south", 2, HOLD)));
     site.register(1);
     site.feed(policy("reserve:3"));
     site.got(&[&[11, 12], &[1]]);

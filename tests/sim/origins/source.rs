@@ -3,7 +3,7 @@
 
 use std::ops::Range;
 
-use roster_engine::test_support::Chance;
+use roster_engine_test_support::Chance;
 use roster_model::{Instance, Origin};
 
 use super::HOLD;

@@ -58,6 +58,8 @@ struct Expiry {
 
 /// Slow checks run only every fifth time.
 const SELDOM: u64 = 5;
+/// A sampled run does the slowest checks this many times less often.
+const SAMPLING: u64 = 7;
 
 impl Properties {
     /// Checks all properties.
@@ -74,11 +76,20 @@ impl Properties {
         suspected::check(world, &views);
         restored::check(world, &views);
         properties.pushed.check(world);
-        properties.watchers.check(world, properties.checks);
-        if properties.checks.is_multiple_of(SELDOM) || at_end {
+
+        let sampling = if world.plan.is_sampled { SAMPLING } else { 1 };
+        let checks = properties.checks;
+        let is_due = |period| checks.is_multiple_of(period) || at_end;
+        if is_due(sampling) {
+            properties.watchers.check(world, checks);
+        }
+        if is_due(SELDOM * sampling) {
             index::check(world);
+        }
+        if is_due(SELDOM) {
             properties.versions.check(world);
         }
+
         probes::check(world, &views, at_end);
         if at_end {
             converged::check(world, &views);

@@ -1,7 +1,8 @@
 //! Property 10: a watcher that applies all events knows exactly what a query shows, also after it
 //! went on at another node.
 
-use roster_engine::{registry::WatchScope, test_support::Watched};
+use roster_engine::registry::WatchScope;
+use roster_engine_test_support::Watched;
 
 use crate::{host::Host, world::World};
 

@@ -231,158 +231,133 @@ fn shown(version: ApiVersion, switches: &Switches) -> Value {
 mod tests {
     use super::*;
 
+    /// Asserts that `entry=text` sets the switch `name` to `value`.
+    #[track_caller]
+    fn assert_sets(entry: &str, text: &str, name: &str, value: impl Into<Value>) {
+        let expected = Switch {
+            name: name.into(),
+            value: value.into(),
+        };
+        assert_eq!(read(entry, text), Ok(Some(expected)), "{entry}={text}");
+    }
+
+    /// Asserts that `entry=text` sets the switch of the same name to `value`.
+    #[track_caller]
+    fn assert_reads(entry: &str, text: &str, value: impl Into<Value>) {
+        assert_sets(entry, text, entry, value);
+    }
+
+    #[track_caller]
+    fn assert_refused(entry: &str, text: &str, message: &str) {
+        assert_eq!(read(entry, text), Err(message.to_owned()), "{entry}={text}");
+    }
+
     #[test]
-    fn every_switch_reads_by_its_name() {
-        let pace = |min| json!({"max": 6_000, "min": min, "factor": 0.8});
-        for (entry, value, name, read_as) in [
-            ("check", "false", "healthCheckEnabled", false.into()),
-            ("pushEnabled", "TRUE", "pushEnabled", true.into()),
-            ("pushEnabled", "xyz", "pushEnabled", false.into()),
-            ("disableAddIP", "true", "disableAddIP", true.into()),
-            (
-                "clientBeatInterval",
-                "6000",
-                "clientBeatInterval",
-                6_000.into(),
-            ),
-            (
-                "pushCacheMillis",
-                "10000",
-                "defaultPushCacheMillis",
-                10_000.into(),
-            ),
-            (
-                "defaultCacheMillis",
-                "1000",
-                "defaultCacheMillis",
-                1_000.into(),
-            ),
-            (
-                "distroServerExpiredMillis",
-                "1",
-                "distroServerExpiredMillis",
-                1.into(),
-            ),
-            ("distroThreshold", "2", "distroThreshold", 2.0.into()),
-            ("healthCheckTimes", "-1", "checkTimes", (-1).into()),
-            (
-                "tcpHealthParams",
-                r#"{"max":6000,"min":500,"factor":0.8}"#,
-                "tcpHealthParams",
-                pace(500),
-            ),
-            (
-                "mysqlHealthParams",
-                r#"{"max":6000,"min":2000,"factor":0.8}"#,
-                "mysqlHealthParams",
-                pace(2_000),
-            ),
-            (
-                "pushVersion",
-                "csharp:0.9.10",
-                "pushVersionOfCsharp",
-                "0.9.10".into(),
-            ),
-            ("masters", "a,b", "masters", json!(["a", "b"])),
-            (
-                "limitedUrlMap",
-                "/a:418,/b?c=d:200",
-                "limitedUrlMap",
-                json!({"/a": 418, "/b?c=d": 200}),
-            ),
-            ("limitedUrlMap", "", "limitedUrlMap", json!({})),
-            (
-                "overriddenServerStatus",
-                "WRITE_ONLY",
-                "overriddenServerStatus",
-                "WRITE_ONLY".into(),
-            ),
-            (
-                "overriddenServerStatus",
-                "null",
-                "overriddenServerStatus",
-                Value::Null,
-            ),
-        ] {
-            let expected = Switch {
-                name: name.into(),
-                value: read_as,
-            };
-            assert_eq!(read(entry, value), Ok(Some(expected)), "{entry}={value}");
+    fn flags_and_numbers_are_read() {
+        assert_reads("pushEnabled", "TRUE", true);
+        assert_reads("pushEnabled", "xyz", false);
+        assert_reads("disableAddIP", "true", true);
+
+        assert_reads("clientBeatInterval", "6000", 6_000);
+        assert_reads("defaultCacheMillis", "1000", 1_000);
+        assert_reads("distroServerExpiredMillis", "1", 1);
+        assert_reads("distroThreshold", "2", 2.0);
+    }
+
+    #[test]
+    fn some_entries_set_a_switch_of_another_name() {
+        assert_sets("check", "false", "healthCheckEnabled", false);
+        assert_sets("pushCacheMillis", "10000", "defaultPushCacheMillis", 10_000);
+        assert_sets("healthCheckTimes", "-1", "checkTimes", -1);
+        assert_sets(
+            "pushVersion",
+            "csharp:0.9.10",
+            "pushVersionOfCsharp",
+            "0.9.10",
+        );
+    }
+
+    #[test]
+    fn structured_values_are_read() {
+        for (entry, min) in [("tcpHealthParams", 500), ("mysqlHealthParams", 2_000)] {
+            let params = json!({"max": 6_000, "min": min, "factor": 0.8});
+            assert_reads(entry, &params.to_string(), params);
         }
+
+        assert_reads("masters", "a,b", json!(["a", "b"]));
+
+        let statuses = json!({"/a": 418, "/b?c=d": 200});
+        assert_reads("limitedUrlMap", "/a:418,/b?c=d:200", statuses);
+        assert_reads("limitedUrlMap", "", json!({}));
+
+        assert_reads("overriddenServerStatus", "WRITE_ONLY", "WRITE_ONLY");
+        assert_reads("overriddenServerStatus", "null", Value::Null);
+    }
+
+    #[test]
+    fn the_entry_batch_sets_no_switch() {
         assert_eq!(read("batch", "x"), Ok(None));
     }
 
     #[test]
-    fn what_is_no_value_of_a_switch_is_refused_in_words() {
-        for (entry, value, fault) in [
-            (
-                "distroThreshold",
-                "0",
-                "distroThreshold can not be zero or negative: 0.0",
-            ),
-            (
-                "distroThreshold",
-                "NaN",
-                "distroThreshold can not be zero or negative: NaN",
-            ),
-            ("distroThreshold", "abc", "For input string: \"abc\""),
-            ("clientBeatInterval", "-1", "For input string: \"-1\""),
-            (
-                "pushCacheMillis",
-                "9223372036854775808",
-                "9223372036854775808 is too large",
-            ),
-            (
-                "clientBeatInterval",
-                "0",
-                "clientBeatInterval can not be zero",
-            ),
-            (
-                "pushCacheMillis",
-                "9999",
-                "min cache time for http or tcp is too small(<10000)",
-            ),
-            (
-                "defaultCacheMillis",
-                "999",
-                "min default cache time  is too small(<1000)",
-            ),
-            ("pushVersion", "foo:0.1.0", "unsupported client type: foo"),
-            (
-                "pushVersion",
-                "java",
-                "a client type and a version, joined by a colon",
-            ),
-            (
-                "pushVersion",
-                "java:1.0",
-                "illegal version, three numbers of at most two digits: 1.0",
-            ),
-            ("limitedUrlMap", "broken", "invalid input for limited urls"),
-            ("limitedUrlMap", "/a:100", "invalid input for limited urls"),
-            ("limitedUrlMap", "/a:200,", "invalid input for limited urls"),
-            (
-                "httpHealthParams",
-                r#"{"max":1,"min":5,"factor":3}"#,
-                "min check time for http or tcp is too small(<500)",
-            ),
-            ("httpHealthParams", r#"{"max":1,"min":500,"factor":3}"#, {
-                "max check time for http or tcp is too small(<3000)"
-            }),
-            (
-                "httpHealthParams",
-                r#"{"max":3000,"min":500,"factor":3}"#,
-                "malformed factor",
-            ),
-            (
-                "overriddenServerStatus",
-                "SLEEPING",
-                "unsupported server status: SLEEPING",
-            ),
-        ] {
-            assert_eq!(read(entry, value), Err(fault.to_owned()), "{entry}={value}");
+    fn a_malformed_number_is_refused() {
+        assert_refused("distroThreshold", "abc", "For input string: \"abc\"");
+        assert_refused("clientBeatInterval", "-1", "For input string: \"-1\"");
+
+        let huge = "9223372036854775808";
+        assert_refused("pushCacheMillis", huge, &format!("{huge} is too large"));
+    }
+
+    #[test]
+    fn a_number_below_its_minimum_is_refused() {
+        let message = "distroThreshold can not be zero or negative";
+        assert_refused("distroThreshold", "0", &format!("{message}: 0.0"));
+        assert_refused("distroThreshold", "NaN", &format!("{message}: NaN"));
+
+        let message = "clientBeatInterval can not be zero";
+        assert_refused("clientBeatInterval", "0", message);
+
+        let message = "min cache time for http or tcp is too small(<10000)";
+        assert_refused("pushCacheMillis", "9999", message);
+
+        let message = "min default cache time  is too small(<1000)";
+        assert_refused("defaultCacheMillis", "999", message);
+    }
+
+    #[test]
+    fn a_push_version_needs_a_known_client_and_three_numbers() {
+        assert_refused("pushVersion", "foo:0.1.0", "unsupported client type: foo");
+
+        let message = "a client type and a version, joined by a colon";
+        assert_refused("pushVersion", "java", message);
+
+        let message = "illegal version, three numbers of at most two digits: 1.0";
+        assert_refused("pushVersion", "java:1.0", message);
+    }
+
+    #[test]
+    fn health_params_out_of_range_are_refused() {
+        let entry = "httpHealthParams";
+
+        let message = "min check time for http or tcp is too small(<500)";
+        assert_refused(entry, r#"{"max":1,"min":5,"factor":3}"#, message);
+
+        let message = "max check time for http or tcp is too small(<3000)";
+        assert_refused(entry, r#"{"max":1,"min":500,"factor":3}"#, message);
+
+        let message = "malformed factor";
+        assert_refused(entry, r#"{"max":3000,"min":500,"factor":3}"#, message);
+    }
+
+    #[test]
+    fn a_malformed_or_oversized_value_is_refused() {
+        for text in ["broken", "/a:100", "/a:200,"] {
+            assert_refused("limitedUrlMap", text, "invalid input for limited urls");
         }
+
+        let message = "unsupported server status: SLEEPING";
+        assert_refused("overriddenServerStatus", "SLEEPING", message);
+
         assert!(read("httpHealthParams", "{").is_err());
         assert!(read("masters", &"x".repeat(limits::SWITCH_VALUE + 1)).is_err());
     }

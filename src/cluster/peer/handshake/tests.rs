@@ -127,80 +127,128 @@ fn a_hello_of_another_version_or_without_a_life_is_refused() {
     ));
 }
 
-#[test]
-fn a_proof_is_only_valid_for_its_side_and_both_unchanged_hellos() {
-    let (caller, listener) = (credentials(1, "a", "s"), credentials(2, "a", "s"));
-    let hello = |of: &NodeCredentials| of.hello().expect("random numbers");
-    let hellos = Hellos {
-        caller: hello(&caller),
-        listener: hello(&listener),
+#[tokio::test]
+async fn a_caller_with_an_older_protocol_is_told_how_to_upgrade() {
+    let hello = proto::Hello {
+        version: 6,
+        ..proto::Hello::default()
     };
-    let proof = caller.methods[0].prove(HandshakeSide::Caller, &hellos);
-    assert_eq!(
-        listener.methods[0].verify(HandshakeSide::Caller, &hellos, &proof),
-        Ok(())
-    );
-    assert_eq!(
-        caller.methods[0].verify(HandshakeSide::Listener, &hellos, &proof),
-        Err(HandshakeError::Secret),
-        "sent back"
-    );
-    assert_eq!(
-        listener.methods[0].verify(HandshakeSide::Caller, &hellos, &proof[..31]),
-        Err(HandshakeError::Secret),
-        "too short"
-    );
-    assert_eq!(
-        listener.methods[0].verify(HandshakeSide::Caller, &hellos, &[]),
-        Err(HandshakeError::Secret),
-        "empty"
-    );
+    let (mut caller, socket) = duplex(10_000);
+    send(&mut caller, Step::Hello(hello.encode_to_vec().into()))
+        .await
+        .expect("is sent");
 
+    let refusal = credentials(2, "a", "s").as_listener(socket).await.err();
+    assert_eq!(refusal, Some(HandshakeError::Version(6)));
+
+    let told = receive(&mut caller).await.expect_err("is refused");
+    assert!(told.to_string().contains("Stop all nodes"), "{told}");
+}
+
+#[tokio::test]
+async fn the_refusal_by_a_listener_with_an_older_protocol_is_recognized() {
+    let why = format!(
+        "the other node speaks version {PROTOCOL_VERSION} of the cluster protocol, and this node \
+         speaks version 6"
+    );
+    let (socket, mut listener) = duplex(10_000);
+    send(&mut listener, Step::Refusal(why))
+        .await
+        .expect("is sent");
+
+    let caller = credentials(1, "a", "s");
+    let refusal = caller.as_caller(&caller.methods[0], socket).await.err();
+    assert_eq!(refusal, Some(HandshakeError::Version(6)));
+}
+
+/// The hellos of two nodes with the same secret, and the caller's proof for them.
+fn proven_hellos() -> (Hellos, Vec<u8>) {
+    let (caller, listener) = (credentials(1, "a", "s"), credentials(2, "a", "s"));
+    let hellos = Hellos {
+        caller: caller.hello().expect("random numbers"),
+        listener: listener.hello().expect("random numbers"),
+    };
+
+    let proof = caller.methods[0].prove(HandshakeSide::Caller, &hellos);
+    (hellos, proof.to_vec())
+}
+
+fn verify_at_listener(hellos: &Hellos, proof: &[u8]) -> Result<(), HandshakeError> {
+    credentials(2, "a", "s").methods[0].verify(HandshakeSide::Caller, hellos, proof)
+}
+
+#[test]
+fn a_proof_that_is_sent_back_to_the_caller_is_invalid() {
+    let (hellos, proof) = proven_hellos();
+    let caller = credentials(1, "a", "s");
+
+    let result = caller.methods[0].verify(HandshakeSide::Listener, &hellos, &proof);
+
+    assert_eq!(result, Err(HandshakeError::Secret));
+}
+
+#[test]
+fn only_the_complete_proof_is_valid() {
+    let (hellos, proof) = proven_hellos();
+    assert_eq!(verify_at_listener(&hellos, &proof), Ok(()));
+
+    for length in [0, 31] {
+        let result = verify_at_listener(&hellos, &proof[..length]);
+        assert_eq!(result, Err(HandshakeError::Secret), "{length} bytes");
+    }
+}
+
+#[test]
+fn a_proof_covers_each_field_of_both_hellos() {
+    let (hellos, proof) = proven_hellos();
     let changes: [fn(&mut proto::Hello); 6] = [
         |hello| hello.version += 1,
         |hello| hello.cluster.push('b'),
         |hello| hello.challenge = vec![7; 16].into(),
         |hello| hello.address.push('0'),
         |hello| {
-            hello
-                .incarnation
-                .as_mut()
-                .and_then(|incarnation| incarnation.node.as_mut())
-                .expect("a node")
-                .low += 1;
+            let incarnation = hello.incarnation.as_mut().expect("an incarnation");
+            incarnation.node.as_mut().expect("a node").low += 1;
         },
         |hello| hello.incarnation.as_mut().expect("an incarnation").since += 1,
     ];
+
     for change in changes {
         let changed = |hello: &Bytes| {
             let mut hello = proto::Hello::decode(hello.clone()).expect("a hello");
             change(&mut hello);
             Bytes::from(hello.encode_to_vec())
         };
-        let of_caller = Hellos {
+        let caller_changed = Hellos {
             caller: changed(&hellos.caller),
             listener: hellos.listener.clone(),
         };
-        let of_listener = Hellos {
+        let listener_changed = Hellos {
             caller: hellos.caller.clone(),
             listener: changed(&hellos.listener),
         };
-        for changed in [of_caller, of_listener] {
+
+        for forged in [caller_changed, listener_changed] {
             assert_eq!(
-                listener.methods[0].verify(HandshakeSide::Caller, &changed, &proof),
+                verify_at_listener(&forged, &proof),
                 Err(HandshakeError::Secret)
             );
         }
     }
-    let moved = [&*hellos.caller, &*hellos.listener].concat();
-    let moved = Hellos {
-        caller: moved.into(),
+}
+
+#[test]
+fn a_proof_covers_the_boundary_between_the_hellos() {
+    let (hellos, proof) = proven_hellos();
+
+    let joined = Hellos {
+        caller: [&*hellos.caller, &*hellos.listener].concat().into(),
         listener: Bytes::new(),
     };
+
     assert_eq!(
-        listener.methods[0].verify(HandshakeSide::Caller, &moved, &proof),
-        Err(HandshakeError::Secret),
-        "another border"
+        verify_at_listener(&joined, &proof),
+        Err(HandshakeError::Secret)
     );
 }
 

@@ -232,7 +232,7 @@ type OpenDatabase = (sled::Db, [sled::Tree; 3]);
 /// too.
 fn open_sled(dir: &Path, path: &Path, timeout: Duration) -> Result<OpenDatabase, StoreError> {
     let path = path.to_owned();
-    run_with_watchdog(dir, timeout, move |reads| {
+    run_with_watchdog(dir, timeout, READ_TIMEOUT, move |reads| {
         let database = open_unlocked(&path)?;
         reads.fetch_add(1, Relaxed);
         let trees = [
@@ -254,10 +254,11 @@ fn open_sled(dir: &Path, path: &Path, timeout: Duration) -> Result<OpenDatabase,
 /// `timeout`.
 ///
 /// `work` counts its reads in its argument, and keeps that at 0 while it does something else. A
-/// single read has a shorter timeout, because sled allocates memory in its loop.
+/// single read has the shorter `read_timeout`, because sled allocates memory in its loop.
 fn run_with_watchdog<T: Send + 'static>(
     dir: &Path,
     timeout: Duration,
+    read_timeout: Duration,
     work: impl FnOnce(&AtomicU64) -> sled::Result<T> + Send + 'static,
 ) -> Result<T, StoreError> {
     let (sender, receiver) = mpsc::sync_channel(1);
@@ -295,7 +296,7 @@ fn run_with_watchdog<T: Send + 'static>(
         last_reads = reads;
 
         let is_reading = reads > 0;
-        if stalled >= timeout || (is_reading && stalled >= READ_TIMEOUT) {
+        if stalled >= timeout || (is_reading && stalled >= read_timeout) {
             return Err(StoreError::Stuck {
                 dir: dir.to_owned(),
                 stalled,
@@ -440,18 +441,17 @@ mod tests {
     #[test]
     fn a_read_that_never_returns_is_an_error() {
         let (_release, released) = mpsc::sync_channel::<()>(1);
-        let result = run_with_watchdog(Path::new("store"), OPEN_TIMEOUT, move |reads| {
+        let endless_read = move |reads: &AtomicU64| {
             reads.fetch_add(1, Relaxed);
             Ok(released.recv())
-        });
+        };
+
+        let read_timeout = 3 * PROGRESS_PERIOD;
+        let result =
+            run_with_watchdog(Path::new("store"), OPEN_TIMEOUT, read_timeout, endless_read);
+
         assert!(
-            matches!(
-                result,
-                Err(StoreError::Stuck {
-                    stalled: READ_TIMEOUT,
-                    ..
-                })
-            ),
+            matches!(result, Err(StoreError::Stuck { stalled, .. }) if stalled == read_timeout),
             "{result:?}"
         );
     }

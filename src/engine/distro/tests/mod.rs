@@ -13,6 +13,7 @@ use super::*;
 use crate::{
     membership::{Member, MemberSettings, Transition},
     registry::RegistryLimits,
+    test_support::newest_publication,
 };
 
 const WINDOW: Millis = MemberSettings::DEFAULT.sync_window;
@@ -213,7 +214,7 @@ impl Side {
         let location = self.change(|registry| {
             registry.connect(&id.into(), Attributes::default());
             registry
-                .register(&id.into(), &key("s"), Publication::newest(content))
+                .register(&id.into(), &key("s"), newest_publication(content))
                 .expect("not refused")
         });
         let given = &mut self.given;
@@ -658,17 +659,26 @@ fn a_tombstone_is_kept_until_all_members_have_it() {
 }
 
 #[test]
-fn tombstones_are_bounded_and_a_node_alone_needs_none() {
+fn a_node_alone_needs_no_tombstones() {
     let mut side = Side::new();
     (side.distro, side.members) = (Distro::new(OWN, LeaseSettings::DEFAULT), members(&[]));
+
     side.publish("a", instances([1]));
     side.disconnect("a");
+
     assert_eq!(side.counts().records, 0, "there is nobody to bring it back");
+}
+
+#[test]
+#[ignore = "slow; the gate runs it"]
+fn slow_the_number_of_tombstones_is_bounded() {
+    let mut side = Side::new();
     (side.distro, side.members) = (
         Distro::new(OWN, LeaseSettings::DEFAULT),
         members(&[OTHER, THIRD]),
     );
     let gone = state_of("", 1, OTHER, 0);
+
     for tombstone in 0..=limits::TOMBSTONES {
         let client = ClientId::from(compact_str::format_compact!("g{tombstone:06}").as_str());
         let id = PublicationId {
@@ -684,6 +694,7 @@ fn tombstones_are_bounded_and_a_node_alone_needs_none() {
         );
         side.now = side.now + 1;
     }
+
     assert_eq!(side.counts().tombstones, limits::TOMBSTONES);
     assert!(
         side.distro.records.find(&of("g000000")).is_none(),

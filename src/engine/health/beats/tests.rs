@@ -1,10 +1,13 @@
 //! The timers of heartbeats: when they expire, and how many one poll handles. `node/tests/beat.rs`
 //! tests a whole node.
 
-use roster_model::{ClientId, HybridTime, Publication, Published, ServiceKey};
+use roster_model::{ClientId, HybridTime, Published, ServiceKey};
 
 use super::*;
-use crate::registry::{Change, RegistryLimits};
+use crate::{
+    registry::{Change, RegistryLimits},
+    test_support::newest_publication,
+};
 
 /// Heartbeat timers and their registry. The invariants are checked after each step.
 struct Scene {
@@ -56,7 +59,7 @@ impl Scene {
             metadata,
             ..Instance::default()
         };
-        let publication = Publication::newest(Published::One(instance));
+        let publication = newest_publication(Published::One(instance));
         let registered = self.change(|registry| registry.register(&client, &service, publication));
         let (service, client) = registered.expect("not refused");
         self.beats.watch(Tick(0), service, client, &self.registry);

@@ -531,7 +531,7 @@ fn step() -> impl Strategy<Value = Step> {
     ]
 }
 
-fn of_times(port: u16, times: usize, healthy: bool) -> Instance {
+fn of_times(port: u16, times: usize) -> Instance {
     let (timeout, delete, expires) = TIMES[times];
     let beat = [(
         "enableClientBeat".into(),
@@ -546,7 +546,6 @@ fn of_times(port: u16, times: usize, healthy: bool) -> Instance {
         .iter()
         .map(|(key, value)| ((*key).into(), value.to_string().as_str().into()));
     Instance {
-        healthy,
         metadata: times.chain(beat).collect(),
         ..instance(port)
     }
@@ -630,7 +629,11 @@ impl Pair {
         let now = self.scene.now.tick.0;
         match *step {
             Step::Register(port, service, times, healthy) => {
-                let (client, instance) = (client(port), Box::new(of_times(port, times, healthy)));
+                let instance = Instance {
+                    healthy,
+                    ..of_times(port, times)
+                };
+                let (client, instance) = (client(port), Box::new(instance));
                 self.scene.handle(Input::write(
                     client,
                     key(NAMES[service]),
@@ -646,8 +649,13 @@ impl Pair {
                 );
             }
             Step::Lasting(port, service, times, healthy) => {
-                let (client, content) =
-                    (client(port), Published::One(of_times(port, times, healthy)));
+                let (client, content) = (
+                    client(port),
+                    Published::One(Instance {
+                        healthy,
+                        ..of_times(port, times)
+                    }),
+                );
                 self.scene.handle(Input::write(
                     client,
                     key(NAMES[service]),
@@ -663,7 +671,7 @@ impl Pair {
                 );
             }
             Step::Beat(port, service, full) => {
-                let instance = full.map(|times| Box::new(of_times(port, times, true)));
+                let instance = full.map(|times| Box::new(of_times(port, times)));
                 let input = Input::write(
                     client(port),
                     key(NAMES[service]),

@@ -11,7 +11,7 @@ use roster_wire::ListenContext;
 use super::*;
 use crate::{
     push::{Push, PushContent},
-    state_machine::StandaloneMachine,
+    test_support::StandaloneMachine,
 };
 
 const CLIENTS: usize = 3;
@@ -87,20 +87,23 @@ impl Scene {
         });
     }
 
-    /// Sets another text, or removes the config.
-    fn change(&mut self, config: usize, removes: bool) {
+    /// Sets another text.
+    fn change(&mut self, config: usize) {
         self.versions += 1;
-        let by = ChangedBy::default();
-        let operation = if removes {
-            ConfigOperation::remove(key(config), "", by)
-        } else {
-            ConfigOperation::publish(Config::new(
-                key(config),
-                &self.versions.to_string(),
-                Default::default(),
-                by,
-            ))
-        };
+        let text = self.versions.to_string();
+        let config = Config::new(key(config), &text, Default::default(), ChangedBy::default());
+        self.commit(ConfigOperation::publish(config));
+    }
+
+    fn remove(&mut self, config: usize) {
+        self.commit(ConfigOperation::remove(
+            key(config),
+            "",
+            ChangedBy::default(),
+        ));
+    }
+
+    fn commit(&mut self, operation: ConfigOperation) {
         let (_, changes) = self.machine.propose(Proposal::Config(operation));
         self.handle(Input::Committed(changes));
     }
@@ -133,11 +136,20 @@ impl Scene {
         Some(outputs.into_iter().filter_map(push).collect())
     }
 
-    fn ack(&mut self, push: &Push, success: bool) {
+    fn ack(&mut self, push: &Push) {
         self.handle(Input::Acked {
             client: push.client.clone(),
             push: Some(push.number),
-            success,
+            success: true,
+        });
+    }
+
+    /// The client answers a push with an error.
+    fn nack(&mut self, push: &Push) {
+        self.handle(Input::Acked {
+            client: push.client.clone(),
+            push: Some(push.number),
+            success: false,
         });
     }
 }
@@ -159,15 +171,15 @@ fn a_change_is_pushed_at_once_with_the_namespace_as_the_client_wrote_it() {
         });
     }
     for (config, namespace) in [(0, ""), (1, "public")] {
-        scene.change(config, false);
+        scene.change(config);
         let pushes = scene.poll().expect("due");
         assert_eq!(
             pushes.iter().map(notified_config).collect::<Vec<_>>(),
             [(&key(config), namespace)]
         );
-        scene.ack(&pushes[0], true);
+        scene.ack(&pushes[0]);
     }
-    scene.change(2, false);
+    scene.change(2);
     assert!(
         scene.poll().is_none_or(|pushes| pushes.is_empty()),
         "nobody listens"
@@ -176,7 +188,7 @@ fn a_change_is_pushed_at_once_with_the_namespace_as_the_client_wrote_it() {
         client: client(0),
         configs: vec![key(0)],
     });
-    scene.change(0, false);
+    scene.change(0);
     assert!(
         scene.poll().is_none_or(|pushes| pushes.is_empty()),
         "nobody listens any more"
@@ -190,7 +202,7 @@ fn a_listener_that_never_acks_gets_six_attempts_and_then_the_next_change() {
     let mut scene = Scene::new();
     scene.listen(0, 0);
     for expected in [6, 1] {
-        scene.change(0, false);
+        scene.change(0);
         assert_eq!(
             std::iter::from_fn(|| scene.poll())
                 .flatten()
@@ -205,19 +217,19 @@ fn a_listener_that_never_acks_gets_six_attempts_and_then_the_next_change() {
 fn a_change_during_a_push_is_sent_however_often_the_client_has_refused() {
     let mut scene = Scene::new();
     scene.listen(0, 0);
-    scene.change(0, false);
+    scene.change(0);
     for _ in 0..10 {
         let push = std::iter::from_fn(|| scene.poll())
             .flatten()
             .next()
             .expect("the last change is pushed");
         scene.now.tick = scene.now.tick + 1_000;
-        scene.change(0, false);
+        scene.change(0);
         assert!(
             scene.poll().expect("due").is_empty(),
             "it waits for the ack"
         );
-        scene.ack(&push, false);
+        scene.nack(&push);
     }
 }
 
@@ -225,7 +237,8 @@ fn a_change_during_a_push_is_sent_however_often_the_client_has_refused() {
 enum Step {
     Listen(usize, usize),
     Ignore(usize, usize),
-    Change(usize, bool),
+    Change(usize),
+    Remove(usize),
     Disconnect(usize),
     /// Time passes. Clients answer pushes, or not.
     Pass(bool),
@@ -235,7 +248,10 @@ fn steps() -> impl Strategy<Value = Vec<Step>> {
     let step = prop_oneof![
         (0..CLIENTS, 0..CONFIGS).prop_map(|(client, config)| Step::Listen(client, config)),
         (0..CLIENTS, 0..CONFIGS).prop_map(|(client, config)| Step::Ignore(client, config)),
-        (0..CONFIGS, any::<bool>()).prop_map(|(config, removes)| Step::Change(config, removes)),
+        prop_oneof![
+            (0..CONFIGS).prop_map(Step::Change),
+            (0..CONFIGS).prop_map(Step::Remove)
+        ],
         (0..CLIENTS).prop_map(Step::Disconnect),
         any::<bool>().prop_map(Step::Pass),
     ];
@@ -271,7 +287,8 @@ proptest! {
                     });
                     seen.remove(&(number, config));
                 }
-                Step::Change(config, removes) => scene.change(config, removes),
+                Step::Change(config) => scene.change(config),
+                Step::Remove(config) => scene.remove(config),
                 Step::Disconnect(number) => {
                     scene.handle(Input::Disconnect(
                         client(number),
@@ -286,8 +303,10 @@ proptest! {
                         *refusals = if answers { 0 } else { *refusals + 1 };
                         if answers {
                             read(&mut scene, &mut seen, &push);
+                            scene.ack(&push);
+                        } else {
+                            scene.nack(&push);
                         }
-                        scene.ack(&push, answers);
                     }
                 }
             }
@@ -295,7 +314,7 @@ proptest! {
         while let Some(pushes) = scene.poll() {
             for push in pushes {
                 read(&mut scene, &mut seen, &push);
-                scene.ack(&push, true);
+                scene.ack(&push);
             }
         }
         for ((number, config), text) in &seen {

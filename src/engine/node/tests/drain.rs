@@ -6,7 +6,7 @@ use roster_model::{
 };
 
 use super::*;
-use crate::{push::Push, state_machine::StandaloneMachine, task::steps};
+use crate::{push::Push, task::steps, test_support::StandaloneMachine};
 
 struct Scene {
     node: Node,

@@ -12,7 +12,7 @@ use roster_model::{
     limits,
 };
 
-use super::*;
+use super::{invariants::InvariantChecker, *};
 use crate::{
     acl::{Account, Visibility},
     push::{FuzzyUpdate, Push, PushContent},
@@ -45,6 +45,7 @@ struct Scene {
     node: Node,
     now: Now,
     seen: BTreeMap<ClientId, Seen>,
+    checker: InvariantChecker,
 }
 
 fn news(push: &Push) -> &FuzzyUpdate {
@@ -70,6 +71,7 @@ impl Scene {
             node,
             now,
             seen: BTreeMap::new(),
+            checker: InvariantChecker::default(),
         };
         scene.handle(Input::Connect(client(CLIENTS), Attributes::default()));
         scene
@@ -77,15 +79,17 @@ impl Scene {
 
     fn handle(&mut self, input: Input) {
         self.node.handle(self.now, input).expect("not refused");
-        self.node.assert_invariants();
+        self.checker.after_step(&self.node);
     }
 
-    fn publish(&mut self, number: usize, publishes: bool) {
-        let what = match publishes {
-            true => WriteOperation::Register(Published::One(Instance::default())),
-            false => WriteOperation::Deregister,
-        };
-        self.handle(Input::write(client(CLIENTS), service(number), what));
+    fn publish(&mut self, number: usize) {
+        let operation = WriteOperation::Register(Published::One(Instance::default()));
+        self.handle(Input::write(client(CLIENTS), service(number), operation));
+    }
+
+    fn withdraw(&mut self, number: usize) {
+        let operation = WriteOperation::Deregister;
+        self.handle(Input::write(client(CLIENTS), service(number), operation));
     }
 
     /// The steps of `api/nacos/grpc/fuzzy_watch.rs`. `late` happens between the comparison and its
@@ -158,7 +162,7 @@ impl Scene {
         self.now.tick = self.now.tick.max(due);
         let mut outputs = Vec::new();
         self.node.poll_and_encode(self.now, &mut outputs);
-        self.node.assert_invariants();
+        self.checker.after_step(&self.node);
         let push = |output| {
             if let Output::Push(push) = output {
                 Some(push)
@@ -201,14 +205,23 @@ impl Scene {
                 }
             }
         }
-        self.ack(push, true);
+        self.ack(push);
     }
 
-    fn ack(&mut self, push: &Push, success: bool) {
+    fn ack(&mut self, push: &Push) {
         self.handle(Input::Acked {
             client: push.client.clone(),
             push: Some(push.number),
-            success,
+            success: true,
+        });
+    }
+
+    /// The client answers a push with an error.
+    fn nack(&mut self, push: &Push) {
+        self.handle(Input::Acked {
+            client: push.client.clone(),
+            push: Some(push.number),
+            success: false,
         });
     }
 
@@ -241,7 +254,7 @@ fn watchers_are_notified_while_names_change_faster_than_all_patterns_are_compare
     scene.watch(0, &pattern(0), None, |_| {});
     scene.settle();
     let is_notified = (0..SERVICES).any(|number| {
-        scene.publish(number, true);
+        scene.publish(number);
         !scene.poll().expect("due").is_empty()
     });
     assert!(is_notified);
@@ -250,7 +263,7 @@ fn watchers_are_notified_while_names_change_faster_than_all_patterns_are_compare
 #[test]
 fn the_initial_sync_ends_after_all_services_are_acknowledged() {
     let mut scene = Scene::new();
-    (0..SERVICES).for_each(|number| scene.publish(number, true));
+    (0..SERVICES).for_each(|number| scene.publish(number));
     scene.watch(0, &pattern(0), None, |_| {});
     let mut pushes = scene.poll().expect("due");
     while pushes.is_empty() {
@@ -270,7 +283,7 @@ fn the_initial_sync_ends_after_all_services_are_acknowledged() {
         .collect();
     assert_eq!(batches, [(10, (1, 3)), (10, (2, 3)), (5, (3, 3))]);
     pushes[1..].iter().for_each(|push| scene.take(push));
-    scene.ack(&pushes[0], false);
+    scene.nack(&pushes[0]);
     let rest = scene.settle();
     let kinds = rest.iter().map(|push| match news(push) {
         FuzzyUpdate::Exist {
@@ -289,9 +302,9 @@ fn the_initial_sync_ends_after_all_services_are_acknowledged() {
 #[test]
 fn a_service_that_disappears_while_a_client_asks_is_not_announced() {
     let mut scene = Scene::new();
-    scene.publish(1, true);
-    scene.publish(2, true);
-    scene.watch(0, &pattern(0), None, |scene| scene.publish(1, false));
+    scene.publish(1);
+    scene.publish(2);
+    scene.watch(0, &pattern(0), None, |scene| scene.withdraw(1));
     scene.settle();
     assert_eq!(
         scene.seen[&client(0)][&pattern(0)],
@@ -302,7 +315,7 @@ fn a_service_that_disappears_while_a_client_asks_is_not_announced() {
 #[test]
 fn retries_to_a_watcher_that_never_answers_are_limited() {
     let mut scene = Scene::new();
-    (0..SERVICES).for_each(|number| scene.publish(number, true));
+    (0..SERVICES).for_each(|number| scene.publish(number));
     scene.watch(0, &pattern(0), None, |_| {});
     let mut pushes = 0;
     while let Some(some) = scene.poll() {
@@ -334,7 +347,7 @@ fn nobody_hears_of_services_that_the_user_may_not_read() {
         CommittedValue::Permission(permission),
     ];
     scene.handle(Input::Committed(rules.map(CommittedChange::Put).into()));
-    scene.publish(3, true);
+    scene.publish(3);
     // The client knows a name that its user may not read any more.
     scene
         .seen
@@ -344,13 +357,13 @@ fn nobody_hears_of_services_that_the_user_may_not_read() {
         .or_default()
         .insert(service(4).into());
     scene.watch(0, &pattern(0), Some("ann"), |_| {});
-    (0..3).for_each(|number| scene.publish(number, true));
+    (0..3).for_each(|number| scene.publish(number));
     let updates = scene.settle();
     assert_eq!(
         scene.seen[&client(0)][&pattern(0)],
         [service(1).into()].into()
     );
-    scene.publish(2, false);
+    scene.withdraw(2);
     assert!(
         scene.settle().is_empty() && updates.len() <= 3,
         "{updates:?}"
@@ -424,7 +437,8 @@ fn one_user_cannot_take_all_patterns() {
 enum Step {
     Watch(usize, usize),
     Cancel(usize, usize),
-    Publish(usize, bool),
+    Publish(usize),
+    Withdraw(usize),
     Disconnect(usize),
     /// Time passes. Clients answer pushes, or not.
     Pass(bool),
@@ -436,8 +450,8 @@ fn steps() -> impl Strategy<Value = Vec<Step>> {
             .prop_map(|(client, pattern)| Step::Watch(client, pattern)),
         1 => (0..CLIENTS, 0..PATTERNS.len())
             .prop_map(|(client, pattern)| Step::Cancel(client, pattern)),
-        6 => (0..SERVICES, any::<bool>())
-            .prop_map(|(service, publishes)| Step::Publish(service, publishes)),
+        3 => (0..SERVICES).prop_map(Step::Publish),
+        3 => (0..SERVICES).prop_map(Step::Withdraw),
         1 => (0..CLIENTS).prop_map(Step::Disconnect),
         4 => any::<bool>().prop_map(Step::Pass),
     ];
@@ -464,7 +478,8 @@ proptest! {
                         .or_default()
                         .remove(&pattern(text));
                 }
-                Step::Publish(number, publishes) => scene.publish(number, publishes),
+                Step::Publish(number) => scene.publish(number),
+                Step::Withdraw(number) => scene.withdraw(number),
                 Step::Disconnect(number) => scene.disconnect(number),
                 Step::Pass(answers) => {
                     let answers = answers || refusals == 0;
@@ -474,7 +489,7 @@ proptest! {
                         if answers {
                             scene.take(push);
                         } else {
-                            scene.ack(push, false);
+                            scene.nack(push);
                         }
                     });
                 }

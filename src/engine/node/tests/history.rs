@@ -5,21 +5,18 @@
 use std::collections::BTreeMap;
 
 use proptest::prelude::*;
-use roster_model::{ClientId, CloseReason};
-
-use super::*;
-
 use roster_model::{
-    Amended, Amendment, Attributes, ClusterFilter, ClusterMetadata, Instance, MetadataOperation,
-    PersistentOperation, ProbeResult, Proposal, Published, ServiceKey, ServiceMetadata,
+    Amended, Amendment, Attributes, ClientId, CloseReason, ClusterFilter, ClusterMetadata,
+    Instance, MetadataOperation, PersistentOperation, ProbeResult, Proposal, Published, ServiceKey,
+    ServiceMetadata,
 };
 use roster_wire::EncodedList;
 
+use super::*;
 use crate::{
     push::{Push, PushNo},
     registry::{NamePart, Selection, WatchScope},
-    state_machine::StandaloneMachine,
-    test_support::Watched,
+    test_support::{StandaloneMachine, Watched},
 };
 
 const SETTINGS: NodeSettings = NodeSettings {
@@ -73,7 +70,7 @@ enum Step {
     Unsubscribe(u8, u8),
     Query(u8, usize, bool),
     /// A client acknowledges or refuses one of its unanswered pushes.
-    Answer(u8, usize, bool),
+    Answer(u8, usize, Answer),
     /// A push is lost: never applied, never answered.
     Lose(u8),
     /// One of the watchers reads some of what is new. It may have lost its connection before.
@@ -145,6 +142,8 @@ fn operation(service: ServiceKey, which: u8) -> MetadataOperation {
 fn step() -> impl Strategy<Value = Step> {
     let (client, service, filter) = (0..CLIENTS, 0..SERVICES, 0..FILTERS.len());
     let both = (client.clone(), service.clone());
+    let answer = prop_oneof![4 => Just(Answer::Ack), 1 => Just(Answer::Nack)];
+
     prop_oneof![
         3 => client.clone().prop_map(Step::Connect),
         1 => client.clone().prop_map(Step::Disconnect),
@@ -159,8 +158,8 @@ fn step() -> impl Strategy<Value = Step> {
         1 => both.prop_map(|(c, s)| Step::Unsubscribe(c, s)),
         3 => (service.clone(), filter, any::<bool>())
             .prop_map(|(s, filter, healthy)| Step::Query(s, filter, healthy)),
-        6 => (client.clone(), 0usize..4, prop::bool::weighted(0.8))
-            .prop_map(|(c, n, taken)| Step::Answer(c, n, taken)),
+        6 => (client.clone(), 0usize..4, answer)
+            .prop_map(|(c, n, answer)| Step::Answer(c, n, answer)),
         1 => client.prop_map(Step::Lose),
         3 => (service, 1..4_u16, any::<bool>())
             .prop_map(|(service, port, there)| Step::Persistent(service, port, there)),
@@ -204,6 +203,39 @@ impl Subscriber {
     }
 }
 
+/// Which list of a service somebody reads.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+struct ListKey {
+    service: u8,
+    filter: usize,
+    healthy_only: bool,
+}
+
+impl ListKey {
+    /// The list that subscribers get. It includes the unhealthy instances.
+    fn pushed(service: u8, filter: usize) -> Self {
+        Self {
+            service,
+            filter,
+            healthy_only: false,
+        }
+    }
+}
+
+/// How a subscriber answers a push.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Answer {
+    Ack,
+    Nack,
+}
+
+/// What subscribers do with their pushes while time passes.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Subscribers {
+    Acknowledge,
+    StaySilent,
+}
+
 struct World {
     node: Node,
     machine: StandaloneMachine,
@@ -211,7 +243,7 @@ struct World {
     subscribers: BTreeMap<u8, Subscriber>,
     watchers: Vec<Watched>,
     /// The newest list anybody was shown, by service and selection.
-    newest: BTreeMap<(u8, usize, bool), ReadList>,
+    newest: BTreeMap<ListKey, ReadList>,
     /// The receiver of each push, by the number of the push.
     pushes: BTreeMap<PushNo, (u8, u8)>,
     /// All outputs so far.
@@ -264,11 +296,8 @@ impl World {
     }
 
     /// Nobody may be shown a list that is older than one that somebody was shown.
-    fn show(&mut self, service: u8, filter: usize, healthy_only: bool, shown: &ReadList) {
-        if let Some(newest) = self
-            .newest
-            .insert((service, filter, healthy_only), shown.clone())
-        {
+    fn show(&mut self, which: ListKey, shown: &ReadList) {
+        if let Some(newest) = self.newest.insert(which, shown.clone()) {
             assert!(
                 shown.0 > newest.0 || *shown == newest,
                 "{shown:?} after {newest:?}"
@@ -276,42 +305,30 @@ impl World {
         }
     }
 
-    fn view(
-        &mut self,
-        service: u8,
-        filter: usize,
-        healthy_only: bool,
-        input: Input,
-    ) -> Option<ReadList> {
+    fn view(&mut self, which: ListKey, input: Input) -> Option<ReadList> {
         let reply = self.handle(input)?;
         let list = self.node.listed(self.now, reply);
-        Some(self.shown(service, filter, healthy_only, &list))
+        Some(self.shown(which, &list))
     }
 
-    fn shown(
-        &mut self,
-        service: u8,
-        filter: usize,
-        healthy_only: bool,
-        list: &EncodedList,
-    ) -> ReadList {
+    fn shown(&mut self, which: ListKey, list: &EncodedList) -> ReadList {
         let shown = (list.stamp, text(&list.hosts), list.protected);
-        self.show(service, filter, healthy_only, &shown);
+        self.show(which, &shown);
         shown
     }
 
-    fn query(&mut self, service: u8, filter: usize, healthy_only: bool) -> ReadList {
+    fn query(&mut self, which: ListKey) -> ReadList {
         let selection = Selection {
-            filter: ClusterFilter::parse(FILTERS[filter]),
-            healthy_only,
+            filter: ClusterFilter::parse(FILTERS[which.filter]),
+            healthy_only: which.healthy_only,
             ..Selection::default()
         };
         let list = self
             .node
             .reader()
-            .query(self.now, &key(service), selection, usize::MAX)
+            .query(self.now, &key(which.service), selection, usize::MAX)
             .expect("never refused");
-        self.shown(service, filter, healthy_only, &list)
+        self.shown(which, &list)
     }
 
     fn poll(&mut self) {
@@ -355,7 +372,7 @@ impl World {
             .iter()
             .position(|filter| *filter == push.listed().clusters)
             .expect("one of ours");
-        self.show(service, filter, false, &seen(&push));
+        self.show(ListKey::pushed(service, filter), &seen(&push));
         if let Some(before) = push.supersedes {
             assert_eq!(
                 self.pushes.get(&before),
@@ -384,7 +401,7 @@ impl World {
         subscriber.holds.push((push, service, filter));
     }
 
-    fn answer(&mut self, client: u8, which: usize, taken: bool) {
+    fn answer(&mut self, client: u8, which: usize, answer: Answer) {
         let subscriber = self.subscriber(client);
         if subscriber.holds.is_empty() {
             return;
@@ -392,7 +409,7 @@ impl World {
         let (which, taken) = if client == NUMBERLESS {
             (0, true)
         } else {
-            (which % subscriber.holds.len(), taken)
+            (which % subscriber.holds.len(), answer == Answer::Ack)
         };
         let (push, service, filter) = subscriber.holds.remove(which);
         if taken {
@@ -406,9 +423,8 @@ impl World {
         });
     }
 
-    /// Advances time, and polls at each deadline. With `answering`, every push is acknowledged at
-    /// once.
-    fn pass(&mut self, millis: Millis, answering: bool) {
+    /// Advances time, and polls at each deadline.
+    fn pass(&mut self, millis: Millis, subscribers: Subscribers) {
         let end = self.now.tick + millis;
         let mut polls = 0;
         while let Some(due) = self.node.next_deadline().filter(|due| *due <= end) {
@@ -416,9 +432,9 @@ impl World {
             assert!(polls < 10_000, "a node that never comes to rest");
             self.advance(self.now.tick.max(due));
             self.poll();
-            for client in (0..CLIENTS).filter(|_| answering) {
+            for client in (0..CLIENTS).filter(|_| subscribers == Subscribers::Acknowledge) {
                 while !self.subscriber(client).holds.is_empty() {
-                    self.answer(client, 0, true);
+                    self.answer(client, 0, Answer::Ack);
                 }
             }
         }
@@ -519,13 +535,17 @@ impl World {
                     service: key(service),
                     clusters: "".into(),
                 };
-                self.view(service, 0, false, input);
+                self.view(ListKey::pushed(service, 0), input);
                 self.subscriber(client).wants.remove(&service);
             }
             Step::Query(service, filter, healthy_only) => {
-                drop(self.query(service, filter, healthy_only));
+                drop(self.query(ListKey {
+                    service,
+                    filter,
+                    healthy_only,
+                }));
             }
-            Step::Answer(client, which, taken) => self.answer(client, which, taken),
+            Step::Answer(client, which, answer) => self.answer(client, which, answer),
             Step::Lose(client) if client != NUMBERLESS => drop(self.subscriber(client).holds.pop()),
             Step::Lose(_) => {}
             Step::Persistent(service, port, there) => self.persistent(key(service), port, there),
@@ -538,7 +558,7 @@ impl World {
                 self.watchers[which].read(views);
             }
             Step::Poll => self.poll(),
-            Step::Pass(millis) => self.pass(millis, false),
+            Step::Pass(millis) => self.pass(millis, Subscribers::StaySilent),
             Step::SetWallBack(millis) => self.now.wall -= millis,
         }
     }
@@ -552,7 +572,7 @@ impl World {
             app: "".into(),
             compression: Default::default(),
         };
-        if let Some(shown) = self.view(service, filter, false, input) {
+        if let Some(shown) = self.view(ListKey::pushed(service, filter), input) {
             let subscriber = self.subscriber(client);
             subscriber.sent(service, filter, shown.0);
             subscriber.apply(service, filter, shown);
@@ -564,10 +584,10 @@ impl World {
     fn come_to_rest(&mut self) {
         for client in 0..CLIENTS {
             while !self.subscriber(client).holds.is_empty() {
-                self.answer(client, 0, true);
+                self.answer(client, 0, Answer::Ack);
             }
         }
-        self.pass(LONGEST, true);
+        self.pass(LONGEST, Subscribers::Acknowledge);
         assert_eq!(self.node.stats().pending_pushes, 0);
         for (watched, (_, name)) in self.watchers.iter_mut().zip(SCOPES) {
             let views = self.node.reader().complete().expect("complete");
@@ -584,7 +604,7 @@ impl World {
         }
         for client in 0..CLIENTS {
             for (service, (filter, _)) in self.subscriber(client).wants.clone() {
-                let (_, hosts, protected) = self.query(service, filter, false);
+                let (_, hosts, protected) = self.query(ListKey::pushed(service, filter));
                 let held = self
                     .subscriber(client)
                     .held
@@ -598,7 +618,10 @@ impl World {
             }
         }
         let counts = self.node.stats().pushes;
-        self.pass(SETTINGS.registry.empty_service_expiry * 2, true);
+        self.pass(
+            SETTINGS.registry.empty_service_expiry * 2,
+            Subscribers::Acknowledge,
+        );
         assert_eq!(
             self.node.stats().pushes,
             counts,

@@ -6,7 +6,7 @@ use crate::{
     membership::ALONE_MILLIS,
     node::{
         Input, NodeSettings, WriteOperation,
-        tests::nodes::{Nodes, SETTINGS, key, one},
+        tests::nodes::{ConnectError, Nodes, SETTINGS, key, one},
     },
 };
 
@@ -336,7 +336,7 @@ fn power_cycle(nodes: &mut Nodes, index: usize) {
     const DOWN: Millis = 10_000;
     nodes.kill(index);
     for other in 0..3 {
-        nodes.miss(other, index, false);
+        nodes.miss(other, index, ConnectError::TimedOut);
     }
     nodes.pass(DOWN);
     nodes.run(index);

@@ -4,6 +4,7 @@
 use roster_model::{Attributes, ClientId, Instance, ServiceKey};
 
 use super::*;
+use crate::test_support::few_or_all;
 
 const SETTINGS: NodeSettings = NodeSettings::DEFAULT;
 
@@ -180,13 +181,13 @@ impl World {
     }
 }
 
-/// Lets `instances` beat for an hour, of which `replaced` leave and join each interval.
-fn an_hour(instances: usize, replaced: usize) {
+/// Lets `instances` beat for `duration`, of which `replaced` leave and join each interval.
+fn beat_for(duration: Millis, instances: usize, replaced: usize) {
     let mut world = World::new(instances);
     // Warm up until the number of silent instances has reached its maximum.
     (0..SILENCE).for_each(|_| world.interval(replaced));
     let (before, encoded) = (world.sizes(), world.node.stats().size.encoded_bytes);
-    while world.now.tick.0 < HOUR {
+    while world.now.tick.0 < duration {
         world.interval(replaced);
     }
     assert_eq!(world.sizes(), before);
@@ -223,7 +224,7 @@ fn an_hour(instances: usize, replaced: usize) {
 
 #[test]
 fn an_hour_of_beats_leaves_nothing_behind() {
-    an_hour(300, 6);
+    beat_for(few_or_all(HOUR / 20, HOUR), 300, 6);
 }
 
 /// Seven million beats: half a minute in a release build,
@@ -231,5 +232,5 @@ fn an_hour_of_beats_leaves_nothing_behind() {
 #[test]
 #[ignore = "takes minutes without optimisation"]
 fn an_hour_of_beats_of_ten_thousand_leaves_nothing_behind() {
-    an_hour(10_000, 200);
+    beat_for(HOUR, 10_000, 200);
 }

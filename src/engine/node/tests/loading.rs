@@ -6,7 +6,10 @@ use roster_wire::peer::{MemberState, Message, Phase};
 use super::*;
 use crate::{
     membership::ALONE_MILLIS,
-    node::tests::nodes::{LEASE, Nodes, SETTINGS, address},
+    node::tests::nodes::{
+        ConnectError::{Refused, TimedOut},
+        LEASE, Nodes, SETTINGS, address,
+    },
 };
 
 /// Three nodes, with gRPC clients at two of them and with HTTP clients. Also returns the number of
@@ -110,13 +113,18 @@ fn changes_of_an_unreachable_member_are_relayed_before_its_incarnation_is_known(
 
 #[test]
 fn a_starting_node_loads_the_leased_publications_of_a_dead_member() {
-    for away in [0, 500, 1_500, 10_000] {
+    for (away, error) in [
+        (0, TimedOut),
+        (500, Refused),
+        (1_500, Refused),
+        (10_000, TimedOut),
+    ] {
         let (mut nodes, _) = served();
         nodes.kill(0);
         nodes.kill(1);
         nodes.pass(away);
         nodes.run(0);
-        nodes.miss(0, 1, away % 1_000 == 500);
+        nodes.miss(0, 1, error);
         let took = until_served(&mut nodes);
         assert!(took < 2_000, "{took}");
         assert_eq!(
@@ -178,7 +186,8 @@ fn a_member_known_only_by_gossip_is_down_after_the_usual_timeout() {
 }
 
 #[test]
-fn a_relay_is_reported_complete_only_after_all_its_states() {
+#[ignore = "slow; the gate runs it"]
+fn slow_a_relay_is_reported_complete_only_after_all_its_states() {
     let mut nodes = Nodes::start(3);
     nodes.unchecked = true;
     // More states than may be in flight at once.
@@ -201,7 +210,7 @@ fn a_relay_is_repeated_after_its_stream_ends() {
     nodes.pass(100);
     // The messages in flight are lost with the stream.
     nodes.links[2][0] = false;
-    nodes.miss(2, 0, false);
+    nodes.miss(2, 0, TimedOut);
     nodes.lost = |_| false;
     until_served(&mut nodes);
     assert_eq!(nodes.count(0, "s"), all);
@@ -236,18 +245,18 @@ fn a_cut_off_node_does_not_serve_before_the_loading_limit() {
 
 #[test]
 fn a_starting_node_waits_for_silent_members_unless_they_refuse_connections() {
-    for (vacant, phase) in [
-        ([true, true], Phase::Serving),
-        ([true, false], Phase::Loading),
+    for (errors, phase) in [
+        ([Refused, Refused], Phase::Serving),
+        ([Refused, TimedOut], Phase::Loading),
     ] {
         let (mut nodes, _) = served();
         (0..3).for_each(|index| nodes.kill(index));
         nodes.run(0);
-        nodes.miss(0, 1, vacant[0]);
-        nodes.miss(0, 2, vacant[1]);
+        nodes.miss(0, 1, errors[0]);
+        nodes.miss(0, 2, errors[1]);
         nodes.pass(limits::TOGETHER_MILLIS + 100);
-        assert_eq!(nodes.cluster(0).phase, phase, "{vacant:?}");
-        nodes.miss(0, 2, true);
+        assert_eq!(nodes.cluster(0).phase, phase, "{errors:?}");
+        nodes.miss(0, 2, Refused);
         nodes.pass(20);
         assert_eq!(
             nodes.cluster(0).phase,
@@ -259,18 +268,18 @@ fn a_starting_node_waits_for_silent_members_unless_they_refuse_connections() {
 
 #[test]
 fn two_starting_nodes_serve_soon_if_the_third_refuses_connections() {
-    for vacant in [true, false] {
+    for error in [Refused, TimedOut] {
         let (mut nodes, _) = served();
         (0..3).for_each(|index| nodes.save_journal(index));
         let kept = nodes.kept[0].1.len() + nodes.kept[1].1.len();
         (0..3).for_each(|index| nodes.kill(index));
         nodes.run(0);
         nodes.run(1);
-        nodes.miss(0, 2, vacant);
-        nodes.miss(1, 2, vacant);
+        nodes.miss(0, 2, error);
+        nodes.miss(1, 2, error);
         let took = until_served(&mut nodes);
         let soon = limits::TOGETHER_MILLIS..limits::TOGETHER_MILLIS + 500;
-        assert_eq!(soon.contains(&took), vacant, "{took}");
+        assert_eq!(soon.contains(&took), error == Refused, "{took}");
         assert_eq!(nodes.counts("s"), [kept; 2]);
     }
 }
@@ -294,7 +303,7 @@ fn a_member_that_becomes_reachable_needs_no_relay() {
             .relay_requests()
             .is_empty()
     );
-    nodes.miss(0, 1, false);
+    nodes.miss(0, 1, TimedOut);
     assert!(
         nodes.nodes[0]
             .as_ref()

@@ -13,6 +13,7 @@ mod fuzzy_watch;
 mod history;
 mod holds;
 mod hour;
+mod invariants;
 mod loading;
 mod membership;
 mod merge;

@@ -8,7 +8,7 @@ use roster_model::{
 };
 use roster_wire::peer::{JournalTime, Message};
 
-use super::*;
+use super::{invariants::InvariantChecker, *};
 use crate::{
     membership::Cluster,
     push::Push,
@@ -21,8 +21,19 @@ pub(super) const SETTINGS: NodeSettings = NodeSettings::DEFAULT;
 pub(super) const LEASE: Millis = SETTINGS.leases.node.of(roster_model::Sdk::Other);
 pub(super) const EPOCH: Millis = 1_700_000_000_000;
 
+/// Time passes in steps of this length.
+const STEP: Millis = 10;
+
 /// The entries of a journal, by record number.
 type Entries = BTreeMap<u32, PublicationState>;
+
+/// Why a node cannot connect to another one.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum ConnectError {
+    /// The machine answers, but no node listens there.
+    Refused,
+    TimedOut,
+}
 
 /// The nodes of the cluster, and the streams that each has opened.
 pub(super) struct Nodes {
@@ -55,6 +66,7 @@ pub(super) struct Nodes {
     /// Whether to skip the check of invariants after each step, which is too slow with very many
     /// clients.
     pub(super) unchecked: bool,
+    checker: InvariantChecker,
 }
 
 pub(super) fn address(index: usize) -> CompactString {
@@ -126,6 +138,7 @@ impl Nodes {
             pushed: None,
             broken: BTreeMap::new(),
             unchecked: false,
+            checker: InvariantChecker::default(),
         };
         (0..count).for_each(|index| nodes.run(index));
         nodes.pass(3_000);
@@ -215,7 +228,7 @@ impl Nodes {
         self.cuts.extend([(one, other), (other, one)]);
         for (from, to) in [(one, other), (other, one)] {
             self.links[from][to] = false;
-            self.miss(from, to, false);
+            self.miss(from, to, ConnectError::TimedOut);
         }
     }
 
@@ -224,15 +237,10 @@ impl Nodes {
     }
 
     /// Reports to a node that its attempt to connect to another one has failed.
-    pub(super) fn miss(&mut self, from: usize, to: usize, vacant: bool) {
+    pub(super) fn miss(&mut self, from: usize, to: usize, error: ConnectError) {
         if self.nodes[from].is_some() {
-            self.handle(
-                from,
-                Input::Unlinked {
-                    address: address(to),
-                    vacant,
-                },
-            );
+            let (address, vacant) = (address(to), error == ConnectError::Refused);
+            self.handle(from, Input::Unlinked { address, vacant });
         }
     }
 
@@ -261,7 +269,7 @@ impl Nodes {
         let node = self.nodes[index].as_mut().expect("runs");
         let reply = node.handle(now, input).expect("not refused");
         if !self.unchecked {
-            node.assert_invariants();
+            self.checker.after_step(node);
         }
         reply
     }
@@ -305,7 +313,11 @@ impl Nodes {
                     assert!(polls < 10_000, "a node that never comes to rest");
                 }
             }
-            self.tick = self.tick + 10;
+
+            // Skip the steps in which nothing is due.
+            let deadlines = self.nodes.iter().flatten().filter_map(Node::next_deadline);
+            let idle = deadlines.fold(end, Tick::min).since(self.tick);
+            self.tick = self.tick + idle.next_multiple_of(STEP).max(STEP);
         }
     }
 
@@ -321,7 +333,7 @@ impl Nodes {
         let (mut out, from) = (Vec::new(), node.cluster().this);
         node.poll_and_encode(now, &mut out);
         if !self.unchecked {
-            node.assert_invariants();
+            self.checker.after_step(node);
         }
         for output in out {
             if let Output::Probe(probe) = &output {
@@ -401,17 +413,17 @@ impl Nodes {
 
     fn journal_states(&mut self, index: usize) -> Vec<PublicationState> {
         let changed = std::mem::take(&mut self.files[index]);
-        let changed = self.write(index, false, changed);
-        let all = self.write(index, true, BTreeMap::new());
+        let changed = self.write(index, Input::ReadJournal { all: false }, changed);
+        let all = self.write(index, Input::ReadJournal { all: true }, BTreeMap::new());
         assert_eq!(changed, all, "changes come to the same as all there is");
         self.files[index] = all.clone();
         all.into_values().collect()
     }
 
     /// Applies the journal batches of a node to `file`, and returns the result.
-    fn write(&mut self, index: usize, mut all: bool, mut file: Entries) -> Entries {
+    fn write(&mut self, index: usize, mut read: Input, mut file: Entries) -> Entries {
         loop {
-            let Reply::JournalBatch(some) = self.handle(index, Input::ReadJournal { all }) else {
+            let Reply::JournalBatch(some) = self.handle(index, read) else {
                 panic!("entries")
             };
             for (number, state) in some.entries {
@@ -421,7 +433,7 @@ impl Nodes {
             if !some.more {
                 return file;
             }
-            all = false;
+            read = Input::ReadJournal { all: false };
         }
     }
 

@@ -7,7 +7,7 @@ use roster_model::{
 use roster_wire::peer::Message;
 
 use super::{nodes::*, *};
-use crate::{node::tests::nodes::LEASE, state_machine::StandaloneMachine, task::steps};
+use crate::{node::tests::nodes::LEASE, task::steps, test_support::StandaloneMachine};
 
 /// Three nodes. The client `old` of the first has an instance, which is disabled.
 fn disabled() -> (Nodes, StandaloneMachine) {

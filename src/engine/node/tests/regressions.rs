@@ -6,7 +6,7 @@ use roster_wire::peer::{Heartbeat, Message, Phase};
 use crate::node::{
     Beat, Input, Membership, Node, NodeError, Output, Reply, Write, WriteOperation,
     tests::merge::{OWNER, REPLICA, THIRD, deliver, replicated, state_at},
-    tests::nodes::{EPOCH, LEASE, Nodes, SETTINGS, address, key, one},
+    tests::nodes::{ConnectError, EPOCH, LEASE, Nodes, SETTINGS, address, key, one},
 };
 
 fn node(nodes: &mut Nodes, index: usize) -> &mut Node {
@@ -303,8 +303,8 @@ fn leases_do_not_run_while_no_node_serves() {
         nodes.kill(index);
     }
     nodes.run(OWNER);
-    nodes.miss(OWNER, REPLICA, false);
-    nodes.miss(OWNER, THIRD, false);
+    nodes.miss(OWNER, REPLICA, ConnectError::TimedOut);
+    nodes.miss(OWNER, THIRD, ConnectError::TimedOut);
     nodes.pass(SETTINGS.loading_limit + 1_000);
     assert_eq!(nodes.count(OWNER, "s"), 1);
 }
@@ -313,11 +313,7 @@ fn leases_do_not_run_while_no_node_serves() {
 /// first list.
 #[test]
 fn a_list_is_pushed_again_if_a_member_was_silent_at_the_subscription() {
-    let pushes = |is_cut| {
-        let mut nodes = Nodes::start(3);
-        if is_cut {
-            nodes.cut(0, 1);
-        }
+    let pushes = |mut nodes: Nodes| {
         nodes.pass(3_000);
         nodes.publish(0, "client", "s", 80);
         nodes.handle(
@@ -344,5 +340,9 @@ fn a_list_is_pushed_again_if_a_member_was_silent_at_the_subscription() {
         }
         nodes.stats(0).pushes.sent
     };
-    assert!(pushes(true) > pushes(false));
+
+    let mut partitioned = Nodes::start(3);
+    partitioned.cut(0, 1);
+
+    assert!(pushes(partitioned) > pushes(Nodes::start(3)));
 }

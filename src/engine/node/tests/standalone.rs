@@ -9,10 +9,10 @@ use roster_model::{
 };
 use roster_wire::EncodedList;
 
-use super::*;
+use super::{invariants::InvariantChecker, *};
 use crate::{
     push::{Push, PushNo},
-    state_machine::StandaloneMachine,
+    test_support::{StandaloneMachine, few_or_all},
 };
 
 const SETTINGS: NodeSettings = NodeSettings::DEFAULT;
@@ -35,6 +35,7 @@ struct Scene {
     tick: Tick,
     wall: Millis,
     machine: StandaloneMachine,
+    checker: InvariantChecker,
 }
 
 impl Scene {
@@ -58,6 +59,7 @@ impl Scene {
             tick: Tick(0),
             wall,
             machine: StandaloneMachine::default(),
+            checker: InvariantChecker::default(),
         };
         scene.handle(Input::CeilingStored(wall.max(stored) + 10_000));
         scene
@@ -77,7 +79,7 @@ impl Scene {
 
     fn handle(&mut self, input: Input) -> Reply {
         let reply = self.node.handle(self.now(), input).expect("not refused");
-        self.node.assert_invariants();
+        self.checker.after_step(&self.node);
         reply
     }
 
@@ -126,7 +128,7 @@ impl Scene {
     fn poll(&mut self) -> Vec<Push> {
         let mut outputs = Vec::new();
         self.node.poll_and_encode(self.now(), &mut outputs);
-        self.node.assert_invariants();
+        self.checker.after_step(&self.node);
         let push = |output| {
             if let Output::Push(push) = output {
                 Some(push)
@@ -569,14 +571,16 @@ fn storm(settings: NodeSettings, spread: Millis, subscribers: u64) -> Cost {
 
 #[test]
 fn a_burst_of_registrations_costs_no_more_than_with_a_fixed_push_window() {
-    for (spread, subscribers) in [
+    let bursts = [
         (0, 50),
         (50, 50),
         (200, 50),
         (1_000, 50),
         (5_000, 20),
         (20_000, 10),
-    ] {
+    ];
+
+    for &(spread, subscribers) in few_or_all(&bursts[2..3], &bursts) {
         let (ours, fixed) = (
             storm(SETTINGS, spread, subscribers),
             storm(FIXED, spread, subscribers),

@@ -451,85 +451,118 @@ impl Counted {
     }
 }
 
-#[test]
-#[ignore = "a minute; run by make verify-all"]
-fn no_hold_of_the_lock_grows_with_the_registry() {
-    let mut node = Counted::new(
-        NodeSettings {
-            self_preservation: Some(50),
-            ..SETTINGS
-        },
-        EPOCH,
-    );
-    node.link();
-    node.pass(SETTINGS.loading_limit + 1_000);
-    assert_eq!(node.node.cluster().phase, Phase::Serving);
-    node.begin("100,000 instances come");
-    node.fill();
-    node.begin("nothing happens");
-    node.pass(6_000);
-    node.begin("20,000 persistent instances are checked");
-    node.fill_with_persistent();
-    node.begin("all is listed and kept");
-    let kept = node.list();
+/// Clients register, subscribe, watch and leave in large numbers.
+fn busy_clients(node: &mut Counted) {
     node.begin("20,000 instances are deregistered over HTTP");
     node.deregister_many();
+
     node.begin("a service with 5,000 subscribers changes");
     node.subscribe_many();
+
     node.begin("a service appears that 5,000 clients watch");
     node.fuzzy_watch();
+
     node.begin("a client with 5,000 services goes");
     node.come_and_go();
+
     node.begin("a client of a member publishes for 20,000 services");
     node.hear_of_many();
     node.forget_names();
+}
+
+/// The faults that make a node compare, send or expire all of its publications.
+fn failing_members(node: &mut Counted) {
     node.begin("a member finds everything different");
     node.compare();
+
     node.begin("the node stands still for ten minutes");
     node.now.tick = node.now.tick + 600_000;
     node.poll();
+
     node.begin("a member starts anew, and knows nothing");
+    let peer = Incarnation {
+        since: 2,
+        ..incarnation(2)
+    };
     node.handle(Input::Linked {
         address: address(2),
-        peer: Incarnation {
-            since: 2,
-            ..incarnation(2)
-        },
+        peer,
     });
     node.pass(1_000);
+
     node.begin("all who beat are silent, and a member dies");
     node.alive = vec![3];
     node.pass(40_000);
+
     node.begin("other members");
     node.handle(nodes::member_list(&[3, 4], &[]));
     node.pass(1_000);
+}
 
-    let mut again = Counted::new(SETTINGS, node.now.wall);
-    again.begin("a node starts with what it kept");
-    for some in kept.chunks(limits::JOURNAL_BATCH) {
-        again.handle(Input::Restore {
-            at: JournalTime {
-                hybrid: EPOCH,
-                ..JournalTime::default()
-            },
-            states: some.to_vec(),
+/// Starts a node from a journal, while the other members are dead.
+fn restored(journal: &[PublicationState], wall: Millis) -> Counted {
+    let mut node = Counted::new(SETTINGS, wall);
+    node.begin("a node starts with what it kept");
+
+    for batch in journal.chunks(limits::JOURNAL_BATCH) {
+        let at = JournalTime {
+            hybrid: EPOCH,
+            ..JournalTime::default()
+        };
+        node.handle(Input::Restore {
+            at,
+            states: batch.to_vec(),
         });
     }
-    for node in [2, 3] {
-        again.handle(Input::Unlinked {
-            address: address(node),
+
+    for member in [2, 3] {
+        node.handle(Input::Unlinked {
+            address: address(member),
             vacant: true,
         });
     }
-    again.alive.clear();
-    again.pass(2_000);
-    let most: Vec<_> = node.most.into_iter().chain(again.most).collect();
-    for (what, steps) in &most {
-        eprintln!("{steps:>9} steps: {what}");
+    node.alive.clear();
+    node.pass(2_000);
+    node
+}
+
+/// All phases share one node, because filling it takes long.
+#[test]
+#[ignore = "a minute; run by make verify-all"]
+fn no_hold_of_the_lock_grows_with_the_registry() {
+    let settings = NodeSettings {
+        self_preservation: Some(50),
+        ..SETTINGS
+    };
+    let mut node = Counted::new(settings, EPOCH);
+    node.link();
+    node.pass(SETTINGS.loading_limit + 1_000);
+    assert_eq!(node.node.cluster().phase, Phase::Serving);
+
+    node.begin("100,000 instances come");
+    node.fill();
+
+    node.begin("nothing happens");
+    node.pass(6_000);
+
+    node.begin("20,000 persistent instances are checked");
+    node.fill_with_persistent();
+
+    node.begin("all is listed and kept");
+    let journal = node.list();
+
+    busy_clients(&mut node);
+    failing_members(&mut node);
+
+    let restarted = restored(&journal, node.now.wall);
+    assert!(restarted.node.stats().size.instances > INSTANCES / 2);
+
+    let phases = [node.most, restarted.most].concat();
+    for (phase, steps) in &phases {
+        eprintln!("{steps:>9} steps: {phase}");
     }
-    assert!(again.node.stats().size.instances > INSTANCES / 2);
     assert!(
-        most.iter().all(|(_, steps)| *steps <= MOST),
+        phases.iter().all(|(_, steps)| *steps <= MOST),
         "one hold took too many steps"
     );
 }

@@ -1,6 +1,6 @@
 //! Suspicions in a cluster: how they spread, and how they end.
 
-use roster_model::{CloseReason, CommittedChange, CommittedValue};
+use roster_model::CloseReason;
 
 use super::{
     nodes::{LEASE, Nodes, key},
@@ -10,11 +10,9 @@ use super::{
 const NOBODY: [u16; 0] = [];
 
 /// Three nodes. Node 0 has the provider `a` of port 1, node 1 has `b`, and node 2 has `c`.
-fn three_providers(version: ClusterVersion) -> Nodes {
+fn three_providers() -> Nodes {
     let mut nodes = Nodes::start(3);
     for (index, client) in ["a", "b", "c"].into_iter().enumerate() {
-        let raise = CommittedChange::Put(CommittedValue::ClusterVersion(version));
-        nodes.handle(index, Input::Committed(vec![raise]));
         nodes.publish(index, client, "s", index as u16 + 1);
     }
     nodes.pass(100);
@@ -40,7 +38,7 @@ fn unhealthy(nodes: &mut Nodes) -> Vec<u16> {
 
 #[test]
 fn nodes_that_suspect_during_a_partition_converge_on_the_oldest_suspicion() {
-    let mut nodes = three_providers(ClusterVersion::V5);
+    let mut nodes = three_providers();
     nodes.cut(0, 1);
     nodes.cut(0, 2);
     nodes.handle(1, Input::Suspect("b".into()));
@@ -58,15 +56,8 @@ fn nodes_that_suspect_during_a_partition_converge_on_the_oldest_suspicion() {
 }
 
 #[test]
-fn nobody_is_suspected_while_a_member_may_have_an_older_release() {
-    let mut nodes = three_providers(ClusterVersion::OLDEST);
-    nodes.handle(0, Input::Suspect("a".into()));
-    assert_eq!(unhealthy(&mut nodes), NOBODY);
-}
-
-#[test]
 fn a_suspicion_lasts_through_the_lease_and_does_not_change_it() {
-    let mut nodes = three_providers(ClusterVersion::V5);
+    let mut nodes = three_providers();
     nodes.handle(0, Input::Suspect("a".into()));
     nodes.pass(100);
     nodes.handle(0, Input::Disconnect("a".into(), CloseReason::Silent));
@@ -80,7 +71,7 @@ fn a_suspicion_lasts_through_the_lease_and_does_not_change_it() {
 
 #[test]
 fn the_death_of_a_node_changes_no_health_and_a_new_connection_ends_a_suspicion() {
-    let mut nodes = three_providers(ClusterVersion::V5);
+    let mut nodes = three_providers();
     nodes.publish(0, "d", "s", 4);
     nodes.handle(0, Input::Suspect("a".into()));
     nodes.pass(100);
@@ -97,7 +88,7 @@ fn the_death_of_a_node_changes_no_health_and_a_new_connection_ends_a_suspicion()
 
 #[test]
 fn a_verdict_reaches_more_publications_than_one_batch_has() {
-    let mut nodes = three_providers(ClusterVersion::V5);
+    let mut nodes = three_providers();
     nodes.unchecked = true;
     let services = Vec::from_iter((0..limits::SILENT_PER_POLL).map(|number| number.to_string()));
     for service in &services {

@@ -25,7 +25,7 @@ fn a_service_that_changes_during_each_encoding_is_pushed() {
         let push = only(scene.answer(task));
         assert_eq!(ports(&push), [u64::from(port)]);
         assert!(std::mem::replace(&mut stamp, push.listed().list.stamp) < push.listed().list.stamp);
-        scene.ack("b", Some(push.number), true);
+        scene.ack("b", Some(push.number));
     }
     assert_eq!(ports(&only(scene.acknowledge_all(1_000))), [5]);
 }
@@ -37,7 +37,7 @@ fn an_older_list_is_not_pushed_after_a_newer_one_was_found_unchanged() {
     let first = only(scene.poll());
     scene.register("a", "s", &[2]);
     scene.pass(1_000);
-    scene.ack("b", Some(first.number), true);
+    scene.ack("b", Some(first.number));
     let slow = task(&mut scene);
     scene.register("a", "s", &[1]);
     assert!(scene.pass(1_000).is_empty(), "the subscriber has this list");
@@ -124,7 +124,7 @@ fn a_long_list_goes_to_a_few_subscribers_at_a_time_and_other_services_do_not_wai
 
 #[test]
 fn the_subscribers_of_a_fan_out_share_one_list_while_the_service_changes() {
-    let mut scene = Scene::new();
+    let mut scene = Scene::for_much_data();
     (0..20).for_each(|number| scene.subscribe(&format!("b{number}"), "s", ""));
     scene.acknowledge_all(1_000);
     scene.register("a", "s", &Vec::from_iter(0..2_000));
@@ -140,7 +140,7 @@ fn the_subscribers_of_a_fan_out_share_one_list_while_the_service_changes() {
         assert_eq!(push.listed().list.hosts.as_ptr(), shared);
     }
     for push in pushes {
-        scene.ack(push.client.as_str(), Some(push.number), true);
+        scene.ack(push.client.as_str(), Some(push.number));
     }
     let later = scene.acknowledge_all(10_000);
     assert!(later.len() == 20 && later.iter().all(|push| push.listed().list.count == 2_001));

@@ -23,7 +23,7 @@ fn publish(scene: &mut Scene, bytes: usize) {
 
 /// A service with one subscriber of each kind, which know its list.
 fn settled() -> Scene {
-    let mut scene = Scene::new();
+    let mut scene = Scene::for_much_data();
     for (client, agent) in [("java", JAVA), ("python", PYTHON)] {
         scene.connect_as(client, agent);
         scene.subscribe(client, "s", "");

@@ -5,14 +5,14 @@ mod large;
 mod udp;
 
 use roster_model::{
-    Attributes, ClusterFilter, HybridClock, HybridTime, Instance, Publication, Published,
-    ServiceKey,
+    Attributes, ClusterFilter, HybridClock, HybridTime, Instance, Published, ServiceKey,
 };
 
 use super::*;
 use crate::{
     node::Output,
     registry::{RegistryLimits, Subscriber},
+    test_support::{is_thorough, newest_publication},
 };
 
 const SETTINGS: PushSettings = PushSettings::DEFAULT;
@@ -24,6 +24,13 @@ impl Push {
     }
 }
 
+/// How a client answers a push.
+#[derive(PartialEq, Eq)]
+enum Answer {
+    Success,
+    Error,
+}
+
 /// An engine with its registry, checked after every step.
 pub(super) struct Scene {
     registry: Registry,
@@ -32,6 +39,8 @@ pub(super) struct Scene {
     pub(super) now: Tick,
     /// The warnings about large lists.
     pub(super) large: Vec<LargeList>,
+    /// Whether the invariants are checked.
+    is_checked: bool,
 }
 
 impl Scene {
@@ -49,6 +58,15 @@ impl Scene {
             clock,
             now: Tick(10_000),
             large: Vec::new(),
+            is_checked: true,
+        }
+    }
+
+    /// For tests with so much data that plain `cargo test` has no time to check the invariants.
+    pub(super) fn for_much_data() -> Self {
+        Self {
+            is_checked: is_thorough(),
+            ..Self::new()
         }
     }
 
@@ -79,6 +97,10 @@ impl Scene {
     }
 
     pub(super) fn assert_invariants(&self) {
+        if !self.is_checked {
+            return;
+        }
+
         self.registry.assert_invariants();
         self.engine.assert_invariants(&self.registry);
         let size = self.registry.size();
@@ -110,7 +132,7 @@ impl Scene {
 
     pub(super) fn publish(&mut self, client: &str, service: &str, instances: Vec<Instance>) {
         self.connect(client);
-        let publication = Publication::newest(Published::Batch(instances.into()));
+        let publication = newest_publication(Published::Batch(instances.into()));
         self.change(|registry| registry.register(&client.into(), &key(service), publication))
             .expect("not refused");
     }
@@ -229,13 +251,18 @@ impl Scene {
         }
     }
 
-    pub(super) fn ack(
-        &mut self,
-        client: &str,
-        number: Option<PushNo>,
-        success: bool,
-    ) -> Option<Millis> {
+    pub(super) fn ack(&mut self, client: &str, number: Option<PushNo>) -> Option<Millis> {
+        self.receive(client, number, Answer::Success)
+    }
+
+    /// The client answers a push with an error.
+    fn nack(&mut self, client: &str, number: Option<PushNo>) -> Option<Millis> {
+        self.receive(client, number, Answer::Error)
+    }
+
+    fn receive(&mut self, client: &str, number: Option<PushNo>, answer: Answer) -> Option<Millis> {
         let client = self.registry.client_no(&client.into())?;
+        let success = answer == Answer::Success;
         let taken = self.engine.acked(self.now, client, number, success);
         self.assert_invariants();
         taken
@@ -249,8 +276,7 @@ impl Scene {
             self.now = self.now.max(due);
             for push in self.poll() {
                 assert!(
-                    self.ack(push.client.as_str(), Some(push.number), true)
-                        .is_some(),
+                    self.ack(push.client.as_str(), Some(push.number)).is_some(),
                     "is waited for"
                 );
                 all.push(push);
@@ -313,7 +339,7 @@ fn changes_inside_the_window_merge_into_one_push() {
     let first = only(scene.poll());
     scene.now = scene.now + 5;
     assert_eq!(
-        scene.ack("b", Some(first.number), true),
+        scene.ack("b", Some(first.number)),
         Some(5),
         "how long the change took"
     );
@@ -337,7 +363,7 @@ fn a_saturated_node_merges_for_as_long_as_requests_wait() {
         scene.engine.queue_delay = delay;
         scene.register("a", "s", &[1]);
         let first = only(scene.poll());
-        scene.ack("b", Some(first.number), true);
+        scene.ack("b", Some(first.number));
         scene.register("a", "s", &[2]);
         assert_eq!(only(scene.pass(2_000)).0, window);
     }
@@ -352,13 +378,13 @@ fn one_push_is_in_flight_and_the_newest_state_waits_behind_it() {
         scene.register("a", "s", &[port]);
         assert_eq!(scene.pass(400).len(), 0, "one is in flight");
     }
-    scene.ack("b", Some(first.number), true);
+    scene.ack("b", Some(first.number));
     assert_eq!(scene.engine.next_due(), Some(scene.now));
     let second = only(scene.poll());
     assert_eq!(ports(&second), [5], "what came between is never sent");
     assert_eq!(second.supersedes, Some(first.number));
     assert!(second.listed().list.stamp > first.listed().list.stamp);
-    scene.ack("b", Some(second.number), true);
+    scene.ack("b", Some(second.number));
     assert_eq!(scene.pass(60_000).len(), 0);
     assert_eq!(scene.engine.next_due(), None);
 }
@@ -375,13 +401,13 @@ fn an_ack_without_a_number_is_for_the_oldest_push_in_flight() {
         .map(|(_, push)| push)
         .collect();
     assert_eq!(pushes.len(), 2);
-    assert!(scene.ack("b", None, true).is_some());
+    assert!(scene.ack("b", None).is_some());
     assert!(
-        scene.ack("b", Some(pushes[0].number), true).is_none(),
+        scene.ack("b", Some(pushes[0].number)).is_none(),
         "taken by the ack without a number"
     );
-    assert!(scene.ack("b", Some(pushes[1].number), true).is_some());
-    assert!(scene.ack("b", None, true).is_none());
+    assert!(scene.ack("b", Some(pushes[1].number)).is_some());
+    assert!(scene.ack("b", None).is_none());
 }
 
 #[test]
@@ -391,31 +417,23 @@ fn late_foreign_and_repeated_acks_are_ignored() {
     scene.register("a", "s", &[1]);
     let push = only(scene.poll());
     for number in [None, Some(push.number)] {
-        assert_eq!(scene.ack("c", number, false), None, "somebody else's");
+        assert_eq!(scene.nack("c", number), None, "somebody else's");
     }
     assert_eq!(
-        scene.ack("b", Some(PushNo(push.number.0 + 1)), false),
+        scene.nack("b", Some(PushNo(push.number.0 + 1))),
         None,
         "never sent"
     );
-    assert!(scene.ack("b", Some(push.number), true).is_some());
+    assert!(scene.ack("b", Some(push.number)).is_some());
     let counts = scene.engine.counts();
-    assert_eq!(
-        scene.ack("b", Some(push.number), false),
-        None,
-        "answered already"
-    );
+    assert_eq!(scene.nack("b", Some(push.number)), None, "answered already");
     assert_eq!(scene.engine.counts(), counts);
     scene.register("a", "s", &[2]);
     let (_, late) = only(scene.pass(5_000));
     let (_, again) = only(scene.pass(1_300));
-    assert_eq!(
-        scene.ack("b", Some(late.number), true),
-        None,
-        "timed out before"
-    );
+    assert_eq!(scene.ack("b", Some(late.number)), None, "timed out before");
     assert_eq!(ports(&again), [2]);
-    assert!(scene.ack("b", Some(again.number), true).is_some());
+    assert!(scene.ack("b", Some(again.number)).is_some());
 }
 
 #[test]
@@ -424,14 +442,14 @@ fn a_refused_push_is_tried_again_after_growing_pauses_until_it_is_taken() {
     scene.register("a", "s", &[1]);
     let mut push = only(scene.poll());
     for pause in [1_000, 2_000, 4_000, 8_000, 16_000, 30_000, 30_000] {
-        assert_eq!(scene.ack("b", Some(push.number), false), None);
+        assert_eq!(scene.nack("b", Some(push.number)), None);
         let stamp = push.listed().list.stamp;
         let (at, again) = scene.next_push();
         assert!((pause..=pause + pause / 4).contains(&at), "{at} of {pause}");
         assert!(again.listed().list.stamp > stamp && ports(&again) == [1]);
         push = again;
     }
-    assert!(scene.ack("b", Some(push.number), true).is_some());
+    assert!(scene.ack("b", Some(push.number)).is_some());
     assert_eq!(scene.pass(60_000).len(), 0);
     assert_eq!(scene.engine.counts().refused, 7);
 }
@@ -490,7 +508,7 @@ fn after_a_failed_push_the_last_acknowledged_list_is_sent_again() {
     let lost = only(scene.poll());
     scene.register("a", "s", &[1]);
     scene.pass(1_000);
-    assert_eq!(scene.ack("b", Some(lost.number), false), None);
+    assert_eq!(scene.nack("b", Some(lost.number)), None);
     assert_eq!(
         ports(&only(scene.acknowledge_all(2_000))),
         [1],
@@ -507,7 +525,7 @@ fn a_first_subscription_is_pushed_once_inside_the_window_and_a_second_never() {
         at <= SETTINGS.window && push.listed().list.hosts == "[]",
         "also for a service nobody publishes"
     );
-    scene.ack("b", Some(push.number), true);
+    scene.ack("b", Some(push.number));
     scene.subscribe("b", "s", "c1");
     assert_eq!(scene.pass(10_000).len(), 0);
     scene.publish("a", "s", vec![instance(1, "c1"), instance(2, "c2")]);
@@ -528,7 +546,7 @@ fn a_new_filter_cancels_the_push_in_flight() {
     scene.pass(500);
     scene.subscribe("b", "s", "c1");
     assert_eq!(
-        scene.ack("b", Some(old.number), true),
+        scene.ack("b", Some(old.number)),
         None,
         "it says nothing of the new filter"
     );
@@ -553,7 +571,7 @@ fn nothing_is_left_of_a_subscription_that_ended() {
         |scene| drop(scene.poll()),
         |scene| {
             let push = only(scene.poll());
-            scene.ack("b", Some(push.number), false);
+            scene.nack("b", Some(push.number));
         },
         |scene| {
             scene.poll();
@@ -581,7 +599,7 @@ fn nothing_is_left_of_a_subscription_that_ended() {
 
 #[test]
 fn a_poll_is_bounded_and_the_next_one_goes_on() {
-    let mut scene = Scene::new();
+    let mut scene = Scene::for_much_data();
     let many = limits::PUSHES_PER_POLL + 50;
     for n in 0..many {
         scene.connect(&format!("b{n}"));

@@ -8,6 +8,8 @@ use roster_model::{
 
 use super::*;
 
+const ENABLED: Amended<bool> = Amended::Set(true);
+const DISABLED: Amended<bool> = Amended::Set(false);
 const MINUTE: u64 = 60_000;
 
 fn labels(pairs: &[(&str, &str)]) -> Metadata {
@@ -25,10 +27,10 @@ fn with_threshold(threshold: f64) -> ServiceMetadata {
 }
 
 impl Checked {
-    fn set(&mut self, port: u16, weight: f64, enabled: bool, metadata: AmendedMetadata) {
+    fn set(&mut self, port: u16, weight: f64, enabled: Amended<bool>, metadata: AmendedMetadata) {
         let amendment = Amendment {
             weight: Amended::Set(weight),
-            enabled: Amended::Set(enabled),
+            enabled,
             metadata,
             ..Amendment::default()
         };
@@ -74,7 +76,7 @@ fn an_override_wins_over_the_published_values() {
     registry.set(
         1,
         2.0,
-        true,
+        ENABLED,
         AmendedMetadata::Replace(labels(&[("b", "2"), ("c", "2")])),
     );
     let shown = registry.shown(1);
@@ -82,7 +84,7 @@ fn an_override_wins_over_the_published_values() {
         (shown.weight, shown.metadata),
         (2.0, labels(&[("a", "1"), ("b", "2"), ("c", "2")]))
     );
-    registry.set(1, 2.0, false, AmendedMetadata::Keep);
+    registry.set(1, 2.0, DISABLED, AmendedMetadata::Keep);
     assert_eq!(
         registry.ports("s", &Selection::default()),
         [0; 0],
@@ -104,7 +106,7 @@ fn an_override_outlives_its_instance_by_a_minute() {
         registry.connect("b");
         registry.register("a", "s", one(1));
         registry.register("b", "s", one(2));
-        registry.set(1, 7.0, true, AmendedMetadata::Keep);
+        registry.set(1, 7.0, ENABLED, AmendedMetadata::Keep);
         registry.pass(10 * MINUTE);
         registry.disconnect("a");
         registry.pass(away);
@@ -121,7 +123,7 @@ fn an_override_stays_while_another_client_publishes_the_address() {
     registry.connect("b");
     registry.register("a", "s", one(1));
     registry.register("b", "s", one(1));
-    registry.set(1, 7.0, true, AmendedMetadata::Keep);
+    registry.set(1, 7.0, ENABLED, AmendedMetadata::Keep);
     registry.disconnect("b");
     registry.pass(10 * MINUTE);
     assert_eq!(registry.shown(1).weight, 7.0);
@@ -146,7 +148,7 @@ fn an_override_applies_to_an_instance_that_registers_later() {
             metadata: with_threshold(0.0),
         })
         .expect("new");
-    registry.set(1, 7.0, true, AmendedMetadata::Keep);
+    registry.set(1, 7.0, ENABLED, AmendedMetadata::Keep);
     registry.pass(MINUTE / 2);
     registry.register("a", "s", one(1));
     registry.pass(10 * MINUTE);

@@ -2,11 +2,11 @@
 
 use std::thread;
 
-use roster_model::{ClusterFilter, Instance, Publication, Published, limits};
+use roster_model::{ClusterFilter, Instance, Published, limits};
 use roster_wire::Compression;
 
 use super::*;
-use crate::task::steps;
+use crate::{task::steps, test_support::newest_publication};
 
 fn registry(budget: usize) -> Registry {
     Registry::new(RegistryLimits {
@@ -30,7 +30,7 @@ fn register(registry: &mut Registry, service: &str, port: u16, weight: f64) -> S
         ServiceKey::new("", "", service).expect("legal"),
     );
     registry
-        .register(&client, &key, Publication::newest(Published::One(instance)))
+        .register(&client, &key, newest_publication(Published::One(instance)))
         .expect("not refused")
         .0
 }

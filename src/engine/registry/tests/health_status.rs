@@ -8,12 +8,19 @@ use roster_model::{
 use super::*;
 use crate::task::steps;
 
-fn status(healthy: bool, since: u64) -> HealthStatus {
+fn unhealthy_since(since: u64) -> HealthStatus {
     HealthStatus {
-        healthy,
+        healthy: false,
         reason: "connect: refused".into(),
         since: HybridTime(since),
         by: NodeId(1),
+    }
+}
+
+fn healthy_since(since: u64) -> HealthStatus {
+    HealthStatus {
+        healthy: true,
+        ..unhealthy_since(since)
     }
 }
 
@@ -92,7 +99,7 @@ fn a_status_in_a_large_batch_takes_no_more_steps_than_in_a_small_one() {
         steps::take();
         assert!(registry.registry.set_health_status(
             (service, client, address(&instance(count))),
-            &status(false, 5)
+            &unhealthy_since(5)
         ));
         steps::take()
     });
@@ -105,27 +112,27 @@ fn the_newest_status_wins_over_the_registered_health() {
     registry.put(instance(1));
     let empty = registry.registry.status_digest();
     assert_eq!(
-        registry.judge(&persistent(1), "db", 1, &status(false, 5)),
+        registry.judge(&persistent(1), "db", 1, &unhealthy_since(5)),
         (true, true)
     );
     assert_eq!(registry.healthy("db"), [(1, false)]);
     assert_eq!(
-        registry.judge(&persistent(1), "db", 1, &status(true, 5)),
+        registry.judge(&persistent(1), "db", 1, &healthy_since(5)),
         (false, false),
         "a repeated message"
     );
     assert_eq!(
-        registry.judge(&persistent(1), "db", 1, &status(true, 4)),
+        registry.judge(&persistent(1), "db", 1, &healthy_since(4)),
         (false, false),
         "a late message"
     );
     assert_eq!(
-        registry.judge(&persistent(1), "db", 2, &status(false, 9)),
+        registry.judge(&persistent(1), "db", 2, &unhealthy_since(9)),
         (false, false),
         "no such instance"
     );
     assert_eq!(
-        registry.judge(&persistent(1), "db", 1, &status(false, 6)),
+        registry.judge(&persistent(1), "db", 1, &unhealthy_since(6)),
         (true, false),
         "nobody sees a change"
     );
@@ -159,14 +166,15 @@ fn the_newest_status_wins_over_the_registered_health() {
 fn a_new_status_with_the_same_health_wakes_watchers_but_no_subscribers() {
     let mut checked = Checked::new();
     checked.put(instance(1));
-    checked.judge(&persistent(1), "db", 1, &status(false, 5));
+    checked.judge(&persistent(1), "db", 1, &unhealthy_since(5));
     let (service, client) = checked
         .registry
         .numbers(&key("db"), &persistent(1))
         .expect("both are there");
-    checked
-        .registry
-        .set_health_status((service, client, address(&instance(1))), &status(false, 6));
+    checked.registry.set_health_status(
+        (service, client, address(&instance(1))),
+        &unhealthy_since(6),
+    );
     let changes = checked.registry.take_changes();
     assert_eq!(
         (changes.events, changes.unpushed),
@@ -178,7 +186,7 @@ fn a_new_status_with_the_same_health_wakes_watchers_but_no_subscribers() {
 fn without_checks_the_registered_health_counts() {
     let mut registry = Checked::new();
     registry.put(instance(1));
-    registry.judge(&persistent(1), "db", 1, &status(false, 5));
+    registry.judge(&persistent(1), "db", 1, &unhealthy_since(5));
     assert!(
         registry
             .hosts("db", &Selection::default())
@@ -219,18 +227,18 @@ fn a_status_about_one_of_a_batch_ends_when_the_instance_does_not_ask_for_checks_
     );
     for port in [1, 2] {
         assert_eq!(
-            registry.judge(&"a".into(), "s", port, &status(false, 5)),
+            registry.judge(&"a".into(), "s", port, &unhealthy_since(5)),
             (true, true)
         );
     }
     assert_eq!(
-        registry.judge(&"a".into(), "s", 3, &status(false, 5)),
+        registry.judge(&"a".into(), "s", 3, &unhealthy_since(5)),
         (false, false),
         "nobody checks it"
     );
     registry.register("a", "s", Published::Batch([instance(1), checked(2)].into()));
     assert_eq!(registry.healthy("s"), [(1, true), (2, false)]);
-    registry.judge(&"a".into(), "s", 2, &status(true, 6));
+    registry.judge(&"a".into(), "s", 2, &healthy_since(6));
     registry.register(
         "a",
         "s",
@@ -266,10 +274,10 @@ fn pages_have_each_status_once_and_a_copy_has_the_same_digest() {
         both.register("a", "t", one(1));
     }
     for port in 1..40 {
-        registry.judge(&persistent(port), "db", port, &status(false, port.into()));
+        registry.judge(&persistent(port), "db", port, &unhealthy_since(port.into()));
     }
     for port in 1..20 {
-        registry.judge(&"a".into(), "s", port, &status(false, port.into()));
+        registry.judge(&"a".into(), "s", port, &unhealthy_since(port.into()));
     }
     let (mut after, mut pages) = (None, 0);
     loop {

@@ -12,12 +12,12 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use proptest::prelude::*;
 use roster_model::{
-    Attributes, ClusterFilter, CommittedChange, Instance, MetadataOperation, Proposal, Publication,
-    Published, RegistryError, limits,
+    Attributes, ClusterFilter, CommittedChange, Instance, MetadataOperation, Proposal, Published,
+    RegistryError, limits,
 };
 
 use super::*;
-use crate::state_machine::StandaloneMachine;
+use crate::test_support::{StandaloneMachine, newest_publication};
 
 const LIMITS: RegistryLimits = RegistryLimits {
     empty_service_expiry: 60_000,
@@ -139,7 +139,7 @@ impl Checked {
         content: Published,
     ) -> Result<Vec<Change>, RegistryError> {
         self.attempt(|registry| {
-            registry.register(client, &key(service), Publication::newest(content))
+            registry.register(client, &key(service), newest_publication(content))
         })
     }
 
@@ -361,15 +361,19 @@ fn selection_follows_cluster_enabled_and_health() {
         },
     ];
     registry.register("a", "s", Published::Batch(batch.into()));
-    let select = |list, healthy_only| Selection {
+    let in_clusters = |list| Selection {
         filter: ClusterFilter::parse(list),
-        healthy_only,
         ..Selection::default()
     };
-    assert_eq!(registry.ports("s", &select("", false)), [1, 2, 4, 5]);
-    assert_eq!(registry.ports("s", &select("", true)), [1, 2, 5]);
-    assert_eq!(registry.ports("s", &select("c2,c1", false)), [1, 2, 4]);
-    assert_eq!(registry.ports("s", &select("zz", false)), [0u64; 0]);
+    let healthy = Selection {
+        healthy_only: true,
+        ..in_clusters("")
+    };
+
+    assert_eq!(registry.ports("s", &in_clusters("")), [1, 2, 4, 5]);
+    assert_eq!(registry.ports("s", &healthy), [1, 2, 5]);
+    assert_eq!(registry.ports("s", &in_clusters("c2,c1")), [1, 2, 4]);
+    assert_eq!(registry.ports("s", &in_clusters("zz")), [0u64; 0]);
 }
 
 #[test]
@@ -567,6 +571,76 @@ impl Model {
             .map(|port| (*port).into())
             .collect()
     }
+
+    /// Asserts that a read shows every acknowledged write.
+    fn assert_read(&self, registry: &mut Checked, service: &str, selection: &Selection) {
+        let ports: Vec<u64> = registry.ports(service, selection);
+
+        assert!(ports.is_sorted(), "the order of hosts is fixed");
+        assert_eq!(BTreeSet::from_iter(ports), self.ports(service));
+    }
+}
+
+fn client_name(number: u8) -> String {
+    format!("client-{number}")
+}
+
+fn service_name(number: u8) -> String {
+    format!("service-{number}")
+}
+
+/// Applies a step to the registry and to the model, and asserts that their answers agree.
+fn apply_to_both(registry: &mut Checked, model: &mut Model, step: Step) {
+    match step {
+        Step::Connect(client) => {
+            registry.connect(&client_name(client));
+            model.clients.entry(client_name(client)).or_default();
+        }
+        Step::Disconnect(client) => {
+            registry.disconnect(&client_name(client));
+            model.clients.remove(&client_name(client));
+        }
+        Step::Register(client, service, ports) => {
+            let (client, service) = (client_name(client), service_name(service));
+            let content = Published::Batch(ports.iter().copied().map(instance).collect());
+            let result = registry.try_register(&client.as_str().into(), &service, content);
+            assert_eq!(result.is_ok(), model.clients.contains_key(&client));
+
+            if let Some(published) = model.clients.get_mut(&client) {
+                published.insert(service, ports);
+            }
+        }
+        Step::Deregister(client, service) => {
+            let (client, service) = (client_name(client), service_name(service));
+            let result = registry.deregister(&client, &service);
+            assert_eq!(result.is_ok(), model.clients.contains_key(&client));
+
+            if let Some(published) = model.clients.get_mut(&client) {
+                published.remove(&service);
+            }
+        }
+        Step::Subscribe(client, service) => {
+            let client = client_name(client);
+            let result = registry.subscribe(&client, &service_name(service), "");
+            assert_eq!(result.is_ok(), model.clients.contains_key(&client));
+        }
+        Step::Unsubscribe(client, service) => {
+            let client = client_name(client);
+            let result = registry.with(&client, &service_name(service), Registry::unsubscribe);
+            assert_eq!(result.is_ok(), model.clients.contains_key(&client));
+        }
+        Step::Read(service, healthy_only) => {
+            let selection = Selection {
+                healthy_only,
+                ..Selection::default()
+            };
+            model.assert_read(registry, &service_name(service), &selection);
+        }
+        Step::Wait(millis) => {
+            registry.now = registry.now + millis;
+            registry.change(Registry::expire);
+        }
+    }
 }
 
 proptest! {
@@ -574,76 +648,13 @@ proptest! {
     fn agrees_with_a_simple_model(steps in steps()) {
         let mut registry = Checked::new();
         let mut model = Model::default();
-        let client = |n: u8| format!("client-{n}");
-        let service = |n: u8| format!("service-{n}");
+
         for step in steps {
-            match step {
-                Step::Connect(c) => {
-                    registry.connect(&client(c));
-                    model.clients.entry(client(c)).or_default();
-                }
-                Step::Disconnect(c) => {
-                    registry.disconnect(&client(c));
-                    model.clients.remove(&client(c));
-                }
-                Step::Register(c, s, ports) => {
-                    let content =
-                        Published::Batch(ports.iter().map(|port| instance(*port)).collect());
-                    let known = model
-                        .clients
-                        .get_mut(&client(c))
-                        .map(|published| published.insert(service(s), ports));
-                    let registered =
-                        registry.try_register(&client(c).as_str().into(), &service(s), content);
-                    prop_assert_eq!(registered.is_ok(), known.is_some());
-                }
-                Step::Deregister(c, s) => {
-                    let known = model
-                        .clients
-                        .get_mut(&client(c))
-                        .map(|published| published.remove(&service(s)));
-                    prop_assert_eq!(
-                        registry.deregister(&client(c), &service(s)).is_ok(),
-                        known.is_some()
-                    );
-                }
-                Step::Subscribe(c, s) => {
-                    let subscribed = registry.subscribe(&client(c), &service(s), "");
-                    prop_assert_eq!(subscribed.is_ok(), model.clients.contains_key(&client(c)));
-                }
-                Step::Unsubscribe(c, s) => {
-                    let unsubscribed =
-                        registry.with(&client(c), &service(s), Registry::unsubscribe);
-                    prop_assert_eq!(unsubscribed.is_ok(), model.clients.contains_key(&client(c)));
-                }
-                Step::Read(s, healthy_only) => {
-                    let selection = Selection {
-                        healthy_only,
-                        ..Selection::default()
-                    };
-                    let ports: Vec<u64> = registry.ports(&service(s), &selection);
-                    prop_assert_eq!(
-                        ports.iter().copied().collect::<BTreeSet<_>>(),
-                        model.ports(&service(s))
-                    );
-                    prop_assert!(ports.is_sorted(), "the order of hosts is fixed");
-                }
-                Step::Wait(millis) => {
-                    registry.now = registry.now + millis;
-                    registry.change(Registry::expire);
-                }
-            }
+            apply_to_both(&mut registry, &mut model, step);
         }
-        for s in 0..3 {
-            let ports: BTreeSet<u64> = registry
-                .ports(&service(s), &Selection::default())
-                .into_iter()
-                .collect();
-            prop_assert_eq!(
-                ports,
-                model.ports(&service(s)),
-                "reads show every acknowledged write"
-            );
+
+        for service in (0..3).map(service_name) {
+            model.assert_read(&mut registry, &service, &Selection::default());
         }
     }
 }

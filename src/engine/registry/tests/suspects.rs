@@ -1,16 +1,18 @@
 //! The limit on ejections, and what a suspicion must not trigger.
 
-use roster_model::{Amended, Amendment, CommittedValue, Selector, ServiceMetadata, SuspicionTime};
+use roster_model::{
+    Amended, Amendment, CommittedValue, Publication, Selector, ServiceMetadata, SuspicionTime,
+};
 use roster_wire::Compression;
 
 use super::*;
-use crate::{import::mirrored, task::steps};
+use crate::{import::mirrored, task::steps, test_support::newest_publication};
 
 /// Stores the publication of a numbered client, which is suspected since that second, if any.
 fn publish(registry: &mut Registry, client: u16, content: Published, second: Option<u64>) {
     let publication = Publication {
         suspected_at: second.map(|second| SuspicionTime::at(second * 1_000)),
-        ..Publication::newest(content)
+        ..newest_publication(content)
     };
     registry.replicate(&client.to_string().as_str().into(), &key("s"), publication);
 }

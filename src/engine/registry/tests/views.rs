@@ -3,12 +3,15 @@
 
 use compact_str::CompactString;
 use roster_model::{
-    Attributes, ClusterFilter, CommittedChange, CommittedValue, Instance, Publication, Published,
+    Attributes, ClusterFilter, CommittedChange, CommittedValue, Instance, Published,
     ServiceMetadata,
 };
 
 use super::*;
-use crate::registry::{directory::Directory, views::SCAN_BATCH};
+use crate::{
+    registry::{directory::Directory, views::SCAN_BATCH},
+    test_support::newest_publication,
+};
 
 fn key(namespace: &str, group: &str, name: &str) -> ServiceKey {
     ServiceKey::new(namespace, group, name).expect("legal")
@@ -53,7 +56,7 @@ impl Scene {
     }
 
     fn register(&mut self, client: &str, service: &ServiceKey, instances: &[Instance]) {
-        let publication = Publication::newest(Published::Batch(instances.into()));
+        let publication = newest_publication(Published::Batch(instances.into()));
         self.change(|registry| registry.register(&client.into(), service, publication))
             .expect("not refused");
     }

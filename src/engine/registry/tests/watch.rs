@@ -3,7 +3,10 @@
 use roster_model::{Instance, Publication, Published, limits};
 
 use super::*;
-use crate::registry::{NamePart, WatchEvent, WatchScope, Watcher};
+use crate::{
+    registry::{NamePart, WatchEvent, WatchScope, Watcher},
+    test_support::newest_publication,
+};
 
 fn registry() -> Registry {
     Registry::new(RegistryLimits {
@@ -18,14 +21,18 @@ fn service(number: usize) -> ServiceKey {
     ServiceKey::new("", "", &format!("s{number:05}")).expect("legal")
 }
 
-fn batch(count: usize, healthy: bool) -> Publication {
+/// Copies of `template` with different ports.
+fn batch_of(count: usize, template: &Instance) -> Publication {
     let instance = |port| Instance {
         ip: "10.0.0.1".into(),
         port: port as u16,
-        healthy,
-        ..Instance::default()
+        ..template.clone()
     };
-    Publication::newest(Published::Batch((0..count).map(instance).collect()))
+    newest_publication(Published::Batch((0..count).map(instance).collect()))
+}
+
+fn batch(count: usize) -> Publication {
+    batch_of(count, &Instance::default())
 }
 
 fn scope(name: &str) -> WatchScope {
@@ -57,7 +64,7 @@ fn drain(watcher: &mut Watcher, registry: &Registry) -> (Vec<WatchEvent>, StateH
 fn each_of_many_services_is_reported_once() {
     let mut registry = registry();
     for number in 0..2 * limits::WATCHED_AT_ONCE + 1 {
-        registry.replicate(&"a".into(), &service(number), batch(1, true));
+        registry.replicate(&"a".into(), &service(number), batch(1));
     }
     for (name, count) in [
         ("*", 2 * limits::WATCHED_AT_ONCE + 1),
@@ -83,16 +90,20 @@ fn each_of_many_services_is_reported_once() {
 #[test]
 fn one_change_of_a_large_service_is_one_change_for_a_watcher() {
     let mut registry = registry();
-    registry.replicate(&"a".into(), &service(1), batch(10_000, true));
+    registry.replicate(&"a".into(), &service(1), batch(10_000));
     let mut watchers = [Watcher::new(scope("s00001")), Watcher::new(scope("*"))];
     let states = watchers
         .each_mut()
         .map(|watcher| drain(watcher, &registry).1);
     // Others do not matter to a watcher of one service, whatever they do.
     for round in 0..limits::WATCH_HISTORY + 1 {
-        registry.replicate(&"b".into(), &service(2), batch(1, round % 2 == 0));
+        let flapping = Instance {
+            healthy: round % 2 == 0,
+            ..Instance::default()
+        };
+        registry.replicate(&"b".into(), &service(2), batch_of(1, &flapping));
     }
-    let mut changed = batch(10_000, true);
+    let mut changed = batch(10_000);
     changed.content.instances_mut()[77].healthy = false;
     registry.replicate(&"a".into(), &service(1), changed);
     let (events, _) = drain(&mut watchers[0], &registry);
@@ -141,7 +152,7 @@ fn one_change_of_a_large_service_is_one_change_for_a_watcher() {
 #[test]
 fn two_nodes_have_the_same_hash_whatever_the_order_of_their_changes() {
     let (mut one, mut two) = (registry(), registry());
-    let publications: Vec<Publication> = (0..4).map(|at| batch(at + 1, true)).collect();
+    let publications: Vec<Publication> = (0..4).map(|at| batch(at + 1)).collect();
     for number in 0..4 {
         one.replicate(&"a".into(), &service(number), publications[number].clone());
         two.replicate(

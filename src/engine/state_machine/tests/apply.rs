@@ -10,7 +10,10 @@ use roster_model::{
     ServiceKey, ServiceMetadata, Switch, limits,
 };
 
-use crate::state_machine::{StandaloneMachine, State, deduplication};
+use crate::{
+    state_machine::{State, deduplication},
+    test_support::StandaloneMachine,
+};
 
 fn exists(namespace: &str) -> Outcome {
     Outcome::Refused(RegistryError::NamespaceExists(namespace.into()))

@@ -6,9 +6,7 @@ use roster_model::{
 };
 
 use crate::{
-    configs::Configs,
-    node::NodeSettings,
-    state_machine::{StandaloneMachine, State},
+    configs::Configs, node::NodeSettings, state_machine::State, test_support::StandaloneMachine,
 };
 
 /// All nodes see the same configs as this one.

@@ -3,6 +3,7 @@
 use std::{fs, ops::ControlFlow};
 
 use openraft::{RaftSnapshotBuilder, storage::RaftStateMachine};
+use roster_engine_test_support::few_or_all;
 
 use super::suite::{append, apply, entries, machine, vote};
 use crate::raft::store::{memory::MemoryDisk, *};
@@ -35,7 +36,9 @@ fn summary(store: &Store) -> String {
 #[tokio::test]
 async fn a_crash_at_any_step_of_a_rewrite_loses_nothing() {
     let rename = |dir: &Path, from, to| fs::rename(dir.join(from), dir.join(to)).expect("renames");
-    for (old, step) in [&[][..], &[1]]
+    let old_keys = few_or_all(vec![&[1][..]], vec![&[], &[1]]);
+
+    for (old, step) in old_keys
         .into_iter()
         .flat_map(|old| (0..5).map(move |step| (old, step)))
     {

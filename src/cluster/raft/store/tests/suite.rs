@@ -21,7 +21,7 @@ use roster_wire::raft::{decode_command, encode_command};
 use tempfile::TempDir;
 
 use crate::raft::store::{memory::MemoryDisk, *};
-use crate::raft::types::{Entry, LeaderId, LogId, RaftCommand, TypeConfig, Vote};
+use crate::raft::types::{Entry, LeaderId, LogId, RaftCommand, SnapshotMeta, TypeConfig, Vote};
 
 fn command(number: u64, proposal: &Proposal) -> RaftCommand {
     RaftCommand(encode_command(
@@ -128,15 +128,17 @@ fn in_memory() -> (TempDir, MemoryDisk, Store) {
     (dir, disk, store)
 }
 
+/// The suite sleeps for eight seconds, and the threads of the database need the real clock.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_database_passes_the_suite_of_openraft() {
+#[ignore = "slow; the gate runs it"]
+async fn slow_the_database_passes_the_suite_of_openraft() {
     let builder = Builder(|dir| Store::open(&dir.join("raft"), &KeyRing::default()));
     DeterministicRng::<TokioRuntime>::scope(1, Suite::test_all(builder))
         .await
         .expect("passes");
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn memory_passes_the_suite_of_openraft() {
     let builder = Builder(|dir| Store::in_memory(&MemoryDisk::default(), dir));
     DeterministicRng::<TokioRuntime>::scope(1, Suite::test_all(builder))
@@ -441,24 +443,32 @@ async fn an_entry_that_cannot_be_decoded_changes_nothing() {
     assert!(store.shared().current().state.is_empty());
 }
 
-#[tokio::test]
-async fn a_received_snapshot_replaces_the_whole_state() {
-    let (dir, disk) = (
-        tempfile::tempdir().expect("a directory"),
-        MemoryDisk::default(),
-    );
-    let store = Store::in_memory(&disk, &dir.path().join("leader")).expect("opens");
-    let mut leader = machine(&store);
+/// Installs a leader's snapshot of 300 registrations at a follower that has another state.
+/// Returns the description of the snapshot.
+async fn install_snapshot(store: &Store, follower: &mut StateMachine) -> SnapshotMeta {
+    let (_dir, _disk, leader_store) = in_memory();
+    let mut leader = machine(&leader_store);
     apply(&mut leader, entries(1, 0..300)).await;
-    let sent = leader
-        .get_snapshot_builder()
+    let mut builder = leader.get_snapshot_builder().await;
+    let sent = builder.build_snapshot().await.expect("is written");
+
+    apply(follower, vec![entry(1, 0, long(0, 10))]).await;
+
+    let bytes = sent.snapshot.read_at(0, usize::MAX).expect("reads");
+    let mut receiving = store.snapshots().receive().expect("begins");
+    receiving.write(&bytes).expect("takes");
+    let received = receiving.finish().expect("is complete");
+    follower
+        .install_snapshot(&sent.meta, received)
         .await
-        .build_snapshot()
-        .await
-        .expect("is written");
-    // The follower has another state.
-    let (disk, path) = (MemoryDisk::default(), dir.path().join("follower"));
-    let store = Store::in_memory(&disk, &path).expect("opens");
+        .expect("installs");
+
+    sent.meta
+}
+
+#[tokio::test]
+async fn a_received_snapshot_replaces_the_whole_state_outside_the_thread_of_raft() {
+    let (_dir, _disk, store) = in_memory();
     // The number of changes so far, and the thread of the last ones.
     let shown = Arc::new(Mutex::new((0, thread::current().id())));
     let seen = shown.clone();
@@ -466,55 +476,48 @@ async fn a_received_snapshot_replaces_the_whole_state() {
         let mut seen = seen.lock();
         *seen = (seen.0 + changes.len(), thread::current().id());
     }));
-    apply(&mut follower, vec![entry(1, 0, long(0, 10))]).await;
-    let mut receiving = store.snapshots().receive().expect("begins");
-    receiving
-        .write(&sent.snapshot.read_at(0, usize::MAX).expect("reads"))
-        .expect("takes");
-    follower
-        .install_snapshot(&sent.meta, receiving.finish().expect("is complete"))
-        .await
-        .expect("installs");
+
+    install_snapshot(&store, &mut follower).await;
+
+    let (changes, last_thread) = *shown.lock();
     assert_eq!(
-        shown.lock().0,
+        changes,
         1 + 1 + 300,
         "one namespace comes and goes, then instances come"
     );
-    assert_ne!(
-        shown.lock().1,
-        thread::current().id(),
-        "the thread of Raft stays free"
-    );
-    let hash = store.shared().current().state.hash();
+    assert_ne!(last_thread, thread::current().id());
+}
+
+#[tokio::test]
+async fn later_entries_continue_from_a_received_snapshot() {
+    let (dir, disk, store) = in_memory();
+    let mut follower = machine(&store);
+    install_snapshot(&store, &mut follower).await;
+
     apply(&mut follower, entries(1, 300..812)).await;
-    let hash_after = store.shared().current().state.hash();
-    let again = Store::in_memory(&disk, &path)
-        .expect("opens")
-        .shared()
-        .current();
+
+    let reopened = Store::in_memory(&disk, dir.path()).expect("opens");
     assert_eq!(
-        again.state.hash(),
-        hash_after,
-        "later entries continue from the snapshot"
+        reopened.shared().current().state.hash(),
+        store.shared().current().state.hash()
     );
+}
+
+#[tokio::test]
+async fn a_start_deletes_the_steps_from_before_a_received_snapshot() {
+    let (dir, disk, store) = in_memory();
+    let meta = install_snapshot(&store, &mut machine(&store)).await;
+    let hash = store.shared().current().state.hash();
+
     // The process ended before the old steps were deleted.
-    record::remove(&disk, Tree::State, &[], None, usize::MAX).expect("removes");
-    let older = [&[2][..], &7u64.to_be_bytes()].concat();
-    record::write(
-        &disk,
-        Tree::State,
-        [(older, Some(Bytes::from_static(b"of another history")))],
-    )
-    .expect("writes");
+    let old_step = [&[2][..], &7u64.to_be_bytes()].concat();
+    let content = Bytes::from_static(b"of another history");
+    record::write(&disk, Tree::State, [(old_step, Some(content))]).expect("writes");
+
     for _ in 0..2 {
-        let again = Store::in_memory(&disk, &path)
-            .expect("opens")
-            .shared()
-            .current();
-        assert_eq!(
-            (again.state.hash(), again.meta.clone()),
-            (hash, sent.meta.clone())
-        );
+        let reopened = Store::in_memory(&disk, dir.path()).expect("opens");
+        let applied = reopened.shared().current();
+        assert_eq!((applied.state.hash(), &applied.meta), (hash, &meta));
     }
     assert!(steps(&disk).is_empty());
 }

@@ -10,7 +10,7 @@ use std::{
 
 use parking_lot::Mutex;
 use roster_chaos::linearizability::{Histories, RegisterOperation};
-use roster_engine::test_support::Chance;
+use roster_engine_test_support::Chance;
 use tokio::{sync::oneshot, time::sleep};
 
 use super::{

@@ -9,7 +9,7 @@ use std::{
 
 use compact_str::CompactString;
 use parking_lot::Mutex;
-use roster_engine::test_support::Chance;
+use roster_engine_test_support::{Chance, is_thorough};
 use tokio::sync::oneshot;
 use turmoil::{Builder, Sim};
 
@@ -20,8 +20,11 @@ use super::{
     trace::Trace,
 };
 
-/// Milliseconds between two checks of the nodes.
-const CHECK_INTERVAL: u64 = 5;
+/// Time passes in ticks. Messages arrive only between ticks, and each tick costs real time.
+pub(super) const FINE_TICK: Duration = Duration::from_millis(1);
+const COARSE_TICK: Duration = Duration::from_millis(20);
+/// The time between two checks of the nodes, unless a tick is longer.
+const CHECK_INTERVAL: Duration = Duration::from_millis(5);
 /// Latency of the network without faults.
 const LATENCY: Range<Duration> = Duration::from_millis(1)..Duration::from_millis(4);
 /// Clocks are wrong by up to this time.
@@ -38,13 +41,23 @@ pub(super) struct Cluster {
     pub(super) sim: Sim<'static>,
     pub(super) seen: Vec<NodeState>,
     seed: u64,
-    steps: u64,
+    checked_at: Duration,
 }
 
 impl Cluster {
     /// Creates empty machines that will found a group together.
     pub(super) fn new(seed: u64, initial_members: usize) -> Self {
+        let tick = if is_thorough() {
+            FINE_TICK
+        } else {
+            COARSE_TICK
+        };
+        Self::with_tick(seed, initial_members, tick)
+    }
+
+    pub(super) fn with_tick(seed: u64, initial_members: usize, tick: Duration) -> Self {
         let sim = Builder::new()
+            .tick_duration(tick)
             .rng_seed(seed)
             .epoch(UNIX_EPOCH + EPOCH)
             .simulation_duration(LONGEST)
@@ -62,21 +75,27 @@ impl Cluster {
             trace,
             sim,
             seed,
-            steps: 0,
+            checked_at: Duration::ZERO,
         };
         let seeds: Vec<CompactString> = (1..=initial_members)
             .map(|number| address(&format!("n{number}")))
             .collect();
-        for _ in 0..initial_members {
-            cluster.add(seeds.clone(), true);
+        for number in 1..=initial_members {
+            let machine = Machine::initial_member(number, seeds.clone());
+            cluster.add(machine);
         }
         cluster
     }
 
-    /// Adds a machine, which bootstraps a group with `seeds` or joins them. Returns its index.
-    pub(super) fn add(&mut self, seeds: Vec<CompactString>, is_initial_member: bool) -> usize {
-        let number = self.machines.len() + 1;
-        let machine = Arc::new(Mutex::new(Machine::new(number, seeds, is_initial_member)));
+    /// Adds a machine that joins the group of `seeds`. Returns its index.
+    pub(super) fn join(&mut self, seeds: Vec<CompactString>) -> usize {
+        let node = self.machines.len();
+        self.add(Machine::joining(node + 1, seeds));
+        node
+    }
+
+    fn add(&mut self, machine: Machine) {
+        let machine = Arc::new(Mutex::new(machine));
         let slowness = Duration::from_millis(self.chance.within(2, 15));
         machine.lock().disk.slow_down(slowness);
         self.set_clock(&machine.lock());
@@ -86,7 +105,6 @@ impl Cluster {
         self.sim
             .host(name, move || machine::run(host.clone(), seed));
         self.machines.push(machine);
-        number - 1
     }
 
     /// Sets the clock of a machine wrong, by up to a day in either direction.
@@ -104,12 +122,13 @@ impl Cluster {
         self.machines[node].lock().name.clone()
     }
 
-    /// Lets one millisecond pass.
+    /// Lets one tick pass.
     pub(super) fn step(&mut self) {
         self.sim.step().expect("nothing fails that is simulated");
         self.trace.set_time(self.sim.elapsed());
-        self.steps += 1;
-        if self.steps.is_multiple_of(CHECK_INTERVAL) {
+
+        if self.sim.elapsed() >= self.checked_at + CHECK_INTERVAL {
+            self.checked_at = self.sim.elapsed();
             let nodes = self.machines.iter().enumerate();
             self.seen = nodes
                 .map(|(node, machine)| self.invariants.check(node, &machine.lock()))
@@ -180,28 +199,30 @@ impl Cluster {
             .collect()
     }
 
-    /// Ends the process of a node. With `cut`, its disk loses what was not durable. With
-    /// `silently`, the others see no closed connections.
-    pub(super) fn crash(&mut self, node: usize, cut: bool, silently: bool) {
+    /// Ends the process of a node. Its disk keeps all that was written.
+    pub(super) fn kill(&mut self, node: usize) {
         let name = self.name(node);
-        if silently {
-            self.part(&[node], &self.others(node));
-        }
         self.sim.crash(name.as_str());
+
         let mut machine = self.machines[node].lock();
         machine.requests = None;
         assert!(
             machine.group.upgrade().is_none(),
             "nothing of {name} is left"
         );
-        if cut {
-            let spared = self.chance.index(8);
-            machine.disk = machine.disk.after_power_cut_with(spared);
-        }
+
         self.seen[node] = NodeState::default();
-        self.trace.note(&format!(
-            "{name} ends, power cut: {cut}, silently: {silently}"
-        ));
+        self.trace.note(&format!("{name} ends"));
+    }
+
+    /// Ends the process of a node, and lets its disk lose what was not durable.
+    pub(super) fn cut_power(&mut self, node: usize) {
+        self.kill(node);
+
+        let spared = self.chance.index(8);
+        let mut machine = self.machines[node].lock();
+        machine.disk = machine.disk.after_power_cut_with(spared);
+        self.trace.note(&format!("{} has lost power", machine.name));
     }
 
     /// Lets the machine of a crashed node refuse connections, as after the death of only its

@@ -2,11 +2,13 @@
 
 use std::time::Duration;
 
+use roster_engine_test_support::few_or_all;
+
 use super::{
-    cluster::Cluster,
+    cluster::{Cluster, FINE_TICK},
     faults::is_whole,
     machine::address,
-    non_voters::{add_non_voter, started},
+    non_voters::{add_non_voter, bootstrapped, started},
     requests::{Answer, Request},
 };
 use crate::raft::MemberChange;
@@ -18,7 +20,10 @@ const LARGE_WRITE: Request = Request::Publish(1_000_000);
 
 /// Three voters that have each taken a write. Returns them with the leader and a follower.
 fn serving() -> (Cluster, usize, usize) {
-    let mut cluster = started();
+    after_first_writes(started())
+}
+
+fn after_first_writes(mut cluster: Cluster) -> (Cluster, usize, usize) {
     for node in ALL {
         write(&mut cluster, node, 1);
     }
@@ -71,12 +76,14 @@ fn slow_down(cluster: &Cluster, node: usize, millis: u64) {
 
 #[test]
 fn a_killed_leader_is_replaced_before_any_timeout_whichever_follower_notices() {
-    for distance in [1, 2] {
-        let (mut cluster, leader, _) = serving();
+    for distance in 1..=few_or_all(1, 2) {
+        // Coarse ticks would delay each message, and so lengthen the pause.
+        let cluster = bootstrapped(Cluster::with_tick(1, 3, FINE_TICK));
+        let (mut cluster, leader, _) = after_first_writes(cluster);
         let follower = (leader + distance) % 3;
         let term = cluster.seen[follower].term;
 
-        cluster.crash(leader, false, false);
+        cluster.kill(leader);
         cluster.refuse_connections(leader);
         let pause = write(&mut cluster, follower, 2);
 
@@ -88,7 +95,7 @@ fn a_killed_leader_is_replaced_before_any_timeout_whichever_follower_notices() {
 /// A partition of the simulated network refuses new connections, as a firewall may.
 #[test]
 fn a_leader_that_refuses_only_one_follower_stays() {
-    for distance in [1, 2] {
+    for distance in 1..=few_or_all(1, 2) {
         let (mut cluster, leader, _) = serving();
         let follower = (leader + distance) % 3;
 
@@ -118,7 +125,7 @@ fn a_leader_whose_disk_hangs_hands_over_and_votes_again_when_it_returns() {
     drop(hang);
     cluster.until("it follows", BOUND, |cluster| is_whole(cluster, &ALL));
     let successor = cluster.leader().expect("was elected");
-    cluster.crash(successor, false, false);
+    cluster.kill(successor);
     write(&mut cluster, leader, 4);
 }
 
@@ -228,7 +235,7 @@ fn a_follower_whose_disk_hangs_stays_current_and_stores_everything_later() {
     });
     let shown = cluster.seen[follower].applied;
     for node in ALL {
-        cluster.crash(node, false, false);
+        cluster.kill(node);
     }
     cluster.start(follower);
     cluster.until("it has all on its own disk", BOUND, |cluster| {
@@ -255,7 +262,7 @@ fn a_member_whose_disk_has_failed_forwards_writes() {
 fn disks_that_are_all_slow_cause_no_election() {
     let (mut cluster, leader, _) = serving();
 
-    for millis in [400, 1_500, 3_000] {
+    for millis in few_or_all(vec![1_500], vec![400, 1_500, 3_000]) {
         for node in ALL {
             slow_down(&cluster, node, millis);
         }
@@ -289,7 +296,7 @@ fn a_leader_with_the_only_slow_disk_hands_over_once() {
 #[test]
 fn a_stalled_leader_stays_if_no_successor_could_be_elected() {
     let (mut cluster, leader, follower) = serving();
-    cluster.crash(follower, false, false);
+    cluster.kill(follower);
 
     let hang = cluster.machines[leader].lock().disk.hang();
     assert_eq!(elections_under_writes(&mut cluster, leader), 0);

@@ -27,16 +27,12 @@ pub(super) type Fault = fn(&mut Run, usize, usize);
 
 /// All kinds of faults, with their names.
 pub(super) const FAULT_KINDS: [(&str, Fault); 17] = [
-    ("LeaderKilled", |run, leader, _| {
-        run.leader_dies(leader, false);
-    }),
+    ("LeaderKilled", |run, leader, _| run.leader_killed(leader)),
     ("PowerCutOfAll", |run, _, _| run.power_cut_of_all()),
     ("LeaderParted", |run, leader, _| run.parted(leader)),
     ("Wiped", |run, _, any| run.wiped(any)),
     ("Transfer", |run, _, any| run.transfer(any)),
-    ("LeaderSilent", |run, leader, _| {
-        run.leader_dies(leader, true);
-    }),
+    ("LeaderSilent", |run, leader, _| run.leader_silent(leader)),
     ("Away", |run, _, any| run.away(any)),
     ("Joins", |run, _, _| run.joins()),
     ("OneWay", |run, _, any| run.one_way(any)),
@@ -69,13 +65,32 @@ impl Run {
         self.cluster.pass(time);
     }
 
-    fn leader_dies(&mut self, leader: usize, silently: bool) {
-        let cut = self.cluster.chance.percent(70);
-        let died = self.cluster.trace.now();
-        self.cluster.crash(leader, cut, silently);
-        if !silently {
-            self.cluster.refuse_connections(leader);
+    /// The followers see closed connections, and the leader's machine refuses new ones.
+    fn leader_killed(&mut self, leader: usize) {
+        self.crash(leader);
+        self.cluster.refuse_connections(leader);
+        self.restart_after_failover(leader);
+    }
+
+    /// The followers see no closed connections, so only their timeouts tell them.
+    fn leader_silent(&mut self, leader: usize) {
+        self.cluster.part(&[leader], &self.cluster.others(leader));
+        self.crash(leader);
+        self.restart_after_failover(leader);
+    }
+
+    /// Ends the process of a node, more often than not by a power cut.
+    fn crash(&mut self, node: usize) {
+        if self.cluster.chance.percent(70) {
+            self.cluster.cut_power(node);
+        } else {
+            self.cluster.kill(node);
         }
+    }
+
+    /// Waits for the first write after the leader has died, and then starts that node again.
+    fn restart_after_failover(&mut self, leader: usize) {
+        let died = self.cluster.trace.now();
         let callers = self.callers.clone();
         let took = self
             .cluster
@@ -85,6 +100,7 @@ impl Run {
         self.cluster
             .trace
             .note(&format!("a write {took:?} after the death of the leader"));
+
         self.pause(0, 800);
         self.cluster.start(leader);
     }
@@ -94,7 +110,7 @@ impl Run {
             let all = self.members();
             // The nodes lose power up to a millisecond apart.
             for node in &all {
-                self.cluster.crash(*node, true, false);
+                self.cluster.cut_power(*node);
                 self.pause(0, 1);
             }
             for node in all {
@@ -137,7 +153,7 @@ impl Run {
         disk.slow_down(slowness);
         self.pause(600, 1_500);
         if self.cluster.chance.percent(50) {
-            self.cluster.crash(node, true, false);
+            self.cluster.cut_power(node);
             self.cluster.start(node);
         }
         let disk = self.cluster.machines[node].lock().disk.clone();
@@ -154,7 +170,7 @@ impl Run {
         drop(hang);
         if self.cluster.chance.percent(50) {
             self.pause(0, 1_000);
-            self.cluster.crash(node, true, false);
+            self.cluster.cut_power(node);
             self.cluster.start(node);
         }
     }
@@ -188,7 +204,7 @@ impl Run {
     /// Stops a node until the log of the leader no longer has the entries that the node lacks.
     fn away(&mut self, node: usize) {
         let lacks = self.cluster.seen[node].applied;
-        self.cluster.crash(node, true, false);
+        self.cluster.cut_power(node);
         let purged = |cluster: &Cluster| {
             cluster
                 .leader()
@@ -243,7 +259,7 @@ impl Run {
                 .map_or(0, |leader| cluster.seen[leader].voters)
         };
         let before = voters(&self.cluster);
-        let node = self.cluster.add(seeds, false);
+        let node = self.cluster.join(seeds);
         self.callers.set_machines(&self.cluster.machines);
         self.cluster
             .until("it has a vote", JOINED, |cluster| voters(cluster) > before);
@@ -257,7 +273,7 @@ impl Run {
             .until("it hears of its vote", JOINED, |cluster| {
                 cluster.seen[node].voters > before
             });
-        self.cluster.crash(leader, false, false);
+        self.cluster.kill(leader);
         self.cluster.start(leader);
         self.becomes_voter(node);
         let is_joint = self.cluster.seen[node].joint;
@@ -294,7 +310,7 @@ impl Run {
 
     fn wiped(&mut self, node: usize) {
         let before = self.cluster.seen[node].id;
-        self.cluster.crash(node, true, false);
+        self.cluster.cut_power(node);
         self.cluster.machines[node].lock().wipe();
         self.cluster.start(node);
         self.becomes_voter(node);

@@ -96,8 +96,11 @@ fn observe_member(running: &RunningRaft, incarnation: u64) -> NodeState {
         id: running.identity.id,
         term: metrics.current_term,
         leads: metrics.state == ServerState::Leader,
-        votes: running.is_voter(),
-        joint: running.metrics().membership_config.get_joint_config().len() > 1,
+        votes: metrics
+            .membership_config
+            .voter_ids()
+            .any(|voter| voter == running.identity.id),
+        joint: metrics.membership_config.get_joint_config().len() > 1,
         leader: metrics.current_leader,
         applied: applied.meta.last_log_id.map_or(0, |last| last.index),
         version: running.shared.version(),

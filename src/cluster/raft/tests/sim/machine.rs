@@ -98,11 +98,20 @@ fn clock(machine: &Machine) -> Clock {
 }
 
 impl Machine {
-    pub(super) fn new(number: usize, seeds: Vec<CompactString>, is_initial_member: bool) -> Self {
+    /// A machine that bootstraps a group with `seeds`.
+    pub(super) fn initial_member(number: usize, seeds: Vec<CompactString>) -> Self {
+        Self {
+            is_initial_member: true,
+            ..Self::joining(number, seeds)
+        }
+    }
+
+    /// A machine that joins the group of `seeds`.
+    pub(super) fn joining(number: usize, seeds: Vec<CompactString>) -> Self {
         Self {
             name: format!("n{number}"),
             seeds,
-            is_initial_member,
+            is_initial_member: false,
             suffrage: Suffrage::Voter,
             disk: MemoryDisk::default(),
             data: DataDirectory::new(number as u128 + 1),

@@ -26,21 +26,25 @@ use std::{env, time::Duration};
 
 const SEED: &str = "ROSTER_SIM_SEED";
 
-/// Runs the seed from the environment in this process, and prints all events.
+/// The seed that the environment names.
+fn requested_seed() -> u64 {
+    let Ok(seed) = env::var(SEED) else {
+        panic!("name a seed, for example: {}", seeds::replay_command(17));
+    };
+    seed.parse().expect("a number")
+}
+
+/// Runs the seed from the environment, and prints all events.
 #[test]
-#[cfg_attr(not(target_os = "linux"), ignore = "needs LD_PRELOAD")]
+#[ignore = "repeats the seed in ROSTER_SIM_SEED"]
 fn one() {
-    if let Ok(seed) = env::var(SEED) {
-        seeds::tell(seed.parse().expect("a number"));
-    }
+    seeds::tell(requested_seed());
 }
 
 #[test]
 #[ignore = "the other tests start processes that do nothing but this"]
 fn in_this_process() {
-    if let Ok(seed) = env::var(SEED) {
-        run::run(seed.parse().expect("a number"));
-    }
+    run::run(requested_seed());
 }
 
 /// Together the first six seeds have each kind of fault at least once.
@@ -55,8 +59,9 @@ fn many() {
 }
 
 #[test]
+#[cfg_attr(target_os = "linux", ignore = "slow; the gate runs it")]
 #[cfg_attr(not(target_os = "linux"), ignore = "needs LD_PRELOAD")]
-fn a_seed_holds_all_promises_and_repeats_itself_exactly() {
+fn slow_a_seed_holds_all_promises_and_repeats_itself_exactly() {
     seeds::repeat(5);
 }
 
@@ -103,7 +108,7 @@ fn a_leader_is_elected_although_a_handshake_takes_longer_than_an_election() {
     );
     let leader = cluster.leader().expect("was elected");
     let (others, applied) = (cluster.others(leader), cluster.seen[leader].last);
-    cluster.crash(leader, false, false);
+    cluster.kill(leader);
     cluster.until(
         "another leader commits an entry",
         Duration::from_secs(30),
@@ -123,7 +128,7 @@ fn a_joining_node_with_a_slow_disk_does_not_answer_before_it_has_data() {
     });
     // Storing the identity takes longer than a node waits for a leader.
     crate::raft::blocking::simulated::SLOW_SYNC.set(16);
-    let joining = cluster.add(vec![machine::address("n1")], false);
+    let joining = cluster.join(vec![machine::address("n1")]);
     cluster.pass(Duration::from_secs(1));
     cluster.until("it answers", Duration::from_secs(60), |cluster| {
         cluster.machines[joining]

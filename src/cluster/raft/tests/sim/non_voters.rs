@@ -16,7 +16,11 @@ const BOUND: Duration = Duration::from_secs(30);
 const VOTERS: [usize; 3] = [0, 1, 2];
 
 pub(super) fn started() -> Cluster {
-    let mut cluster = Cluster::new(1, VOTERS.len());
+    bootstrapped(Cluster::new(1, VOTERS.len()))
+}
+
+/// Waits until the three voters follow one leader, and have the newest version.
+pub(super) fn bootstrapped(mut cluster: Cluster) -> Cluster {
     let version = ClusterVersion::NEWEST;
     cluster.until("all follow one leader", BOUND, |cluster| {
         is_whole(cluster, &VOTERS) && cluster.seen.iter().all(|seen| seen.version == version)
@@ -25,10 +29,7 @@ pub(super) fn started() -> Cluster {
 }
 
 pub(super) fn add_non_voter(cluster: &mut Cluster) -> usize {
-    let node = cluster.add(
-        VOTERS.map(|voter| address(&cluster.name(voter))).into(),
-        false,
-    );
+    let node = cluster.join(VOTERS.map(|voter| address(&cluster.name(voter))).into());
     cluster.machines[node].lock().suffrage = Suffrage::NonVoter;
     node
 }
@@ -83,8 +84,8 @@ fn a_non_voter_gets_no_vote_after_a_restart_or_from_another_leader() {
     );
 
     let leader = cluster.leader().expect("was elected");
-    cluster.crash(leader, false, false);
-    cluster.crash(node, false, false);
+    cluster.kill(leader);
+    cluster.kill(node);
     // The group remembers the suffrage, whatever the settings say now.
     cluster.machines[node].lock().suffrage = Suffrage::Voter;
     cluster.start(node);
@@ -107,7 +108,7 @@ fn a_demoted_leader_stays_a_non_voter_with_an_emptied_disk_until_it_is_promoted(
     assert_is_non_voter(&mut cluster, node, 2);
 
     let before = cluster.seen[node].id;
-    cluster.crash(node, true, false);
+    cluster.cut_power(node);
     cluster.machines[node].lock().wipe();
     cluster.start(node);
     assert_is_non_voter(&mut cluster, node, 2);
@@ -126,13 +127,13 @@ fn a_dead_non_voter_costs_no_quorum_and_is_not_promoted() {
     let mut cluster = started();
     let node = add_non_voter(&mut cluster);
     assert_is_non_voter(&mut cluster, node, 3);
-    cluster.crash(node, false, false);
+    cluster.kill(node);
     assert_refused(
         &set_suffrage(&mut cluster, node, Suffrage::Voter),
         "start it before",
     );
     let leader = cluster.leader().expect("was elected");
-    cluster.crash((leader + 1) % VOTERS.len(), false, false);
+    cluster.kill((leader + 1) % VOTERS.len());
     assert_eq!(cluster.ask(leader, Request::Make(1)), Some(Answer::Done));
 }
 
@@ -149,7 +150,7 @@ fn an_empty_non_voter_at_the_address_of_a_dead_voter_gets_no_vote() {
     cluster.until("it votes", BOUND, |cluster| is_whole(cluster, &all));
 
     let before = cluster.seen[node].id;
-    cluster.crash(node, true, false);
+    cluster.cut_power(node);
     cluster.machines[node].lock().wipe();
     cluster.start(node);
     assert_is_non_voter(&mut cluster, node, 3);
@@ -195,8 +196,8 @@ fn a_new_leader_evicts_no_voter_and_an_operator_makes_an_eviction_final() {
     let node = add_non_voter(&mut cluster);
     assert_is_non_voter(&mut cluster, node, 3);
     let dead_voter = cluster.leader().expect("was elected");
-    cluster.crash(node, false, false);
-    cluster.crash(dead_voter, false, false);
+    cluster.kill(node);
+    cluster.kill(dead_voter);
 
     assert!(wait_for_members(&mut cluster, 3) > NON_VOTER_TIMEOUT / 2);
     cluster.pass(NON_VOTER_TIMEOUT);
@@ -212,27 +213,28 @@ fn a_new_leader_evicts_no_voter_and_an_operator_makes_an_eviction_final() {
 }
 
 #[test]
-fn a_dead_non_voter_does_not_hold_back_the_version_for_good() {
+fn a_dead_non_voter_holds_back_an_upgrade_only_until_it_is_evicted() {
+    let next = ClusterVersion(ClusterVersion::NEWEST.0 + 1);
     let mut cluster = Cluster::new(1, 1);
-    cluster.machines[0].lock().newest_version = ClusterVersion::OLDEST;
-    let node = cluster.add(vec![address("n1")], false);
+    let node = cluster.join(vec![address("n1")]);
     cluster.machines[node].lock().suffrage = Suffrage::NonVoter;
     assert_is_non_voter(&mut cluster, node, 1);
-    cluster.crash(node, false, false);
-    cluster.pass(2 * NON_VOTER_TIMEOUT);
-    assert_eq!(
-        cluster.seen[0].members.len(),
-        2,
-        "an eviction needs version 5"
-    );
 
-    cluster.crash(0, false, false);
-    cluster.machines[0].lock().newest_version = ClusterVersion::NEWEST;
+    cluster.kill(node);
+    cluster.kill(0);
+    cluster.machines[0].lock().newest_version = next;
     cluster.start(0);
+    cluster.until("the voter takes requests", BOUND, |cluster| {
+        cluster.machines[0].lock().requests.is_some()
+    });
+    let answer = change(&mut cluster, 0, MemberChange::FinishUpgrade);
+    assert_refused(&answer, "does not answer");
+
     cluster.pass(2 * NON_VOTER_TIMEOUT);
+    wait_for_members(&mut cluster, 1);
     assert_eq!(
         cluster.seen[0].version,
-        ClusterVersion::OLDEST,
+        ClusterVersion::NEWEST,
         "an eviction finishes no upgrade"
     );
 
@@ -240,6 +242,7 @@ fn a_dead_non_voter_does_not_hold_back_the_version_for_good() {
         change(&mut cluster, 0, MemberChange::FinishUpgrade),
         Answer::Done
     );
-    wait_for_members(&mut cluster, 1);
-    assert_eq!(cluster.seen[0].version, ClusterVersion::NEWEST);
+    cluster.until("it is raised", BOUND, |cluster| {
+        cluster.seen[0].version == next
+    });
 }

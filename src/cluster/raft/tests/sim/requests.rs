@@ -4,7 +4,8 @@
 use std::sync::Arc;
 
 use compact_str::CompactString;
-use roster_engine::{registry::Selection, test_support::Chance};
+use roster_engine::registry::Selection;
+use roster_engine_test_support::Chance;
 use roster_model::{
     Address, Amended, AmendedMetadata, Amendment, CommittedKey, CommittedValue, Config, ConfigKey,
     ConfigOperation, Instance, MetadataOperation, PersistentOperation, Proposal, ServiceKey,

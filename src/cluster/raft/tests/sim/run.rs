@@ -6,11 +6,11 @@ use std::{
     time::Duration,
 };
 
-use roster_engine::test_support::Chance;
+use roster_engine_test_support::Chance;
 
 use super::{
     callers::{CALLERS, Callers, registers},
-    cluster::Cluster,
+    cluster::{Cluster, FINE_TICK},
     faults::{FAULT_KINDS, is_whole},
     requests::{ANCHOR, Answer, Request},
 };
@@ -35,7 +35,7 @@ pub(super) struct Run {
 /// Runs a seed. Panics if a promise is broken.
 pub(super) fn run(seed: u64) {
     let initial_members = if seed.is_multiple_of(3) { 5 } else { 3 };
-    let cluster = Cluster::new(seed, initial_members);
+    let cluster = Cluster::with_tick(seed, initial_members, FINE_TICK);
     let callers = Callers::new(cluster.trace.clone());
     let mut run = Run {
         cluster,

@@ -11,8 +11,8 @@ use super::SEED;
 const LINES: usize = 60;
 /// Processes at the same time.
 const AT_ONCE: usize = 2;
-/// What people run, and what a process of a seed runs.
-const TESTS: [&str; 2] = ["raft::tests::sim::one", "raft::tests::sim::in_this_process"];
+/// The test that the process of a seed runs.
+const CHILD_TEST: &str = "raft::tests::sim::in_this_process";
 /// The source of a library that takes the system's random numbers from the seed.
 const RANDOM: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/raft/tests/sim/random.rs");
 
@@ -22,10 +22,15 @@ struct Ran {
     says: String,
 }
 
+/// The command that prints all events of a seed.
+pub(super) fn replay_command(seed: u64) -> String {
+    format!("{SEED}={seed} cargo test -p roster-cluster sim::one -- --ignored --nocapture")
+}
+
 /// Runs this program for one seed.
 fn process(seed: u64, random: &Path) -> Command {
     let mut command = Command::new(env::current_exe().expect("this program"));
-    command.args(["--ignored", "--exact", TESTS[1], "--nocapture"]);
+    command.args(["--ignored", "--exact", CHILD_TEST, "--nocapture"]);
     command
         .env(SEED, seed.to_string())
         .env("RUST_BACKTRACE", "0")
@@ -83,10 +88,7 @@ pub(super) fn hold(seeds: RangeInclusive<u64>) {
             "seed {seed}:\n{}\n",
             lines[lines.len().saturating_sub(LINES)..].join("\n")
         );
-        println!(
-            "{SEED}={seed} cargo test -p roster-cluster {} -- --exact --nocapture\n",
-            TESTS[0]
-        );
+        println!("{}\n", replay_command(*seed));
     }
     for Ran { says, .. } in ran.iter().filter(|ran| ran.held) {
         says.lines()

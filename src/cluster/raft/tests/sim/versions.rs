@@ -29,7 +29,7 @@ fn all_have(cluster: &Cluster, version: ClusterVersion) -> bool {
 }
 
 fn restart(cluster: &mut Cluster, node: usize, newest: ClusterVersion) {
-    cluster.crash(node, false, false);
+    cluster.kill(node);
     cluster.machines[node].lock().newest_version = newest;
     cluster.start(node);
     cluster.until("it is back", BOUND, |cluster| is_whole(cluster, &[0, 1, 2]));
@@ -79,12 +79,12 @@ fn members_with_only_the_start_of_the_log_restart_and_get_their_first_raise() {
     cluster.until("the group is founded", BOUND, |cluster| {
         cluster.seen.iter().any(|seen| !seen.members.is_empty())
     });
-    cluster.crash(2, false, false);
+    cluster.kill(2);
     cluster.pass(Duration::from_secs(6));
     assert_eq!(cluster.ask(0, Request::Make(1)), Some(Answer::Done));
     assert_eq!(cluster.seen[0].version, ClusterVersion::FIRST);
 
-    cluster.crash(1, false, false);
+    cluster.kill(1);
     for node in [1, 2] {
         check_version(&cluster.machines[node].lock().dir(), OLD).expect("is not too old");
         cluster.start(node);
@@ -121,7 +121,7 @@ fn the_version_is_raised_only_on_request_and_when_all_members_understand_it() {
     restart(&mut cluster, 1, OLD);
     restart(&mut cluster, 1, NEW);
 
-    cluster.crash(2, false, false);
+    cluster.kill(2);
     assert_refuses(&mut cluster, 0, "does not answer");
     cluster.start(2);
     restart(&mut cluster, 2, NEW);
@@ -150,7 +150,7 @@ fn an_old_binary_takes_no_part_after_the_raise() {
     assert_eq!(finish(&mut cluster, 0), Some(Answer::Done));
     cluster.until("it is raised", BOUND, |cluster| all_have(cluster, NEW));
 
-    let joiner = cluster.add(vec![address("n1")], false);
+    let joiner = cluster.join(vec![address("n1")]);
     cluster.pass(Duration::from_secs(1));
     let answer = cluster.ask(
         0,
@@ -172,7 +172,7 @@ fn an_old_binary_takes_no_part_after_the_raise() {
 
     // A server would not even start. This is what happens if the node was killed before it noted
     // the version.
-    cluster.crash(2, false, false);
+    cluster.kill(2);
     cluster.machines[2].lock().newest_version = OLD;
     cluster.start(2);
     cluster.until("it leaves raft", BOUND, |cluster| {

@@ -1,0 +1,147 @@
+//! Incidents: a provider is killed, an instance sends no heartbeats, and a node is cut off. Each
+//! node that is alive names the cause.
+
+use roster_harness::proxy::{LinkCondition, ProxyLinks};
+use roster_model::GRPC_OFFSET;
+use serde_json::{Value, json};
+use tokio::{
+    io::copy_bidirectional,
+    net::{TcpListener, TcpStream},
+    task::JoinHandle,
+};
+
+use crate::support::{Cluster, DEADLINE, Node, Ports, RawClient, TIMEOUT_FACTOR, all_show, until};
+
+const JAVA: &str = "Nacos-Java-Client:v2.5.1";
+/// The SDK whose instances stay for the shortest time after their node is down.
+const GO: &str = "Nacos-Go-Client:v2.3.5";
+
+/// Registers an instance through a relay. When its task is aborted, the socket closes without a
+/// word, as if the client was killed.
+pub async fn provider(node: &Node, service: &str) -> (RawClient, JoinHandle<()>) {
+    let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
+    let port = listener.local_addr().expect("an address").port();
+    let mut to_node = TcpStream::connect(("127.0.0.1", node.launch.port + GRPC_OFFSET))
+        .await
+        .expect("connects");
+    let relay = tokio::spawn(async move {
+        let (mut to_client, _) = listener.accept().await.expect("a client");
+        let _ = copy_bidirectional(&mut to_client, &mut to_node).await;
+    });
+    let client = RawClient::connect(port - GRPC_OFFSET, JAVA)
+        .await
+        .expect("connects");
+    client.register(service, 80).await;
+    (client, relay)
+}
+
+/// The story of a service. A node refuses to tell it while it joins the Raft group.
+async fn explain(node: &Node, service: &str) -> Value {
+    let target = format!("/roster/v1/explain?service={service}");
+    until("the node explains", DEADLINE, async || {
+        node.get(&target).await
+    })
+    .await
+}
+
+/// Waits until these nodes all say that the instance of a service is missing because of this, also
+/// in a sentence.
+async fn all_blame(nodes: &[&Node], service: &str, cause: &str, words: &str) {
+    all_show(nodes, service, &Ports::new(), DEADLINE * TIMEOUT_FACTOR).await;
+    for node in nodes {
+        let mut last = Value::Null;
+        let blames = async || {
+            last = explain(node, service).await;
+            let end = last["events"]
+                .as_array()?
+                .iter()
+                .rfind(|event| event["event"] == "ended")?;
+            let answer = last["answer"][0].as_str()?;
+            let is_told = answer.contains("is missing since") && answer.contains(words);
+            (end["cause"] == cause && is_told).then_some(())
+        };
+        let what = format!("{} blames {cause} for the end of {service}", node.address);
+        until(&what, DEADLINE, blames).await;
+        eprintln!("{}: {}", node.address, last["answer"][0]);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn each_node_names_the_cause_of_an_incident() {
+    let (mut cluster, links) = Cluster::start_linked_with(&["--node-lease", "go=3s"]).await;
+
+    // The instance expires while the next step runs.
+    register_without_heartbeats(&cluster.nodes[1], "silent").await;
+
+    let (_client, relay) = provider(&cluster.nodes[0], "killed").await;
+    all_show(&cluster.all(), "killed", &Ports::from([80]), DEADLINE).await;
+    relay.abort();
+    check_killed_provider_is_blamed(&cluster.all()).await;
+
+    check_missing_heartbeats_are_blamed(&cluster.all()).await;
+    check_cut_off_node_is_blamed(&cluster, &links).await;
+
+    // The others know why, also when the node of the client is gone.
+    cluster.nodes[0].kill();
+    check_killed_provider_is_blamed(&cluster.all()[1..]).await;
+}
+
+/// Registers an instance over HTTP that expires after 5 s.
+async fn register_without_heartbeats(node: &Node, service: &str) {
+    let timeouts = json!({
+        "preserved.heart.beat.interval": "500",
+        "preserved.heart.beat.timeout": "1000",
+        "preserved.ip.delete.timeout": "5000",
+    });
+    let query = form_urlencoded::Serializer::new(String::new())
+        .extend_pairs([("serviceName", service), ("ip", "10.0.0.7"), ("port", "80")])
+        .append_pair("metadata", &timeouts.to_string())
+        .finish();
+
+    let target = format!("/nacos/v1/ns/instance?{query}");
+    assert_eq!(node.ok("POST", &target, "").await, "ok");
+}
+
+#[track_caller]
+fn assert_healthy(story: &Value) {
+    let answer = story["answer"][0].as_str().expect("a sentence");
+    assert!(answer.contains("is registered and healthy"), "{story}");
+}
+
+async fn check_killed_provider_is_blamed(nodes: &[&Node]) {
+    all_blame(nodes, "killed", "transport_broke", "killed or crashed").await;
+}
+
+async fn check_missing_heartbeats_are_blamed(nodes: &[&Node]) {
+    all_blame(nodes, "silent", "no_heartbeat", "sent no heartbeat for 5 s").await;
+}
+
+async fn check_cut_off_node_is_blamed(cluster: &Cluster, links: &ProxyLinks) {
+    let nodes = cluster.all();
+    let orphan = nodes[2].connect(GO).await;
+    orphan.register("orphaned", 80).await;
+    all_show(&nodes, "orphaned", &Ports::from([80]), DEADLINE).await;
+    for node in &nodes {
+        assert_healthy(&explain(node, "orphaned").await);
+    }
+
+    let links_of_last_node = [(0, 2), (2, 0), (1, 2), (2, 1)];
+    let cut = LinkCondition {
+        cut: true,
+        ..LinkCondition::default()
+    };
+    links.set(&links_of_last_node, cut);
+    all_blame(&nodes[..2], "orphaned", "node_down", "was down or cut off").await;
+    let story = explain(nodes[0], "orphaned").await;
+    let down_nodes = story["downNodes"].as_array().map(Vec::len);
+    assert_eq!(down_nodes, Some(1), "{story}");
+
+    // The node itself still has the instance, and says who does not answer.
+    let story = explain(nodes[2], "orphaned").await;
+    let silent_nodes = story["silentNodes"].as_array().map(Vec::len);
+    assert_eq!(silent_nodes, Some(2), "{story}");
+    assert_healthy(&story);
+
+    links.set(&links_of_last_node, LinkCondition::default());
+    all_show(&nodes, "orphaned", &Ports::from([80]), DEADLINE).await;
+}

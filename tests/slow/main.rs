@@ -1,0 +1,51 @@
+//! The tests that must be slow. Most have real processes that are killed, paused, cut off and
+//! damaged, and wait for leases, timeouts or many restarts. Those in `server` try very many cases.
+//!
+//! Plain `cargo test` leaves out this program. The gate runs it, several tests at a time:
+//!
+//!     .ci/run slow
+//!     cargo test --test slow identity::      # only some tests
+//!
+//! The ignored tests take minutes, or need the whole machine. `make verify-all` runs them:
+//!
+//!     cargo build --release --features load
+//!     ROSTER_TEST_BINARY=target/release/roster cargo test --test slow -- --ignored --nocapture
+
+#![allow(
+    clippy::print_stdout,
+    clippy::print_stderr,
+    reason = "it prints reports for developers"
+)]
+
+mod broken_disk;
+mod catch_up;
+mod clocks;
+mod credentials;
+mod cut_off_node;
+mod damaged_data;
+mod debug_log;
+mod drain;
+mod encryption;
+mod evacuation;
+mod explain;
+mod figures;
+mod full_restart;
+mod health;
+mod identity;
+mod incidents;
+mod killed_node;
+mod large_values;
+mod members;
+mod migration;
+mod non_voters;
+mod paused_node;
+mod persistent;
+mod plans;
+mod rolling_restart;
+mod server;
+mod sites;
+mod size;
+mod slips;
+#[path = "../cluster/support/mod.rs"]
+mod support;
+mod wrong_names;

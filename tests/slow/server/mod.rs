@@ -1,0 +1,11 @@
+//! A node in the process of the test, as in `tests/server`. These tests replay recorded traffic with
+//! Nacos, or try every operation or setting.
+
+mod golden;
+mod http_golden;
+mod leaks;
+mod settings;
+#[path = "../../server/support/mod.rs"]
+mod support;
+mod token_leaks;
+mod udp_golden;
