@@ -9,8 +9,9 @@ use reqwest::{Method, RequestBuilder, StatusCode, header::CONTENT_TYPE};
 use roster_cluster::raft::Backup;
 use roster_model::limits::OPERATION_REQUEST_TIMEOUT;
 use roster_process::{login_of_commands, terminal::warn};
+use roster_runtime::metrics::names::NODE_HEALTH;
 use roster_schema::{
-    Endpoint, EndpointInput, EndpointMethod, EndpointRequest, ErrorCode, ErrorResponse,
+    Endpoint, EndpointInput, EndpointMethod, EndpointRequest, ErrorCode, ErrorResponse, HealthState,
 };
 use tokio_rustls::rustls::{self, CertificateError};
 
@@ -315,6 +316,18 @@ pub(super) async fn probe(server: &NodeAddress, probe: &str) -> anyhow::Result<b
     } else {
         Ok(status.is_success())
     }
+}
+
+/// Whether a node is healthy: it has caught up with a leader that has a quorum, so it can write.
+/// This reads the node's metrics, because they need no login.
+pub(super) async fn is_healthy(server: &NodeAddress) -> anyhow::Result<bool> {
+    let request = server.request(Method::GET, "/metrics")?;
+    let (_, page) = exchange(PROBE_TIMEOUT, server, request).await?;
+
+    let sample = format!("{NODE_HEALTH}{{state=\"{}\"}} 1", HealthState::Healthy);
+    Ok(String::from_utf8_lossy(&page)
+        .lines()
+        .any(|line| line == sample))
 }
 
 /// Sends a request, and returns status and body. If a change gets no answer, the error warns that

@@ -17,7 +17,7 @@ use roster_process::login_of_commands;
 use crate::{login::TokenFile, wrong_names::prefer_strict};
 
 /// The default main port of a node.
-const DEFAULT_PORT: u16 = 8_848;
+pub(super) const DEFAULT_PORT: u16 = 8_848;
 /// The header for a token. A proxy may replace `Authorization` with its own password.
 const TOKEN_HEADER: &str = "accesstoken";
 

@@ -27,6 +27,15 @@ pub fn say(line: fmt::Arguments<'_>) {
     let _ = writeln!(stderr(Priority::Info), "{line}");
 }
 
+/// In a debug build, says that it is one, so that nobody measures it or runs it in production.
+pub fn note_debug_build() {
+    if cfg!(debug_assertions) {
+        say(format_args!(
+            "this is a debug build, which is slow; for real use and for measuring, build with --release"
+        ));
+    }
+}
+
 /// Like [`say`], for a warning.
 pub fn warn(line: fmt::Arguments<'_>) {
     let _ = writeln!(stderr(Priority::Warning), "warning: {line}");

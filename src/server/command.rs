@@ -22,7 +22,7 @@ use roster_platform::{
     process::{HangupSignal, StopSignals, restart},
     systemd::Notification,
 };
-use roster_process::terminal::{print, report_fatal, say};
+use roster_process::terminal::{note_debug_build, print, report_fatal, say};
 use roster_runtime::{Log, LogError};
 use roster_settings::{LogFormat, RawSettings, ServerSettings, SettingsError};
 use tokio::sync::watch;
@@ -156,6 +156,7 @@ async fn serve(args: &ServerArgs) -> anyhow::Result<()> {
 
     systemd::set_status("starting: reading the data").await;
     let mut server = Server::start_with_log(&settings, Some(log.clone())).await?;
+    note_debug_build();
 
     // Serve until somebody stops the node, or it cannot go on.
     let ready = server.ready();

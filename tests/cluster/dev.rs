@@ -1,56 +1,46 @@
 //! `roster dev` with real processes. One of them is killed, and none keeps running after the test.
 
-#![expect(
-    clippy::disallowed_methods,
-    reason = "the test waits for real processes"
-)]
-
 use std::{
     net::{TcpListener, TcpStream},
     path::Path,
     process::Stdio,
     sync::mpsc::{Receiver, sync_channel},
-    time::{Duration, Instant},
+    time::Duration,
 };
 
-use parking_lot::{Mutex, MutexGuard};
-use roster_process::{ChildProcess, free_ports, is_free_port};
+use roster_process::{ChildProcess, free_ports};
 use rustix::process::{Pid, Signal, kill_process};
 
-use crate::support::{roster, run_command, send_lines};
+use crate::support::{WriteOutcome, eventually, put, roster, run_command, send_lines};
 
-const DEADLINE: Duration = Duration::from_secs(60);
+/// How long `roster dev` may take to print a line.
+const LINE_TIMEOUT: Duration = Duration::from_secs(90);
 
 /// A cluster of three processes. It is killed when dropped.
 struct Dev {
     child: ChildProcess,
     lines: Receiver<String>,
     port: u16,
-    /// Only one test at a time, because two would find the same free ports.
-    _one_at_a_time: MutexGuard<'static, ()>,
 }
-
-static ONE_AT_A_TIME: Mutex<()> = Mutex::new(());
 
 /// The first main port of three nodes, ten ports apart, whose ports are all free.
 fn first_port() -> u16 {
-    let all_free = |first: &u16| {
-        [0, 10, 20].iter().all(|node| {
-            [0, 1_000, 1_001]
-                .iter()
-                .all(|above| is_free_port(first + node + above))
-        })
-    };
-    // Eight ports span those of the three nodes, so no other test gets one in between.
-    (0..100)
-        .map(|_| free_ports(8).expect("free ports")[0])
-        .find(all_free)
-        .expect("free ports")
+    // Ports come in runs of eight, three apart. A whole run covers the ports of the three nodes.
+    let ports = free_ports(24).expect("free ports");
+    let run = ports.windows(8).find(|run| run[7] == run[0] + 21);
+    run.expect("a run of free ports")[0]
+}
+
+fn restart(data: &Path, node: &str) -> Result<String, String> {
+    run_command(roster().args(["dev", "restart", node, "--data"]).arg(data))
+}
+
+fn kill(pid: i32) {
+    kill_process(Pid::from_raw(pid).expect("not 0"), Signal::KILL).expect("a process");
 }
 
 impl Dev {
     fn start(data: &Path) -> Self {
-        let one_at_a_time = ONE_AT_A_TIME.lock();
         let port = first_port();
         let mut command = roster();
         command
@@ -61,6 +51,7 @@ impl Dev {
             .stderr(Stdio::piped())
             .spawn()
             .expect("starts");
+
         let (send, lines) = sync_channel(10_000);
         send_lines(child.stdout.take().expect("piped"), send.clone());
         send_lines(child.stderr.take().expect("piped"), send);
@@ -68,14 +59,14 @@ impl Dev {
             child: ChildProcess(child),
             lines,
             port,
-            _one_at_a_time: one_at_a_time,
         }
     }
 
+    /// Skips lines until one contains this text.
     fn line(&self, containing: &str) -> String {
         let mut seen = String::new();
         loop {
-            let Ok(line) = self.lines.recv_timeout(DEADLINE) else {
+            let Ok(line) = self.lines.recv_timeout(LINE_TIMEOUT) else {
                 panic!("no line with `{containing}` in:\n{seen}")
             };
             if line.contains(containing) {
@@ -86,80 +77,109 @@ impl Dev {
         }
     }
 
-    /// Waits for the table of nodes, and returns their process ids.
-    fn pids(&self) -> Vec<i32> {
-        let rows =
-            (0..3).map(|node| self.line(&format!("127.0.0.1:{}  ready", self.port + 10 * node)));
-        rows.map(|row| {
-            row.split_whitespace()
-                .nth(3)
-                .and_then(|pid| pid.parse().ok())
-                .expect("a process id")
+    /// The main address of a node. Nodes count from 1.
+    fn address(&self, number: u16) -> String {
+        format!("127.0.0.1:{}", self.port + 10 * (number - 1))
+    }
+
+    /// Waits for a table in which all nodes are ready, and returns their process ids.
+    fn wait_until_ready(&self) -> [i32; 3] {
+        [1, 2, 3].map(|number| {
+            let row = self.line(&format!("{}  ready", self.address(number)));
+            let pid = row.split_whitespace().nth(3).expect("a process id");
+            pid.parse().expect("a number")
         })
-        .collect()
     }
 
-    fn is_served(&self, node: u16) -> bool {
-        TcpStream::connect(("127.0.0.1", self.port + 10 * node)).is_ok()
+    fn is_served(&self, number: u16) -> bool {
+        TcpStream::connect(self.address(number)).is_ok()
     }
 
-    /// Waits until no node listens any more.
-    fn wait_until_stopped(&self) {
-        let until = Instant::now() + DEADLINE;
-        while (0..3).any(|node| self.is_served(node)) {
-            assert!(Instant::now() < until, "a node is still running");
-            std::thread::yield_now();
-        }
+    async fn wait_until_stopped(&self) {
+        eventually("no node listens", async || {
+            (1..=3).all(|number| !self.is_served(number))
+        })
+        .await;
     }
 }
 
-#[test]
-fn the_others_keep_running_after_a_kill_and_stop_on_a_signal() {
+#[tokio::test]
+async fn ready_nodes_take_writes_and_the_suggested_command_works() {
+    let data = tempfile::tempdir().expect("a directory");
+    let dev = Dev::start(data.path());
+    dev.wait_until_ready();
+
+    // A write would wait for a leader, so only the status shows that there already is one.
+    let addresses = [1, 2, 3].map(|number| dev.address(number));
+    for (address, port) in addresses.iter().zip(1..) {
+        let status = run_command(roster().args(["cluster", "status", "--server", address]));
+        let status = status.unwrap_or_else(|printed| printed);
+        assert!(status.contains(": leader 127.0.0.1:"), "{status}");
+        assert_eq!(put(address, "ledger", port, 1).await, WriteOutcome::Done);
+    }
+
+    assert!(
+        dev.line("clients connect to")
+            .contains(&addresses.join(","))
+    );
+    assert_eq!(
+        dev.line("web console"),
+        format!("web console: http://{}", addresses[0])
+    );
+
+    let suggestion = dev.line("try in another terminal: ");
+    let (_, arguments) = suggestion.split_once(" instance ").expect("a command");
+    let printed = run_command(roster().arg("instance").args(arguments.split(' ')));
+    assert_eq!(
+        printed.as_deref(),
+        Ok("registered 127.0.0.5:8080 for orders\n")
+    );
+}
+
+#[tokio::test]
+async fn the_others_keep_running_after_a_kill_and_stop_on_a_signal() {
     let data = tempfile::tempdir().expect("a directory");
     let mut dev = Dev::start(data.path());
-    let pids = dev.pids();
-    let told = dev.line("clients connect to");
-    let addresses: Vec<String> = (0..3)
-        .map(|node| format!("127.0.0.1:{}", dev.port + 10 * node))
-        .collect();
-    assert!(told.contains(&addresses.join(",")), "{told}");
+    let pids = dev.wait_until_ready();
     assert!(data.path().join("node3").is_dir());
-    kill_process(Pid::from_raw(pids[1]).expect("not 0"), Signal::KILL).expect("a process");
+
+    kill(pids[1]);
     let ended = dev.line("node 2 ended");
     assert!(ended.contains("signal: 9"), "{ended}");
-    assert!(dev.is_served(0) && !dev.is_served(1) && dev.is_served(2));
+    assert!(dev.is_served(1) && !dev.is_served(2) && dev.is_served(3));
+
     dev.child.signal(Signal::TERM).expect("a process");
     assert_eq!(dev.child.0.wait().expect("ends").code(), Some(0));
     let log = std::fs::read_to_string(data.path().join("node1.log")).expect("a log");
     assert!(log.contains("stopping: closing"), "{log}");
-    dev.wait_until_stopped();
+    dev.wait_until_stopped().await;
 }
 
-#[test]
-fn all_nodes_stop_when_the_command_is_killed() {
+#[tokio::test]
+async fn all_nodes_stop_when_the_command_is_killed() {
     let data = tempfile::tempdir().expect("a directory");
     let dev = Dev::start(data.path());
-    dev.pids();
+    dev.wait_until_ready();
+
     dev.child.signal(Signal::KILL).expect("a process");
-    dev.wait_until_stopped();
+    dev.wait_until_stopped().await;
 }
 
 #[test]
 fn a_taken_port_is_reported_before_a_node_starts() {
     let data = tempfile::tempdir().expect("a directory");
-    let _one_at_a_time = ONE_AT_A_TIME.lock();
     let port = first_port();
     let _taken = TcpListener::bind(("127.0.0.1", port + 1_010)).expect("free");
+
     let mut command = roster();
-    let output = command
+    command
         .args(["dev", "--port", &port.to_string(), "--data"])
-        .arg(data.path().join("none"))
-        .output();
-    let output = output.expect("runs");
-    let text = String::from_utf8_lossy(&output.stderr);
+        .arg(data.path().join("none"));
+    let refusal = run_command(&mut command).expect_err("is refused");
+
     assert!(
-        !output.status.success() && text.contains(&format!("port {} cannot", port + 1_010)),
-        "{text}"
+        refusal.contains(&format!("port {} cannot", port + 1_010)),
+        "{refusal}"
     );
     assert!(!data.path().join("none").exists());
 }
@@ -170,42 +190,55 @@ fn the_command_ends_when_all_nodes_have_ended() {
     for name in ["node1", "node2", "node3"] {
         std::fs::write(data.path().join(name), "").expect("written");
     }
-    let mut child = Dev::start(data.path());
-    child.line("node 1 ended: exit status: 1");
-    child.line("  roster: ");
-    child.line("no node is left");
-    assert_eq!(child.child.0.wait().expect("ends").code(), Some(1));
+
+    let mut dev = Dev::start(data.path());
+    dev.line("node 1 ended: exit status: 1");
+    dev.line("  roster: ");
+    dev.line("no node is left");
+    assert_eq!(dev.child.0.wait().expect("ends").code(), Some(1));
 }
 
 #[test]
 fn it_is_quiet_and_restarts_nodes_on_request() {
     let data = tempfile::tempdir().expect("a directory");
-    let restart = |node: &str| {
-        run_command(
-            roster()
-                .args(["dev", "restart", node, "--data"])
-                .arg(data.path()),
-        )
-    };
-    assert!(
-        restart("2")
-            .expect_err("too early")
-            .contains("no `roster dev` runs")
-    );
+    let too_early = restart(data.path(), "2").expect_err("is refused");
+    assert!(too_early.contains("no `roster dev` runs"), "{too_early}");
 
     let dev = Dev::start(data.path());
+    if cfg!(debug_assertions) {
+        assert!(dev.line("").starts_with("this is a debug build"));
+    }
     let first_line = dev.line("");
     assert!(first_line.starts_with(" NODE"), "{first_line}");
-    let before = dev.pids();
-    assert!(restart("4").expect_err("a slip").contains("1 to 3"));
+    let before = dev.wait_until_ready();
+    let no_node = restart(data.path(), "4").expect_err("is refused");
+    assert!(no_node.contains("1 to 3"), "{no_node}");
 
-    kill_process(Pid::from_raw(before[1]).expect("not 0"), Signal::KILL).expect("a process");
+    kill(before[1]);
     dev.line("roster dev restart 2");
-    restart("2").expect("starts a killed node");
-    assert!(dev.is_served(1));
-    assert_ne!(dev.pids()[1], before[1]);
+    restart(data.path(), "2").expect("starts a killed node");
+    assert!(dev.is_served(2));
+    assert_ne!(dev.wait_until_ready()[1], before[1]);
 
-    restart("3").expect("restarts a running node");
-    let after = dev.pids();
+    restart(data.path(), "3").expect("restarts a running node");
+    let after = dev.wait_until_ready();
     assert!(after[0] == before[0] && after[2] != before[2]);
+}
+
+#[test]
+fn a_node_without_a_quorum_is_not_called_ready() {
+    let data = tempfile::tempdir().expect("a directory");
+    let dev = Dev::start(data.path());
+    for pid in dev.wait_until_ready() {
+        kill(pid);
+        dev.line(" ended: ");
+    }
+
+    let alone = restart(data.path(), "1").expect("starts");
+    assert!(alone.contains("has no quorum"), "{alone}");
+    dev.line(&format!("{}  no quorum", dev.address(1)));
+
+    let second = restart(data.path(), "2").expect("starts");
+    assert!(second.contains("is ready"), "{second}");
+    dev.line(&format!("{}  ready", dev.address(1)));
 }

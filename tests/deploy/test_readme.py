@@ -1,4 +1,6 @@
-"""The five minutes of the README print what the page shows. They need the default ports."""
+"""The five minutes of the README print what the page shows. They need the default ports,
+and the debug build.
+"""
 
 import os
 import re
@@ -42,8 +44,10 @@ def expect_output(process, sample):
 
 
 def test_five_minutes(stage, roster, tmp_path, monkeypatch):
-    (tmp_path / "roster").symlink_to(roster)
-    monkeypatch.setenv("PATH", str(tmp_path), prepend=os.pathsep)
+    debug = tmp_path / "target/debug"
+    debug.mkdir(parents=True)
+    (debug / "roster").symlink_to(roster)
+    monkeypatch.setenv("PATH", str(debug), prepend=os.pathsep)
     # The commands must not reach a cluster that the developer's shell names.
     for name in list(os.environ):
         if name.startswith("ROSTER_"):
@@ -53,18 +57,17 @@ def test_five_minutes(stage, roster, tmp_path, monkeypatch):
         return normalize(run("sh", "-c", f"{command} 2>&1", timeout=TIMEOUT))
 
     def start(command):
-        return stage.own(ClientProcess(command, command.split(), stage.path("terminal")))
+        script = f"cd '{tmp_path}' && exec {command} 2>&1"
+        return stage.own(ClientProcess(command, ["sh", "-c", script], stage.path("terminal")))
 
     (dev, table), *steps, (chaos, _) = read_steps()
     assert chaos == "roster chaos --report out", "the suite `schedules` has only the default run"
 
-    actual_table = expect_output(start(dev), table)
+    actual_table = expect_output(start(dev.replace("cargo run --", "target/debug/roster")), table)
     pids = dict(zip(PID.findall(table), PID.findall(actual_table), strict=True))
 
     # Unlike a person, the test can be faster than the replication, so it repeats reads.
     eventually = partial(wait_for_value, seconds=TIMEOUT, pause=0.5, retry_on=CommandError)
-    # On a slow machine, nodes are ready before they have formed their Raft group.
-    eventually(lambda: shell("roster cluster status")[0], "healthy: survives 1 more failure")
 
     watch = None
     for command, sample in steps:

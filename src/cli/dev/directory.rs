@@ -3,6 +3,7 @@
 
 use std::{
     fs::{self, File, TryLockError},
+    net::TcpStream,
     path::PathBuf,
     process::ExitCode,
     time::Duration,
@@ -13,7 +14,10 @@ use roster_platform::files::create_directory;
 use roster_process::terminal::print;
 use tokio::time::{sleep, timeout};
 
-use super::{STOP_TIMEOUT, node::becomes_ready};
+use super::{
+    STOP_TIMEOUT,
+    node::{DevNodeState, is_quorum, wait_until_started},
+};
 
 /// How often both sides look at a request for a restart.
 pub(super) const REQUEST_POLL: Duration = Duration::from_millis(200);
@@ -81,13 +85,28 @@ impl DevDirectory {
                 sleep(REQUEST_POLL).await;
             }
         };
-        ensure!(
-            timeout(STOP_TIMEOUT, started).await.is_ok() && becomes_ready(address).await,
-            "node {number} is not ready yet; see {}",
-            self.log(number).display()
-        );
+        let is_quorum_running = || {
+            let listening = addresses
+                .iter()
+                .filter(|peer| TcpStream::connect(peer).is_ok());
+            is_quorum(listening.count(), addresses.len())
+        };
+        let state = match timeout(STOP_TIMEOUT, started).await {
+            Ok(()) => wait_until_started(address, is_quorum_running).await,
+            Err(_) => DevNodeState::SlowToStart,
+        };
 
-        print(format_args!("node {number} is ready at {address}"))?;
+        match state {
+            DevNodeState::Ready => print(format_args!("node {number} is ready at {address}"))?,
+            DevNodeState::NoQuorum => print(format_args!(
+                "node {number} runs at {address}, but has no quorum; restart more nodes to write \
+                 persistent data"
+            ))?,
+            _ => bail!(
+                "node {number} is not ready yet; see {}",
+                self.log(number).display()
+            ),
+        }
         Ok(ExitCode::SUCCESS)
     }
 }

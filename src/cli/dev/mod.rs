@@ -21,10 +21,13 @@ use directory::{DevDirectory, REQUEST_POLL};
 use node::{DevNode, DevNodeState};
 use roster_model::{GRPC_OFFSET, PEER_OFFSET};
 use roster_platform::process::StopSignals;
-use roster_process::terminal::{print, say};
-use tokio::task::JoinSet;
+use roster_process::{
+    terminal::{note_debug_build, print, say},
+    this_program,
+};
+use tokio::{sync::watch, task::JoinSet};
 
-use crate::table;
+use crate::{node_address::DEFAULT_PORT, table};
 
 /// Distance between the main ports of two nodes.
 const PORT_STEP: u16 = 10;
@@ -39,7 +42,7 @@ pub(super) struct DevArgs {
     #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u16).range(1..=9))]
     nodes: u16,
     /// Main port of the first node. Each further node uses a port 10 higher.
-    #[arg(long, default_value_t = 8_848, value_parser = clap::value_parser!(u16).range(1..))]
+    #[arg(long, default_value_t = DEFAULT_PORT, value_parser = clap::value_parser!(u16).range(1..))]
     port: u16,
     /// Directory for the data and the logs of all nodes.
     #[arg(long, global = true, default_value = "roster-dev-data")]
@@ -61,15 +64,20 @@ enum DevCommand {
 /// All nodes, with the events that are awaited.
 struct DevCluster {
     nodes: Vec<DevNode>,
+    /// The binary of the nodes. It is looked up once, because Linux reports another path after a
+    /// build has replaced the file.
+    program: PathBuf,
     dir: DevDirectory,
     /// The main addresses of all nodes, separated by commas.
     peers: String,
     /// Whether any node has ever come up. Until then there is nothing worth a restart.
     has_started: bool,
+    /// Whether enough nodes run to elect a leader. The readiness checks read it.
+    is_quorum_running: watch::Sender<bool>,
     /// Completes for each process that ended, with the position of its node.
     exits: JoinSet<(usize, io::Result<ExitStatus>)>,
     /// Completes for each node that became ready or did not in time, with its position.
-    readiness_checks: JoinSet<(usize, bool)>,
+    readiness_checks: JoinSet<(usize, DevNodeState)>,
 }
 
 /// Runs `roster dev`: starts the nodes, and stops them on SIGINT or SIGTERM. Fails if no node
@@ -82,11 +90,13 @@ pub(super) async fn run(args: DevArgs) -> anyhow::Result<ExitCode> {
 
     let ports = ports(args.port, args.nodes)?;
     let mut signals = StopSignals::listen()?;
-    let mut cluster = DevCluster::new(dir, &ports);
+    let mut cluster = DevCluster::new(this_program()?, dir, &ports);
     let _lock = cluster
         .dir
         .claim(&cluster.peers)
         .with_context(|| format!("cannot use the directory {}", cluster.dir.0.display()))?;
+
+    note_debug_build();
     for position in 0..ports.len() {
         cluster.start(position)?;
     }
@@ -123,9 +133,17 @@ fn ports(first: u16, nodes: u16) -> anyhow::Result<Vec<u16>> {
     Ok(ports)
 }
 
+/// How the user has called this program: `roster`, or `target/debug/roster` after `cargo run`.
+fn command_name() -> String {
+    let name = std::env::args_os()
+        .next()
+        .unwrap_or_else(|| "roster".into());
+    name.to_string_lossy().into_owned()
+}
+
 impl DevCluster {
     /// A cluster with one node for each main port. None of them runs yet.
-    fn new(dir: DevDirectory, ports: &[u16]) -> Self {
+    fn new(program: PathBuf, dir: DevDirectory, ports: &[u16]) -> Self {
         let nodes = Vec::from_iter(
             (1..)
                 .zip(ports)
@@ -134,9 +152,11 @@ impl DevCluster {
         let peers = Vec::from_iter(nodes.iter().map(|node| node.address.as_str())).join(",");
         Self {
             nodes,
+            program,
             dir,
             peers,
             has_started: false,
+            is_quorum_running: watch::Sender::new(true),
             exits: JoinSet::new(),
             readiness_checks: JoinSet::new(),
         }
@@ -145,14 +165,34 @@ impl DevCluster {
     /// Starts the node at `position`, without waiting until it is ready.
     fn start(&mut self, position: usize) -> anyhow::Result<()> {
         let node = &mut self.nodes[position];
-        let mut child = node.start(&self.peers, &self.dir)?;
-
+        let mut child = node.start(&self.program, &self.peers, &self.dir)?;
         let address = node.address.clone();
-        self.readiness_checks
-            .spawn(async move { (position, node::becomes_ready(&address).await) });
+        self.update_quorum();
+
+        let is_quorum_running = self.is_quorum_running.subscribe();
+        self.readiness_checks.spawn(async move {
+            let state = node::wait_until_started(&address, || *is_quorum_running.borrow()).await;
+            (position, state)
+        });
         self.exits
             .spawn(async move { (position, child.wait().await) });
         Ok(())
+    }
+
+    /// Counts the running nodes again, after one has started or ended.
+    fn update_quorum(&mut self) {
+        let running = self.nodes.iter().filter(|node| node.is_running()).count();
+        let is_quorum = node::is_quorum(running, self.nodes.len());
+        self.is_quorum_running.send_replace(is_quorum);
+
+        for node in &mut self.nodes {
+            match node.state {
+                DevNodeState::Ready if !is_quorum => node.state = DevNodeState::NoQuorum,
+                // No table shows this before the node that restores the quorum can write.
+                DevNodeState::NoQuorum if is_quorum => node.state = DevNodeState::Ready,
+                _ => {}
+            }
+        }
     }
 
     /// Reports starts and ends of nodes, and restarts them on request. Returns only if all nodes
@@ -160,8 +200,8 @@ impl DevCluster {
     async fn watch(&mut self) {
         while self.has_started || !self.exits.is_empty() {
             tokio::select! {
-                Some(Ok((position, ready))) = self.readiness_checks.join_next() => {
-                    self.started(position, ready);
+                Some(Ok((position, state))) = self.readiness_checks.join_next() => {
+                    self.started(position, state);
                 }
                 Some(Ok((position, status))) = self.exits.join_next() => {
                     self.ended(position, status);
@@ -180,7 +220,7 @@ impl DevCluster {
                 continue;
             }
 
-            if !matches!(node.state, DevNodeState::Ended(_)) {
+            if node.is_running() {
                 node.ask_to_stop();
             } else if fs::remove_file(request).is_ok()
                 && let Err(error) = self.start(position)
@@ -190,16 +230,12 @@ impl DevCluster {
         }
     }
 
-    /// Records that the starting node at `position` has become `ready` or has timed out. Prints the
-    /// addresses of all nodes if no other node is still starting.
-    fn started(&mut self, position: usize, ready: bool) {
+    /// Records the `state` that the starting node at `position` has reached. Prints the addresses
+    /// of all nodes if no other node is still starting.
+    fn started(&mut self, position: usize, state: DevNodeState) {
         let node = &mut self.nodes[position];
         if matches!(node.state, DevNodeState::Starting) {
-            node.state = if ready {
-                DevNodeState::Ready
-            } else {
-                DevNodeState::SlowToStart
-            };
+            node.state = state;
             self.has_started = true;
             self.announce();
         }
@@ -223,7 +259,8 @@ impl DevCluster {
         }
         if self.has_started && !self.dir.restart_request(node.number).exists() {
             say(format_args!(
-                "  to start it again: roster dev restart {} --data {}",
+                "  to start it again: {} dev restart {} --data {}",
+                command_name(),
                 node.number,
                 self.dir.0.display()
             ));
@@ -232,6 +269,7 @@ impl DevCluster {
         node.pid = None;
         let was_starting = matches!(node.state, DevNodeState::Starting);
         node.state = DevNodeState::Ended(how);
+        self.update_quorum();
         if was_starting {
             self.announce();
         }
@@ -239,13 +277,9 @@ impl DevCluster {
 
     /// Prints the addresses, once every node has started or failed.
     fn announce(&self) {
-        let mut is_any_running = false;
-        for node in &self.nodes {
-            match node.state {
-                DevNodeState::Starting => return,
-                DevNodeState::Ready | DevNodeState::SlowToStart => is_any_running = true,
-                DevNodeState::Ended(_) => {}
-            }
+        let is_starting = |node: &DevNode| matches!(node.state, DevNodeState::Starting);
+        if self.nodes.iter().any(is_starting) {
+            return;
         }
 
         let mut table = table(&["NODE", "ADDRESS", "STATE", "PID", "LOG"]);
@@ -261,13 +295,29 @@ impl DevCluster {
             ]);
         }
 
-        let advice = if is_any_running {
-            format!("clients connect to {}; Ctrl-C stops all nodes", self.peers)
-        } else {
-            "no node runs".to_owned()
-        };
         // If standard output is closed, the nodes still run on.
-        let _ = print(format_args!("{table}\n\n{advice}"));
+        let _ = print(format_args!("{table}\n\n{}", self.next_steps()));
+    }
+
+    /// The lines below the table: where clients connect, the console, and a command to try.
+    fn next_steps(&self) -> String {
+        let Some(node) = self.nodes.iter().find(|node| node.is_running()) else {
+            return "no node runs".to_owned();
+        };
+
+        let server_flag = if node.port == DEFAULT_PORT {
+            String::new()
+        } else {
+            format!(" --server {}", node.address)
+        };
+        format!(
+            "clients connect to {}; Ctrl-C stops all nodes\n\
+             web console: http://{}\n\
+             try in another terminal: {} instance register orders 127.0.0.5:8080{server_flag}",
+            self.peers,
+            node.address,
+            command_name()
+        )
     }
 
     /// Asks all nodes to stop, and kills the nodes that still run after [`STOP_TIMEOUT`].

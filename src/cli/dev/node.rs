@@ -1,10 +1,10 @@
 //! One node of `roster dev`: its process and its state.
 
-use std::{fmt, time::Duration};
+use std::{fmt, path::Path, time::Duration};
 
 use anyhow::Context;
 use roster_platform::process::use_own_process_group;
-use roster_process::{NodeLauncher, this_program};
+use roster_process::NodeLauncher;
 use tokio::{
     process::{Child, ChildStdin, Command},
     time::Instant,
@@ -21,7 +21,10 @@ const READY_POLL: Duration = Duration::from_millis(100);
 /// The state of a node.
 pub(super) enum DevNodeState {
     Starting,
+    /// It serves clients, and writes work.
     Ready,
+    /// It serves clients, but too few nodes run for writes of persistent data.
+    NoQuorum,
     /// Not ready within [`READY_TIMEOUT`].
     SlowToStart,
     /// Its process ended, with this status.
@@ -33,6 +36,7 @@ impl fmt::Display for DevNodeState {
         match self {
             DevNodeState::Starting => out.write_str("starting"),
             DevNodeState::Ready => out.write_str("ready"),
+            DevNodeState::NoQuorum => out.write_str("no quorum"),
             DevNodeState::SlowToStart => write!(out, "not ready in {READY_TIMEOUT:?}"),
             DevNodeState::Ended(how) => write!(out, "ended: {how}"),
         }
@@ -44,7 +48,7 @@ pub(super) struct DevNode {
     /// Counts from 1.
     pub(super) number: usize,
     pub(super) address: String,
-    port: u16,
+    pub(super) port: u16,
     pub(super) pid: Option<u32>,
     pub(super) state: DevNodeState,
     input: Option<ChildStdin>,
@@ -63,10 +67,20 @@ impl DevNode {
         }
     }
 
-    /// Starts a process for the node. Dropping the returned child kills it.
-    pub(super) fn start(&mut self, peers: &str, dir: &DevDirectory) -> anyhow::Result<Child> {
+    /// Whether the node has a process, or is about to get its first one.
+    pub(super) fn is_running(&self) -> bool {
+        !matches!(self.state, DevNodeState::Ended(_))
+    }
+
+    /// Starts a process of `program` for the node. Dropping the returned child kills it.
+    pub(super) fn start(
+        &mut self,
+        program: &Path,
+        peers: &str,
+        dir: &DevDirectory,
+    ) -> anyhow::Result<Child> {
         let number = self.number;
-        let program = std::process::Command::new(this_program()?);
+        let program = std::process::Command::new(program);
         let launcher = NodeLauncher::new(program, self.port, &dir.data(number))
             .member_of(peers, &self.address)
             .log_to(&dir.log(number))?;
@@ -104,17 +118,32 @@ fn dns_port(number: usize) -> Option<u16> {
     first.checked_add(above).filter(|_| first > 0)
 }
 
-/// Waits until the node at `address` is ready. False if it is not ready within [`READY_TIMEOUT`].
-pub(super) async fn becomes_ready(address: &str) -> bool {
-    let until = Instant::now() + READY_TIMEOUT;
-    while Instant::now() < until {
-        if client::probe(&NodeAddress::plain(address), "readiness")
-            .await
-            .is_ok_and(|ready| ready)
-        {
-            return true;
+/// Whether `running` of all `nodes` are a quorum.
+pub(super) fn is_quorum(running: usize, nodes: usize) -> bool {
+    running > nodes / 2
+}
+
+/// Waits until the node at `address` serves clients and can write, for at most [`READY_TIMEOUT`].
+/// Returns the state that it has reached.
+///
+/// The readiness probe alone does not prove that writes work, because it also passes without a
+/// leader. While `is_quorum_running` is false there can be no leader, so this waits for none.
+pub(super) async fn wait_until_started(
+    address: &str,
+    is_quorum_running: impl Fn() -> bool,
+) -> DevNodeState {
+    let server = NodeAddress::plain(address);
+    let deadline = Instant::now() + READY_TIMEOUT;
+    while Instant::now() < deadline {
+        if let Ok(true) = client::probe(&server, "readiness").await {
+            if !is_quorum_running() {
+                return DevNodeState::NoQuorum;
+            }
+            if let Ok(true) = client::is_healthy(&server).await {
+                return DevNodeState::Ready;
+            }
         }
         tokio::time::sleep(READY_POLL).await;
     }
-    false
+    DevNodeState::SlowToStart
 }
