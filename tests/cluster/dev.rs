@@ -199,6 +199,14 @@ fn the_command_ends_when_all_nodes_have_ended() {
 }
 
 #[test]
+fn a_directory_of_nodes_at_other_addresses_gets_a_warning() {
+    let data = tempfile::tempdir().expect("a directory");
+    std::fs::write(data.path().join("peers"), "127.0.0.1:1").expect("written");
+
+    Dev::start(data.path()).line("was last used by nodes at 127.0.0.1:1.");
+}
+
+#[test]
 fn it_is_quiet_and_restarts_nodes_on_request() {
     let data = tempfile::tempdir().expect("a directory");
     let too_early = restart(data.path(), "2").expect_err("is refused");
@@ -237,6 +245,7 @@ fn a_node_without_a_quorum_is_not_called_ready() {
     let alone = restart(data.path(), "1").expect("starts");
     assert!(alone.contains("has no quorum"), "{alone}");
     dev.line(&format!("{}  no quorum", dev.address(1)));
+    dev.line("persistent writes do not work");
 
     let second = restart(data.path(), "2").expect("starts");
     assert!(second.contains("is ready"), "{second}");

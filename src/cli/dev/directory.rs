@@ -11,7 +11,7 @@ use std::{
 
 use anyhow::{Context, bail, ensure};
 use roster_platform::files::create_directory;
-use roster_process::terminal::print;
+use roster_process::terminal::{print, warn};
 use tokio::time::{sleep, timeout};
 
 use super::{
@@ -49,6 +49,17 @@ impl DevDirectory {
         let lock = File::create(self.0.join(LOCK_FILE))?;
         lock.try_lock()
             .context("another `roster dev` may use it; choose another with --data")?;
+
+        // Members keep their addresses, so the nodes may wait in vain for the earlier ones.
+        if let Ok(earlier) = fs::read_to_string(self.0.join(PEERS_FILE))
+            && earlier != peers
+        {
+            warn(format_args!(
+                "{} was last used by nodes at {earlier}. If the nodes do not become ready, delete \
+                 it, or choose another directory with --data",
+                self.0.display()
+            ));
+        }
         fs::write(self.0.join(PEERS_FILE), peers)?;
 
         // An earlier run may have left these.

@@ -166,17 +166,25 @@ impl DevCluster {
     fn start(&mut self, position: usize) -> anyhow::Result<()> {
         let node = &mut self.nodes[position];
         let mut child = node.start(&self.program, &self.peers, &self.dir)?;
-        let address = node.address.clone();
-        self.update_quorum();
+        self.exits
+            .spawn(async move { (position, child.wait().await) });
 
+        self.update_quorum();
+        self.check_readiness(position);
+        Ok(())
+    }
+
+    /// Counts the node at `position` as starting, until a check in the background has its state.
+    fn check_readiness(&mut self, position: usize) {
+        let node = &mut self.nodes[position];
+        node.state = DevNodeState::Starting;
+
+        let address = node.address.clone();
         let is_quorum_running = self.is_quorum_running.subscribe();
         self.readiness_checks.spawn(async move {
             let state = node::wait_until_started(&address, || *is_quorum_running.borrow()).await;
             (position, state)
         });
-        self.exits
-            .spawn(async move { (position, child.wait().await) });
-        Ok(())
     }
 
     /// Counts the running nodes again, after one has started or ended.
@@ -185,11 +193,12 @@ impl DevCluster {
         let is_quorum = node::is_quorum(running, self.nodes.len());
         self.is_quorum_running.send_replace(is_quorum);
 
-        for node in &mut self.nodes {
-            match node.state {
-                DevNodeState::Ready if !is_quorum => node.state = DevNodeState::NoQuorum,
-                // No table shows this before the node that restores the quorum can write.
-                DevNodeState::NoQuorum if is_quorum => node.state = DevNodeState::Ready,
+        for position in 0..self.nodes.len() {
+            let state = &mut self.nodes[position].state;
+            match state {
+                DevNodeState::Ready if !is_quorum => *state = DevNodeState::NoQuorum,
+                // Running is not voting: the node that has started may have lost its data.
+                DevNodeState::NoQuorum if is_quorum => self.check_readiness(position),
                 _ => {}
             }
         }
@@ -300,9 +309,19 @@ impl DevCluster {
     }
 
     /// The lines below the table: where clients connect, the console, and a command to try.
+    /// If no node is ready, they say how to find the cause.
     fn next_steps(&self) -> String {
-        let Some(node) = self.nodes.iter().find(|node| node.is_running()) else {
+        let Some(running) = self.nodes.iter().find(|node| node.is_running()) else {
             return "no node runs".to_owned();
+        };
+        let is_ready = |node: &&DevNode| matches!(node.state, DevNodeState::Ready);
+        let Some(node) = self.nodes.iter().find(is_ready) else {
+            return format!(
+                "persistent writes do not work; `{} doctor --server {}` says why. Ctrl-C stops all \
+                 nodes",
+                command_name(),
+                running.address
+            );
         };
 
         let server_flag = if node.port == DEFAULT_PORT {
