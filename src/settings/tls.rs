@@ -142,7 +142,7 @@ mod tests {
     use self::ClientCertificate::{Optional, Required};
     use super::*;
 
-    #[derive(PartialEq, Eq)]
+    #[derive(Clone, Copy, PartialEq, Eq)]
     enum ClientCertificate {
         Optional,
         Required,

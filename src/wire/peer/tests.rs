@@ -643,7 +643,8 @@ fn a_comparison_names_each_bucket_once() {
 #[test]
 fn a_sync_with_too_many_states_is_refused() {
     let count = limits::SYNC_STATES + 1;
-    let states = vec![Arc::new(example()); count];
+    let state = Arc::new(example());
+    let states = vec![state; count];
 
     let decoded = decode(encode(&Message::Sync { number: 1, states }));
 

@@ -25,7 +25,7 @@ impl Push {
 }
 
 /// How a client answers a push.
-#[derive(PartialEq, Eq)]
+#[derive(Clone, Copy, PartialEq, Eq)]
 enum Answer {
     Success,
     Error,
