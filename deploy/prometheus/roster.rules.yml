@@ -248,12 +248,6 @@ groups:
     annotations:
       summary: "{{ $value | humanize }} clients of dead nodes did not reconnect"
       description: Their instances were removed from lists. If these clients still run, they cannot reach the remaining nodes.
-  - alert: RosterRemovalsHeldBack
-    expr: increase(roster_removals_held_back_total[5m]) > 0
-    labels: {severity: warning}
-    annotations:
-      summary: "{{ $labels.instance }} delays expiries because of self_preservation"
-      description: Many instances of a service are silent. They are removed within 3 min unless they send heartbeats again.
   - alert: RosterSyncBehind
     expr: >-
       min_over_time(roster_distro_pending[5m]) > 0

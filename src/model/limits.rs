@@ -212,13 +212,6 @@ pub const TAKE_OVER_MILLIS: u64 = 10_000;
 /// Publications of other nodes that are checked under the node's lock at once after members
 /// changed.
 pub const REVIEWS_PER_POLL: u32 = 1_024;
-/// Window in which self-preservation counts the removed instances of a service.
-pub const SELF_PRESERVATION_WINDOW_MILLIS: u64 = 10_000;
-/// Longest time for which self-preservation delays a removal: as long as Nacos keeps the clients of
-/// a dead node.
-pub const SELF_PRESERVATION_MILLIS: u64 = 180_000;
-/// Pause before a delayed removal is tried again.
-pub const SELF_PRESERVATION_RETRY_MILLIS: u64 = 5_000;
 /// Changes that a node sent less than this before another one lost it may not have arrived.
 pub const RECENT_MILLIS: u64 = 10_000;
 /// Time between two health checks of an instance, if nothing else is set. Nacos has the same

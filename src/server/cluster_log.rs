@@ -1,21 +1,15 @@
-//! Logs and records changes of the cluster: members that come and go, wrong clocks, and expiries
-//! that are delayed by `self_preservation`.
+//! Logs and records changes of the cluster: members that come and go, and wrong clocks.
 //!
 //! This is done from outside, because the core is pure and does not log.
 
-use std::{collections::BTreeSet, sync::Arc, time::Duration};
+use std::{collections::BTreeSet, sync::Arc};
 
 use compact_str::CompactString;
 use roster_engine::membership::{Cluster, Peer};
-use roster_model::{EventKind, MemberEvent, limits};
+use roster_model::{EventKind, MemberEvent};
 use roster_ops::recorder::FlightRecorder;
 use roster_runtime::Runtime;
 use roster_wire::peer::MemberState;
-use tokio::time::{MissedTickBehavior, interval};
-
-/// Interval for checking whether expiries are delayed. The node retries them more often, so each
-/// check sees all that are still delayed.
-const CHECK_INTERVAL: Duration = Duration::from_millis(2 * limits::SELF_PRESERVATION_RETRY_MILLIS);
 
 /// A change of the cluster.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -26,10 +20,6 @@ enum ClusterEvent {
     Restarted(CompactString),
     ClockDiffers(CompactString),
     ClockAgrees(CompactString),
-    /// Expiries are being delayed. Contains the number of delayed attempts since the last check.
-    ExpiriesDelayed(u64),
-    /// Expiries are no longer delayed.
-    ExpiriesResumed,
     /// A node joined the cluster.
     Added(CompactString),
     /// A node was removed from the cluster.
@@ -60,17 +50,10 @@ impl ClusterEvent {
             ClusterEvent::ClockAgrees(peer) => {
                 tracing::warn!(%peer, "the clock of a node is right again");
             }
-            ClusterEvent::ExpiriesDelayed(tries) => {
-                tracing::warn!(
-                    tries,
-                    "expiries are delayed: too many instances of a service would expire at once"
-                );
-            }
             ClusterEvent::Added(peer) => tracing::info!(%peer, "a node joined the cluster"),
             ClusterEvent::Removed(peer) => {
                 tracing::info!(%peer, "a node was removed from the cluster");
             }
-            ClusterEvent::ExpiriesResumed => tracing::warn!("expiries are no longer delayed"),
         }
     }
 
@@ -83,10 +66,7 @@ impl ClusterEvent {
             ClusterEvent::Restarted(peer) => (peer, MemberEvent::Restarted),
             ClusterEvent::Added(peer) => (peer, MemberEvent::Joined),
             ClusterEvent::Removed(peer) => (peer, MemberEvent::Removed),
-            ClusterEvent::ClockDiffers(_)
-            | ClusterEvent::ClockAgrees(_)
-            | ClusterEvent::ExpiriesDelayed(_)
-            | ClusterEvent::ExpiriesResumed => return None,
+            ClusterEvent::ClockDiffers(_) | ClusterEvent::ClockAgrees(_) => return None,
         };
         Some(EventKind::Member(peer.clone(), change))
     }
@@ -98,14 +78,11 @@ struct ClusterLog {
     /// Members that were up at least once, by configured address. Before that, changes of a member
     /// are not logged, because nodes that start do not know each other for a moment.
     seen_up: BTreeSet<CompactString>,
-    held_back: u64,
-    holding: bool,
 }
 
 impl ClusterLog {
-    /// Takes the current members and count of delayed expiries as the state with which later ones
-    /// are compared.
-    fn new(cluster: Arc<Cluster>, held_back: u64) -> Self {
+    /// Takes the current members as the state with which later ones are compared.
+    fn new(cluster: Arc<Cluster>) -> Self {
         let is_up = |peer: &&Peer| peer.state == MemberState::Up;
         let seen_up = cluster
             .peers
@@ -113,12 +90,7 @@ impl ClusterLog {
             .filter(is_up)
             .map(|peer| peer.listed_address.clone())
             .collect();
-        Self {
-            cluster,
-            seen_up,
-            held_back,
-            holding: false,
-        }
+        Self { cluster, seen_up }
     }
 
     /// Compares the members with their previous state, remembers the new state, and returns the
@@ -159,18 +131,6 @@ impl ClusterLog {
         self.cluster = cluster;
         events
     }
-
-    /// Returns an event if self-preservation has begun or ceased to delay expiries since the last
-    /// call. `all` is the total count of delayed attempts so far.
-    fn update_delayed_expiries(&mut self, all: u64) -> Option<ClusterEvent> {
-        let tries = all - std::mem::replace(&mut self.held_back, all);
-        let was = std::mem::replace(&mut self.holding, tries > 0);
-        match (was, self.holding) {
-            (false, true) => Some(ClusterEvent::ExpiriesDelayed(tries)),
-            (true, false) => Some(ClusterEvent::ExpiriesResumed),
-            _ => None,
-        }
-    }
 }
 
 /// The member of `cluster` that is listed under the same address as `wanted`.
@@ -197,38 +157,22 @@ fn state_change(before: &Peer, now: &Peer) -> Option<ClusterEvent> {
     })
 }
 
-/// Logs changes of the members, and when self-preservation begins or ceases to delay expiries. The
-/// flight recorder also gets the changes of the members. Never completes.
+/// Logs changes of the members, and gives them to the flight recorder. Never completes.
 pub(super) async fn log_changes(runtime: Arc<Runtime>, recorder: Option<Arc<FlightRecorder>>) {
     let mut changes = runtime.cluster_changes();
-    // Release the channel's lock before `stats` takes the node's lock. The sender takes them in
-    // the opposite order, so holding both could deadlock.
-    let cluster = changes.borrow_and_update().clone();
-    let delayed_expiries = || runtime.stats().held_back;
-    let mut last_seen = ClusterLog::new(cluster, delayed_expiries());
+    let mut last_seen = ClusterLog::new(changes.borrow_and_update().clone());
 
-    let mut checks = interval(CHECK_INTERVAL);
-    checks.set_missed_tick_behavior(MissedTickBehavior::Delay);
-    loop {
-        tokio::select! {
-            changed = changes.changed() => {
-                // This task holds the runtime, so the sender still exists and this never fails.
-                let Ok(()) = changed else { return };
-                let cluster = changes.borrow_and_update().clone();
-                let events = last_seen.update_members(cluster);
+    // This task holds the runtime, so the sender still exists and the loop never ends.
+    while changes.changed().await.is_ok() {
+        let cluster = changes.borrow_and_update().clone();
+        let events = last_seen.update_members(cluster);
 
-                for event in &events {
-                    event.log();
-                }
-                if let Some(recorder) = &recorder {
-                    recorder.note(events.iter().filter_map(ClusterEvent::recorded).collect()).await;
-                }
-            }
-            _ = checks.tick() => {
-                if let Some(event) = last_seen.update_delayed_expiries(delayed_expiries()) {
-                    event.log();
-                }
-            }
+        for event in &events {
+            event.log();
+        }
+        if let Some(recorder) = &recorder {
+            let recorded = events.iter().filter_map(ClusterEvent::recorded).collect();
+            recorder.note(recorded).await;
         }
     }
 }
@@ -271,7 +215,7 @@ mod tests {
 
     #[test]
     fn each_change_of_a_member_is_logged_once() {
-        let mut log = ClusterLog::new(cluster(None, MemberState::Down), 0);
+        let mut log = ClusterLog::new(cluster(None, MemberState::Down));
         let peer = || CompactString::from("n2:1");
         let steps = [
             (cluster(Some(1), MemberState::Down), vec![]),
@@ -318,10 +262,10 @@ mod tests {
             cluster.peers = peers.iter().map(peer).collect();
             Arc::new(cluster)
         };
-        let mut log = ClusterLog::new(
-            with(&[("n2:1", MemberState::Up), ("n3:1", MemberState::Suspect)]),
-            0,
-        );
+        let mut log = ClusterLog::new(with(&[
+            ("n2:1", MemberState::Up),
+            ("n3:1", MemberState::Suspect),
+        ]));
         let events = log.update_members(with(&[
             ("n3:1", MemberState::Suspect),
             ("n4:1", MemberState::Down),
@@ -354,22 +298,5 @@ mod tests {
                 ClusterEvent::Down("n4:1".into())
             ]
         );
-    }
-
-    #[test]
-    fn delayed_expiries_are_logged_at_the_start_and_at_the_end() {
-        let mut log = ClusterLog::new(cluster(None, MemberState::Down), 3);
-        let told = [3, 3, 7, 9, 12, 12, 12, 13].map(|all| log.update_delayed_expiries(all));
-        let expected = [
-            None,
-            None,
-            Some(ClusterEvent::ExpiriesDelayed(4)),
-            None,
-            None,
-            Some(ClusterEvent::ExpiriesResumed),
-            None,
-            Some(ClusterEvent::ExpiriesDelayed(1)),
-        ];
-        assert_eq!(told, expected);
     }
 }

@@ -262,9 +262,6 @@ settings! {
     recovery_limit: DurationSetting = DurationSetting(Duration::from_secs(5));
 
     [Some("Registry and pushes")]
-    /// At most this percentage of a service may expire within 10s; the rest expires up to 3m later;
-    /// 0 for no limit [default: 0]
-    self_preservation: u8 = 0, 0..=100;
     /// How long instances stay after the node of their client is down, by SDK [default:
     /// java=30s,go=20s,python=55s,rust=40s, csharp=35s,other=35s]
     node_lease: ListSetting<SdkLeaseSetting> = ListSetting::default();
@@ -755,7 +752,6 @@ impl CompleteSettings {
             },
             leases: self.leases(),
             loading_limit: millis(self.loading_limit),
-            self_preservation: Some(self.self_preservation).filter(|percent| *percent > 0),
             trace: self.recorder().is_some(),
             push: push::PushSettings {
                 window: millis(self.push_window),

@@ -49,18 +49,8 @@ fn cluster_settings_are_read_from_flags_and_file() {
         ..RawSettings::default()
     };
     assert!(!format!("{flags:?}").contains("mellon"));
-    let settings = loaded(
-        flags,
-        "cluster = 'c'\nself_preservation = 40\nsync_window = '0s'",
-    )
-    .expect("legal");
-    assert_eq!(
-        (
-            settings.node.self_preservation,
-            settings.node.member.sync_window
-        ),
-        (Some(40), 0)
-    );
+    let settings = loaded(flags, "cluster = 'c'\nsync_window = '0s'").expect("legal");
+    assert_eq!(settings.node.member.sync_window, 0);
     let cluster = settings.cluster;
     assert_eq!(text(cluster.advertise.as_slice()), ["n1:8848"]);
     assert_eq!(
@@ -74,10 +64,7 @@ fn cluster_settings_are_read_from_flags_and_file() {
     assert_eq!((cluster.peers, cluster.advertise), (Vec::new(), None));
     let recommended = node::NodeSettings::DEFAULT;
     assert_eq!(node.member, recommended.member);
-    assert_eq!(
-        (node.loading_limit, node.self_preservation),
-        (recommended.loading_limit, recommended.self_preservation)
-    );
+    assert_eq!(node.loading_limit, recommended.loading_limit);
     assert_eq!((cluster.name.as_str(), cluster.secret), ("roster", None));
 }
 
@@ -135,7 +122,7 @@ fn wrong_settings_of_failure_detection_are_refused() {
     assert_refused("node_lease = 'java=5m'", "at most 240s");
     assert_refused("reconnect_lease = 'go=1m'", "not be longer than node_lease");
 
-    assert_refused("self_preservation = 101", "at most 100");
+    assert_refused("snapshot_entries = 1000000001", "at most 1000000000");
 }
 
 #[test]

@@ -360,8 +360,7 @@ impl Distro {
     /// forgetting tombstones. Returns what the caller must do in the registry. Call it again at
     /// [`Distro::next_due`].
     ///
-    /// `may_remove` lets self-preservation delay a removal. `next` computes the version of a
-    /// publication that is taken over.
+    /// `next` computes the version of a publication that is taken over.
     ///
     /// A lease that is due is extended instead, by up to its own length, while the client may have
     /// registered at a member that this node does not hear.
@@ -370,7 +369,6 @@ impl Distro {
         now: Tick,
         registry: &Registry,
         members: &mut Members,
-        mut may_remove: impl FnMut(Location) -> bool,
         mut next: impl FnMut(Version) -> Version,
     ) -> Vec<LeaseAction> {
         self.reconcile_batch(now, members.cluster(), registry);
@@ -384,7 +382,7 @@ impl Distro {
             actions.extend(self.try_takeover(now, number, registry, members, &mut next));
         }
 
-        self.end_due_leases(now, registry, members, &mut may_remove, &mut actions);
+        self.end_due_leases(now, registry, members, &mut actions);
         self.forget_expired(now, members);
         for _ in 0..limits::EXPIRED_PER_POLL {
             if self.evacuees.pop_due(now).is_none() {
@@ -400,7 +398,6 @@ impl Distro {
         now: Tick,
         registry: &Registry,
         members: &mut Members,
-        may_remove: &mut dyn FnMut(Location) -> bool,
         actions: &mut Vec<LeaseAction>,
     ) {
         // The caller removes each instance under the lock, and one batch can have very many.
@@ -436,13 +433,6 @@ impl Distro {
             if may_have_moved || self.may_be_evacuated(now, record, &lease, registry) {
                 lease.extended += limits::REPAIR_MILLIS;
                 self.orphans.add(number, lease, now + limits::REPAIR_MILLIS);
-                continue;
-            }
-
-            // Self-preservation may delay the removal.
-            if !may_remove((service, client)) {
-                self.orphans
-                    .add(number, lease, now + limits::SELF_PRESERVATION_RETRY_MILLIS);
                 continue;
             }
 

@@ -197,7 +197,6 @@ impl Beats {
 
     /// Checks one batch of due instances. Returns those whose timeout has a consequence, each with
     /// its silence in milliseconds. The caller must apply the consequences before it calls again.
-    /// `may_remove` lets self-preservation delay a removal.
     ///
     /// `unheard_for` returns for how long no owner has heard an instance. If a heartbeat is
     /// overdue, it is told when the silence began here. Restarts of the timeouts count only within
@@ -206,7 +205,6 @@ impl Beats {
         &mut self,
         now: Tick,
         registry: &Registry,
-        mut may_remove: impl FnMut(ServiceNo) -> bool,
         restart_window: Millis,
         mut unheard_for: impl FnMut(BeatKey, Option<Tick>) -> Millis,
     ) -> Vec<(ServiceNo, ClientNo, Millis, Silence)> {
@@ -256,12 +254,9 @@ impl Beats {
                 // Wait for the queue, but again not beyond the timeout of a new heartbeat.
                 queued_until.min(now + unhealthy_after.min(removed_after))
             } else if silence >= removed_after {
-                if may_remove(service) {
-                    self.counts.removed += 1;
-                    silent.push((service, client, silence, Silence::Removed));
-                    continue;
-                }
-                now + limits::SELF_PRESERVATION_RETRY_MILLIS
+                self.counts.removed += 1;
+                silent.push((service, client, silence, Silence::Removed));
+                continue;
             } else if instance.healthy && silence >= unhealthy_after {
                 self.counts.unhealthy += 1;
                 silent.push((service, client, silence, Silence::Unhealthy));
@@ -289,8 +284,8 @@ impl Beats {
                 .get(key)
                 .map_or(self.restarted, |beating| beating.last.max(self.restarted));
             let counts = deadline(&published(registry, key).instances()[0], last);
-            // A timeout that had ended by the last poll may be due later, because self-preservation
-            // or a lease delays it.
+            // A timeout that had ended by the last poll may be due later, because a lease or the
+            // node's queue delays it.
             assert!(
                 due <= counts || counts <= self.last_poll,
                 "the timer is due at {due:?}, after the timeout at {counts:?}"

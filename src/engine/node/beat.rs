@@ -142,12 +142,8 @@ impl Node {
     }
 
     /// Handles one batch of heartbeat timeouts: marks silent instances as unhealthy, and removes
-    /// those past their delete timeout, unless self-preservation delays that.
+    /// those past their delete timeout.
     pub(super) fn expire_silent(&mut self, now: Now) {
-        let preservation = &mut self.preservation;
-        let registry = &self.registry;
-        let may_remove =
-            |service| preservation.allows(now.tick, service, registry.direct_instances(service), 1);
         let restart_window = self.distro.leases.restart_window();
         let unheard_for = |location, overdue_since: Option<Tick>| {
             if let Some(since) = overdue_since {
@@ -157,7 +153,7 @@ impl Node {
         };
         let silent = self
             .beats
-            .poll(now.tick, registry, may_remove, restart_window, unheard_for);
+            .poll(now.tick, &self.registry, restart_window, unheard_for);
 
         let node = self.cluster().this.node;
         for (service, client, silence, outcome) in silent {

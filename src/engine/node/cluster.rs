@@ -338,29 +338,15 @@ impl Node {
     /// Removes the replicas whose leases have ended, and takes over the HTTP clients for which this
     /// node has become responsible.
     fn expire_leases(&mut self, now: Now) {
-        let clock = &self.clock;
-        let preservation = &mut self.preservation;
-        let registry = &self.registry;
-        // Self-preservation delays a removal if too much of its service has just expired.
-        let may_remove = |(service, client)| {
-            let count = registry
-                .publisher(service, client)
-                .map_or(0, |publisher| publisher.instances().len());
-            preservation.allows(now.tick, service, registry.direct_instances(service), count)
-        };
-
         // A takeover counts as a heartbeat, although this node may not have heard the client. If
         // the client is dead, its heartbeat timeout removes it.
+        let clock = &self.clock;
         let node = self.members.cluster().this.node;
         let next_version =
             |before: Version| before.after_heartbeat(clock.lock().issue(now, before.heard), node);
-        let actions = self.distro.expire(
-            now.tick,
-            registry,
-            &mut self.members,
-            may_remove,
-            next_version,
-        );
+        let actions = self
+            .distro
+            .expire(now.tick, &self.registry, &mut self.members, next_version);
         self.trace_leases(now);
 
         for action in actions {

@@ -25,7 +25,6 @@ mod proxy_outage;
 mod publish;
 mod reader;
 mod replicas;
-mod self_preservation;
 mod subscribe;
 mod suspicion;
 #[cfg(test)]
@@ -53,10 +52,7 @@ use crate::{
     distro::{ClientHold, Distro, DistroCounts, LeaseSettings},
     health::{Beats, HealthCounts, ProbeCounts, ProbeScheduler, StatusSync},
     membership::{MemberSettings, Members},
-    node::{
-        evacuation::Evacuator, loading::Loading, pause::PauseDetector,
-        self_preservation::SelfPreservation,
-    },
+    node::{evacuation::Evacuator, loading::Loading, pause::PauseDetector},
     push::{FuzzyWatches, PushCounts, PushEngine, PushSettings},
     registry::{Change, ClientNo, Registry, RegistryLimits, RegistrySize, ServiceNo, TraceEntry},
     task::DelayedTasks,
@@ -77,8 +73,6 @@ pub struct NodeSettings {
     pub leases: LeaseSettings,
     /// The longest time that a starting node waits for the data of the others.
     pub loading_limit: Millis,
-    /// The share of a service, in percent, that may expire within a short time. None for no limit.
-    pub self_preservation: Option<u8>,
     /// Whether the node notes what happens, for [`Node::take_trace`].
     pub trace: bool,
 }
@@ -101,7 +95,6 @@ impl NodeSettings {
         leases: LeaseSettings::DEFAULT,
         // A shorter wait would leave out clients that may still come back.
         loading_limit: LeaseSettings::DEFAULT.node.of(Sdk::Python),
-        self_preservation: None,
         trace: false,
     };
 }
@@ -141,8 +134,6 @@ pub struct Stats {
     pub distro: DistroCounts,
     /// Publications that other nodes own.
     pub copies: usize,
-    /// How often self-preservation delayed a removal.
-    pub held_back: u64,
     /// Changes of the registry, in the order of the variants of [`Change`].
     pub changes: [u64; Change::VARIANTS.len()],
     /// The longest time that the node's lock was held. The runtime sets it.
@@ -173,7 +164,6 @@ pub struct Node {
     reader: Arc<Reader>,
     members: Members,
     distro: Distro,
-    preservation: SelfPreservation,
     address_reuse: AddressReuse,
     /// None once this node serves.
     loading: Option<Loading>,
@@ -241,7 +231,6 @@ impl Node {
             loading_limit: settings.loading_limit,
             members: Members::new(settings.member, this, address, &peers, joins),
             distro: Distro::new(this, settings.leases),
-            preservation: SelfPreservation::new(settings.self_preservation),
             address_reuse: AddressReuse::default(),
             loading,
             pause: PauseDetector::new(now.tick),
@@ -535,7 +524,6 @@ impl Node {
             probes: self.probes.counts(),
             distro: self.distro.counts(&self.members),
             copies: self.distro.replica_count(),
-            held_back: self.preservation.held,
             changes: self.changes,
             longest_hold: Duration::ZERO,
             total_hold: Duration::ZERO,
@@ -633,7 +621,6 @@ impl Node {
                 self.fuzzy_watches
                     .changed(|| WatchedName::Service(self.registry.service(service).key.clone()));
             }
-            Change::ServiceRemoved(service) => self.preservation.forget(service),
             Change::ClientUnsubscribed { service, client } => {
                 self.polling.remove((service, client));
             }

@@ -317,13 +317,6 @@ impl Registry {
         self.service(service).lock().instances
     }
 
-    /// How many instances of a service are registered directly, not imported. Only these can
-    /// expire.
-    pub(crate) fn direct_instances(&self, service: ServiceNo) -> usize {
-        let view = self.service(service).lock();
-        view.instances - view.imports as usize
-    }
-
     /// Whether a client's publication for a service expires without heartbeats. False if it is
     /// missing or empty.
     pub(crate) fn beats(&self, service: ServiceNo, client: ClientNo) -> bool {

@@ -71,7 +71,6 @@ fn publish_distro(stats: &Stats) {
         (names::DISTRO_REPAIRED_NOTHING, distro.repaired_nothing),
         (names::DISTRO_LEASES_OVER, distro.leases_over),
         (names::DISTRO_CLAIMED, distro.claimed),
-        (names::HELD_BACK, stats.held_back),
     ];
     for (name, value) in counters {
         counter!(name).absolute(value);
@@ -134,7 +133,6 @@ mod tests {
 
         Stats {
             distro,
-            held_back: 114,
             ..Stats::default()
         }
     }
@@ -163,7 +161,6 @@ mod tests {
             "roster_distro_repaired_nothing_total 111",
             "roster_distro_leases_over_total 112",
             "roster_distro_claimed_total 113",
-            "roster_removals_held_back_total 114",
         ];
 
         let metrics = Metrics::install().expect("a recorder");

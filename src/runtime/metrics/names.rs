@@ -164,8 +164,6 @@ metrics! {
     pub(crate) DISTRO_LEASES_OVER: Counter "roster_distro_leases_over_total" [];
     /// Publications of HTTP clients that this node took over.
     pub(crate) DISTRO_CLAIMED: Counter "roster_distro_claimed_total" [];
-    /// Expiries delayed by self_preservation; each attempt counts.
-    pub(crate) HELD_BACK: Counter "roster_removals_held_back_total" [];
     /// 1 for how this node takes part in Raft: as a member, waiting, broken or removed.
     pub RAFT_PART: Gauge "roster_raft_part" ["part"];
     /// 1 for each problem that this node has found with its persistent data.

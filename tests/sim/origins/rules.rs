@@ -531,24 +531,6 @@ fn imports_do_not_decide_whether_a_service_is_persistent() {
 }
 
 #[test]
-fn self_preservation_counts_no_imports() {
-    let mut site = Site::with(
-        NodeSettings {
-            self_preservation: Some(50),
-            ..NodeSettings::DEFAULT
-        },
-        RULES,
-    );
-    for port in 1..=2 {
-        let register = WriteOperation::RegisterBeating(Box::new(instance(port)));
-        site.write(port, register);
-    }
-    site.hear("west", &[11, 12]);
-    site.wait(31_000);
-    assert_eq!(site.view().instances, 3);
-}
-
-#[test]
 fn a_ring_of_three_sites_has_no_loops_and_no_ghosts() {
     let mut ring = [Site::new(), Site::new(), Site::new()];
     let settle = |ring: &mut [Site; 3]| {

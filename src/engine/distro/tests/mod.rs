@@ -296,7 +296,7 @@ impl Side {
 
     pub(super) fn expire(&mut self) -> Vec<LeaseAction> {
         self.distro
-            .expire(self.now, &self.registry, &mut self.members, |_| true, later)
+            .expire(self.now, &self.registry, &mut self.members, later)
     }
 
     pub(super) fn assert_invariants(&self) {

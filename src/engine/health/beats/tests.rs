@@ -71,7 +71,7 @@ impl Scene {
     fn poll(&mut self, now: u64) -> Vec<Silence> {
         let silent = self
             .beats
-            .poll(Tick(now), &self.registry, |_| true, Millis::MAX, |_, _| 0);
+            .poll(Tick(now), &self.registry, Millis::MAX, |_, _| 0);
         for (service, client, _, outcome) in &silent {
             self.change(|registry| match outcome {
                 Silence::Held(_) => {}

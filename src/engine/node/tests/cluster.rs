@@ -352,53 +352,6 @@ fn a_leaving_node_waits_for_the_acks_of_its_members() {
     assert!(left(&mut alone), "there is nobody to tell");
 }
 
-fn preserving(share: u8) -> NodeSettings {
-    NodeSettings {
-        self_preservation: Some(share),
-        ..SETTINGS
-    }
-}
-
-#[test]
-fn self_preservation_holds_back_leases_that_end_together() {
-    let mut nodes = Nodes::start_with(3, preserving(30));
-    for client in 0..10 {
-        nodes.publish(0, &format!("c{client}"), "s", client);
-    }
-    nodes.pass(1_000);
-    nodes.kill(0);
-    nodes.pass(LEASE + 5_000);
-    assert_eq!(nodes.counts("s"), [7, 7], "three of ten may go");
-    assert!(nodes.stats(1).held_back >= 7);
-    nodes.pass(limits::SELF_PRESERVATION_MILLIS - 10_000);
-    assert_eq!(nodes.counts("s"), [7, 7]);
-    nodes.pass(15_000);
-    assert_eq!(nodes.counts("s"), [0, 0]);
-}
-
-#[test]
-fn self_preservation_delays_expiries_but_not_deregistrations() {
-    let mut nodes = Nodes::start_with(1, preserving(30));
-    nodes.register_beating(1..11);
-    nodes.pass(36_000);
-    assert_eq!(nodes.counts("s"), [7]);
-    for port in 1..11 {
-        let client = ClientId::address("10.0.0.1", port);
-        nodes.handle(
-            0,
-            Input::write(client, key("s"), WriteOperation::Deregister),
-        );
-    }
-    assert_eq!(nodes.counts("s"), [0], "a deregistration is no expiry");
-
-    nodes.register_beating(11..21);
-    nodes.pass(36_000);
-    let held = nodes.counts("s");
-    assert!(held[0] >= 7, "{held:?}");
-    nodes.pass(limits::SELF_PRESERVATION_MILLIS + 5_000);
-    assert_eq!(nodes.counts("s"), [0]);
-}
-
 /// Regression: the node that took over the client panicked when it looked up the instance for the
 /// heartbeat timer.
 #[test]

@@ -530,11 +530,7 @@ fn restored(journal: &[PublicationState], wall: Millis) -> Counted {
 #[test]
 #[ignore = "a minute; run by make verify-all"]
 fn no_hold_of_the_lock_grows_with_the_registry() {
-    let settings = NodeSettings {
-        self_preservation: Some(50),
-        ..SETTINGS
-    };
-    let mut node = Counted::new(settings, EPOCH);
+    let mut node = Counted::new(SETTINGS, EPOCH);
     node.link();
     node.pass(SETTINGS.loading_limit + 1_000);
     assert_eq!(node.node.cluster().phase, Phase::Serving);
