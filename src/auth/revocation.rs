@@ -17,7 +17,7 @@ use roster_engine::{
     acl::{AccessRules, Account, OperationId, Protected, Session},
     node::Input,
 };
-use roster_model::{ClientId, CloseReason, Sdk, ServiceKey, Tick, limits};
+use roster_model::{ClientId, CloseReason, ServiceKey, Tick, limits};
 use roster_runtime::connection::{Connection, ConnectionLogin, Connections};
 
 use crate::{
@@ -329,8 +329,7 @@ impl Authorizer {
 
         // A permission was granted, but the SDK would not ask again. With an expired token, a
         // reconnect would only cost it its instances.
-        let never_retries = matches!(Sdk::of(&connection.agent()), Sdk::Go | Sdk::Rust);
-        if never_retries
+        if !connection.profile().repeats_refused_requests
             && !self.has_expired(session)
             && login
                 .refused

@@ -51,6 +51,7 @@ mod proposal;
 mod publication;
 mod quota;
 mod raft_role;
+mod sdk;
 mod service_metadata;
 mod steady;
 mod suffrage;
@@ -62,7 +63,7 @@ pub use acl::{
     Permission, Resource, ResourceError, ResourceKind, Revocation, RoleMember, TokenId, TokenKeys,
     User, account_label, check_account_name, matches_pattern,
 };
-pub use attributes::{Attributes, Sdk};
+pub use attributes::Attributes;
 pub use cause::{Cause, CloseReason, Requester};
 pub use client_id::ClientId;
 pub use cluster_filter::ClusterFilter;
@@ -103,6 +104,7 @@ pub use proposal::{
 pub use publication::{Publication, PublicationId, PublicationState, SuspicionTime, Version};
 pub use quota::{NamespaceQuotas, QuotaTable};
 pub use raft_role::RaftRole;
+pub use sdk::{MoveMethod, Sdk, SdkProfile};
 pub use service_metadata::{
     Address, Amended, AmendedMetadata, Amendment, ClusterMetadata, HealthChecker, Override,
     Selector, ServiceMetadata,

@@ -134,7 +134,7 @@ fn add_waiting<'a>(
 fn subscribers_ignoring_drain<'a>(view: &'a ServiceView, cluster: &str) -> Vec<&'a Subscription> {
     let mut subscribers: Vec<&Subscription> = Vec::new();
     for subscription in view.subscribers.values() {
-        if subscription.attributes().ignores_empty_lists()
+        if subscription.attributes().profile().ignores_empty_lists
             && subscription.subscriber.filter.matches(cluster)
         {
             subscribers.push(subscription);

@@ -39,7 +39,7 @@ impl World {
             scan.connections += 1;
             scan.last_message = scan.last_message.max(session.last_message);
             if process.detector.is_overdue(tick, session.last_message)
-                && client.kind.attributes().answers_detection()
+                && client.kind.attributes().profile().answers_detection
                 && process
                     .node
                     .reader()

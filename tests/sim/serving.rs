@@ -317,7 +317,10 @@ impl World {
             let was_moved = facts.close_reason == Some(CloseReason::Moved);
             facts.is_evacuated |= other == id || (facts.client == client && was_moved);
         }
-        if self.clients[client].kind.attributes().moves_when_closed() {
+        if matches!(
+            self.clients[client].kind,
+            crate::client::Kind::Rust | crate::client::Kind::Python
+        ) {
             self.tell(host, connection, |connection| AtClient::Lost { connection });
             self.close(host, connection, CloseReason::Moved);
         } else {

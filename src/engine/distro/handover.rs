@@ -12,14 +12,12 @@
 
 use std::collections::BTreeMap;
 
-use roster_model::{
-    Cause, ClientId, CloseReason, Incarnation, PublicationId, SteadyTime, Tick, limits,
-};
+use roster_model::{Cause, ClientId, Incarnation, PublicationId, SteadyTime, Tick, limits};
 
 use crate::{
     distro::{
         Distro, Tombstone,
-        ownership::Lease,
+        lease::LeaseCause,
         record::{Location, RecordNo},
     },
     membership::{Contact, Members},
@@ -33,8 +31,8 @@ pub(crate) struct ClientHold {
     pub(crate) since: SteadyTime,
     /// The end of the lease.
     pub(crate) until: Tick,
-    /// Why the connection ended. None if this node was paused.
-    pub(crate) closed: Option<CloseReason>,
+    /// Why the connection ended.
+    pub(crate) cause: LeaseCause,
 }
 
 /// A disconnected client whose publications are being detached, one batch in each poll.
@@ -101,14 +99,12 @@ impl Distro {
                 owner,
                 record.hash(),
             );
-            self.orphans
-                .add(number, Lease::new(hold.closed), hold.until.max(now));
+            self.start_lease(number, hold.cause, hold.until.max(now));
             self.queue_lease_for_trace(now, number);
 
             // After a pause that was longer than the lease, the others may have forgotten it, and
             // must not list it again. This node keeps it only until it has caught up with them.
-            let was_node_paused = hold.closed.is_none();
-            let expired_during_pause = was_node_paused && hold.until <= now;
+            let expired_during_pause = hold.cause == LeaseCause::NodePaused && hold.until <= now;
             if !expired_during_pause {
                 members.schedule_sync(now, number);
             }
@@ -229,11 +225,8 @@ impl Distro {
     /// The cause with which the lease of a publication will end. `None` if it has no lease.
     pub(crate) fn lease_cause(&self, location: Location) -> Option<Cause> {
         let number = self.records.at(location)?;
-        Some(
-            self.orphans
-                .get(number)?
-                .cause(self.records.get(number).owner()),
-        )
+        let lease = self.orphans.get(number)?;
+        Some(lease.cause.expiry(self.records.get(number).owner()))
     }
 
     /// Ends the lease of a publication whose address another program has taken, and tells all

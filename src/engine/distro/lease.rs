@@ -1,20 +1,109 @@
-//! How long the instances of a client stay while it looks for another connection
-//! (`docs/design/liveness.md`).
-//!
-//! The defaults are the times that `tests/faults` measures with the official SDKs, with a
-//! margin. `docs/reference/clients.md` has them.
+//! When the lease of a publication ends (`docs/development/distro.md`).
 
-use roster_model::{Instance, Millis, Sdk, limits};
-use strum::VariantNames;
+use std::ops::Add;
+
+use roster_model::{Cause, CloseReason, Incarnation, Instance, Millis, Sdk, limits};
+use strum::VariantArray;
+
+use crate::membership::ALONE_MILLIS;
+
+/// Why a publication has a lease instead of a living owner.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum LeaseCause {
+    /// The node of the client is down, has restarted, or leaves.
+    NodeLost,
+    /// The node of the client found the connection closed after its own pause, and cannot know why.
+    NodePaused,
+    /// The connection ended in a way after which the client is expected back.
+    Closed(CloseReason),
+    /// This node sent the client away during an evacuation. For the other nodes, the cause is
+    /// [`CloseReason::Moved`].
+    Evacuated,
+}
+
+impl LeaseCause {
+    /// The cause of the lease of a replica. `ended` is what its state says, if anything.
+    pub(super) fn of_replica(owner: Incarnation, ended: Option<&Cause>) -> Self {
+        match ended {
+            Some(Cause::ReconnectLeaseOver(reason)) => Self::Closed(*reason),
+            _ if owner.is_detached() => Self::NodePaused,
+            _ => Self::NodeLost,
+        }
+    }
+
+    fn as_sent(self) -> Self {
+        self.close_reason().map_or(self, Self::Closed)
+    }
+
+    /// Why the connection ended. `None` if its node could not observe that.
+    pub(super) fn close_reason(self) -> Option<CloseReason> {
+        match self {
+            Self::NodeLost | Self::NodePaused => None,
+            Self::Closed(reason) => Some(reason),
+            Self::Evacuated => Some(CloseReason::Moved),
+        }
+    }
+
+    /// The cause to record when a lease expires whose publication belonged to `owner`.
+    pub(super) fn expiry(self, owner: Incarnation) -> Cause {
+        self.close_reason()
+            .map_or(Cause::LeaseOver(owner.node), Cause::ReconnectLeaseOver)
+    }
+
+    /// Whether the client has left a running node for another one, or may have. While this node is
+    /// cut off, such a client may be on the other side.
+    fn may_follow_evacuation(self) -> bool {
+        match self {
+            Self::NodePaused | Self::Evacuated => true,
+            Self::Closed(reason) => reason == CloseReason::Moved,
+            Self::NodeLost => false,
+        }
+    }
+}
+
+/// A time on the clock of leases, in milliseconds. This clock stands while the node is paused or no
+/// node serves, because no client could be heard then. Each node has its own.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct LeaseTime(pub(super) Millis);
+
+impl LeaseTime {
+    /// The milliseconds since `earlier`, or zero if that is later.
+    pub(super) fn since(self, earlier: Self) -> Millis {
+        self.0.saturating_sub(earlier.0)
+    }
+}
+
+impl Add<Millis> for LeaseTime {
+    type Output = Self;
+
+    fn add(self, millis: Millis) -> Self {
+        Self(self.0.saturating_add(millis))
+    }
+}
+
+/// The lease of a publication without a living owner.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Lease {
+    pub(super) cause: LeaseCause,
+    /// The end of the lease without extensions. Later news of the client may only raise it.
+    pub(super) base_end: LeaseTime,
+}
+
+/// The reasons why a node may not have heard that a client has registered again.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct Doubts {
+    /// Until when the node lacks the changes of another member, as far as it knows.
+    pub(super) member_missed_until: Option<LeaseTime>,
+    /// When the node was last evacuating. `None` if it knows a successor of the publication.
+    pub(super) evacuated_until: Option<LeaseTime>,
+    pub(super) awaited_until: Option<LeaseTime>,
+}
 
 /// A lease for each SDK, in milliseconds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct SdkLeases([Millis; Sdk::VARIANTS.len()]);
 
 impl SdkLeases {
-    /// For the SDKs that were not measured.
-    const UNMEASURED: Self = Self([35_000; Sdk::VARIANTS.len()]);
-
     /// Returns these leases with that of one SDK replaced.
     #[must_use]
     pub const fn with(mut self, sdk: Sdk, lease: Millis) -> Self {
@@ -35,8 +124,16 @@ impl SdkLeases {
     }
 
     /// The longest lease of any SDK, in milliseconds.
-    pub(super) fn longest(&self) -> Millis {
-        self.0.into_iter().fold(0, Millis::max)
+    pub(crate) const fn longest(&self) -> Millis {
+        let mut longest = 0;
+        let mut sdk = 0;
+        while sdk < self.0.len() {
+            if self.0[sdk] > longest {
+                longest = self.0[sdk];
+            }
+            sdk += 1;
+        }
+        longest
     }
 }
 
@@ -58,20 +155,62 @@ impl LeaseSettings {
     /// The longest lease that can be set, in milliseconds. Tombstones must outlive two of them.
     pub const MAX_MILLIS: Millis = limits::TOMBSTONE_MILLIS * 2 / 5;
 
-    /// The recommended leases.
-    pub const DEFAULT: Self = Self {
-        node: SdkLeases::UNMEASURED
-            .with(Sdk::Java, 30_000)
-            .with(Sdk::Go, 20_000)
-            .with(Sdk::Python, 55_000)
-            .with(Sdk::Rust, 40_000),
-        reconnect: SdkLeases::UNMEASURED
-            .with(Sdk::Java, 10_000)
-            .with(Sdk::Go, 10_000)
-            .with(Sdk::Python, 40_000)
-            .with(Sdk::Rust, 25_000),
-        heartbeat: 65_000,
+    /// The recommended leases, which are those of the [`roster_model::SdkProfile`]s.
+    pub const DEFAULT: Self = {
+        let mut node = SdkLeases([0; Sdk::VARIANTS.len()]);
+        let mut reconnect = node;
+        let mut index = 0;
+        while index < Sdk::VARIANTS.len() {
+            let sdk = Sdk::VARIANTS[index];
+            node = node.with(sdk, sdk.profile().node_lease);
+            reconnect = reconnect.with(sdk, sdk.profile().reconnect_lease);
+            index += 1;
+        }
+
+        Self {
+            node,
+            reconnect,
+            heartbeat: 65_000,
+        }
     };
+
+    /// The length of a lease in milliseconds, before any extension.
+    pub(crate) fn length(&self, cause: LeaseCause, sdk: Sdk) -> Millis {
+        match cause {
+            // The client may run into its timeouts at a silent node before it finds another one.
+            LeaseCause::NodeLost | LeaseCause::NodePaused | LeaseCause::Evacuated => {
+                self.node.of(sdk)
+            }
+            LeaseCause::Closed(_) => self.reconnect.of(sdk),
+        }
+    }
+
+    /// When a lease ends, given what this node knows now. That is never before its `base_end`.
+    pub(super) fn lease_end(&self, lease: Lease, sdk: Sdk, doubts: Doubts) -> LeaseTime {
+        let mut end = lease.base_end;
+
+        if let Some(missed_until) = doubts.member_missed_until {
+            let limit = lease.base_end + self.length(lease.cause.as_sent(), sdk);
+            end = end.max(missed_until.min(limit));
+        }
+
+        if let Some(evacuated_until) = doubts.evacuated_until
+            && lease.cause.may_follow_evacuation()
+        {
+            let settle = match lease.cause.close_reason() {
+                Some(_) => self.reconnect.of(sdk).max(15_000),
+                None => 15_000,
+            };
+            let limit = if sdk.profile().moves_reliably {
+                ALONE_MILLIS
+            } else {
+                3_600_000
+            };
+            let awaited = (evacuated_until + settle).max(doubts.awaited_until.unwrap_or(end));
+            end = end.max(awaited.min(lease.base_end + limit));
+        }
+        end
+    }
 
     /// For how many milliseconds of a client's silence faults may restart its heartbeat timeouts.
     ///

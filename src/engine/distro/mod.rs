@@ -12,9 +12,9 @@
 //!
 //! `progress.rs` has the delayed sync tasks for each member, and `responsible_node.rs` hashes HTTP
 //! clients to their owners. `sync.rs` builds the messages, and `verify.rs` is anti-entropy.
-//! `ownership.rs` has leases and takeover, `lease.rs` the lengths of leases, and `handover.rs` the
-//! rules for clients that move. `journal.rs` selects what is persisted. `unheard.rs` carries the
-//! silence of an HTTP client from one owner to the next.
+//! `ownership.rs` starts leases and takeovers, `lease.rs` computes when a lease ends, and
+//! `handover.rs` has the rules for clients that move. `journal.rs` selects what is persisted.
+//! `unheard.rs` carries the silence of an HTTP client from one owner to the next.
 
 mod digest;
 mod handover;
@@ -38,8 +38,9 @@ use std::{
 pub(crate) use handover::ClientHold;
 use handover::DetachingClient;
 pub use journal::JournalBatch;
+use lease::Lease;
+pub(crate) use lease::LeaseCause;
 pub use lease::{LeaseSettings, SdkLeases};
-use ownership::Lease;
 pub(crate) use ownership::LeaseAction;
 use record::{Location, RecordNo, RecordTable};
 use roster_model::{
@@ -420,19 +421,13 @@ impl Distro {
         members: &Members,
     ) {
         // Later news of a client never shorten its lease.
-        let mut lease_end = now + self.remaining_lease(state);
-        if let Some(current_end) = self.orphans.due(number) {
-            lease_end = lease_end.max(current_end);
-            self.orphans.remove(number);
-        }
-        self.reconcile(now, number, members.cluster(), |_, _| Some(lease_end));
+        let sent_end = now + self.remaining_lease(state);
+        let current_end = self.orphans.due(number).unwrap_or(now);
+        self.orphans.remove(number);
 
-        // While a lease runs, `ended` has the cause to report when it is over.
-        if let Some(Cause::ReconnectLeaseOver(reason)) = state.ended
-            && let Some(lease) = self.orphans.get_mut(number)
-        {
-            lease.closed = Some(reason);
-        }
+        let cause = LeaseCause::of_replica(state.owner, state.ended.as_ref());
+        let lease = (cause, sent_end.max(current_end));
+        self.reconcile(now, number, members.cluster(), |_, _| Some(lease));
     }
 
     /// The state of a publication as it is sent to other nodes. Also enters its hash into the

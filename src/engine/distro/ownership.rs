@@ -3,57 +3,26 @@
 use std::sync::Arc;
 
 use roster_model::{
-    Attributes, Cause, CloseReason, Incarnation, Millis, PublicationId, PublicationState, Sdk,
-    Tick, Version, limits,
+    Attributes, Cause, CloseReason, Millis, PublicationId, PublicationState, Tick, Version, limits,
 };
 use roster_wire::peer::Phase;
 
 use crate::{
     distro::{
         Distro, Tombstone,
+        lease::{Doubts, Lease, LeaseCause, LeaseTime},
         record::{Location, PublicationRecord, RecordNo},
     },
-    membership::{ALONE_MILLIS, Cluster, Members, Transition},
+    membership::{Cluster, Members, Transition},
     registry::Registry,
 };
 
 /// How long instances are still kept after an evacuation. The links to the members return one by
 /// one, and only then does this node learn which clients have registered there.
 const SETTLE_MILLIS: Millis = 15_000;
-/// How long the lease of an evacuated Rust client is extended. Rust 0.8.3 has no timeout for
-/// connecting, so before it returns it waits for minutes for each machine that is switched off.
-const EVACUATED_RUST_MILLIS: Millis = 3_600_000;
 /// How long such a client needs once the machine runs again. Linux repeats a request to connect
 /// after up to 64 s, and the SDK then needs some seconds to register.
 const RUST_RETURN_MILLIS: Millis = 100_000;
-
-/// The lease of a publication without a living owner.
-#[derive(Debug, Default)]
-pub(super) struct Lease {
-    /// By how much it was extended, because the client may be at a member that this node does not
-    /// hear.
-    extended: Millis,
-    /// Why the connection of its client ended. None if its node was lost.
-    pub(super) closed: Option<CloseReason>,
-}
-
-impl Lease {
-    /// A lease that has not been extended. `closed` is why the client's connection ended, or `None`
-    /// if its node was lost.
-    pub(super) fn new(closed: Option<CloseReason>) -> Self {
-        Self {
-            extended: 0,
-            closed,
-        }
-    }
-
-    /// The cause to record when this lease expires: the closed connection if there was one, or else
-    /// the loss of `owner`.
-    pub(super) fn cause(&self, owner: Incarnation) -> Cause {
-        self.closed
-            .map_or(Cause::LeaseOver(owner.node), Cause::ReconnectLeaseOver)
-    }
-}
 
 /// What the caller of [`Distro::expire`] must do.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -76,7 +45,7 @@ impl Distro {
     pub(super) fn remaining_lease(&self, state: &PublicationState) -> Millis {
         let whole = self.node_lease(&state.attributes);
         let was_moved = state.ended == Some(Cause::ReconnectLeaseOver(CloseReason::Moved));
-        let longest = if was_moved && state.attributes.sdk() == Sdk::Rust {
+        let longest = if was_moved && !state.attributes.profile().moves_reliably {
             whole.max(RUST_RETURN_MILLIS)
         } else {
             whole
@@ -92,14 +61,31 @@ impl Distro {
         registry: &Registry,
     ) -> Option<Millis> {
         let mut end = self.orphans.due(number)?;
-        let lease = self.orphans.get(number)?;
+        let lease = *self.orphans.get(number)?;
         let record = self.records.get(number);
-        if let Some(awaited_until) = self.awaited_until(record, lease, registry)
-            && self.may_be_evacuated(now, record, lease, registry)
-        {
-            end = end.max(awaited_until);
+        if let Some(awaited_until) = self.awaited_until(record, &lease, registry) {
+            let (_, client) = record.location?;
+            let sdk = registry.client(client).attributes().sdk();
+            let doubts = self.evacuation_doubts(record, &lease, registry);
+            if self.leases.lease_end(lease, sdk, doubts) > self.lease_time(now).max(lease.base_end)
+            {
+                end = end.max(awaited_until);
+            }
         }
         Some(end.since(now))
+    }
+
+    /// Converts a time to the clock of leases.
+    pub(super) fn lease_time(&self, at: Tick) -> LeaseTime {
+        LeaseTime(self.orphans.elapsed(at))
+    }
+
+    /// Gives a publication a lease that ends at `end`, in place of the one that it may have.
+    pub(super) fn start_lease(&mut self, number: RecordNo, cause: LeaseCause, end: Tick) {
+        let base_end = self.lease_time(end);
+        // Remove the timer first, because `add` would keep its earlier due time.
+        self.orphans.remove(number);
+        self.orphans.add(number, Lease { cause, base_end }, end);
     }
 
     /// Records that an evacuation moves a client. The publications of the client get a new node
@@ -120,7 +106,7 @@ impl Distro {
         lease: &Lease,
         registry: &Registry,
     ) -> Option<Tick> {
-        if lease.closed != Some(CloseReason::Moved) {
+        if lease.cause.close_reason() != Some(CloseReason::Moved) {
             return None;
         }
         let (_, client) = record.location?;
@@ -128,7 +114,7 @@ impl Distro {
         let after_last_move = self.evacuees.due(attributes.program());
 
         // A Rust client may not have noticed yet that the machine to which it connects runs again.
-        if attributes.sdk() == Sdk::Rust && record.owner().node == self.this.node {
+        if !attributes.profile().moves_reliably && record.owner().node == self.this.node {
             return after_last_move.max(Some(self.awaits_rust_clients_until));
         }
         after_last_move
@@ -209,7 +195,8 @@ impl Distro {
                 self.reconcile(now, number, cluster, |_, _| None);
             } else {
                 self.reconcile(now, number, cluster, |distro, record| {
-                    distro.node_lease_end(now, record, registry)
+                    let end = distro.node_lease_end(now, record, registry)?;
+                    Some((LeaseCause::of_replica(record.owner(), None), end))
                 });
                 self.queue_lease_for_trace(now, number);
             }
@@ -255,7 +242,7 @@ impl Distro {
             && let Some(end) = self.orphans.due(number).filter(|end| *end > now)
         {
             self.begun_leases
-                .push((location, end.since(now), lease.cause(record.owner())));
+                .push((location, end.since(now), lease.cause.expiry(record.owner())));
         }
     }
 
@@ -263,7 +250,7 @@ impl Distro {
     ///
     /// A replica of an HTTP client is checked for a takeover. A replica of a gRPC client gets a
     /// lease if its owner is dead, and loses the lease if the owner is back. `lease` returns the
-    /// end of the new lease, or None to keep the current one.
+    /// cause and the end of the new lease, or None to keep the current one.
     ///
     /// Also marks the replica for the journal, because whether it is saved depends on whether its
     /// owner is alive.
@@ -272,7 +259,7 @@ impl Distro {
         now: Tick,
         number: RecordNo,
         cluster: &Cluster,
-        lease: impl FnOnce(&Self, &PublicationRecord) -> Option<Tick>,
+        lease: impl FnOnce(&Self, &PublicationRecord) -> Option<(LeaseCause, Tick)>,
     ) {
         let record = self.records.get(number);
         let is_tombstone = record.location.is_none();
@@ -296,8 +283,8 @@ impl Distro {
             }
         } else if is_alive {
             self.orphans.remove(number);
-        } else if let Some(end) = lease(self, record) {
-            self.orphans.add(number, Lease::default(), end);
+        } else if let Some((cause, end)) = lease(self, record) {
+            self.start_lease(number, cause, end);
         }
     }
 
@@ -309,9 +296,10 @@ impl Distro {
             return;
         };
         let end = now + self.remaining_lease(state);
-        if self.orphans.due(number).is_some_and(|due| due < end) {
-            let closed = self.orphans.remove(number).and_then(|lease| lease.closed);
-            self.orphans.add(number, Lease::new(closed), end);
+        if let Some(lease) = self.orphans.get(number)
+            && self.orphans.due(number).is_some_and(|due| due < end)
+        {
+            self.start_lease(number, lease.cause, end);
             self.records.dirty.mark(number);
         }
     }
@@ -406,7 +394,7 @@ impl Distro {
             if removed_instances >= limits::SYNC_INSTANCES {
                 break;
             }
-            let Some((number, mut lease)) = self.orphans.pop_due(now) else {
+            let Some((number, lease)) = self.orphans.pop_due(now) else {
                 break;
             };
 
@@ -420,19 +408,24 @@ impl Distro {
                 continue;
             }
 
-            // Wait longer if the client may have moved to a member that is unreachable from here,
-            // but at most for a second lease.
-            let leases = if lease.closed.is_some() {
-                &self.leases.reconnect
-            } else {
-                &self.leases.node
+            // The reasons for an extension can end at any time, so check it again soon.
+            let sdk = registry.client(client).attributes().sdk();
+            let length = self.leases.length(
+                lease
+                    .cause
+                    .close_reason()
+                    .map_or(lease.cause, LeaseCause::Closed),
+                sdk,
+            );
+            let next_check = now + limits::REPAIR_MILLIS;
+            let doubts = Doubts {
+                member_missed_until: members
+                    .may_have_successor(now, owner, length)
+                    .then(|| self.lease_time(next_check)),
+                ..self.evacuation_doubts(record, &lease, registry)
             };
-            let length = leases.of(registry.client(client).attributes().sdk());
-            let may_have_moved =
-                lease.extended < length && members.may_have_successor(now, owner, length);
-            if may_have_moved || self.may_be_evacuated(now, record, &lease, registry) {
-                lease.extended += limits::REPAIR_MILLIS;
-                self.orphans.add(number, lease, now + limits::REPAIR_MILLIS);
+            if self.leases.lease_end(lease, sdk, doubts) > self.lease_time(now) {
+                self.orphans.add(number, lease, next_check);
                 continue;
             }
 
@@ -440,7 +433,7 @@ impl Distro {
             if let Some(publisher) = registry.publisher(service, client) {
                 removed_instances += publisher.instances().len();
             }
-            let cause = lease.cause(owner);
+            let cause = lease.cause.expiry(owner);
             let id = self.end_lease(now, number, cause.clone().into(), members);
             actions.push(LeaseAction::Gone(id, cause));
         }
@@ -451,46 +444,28 @@ impl Distro {
         self.last_evacuating.is_some_and(|at| now < at + within)
     }
 
-    /// Whether an evacuation may have sent the client of `record` across the cut. Its publication
-    /// then stays as long as those of the members over there, unless its successor is known.
-    fn may_be_evacuated(
+    /// What an evacuation means for the lease of `record`.
+    fn evacuation_doubts(
         &self,
-        now: Tick,
         record: &PublicationRecord,
         lease: &Lease,
         registry: &Registry,
-    ) -> bool {
-        // A replica may not say why its connection ended.
-        let may_have_moved =
-            record.owner().is_detached() && matches!(lease.closed, None | Some(CloseReason::Moved));
-        let Some((service, client)) = record.location.filter(|_| may_have_moved) else {
-            return false;
+    ) -> Doubts {
+        let lacks_successor = || {
+            let (service, client) = record.location?;
+            let publisher = registry.publisher(service, client)?;
+            Some(Self::find_successor(service, &publisher, registry).is_none())
         };
-        let sdk = registry.client(client).attributes().sdk();
-
-        // Another node that was cut off too may have moved the client again at the last moment.
-        let settle = match lease.closed {
-            Some(_) => self.leases.reconnect.of(sdk).max(SETTLE_MILLIS),
-            None => SETTLE_MILLIS,
-        };
-        let is_awaited = self
-            .awaited_until(record, lease, registry)
-            .is_some_and(|end| now < end);
-        if !is_awaited && !self.was_evacuating(now, settle) {
-            return false;
+        let last_evacuating = self
+            .last_evacuating
+            .filter(|_| lacks_successor() == Some(true));
+        Doubts {
+            member_missed_until: None,
+            evacuated_until: last_evacuating.map(|at| self.lease_time(at)),
+            awaited_until: self
+                .awaited_until(record, lease, registry)
+                .map(|at| self.lease_time(at)),
         }
-
-        let limit = match sdk {
-            Sdk::Rust => EVACUATED_RUST_MILLIS,
-            _ => ALONE_MILLIS,
-        };
-        if lease.extended >= limit {
-            return false;
-        }
-
-        registry
-            .publisher(service, client)
-            .is_some_and(|publisher| Self::find_successor(service, &publisher, registry).is_none())
     }
 
     /// When the oldest tombstone may be forgotten. That is earlier while all members reach each

@@ -272,7 +272,7 @@ impl Distro {
             tombstone.cause.clone()
         } else if let Some(lease) = self.orphans.get(number) {
             // The receiver needs this cause when the lease ends there.
-            lease.closed.map(Cause::ReconnectLeaseOver)
+            lease.cause.close_reason().map(Cause::ReconnectLeaseOver)
         } else {
             self.silence(now, number).map(Cause::Silence)
         };

@@ -219,53 +219,32 @@ impl Beats {
             let instance = &publisher.instances()[0];
             // Silence counts only from when this node could receive heartbeats again.
             let last = beating.last.max(self.restarted);
-            let (unhealthy_after, removed_after) = timeouts(instance);
-
-            // A series of faults must not restart the timeouts and the lease for ever.
             let is_overdue = now >= deadline(instance, beating.last);
-            let unheard = unheard_for((service, client), is_overdue.then_some(last));
-            let silence = now.since(last).max(unheard.saturating_sub(restart_window));
-            let window_left = restart_window.saturating_sub(unheard.saturating_sub(silence));
-            let lease = self
-                .hold_lease
-                .min(window_left.saturating_add(unhealthy_after));
-            // Silence from before `last` brings the deadlines forward.
-            let earlier = |at: Tick| Tick(at.0.saturating_sub(silence - now.since(last)));
-
-            // The heartbeat may be stuck at a member that does not answer. Then the instance is
-            // held: it stays healthy beyond its timeout, until the lease ends.
-            let is_held = (unhealthy_after..lease).contains(&silence)
-                && self.may_wait_at_silent_member(instance, last);
-
-            // The heartbeat may also be queued at this node. It waits twice: once for its
-            // connection, and once for the request itself.
-            let timeout = earlier(deadline(instance, last));
-            let queued_until = timeout + 2 * self.queue_delay;
-            let may_be_queued = (timeout..queued_until).contains(&now);
-
-            let next_check = if is_held {
-                if !beating.is_held {
-                    beating.is_held = true;
-                    silent.push((service, client, silence, Silence::Held(lease - silence)));
-                }
-                // Not later than the timeout of a heartbeat that arrives now.
-                (last + lease).min(now + unhealthy_after)
-            } else if may_be_queued {
-                // Wait for the queue, but again not beyond the timeout of a new heartbeat.
-                queued_until.min(now + unhealthy_after.min(removed_after))
-            } else if silence >= removed_after {
-                self.counts.removed += 1;
-                silent.push((service, client, silence, Silence::Removed));
-                continue;
-            } else if instance.healthy && silence >= unhealthy_after {
-                self.counts.unhealthy += 1;
-                silent.push((service, client, silence, Silence::Unhealthy));
-                earlier(last + removed_after)
-            } else {
-                // No timeout has passed, usually because a heartbeat came after the timer was set.
-                timeout
+            let may_wait = self.may_wait_at_silent_member(instance, last);
+            let facts = SilenceFacts {
+                last,
+                unheard: unheard_for((service, client), is_overdue.then_some(last)),
+                restart_window,
+                lease: may_wait.then_some(self.hold_lease),
+                queue_delay: self.queue_delay,
             };
-            self.beating.add((service, client), beating, next_check);
+
+            let verdict = judge_silence(now, instance, facts);
+            if let Some(outcome) = verdict.outcome {
+                let is_held = matches!(outcome, Silence::Held(_));
+                // A hold is checked many times, but reported once.
+                if !(is_held && beating.is_held) {
+                    silent.push((service, client, verdict.silence, outcome));
+                }
+                match outcome {
+                    Silence::Held(_) => beating.is_held = true,
+                    Silence::Unhealthy => self.counts.unhealthy += 1,
+                    Silence::Removed => self.counts.removed += 1,
+                }
+            }
+            if let Some(next_check) = verdict.next_check {
+                self.beating.add((service, client), beating, next_check);
+            }
         }
         silent
     }
@@ -292,6 +271,80 @@ impl Beats {
             );
         }
         self.beating.assert_invariants();
+    }
+}
+
+/// What a node knows about the missing heartbeats of an instance. Durations are in milliseconds.
+#[derive(Clone, Copy, Debug)]
+struct SilenceFacts {
+    /// The last heartbeat, or the last restart of the timeouts if that is later.
+    last: Tick,
+    /// For how long no owner has heard the client.
+    unheard: Millis,
+    /// For how much of that time restarts of the timeouts count.
+    restart_window: Millis,
+    /// The heartbeat lease, if the next heartbeat may be waiting at a silent member.
+    lease: Option<Millis>,
+    /// How long a heartbeat that has arrived may wait until the node reads it.
+    queue_delay: Millis,
+}
+
+/// The result of [`judge_silence`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+struct SilenceVerdict {
+    /// The milliseconds of silence that count against the timeouts.
+    silence: Millis,
+    /// What happens to the instance now, if anything.
+    outcome: Option<Silence>,
+    /// When to judge the instance again. `None` if it is removed.
+    next_check: Option<Tick>,
+}
+
+/// Decides what the silence of an instance means at `now`, and when that can change.
+fn judge_silence(now: Tick, instance: &Instance, facts: SilenceFacts) -> SilenceVerdict {
+    let SilenceFacts {
+        last,
+        unheard,
+        restart_window,
+        ..
+    } = facts;
+    let (unhealthy_after, removed_after) = timeouts(instance);
+
+    // A series of faults must not restart the timeouts and the lease for ever.
+    let silence = now.since(last).max(unheard.saturating_sub(restart_window));
+    let window_left = restart_window.saturating_sub(unheard.saturating_sub(silence));
+    let longest_lease = window_left.saturating_add(unhealthy_after);
+    let lease = facts.lease.unwrap_or(0).min(longest_lease);
+    // Silence from before `last` brings the deadlines forward.
+    let earlier = |at: Tick| Tick(at.0.saturating_sub(silence - now.since(last)));
+
+    // A heartbeat that is queued at this node waits twice: once for its connection, and once for
+    // the request itself.
+    let timeout = earlier(deadline(instance, last));
+    let queued_until = timeout + 2 * facts.queue_delay;
+
+    let (outcome, next_check) = if (unhealthy_after..lease).contains(&silence) {
+        // The next check is not later than the timeout of a heartbeat that arrives now.
+        let next_check = (last + lease).min(now + unhealthy_after);
+        (Some(Silence::Held(lease - silence)), Some(next_check))
+    } else if (timeout..queued_until).contains(&now) {
+        // Wait for the queue, but again not beyond the timeout of a new heartbeat.
+        let next_check = queued_until.min(now + unhealthy_after.min(removed_after));
+        (None, Some(next_check))
+    } else if silence >= removed_after {
+        (Some(Silence::Removed), None)
+    } else if instance.healthy && silence >= unhealthy_after {
+        let removal = earlier(last + removed_after);
+        (Some(Silence::Unhealthy), Some(removal))
+    } else {
+        // No timeout has passed, usually because a heartbeat came after the timer was set.
+        (None, Some(timeout))
+    };
+
+    SilenceVerdict {
+        silence,
+        outcome,
+        next_check,
     }
 }
 

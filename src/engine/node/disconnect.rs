@@ -8,7 +8,7 @@ use roster_model::{
 use roster_wire::peer::{Message, Phase};
 
 use crate::{
-    distro::ClientHold,
+    distro::{ClientHold, LeaseCause},
     membership::Peer,
     node::{Node, proxy_outage::Provider},
     registry::{ClientNo, Publisher, Registry},
@@ -104,16 +104,15 @@ impl Node {
         // before they close the last one, and a silent client may have left long ago.
         let one_lease_ago = Tick(now.0.saturating_sub(leases.node.of(sdk)));
         let earliest_move = client.since.max(one_lease_ago);
-        // An evacuated client may try several nodes, like one whose node has died.
-        let lease = if reason == CloseReason::Moved && self.evacuator.is_evacuating() {
-            leases.node.of(sdk)
+        let cause = if reason == CloseReason::Moved && self.evacuator.is_evacuating() {
+            LeaseCause::Evacuated
         } else {
-            leases.reconnect.of(sdk)
+            LeaseCause::Closed(reason)
         };
         Some(ClientHold {
             since: self.steady_time(earliest_move),
-            until: now + lease,
-            closed: Some(reason),
+            until: now + leases.length(cause, sdk),
+            cause,
         })
     }
 

@@ -42,7 +42,7 @@ pub use publish::{Write, WriteOperation};
 pub use reader::{ListSnapshot, Namespaces, Reader};
 use roster_model::{
     Cause, ClientId, ClusterVersion, HybridClock, HybridTime, Incarnation, Millis, NodeId, Now,
-    Sdk, SharedClock, SteadyTime, Tick, Version, WatchedName, limits,
+    SharedClock, SteadyTime, Tick, Version, WatchedName, limits,
 };
 use strum::{IntoDiscriminant as _, VariantNames as _};
 
@@ -94,7 +94,7 @@ impl NodeSettings {
         },
         leases: LeaseSettings::DEFAULT,
         // A shorter wait would leave out clients that may still come back.
-        loading_limit: LeaseSettings::DEFAULT.node.of(Sdk::Python),
+        loading_limit: LeaseSettings::DEFAULT.node.longest(),
         trace: false,
     };
 }

@@ -15,7 +15,7 @@ use roster_model::{ClientId, Millis, Now, Tick, limits};
 use roster_wire::peer::Phase;
 
 use crate::{
-    distro::ClientHold,
+    distro::{ClientHold, LeaseCause},
     node::{Node, Output},
     registry::ClientNo,
 };
@@ -171,13 +171,13 @@ impl Node {
     /// last long pause of this node. It counts from when the first clients may have left, not from
     /// now, so it may already be over.
     pub(super) fn hold_after_pause(&self, client: ClientNo) -> ClientHold {
-        let lease = self
-            .distro
-            .node_lease(self.registry.client(client).attributes());
+        let cause = LeaseCause::NodePaused;
+        let sdk = self.registry.client(client).attributes().sdk();
+        let lease = self.distro.leases.length(cause, sdk);
         ClientHold {
             since: self.steady_time(self.pause.began),
             until: self.pause.began + limits::ABANDONED_MILLIS + lease,
-            closed: None,
+            cause,
         }
     }
 }

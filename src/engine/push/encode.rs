@@ -427,7 +427,7 @@ impl PushEngine {
 
             // Near the limit, the rest of the message around the hosts counts too.
             let key = &registry.service(service).key;
-            let limit = subscription.client.attributes().message_limit();
+            let limit = subscription.client.attributes().profile().message_limit;
             if fits && bytes > limit / 2 {
                 fits = bytes <= room_for_hosts(key, &subscription.subscriber.clusters, limit);
             }

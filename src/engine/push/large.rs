@@ -51,7 +51,7 @@ impl LargeList {
             // A client that polls reads lists of any length.
             let polls_over_http = || subscription.client.id.is_address();
             let Attributes { agent, .. } = subscription.client.attributes();
-            let limit = subscription.client.attributes().message_limit();
+            let limit = subscription.client.attributes().profile().message_limit;
             if self.bytes > limit / 2 && !polls_over_http() {
                 outgrown
                     .entry(agent.clone())
@@ -97,7 +97,7 @@ impl LargeLists {
         bytes: usize,
         registry: &Registry,
     ) -> Option<LargeList> {
-        let limit = subscription.client.attributes().message_limit();
+        let limit = subscription.client.attributes().profile().message_limit;
         let mut should_warn = false;
         for threshold in [limit / 2, limit] {
             if bytes <= threshold {

@@ -43,7 +43,7 @@ pub use login::ConnectionLogin;
 pub use outbound::{Outbound, OutboundBody};
 use parking_lot::{Mutex, MutexGuard};
 pub use push_log::log_push;
-use roster_model::{Attributes, ClientId, CloseReason, Millis, Recipient, Sdk, Tick};
+use roster_model::{Attributes, ClientId, CloseReason, Millis, Recipient, SdkProfile, Tick};
 use roster_wire::Compression;
 pub use table::{ConnectionSettings, Connections, Limits, SetupError, TransportGuard};
 use tokio::sync::Notify;
@@ -170,8 +170,9 @@ impl Connection {
         }
 
         let was_node_late = self.load().was_late(now);
-        // Known SDKs send health checks while idle. The silence of other clients proves nothing.
-        let has_network_stalled = self.activity.has_stalled(now) && client.sdk() != Sdk::Other;
+        // The silence of a client that sends no health checks proves nothing.
+        let has_network_stalled =
+            self.activity.has_stalled(now) && client.profile().sends_health_checks;
         if was_node_late || has_network_stalled {
             return CloseReason::Stalled;
         }
@@ -193,11 +194,12 @@ impl Connection {
         Some(client.clone())
     }
 
-    /// Whether the connection is set up by an SDK that reliably answers detection requests.
-    fn answers_detection(&self) -> bool {
+    /// How the SDK of the client behaves. Unless the connection is set up, this is the profile of
+    /// an unknown SDK.
+    pub fn profile(&self) -> &'static SdkProfile {
         match &*self.phase.lock() {
-            ConnectionPhase::Registered { client, .. } => client.answers_detection(),
-            ConnectionPhase::New | ConnectionPhase::Closed(_) => false,
+            ConnectionPhase::Registered { client, .. } => client.profile(),
+            ConnectionPhase::New | ConnectionPhase::Closed(_) => SdkProfile::of(""),
         }
     }
 
@@ -239,12 +241,7 @@ impl Connection {
     /// The size of the largest gRPC message that the client accepts, in bytes. Unless the
     /// connection is set up, this is the limit for an unknown SDK.
     pub fn message_limit(&self) -> usize {
-        match &*self.phase.lock() {
-            ConnectionPhase::Registered { client, .. } => client.message_limit(),
-            ConnectionPhase::New | ConnectionPhase::Closed(_) => {
-                Attributes::default().message_limit()
-            }
-        }
+        self.profile().message_limit
     }
 
     /// The compression that the client accepts on its stream of pushes. None unless the connection

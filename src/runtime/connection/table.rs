@@ -19,7 +19,7 @@ use roster_engine::{
     push::Push,
     registry::ListenerTable,
 };
-use roster_model::{ClientId, CloseReason, ConfigKey, Millis, Sdk, ServiceKey, Tick};
+use roster_model::{ClientId, CloseReason, ConfigKey, Millis, MoveMethod, ServiceKey, Tick};
 use roster_wire as wire;
 use thiserror::Error;
 use tokio::sync::Notify;
@@ -414,12 +414,11 @@ impl Connections {
                 .handle(Input::Disconnect(connection.id.clone(), reason));
             debug_assert!(gone.is_ok(), "the node never refuses a disconnect");
 
-            // After an error SDKs reconnect at once. The Python SDK ignores a stream that ends
-            // without an error, and the C# SDK fails after an error.
-            let error = match client.sdk() {
-                Sdk::CSharp => None,
-                _ => Some(Status::unavailable("connection closed by server")),
-            };
+            // An error is the better end, because the Python SDK ignores a normal one.
+            let error = client
+                .profile()
+                .handles_stream_errors
+                .then(|| Status::unavailable("connection closed by server"));
             outbound.end(error);
         }
         connection.changed.notify_waiters();
@@ -560,7 +559,10 @@ impl Connections {
             (self.runtime.clock().tick() + RESET_MILLIS).0,
             Ordering::Relaxed,
         );
-        let target = target.or((Sdk::of(&connection.agent()) == Sdk::Go).then_some(NEXT_SERVER));
+        let target = target.or(connection
+            .profile()
+            .needs_reset_target
+            .then_some(NEXT_SERVER));
         let body = wire::connect_reset(self.next_request_id(), target, connection.id.as_str());
         self.send(&connection, &outbound, "ConnectResetRequest", body);
         true
@@ -585,14 +587,18 @@ impl Connections {
             return;
         }
 
-        if connection
+        // A watcher has no SDK, and knows no `ConnectResetRequest`.
+        let method = connection
             .attributes()
-            .is_none_or(|client| client.moves_when_closed())
-        {
-            self.close(&connection, CloseReason::Moved);
-        } else if self.reset(id, None) {
-            let until = self.runtime.clock().tick() + EVACUATION_MILLIS;
-            connection.reset_until.store(until.0, Ordering::Relaxed);
+            .map_or(Some(MoveMethod::Close), |client| client.profile().moves_by);
+        match method {
+            Some(MoveMethod::Close) => self.close(&connection, CloseReason::Moved),
+            Some(MoveMethod::Reset) => {
+                self.reset(id, None);
+                let until = self.runtime.clock().tick() + EVACUATION_MILLIS;
+                connection.reset_until.store(until.0, Ordering::Relaxed);
+            }
+            None => tracing::debug!(connection = %id, "not moved: its SDK cannot move"),
         }
     }
 
@@ -600,9 +606,10 @@ impl Connections {
     /// for them. They get the `targets` in turn, each a host and its main port, or choose by
     /// themselves if there are none.
     ///
-    /// SDKs that ignore such requests are skipped, unless `count` is 0. Clients that were asked
-    /// before come last. Otherwise the choice is random, because those that cannot move are often
-    /// all of the same age. A client is left alone unless it `can_log_in` again.
+    /// Only SDKs that are known to move cleanly are asked. If `count` is 0, unknown clients are
+    /// asked too. Clients that were asked before come last. Otherwise the choice is random, because
+    /// those that cannot move are often all of the same age. A client is left alone unless it
+    /// `can_log_in` again.
     pub fn reset_surplus(
         &self,
         count: usize,
@@ -612,7 +619,10 @@ impl Connections {
         let mut all = self.all();
         let mut targets = targets.iter().copied().cycle();
         let surplus = all.len().saturating_sub(count);
-        all.retain(|connection| count == 0 || Sdk::of(&connection.agent()).obeys_resets());
+        all.retain(|connection| {
+            let sdk = connection.profile();
+            sdk.resets_cleanly || (count == 0 && sdk.moves_by == Some(MoveMethod::Reset))
+        });
         all.retain(|connection| can_log_in(connection));
         let random = RandomState::new();
         // Clients that did not obey the last time come after all others.
@@ -711,7 +721,7 @@ impl Connections {
         for connection in silent {
             let last_message = connection.activity.last_message();
             if detector.is_overdue(now, last_message)
-                && connection.answers_detection()
+                && connection.profile().answers_detection
                 && views.count_publications(&connection.id) > 0
             {
                 let host = connection.recipient().address;

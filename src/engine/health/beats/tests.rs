@@ -87,6 +87,54 @@ impl Scene {
 }
 
 #[test]
+fn a_lease_a_queue_and_earlier_silence_move_the_timeouts() {
+    let calm = SilenceFacts {
+        last: Tick(100_000),
+        unheard: 0,
+        restart_window: 115_000,
+        lease: None,
+        queue_delay: 0,
+    };
+    let held = SilenceFacts {
+        lease: Some(65_000),
+        ..calm
+    };
+    let queued = SilenceFacts {
+        queue_delay: 1_000,
+        ..calm
+    };
+    let long_unheard = SilenceFacts {
+        unheard: 135_000,
+        ..held
+    };
+
+    for (facts, now, outcome, next_check) in [
+        (calm, 114_999, None, Some(115_000)),
+        (calm, 115_000, Some(Silence::Unhealthy), Some(130_000)),
+        (calm, 130_000, Some(Silence::Removed), None),
+        (held, 115_000, Some(Silence::Held(50_000)), Some(130_000)),
+        (held, 160_000, Some(Silence::Held(5_000)), Some(165_000)),
+        (held, 165_000, Some(Silence::Removed), None),
+        (queued, 115_000, None, Some(117_000)),
+        (queued, 117_000, Some(Silence::Unhealthy), Some(130_000)),
+        (
+            long_unheard,
+            100_000,
+            Some(Silence::Unhealthy),
+            Some(110_000),
+        ),
+    ] {
+        let verdict = judge_silence(Tick(now), &Instance::default(), facts);
+        let expected = (outcome, next_check.map(Tick));
+        assert_eq!(
+            (verdict.outcome, verdict.next_check),
+            expected,
+            "{facts:?} at {now}"
+        );
+    }
+}
+
+#[test]
 fn heartbeat_timeouts_end_exactly_on_time() {
     let mut scene = Scene::new();
     scene.watch(80, &[]);
