@@ -10,7 +10,9 @@ use crate::support::{
     eventually, same_state,
 };
 
+const CSHARP: &str = "Nacos-CSharp-Client:v1.3.10";
 const JAVA: &str = "Nacos-Java-Client:v2.5.1";
+const PYTHON: &str = "Nacos-Python-Client:v3.2.0";
 const RUST: &str = "Nacos-Rust-Client:0.8.3";
 
 /// Sends a full heartbeat for port 3, and returns the status.
@@ -26,14 +28,18 @@ async fn beat(node: &Node, agent: &str) -> u16 {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn each_kind_of_client_is_sent_away_and_served_if_it_returns() {
+async fn each_client_that_moves_reliably_is_sent_away_and_served_if_it_returns() {
     let (cluster, links) = Cluster::start_linked().await;
     same_state(&cluster.all(), DEADLINE).await;
     let node = &cluster.nodes[0];
     let java = node.connect(JAVA).await;
     java.register("orders", 1).await;
+    let python = node.connect(PYTHON).await;
+    python.register("orders", 2).await;
+    let csharp = node.connect(CSHARP).await;
+    csharp.register("users", 1).await;
     let rust = node.connect(RUST).await;
-    rust.register("orders", 2).await;
+    rust.register("users", 2).await;
     let watch = Watch::open(node.launch.port, "", "").await;
 
     let around = [(0, 1), (1, 0), (0, 2), (2, 0)];
@@ -47,7 +53,9 @@ async fn each_kind_of_client_is_sent_away_and_served_if_it_returns() {
     wait_for_end(watch).await;
     eventually("Java is asked to move", async || java.is_redirected()).await;
     assert!(is_connected(&java).await);
-    assert!(!is_connected(&rust).await);
+    assert!(!is_connected(&python).await);
+    assert!(!is_connected(&csharp).await && !csharp.is_redirected());
+    assert!(is_connected(&rust).await && !rust.is_redirected());
     assert!(is_degraded(node).await);
     drop(java);
 

@@ -54,11 +54,15 @@ class Observer:
         self.observe(fault(node), affected, witness, **options)
         return {provider.sdk for provider in affected}
 
-    def observe(self, fault, affected, witness, *, kills=True, at_least=0):
+    def observe(self, fault, affected, witness, *, kills=True, at_least=0, staying=()):
         """Holds the fault until the affected providers have moved, and for `at_least` seconds.
 
         With `kills`, some of them die during the fault, and must leave the list of `witness`.
+        The SDKs in `staying` do not leave a node that is cut off. Their affected providers may be
+        missing until the fault ends, and their subscribers may lack providers over HTTP.
         """
+        stranded = [provider for provider in affected if provider.sdk in staying]
+        affected = [provider for provider in affected if provider not in stranded]
         victims = self._choose_victims(affected) if kills else []
         survivors = [provider for provider in affected if provider not in victims]
         moving = [provider for provider in survivors if not provider.sdk.http]
@@ -71,10 +75,13 @@ class Observer:
             lists = self._poll(witness, victims, moving, old_connections, began, at_least)
 
         # The lists that are pushed during the repair count too, but the new providers do not.
-        living = list(self.installation.providers)
+        living = [each for each in self.installation.providers if each not in stranded]
         self.installation.fill_up()
-        for subscriber in self.installation.subscribers:
-            lists += pushed_lists(subscriber, since=began)
+        over_http = {provider.address for provider in living if provider.sdk.http}
+        subscribers = zip(self.installation.sdks, self.installation.subscribers, strict=True)
+        for sdk, subscriber in subscribers:
+            excused = over_http if sdk in staying else set()
+            lists += [listed | excused for listed in pushed_lists(subscriber, since=began)]
         self._record_missing(living, lists)
 
     def kill_provider(self, sdk):

@@ -17,6 +17,8 @@ from harness.stage import Stage
 
 SDKS = [PYTHON, JAVA_2, GO, JAVA_3, JAVA_1, RUST]
 OBEY_RESETS = (JAVA_2, JAVA_3, GO)
+# A node that is cut off does not send these away, so the other nodes lose them until the cut ends.
+NOT_EVACUATED = (RUST,)
 # Seconds that a node stays silent at least, so that the requests of Java 1.4 time out.
 SILENCE = 60
 # Seconds that a dead provider may stay listed during a fault: 28 s until the node notices dropped
@@ -148,14 +150,10 @@ def test_provider_kill(installation, observer, subtests):
     check_measurements(observer, subtests, leases)
 
 
-# The tests with an evacuation come last, because its longer leases outlast the test. For example,
-# a Rust client that was moved has 100 s after the restart of a member, even if it is killed then.
-
-
 @changes_firewall
 def test_long_cut(installation, observer, subtests):
     fault = partial(injection.cut_off, nodes=installation.nodes)
-    observer.hit_each_sdk(fault, at_least=LONG_CUT)
+    observer.hit_each_sdk(fault, at_least=LONG_CUT, staying=NOT_EVACUATED)
     check_measurements(observer, subtests)
 
 
@@ -174,12 +172,13 @@ def test_all_cut(installation, observer, subtests):
 def test_last_survivor(installation, observer, subtests, loss):
     survivor, *others = installation.nodes
     fault = injection.together(*(loss(node) for node in others))
-    returning = list(installation.providers)
     if loss is injection.powered_off and not installation.proxy:
-        # This SDK waits minutes for each silent machine. If the survivor has sent it there, it must
-        # stay listed all the same. The clients of the lost nodes only have their node lease.
+        # This SDK waits minutes for each silent machine, which is longer than its node lease.
         installation.gather(RUST, survivor)
-        returning = [provider for provider in returning if provider.sdk is not RUST]
+
+    # The survivor does not send these away, so they keep their connections.
+    staying = [each for each in installation.providers_at(survivor) if each.sdk in NOT_EVACUATED]
+    returning = [provider for provider in installation.providers if provider not in staying]
     observer.observe(fault, returning, survivor, kills=False, at_least=LONG_CUT)
     check_measurements(observer, subtests)
 

@@ -174,7 +174,8 @@ async fn a_single_node_is_listed_as_the_whole_cluster() {
 #[tokio::test]
 async fn clients_above_a_limit_are_sent_to_another_node() {
     let node = Node::start().await;
-    let sessions = [Session::connect(&node).await, Session::connect(&node).await];
+    let java = async || Session::of_sdk(&node, "Nacos-Java-Client:v2.5.1").await;
+    let sessions = [java().await, java().await];
     let reload = "/nacos/v3/admin/core/loader/reloadCurrent?count=1&redirectAddress=10.0.0.9:8848";
     node.ok("POST", reload).await;
     node.until(|_| sessions.iter().any(|session| reset_to(session).is_some()))
@@ -191,11 +192,36 @@ async fn clients_above_a_limit_are_sent_to_another_node() {
     node.stop().await;
 }
 
+#[tokio::test]
+async fn only_clients_that_move_cleanly_are_rebalanced() {
+    let node = Node::start().await;
+    let mut sessions = Vec::new();
+    for sdk in ["Java", "Go", "CSharp", "Python", "Unknown"] {
+        sessions.push(Session::of_sdk(&node, &format!("Nacos-{sdk}-Client:v3.2.0")).await);
+    }
+
+    // An operator who empties the node also moves the clients about which nothing is known.
+    for (count, target, expected) in [
+        (1, "10.0.0.1", [true, true, false, false, false]),
+        (0, "10.0.0.2", [true, true, false, false, true]),
+    ] {
+        let reload = format!(
+            "/nacos/v3/admin/core/loader/reloadCurrent?count={count}&redirectAddress={target}:8848"
+        );
+        node.ok("POST", &reload).await;
+
+        let is_asked = |session: &Session| reset_to(session) == Some(json!(target));
+        node.until(|_| sessions.iter().map(is_asked).eq(expected))
+            .await;
+    }
+    node.stop().await;
+}
+
 /// The address in the last request to connect to another node.
 fn reset_to(session: &Session) -> Option<Value> {
     let all = session.stream.received();
     all.iter()
-        .find(|message| message.kind == "ConnectResetRequest")
+        .rfind(|message| message.kind == "ConnectResetRequest")
         .map(|message| message.body["serverIp"].clone())
 }
 

@@ -1,5 +1,5 @@
 //! Tests of the checkers: each deadline fails if nodes miss it by a few seconds, and an excuse
-//! covers its own case but not a similar one.
+//! does not cover a case that is only similar to its own.
 
 use crate::{
     client::Kind,
@@ -14,7 +14,7 @@ use crate::{
 };
 
 /// When the first fault begins. Python registers again at 30 s, and then not before 60 s.
-const START: Micros = 31 * SECOND;
+pub const START: Micros = 31 * SECOND;
 const LONG: Micros = 60 * SECOND;
 
 /// A plan with three hosts and one provider, and the host to which the provider connects.
@@ -106,18 +106,6 @@ fn a_lease_for_a_single_killed_provider_fails() {
     fault(&mut plan, START, 0, Fault::ProxyRestart);
     act(&mut plan, START, 0, Act::Die);
     assert_found(&plan, DeliberateBug::HoldsLoneResets, "ghosts");
-}
-
-#[test]
-fn a_silent_member_excuses_a_longer_lease() {
-    let (mut plan, host) = one_provider(Kind::Java);
-    act(&mut plan, START, 0, Act::Move);
-    act(&mut plan, START, 0, Act::Die);
-    let crash = Fault::Crash {
-        host: (host + 1) % 3,
-    };
-    fault(&mut plan, START + 7 * SECOND, LONG - 7 * SECOND, crash);
-    assert_excused(&plan, Excuse::LeaseExtended);
 }
 
 /// A provider leaves a paused node, which keeps its session. Then only its new connection is reset.

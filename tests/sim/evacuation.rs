@@ -6,6 +6,7 @@ use roster_engine_test_support::few_or_all;
 
 use crate::{
     client::{Kind, Route},
+    controls::one_provider,
     deliberate_bug::DeliberateBug,
     event::{Micros, SECOND},
     number,
@@ -19,9 +20,12 @@ const START: Micros = 31 * SECOND;
 /// Longer than each lease, and shorter than a node without a quorum keeps instances.
 const LONG: Micros = 100 * SECOND;
 
-/// One or two providers of each SDK, and one more that begins only if a test says so.
+/// One or two providers of each SDK that is evacuated, and one more that begins only if a test says
+/// so.
 fn providers(seed: u64, hosts: usize, lasts: Micros) -> Plan {
-    let mut plan = short_plan(seed, hosts, &Kind::SDKS.repeat(few_or_all(1, 2)));
+    let mut kinds = Kind::SDKS.repeat(few_or_all(1, 2));
+    kinds.retain(|kind| kind.is_evacuated());
+    let mut plan = short_plan(seed, hosts, &kinds);
     for client in 0..plan.clients.len() {
         publish(&mut plan, FAULTS_FROM, client);
     }
@@ -102,6 +106,22 @@ fn providers_are_missing_without_the_evacuation() {
     split(1, LONG)(&mut plan);
     let mut world = World::new(&plan).with_bug(DeliberateBug::KeepsItsClients);
     assert!(!lists_all(&mut world, 1..3, START));
+}
+
+#[test]
+fn a_rust_provider_stays_at_its_node_and_is_missing_elsewhere_until_the_cut_ends() {
+    let (mut plan, host) = one_provider(Kind::Rust);
+    split(1 << host, 60 * SECOND)(&mut plan);
+    let mut world = World::new(&plan);
+
+    for (seconds, elsewhere) in [(41, 1), (45, 0), (59, 0), (68, 1)] {
+        world.run_until(START + seconds * SECOND);
+        assert_eq!(world.failure, None);
+        assert_eq!(world.clients[0].host(), Some(host));
+
+        let listed = [host, (host + 1) % 3].map(|host| world.hosts[host].view(0).len());
+        assert_eq!(listed, [1, elsewhere], "after {seconds} s");
+    }
 }
 
 #[test]

@@ -1,7 +1,8 @@
 //! The reasons for which a checker accepts what would otherwise be a violation.
 //!
 //! An excuse that is too wide hides bugs, so each use is counted. A checker first finds something
-//! wrong, such as a missing instance, and only then asks for an excuse.
+//! wrong, such as a missing instance, and only then asks for an excuse. Each excuse needs a control
+//! in `needed_excuses.rs`.
 
 use std::{collections::BTreeMap, fmt};
 
@@ -34,10 +35,6 @@ pub enum Excuse {
     NotYetStored,
     /// The only disk with the instance was lost.
     DiskLost,
-    /// The node was down for so long that it need not restore its instances.
-    ReturnedLate,
-    /// A node was removed from the members.
-    MemberRemoved,
     /// An HTTP client has not had the time to register again since the last fault or change.
     HttpClientUnsettled,
     /// An imported instance left and returned, and its removal may have arrived last.
@@ -46,20 +43,14 @@ pub enum Excuse {
     ImportDuringFault,
 
     // A dead instance is listed.
-    /// The owner has restarted, and knows the time of its death only from its journal.
-    JournalPeriod,
-    /// The owner was paused, and keeps the instance until it has caught up with the others.
-    CatchingUp,
     /// The client may be at a member that the node does not hear, which doubles the lease.
     LeaseExtended,
     /// Another fault has delayed the start of the lease, or has stopped its clock.
     LeaseBeganLate,
     /// No majority can confirm the death of the owner.
     NoQuorum,
-    /// The node is cut off, and cannot see whether a client that left has reached the others.
+    /// The client has left a node that was cut off, which cannot see whether it reached the others.
     Evacuated,
-    /// A Rust client that a cut-off node sent away may still wait for a machine that has restarted.
-    AwaitsRestartedMachine,
     /// A member was silent or most were down, and the heartbeats of a client may have gone there.
     HeartbeatLease,
     /// A node without a quorum takes an HTTP client over after 3 minutes, and then still gives it
@@ -85,8 +76,6 @@ pub enum Excuse {
     SharedAddress,
     /// A node has forgotten a removal, and now has another version of that removal.
     ForgottenRemoval,
-    /// A node without other members keeps neither tombstones nor the times of its probes.
-    SingleNodeForgets,
 
     // A subscriber lags.
     /// The subscriber's new node has not heard the clock of its previous node.
@@ -109,17 +98,21 @@ pub enum Excuse {
 pub type ExcuseCounts = BTreeMap<Excuse, u64>;
 
 impl World {
-    /// Counts one use of an excuse.
-    pub fn excuse(&self, excuse: Excuse) {
-        *self.excuses.borrow_mut().entry(excuse).or_default() += 1;
+    /// Counts one use of an excuse. Returns false, and counts nothing, if this run denies it.
+    pub fn excuse(&self, excuse: Excuse) -> bool {
+        self.try_excuses(&[(excuse, true)])
     }
 
-    /// Whether the condition of any of these excuses is true. Counts the first such excuse.
+    /// Whether any of these excuses applies, and is not denied. Counts the first such excuse.
     pub fn try_excuses(&self, candidates: &[(Excuse, bool)]) -> bool {
-        let Some((excuse, _)) = candidates.iter().find(|(_, applies)| *applies) else {
+        let valid = candidates
+            .iter()
+            .find(|(excuse, applies)| *applies && self.denied_excuse != Some(*excuse));
+        let Some((excuse, _)) = valid else {
             return false;
         };
-        self.excuse(*excuse);
+
+        *self.excuses.borrow_mut().entry(*excuse).or_default() += 1;
         true
     }
 }

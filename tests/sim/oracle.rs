@@ -46,6 +46,8 @@ pub struct Oracle {
     pub outage_witnesses: Vec<usize>,
     /// How often nodes have asked a client to try another node.
     pub move_requests: usize,
+    /// The hosts that have begun an evacuation in this run.
+    pub evacuators: BTreeSet<usize>,
     /// For each host, the last moment at which most voters were out of its reach.
     cut_off_at: Vec<Option<Micros>>,
     /// When a process last ended.
@@ -75,7 +77,7 @@ pub struct Connection {
     pub close_reason: Option<CloseReason>,
     /// When the pause of its node began, if the node found it closed afterwards.
     pub closed_in_pause: Option<Micros>,
-    /// Whether a node that was cut off asked the client to move, over it or a later connection.
+    /// Whether a node that was cut off asked the client to move.
     pub is_evacuated: bool,
     /// The services that were ever registered over it.
     pub services: BTreeSet<u8>,
@@ -124,6 +126,7 @@ impl Oracle {
             outage_providers: 0,
             outage_witnesses: Vec::new(),
             move_requests: 0,
+            evacuators: BTreeSet::new(),
             cut_off_at: vec![None; hosts],
             killed_at: 0,
             wiped_at: None,
@@ -312,6 +315,12 @@ impl Oracle {
     /// observed once a second.
     pub fn was_cut_off(&self, host: usize, moment: Micros) -> bool {
         self.cut_off_at[host].is_some_and(|at| at + SECOND >= moment)
+    }
+
+    /// Whether a host may have been evacuating at `moment` or later. A host that was only paused or
+    /// down was out of reach too, but has begun no evacuation.
+    pub fn was_evacuating(&self, host: usize, moment: Micros) -> bool {
+        self.evacuators.contains(&host) && self.was_cut_off(host, moment)
     }
 
     /// For how long a pair has not worked together. The time to reconnect counts too.

@@ -163,7 +163,7 @@ pub enum Theme {
     /// them.
     Handover,
     /// One fault at a time, with the measured SDKs. No instance may vanish, whatever the leases
-    /// are.
+    /// are, unless its client is not evacuated from a node that is cut off.
     Everyday,
 }
 
@@ -255,6 +255,19 @@ impl Plan {
     /// Whether a host votes.
     pub fn suffrage(&self, host: usize) -> Suffrage {
         Suffrage::from_non_voter(host >= self.voters)
+    }
+
+    /// Whether some hosts are split from the others at any time.
+    pub fn has_split(&self) -> bool {
+        self.actions.iter().any(|action| {
+            matches!(
+                action.deed,
+                Deed::Fault {
+                    fault: Fault::Split { .. },
+                    ..
+                }
+            )
+        })
     }
 
     /// The same plan with other actions.

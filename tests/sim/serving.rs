@@ -11,7 +11,7 @@ use roster_engine::{
     node::{Input, NodeError, Reply, WriteOperation},
     push::PushNo,
 };
-use roster_model::{Attributes, ClientId, CloseReason, Instance, Published, Tick};
+use roster_model::{Attributes, ClientId, CloseReason, Instance, MoveMethod, Published, Tick};
 
 use crate::{
     SHARED_IP, client_ip,
@@ -311,16 +311,15 @@ impl World {
         let (&connection, session) = sessions.find(|(_, one)| one.id == *id).expect("connected");
         let client = session.client;
 
-        self.oracle.move_requests += 1;
-        // The move also renews the leases that earlier moves of the client have begun.
-        for (other, facts) in &mut self.oracle.connections {
-            let was_moved = facts.close_reason == Some(CloseReason::Moved);
-            facts.is_evacuated |= other == id || (facts.client == client && was_moved);
+        let kind = self.clients[client].kind;
+        if !kind.is_evacuated() {
+            self.fail("moves", format!("host {host} moves {id} of {kind:?}"));
         }
-        if matches!(
-            self.clients[client].kind,
-            crate::client::Kind::Rust | crate::client::Kind::Python
-        ) {
+
+        self.oracle.move_requests += 1;
+        let facts = self.oracle.connections.get_mut(id);
+        facts.expect("it was opened").is_evacuated = true;
+        if kind.attributes().profile().moves_by == Some(MoveMethod::Close) {
             self.tell(host, connection, |connection| AtClient::Lost { connection });
             self.close(host, connection, CloseReason::Moved);
         } else {

@@ -22,6 +22,7 @@ mod idle_scan;
 mod large_clusters;
 mod membership;
 mod names;
+mod needed_excuses;
 mod network;
 mod oracle;
 mod origins;
@@ -35,6 +36,7 @@ mod serving;
 mod shrink;
 mod streams;
 mod world;
+mod worst_cases;
 
 use std::{env, sync::Arc};
 

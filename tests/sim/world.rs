@@ -13,7 +13,7 @@ use crate::{
     databases::Databases,
     deliberate_bug::{DeliberateBug, SentStates},
     event::{AtClient, AtHost, Event, List, MILLI, Micros, SECOND},
-    excuse::ExcuseCounts,
+    excuse::{Excuse, ExcuseCounts},
     host::{DUTY_PERIOD, Host},
     network::Network,
     oracle::Oracle,
@@ -44,6 +44,8 @@ pub struct World {
     pub failure: Option<String>,
     /// In a cell, because most checkers only read the world.
     pub excuses: RefCell<ExcuseCounts>,
+    /// An excuse that the checkers must not accept in this run.
+    pub denied_excuse: Option<Excuse>,
     /// The deliberate bug of all nodes, if there is one.
     pub bug: Option<DeliberateBug>,
     /// The sent publications, for bugs that need them.
@@ -102,6 +104,7 @@ impl World {
             trace: None,
             failure: None,
             excuses: RefCell::default(),
+            denied_excuse: None,
             bug: None,
             sent_states: SentStates::new(),
             outputs: Vec::new(),
@@ -345,7 +348,9 @@ impl World {
                 self.later_at_host(DISK_SYNC, host, stored);
             }
             Output::Resumed(_) => self.detect_all(host),
-            Output::Evacuating => {}
+            Output::Evacuating => {
+                self.oracle.evacuators.insert(host);
+            }
             Output::Move(client) => self.evacuate(host, &client),
             Output::Loaded => {
                 self.hosts[host].keep_entries(self.now);

@@ -15,7 +15,7 @@ use crate::support::{
 };
 
 const JAVA: &str = "Nacos-Java-Client:v2.5.1";
-const RUST: &str = "Nacos-Rust-Client:0.8.3";
+const PYTHON: &str = "Nacos-Python-Client:v3.2.0";
 const TOKEN_KEY: [u8; 32] = [7; 32];
 
 /// A token of the admin that is not tied to a password, like one from single sign-on.
@@ -56,7 +56,7 @@ async fn a_client_whose_token_ends_is_not_moved() {
         (token_for(3_600), false),
         (admin.to_owned(), false),
     ] {
-        let client = node.connect(RUST).await.with_token(token);
+        let client = node.connect(PYTHON).await.with_token(token);
         client.register("orders", clients.len() as u16 + 1).await;
         clients.push((client, stays));
     }
@@ -74,7 +74,7 @@ async fn a_full_node_moves_no_client_that_might_lose_its_place() {
     let mut cluster = Cluster::start_with(&["--max-connections", "1"]).await;
     same_state(&cluster.all(), DEADLINE).await;
     let (node, others) = cluster.nodes.split_first_mut().expect("three nodes");
-    let provider = node.connect(RUST).await;
+    let provider = node.connect(PYTHON).await;
     provider.register("orders", 1).await;
     let watch = Watch::open(node.launch.port, "", "").await;
 

@@ -1,4 +1,14 @@
-//! When the lease of a publication ends (`docs/development/distro.md`).
+//! When the lease of a publication ends. `docs/development/distro.md` explains the five rules:
+//!
+//! 1. The cause and the SDK give the length. Later news of the client may only raise the end.
+//! 2. The clock stands while this node is paused or no node serves ([`LeaseTime`]).
+//! 3. While another member is missed, the lease goes on, for at most its own length.
+//! 4. An evacuated client without a successor stays until one node lease after the evacuation, and
+//!    for at most 3 minutes more than its lease.
+//! 5. A replacement or a reused address ends the lease at once (`handover.rs`).
+//!
+//! Each node computes the end for itself. An end that all nodes share would be wrong: a node that
+//! was paused or cut off has not seen the successor, and would drop a living instance.
 
 use std::ops::Add;
 
@@ -29,10 +39,6 @@ impl LeaseCause {
             _ if owner.is_detached() => Self::NodePaused,
             _ => Self::NodeLost,
         }
-    }
-
-    fn as_sent(self) -> Self {
-        self.close_reason().map_or(self, Self::Closed)
     }
 
     /// Why the connection ended. `None` if its node could not observe that.
@@ -96,7 +102,6 @@ pub(super) struct Doubts {
     pub(super) member_missed_until: Option<LeaseTime>,
     /// When the node was last evacuating. `None` if it knows a successor of the publication.
     pub(super) evacuated_until: Option<LeaseTime>,
-    pub(super) awaited_until: Option<LeaseTime>,
 }
 
 /// A lease for each SDK, in milliseconds.
@@ -190,26 +195,36 @@ impl LeaseSettings {
         let mut end = lease.base_end;
 
         if let Some(missed_until) = doubts.member_missed_until {
-            let limit = lease.base_end + self.length(lease.cause.as_sent(), sdk);
+            let limit = lease.base_end + self.length(lease.cause, sdk);
             end = end.max(missed_until.min(limit));
         }
 
         if let Some(evacuated_until) = doubts.evacuated_until
             && lease.cause.may_follow_evacuation()
         {
-            let settle = match lease.cause.close_reason() {
-                Some(_) => self.reconnect.of(sdk).max(15_000),
-                None => 15_000,
-            };
-            let limit = if sdk.profile().moves_reliably {
-                ALONE_MILLIS
-            } else {
-                3_600_000
-            };
-            let awaited = (evacuated_until + settle).max(doubts.awaited_until.unwrap_or(end));
-            end = end.max(awaited.min(lease.base_end + limit));
+            // The members on the other side of the cut keep their instances for as long.
+            let limit = lease.base_end + ALONE_MILLIS;
+            let awaited_until = evacuated_until + self.length(LeaseCause::Evacuated, sdk);
+            end = end.max(awaited_until.min(limit));
         }
         end
+    }
+
+    /// For how many milliseconds a lease can last at most, if it begins after the last evacuation.
+    pub(super) fn longest_stay(&self) -> Millis {
+        let start = LeaseTime(0);
+        let doubts = Doubts {
+            member_missed_until: Some(LeaseTime(Millis::MAX)),
+            evacuated_until: Some(start),
+        };
+
+        // No cause has a longer lease than this one, or more extensions.
+        let cause = LeaseCause::Evacuated;
+        let stays = Sdk::VARIANTS.iter().map(|&sdk| {
+            let base_end = start + self.length(cause, sdk);
+            self.lease_end(Lease { cause, base_end }, sdk, doubts)
+        });
+        stays.fold(start, LeaseTime::max).since(start)
     }
 
     /// For how many milliseconds of a client's silence faults may restart its heartbeat timeouts.
@@ -223,5 +238,76 @@ impl LeaseSettings {
             .max(Self::DEFAULT.heartbeat)
             .saturating_mul(2)
             - timeout
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const LEASES: LeaseSettings = LeaseSettings::DEFAULT;
+    const CAUSES: [LeaseCause; 6] = [
+        LeaseCause::NodeLost,
+        LeaseCause::NodePaused,
+        LeaseCause::Closed(CloseReason::Silent),
+        LeaseCause::Closed(CloseReason::ProxyOutage),
+        LeaseCause::Closed(CloseReason::Moved),
+        LeaseCause::Evacuated,
+    ];
+
+    /// The end of a lease that began at zero. All times are in seconds.
+    fn end(cause: LeaseCause, sdk: Sdk, missed: Option<u64>, evacuated: Option<u64>) -> u64 {
+        let time = |seconds| LeaseTime(seconds * 1_000);
+        let base_end = LeaseTime(LEASES.length(cause, sdk));
+        let doubts = Doubts {
+            member_missed_until: missed.map(time),
+            evacuated_until: evacuated.map(time),
+        };
+        LEASES.lease_end(Lease { cause, base_end }, sdk, doubts).0 / 1_000
+    }
+
+    #[test]
+    fn each_doubt_extends_the_leases_of_its_causes() {
+        // The ends for Java, in the order of `CAUSES`.
+        for (missed, evacuated, expected) in [
+            (None, None, [30, 30, 10, 10, 10, 30]),
+            (Some(15), None, [30, 30, 15, 15, 15, 30]),
+            (Some(45), None, [45, 45, 20, 20, 20, 45]),
+            (Some(900), None, [60, 60, 20, 20, 20, 60]),
+            (None, Some(0), [30, 30, 10, 10, 30, 30]),
+            (None, Some(100), [30, 130, 10, 10, 130, 130]),
+            (None, Some(900), [30, 210, 10, 10, 190, 210]),
+            (Some(900), Some(5), [60, 60, 20, 20, 35, 60]),
+        ] {
+            let ends = CAUSES.map(|cause| end(cause, Sdk::Java, missed, evacuated));
+            assert_eq!(ends, expected, "missed {missed:?}, evacuated {evacuated:?}");
+        }
+    }
+
+    #[test]
+    fn doubts_never_shorten_a_lease_and_do_not_add_up() {
+        let times = || (0..400).step_by(7).map(Some).chain([None]);
+        for &sdk in Sdk::VARIANTS {
+            for cause in CAUSES {
+                let length = end(cause, sdk, None, None);
+                for (missed, evacuated) in times().flat_map(|a| times().map(move |b| (a, b))) {
+                    let after_miss = end(cause, sdk, missed, None);
+                    let after_evacuation = end(cause, sdk, None, evacuated);
+
+                    assert!((length..=2 * length).contains(&after_miss));
+                    assert!((length..=length + 180).contains(&after_evacuation));
+                    let after_both = end(cause, sdk, missed, evacuated);
+                    assert_eq!(after_both, after_miss.max(after_evacuation));
+                }
+            }
+        }
+    }
+
+    #[test]
+    fn the_longest_stay_is_that_of_some_sdk_and_cause() {
+        let ends = Sdk::VARIANTS
+            .iter()
+            .flat_map(|&sdk| CAUSES.map(|cause| end(cause, sdk, Some(900), Some(0))));
+        assert_eq!(ends.max(), Some(LEASES.longest_stay() / 1_000));
     }
 }

@@ -38,8 +38,8 @@ use std::{
 pub(crate) use handover::ClientHold;
 use handover::DetachingClient;
 pub use journal::JournalBatch;
-use lease::Lease;
 pub(crate) use lease::LeaseCause;
+use lease::{Lease, LeaseTime};
 pub use lease::{LeaseSettings, SdkLeases};
 pub(crate) use ownership::LeaseAction;
 use record::{Location, RecordNo, RecordTable};
@@ -145,14 +145,14 @@ pub(crate) struct Distro {
     /// The last time at which the members changed or could not all reach each other. Tombstones are
     /// kept longer after that.
     last_disruption: Tick,
-    /// The last time at which this node was evacuating. The clients that it has moved may be at
-    /// members that it does not hear, so their leases are extended.
-    pub(crate) last_evacuating: Option<Tick>,
-    /// The programs that an evacuation has moved, each until a node lease after its last move. The
-    /// key is [`roster_model::Attributes::program`].
-    evacuees: DelayedTasks<u64, ()>,
-    /// Until then, evacuated Rust clients may still wait for a machine that has restarted.
-    awaits_rust_clients_until: Tick,
+    /// For how many milliseconds the tombstone of a removed publication is needed.
+    ///
+    /// A node that restarts may restore the publication from its journal, and only the tombstone
+    /// proves that this copy is outdated. The copy lives until its lease ends. Two rounds of
+    /// digests are added for the nodes to notice the difference.
+    journal_horizon: Millis,
+    /// The last time at which this node was evacuating.
+    last_evacuating: Option<LeaseTime>,
     counts: DistroCounts,
 }
 
@@ -182,10 +182,9 @@ impl Distro {
             ended: BTreeMap::new(),
             reconcile_from: None,
 
-            last_evacuating: None,
-            evacuees: DelayedTasks::default(),
-            awaits_rust_clients_until: Tick::default(),
             last_disruption: Tick::default(),
+            journal_horizon: leases.longest_stay() + 2 * limits::VERIFY_MILLIS,
+            last_evacuating: None,
             counts: DistroCounts::default(),
         }
     }

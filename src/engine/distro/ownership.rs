@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use roster_model::{
-    Attributes, Cause, CloseReason, Millis, PublicationId, PublicationState, Tick, Version, limits,
+    Attributes, Cause, Millis, PublicationId, PublicationState, Tick, Version, limits,
 };
 use roster_wire::peer::Phase;
 
@@ -16,13 +16,6 @@ use crate::{
     membership::{Cluster, Members, Transition},
     registry::Registry,
 };
-
-/// How long instances are still kept after an evacuation. The links to the members return one by
-/// one, and only then does this node learn which clients have registered there.
-const SETTLE_MILLIS: Millis = 15_000;
-/// How long such a client needs once the machine runs again. Linux repeats a request to connect
-/// after up to 64 s, and the SDK then needs some seconds to register.
-const RUST_RETURN_MILLIS: Millis = 100_000;
 
 /// What the caller of [`Distro::expire`] must do.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -44,35 +37,33 @@ impl Distro {
     /// lease, or a whole lease if that has not begun. Never more than this node would give.
     pub(super) fn remaining_lease(&self, state: &PublicationState) -> Millis {
         let whole = self.node_lease(&state.attributes);
-        let was_moved = state.ended == Some(Cause::ReconnectLeaseOver(CloseReason::Moved));
-        let longest = if was_moved && !state.attributes.profile().moves_reliably {
-            whole.max(RUST_RETURN_MILLIS)
-        } else {
-            whole
-        };
-        state.lease.map_or(whole, |rest| rest.min(longest))
+        state.lease.map_or(whole, |rest| rest.min(whole))
     }
 
     /// The milliseconds that another node must still keep a publication. `None` without a lease.
+    ///
+    /// Only the node that has evacuated a client passes the extension on. A member that restarts at
+    /// the end of the cut needs it, because the client may have been moved again just then.
     pub(super) fn lease_to_send(
         &self,
         now: Tick,
         number: RecordNo,
         registry: &Registry,
     ) -> Option<Millis> {
-        let mut end = self.orphans.due(number)?;
         let lease = *self.orphans.get(number)?;
         let record = self.records.get(number);
-        if let Some(awaited_until) = self.awaited_until(record, &lease, registry) {
-            let (_, client) = record.location?;
-            let sdk = registry.client(client).attributes().sdk();
-            let doubts = self.evacuation_doubts(record, &lease, registry);
-            if self.leases.lease_end(lease, sdk, doubts) > self.lease_time(now).max(lease.base_end)
-            {
-                end = end.max(awaited_until);
-            }
+        let location @ (_, client) = record.location?;
+
+        let mut doubts = Doubts::default();
+        if record.owner().node == self.this.node {
+            doubts.evacuated_until = self.evacuated_until(now, location, registry);
         }
-        Some(end.since(now))
+        let sdk = registry.client(client).attributes().sdk();
+        let end = self.leases.lease_end(lease, sdk, doubts);
+
+        // A lease that was extended for another reason runs at least until its next check.
+        let until_check = self.orphans.due(number)?.since(now);
+        Some(end.since(self.lease_time(now)).max(until_check))
     }
 
     /// Converts a time to the clock of leases.
@@ -88,47 +79,10 @@ impl Distro {
         self.orphans.add(number, Lease { cause, base_end }, end);
     }
 
-    /// Records that an evacuation moves a client. The publications of the client get a new node
-    /// lease from `now`, including those from earlier connections. Python 3.2.0 needs this: that
-    /// SDK registers only every 30 s, and may be moved several times in between.
-    pub(crate) fn record_move(&mut self, now: Tick, client: &Attributes) {
-        let program = client.program();
-        self.evacuees.remove(program);
-        self.evacuees
-            .add(program, (), now + self.node_lease(client));
-    }
-
-    /// Until when this node waits for the client of `record` to register again after a move. `None`
-    /// or a time in the past means that this node does not wait.
-    fn awaited_until(
-        &self,
-        record: &PublicationRecord,
-        lease: &Lease,
-        registry: &Registry,
-    ) -> Option<Tick> {
-        if lease.cause.close_reason() != Some(CloseReason::Moved) {
-            return None;
-        }
-        let (_, client) = record.location?;
-        let attributes = registry.client(client).attributes();
-        let after_last_move = self.evacuees.due(attributes.program());
-
-        // A Rust client may not have noticed yet that the machine to which it connects runs again.
-        if !attributes.profile().moves_reliably && record.owner().node == self.this.node {
-            return after_last_move.max(Some(self.awaits_rust_clients_until));
-        }
-        after_last_move
-    }
-
-    /// For how many milliseconds the tombstone of a removed publication is needed.
-    ///
-    /// A node that restarts may restore the publication from its journal, and only the tombstone
-    /// proves that this copy is outdated. The copy lives until its lease ends, which may be
-    /// extended once, or while the node waits for a Rust client. Two rounds of digests are added
-    /// for the nodes to notice the difference.
-    pub(super) fn journal_horizon(&self) -> Millis {
-        let extended_lease = 2 * self.leases.node.longest();
-        extended_lease.max(RUST_RETURN_MILLIS) + 2 * limits::VERIFY_MILLIS
+    /// Records that this node is evacuating. The clients that it has moved may be at members that
+    /// it does not hear, so their leases are extended.
+    pub(crate) fn note_evacuating(&mut self, now: Tick) {
+        self.last_evacuating = Some(self.lease_time(now));
     }
 
     /// Applies changes of the members: records which incarnations have ended, publishes the new
@@ -144,13 +98,6 @@ impl Distro {
         members: &mut Members,
     ) -> Option<Arc<Cluster>> {
         for transition in std::mem::take(&mut members.transitions) {
-            // A member that restarts during an evacuation may have been switched off.
-            if matches!(transition, Transition::Replaced(_))
-                && self.was_evacuating(now, SETTLE_MILLIS)
-            {
-                self.awaits_rust_clients_until = now + RUST_RETURN_MILLIS;
-            }
-
             match transition {
                 Transition::Returned(incarnation) => {
                     self.ended.remove(&incarnation);
@@ -349,9 +296,6 @@ impl Distro {
     /// [`Distro::next_due`].
     ///
     /// `next` computes the version of a publication that is taken over.
-    ///
-    /// A lease that is due is extended instead, by up to its own length, while the client may have
-    /// registered at a member that this node does not hear.
     pub(crate) fn expire(
         &mut self,
         now: Tick,
@@ -372,11 +316,6 @@ impl Distro {
 
         self.end_due_leases(now, registry, members, &mut actions);
         self.forget_expired(now, members);
-        for _ in 0..limits::EXPIRED_PER_POLL {
-            if self.evacuees.pop_due(now).is_none() {
-                break;
-            }
-        }
         actions
     }
 
@@ -408,23 +347,19 @@ impl Distro {
                 continue;
             }
 
-            // The reasons for an extension can end at any time, so check it again soon.
             let sdk = registry.client(client).attributes().sdk();
-            let length = self.leases.length(
-                lease
-                    .cause
-                    .close_reason()
-                    .map_or(lease.cause, LeaseCause::Closed),
-                sdk,
-            );
-            let next_check = now + limits::REPAIR_MILLIS;
+            let length = self.leases.length(lease.cause, sdk);
+            let is_member_missed = members.may_have_successor(now, owner, length);
+            let lease_now = self.lease_time(now);
             let doubts = Doubts {
-                member_missed_until: members
-                    .may_have_successor(now, owner, length)
-                    .then(|| self.lease_time(next_check)),
-                ..self.evacuation_doubts(record, &lease, registry)
+                member_missed_until: is_member_missed.then(|| lease_now + limits::REPAIR_MILLIS),
+                evacuated_until: self.evacuated_until(now, (service, client), registry),
             };
-            if self.leases.lease_end(lease, sdk, doubts) > self.lease_time(now) {
+
+            // A doubt can end at any time, so an extended lease is checked again soon.
+            let left = self.leases.lease_end(lease, sdk, doubts).since(lease_now);
+            if left > 0 {
+                let next_check = now + left.min(limits::REPAIR_MILLIS);
                 self.orphans.add(number, lease, next_check);
                 continue;
             }
@@ -439,33 +374,23 @@ impl Distro {
         }
     }
 
-    /// Whether this node was evacuating in the last `within` milliseconds.
-    fn was_evacuating(&self, now: Tick, within: Millis) -> bool {
-        self.last_evacuating.is_some_and(|at| now < at + within)
-    }
-
-    /// What an evacuation means for the lease of `record`.
-    fn evacuation_doubts(
+    /// When this node was last evacuating, if that can still extend the lease of a publication.
+    /// `None` if the publication has a successor, because its client has then been found.
+    fn evacuated_until(
         &self,
-        record: &PublicationRecord,
-        lease: &Lease,
+        now: Tick,
+        (service, client): Location,
         registry: &Registry,
-    ) -> Doubts {
-        let lacks_successor = || {
-            let (service, client) = record.location?;
-            let publisher = registry.publisher(service, client)?;
-            Some(Self::find_successor(service, &publisher, registry).is_none())
-        };
-        let last_evacuating = self
-            .last_evacuating
-            .filter(|_| lacks_successor() == Some(true));
-        Doubts {
-            member_missed_until: None,
-            evacuated_until: last_evacuating.map(|at| self.lease_time(at)),
-            awaited_until: self
-                .awaited_until(record, lease, registry)
-                .map(|at| self.lease_time(at)),
+    ) -> Option<LeaseTime> {
+        // An old evacuation extends nothing, so it is not worth a search for the successor.
+        let evacuated_until = self.last_evacuating?;
+        if self.lease_time(now).since(evacuated_until) >= self.leases.node.longest() {
+            return None;
         }
+
+        let publisher = registry.publisher(service, client)?;
+        let successor = Self::find_successor(service, &publisher, registry);
+        successor.is_none().then_some(evacuated_until)
     }
 
     /// When the oldest tombstone may be forgotten. That is earlier while all members reach each
@@ -473,7 +398,7 @@ impl Distro {
     pub(super) fn next_tombstone_expiry(&self) -> Option<Tick> {
         let latest = self.tombstones.next_due()?;
         let removed_at = Tick(latest.0 - limits::TOMBSTONE_MILLIS);
-        Some(latest.min(removed_at.max(self.last_disruption) + self.journal_horizon()))
+        Some(latest.min(removed_at.max(self.last_disruption) + self.journal_horizon))
     }
 
     /// Forgets a batch of expired tombstones. A tombstone that a member may still lack is kept.
@@ -577,7 +502,6 @@ impl Distro {
     /// which no node served, must not count against clients.
     pub(crate) fn postpone_leases(&mut self, by: Millis) {
         self.orphans.postpone(by);
-        self.evacuees.postpone(by);
         self.discount_silences(by);
         for since in self.ended.values_mut() {
             *since = *since + by;

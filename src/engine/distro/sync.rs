@@ -113,7 +113,7 @@ impl Distro {
             return false;
         };
         let removed_at = Tick(due.0 - limits::TOMBSTONE_MILLIS);
-        now < removed_at + self.journal_horizon()
+        now < removed_at + self.journal_horizon
     }
 
     /// Builds one message from the due sync tasks of a member. None if none is due. `built` caches

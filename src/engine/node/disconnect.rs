@@ -23,7 +23,7 @@ impl Node {
     /// clients of the same proxy.
     pub(super) fn disconnect(&mut self, now: Now, id: &ClientId, reason: CloseReason) {
         self.detect_pause(now);
-        self.evacuator.disconnected(now.tick, id);
+        self.evacuator.disconnected(id);
         let Ok(client) = self.registry.connected(id) else {
             return;
         };

@@ -11,7 +11,7 @@ use std::{
     ops::Bound,
 };
 
-use roster_model::{ClientId, Fingerprint, Millis, Sdk, ServiceKey, Tick};
+use roster_model::{ClientId, Fingerprint, Millis, SdkProfile, ServiceKey, Tick};
 use roster_wire::peer::{MemberState, Phase};
 
 use crate::{
@@ -37,10 +37,6 @@ const FAST_RETRY_MILLIS: Millis = 1_000;
 /// The pauses after further returns. The last one is repeated.
 const BACKOFF_MILLIS: [Millis; 4] = [15_000, 60_000, 240_000, MAX_BACKOFF_MILLIS];
 const MAX_BACKOFF_MILLIS: Millis = 300_000;
-/// A client of the Rust SDK that was away for so long has waited for silent machines. Each attempt
-/// takes it offline for minutes, so it gets the long pause.
-const SLOW_RETURN_MILLIS: Millis = 120_000;
-const SLOW_RETURN_PAUSE_MILLIS: Millis = 3_600_000;
 /// So many clients must have returned before their share says that there is no other node.
 const MIN_RETURNS: usize = 32;
 /// A node that reaches so many other members is part of a large minority. Its new clients mostly
@@ -97,7 +93,7 @@ struct Evacuee {
     /// the source address of a watcher.
     program: u64,
     /// None for a watcher.
-    sdk: Option<Sdk>,
+    sdk: Option<&'static SdkProfile>,
     /// How often the program was asked to move, over this connection and earlier ones.
     attempts: u8,
     /// Whether it was asked over this connection.
@@ -108,7 +104,7 @@ impl Evacuee {
     fn new(id: &ClientId, registry: &Registry) -> Self {
         let (program, sdk) = if let Some(client) = registry.client_no(id) {
             let attributes = registry.client(client).attributes();
-            (attributes.program(), Some(attributes.sdk()))
+            (attributes.program(), Some(attributes.profile()))
         } else {
             let mut source = Fingerprint::default();
             source.text(id.host_port().0);
@@ -123,11 +119,16 @@ impl Evacuee {
         }
     }
 
+    /// Whether the client may be sent away from a node that may be the last one.
+    fn moves_reliably(&self) -> bool {
+        self.sdk.is_none_or(|sdk| sdk.moves_reliably)
+    }
+
     /// How many attempts follow the first one without a backoff.
     fn fast_retries(&self) -> u8 {
         match self.sdk {
-            // An attempt costs a watcher a snapshot, and leaves Rust offline for up to 10 s.
-            None | Some(Sdk::Rust) => 2,
+            // An attempt costs a watcher a snapshot.
+            None => 2,
             Some(_) => 6,
         }
     }
@@ -141,27 +142,27 @@ impl Evacuee {
     }
 }
 
-/// The attempts of the clients that have left, and when they left, by [`Evacuee::program`]. One
-/// program may have several connections.
+/// The attempts of the clients that have left, by [`Evacuee::program`]. One program may have
+/// several connections.
 #[derive(Debug, Default)]
 struct Departures {
-    attempts: BTreeMap<u64, Vec<(u8, Tick)>>,
+    attempts: BTreeMap<u64, Vec<u8>>,
     len: usize,
 }
 
 impl Departures {
-    fn record(&mut self, now: Tick, evacuee: Evacuee) {
+    fn record(&mut self, evacuee: Evacuee) {
         // Nearly all of so many clients have found another node, and will never return.
         if self.len == MAX_DEPARTURES {
             *self = Self::default();
         }
         let attempts = self.attempts.entry(evacuee.program).or_default();
-        attempts.push((evacuee.attempts, now));
+        attempts.push(evacuee.attempts);
         self.len += 1;
     }
 
-    /// Forgets the last departure of a program, and returns its attempts and its time.
-    fn take(&mut self, program: u64) -> Option<(u8, Tick)> {
+    /// Forgets the last departure of a program, and returns its attempts.
+    fn take(&mut self, program: u64) -> Option<u8> {
         let attempts = self.attempts.get_mut(&program)?;
         let last = attempts.pop();
         if attempts.is_empty() {
@@ -197,8 +198,7 @@ impl Evacuation {
 
     /// Schedules the move of a connection that has opened during the evacuation.
     fn admit(&mut self, now: Tick, id: ClientId, mut evacuee: Evacuee) {
-        let (attempts, left) = self.departures.take(evacuee.program).unwrap_or((0, now));
-        evacuee.attempts = attempts;
+        evacuee.attempts = self.departures.take(evacuee.program).unwrap_or(0);
         if evacuee.attempts == 1 {
             self.returned += 1;
         }
@@ -207,8 +207,6 @@ impl Evacuation {
         let do_most_return = self.returned >= MIN_RETURNS && 4 * self.returned >= 3 * self.asked;
         let mut pause = if evacuee.attempts == 0 {
             NEW_CLIENT_MILLIS
-        } else if evacuee.sdk == Some(Sdk::Rust) && now.since(left) >= SLOW_RETURN_MILLIS {
-            SLOW_RETURN_PAUSE_MILLIS
         } else if evacuee.attempts <= evacuee.fast_retries() && !do_most_return {
             FAST_RETRY_MILLIS
         } else {
@@ -262,7 +260,7 @@ impl Evacuation {
         // The departure counts from now, because SDKs may return before they close this connection.
         if !evacuee.is_asked {
             evacuee.is_asked = true;
-            self.departures.record(now, evacuee);
+            self.departures.record(evacuee);
         }
 
         let pause = evacuee.back_off();
@@ -301,7 +299,7 @@ impl Evacuator {
     }
 
     /// Forgets a connection that has ended.
-    pub(super) fn disconnected(&mut self, now: Tick, id: &ClientId) {
+    pub(super) fn disconnected(&mut self, id: &ClientId) {
         self.connections.remove(id);
         let State::Evacuating(evacuation) = &mut self.state else {
             return;
@@ -313,7 +311,7 @@ impl Evacuator {
             && evacuee.attempts > 0
             && !evacuee.is_asked
         {
-            evacuation.departures.record(now, evacuee);
+            evacuation.departures.record(evacuee);
         }
     }
 
@@ -355,7 +353,7 @@ impl Node {
     /// Begins, continues or ends the evacuation, and appends the moves that are due to `out`.
     pub(super) fn poll_evacuation(&mut self, now: Tick, out: &mut Vec<Output>) {
         if self.evacuator.is_evacuating() {
-            self.distro.last_evacuating = Some(now);
+            self.distro.note_evacuating(now);
         }
 
         let cluster = self.members.cluster();
@@ -402,6 +400,10 @@ impl Node {
                 next = evacuation.pop_consumer(&self.registry);
             }
             let Some((id, evacuee)) = next else { return };
+            // This node may be the last one, and such a client might not return to it in time.
+            if !evacuee.moves_reliably() {
+                continue;
+            }
 
             // After a pause, the end of a connection in doubt may leave its instances no lease.
             let client = self.registry.client_no(&id);
@@ -412,10 +414,6 @@ impl Node {
                     .add(id, evacuee, now + FAST_RETRY_MILLIS);
             } else {
                 evacuation.record_attempt(now, id.clone(), evacuee);
-                if let Some(client) = client {
-                    self.distro
-                        .record_move(now, self.registry.client(client).attributes());
-                }
                 out.push(Output::Move(id));
             }
         }

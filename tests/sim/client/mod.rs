@@ -57,6 +57,11 @@ impl Kind {
         self == Kind::Node
     }
 
+    /// Whether a node that is cut off sends this client away.
+    pub fn is_evacuated(self) -> bool {
+        self != Kind::Rust
+    }
+
     /// The lease after the client lost its node. The simulation has its own values, to check those
     /// of the node.
     pub fn lease(self) -> Micros {

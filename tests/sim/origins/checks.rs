@@ -16,7 +16,7 @@ use super::{
 use crate::{
     event::{MILLI, Micros},
     excuse::Excuse,
-    plan::{Deed, Fault, Theme},
+    plan::Theme,
     properties::settles,
     script::FAULTS_FROM,
     world::World,
@@ -222,19 +222,7 @@ impl Origins {
             }
             _ => false,
         };
-        let changes_members = world.plan.actions.iter().any(|one| {
-            matches!(
-                one.deed,
-                Deed::Fault {
-                    fault: Fault::Away { .. },
-                    ..
-                }
-            )
-        });
-        let excuses = [
-            (Excuse::ImportDuringFault, !is_due),
-            (Excuse::MemberRemoved, changes_members),
-        ];
+        let excuses = [(Excuse::ImportDuringFault, !is_due)];
         if world.now < FAULTS_FROM || !world.hosts[host].serves() {
             return;
         }

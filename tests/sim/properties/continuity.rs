@@ -112,8 +112,8 @@ fn take_binding_claim(world: &mut World, key: Key, view: &[Entry]) -> Option<Cla
     let waived = waived.filter(is_wanted)?;
     if shows(view, client, wanted) {
         world.properties.continuity.waived.insert(key, waived);
-    } else {
-        world.excuse(waived.excuse);
+    } else if !world.excuse(waived.excuse) {
+        return Some(waived);
     }
     None
 }
@@ -152,10 +152,10 @@ fn follow(
     if let Some(claim) = before
         && entry.revision < claim.revision
     {
-        if !are_concurrent(world, client, [entry.revision, claim.revision]) {
+        let is_concurrent = are_concurrent(world, client, [entry.revision, claim.revision]);
+        if !world.try_excuses(&[(Excuse::ConcurrentWrites, is_concurrent)]) {
             return Err("never-back");
         }
-        world.excuse(Excuse::ConcurrentWrites);
     }
 
     // The instance is shown, which extends the claim.
@@ -255,7 +255,9 @@ fn lease_end(world: &World, (host, service, client): Key, entry: &Entry) -> Opti
         return None;
     }
 
-    if world.plan.theme == Theme::Everyday {
+    // Only a client that stays at a node that is cut off may miss its lease in everyday faults.
+    let may_be_stranded = !publisher.kind.is_evacuated() && world.plan.has_split();
+    if world.plan.theme == Theme::Everyday && !may_be_stranded {
         return Some(Micros::MAX);
     }
     Some(in_touch(owner) + publisher.kind.lease() - SLACK)

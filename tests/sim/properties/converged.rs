@@ -9,14 +9,13 @@ type Address = (String, u16);
 
 pub fn check(world: &mut World, views: &Views) {
     let members = world.oracle.members.clone();
-    if world
+    let lacks_member = world
         .hosts
         .iter()
         .zip(&members)
-        .any(|(host, is_one)| *is_one && host.down > 0)
-    {
-        // Only a shortened plan has a member that never returns.
-        world.excuse(Excuse::MemberNeverReturns);
+        .any(|(host, is_one)| *is_one && host.down > 0);
+    // Only a shortened plan has a member that never returns.
+    if world.try_excuses(&[(Excuse::MemberNeverReturns, lacks_member)]) {
         return;
     }
 

@@ -10,22 +10,20 @@ use crate::{
     client::Kind,
     event::{MILLI, Micros, SECOND},
     excuse::Excuse,
-    host::{DUTY_PERIOD, Entry},
+    host::Entry,
     oracle::{Connection, MEMBERSHIP_DELAY, RECOVERY},
     properties::settles,
     world::World,
 };
 
 /// What each deadline allows for messages and timers.
-const MARGIN: Micros = 5 * SECOND;
+pub const MARGIN: Micros = 5 * SECOND;
 /// The silence after which the others miss a node.
 const DETECTION: Micros = 2 * SECOND;
 /// How long a node keeps the instances of a silent member if no majority confirms its death.
 const WITHOUT_QUORUM: Micros = 180 * SECOND;
-/// How long a node still keeps the instances of evacuated clients when it is no longer cut off.
-const AFTER_EVACUATION: Micros = 15 * SECOND;
-/// How long those of Rust clients are kept after a member has restarted during the evacuation.
-const RUST_RETURN: Micros = 100 * SECOND;
+/// How long a node may need to close the connection of a client that has fallen silent.
+const SILENCE_NOTICED: Micros = 28 * SECOND;
 /// How long a node waits for a second broken connection behind a proxy.
 const PROXY_WAIT: Micros = 250 * MILLI;
 
@@ -39,6 +37,37 @@ const RESTARTS_END: Micros = 135 * SECOND;
 /// How long the nodes may need after a fault to agree on the owner of an HTTP client.
 const TAKEOVER: Micros = 15 * SECOND;
 
+/// A row of the table of worst cases in `docs/concepts/guarantees.md`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, strum::EnumIter)]
+pub enum WorstCase {
+    /// The provider freezes or loses its host.
+    ClientLost,
+    /// The provider dies with its node.
+    NodeLost,
+    /// The same, and another member falls silent before the lease ends.
+    MemberMissed,
+    /// The provider dies with its node, and no majority confirms that.
+    NoQuorum,
+    /// The provider dies after it was evacuated, and the cut lasts. Counts from its move.
+    Evacuated,
+    /// The same, but the cut ends. Counts from that end.
+    CutEnded,
+}
+
+impl WorstCase {
+    /// For how long a dead provider may be listed, without [`MARGIN`].
+    pub fn bound(self, kind: Kind) -> Micros {
+        match self {
+            Self::ClientLost => SILENCE_NOTICED + kind.reconnect_lease(),
+            Self::NodeLost => DETECTION + kind.lease(),
+            Self::MemberMissed => DETECTION + 2 * kind.lease(),
+            Self::NoQuorum => DETECTION + WITHOUT_QUORUM,
+            Self::Evacuated => kind.lease() + WITHOUT_QUORUM,
+            Self::CutEnded => kind.lease(),
+        }
+    }
+}
+
 /// The documented stay of the instances of a connection that has ended.
 struct Hold {
     length: Micros,
@@ -48,7 +77,7 @@ struct Hold {
 impl Hold {
     fn after(world: &World, connection: &Connection, end: Micros) -> Self {
         let kind = world.clients[connection.client].kind;
-        let node_lease = DETECTION + kind.lease();
+        let node_lease = WorstCase::NodeLost.bound(kind);
         let length = match connection.close_reason {
             None => node_lease,
             Some(CloseReason::TransportEnded) => 0,
@@ -96,29 +125,20 @@ pub fn overdue_after_connection(
     let missed_member =
         (0..world.hosts.len()).any(|other| other != owner && oracle.had_trouble(host, other, end));
     let missed_owner = oracle.had_trouble(host, owner, end);
-    let has_other_fault = has_other_fault(world, owner, end);
+    let has_other_fault = has_other_fault(world, host, owner, end);
     let missed_close = !is_node_lost
         && missed_owner
         && (!was_paused || has_restarted || oracle.well(owner, owner, now).is_none());
     let is_unconfirmed =
         oracle.trouble(host, owner, now).is_some() && !oracle.has_majority(host, end);
-    // Only the owner knows why a connection has ended.
-    let may_have_moved = connection.close_reason == Some(CloseReason::Moved)
-        || was_paused
-        || ((host != owner || has_restarted) && !is_node_lost && hold.length > 0);
-    let evacuation_hold = match world.clients[connection.client].kind {
-        Kind::Rust => 3_600 * SECOND,
-        _ => WITHOUT_QUORUM,
-    };
-    let is_cut_off = oracle.was_cut_off(host, now.saturating_sub(AFTER_EVACUATION));
-    let may_await_machine = matches!(world.clients[connection.client].kind, Kind::Rust)
-        && connection.close_reason == Some(CloseReason::Moved)
-        && oracle.was_cut_off(owner, end.saturating_sub(AFTER_EVACUATION + RUST_RETURN))
-        && (has_restarted || oracle.began.iter().any(|at| *at > oracle.began[owner]));
+    let kind = world.clients[connection.client].kind;
+    let may_have_moved = connection.close_reason == Some(CloseReason::Moved) || was_paused;
+    let last_cut = now.saturating_sub(WorstCase::CutEnded.bound(kind));
+    let was_evacuating =
+        oracle.was_evacuating(host, last_cut) || oracle.was_evacuating(owner, last_cut);
 
     // A lease that a fault has delayed begins when the nodes have reconnected, at the latest.
     let recovered = end.max(oracle.disturbed_at) + RECOVERY;
-    let node_lease = DETECTION + world.clients[connection.client].kind.lease();
     let margin = if world.plan.wild {
         settles(world)
     } else {
@@ -129,11 +149,6 @@ pub fn overdue_after_connection(
     let is_excused = world.try_excuses(&[
         (Excuse::LostMessages, world.plan.wild && before(hold.until)),
         (
-            Excuse::JournalPeriod,
-            has_restarted && before(hold.until + DUTY_PERIOD),
-        ),
-        (Excuse::CatchingUp, was_paused && before(end + RECOVERY)),
-        (
             Excuse::LeaseExtended,
             missed_member && before(hold.until.min(recovered) + hold.length),
         ),
@@ -143,7 +158,7 @@ pub fn overdue_after_connection(
         ),
         (
             Excuse::OwnerUnreachable,
-            missed_close && before(recovered + node_lease),
+            missed_close && before(recovered + WorstCase::NodeLost.bound(kind)),
         ),
         (
             Excuse::NoQuorum,
@@ -151,23 +166,31 @@ pub fn overdue_after_connection(
         ),
         (
             Excuse::Evacuated,
-            may_have_moved && is_cut_off && before(recovered + node_lease + evacuation_hold),
-        ),
-        (
-            Excuse::AwaitsRestartedMachine,
-            may_await_machine && before(recovered + RUST_RETURN),
+            may_have_moved
+                && was_evacuating
+                && before(recovered + WorstCase::Evacuated.bound(kind)),
         ),
     ]);
     (!is_excused).then_some(late)
 }
 
-/// Whether the cluster has suffered more since `end` than the loss of `owner`: a partition, a later
-/// pause, the loss of another node, or that of its quorum.
-fn has_other_fault(world: &World, owner: usize, end: Micros) -> bool {
+/// Whether a fault since `end`, other than the loss of `owner`, may have delayed the lease at
+/// `host`: a partition, a later pause, the loss of the quorum, or the return of another node.
+fn has_other_fault(world: &World, host: usize, owner: usize, end: Micros) -> bool {
     let oracle = &world.oracle;
     let needs_owner = oracle.voters().count() < 3;
-    let lost_node = (0..world.hosts.len())
-        .any(|host| (host != owner || needs_owner) && oracle.had_trouble(host, host, end));
+    // A third node that only falls silent extends the lease, and does not delay it.
+    let is_only_silent = |other: usize| {
+        other != host
+            && oracle.well(other, other, world.now).is_none()
+            && oracle.began[other] < end
+            && oracle.last_quorum_loss + RECOVERY < end
+    };
+    let lost_node = (0..world.hosts.len()).any(|other| {
+        (other != owner || needs_owner)
+            && oracle.had_trouble(other, other, end)
+            && !is_only_silent(other)
+    });
     lost_node || was_partitioned(world, end) || world.hosts[owner].paused_at > end
 }
 

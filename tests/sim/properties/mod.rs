@@ -19,6 +19,7 @@ mod watched;
 mod written;
 
 pub use continuity::{check as changed, closing, host_lost, proxy_restarts};
+pub use deadlines::{MARGIN, WorstCase};
 pub use probes::probed;
 use roster_model::{Millis, limits};
 pub use stamps::dropped;

@@ -187,9 +187,9 @@ fn check_instance(
     let wanted = publishing.wanted.as_ref().filter(|_| publisher.alive)?;
     let shown = shows(view, client, wanted);
     if !shown && let Some(claim) = claims.remove(&(client, service, host)) {
-        match claim.excuse(world.now) {
-            Some(excuse) => world.excuse(excuse),
-            None => return Some(format!("{claim:?} vanished")),
+        let excuse = claim.excuse(world.now);
+        if !excuse.is_some_and(|excuse| world.excuse(excuse)) {
+            return Some(format!("{claim:?} vanished"));
         }
     }
 

@@ -27,12 +27,7 @@ pub fn probed(world: &mut World, host: usize, port: u16) {
     else {
         return;
     };
-    // A node alone probes at once after a restart.
-    let has_forgotten = world.hosts[host].is_alone() && before < world.oracle.began[host];
-    let excuses = [
-        (Excuse::SingleNodeForgets, has_forgotten),
-        (Excuse::ProberUnsettled, !nodes_agree(world)),
-    ];
+    let excuses = [(Excuse::ProberUnsettled, !nodes_agree(world))];
     // Nodes count whole milliseconds.
     if now - before + SLACK + MILLI < INTERVAL && !world.try_excuses(&excuses) {
         let pause = (now - before) as f64 / SECOND as f64;

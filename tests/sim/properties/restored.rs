@@ -1,4 +1,4 @@
-//! Property 4 for restarts: a node that returns soon with its disk shows the instances that it
+//! Property 4 for restarts: a node that returns with its disk shows the instances that it
 //! owned, until the leases of their clients end. Nobody gets an empty list because nodes were
 //! restarted.
 
@@ -11,8 +11,6 @@ use crate::{
     world::World,
 };
 
-/// A node that was down for longer may return without these instances.
-const SOON: Micros = 10 * SECOND;
 /// Changes may be this old before they are stored.
 const KEPT: Micros = 6 * SECOND;
 
@@ -75,8 +73,6 @@ fn missing_address(
 
     let has_disk = connection.owner.node == world.hosts[host].disk.node;
     let clocks = oracle.clocks_set_at == 0 || oracle.clocks_set_at + 60 * SECOND < left_at;
-    // If a node was just removed, the leases of its clients started at that time.
-    let member = oracle.removed_at(host, left_at).is_none();
 
     // The others had taken the host for dead, so its instances were removed before it ended.
     let others = (0..world.hosts.len()).filter(|other| *other != host);
@@ -90,9 +86,7 @@ fn missing_address(
     let is_excused = world.try_excuses(&[
         (Excuse::DiskLost, !has_disk),
         (Excuse::NotYetStored, at.max(answered) + KEPT >= left_at),
-        (Excuse::MemberRemoved, !member),
         (Excuse::LeaseRanOut, !was_reachable),
-        (Excuse::ReturnedLate, began - left_at >= SOON),
         (Excuse::ClockJumped, !clocks),
     ]);
     (!is_excused).then_some(missing)

@@ -93,10 +93,7 @@ impl Versions {
                 );
             }
 
-            let replaced = self.record_state(world, key, state);
-            if let Some(last) = replaced
-                && !world.try_excuses(&[(Excuse::SingleNodeForgets, was_alone)])
-            {
+            if let Some(last) = self.record_state(world, key, state) {
                 world.fail(
                     "versions",
                     format!("host {host} had {last:?} and has {state:?}"),
@@ -133,8 +130,8 @@ impl Versions {
 
         // A host that has forgotten a removal may hear of an older one. An older registration
         // would be a ghost.
-        if is_older && is_gone && self.forgotten.contains(&key) {
-            world.excuse(Excuse::ForgottenRemoval);
+        let is_older_removal = is_older && is_gone && self.forgotten.contains(&key);
+        if world.try_excuses(&[(Excuse::ForgottenRemoval, is_older_removal)]) {
             return None;
         }
 

@@ -3,7 +3,7 @@
 use roster_model::{ClientId, CloseReason, Published, limits};
 use roster_wire::peer::{MemberState, Message, Phase};
 
-use super::nodes::{LEASE, Nodes, SETTINGS, address, key, one};
+use super::nodes::{LEASE, Nodes, address, key, one};
 use super::*;
 
 #[test]

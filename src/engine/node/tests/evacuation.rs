@@ -181,110 +181,91 @@ fn a_saturated_node_asks_only_providers_and_only_once() {
 }
 
 #[test]
-fn a_rust_client_that_waits_for_two_silent_machines_stays_listed_and_is_then_left_alone() {
-    let mut nodes = Nodes::start(3);
-    let rust = Attributes::new("Nacos-Rust-Client:0.8.3", "");
-    nodes.handle(0, Input::Connect("first".into(), rust.clone()));
-    nodes.publish(0, "first", "s", 1);
-    cut_off(&mut nodes);
-    nodes.pass(10_000);
-    nodes.handle(0, Input::Disconnect("first".into(), CloseReason::Moved));
+fn only_clients_that_move_reliably_are_asked() {
+    for (agent, is_asked) in [
+        ("Nacos-Java-Client:v2.5.1", true),
+        ("Nacos-Python-Client:v3.2.0", true),
+        ("Nacos-CSharp-Client:v1.3.10", true),
+        ("Nacos-Python-Client:v3.0.4", false),
+        ("Nacos-Rust-Client:0.8.3", false),
+    ] {
+        let mut nodes = Nodes::start(3);
+        let connect = |id: &str| Input::Connect(id.into(), Attributes::new(agent, ""));
+        nodes.handle(0, connect("provider"));
+        nodes.publish(0, "provider", "s", 1);
+        nodes.handle(0, connect("consumer"));
+        cut_off(&mut nodes);
+        nodes.pass(12_000);
+        nodes.handle(0, connect("newcomer"));
+        nodes.pass(4_000);
 
-    nodes.pass(900_000);
-    assert_eq!(nodes.count(0, "s"), 1);
-    nodes.handle(0, Input::Connect("second".into(), rust));
-    nodes.pass(2_800_000);
-    assert_eq!(nodes.moves.len(), 1);
-    assert_eq!(nodes.count(0, "s"), 0, "it has not registered again");
+        assert_eq!(nodes.moves.len(), if is_asked { 3 } else { 0 }, "{agent}");
+    }
 }
 
-/// A node that has been alone for two minutes, and whose Rust client has not returned.
-fn alone_with_absent_rust_client() -> Nodes {
+#[test]
+fn a_provider_that_ends_without_being_asked_is_removed_at_once() {
     let mut nodes = Nodes::start(3);
     let rust = Attributes::new("Nacos-Rust-Client:0.8.3", "");
     nodes.handle(0, Input::Connect("rust".into(), rust));
     nodes.publish(0, "rust", "s", 1);
     cut_off(&mut nodes);
+    nodes.pass(20_000);
+    assert_eq!(nodes.count(0, "s"), 1);
+
+    let end = Input::Disconnect("rust".into(), CloseReason::TransportBroke);
+    nodes.handle(0, end);
+    nodes.pass(100);
+    assert_eq!(nodes.count(0, "s"), 0);
+}
+
+/// A node that has been cut off for longer than two leases, and whose provider has not returned.
+fn alone_with_absent_provider() -> Nodes {
+    let mut nodes = Nodes::start(3);
+    nodes.publish(0, "provider", "s", 1);
+    nodes.pass(1_000);
+    cut_off(&mut nodes);
     nodes.pass(10_000);
-    nodes.handle(0, Input::Disconnect("rust".into(), CloseReason::Moved));
-    nodes.pass(110_000);
+
+    nodes.handle(0, Input::Disconnect("provider".into(), CloseReason::Moved));
+    nodes.pass(3 * LEASE);
+    assert_eq!(nodes.counts("s"), [1, 0, 0]);
     nodes
 }
 
+/// The client may have been moved again at the last moment, and need a whole lease to register.
 #[test]
-fn a_rust_client_gets_time_to_notice_that_the_machines_are_back() {
-    let mut nodes = alone_with_absent_rust_client();
+fn members_that_restart_keep_an_evacuated_provider_for_a_node_lease() {
+    let mut nodes = alone_with_absent_provider();
     nodes.kill(1);
     nodes.kill(2);
     nodes.mend();
     nodes.run(1);
     nodes.run(2);
 
-    nodes.pass(90_000);
+    nodes.pass(LEASE - 1_000);
     assert_eq!(nodes.counts("s"), [1, 1, 1]);
-    nodes.pass(20_000);
+    nodes.pass(4_000);
     assert_eq!(nodes.counts("s"), [0, 0, 0]);
 }
 
 #[test]
-fn a_rust_client_gets_no_such_time_if_the_machines_have_been_running() {
-    let mut nodes = alone_with_absent_rust_client();
+fn the_end_of_a_cut_does_not_bring_an_expired_provider_back_to_the_other_side() {
+    let mut nodes = alone_with_absent_provider();
     nodes.mend();
-    // Only the node that was cut off waits, for the reconnect lease of 25 s.
-    nodes.pass(20_000);
+
+    nodes.pass(LEASE - 1_000);
     assert_eq!(nodes.counts("s"), [1, 0, 0]);
-    nodes.pass(10_000);
+    nodes.pass(4_000);
     assert_eq!(nodes.counts("s"), [0, 0, 0]);
 }
 
-/// Python 3.2.0 registers again only every 30 s, so it may be sent away many times before it does.
 #[test]
-fn each_move_of_a_returning_client_renews_its_lease_and_not_that_of_another_program() {
-    let python = |app: &str| Attributes {
-        app: app.into(),
-        ..Attributes::new("Nacos-Python-Client:v3.2.0", "")
-    };
-    let lease = SETTINGS.leases.node.of(roster_model::Sdk::Python);
+fn a_provider_that_has_returned_leaves_no_extended_lease_behind() {
+    let mut nodes = alone_with_absent_provider();
+    assert_eq!(nodes.stats(0).distro.leases_over, 0);
 
-    for do_members_restart in [true, false] {
-        let mut nodes = Nodes::start(3);
-        for (port, app) in [(1, "returns"), (2, "dies")] {
-            nodes.handle(0, Input::Connect(app.into(), python(app)));
-            nodes.publish(0, app, app, port);
-        }
-        cut_off(&mut nodes);
-        nodes.pass(10_000);
-        for (_, client) in std::mem::take(&mut nodes.moves) {
-            nodes.handle(0, Input::Disconnect(client, CloseReason::Moved));
-        }
-
-        // The first leases are over when one client is moved again, just before the cut ends.
-        nodes.pass(2 * lease);
-        nodes.handle(0, Input::Connect("again".into(), python("returns")));
-        nodes.pass(1_100);
-        assert_eq!(nodes.moves.len(), 1);
-        nodes.handle(0, Input::Disconnect("again".into(), CloseReason::Moved));
-        if do_members_restart {
-            nodes.kill(1);
-            nodes.kill(2);
-            nodes.mend();
-            nodes.run(1);
-            nodes.run(2);
-        } else {
-            nodes.mend();
-        }
-
-        // Another cut-off node could have moved the second program, so this one waits for 40 s.
-        for millis in [10_000, 28_000] {
-            nodes.pass(millis);
-            assert_eq!(nodes.counts("dies"), [1, 0, 0]);
-        }
-        nodes.pass(7_000);
-        assert_eq!(nodes.counts("dies"), [0, 0, 0]);
-
-        nodes.pass(lease - 47_000);
-        assert_eq!(nodes.counts("returns"), [1, 1, 1]);
-        nodes.pass(5_000);
-        assert_eq!(nodes.counts("returns"), [0, 0, 0]);
-    }
+    nodes.publish(0, "returned", "s", 1);
+    nodes.pass(2_000);
+    assert_eq!(nodes.stats(0).distro.leases_over, 1);
 }
