@@ -58,7 +58,7 @@ impl service_watch_server::ServiceWatch for ServiceWatch {
             .await
             .map_err(|why| match why {
                 WatchError::TooMany => Status::resource_exhausted(why.to_string()),
-                WatchError::Stopping => Status::unavailable(why.to_string()),
+                WatchError::Node(_) => Status::unavailable(why.to_string()),
             })?;
 
         let events = stream::unfold(watch, |mut watch| async {

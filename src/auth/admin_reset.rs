@@ -57,7 +57,7 @@ impl Authorizer {
     pub async fn apply_admin_resets(self: Arc<Self>, data: PathBuf, keys: KeyRing) {
         let file = DataDir::raft_in(&data).join(NAME);
         loop {
-            self.group.recovered().await;
+            self.wait_for_users().await;
             if file.exists()
                 && let Err(error) = self.apply_admin_reset(&file, &keys).await
             {

@@ -35,8 +35,7 @@ impl FirstAdmin {
         if self.authorizer.mode() != AuthMode::On {
             return;
         }
-        // Before that, this node may not know the users of its cluster.
-        self.authorizer.group.recovered().await;
+        self.authorizer.wait_for_users().await;
 
         // The key comes first in the log. So a node that knows the admin, and is therefore ready,
         // accepts the first token that any node issues.

@@ -46,6 +46,7 @@ use roster_cluster::raft::{Consensus, GroupError, PROPOSALS};
 use roster_engine::{
     acl::{AccessRules, AccessTarget, Account, OperationId, Session},
     node::NodeError,
+    serving::Unavailability,
 };
 use roster_model::{
     AccessOperation, Millis, Permission, Proposal, TokenId, TokenKeys, User, limits,
@@ -531,6 +532,13 @@ impl Authorizer {
         }
     }
 
+    /// Waits until this node knows the users of its cluster. There is no timeout.
+    async fn wait_for_users(&self) {
+        self.runtime
+            .wait_for_policy(|policy| policy.persistent.is_served())
+            .await;
+    }
+
     /// Fails if this node may not know the current users and permissions.
     fn require_current_users(&self) -> Result<(), AuthError> {
         // Without users no password can be right, and not even `roster doctor` could tell why. So
@@ -538,7 +546,7 @@ impl Authorizer {
         if self.rules().users().next().is_none() {
             let why = self.group.status().why;
             if !why.is_empty() {
-                return Err(NodeError::Unavailable(why.into()).into());
+                return Err(NodeError::Unavailable(Unavailability::NotJoined(why.into())).into());
             }
         }
 

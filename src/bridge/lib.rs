@@ -177,7 +177,6 @@ impl Bridges {
     /// settings. Never completes.
     pub fn run(self: Arc<Self>, kubernetes: Option<KubernetesScope>) -> BoxFuture<'static, ()> {
         Box::pin(async move {
-            self.group.recovered().await;
             tokio::join!(
                 self.supervise(kubernetes.as_ref()),
                 self.announce_kubernetes(kubernetes.is_some())
@@ -213,7 +212,7 @@ impl Bridges {
         let runtime = self.connections.runtime();
         let mut wanted = BTreeMap::new();
         for (name, origin) in runtime.reader().origins().iter() {
-            let Some(rank) = runtime.cluster().rank_for(name) else {
+            let Some(rank) = runtime.rank_for(name) else {
                 break;
             };
             if rank == 0 && (origin.settings.is_some() || self.has_imports(name)) {
@@ -237,7 +236,11 @@ impl Bridges {
         if !is_set {
             return;
         }
+        let runtime = self.connections.runtime();
         loop {
+            runtime
+                .wait_for_policy(|policy| policy.persistent.is_served())
+                .await;
             if self.origin(Origin::KUBERNETES).is_none()
                 && let Ok(origin) = self.new_origin(Origin::KUBERNETES, OriginSettings::Kubernetes)
                 && let Err(error) = self

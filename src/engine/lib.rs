@@ -15,6 +15,7 @@
 //!   (`acl/`).
 //! - Both feed `registry/`, the index, whose changes `push/` sends to subscribers. `push/retry.rs`
 //!   repeats failed pushes.
+//! - `serving.rs` decides what a node answers in each of its states.
 //! - `import/` has the rules for instances from other registries.
 //! - `health/` tracks heartbeats and schedules probes. `task/` is the delayed task engine that they
 //!   all use.
@@ -32,6 +33,7 @@ mod namespace_counts;
 pub mod node;
 pub mod push;
 pub mod registry;
+pub mod serving;
 pub mod state_machine;
 pub mod task;
 #[cfg(test)]

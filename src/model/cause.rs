@@ -181,6 +181,13 @@ impl Cause {
         matches!(self, Cause::LeaseOver(_) | Cause::ReconnectLeaseOver(_))
     }
 
+    /// Whether a publication ended or became unhealthy because nobody heard its client in time, at
+    /// this node or at the one that reported the change.
+    pub fn is_timeout(&self) -> bool {
+        let cause = self.original();
+        cause.is_lease_over() || matches!(cause, Cause::Silence(_))
+    }
+
     /// Whether a lease ended early because a newer client has its addresses. Unlike the mere end
     /// of a lease, this counts on all nodes.
     pub fn is_replacement(&self) -> bool {

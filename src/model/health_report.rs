@@ -43,6 +43,8 @@ pub struct HealthReport {
     pub has_joined: bool,
     /// Whether the node answers from its persistent data.
     pub is_recovered: bool,
+    /// Whether the serving policy of the node makes it ready for clients.
+    pub is_ready: bool,
     /// Whether the node has found that its data is not that of the cluster.
     pub is_untrusted: bool,
     /// Whether the node does not keep up with the entries that other members apply.

@@ -167,6 +167,7 @@ mod tests {
             phase: Phase::Leaving,
             suffrage: Suffrage::NonVoter,
             skewed: true,
+            lacks_data: false,
         };
         let never = Peer {
             phase: Phase::Serving,

@@ -79,6 +79,7 @@ pub(crate) async fn instances(
     // Without a consumer, the service's selector does not filter the list.
     let consumer = None;
     let list = api.query(&service, consumer, selection)?;
+    api.check_list(list.count)?;
     let encoded = ServiceInfo {
         service: &service,
         clusters,

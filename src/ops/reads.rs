@@ -10,6 +10,7 @@ use roster_engine::{
     configs::Configs,
     node::{Input, NodeError, Poll, Reader, Reply},
     registry::{Selection, Service, ServiceView, StateHash, Views},
+    serving::ServingPolicy,
 };
 use roster_model::{ClientId, Namespace, ServiceKey, Switches};
 use roster_runtime::Runtime;
@@ -64,6 +65,11 @@ impl Ops {
         Ok(self.unchecked().service(key)?.map(|(_, view)| view))
     }
 
+    /// What this node answers now.
+    pub fn policy(&self) -> Arc<ServingPolicy> {
+        self.unchecked().policy()
+    }
+
     /// The cluster-wide settings that operators change at run time, which Nacos calls switches.
     pub fn switches(&self) -> Arc<Switches> {
         self.unchecked().switches()
@@ -109,6 +115,15 @@ impl Ops {
                 .snapshot(runtime.clock().now(), service, consumer, selection)?,
             usize::MAX,
         )
+    }
+
+    /// Fails if a list has `count` zero, and this node may only have missed its entries. This is for
+    /// all readers but SDKs, see [`ServingPolicy::check_empty_list`].
+    pub fn check_list(&self, count: usize) -> Result<(), NodeError> {
+        if count > 0 {
+            return Ok(());
+        }
+        self.policy().check_empty_list()
     }
 
     /// Returns the instance list of a service, and subscribes the polling client to UDP pushes of

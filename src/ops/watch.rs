@@ -4,18 +4,27 @@
 //! A watch is a cursor in the history of the registry (`engine/registry/watch.rs`). It reads the
 //! newest state when its client has taken the last event. So a slow client needs no more memory
 //! than a fast one. Each service is sent only to users that may read it.
+//!
+//! A watch follows the serving policy. It withholds a service that the node cannot vouch for, and
+//! sends all of it when the node can again.
 
-use std::{collections::VecDeque, str::FromStr, sync::Arc, time::Duration, vec};
+use std::{
+    collections::{BTreeSet, VecDeque},
+    str::FromStr,
+    sync::Arc,
+    time::Duration,
+    vec,
+};
 
 use ::metrics::{Gauge, gauge};
 use roster_auth::{Authorizer, Principal};
-use roster_cluster::raft::Consensus;
 use roster_engine::{
     acl::{AccessRules, Visibility},
+    node::NodeError,
     registry::{
-        self, RevisionError, Service, ServiceView, StateHash, WatchEvent, WatchScope, WatchUpdate,
-        Watcher,
+        self, RevisionError, Service, ServiceView, StateHash, WatchEvent, WatchScope, Watcher,
     },
+    serving::ServingPolicy,
 };
 use roster_model::{Address, HealthStatus, Instance, ServiceKey, ServiceMetadata, limits};
 use roster_runtime::{
@@ -26,6 +35,7 @@ use roster_runtime::{
 use roster_wire::peer::Phase;
 use thiserror::Error;
 use tokio::{
+    sync::watch,
     task::yield_now,
     time::{Instant, sleep_until, timeout_at},
 };
@@ -36,11 +46,15 @@ const PAUSE: Duration = Duration::from_millis(20);
 /// Each client gets something this often, so that it notices a broken connection.
 const KEEP_ALIVE: Duration = Duration::from_secs(10);
 
+/// Masks the revisions of a watch that withholds a service. Its client has no state that any node
+/// had, so it must not resume from there.
+const WITHHELD_MASK: u64 = 0x5749_5448_4845_4c44;
+
 const TOO_SLOW: &str = "the client missed more changes than this node remembers";
 const FORGOTTEN: &str = "this node does not remember the state with this revision";
 
 /// Why a watch cannot begin.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
+#[derive(Clone, Debug, PartialEq, Eq, Error)]
 pub enum WatchError {
     /// The caller has used up its quota of watches on this node.
     #[error(
@@ -48,9 +62,9 @@ pub enum WatchError {
         limits::WATCHES
     )]
     TooMany,
-    /// The node is about to stop.
-    #[error("this node stops; use another node")]
-    Stopping,
+    /// The node cannot vouch for a snapshot of its services.
+    #[error(transparent)]
+    Node(#[from] NodeError),
 }
 
 /// The state from which a watch starts.
@@ -126,7 +140,6 @@ pub struct WatchedInstance {
 #[derive(Clone)]
 pub struct Watches {
     connections: Arc<Connections>,
-    group: Arc<dyn Consensus>,
     authorizer: Arc<Authorizer>,
     quota: Arc<Quota>,
 }
@@ -148,6 +161,11 @@ pub struct Watch {
     rules: Arc<AccessRules>,
     watcher: Watcher,
     changes: connection::KeyWatch<Arc<ServiceKey>>,
+    policy: watch::Receiver<Arc<ServingPolicy>>,
+    /// The services of which the client has an old state, because the policy forbade a newer one.
+    withheld: BTreeSet<Arc<ServiceKey>>,
+    /// Whether the client has been told to forget its services, and does not have all of them yet.
+    is_sending_snapshot: bool,
     events: VecDeque<WatchEvent>,
     sending: Option<ServiceInTransit>,
     /// Why the watch would begin anew now.
@@ -202,29 +220,24 @@ fn permissions_mask(rules: &AccessRules, principal: &Principal) -> u64 {
 impl Watches {
     /// Creates the entry point for the watches of a node. All its clones share one quota of
     /// `limits::WATCHES` open watches.
-    pub fn new(
-        connections: Arc<Connections>,
-        group: Arc<dyn Consensus>,
-        authorizer: Arc<Authorizer>,
-    ) -> Self {
+    pub fn new(connections: Arc<Connections>, authorizer: Arc<Authorizer>) -> Self {
         Self {
             connections,
-            group,
             authorizer,
             quota: Quota::new(limits::WATCHES),
         }
     }
 
-    /// Has the connection of a watch closed if this node is cut off, so that its client can resume
+    /// Has the connection of a watch closed when this node is evacuated, so that its client can resume
     /// at another node.
     pub fn register(&self, connection: &Arc<connection::Connection>, principal: &Principal) {
         self.connections
             .register_watcher(connection, principal.session());
     }
 
-    /// Begins a watch of the services in `scope`, from the state that the client knows. Waits until
-    /// this node has loaded all data. Fails if the caller has too many watches, or if the node
-    /// stops meanwhile.
+    /// Begins a watch of the services in `scope`, from the state that the client knows. Waits a
+    /// moment if this node is still getting its data. Fails if the caller has too many watches, or
+    /// unless the node has all data.
     pub async fn begin(
         &self,
         scope: WatchScope,
@@ -236,15 +249,11 @@ impl Watches {
             .take(principal.party(), 1)
             .ok_or(WatchError::TooMany)?;
 
-        // A snapshot of incomplete data would tell the client that services are gone. So wait for
-        // the ephemeral instances, and then for the persistent data of the Raft group.
+        // A snapshot of incomplete data would tell the client that services are gone.
         let runtime = self.connections.runtime().clone();
-        let mut cluster = runtime.cluster_changes();
-        cluster
-            .wait_for(|cluster| cluster.phase != Phase::Loading)
-            .await
-            .map_err(|_| WatchError::Stopping)?;
-        self.group.recovered().await;
+        runtime.wait_for_data().await;
+        let policy = runtime.policy_changes();
+        runtime.reader().complete()?;
 
         // Listen for changes before the first read, so that none is missed.
         let open = StreamGuard::new(names::WATCHES, permit, &runtime);
@@ -275,6 +284,9 @@ impl Watches {
             principal,
             watcher,
             changes,
+            policy,
+            withheld: BTreeSet::new(),
+            is_sending_snapshot: false,
             events: VecDeque::new(),
             sending: None,
             reset_reason,
@@ -287,15 +299,15 @@ impl Watches {
 }
 
 impl Watch {
-    /// Waits for the next message. `None` when the node stops or the caller's login ends. The client
-    /// should then resume from its last revision.
+    /// Waits for the next message. `None` when the node stops or gives up its clients, or the
+    /// caller's login ends. The client should then resume from its last revision, at another node.
     pub async fn next(&mut self) -> Option<WatchMessage> {
         let principal = self.principal.clone();
         principal.while_logged_in(self.next_update()).await?
     }
 
     /// Waits for the next message: a change, the revision after a batch of changes, or a
-    /// keep-alive. `None` when the node stops.
+    /// keep-alive. `None` when the watch must end.
     async fn next_update(&mut self) -> Option<WatchMessage> {
         let keep_alive = Instant::now() + KEEP_ALIVE;
         loop {
@@ -305,6 +317,9 @@ impl Watch {
                 return Some(update);
             }
             if self.runtime.cluster().phase == Phase::Leaving {
+                return None;
+            }
+            if self.runtime.policy().check_new_client().is_err() {
                 return None;
             }
 
@@ -318,7 +333,7 @@ impl Watch {
                 let has_changed = self.wait_for_change(keep_alive).await;
                 if !has_changed {
                     // A keep-alive is due, unless a last read finds something to send.
-                    self.buffer_changes();
+                    self.buffer_changes().ok()?;
                     if self.events.is_empty() {
                         return self.keep_alive_message();
                     }
@@ -328,7 +343,7 @@ impl Watch {
 
             // More is to be read. The pause lets changes in quick succession form one batch.
             sleep_until(self.quiet_until).await;
-            self.buffer_changes();
+            self.buffer_changes().ok()?;
         }
     }
 
@@ -355,14 +370,28 @@ impl Watch {
     /// Builds the message with the revision that the client has reached, and records it as sent.
     fn revision_message(&mut self) -> Option<WatchMessage> {
         self.sent_state = self.caught_up_state.or(self.sent_state);
-        self.sent_state.map(|state| {
-            WatchMessage::Revision(state.masked(permissions_mask(&self.rules, &self.principal)))
-        })
+
+        let mut mask = permissions_mask(&self.rules, &self.principal);
+        if !self.withheld.is_empty() {
+            mask ^= WITHHELD_MASK;
+        }
+        Some(WatchMessage::Revision(self.sent_state?.masked(mask)))
+    }
+
+    /// Waits until the serving policy or a service in the scope of the watch changes. Returns false
+    /// if neither does before `until`.
+    async fn wait_for_change(&self, until: Instant) -> bool {
+        // The clone leaves the change unseen for `buffer_changes`.
+        let mut policy = self.policy.clone();
+        tokio::select! {
+            _ = policy.changed() => true,
+            has_changed = self.wait_for_service(until) => has_changed,
+        }
     }
 
     /// Waits until a service in the scope of the watch changes. Returns false if none does before
     /// `until`.
-    async fn wait_for_change(&self, until: Instant) -> bool {
+    async fn wait_for_service(&self, until: Instant) -> bool {
         // A timeout alone never ends while services keep changing, even if the client is told of
         // none.
         while Instant::now() < until
@@ -380,8 +409,8 @@ impl Watch {
     }
 
     /// Buffers the next batch of changes from the registry. Starts over with a snapshot if the
-    /// user's permissions changed.
-    fn buffer_changes(&mut self) {
+    /// user's permissions changed. Fails if the client needs a snapshot that this node cannot give.
+    fn buffer_changes(&mut self) -> Result<(), NodeError> {
         let rules = self.authorizer.rules();
         if let Visibility::User(user) = self.principal.visibility()
             && !rules.has_same_permissions(&self.rules, &user)
@@ -392,12 +421,64 @@ impl Watch {
         }
         self.rules = rules;
 
-        let WatchUpdate { events, state } = self.watcher.next(self.runtime.reader().views());
-        if state.is_some() || events.is_empty() {
+        // A new policy may allow what the last one has withheld.
+        let mut events = Vec::new();
+        if self.policy.borrow_and_update().has_changed() {
+            events.extend(self.withheld.iter().map(|key| self.whole_service(key)));
+        }
+        let update = self.watcher.next(self.runtime.reader().views());
+        if update.state.is_some() || update.events.is_empty() {
             self.quiet_until = Instant::now() + PAUSE;
         }
-        self.events = events.into();
-        self.caught_up_state = state;
+        events.extend(update.events);
+
+        // The policy is read after the services, so it is at least as new as they are.
+        let policy = self.runtime.policy();
+        for event in events {
+            self.buffer_or_withhold(event, &policy);
+        }
+        if self.is_sending_snapshot {
+            policy.check_complete()?;
+        }
+
+        self.is_sending_snapshot &= update.state.is_none();
+        self.caught_up_state = update.state;
+        Ok(())
+    }
+
+    /// Buffers an event if the `policy` allows it, and otherwise remembers its service.
+    fn buffer_or_withhold(&mut self, mut event: WatchEvent, policy: &ServingPolicy) {
+        let (key, is_allowed) = match &event {
+            WatchEvent::Reset => {
+                self.withheld.clear();
+                self.is_sending_snapshot = true;
+                return self.events.push_back(event);
+            }
+            WatchEvent::Gone(key) => (key.clone(), policy.check_service(None).is_ok()),
+            WatchEvent::Service(service, view) | WatchEvent::Changed { service, view, .. } => {
+                (service.key.clone(), policy.may_stream(view))
+            }
+        };
+        if !is_allowed {
+            self.withheld.insert(key);
+            return;
+        }
+
+        // The client has missed changes of a withheld service, so a difference is not enough.
+        if self.withheld.remove(&key)
+            && let WatchEvent::Changed { service, view, .. } = event
+        {
+            event = WatchEvent::Service(service, view);
+        }
+        self.events.push_back(event);
+    }
+
+    /// The event that replaces all that the client has of a service.
+    fn whole_service(&self, key: &Arc<ServiceKey>) -> WatchEvent {
+        match self.runtime.reader().views().listed(key) {
+            Some((service, view)) => WatchEvent::Service(service, view),
+            None => WatchEvent::Gone(key.clone()),
+        }
     }
 
     /// Turns buffered events into the next message, skipping services that the user may not read.

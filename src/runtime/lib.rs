@@ -64,6 +64,7 @@ use roster_engine::{
         Reply, Stats,
     },
     registry::TraceEntry,
+    serving::ServingPolicy,
     state_machine::State,
 };
 use roster_model::{Millis, Now, SteadyTime, Tick, limits};
@@ -94,6 +95,8 @@ pub struct Runtime {
     reader: Arc<Reader>,
     /// The members as this node sees them.
     cluster: watch::Sender<Arc<Cluster>>,
+    /// What this node answers. The reader has each policy before this channel does.
+    policy: watch::Sender<Arc<ServingPolicy>>,
     /// Wakes the dispatcher when an input has made something due earlier than the dispatcher
     /// planned to poll.
     wake: Notify,
@@ -132,6 +135,7 @@ impl Runtime {
         let runtime = Arc::new(Self {
             reader: node.reader().clone(),
             cluster: watch::Sender::new(node.cluster().clone()),
+            policy: watch::Sender::new(node.policy().clone()),
             locked: NodeLock::new(node),
             admission: Arc::default(),
             polled: AtomicU64::new(0),
@@ -282,9 +286,43 @@ impl Runtime {
         self.cluster.subscribe()
     }
 
-    /// Refreshes the member list that is read without the lock, and wakes the tasks that wait for
-    /// ended overrides or for trace entries.
+    /// What this node answers now. Does not need the node's lock.
+    pub fn policy(&self) -> Arc<ServingPolicy> {
+        self.reader.policy()
+    }
+
+    /// Subscribes to the serving policy, as each open stream must. A slow receiver sees only the
+    /// newest policy.
+    pub fn policy_changes(&self) -> watch::Receiver<Arc<ServingPolicy>> {
+        self.policy.subscribe()
+    }
+
+    /// Waits until the serving policy meets a condition. There is no timeout.
+    pub async fn wait_for_policy(&self, condition: fn(&ServingPolicy) -> bool) {
+        // This fails only without a sender, and `self` holds it.
+        let mut changes = self.policy_changes();
+        let _ = changes.wait_for(|policy| condition(policy)).await;
+    }
+
+    /// Lets a request wait while this node is getting its data, for at most [`DATA_WAIT`]. Catching
+    /// up usually takes less than a second, and not every program tries again after an error.
+    pub async fn wait_for_data(&self) {
+        let has_ended = self.wait_for_policy(|policy| !policy.is_waiting());
+        // After a timeout, the read of the caller fails.
+        let _ = tokio::time::timeout(DATA_WAIT, has_ended).await;
+    }
+
+    /// The position of this node among those that work for an origin, see [`Cluster::rank_for`].
+    pub fn rank_for(&self, origin: &str) -> Option<usize> {
+        self.cluster().rank_for(origin, &self.policy())
+    }
+
+    /// Refreshes the member list and the serving policy for readers without the lock, and wakes the
+    /// tasks that wait for ended overrides or for trace entries.
     fn publish(&self, node: &Node) {
+        if !Arc::ptr_eq(&self.policy.borrow(), node.policy()) {
+            self.policy.send_replace(node.policy().clone());
+        }
         if !Arc::ptr_eq(&self.cluster.borrow(), node.cluster()) {
             self.cluster.send_replace(node.cluster().clone());
         }
@@ -457,6 +495,10 @@ impl Runtime {
         );
     }
 }
+
+/// How long a request waits for a node that is still getting its data. SDKs time out after 3 s, and
+/// then try again.
+pub const DATA_WAIT: Duration = Duration::from_secs(2);
 
 /// The dispatcher polls even an idle engine this often, to show that it is live.
 const IDLE_POLL_MILLIS: Millis = 5_000;

@@ -9,7 +9,10 @@ use roster_cluster::{
     peer::{self, Peers},
     raft::{Bootstrap, prepare_rejoin},
 };
-use roster_engine::node::{Input, Output};
+use roster_engine::{
+    node::{Input, Output},
+    serving::Clients,
+};
 use roster_model::{Address, ClientId, HostPort, InstanceHealth, PEER_OFFSET, limits};
 use roster_runtime::{DataDir, Runtime, connection::Connections, probe::Prober};
 use roster_settings::{RoutedMember, ServerSettings};
@@ -182,6 +185,24 @@ impl OutputDelivery {
         });
     }
 
+    /// Logs why this node moves its clients, and lets the long polls that wait here move too.
+    fn begin_evacuation(&self) {
+        let policy = self.connections.runtime().policy();
+        match policy.clients {
+            Clients::Expel => {
+                tracing::warn!("this node is outside its cluster, so it closes all connections");
+            }
+            Clients::PreferOthers if policy.doubts_empty_lists => tracing::warn!(
+                "this node does not reach a quorum of the voters, so it asks its clients to try \
+                 other nodes; it serves those that return"
+            ),
+            _ => tracing::warn!(
+                "this node lacks persistent data that another node has, so it moves its clients"
+            ),
+        }
+        self.connections.config_watches().all_changed();
+    }
+
     /// Sends a client to another node, unless it could not log in again.
     fn evacuate(&self, client: &ClientId) {
         let expires = self.tls.as_deref().map(ClientTls::expires);
@@ -225,10 +246,7 @@ impl OutputDelivery {
                 // Ask each client whether it is still there.
                 self.connections.detect_all();
             }
-            Output::Evacuating => tracing::warn!(
-                "this node does not reach a quorum of the voters, so it asks its clients to try \
-                 other nodes; it serves those that return"
-            ),
+            Output::Evacuating => self.begin_evacuation(),
             Output::Move(client) => self.evacuate(&client),
             Output::Loaded => {
                 tracing::info!("loaded: this node has the instances that the other nodes know");

@@ -18,6 +18,7 @@ use futures_util::{
     future::{LocalBoxFuture, join3},
 };
 use roster_auth::AuthMode;
+use roster_cluster::raft::GroupExit;
 use roster_platform::{
     process::{HangupSignal, StopSignals, restart},
     systemd::Notification,
@@ -188,7 +189,7 @@ async fn serve(args: &ServerArgs) -> anyhow::Result<()> {
     drop(parts);
 
     // After a rollback the process goes on, and systemd would kill one that has promised to exit.
-    if !matches!(cause, Some(StopCause::RolledBack)) {
+    if !matches!(cause, Some(StopCause::Group(GroupExit::RolledBack))) {
         systemd::notify(Notification::Stopping).await;
     }
     systemd::set_status("stopping").await;
@@ -199,13 +200,13 @@ async fn serve(args: &ServerArgs) -> anyhow::Result<()> {
     server.stop().await;
 
     match cause {
-        Some(StopCause::BinaryTooOld(error)) => {
+        Some(StopCause::Group(GroupExit::BinaryTooOld(error))) => {
             Err(error).context("cannot be a member of this cluster")
         }
-        Some(StopCause::StuckStore(error)) => Err(error.into()),
+        Some(StopCause::Group(GroupExit::StuckStore(error))) => Err(error.into()),
         Some(StopCause::TaskFailed(error)) => Err(error)
             .context("a background task has failed; restart the node, and please report this bug"),
-        Some(StopCause::RolledBack) => {
+        Some(StopCause::Group(GroupExit::RolledBack)) => {
             // A signal may have arrived during the shutdown.
             if asked_to_stop.now_or_never().is_some() {
                 return Ok(());
@@ -213,7 +214,7 @@ async fn serve(args: &ServerArgs) -> anyhow::Result<()> {
             // `restart` replaces the process, and returns only if that fails.
             Err(restart()).context("cannot restart after a rollback; start the node again")
         }
-        Some(StopCause::Removed) => {
+        Some(StopCause::Group(GroupExit::Removed)) => {
             tracing::warn!("this node was removed from the cluster");
             Ok(())
         }

@@ -44,7 +44,7 @@ use std::{
 use futures_util::future::BoxFuture;
 pub use own_entry::OwnEntryError;
 use roster_api::{
-    dns::Dns,
+    dns,
     http::{Api, Process},
     nacos::udp::UdpPusher,
     router::{Grpc, http_router, http_routes},
@@ -57,20 +57,19 @@ use roster_bridge::Bridges;
 use roster_cluster::{
     peer::AddressError,
     raft::{
-        Bootstrap, Group, KeyCheckError, MemberIdentityError, VersionFileError, check_keys,
-        check_version, store::StoreError,
+        Bootstrap, Group, GroupExit, KeyCheckError, MemberIdentityError, VersionFileError,
+        check_keys, check_version,
     },
 };
 use roster_console as console;
 use roster_engine::node::{Input, Membership};
-use roster_model::{BinaryTooOld, EventKind, GRPC_OFFSET, PEER_OFFSET};
+use roster_model::{EventKind, GRPC_OFFSET, PEER_OFFSET};
 use roster_net::tls::TlsError;
 use roster_ops::{Ops, add_operator_service, recorder::FlightRecorder, watch::Watches};
 use roster_runtime::{
     CeilingError, DataDir, DataDirError, Log, NodeIdFileError, Runtime, connection::Connections,
     metrics::Metrics, probe::Prober,
 };
-use roster_schema::HealthState;
 use roster_settings::ServerSettings;
 use thiserror::Error;
 use tokio::{task::JoinError, time::timeout};
@@ -166,14 +165,8 @@ pub enum StartError {
 /// Why a running node must be stopped.
 #[derive(Debug)]
 pub enum StopCause {
-    /// It was removed from the cluster.
-    Removed,
-    /// Its data directory was rolled back. At its next start it joins as a new member.
-    RolledBack,
-    /// Its database hangs.
-    StuckStore(StoreError),
-    /// The cluster is too new for this binary.
-    BinaryTooOld(BinaryTooOld),
+    /// Its Raft group demands it.
+    Group(GroupExit),
     /// One of its background tasks has panicked.
     TaskFailed(JoinError),
 }
@@ -255,7 +248,7 @@ impl Server {
         // The operations, which are the same for all protocols.
         let recorder = open_recorder(settings, &runtime, &data)?;
         let authorizer = create_authorizer(settings, &runtime, &group)?;
-        let watches = Watches::new(connections.clone(), group.clone(), authorizer.clone());
+        let watches = Watches::new(connections.clone(), authorizer.clone());
         let bridges = Bridges::new(connections.clone(), group.clone());
         let ops = Ops::new(
             connections.clone(),
@@ -312,7 +305,7 @@ impl Server {
         // `stop` fires when the shutdown begins, and `ended` as its last step.
         let Signals { stop, ended, .. } = &signals;
         let mut tasks = BackgroundTasks::default();
-        let waiting_dns = start_dns(&mut tasks, stop, settings, &parts.runtime)?;
+        let dns = start_dns(&mut tasks, stop, settings, &parts.runtime)?;
         delivery.spawn(&mut tasks);
         parts.spawn_runtime_tasks(&mut tasks, &signals);
         parts.spawn_client_tasks(&mut tasks, &signals);
@@ -350,7 +343,6 @@ impl Server {
             listen::accept(ports.main, app.clone(), tls.clone()),
         );
         tasks.spawn_until(stop, "grpc-port", listen::accept(ports.grpc, app, tls));
-        let dns = waiting_dns.map(|dns| dns.begin());
 
         Ok(Self {
             addresses,
@@ -377,23 +369,14 @@ impl Server {
         &self.parts.connections
     }
 
-    /// Completes when the node is ready for clients: it has loaded the instances that other nodes
-    /// know, it has no reason to refuse its persistent data, and a new cluster has created its
-    /// first admin.
+    /// Completes when the node is ready for clients: its serving policy says so, and a new cluster
+    /// has created its first admin.
     pub fn ready(&self) -> impl Future<Output = ()> + use<> {
-        let loaded = self.signals.loaded.clone();
-        let auth = self.parts.authorizer.clone();
-        let group = self.parts.group.clone();
-        let ops = self.parts.ops.clone();
+        let authorizer = self.parts.authorizer.clone();
+        let runtime = self.parts.runtime.clone();
         async move {
-            loaded.cancelled().await;
-            group.trusts_data().await;
-            auth.ready().await;
-
-            // Whether a node without its store is ready depends on the other voters.
-            while ops.own_health() == HealthState::StoreFailed && !ops.is_ready_for_clients() {
-                tokio::time::sleep(Duration::from_secs(1)).await;
-            }
+            authorizer.ready().await;
+            runtime.wait_for_policy(|policy| policy.is_ready).await;
         }
     }
 
@@ -401,12 +384,8 @@ impl Server {
     /// panicked, and returns the reason. This does not stop the node; the caller must then call
     /// `stop`.
     pub async fn stop_cause(&mut self) -> StopCause {
-        let group = &self.parts.group;
         tokio::select! {
-            error = group.binary_too_old() => StopCause::BinaryTooOld(error),
-            error = group.stuck_store() => StopCause::StuckStore(error),
-            () = group.removed() => StopCause::Removed,
-            () = group.rolled_back() => StopCause::RolledBack,
+            exit = self.parts.group.exit() => StopCause::Group(exit),
             Some(panic) = self.tasks.next_failure() => StopCause::TaskFailed(panic),
         }
     }
@@ -536,24 +515,23 @@ fn open_recorder(
     }
 }
 
-/// Opens the DNS port and spawns its task. `None` if DNS is off. It answers only after
-/// [`Dns::begin`].
+/// Opens the DNS port and spawns its task. Returns its address, or `None` if DNS is off.
 fn start_dns(
     tasks: &mut BackgroundTasks,
     stop: &CancellationToken,
     settings: &ServerSettings,
     runtime: &Arc<Runtime>,
-) -> Result<Option<Dns>, StartError> {
+) -> Result<Option<SocketAddr>, StartError> {
     let Some(dns_settings) = &settings.dns else {
         return Ok(None);
     };
 
     let address = SocketAddr::new(settings.host, dns_settings.port);
     let stopped = stop.clone().cancelled_owned();
-    let (dns, serving) = Dns::open(settings.host, dns_settings, runtime.clone(), stopped)
+    let (bound, serving) = dns::open(settings.host, dns_settings, runtime.clone(), stopped)
         .map_err(|cause| StartError::Listen { address, cause })?;
     tasks.spawn("dns", serving);
-    Ok(Some(dns))
+    Ok(Some(bound))
 }
 
 #[cfg(test)]

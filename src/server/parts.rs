@@ -14,7 +14,7 @@ use crate::server::{
     Signals,
     cluster_log::log_changes,
     systemd::notify_watchdog,
-    tasks::{BackgroundTasks, record_events, redirect_clients, sample_statistics},
+    tasks::{BackgroundTasks, record_events, sample_statistics},
 };
 
 /// The parts that have background work. [`Server::start`](super::Server::start) builds them.
@@ -57,15 +57,6 @@ impl NodeParts {
         tasks.spawn_until(stop, "udp-pushes", self.udp.clone().send());
         tasks.spawn_until(stop, "udp-acks", self.udp.clone().read());
         tasks.spawn_until(stop, "idle-ejector", self.connections.clone().detect());
-        tasks.spawn_until(
-            stop,
-            "redirect-clients",
-            redirect_clients(
-                self.group.clone(),
-                self.connections.clone(),
-                self.authorizer.clone(),
-            ),
-        );
     }
 
     /// Spawns the tasks that work for operators: bridges, statistics, rebalancing and records.

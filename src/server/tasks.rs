@@ -3,11 +3,8 @@
 use std::{collections::HashMap, sync::Arc};
 
 use futures_util::future::BoxFuture;
-use roster_auth::Authorizer;
-use roster_cluster::raft::Group;
 use roster_model::EventKind;
 use roster_ops::{Ops, recorder::FlightRecorder, trend::SAMPLE_INTERVAL};
-use roster_runtime::connection::Connections;
 use tokio::task::{Id, JoinError, JoinSet};
 use tokio_util::sync::CancellationToken;
 use tracing::Instrument;
@@ -83,22 +80,6 @@ pub(super) async fn record_events(recorder: Arc<FlightRecorder>, loaded: Cancell
         recorder.recall_losses().await;
     };
     tokio::join!(begin, recorder.clone().run());
-}
-
-/// Asks all gRPC clients to reconnect to other nodes whenever this node stops serving persistent
-/// data. The clients would keep old values otherwise. Those with an expired token stay, because no
-/// node would accept them. Never completes.
-pub(super) async fn redirect_clients(
-    group: Arc<Group>,
-    connections: Arc<Connections>,
-    authorizer: Arc<Authorizer>,
-) {
-    loop {
-        group.stopped_serving().await;
-        connections.reset_surplus(0, &[], |connection| {
-            authorizer.expired_identity(connection).is_none()
-        });
-    }
 }
 
 /// Regularly samples the node's statistics for operators, and compacts the metrics. Never

@@ -15,9 +15,9 @@ use roster_process::{ChildProcess, free_ports};
 use rustix::process::{Pid, Signal, kill_process};
 
 use crate::support::{
-    Cluster, DEADLINE, Launch, Node, Ports, RunningNode, WriteOutcome, all_show, config,
-    eventually, group, leader, path, publish_with_retries, put, put_done, roster, run_cluster,
-    same_state, until, voters,
+    Cluster, DEADLINE, LONG_WRITE_DEADLINE, Launch, Node, Ports, RunningNode, WriteOutcome,
+    all_show, config, eventually, group, leader, path, publish_with_retries, put, put_done, roster,
+    run_cluster, same_state, until, voters,
 };
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -383,7 +383,7 @@ async fn a_backup_file_appears_only_when_it_is_complete() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_single_remaining_node_recovers_and_the_others_join_it() {
-    let mut cluster = Cluster::start().await;
+    let mut cluster = Cluster::start_with(LONG_WRITE_DEADLINE).await;
     leader(&cluster.nodes).await;
     put_done(&cluster.nodes[0], "ledger", 1, 1).await;
     all_show(&cluster.all(), "ledger", &Ports::from([1]), DEADLINE).await;

@@ -10,11 +10,12 @@ use compact_str::CompactString;
 use roster_engine::{
     health::SuspicionDetector,
     node::{Input, Membership, Node, NodeError, NodeSettings, Output, Reader, Reply},
+    registry::ServiceView,
     timeline::NodeEvents,
 };
 use roster_model::{
     ClientId, ClusterVersion, CommittedChange, CommittedValue, Event, EventKind, HybridTime,
-    Instance, Millis, NodeId, Now, PublicationState, Tick, WatchedName,
+    Instance, Millis, NodeId, Now, PublicationState, ServiceKey, Tick, WatchedName,
 };
 use roster_wire::peer::{JournalTime, Phase};
 
@@ -346,12 +347,14 @@ impl Host {
         }
     }
 
+    /// What the node has of a service, even while it loads and so answers no reader.
+    pub fn service_view(&self, key: &ServiceKey) -> Option<ServiceView> {
+        Some(self.reader()?.views().find(key)?.view())
+    }
+
     /// The databases by port, and whether readers see them as healthy.
     pub fn databases(&self) -> Vec<(u16, bool)> {
-        let found = self
-            .reader()
-            .and_then(|reader| reader.service(&databases::service()).ok().flatten());
-        let Some((_, view)) = found else {
+        let Some(view) = self.service_view(&databases::service()) else {
             return Vec::new();
         };
         view.visible()
@@ -361,10 +364,7 @@ impl Host {
 
     /// The instances of a service for readers, with their owners and revisions.
     pub fn view(&self, of: u8) -> Vec<Entry> {
-        let Some(reader) = self.reader() else {
-            return Vec::new();
-        };
-        let Ok(Some((_, view))) = reader.service(&service(of)) else {
+        let Some(view) = self.service_view(&service(of)) else {
             return Vec::new();
         };
         let entry = |(client, instance): (&ClientId, Cow<'_, Instance>)| Entry {

@@ -13,13 +13,7 @@ use crate::{event::AtHost, host::Host, world::World};
 
 /// The names that the host shows.
 pub fn shown(host: &Host) -> Option<BTreeSet<WatchedName>> {
-    Some(
-        host.reader()?
-            .complete()
-            .ok()?
-            .matching(&pattern())
-            .collect(),
-    )
+    Some(host.reader()?.views().matching(&pattern()).collect())
 }
 
 fn pattern() -> NamePattern {

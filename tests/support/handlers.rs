@@ -56,7 +56,7 @@ impl Handlers {
         let authorizer = Arc::new(authorizer);
         let connections = Connections::new(runtime.clone(), metrics.clone(), settings.connection);
         let peers = Peers::new(runtime.clone(), &PeerSettings::default()).expect("no members");
-        let watches = Watches::new(connections.clone(), group.clone(), authorizer.clone());
+        let watches = Watches::new(connections.clone(), authorizer.clone());
         let bridges = Bridges::new(connections.clone(), group.clone());
         let ops = Ops::new(
             connections,

@@ -140,6 +140,8 @@ pub struct HealthReport {
     pub is_lagging: bool,
     #[prost(bool, tag = "9")]
     pub is_cut_off: bool,
+    #[prost(bool, tag = "10")]
+    pub is_ready: bool,
     /// Absent if the sender has heard no leader lately.
     #[prost(oneof = "health_report::Leader", tags = "2, 3")]
     pub leader: ::core::option::Option<health_report::Leader>,

@@ -20,10 +20,7 @@ use std::{
     fmt, io,
     net::{IpAddr, SocketAddr},
     str::FromStr,
-    sync::{
-        Arc,
-        atomic::{AtomicBool, Ordering},
-    },
+    sync::Arc,
 };
 
 use compact_str::CompactString;
@@ -33,7 +30,6 @@ use metrics::{Counter, counter};
 pub use query::DnsTransport;
 pub use resolver::{QueryOutcome, ResolveContext, Resolver};
 use roster_runtime::{Runtime, metrics::names, propagate_panic};
-use roster_wire::peer::Phase;
 use serde::{Deserialize, Deserializer, de};
 use thiserror::Error;
 use tokio::{net::TcpListener, task::JoinSet};
@@ -100,35 +96,20 @@ impl<'de> Deserialize<'de> for ZoneName {
     }
 }
 
-/// The DNS server of a node.
-pub struct Dns {
-    address: SocketAddr,
-    responder: Arc<Responder>,
-}
+/// Opens the sockets of the DNS server. Returns the address on which UDP and TCP listen, and the
+/// future that answers queries until `stop` completes.
+pub fn open<S: Future<Output = ()>>(
+    host: IpAddr,
+    settings: &DnsSettings,
+    runtime: Arc<Runtime>,
+    stop: S,
+) -> io::Result<(SocketAddr, impl Future<Output = ()> + use<S>)> {
+    let (tcp, udp) = listen(SocketAddr::new(host, settings.port))?;
+    let address = tcp.local_addr()?;
+    tracing::info!(%address, "answers DNS queries");
 
-impl Dns {
-    /// Opens the sockets. The returned future answers queries until `stop` completes. Queries for
-    /// services get SERVFAIL until [`Dns::begin`] is called.
-    pub fn open<S: Future<Output = ()>>(
-        host: IpAddr,
-        settings: &DnsSettings,
-        runtime: Arc<Runtime>,
-        stop: S,
-    ) -> io::Result<(Self, impl Future<Output = ()> + use<S>)> {
-        let (tcp, udp) = listen(SocketAddr::new(host, settings.port))?;
-        let address = tcp.local_addr()?;
-        let responder = Arc::new(Responder::new(settings, runtime));
-        let serving = serve(tcp, udp, responder.clone(), stop);
-        Ok((Self { address, responder }, serving))
-    }
-
-    /// Stops answering SERVFAIL for services. Call it once the node has loaded its persistent
-    /// instances. Returns the address on which UDP and TCP listen.
-    pub fn begin(&self) -> SocketAddr {
-        self.responder.has_begun.store(true, Ordering::Release);
-        tracing::info!(address = %self.address, "answers DNS queries");
-        self.address
-    }
+    let responder = Arc::new(Responder::new(settings, runtime));
+    Ok((address, serve(tcp, udp, responder, stop)))
 }
 
 /// Answers queries on all sockets until `stop` completes or the task of a socket ends. Passes on
@@ -181,8 +162,6 @@ fn listen(address: SocketAddr) -> io::Result<(TcpListener, Vec<UdpSocket>)> {
 /// Answers messages for all sockets, and counts them.
 struct Responder {
     runtime: Arc<Runtime>,
-    /// Whether the node has loaded its persistent instances.
-    has_begun: AtomicBool,
     answers: Resolver,
     limit: SourceRateLimit,
     /// By [`QueryOutcome`].
@@ -197,7 +176,6 @@ impl Responder {
         let count = |result: &'static str| counter!(names::DNS_QUERIES, "result" => result);
         Self {
             runtime,
-            has_begun: AtomicBool::new(false),
             answers: Resolver::new(settings),
             limit: SourceRateLimit::new(settings.queries_per_ip),
             outcomes: [
@@ -214,18 +192,10 @@ impl Responder {
         }
     }
 
-    /// Captures the node's reader, phase and time for resolving queries. The phase is `Loading`
-    /// until [`Dns::begin`].
+    /// Captures the node's reader and time for resolving queries.
     fn context(&self) -> ResolveContext<'_> {
-        let has_begun = self.has_begun.load(Ordering::Acquire);
-        let phase = if has_begun {
-            self.runtime.cluster().phase
-        } else {
-            Phase::Loading
-        };
         ResolveContext {
             reader: self.runtime.reader(),
-            phase,
             now: self.runtime.clock().tick(),
         }
     }

@@ -22,7 +22,6 @@ use roster_engine::{
 };
 use roster_model::{DEFAULT_GROUP, HybridTime, ServiceKey, Tick};
 use roster_runtime::Quoted;
-use roster_wire::peer::Phase;
 
 use crate::dns::{
     DnsSettings,
@@ -51,7 +50,7 @@ pub enum QueryOutcome {
     Empty,
     /// There is no such name.
     UnknownName,
-    /// The node does not know the answer yet.
+    /// The node does not know the answer.
     Unavailable,
     /// The name is not in the zone.
     Refused,
@@ -64,8 +63,6 @@ pub enum QueryOutcome {
 pub struct ResolveContext<'a> {
     /// What the node knows.
     pub reader: &'a Reader,
-    /// Whether the node is loading.
-    pub phase: Phase,
     /// The time.
     pub now: Tick,
 }
@@ -174,6 +171,12 @@ fn write(
     (outcome, is_cut)
 }
 
+/// Whether the node must not say that a service has no instances. Resolvers cache such an answer,
+/// and ask no other node.
+fn doubts_empty_lists(context: ResolveContext<'_>) -> bool {
+    context.reader.policy().check_empty_list().is_err()
+}
+
 impl Resolver {
     /// A resolver for the zone and the namespaces in the settings, with an empty cache.
     pub fn new(settings: &DnsSettings) -> Self {
@@ -216,10 +219,17 @@ impl Resolver {
         }
 
         let name = LowercaseName::of(query);
-        if let Some(service) = self.cached(context, &name) {
-            return Some(self.answer_cached(query, &service, rng, out));
-        }
-        Some(match self.resolve(context, query, &name) {
+        let resolution = match self.cached(context, &name) {
+            Some(service) => Resolution::Service(service),
+            None => self.resolve(context, query, &name),
+        };
+        Some(match resolution {
+            Resolution::Service(service)
+                if service.endpoints.is_empty() && doubts_empty_lists(context) =>
+            {
+                let answer = EncodedAnswer::error(Rcode::SERVFAIL);
+                write(query, QueryOutcome::Unavailable, &answer, rng, out)
+            }
             Resolution::Service(service) => self.answer_cached(query, &service, rng, out),
             Resolution::Answer(outcome, answer) => write(query, outcome, &answer, rng, out),
         })
@@ -274,9 +284,6 @@ impl Resolver {
         context: ResolveContext<'_>,
         name: &LowercaseName,
     ) -> Option<Arc<CachedService>> {
-        if context.phase == Phase::Loading {
-            return None;
-        }
         let entry = self
             .cache
             .lock()
@@ -315,17 +322,13 @@ impl Resolver {
             }
         };
 
-        let service = match context.phase {
-            Phase::Loading => Err(NodeError::Recovering),
-            Phase::Serving | Phase::Leaving => self.service(context.reader, &lookup),
-        };
-        match service {
+        match self.service(context.reader, &lookup) {
             Ok(Some(service)) => {
                 Resolution::Service(self.cache_service(context.now, name, service, &lookup))
             }
             Ok(None) if lookup.is_parent => self.no_records(query),
-            Ok(None) => self.no_such_name(query),
-            Err(_) => Resolution::Answer(
+            Ok(None) if !doubts_empty_lists(context) => self.no_such_name(query),
+            Ok(None) | Err(_) => Resolution::Answer(
                 QueryOutcome::Unavailable,
                 EncodedAnswer::error(Rcode::SERVFAIL),
             ),

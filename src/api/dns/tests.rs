@@ -11,13 +11,15 @@ use domain::{
     rdata::{A, Aaaa, Soa, Srv},
 };
 use fastrand::Rng;
-use roster_engine::node::{Input, Membership, Node, NodeSettings, WriteOperation};
-use roster_engine_test_support::StandaloneMachine;
+use roster_engine::{
+    node::{Input, Membership, Node, NodeSettings, WriteOperation},
+    serving::{DataState, Fence},
+};
+use roster_engine_test_support::{StandaloneMachine, data_state, fenced};
 use roster_model::{
     Attributes, Instance, MetadataOperation, NodeId, Now, Proposal, Published, ServiceKey,
     ServiceMetadata, Tick,
 };
-use roster_wire::peer::Phase;
 
 use super::{
     DnsSettings, DnsTransport, QueryOutcome, ResolveContext, Resolver, ZoneName, ZoneNameError,
@@ -30,7 +32,6 @@ struct DnsFixture {
     node: Node,
     answers: Resolver,
     now: Tick,
-    phase: Phase,
     dice: Rng,
     machine: StandaloneMachine,
 }
@@ -190,13 +191,11 @@ impl DnsFixture {
             ttl: 1,
             queries_per_ip: None,
         };
-        let (phase, dice) = (Phase::Serving, Rng::with_seed(1));
         Self {
             node,
             answers: Resolver::new(&settings),
             now: Tick(0),
-            phase,
-            dice,
+            dice: Rng::with_seed(1),
             machine: StandaloneMachine::default(),
         }
     }
@@ -231,7 +230,6 @@ impl DnsFixture {
     fn send(&mut self, asked: &[u8], transport: DnsTransport) -> Option<DecodedAnswer> {
         let moment = ResolveContext {
             reader: self.node.reader(),
-            phase: self.phase,
             now: self.now,
         };
         let mut out = Vec::new();
@@ -297,7 +295,7 @@ fn the_address_of_each_target_is_known() {
     }
     // Also on a node that does not know the instance, and while it loads.
     let mut other = DnsFixture::new();
-    other.phase = Phase::Loading;
+    other.handle(data_state(DataState::Missing));
     assert_eq!(
         other.tcp("10-0-0-9-80.i.nacos", Rtype::A).records,
         ["10.0.0.9"]
@@ -423,13 +421,13 @@ fn any_is_one_instance_by_weight() {
 #[test]
 fn unknown_is_servfail_nobody_is_empty_and_no_service_is_nxdomain() {
     let mut scene = DnsFixture::new();
-    scene.phase = Phase::Loading;
+    scene.handle(data_state(DataState::Missing));
     let reply = scene.tcp("orders.service.nacos", Rtype::A);
     assert_eq!(
         (reply.rcode, reply.soa, reply.outcome),
         (Rcode::SERVFAIL, None, QueryOutcome::Unavailable)
     );
-    scene.phase = Phase::Serving;
+    scene.handle(data_state(DataState::Current));
     let reply = scene.tcp("orders.service.nacos", Rtype::A);
     assert_eq!(
         (reply.rcode, reply.soa, reply.outcome),
@@ -448,13 +446,13 @@ fn unknown_is_servfail_nobody_is_empty_and_no_service_is_nxdomain() {
     }
     // While committed data may be missing, only what is known for certain is answered.
     scene.register("orders", many(1));
-    scene.handle(Input::Recovering(true));
+    scene.handle(data_state(DataState::CatchingUp));
     assert_eq!(
         scene.tcp("orders.service.nacos", Rtype::A).rcode,
         Rcode::SERVFAIL,
         "it is about to catch up"
     );
-    scene.handle(Input::Unavailable("its disk failed".into()));
+    scene.handle(fenced(Fence::Unreadable));
     assert_eq!(
         scene.tcp("orders.service.nacos", Rtype::A).records.len(),
         1,
@@ -464,7 +462,7 @@ fn unknown_is_servfail_nobody_is_empty_and_no_service_is_nxdomain() {
         scene.tcp("ledger.service.nacos", Rtype::A).rcode,
         Rcode::SERVFAIL
     );
-    scene.handle(Input::Recovering(false));
+    scene.handle(data_state(DataState::Current));
     assert_eq!(
         scene.tcp("ledger.service.nacos", Rtype::A).rcode,
         Rcode::NXDOMAIN
@@ -709,7 +707,6 @@ fn other_types_are_empty_other_zones_refused_and_invalid_questions_get_errors() 
 fn raw(scene: &mut DnsFixture, asked: &[u8]) -> Option<Vec<u8>> {
     let moment = ResolveContext {
         reader: scene.node.reader(),
-        phase: scene.phase,
         now: scene.now,
     };
     let mut out = Vec::new();

@@ -83,6 +83,11 @@ pub fn agent(headers: &HeaderMap) -> &str {
     first_of(headers, [USER_AGENT, CLIENT_VERSION])
 }
 
+/// Whether a user agent is that of a Nacos SDK, and not of a script, a proxy or a tool.
+pub(crate) fn is_sdk(agent: &str) -> bool {
+    agent.starts_with("Nacos-")
+}
+
 /// The trimmed value of a header. Empty if it is missing or not ASCII.
 pub(crate) fn text(headers: &HeaderMap, name: impl AsHeaderName) -> &str {
     headers

@@ -13,7 +13,7 @@ use axum::http::HeaderMap;
 use roster_engine::acl::{Need, OperationId};
 use tokio::time::{sleep, timeout};
 
-use crate::http::{Api, agent, route::Route};
+use crate::http::{Api, agent, caller::is_sdk, route::Route};
 
 /// How long an administrative request waits.
 const ADMIN_WAIT: Duration = Duration::from_millis(1_500);
@@ -63,7 +63,7 @@ impl CatchUp {
             | PublishConfig
             | RemoveConfig => None,
             // Scripts share these routes with the SDKs.
-            ListServiceNames | UpdateInstance if agent(headers).starts_with("Nacos-") => None,
+            ListServiceNames | UpdateInstance if is_sdk(agent(headers)) => None,
             _ => Some(Self::Administrative),
         }
     }

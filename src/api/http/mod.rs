@@ -147,6 +147,8 @@ impl Api {
     /// becomes the owner. The newer state wins later.
     pub async fn write(&self, input: Authorized<Input>) -> Result<Reply, NodeError> {
         let runtime = self.connections.runtime();
+        runtime.policy().check_write()?;
+
         // Only the writes of HTTP clients, whose ids are addresses, are ever forwarded.
         let write = match input.into_inner() {
             Input::Write(write) if write.client.is_address() => write,

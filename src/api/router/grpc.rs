@@ -38,11 +38,7 @@ impl Grpc {
         Self {
             authorizer: ops.authorizer.clone(),
             nacos: NacosGrpc::new(ops),
-            discovery: Xds::service(
-                ops.connections.clone(),
-                ops.group.clone(),
-                ops.authorizer.clone(),
-            ),
+            discovery: Xds::service(ops.connections.clone(), ops.authorizer.clone()),
             watch: ServiceWatchServer::new(ServiceWatch { watches })
                 .max_decoding_message_size(limits::STREAM_MESSAGE_BYTES),
         }

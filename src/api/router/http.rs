@@ -10,10 +10,10 @@ use axum::{
     response::Response,
 };
 use roster_engine::acl::Need;
+use roster_engine::serving::Clients;
 use roster_model::{ContextPath, Language};
 use roster_runtime::metrics::UNKNOWN;
 use roster_schema::ErrorCode;
-use roster_wire::peer::Phase;
 use tokio::time::timeout;
 
 use crate::{
@@ -174,10 +174,10 @@ async fn serve(api: Arc<Api>, route: &'static Route, request: Request) -> Respon
     context.close(response).await
 }
 
-/// Fails with status 503 while the node is loading the instances of the others, unless the route is
+/// Fails with status 503 until the node has the data of its cluster, unless the route is
 /// marked `while_loading`.
 fn refuse_while_loading(api: &Api, route: &Route) -> ApiResult<()> {
-    if !route.while_loading && api.cluster().phase == Phase::Loading {
+    if !route.while_loading && api.policy().clients == Clients::Defer {
         return Err(ApiError::unavailable(STARTING));
     }
     Ok(())

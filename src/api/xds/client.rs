@@ -6,12 +6,17 @@ use std::{
     time::Duration,
 };
 
+use bytes::Bytes;
 use compact_str::CompactString;
 use roster_auth::Principal;
+use roster_engine::serving::ServingPolicy;
 use roster_model::{HybridTime, ServiceKey};
 use roster_runtime::connection::{DiscoveryReader, KeyWatch};
 use roster_wire::proto::{google::protobuf::Any, xds::ErrorDetail};
-use tokio::time::{Instant, sleep_until};
+use tokio::{
+    sync::watch::Receiver,
+    time::{Instant, sleep_until},
+};
 use xxhash_rust::xxh3::xxh3_64;
 
 use crate::xds::{
@@ -41,6 +46,9 @@ pub(super) struct XdsClient {
     source: Arc<ResourceSource>,
     pub(super) principal: Principal,
     watch: KeyWatch<Arc<ServiceKey>>,
+    policy: Receiver<Arc<ServingPolicy>>,
+    /// The names of the endpoints that were due, but that the serving policy did not allow.
+    withheld: BTreeSet<CompactString>,
     /// What the client has acknowledged.
     reader: DiscoveryReader,
     /// The names of endpoints, by service.
@@ -62,12 +70,15 @@ impl XdsClient {
         reader: DiscoveryReader,
     ) -> Self {
         let watch = source.connections.service_watches().begin();
+        let policy = source.connections.runtime().policy_changes();
         let names = BTreeMap::new();
         let subscriptions = Default::default();
         Self {
             source,
             principal,
             watch,
+            policy,
+            withheld: BTreeSet::new(),
             reader,
             names,
             subscriptions,
@@ -104,13 +115,17 @@ impl XdsClient {
     }
 
     /// Subscribes to the cluster of each service that the client may read, now and in the future.
+    /// If this node cannot list its services, the next serving policy tries again.
     fn subscribe_to_all_clusters(&mut self) -> Result<(), TooManyNamesError> {
-        self.has_everything = true;
         // First watch and then read, so that no service is missed.
         self.watch.add_everything_bounded();
+        let Ok(services) = self.source.services() else {
+            return Ok(());
+        };
+        self.has_everything = true;
 
         let clusters = &mut self.subscriptions[ResourceType::Cluster as usize];
-        for service in self.source.services() {
+        for service in services {
             if self.principal.may_read(&service) {
                 clusters.subscribe(name::of(&service).into())?;
             }
@@ -130,6 +145,7 @@ impl XdsClient {
             self.names.entry(service).or_default().insert(name);
         } else if let Some(names) = self.names.get_mut(&service) {
             names.remove(&name);
+            self.withheld.remove(&name);
             if names.is_empty() {
                 self.names.remove(&service);
                 self.watch.remove(&service);
@@ -138,12 +154,31 @@ impl XdsClient {
         }
     }
 
-    /// Waits until watched services change, at least [`PAUSE`] after the last time, and marks their
-    /// endpoints as due. A wildcard subscription also gets the clusters of new services.
+    /// Waits until watched services or the serving policy change, at least [`PAUSE`] after the last
+    /// time, and marks the resources as due that this concerns.
     pub(super) async fn changed(&mut self) {
         sleep_until(self.quiet_until).await;
+        tokio::select! {
+            changed = self.watch.changed() => self.services_changed(changed),
+            _ = self.policy.changed() => self.policy_changed(),
+        }
+        self.quiet_until = Instant::now() + PAUSE;
+    }
 
-        let changed = self.watch.changed().await;
+    /// Makes all due again that the last serving policy may have kept from the client.
+    fn policy_changed(&mut self) {
+        for name in std::mem::take(&mut self.withheld) {
+            self.subscription(ResourceType::Endpoints).changed(&name);
+        }
+        if self.subscription(ResourceType::Cluster).is_wildcard {
+            // A client with too many names gets no more.
+            let _ = self.subscribe_to_all_clusters();
+        }
+    }
+
+    /// Marks the endpoints of these services as due. A wildcard subscription also gets the clusters
+    /// of new services.
+    fn services_changed(&mut self, changed: BTreeSet<Arc<ServiceKey>>) {
         if self.has_everything && KeyWatch::may_be_incomplete(&changed) {
             // New services may be among the dropped names. A client with too many gets no more.
             let _ = self.subscribe_to_all_clusters();
@@ -163,7 +198,6 @@ impl XdsClient {
                 let _ = clusters.subscribe(name::of(&service).into());
             }
         }
-        self.quiet_until = Instant::now() + PAUSE;
     }
 
     /// Takes the next response to send: its type, its number, and the resources whose versions the
@@ -172,12 +206,18 @@ impl XdsClient {
         &mut self,
     ) -> Option<(ResourceType, u64, Vec<VersionedResource>)> {
         for kind in ResourceType::ALL {
-            if !self.subscriptions[kind as usize].is_due() {
+            let subscription = &self.subscriptions[kind as usize];
+            // The client would delete the clusters that an incomplete response lacks.
+            let is_incomplete =
+                kind == ResourceType::Cluster && subscription.is_wildcard && !self.has_everything;
+            if !subscription.is_due() || is_incomplete {
                 continue;
             }
 
             let resources = self.take_changed_resources(kind);
-            let must_answer = std::mem::take(&mut self.subscription(kind).needs_response);
+            let mut must_answer = std::mem::take(&mut self.subscription(kind).needs_response);
+            // Withheld endpoints are the answer, once they are allowed.
+            must_answer &= kind != ResourceType::Endpoints || self.withheld.is_empty();
             if must_answer || !resources.is_empty() {
                 self.last_nonce += 1;
                 self.subscription(kind).last_nonce = self.last_nonce;
@@ -210,7 +250,7 @@ impl XdsClient {
     }
 
     /// Builds a resource for the next response, and records it as sent. `None` if the client has
-    /// this version already.
+    /// this version already, or the resource is withheld.
     ///
     /// A *version* identifies the content of a resource for the xDS client. A *revision* is the
     /// registry's number for a state of the service, and only endpoints have one.
@@ -227,7 +267,13 @@ impl XdsClient {
             ResourceType::Endpoints => self.revision(&name),
             _ => None,
         };
-        let (content, version) = self.resource(kind, &name);
+        let Some((content, version)) = self.resource(kind, &name) else {
+            self.withheld.insert(name);
+            return None;
+        };
+        if kind == ResourceType::Endpoints {
+            self.withheld.remove(&name);
+        }
 
         if client_version == Some(version) {
             if let Some((service, revision)) = revision {
@@ -295,20 +341,20 @@ impl XdsClient {
     }
 
     /// Builds the resource with this name, and its version. A service that the client may not read
-    /// has no endpoints.
-    pub(super) fn resource(&self, kind: ResourceType, name: &str) -> (Any, u64) {
-        match kind {
+    /// has no endpoints. `None` for endpoints that the serving policy does not allow now.
+    pub(super) fn resource(&self, kind: ResourceType, name: &str) -> Option<(Any, u64)> {
+        Some(match kind {
             ResourceType::Listener => (resource::listener(name), FIXED),
             ResourceType::Cluster => (resource::cluster(name), FIXED),
             ResourceType::Endpoints => {
-                let service = name::service(name)
-                    .ok()
-                    .filter(|service| self.principal.may_read(service));
-                let endpoints = service
-                    .map(|service| self.source.endpoints(&service))
-                    .unwrap_or_default();
+                let endpoints = match name::service(name) {
+                    Ok(service) if self.principal.may_read(&service) => {
+                        self.source.endpoints(&service)?
+                    }
+                    _ => Bytes::new(),
+                };
                 (resource::assignment(name, &endpoints), xxh3_64(&endpoints))
             }
-        }
+        })
     }
 }

@@ -2,7 +2,7 @@
 //!
 //! The services are read-only views of the registry, without the node's lock. A stream has no
 //! queue: it knows which names may have changed, and reads their newest state when the client takes
-//! the next response.
+//! the next response. What the serving policy forbids is withheld, so the client keeps what it has.
 //!
 //! - `name.rs`: the names of services.
 //! - `resource.rs`: what is sent.
@@ -24,7 +24,7 @@ use bytes::Bytes;
 use parking_lot::Mutex;
 pub use resource::{ResourceType, assignment, cluster, listener};
 use roster_auth::Authorizer;
-use roster_cluster::raft::Consensus;
+use roster_engine::node::NodeError;
 use roster_model::{HybridTime, ServiceKey, limits};
 use roster_net::grpc::aggregated_discovery_service_server::{
     AggregatedDiscoveryService, AggregatedDiscoveryServiceServer,
@@ -35,16 +35,14 @@ use roster_runtime::{
     connection::{Connection, Connections},
     metrics::names,
 };
-use roster_wire::{
-    peer::Phase,
-    proto::xds::{
-        DeltaDiscoveryRequest, DeltaDiscoveryResponse, DiscoveryRequest, DiscoveryResponse,
-    },
+use roster_wire::proto::xds::{
+    DeltaDiscoveryRequest, DeltaDiscoveryResponse, DiscoveryRequest, DiscoveryResponse,
 };
 pub use subscription::{TooManyNamesError, XdsSubscription};
 use tonic::{Request, Response, Status, Streaming, async_trait};
 
 use crate::{
+    nacos::grpc::status,
     watcher,
     xds::{
         client::XdsClient,
@@ -86,13 +84,12 @@ struct ResourceSource {
 }
 
 impl ResourceSource {
-    /// The listed services of all namespaces, without a permission check. Empty while this node
+    /// The listed services of all namespaces, without a permission check. Fails while this node
     /// does not have all data.
-    fn services(&self) -> impl Iterator<Item = ServiceKey> {
-        let views = self.connections.runtime().reader().complete();
-        let all = views.into_iter().flat_map(|views| views.services(None));
-        all.filter(|service| service.view().listed)
-            .map(|service| ServiceKey::clone(&service.key))
+    fn services(&self) -> Result<impl Iterator<Item = ServiceKey>, NodeError> {
+        let views = self.connections.runtime().reader().complete()?;
+        let listed = views.services(None).filter(|service| service.view().listed);
+        Ok(listed.map(|service| ServiceKey::clone(&service.key)))
     }
 
     /// Whether a service exists and lists of services show it.
@@ -102,15 +99,24 @@ impl ResourceSource {
     }
 
     /// The callable instances of a service as encoded xDS endpoints, cached for all streams until
-    /// the service changes. Empty if the service does not exist, or cannot be read now.
-    fn endpoints(&self, service: &ServiceKey) -> Bytes {
-        let Ok(Some((_, view))) = self.connections.runtime().reader().service(service) else {
-            return Bytes::new();
+    /// the service changes. Empty if the service does not exist. `None` if the serving policy does
+    /// not let a stream have the service now.
+    fn endpoints(&self, service: &ServiceKey) -> Option<Bytes> {
+        let reader = self.connections.runtime().reader();
+        let found = reader.service(service).ok()?;
+        let Some((_, view)) = found.filter(|(_, view)| view.listed) else {
+            // The client may have the endpoints from a node that this one does not reach.
+            reader.policy().check_empty_list().ok()?;
+            return Some(Bytes::new());
         };
+        if !reader.policy().may_stream(&view) {
+            return None;
+        }
+
         if let Some((revision, endpoints)) = self.encoded.lock().get(service)
             && *revision == view.revision
         {
-            return endpoints.clone();
+            return Some(endpoints.clone());
         }
         let endpoints = resource::endpoints(view.callable().iter().map(|instance| &**instance));
         let mut encoded = self.encoded.lock();
@@ -118,14 +124,13 @@ impl ResourceSource {
             encoded.clear();
         }
         encoded.insert(service.clone(), (view.revision, endpoints.clone()));
-        endpoints
+        Some(endpoints)
     }
 }
 
 /// Serves xDS on the gRPC port.
 pub(crate) struct Xds {
     source: Arc<ResourceSource>,
-    group: Arc<dyn Consensus>,
     streams: Arc<Quota>,
 }
 
@@ -133,7 +138,6 @@ impl Xds {
     /// Creates the gRPC server for xDS, which answers the paths that [`served_path`] returns.
     pub(crate) fn service(
         connections: Arc<Connections>,
-        group: Arc<dyn Consensus>,
         authorizer: Arc<Authorizer>,
     ) -> AggregatedDiscoveryServiceServer<Self> {
         let source = Arc::new(ResourceSource {
@@ -142,35 +146,24 @@ impl Xds {
             encoded: Mutex::default(),
         });
         let streams = Quota::new(limits::XDS_STREAMS);
-        AggregatedDiscoveryServiceServer::new(Self {
-            source,
-            group,
-            streams,
-        })
+        AggregatedDiscoveryServiceServer::new(Self { source, streams })
     }
 
-    /// Waits until this node has loaded the ephemeral instances and recovered the persistent data
-    /// of the Raft group. Fails if the node stops while it loads.
-    async fn wait_until_loaded(&self) -> Result<(), Status> {
-        let mut changes = self.source.connections.runtime().cluster_changes();
-        changes
-            .wait_for(|cluster| cluster.phase != Phase::Loading)
-            .await
-            .map_err(|_| Status::unavailable("this node stops"))?;
-        self.group.recovered().await;
-        Ok(())
-    }
-
-    /// Admits a new xDS stream: waits until this node has loaded all data, authorizes the client,
-    /// and counts the stream against its quota until the guard is dropped. During the wait, clients
-    /// go on with the endpoints that they have.
+    /// Admits a new xDS stream: waits a moment if this node is still getting its data, authorizes
+    /// the client, and counts the stream against its quota until the guard is dropped. After a
+    /// refusal, clients go on with the endpoints that they have, and try again.
     async fn authorize<T>(&self, request: &Request<T>) -> Result<(XdsClient, StreamGuard), Status> {
         let connection = request
             .extensions()
             .get::<Arc<Connection>>()
             .ok_or_else(|| Status::internal("no connection"))?;
 
-        self.wait_until_loaded().await?;
+        let runtime = self.source.connections.runtime();
+        runtime.wait_for_data().await;
+        let policy = runtime.policy();
+        if let Err(error) = policy.check_new_client().and(policy.ephemeral.check()) {
+            return Err(status::not_serving(&error));
+        }
 
         let principal = watcher::authorize(
             &self.source.authorizer,
@@ -182,7 +175,6 @@ impl Xds {
         let permit = permit.ok_or_else(|| {
             Status::resource_exhausted("this caller has too many streams for xDS")
         })?;
-        let runtime = self.source.connections.runtime();
         let guard = StreamGuard::new(names::XDS_STREAMS, permit, runtime);
 
         // An xDS client sends no Nacos set-up. This keeps its connection from being closed for it.

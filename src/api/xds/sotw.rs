@@ -100,7 +100,7 @@ impl SotwState {
         let names: Vec<CompactString> = subscription.names().cloned().collect();
         let shown = names.iter().filter(|name| !hidden.contains(*name));
         shown
-            .map(|name| self.client.resource(kind, name).0)
+            .filter_map(|name| Some(self.client.resource(kind, name)?.0))
             .collect()
     }
 

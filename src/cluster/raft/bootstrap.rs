@@ -28,7 +28,7 @@ use crate::{
         blocking::off_thread,
         checkpoint::Checkpoint,
         client_pool::ClientPool,
-        formation::{Caller, Decision, EmptyNode, GroupFacts, SeedState, WaitReason},
+        formation::{Caller, Decision, EmptyNode, GroupFacts, SeedState},
         group::{Group, Participation, RunningRaft, STARTING},
         identity::MemberIdentity,
         membership::{ANSWER_MARGIN, MemberChangeError},
@@ -215,9 +215,6 @@ impl Group {
 
         // Right after the start, openraft does not know yet whether this node votes.
         if running.is_some_and(RunningRaft::has_data) {
-            if answers.iter().any(|other| other.has_data) {
-                self.recovery.note_existing_group();
-            }
             return BootstrapStep::Wait(
                 "this node has data of a group and waits for its leader".into(),
             );
@@ -234,9 +231,6 @@ impl Group {
         callers.remove(&address);
         for other in &answers {
             callers.remove(&other.address);
-        }
-        if !callers.is_empty() || answers.iter().any(|other| other.has_data) {
-            self.recovery.note_existing_group();
         }
 
         // Of several seeds in one group the last is chosen, so those with a leader go to the end.
@@ -265,14 +259,7 @@ impl Group {
         if self.lacks_key() && answers.iter().any(|other| other.has_key) {
             return BootstrapStep::Wait(format!("this node {NEEDS_KEY}"));
         }
-        let decision = node.decide();
-        if matches!(
-            decision,
-            Ok(Decision::Found) | Err(WaitReason::OtherFounder(_))
-        ) {
-            self.recovery.note_founding();
-        }
-        match decision {
+        match node.decide() {
             Ok(Decision::Found) => self.plan_bootstrap(&answers),
             Ok(Decision::Join(at)) => match answers.iter().find(|other| other.address == at) {
                 Some(member) => plan_join(member, running),

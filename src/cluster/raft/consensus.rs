@@ -36,18 +36,6 @@ pub trait Consensus: Send + Sync {
     /// from the leader's.
     async fn catch_up(&self) -> Result<(), GroupError>;
 
-    /// Whether this node answers from its persistent data. False while it catches up after a start,
-    /// or cannot trust its data. A member that has given up finding a leader counts as recovered,
-    /// although its data may be old.
-    fn is_recovered(&self) -> bool {
-        true
-    }
-
-    /// Waits until this node answers from its persistent data: it has caught up after its start or
-    /// has given up finding a leader, and it has no reason to distrust its data. There is no
-    /// timeout.
-    async fn recovered(&self) {}
-
     /// Whether this node is in contact with a leader, so that [`catch_up`](Self::catch_up) will not
     /// take long.
     fn has_leader(&self) -> bool {
@@ -59,13 +47,12 @@ pub trait Consensus: Send + Sync {
         Status::default()
     }
 
-    /// What the group knows of the health of this node. The caller adds whether the node lags or
-    /// is cut off. Waits neither for the disk nor for Raft.
+    /// What the group knows of the health of this node. The caller adds what the serving policy
+    /// says, and whether the node lags or is cut off. Waits neither for the disk nor for Raft.
     fn health_report(&self) -> HealthReport {
         HealthReport {
             leader: LeaderContact::Leads,
             has_joined: true,
-            is_recovered: self.is_recovered(),
             ..HealthReport::default()
         }
     }

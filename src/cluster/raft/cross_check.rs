@@ -13,6 +13,7 @@ use crate::raft::{
     GroupProblem,
     bootstrap::NodeStatus,
     checkpoint::exclude_each_other,
+    diagnosis::Check,
     group::{Group, RunningRaft},
     lifecycle::StopReason,
     types::{LogId, RaftMembership, Vote},
@@ -161,12 +162,11 @@ impl Group {
         self.choose_announcements(running, has_quorum, answers);
         let other_groups = self.find_other_groups(running.identity.group, has_quorum, answers);
 
-        let problems = [
-            compare_states(running, &members, answers, &self.problems.lock()),
-            other_groups,
-            find_lost_disks(running, &members, answers),
-        ];
-        self.set_problems(problems.into_iter().flatten().collect());
+        let states = compare_states(running, &members, answers, &self.diagnosis.problems());
+        self.diagnosis.report(Check::States, states);
+        self.diagnosis.report(Check::OtherGroups, other_groups);
+        let lost_disks = find_lost_disks(running, &members, answers);
+        self.diagnosis.report(Check::Quorum, lost_disks);
     }
 }
 

@@ -15,7 +15,7 @@ use std::{
 use compact_str::CompactString;
 use openraft::async_runtime::WatchReceiver;
 use parking_lot::Mutex;
-use roster_model::{BinaryTooOld, ClusterVersion, Millis, NodeId, Suffrage};
+use roster_model::{ClusterVersion, Millis, NodeId, Suffrage};
 use roster_runtime::{Runtime, random_bits};
 use tokio::{
     runtime::Handle,
@@ -30,9 +30,10 @@ use crate::{
     encryption::KeyRing,
     peer::{PeerDialer, Peers},
     raft::{
-        GroupProblem,
+        GroupExit,
         applied::SharedAppliedState,
         client_pool::ClientPool,
+        diagnosis::Diagnosis,
         health::DiskScan,
         identity::{IdentityFile, MemberIdentity, MemberIdentityError},
         lifecycle::StopReason,
@@ -41,10 +42,9 @@ use crate::{
         proposal_ids::ProposalIds,
         propose::{Attempt, ReadIndex},
         read_batch::ReadBatcher,
-        recovery::Recovery,
         service,
         state_machine::StateMachine,
-        store::{LogStore, Medium, OnDisk, Snapshots, StoreError},
+        store::{LogStore, Medium, OnDisk, Snapshots},
         types::{RaftMember, RaftMembership, RaftMetrics, TypeConfig},
     },
 };
@@ -196,9 +196,7 @@ pub struct Group {
     /// Counts up. Its hashes are the random numbers of [`Group::jitter`].
     random: AtomicU64,
     part: watch::Sender<Participation>,
-    pub(super) recovery: Recovery,
-    /// Set when the cluster turns out to be too new for this binary.
-    pub(super) too_old: SetOnce<BinaryTooOld>,
+    pub(super) diagnosis: Diagnosis,
     /// Notified when this node got another identity. Raft must then be started anew.
     pub(super) identity_changed: Notify,
     /// Held while an identity is stored.
@@ -225,22 +223,15 @@ pub struct Group {
     pub(super) applied: Mutex<Option<Arc<SharedAppliedState>>>,
     /// The leader that this node follows as a read replica.
     pub(super) replica_source: watch::Sender<Option<Leader>>,
-    /// Set once Raft has run on this node, which shows that its store worked at the start.
-    pub(super) has_run: SetOnce<()>,
-    /// What the last check against the other nodes has found.
-    pub(super) problems: Mutex<Vec<GroupProblem>>,
     pub(super) outsiders: Mutex<Outsiders>,
     /// What the last scan of the data directory has found.
     pub(super) disk_scan: Mutex<DiskScan>,
-    /// Cancelled when the data directory turns out to be rolled back.
-    pub(super) rolled_back: CancellationToken,
-    /// Set if the database never returned from a call.
-    pub(super) stuck_store: SetOnce<StoreError>,
     pub(super) outbox: Outbox,
 }
 
 impl Group {
-    /// Creates the group without starting raft. Fails if `roster cluster restore` or `recover` was
+    /// Creates the group without starting raft. The node waits for its persistent data from now on.
+    /// Fails if `roster cluster restore` or `recover` was
     /// interrupted in the directory. Must be called within the async runtime of the server.
     pub fn new(
         runtime: Arc<Runtime>,
@@ -285,6 +276,7 @@ impl Group {
         Ok(Arc::new_cyclic(|this| Self {
             this: this.clone(),
             disk_id,
+            diagnosis: Diagnosis::new(runtime.clone()),
             runtime,
             peers,
             medium,
@@ -293,8 +285,6 @@ impl Group {
             settings,
             random: AtomicU64::new(jitter_seed),
             part: watch::Sender::new(Participation::Starting),
-            recovery: Recovery::default(),
-            too_old: SetOnce::new(),
             identity_changed: Notify::new(),
             storing_identity: tokio::sync::Mutex::default(),
             changing_members: Arc::default(),
@@ -308,11 +298,7 @@ impl Group {
             reads: ReadBatcher::new(),
             applied: Mutex::default(),
             replica_source: watch::Sender::new(None),
-            has_run: SetOnce::new(),
-            problems: Mutex::default(),
             outsiders: Mutex::default(),
-            rolled_back: CancellationToken::new(),
-            stuck_store: SetOnce::new(),
             outbox: Outbox::default(),
         }))
     }
@@ -366,10 +352,6 @@ impl Group {
     /// Records whether Raft runs on this node, or why it does not, and wakes the tasks that watch
     /// for that.
     pub(super) fn set_participation(&self, part: Participation) {
-        if matches!(part, Participation::Running(_)) {
-            // Raft may start again with another identity.
-            let _ = self.has_run.set(());
-        }
         self.part.send_replace(part);
     }
 
@@ -456,24 +438,9 @@ impl Group {
         self.replica_source.borrow().is_some()
     }
 
-    /// Returns when the group removes this node.
-    pub async fn removed(&self) {
-        // This fails only without a sender, and `self` holds it.
-        let _ = self
-            .watch_participation()
-            .wait_for(|part| matches!(part, Participation::Removed))
-            .await;
-    }
-
-    /// Returns when the store has failed with [`StoreError::Stuck`]. The process must end then.
-    pub async fn stuck_store(&self) -> StoreError {
-        self.stuck_store.wait().await.clone()
-    }
-
-    /// Returns when the data directory turns out to be rolled back. The node must restart then, see
-    /// [`prepare_rejoin`](super::prepare_rejoin).
-    pub async fn rolled_back(&self) {
-        self.rolled_back.cancelled().await;
+    /// Returns when the process of this node must end, with the reason.
+    pub async fn exit(&self) -> GroupExit {
+        self.diagnosis.exit().wait().await.clone()
     }
 
     /// The applied state that the registry shows, even after Raft has stopped. `None` if no state

@@ -6,6 +6,7 @@
 use std::time::Duration;
 
 use compact_str::CompactString;
+use roster_engine::serving::Fence;
 use roster_model::{HealthReport, LeaderContact, RaftRole, StoreState};
 use tokio::time::sleep;
 
@@ -89,13 +90,13 @@ impl Group {
     pub(super) fn health_report(&self) -> HealthReport {
         let status = self.status();
         let applied = self.applied().and_then(|shared| shared.checkpoint().last);
+        let fences = self.diagnosis.facts().fences;
         HealthReport {
             store: status.store,
             leader: leader_contact(&status),
             applied: applied.map_or(0, |last| last.index),
             has_joined: self.running().is_ok_and(|running| running.has_joined()),
-            is_recovered: self.recovery.is_finished(),
-            is_untrusted: status.problems.iter().any(GroupProblem::stops_serving),
+            is_untrusted: fences.keys().any(|fence| *fence != Fence::Unreadable),
             ..HealthReport::default()
         }
     }

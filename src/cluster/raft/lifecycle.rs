@@ -12,8 +12,8 @@ use openraft::{Config, ServerState, SnapshotPolicy, async_runtime::WatchReceiver
 use openraft_rt::deterministic_rng::DeterministicRng;
 use openraft_rt_tokio::TokioRuntime;
 use parking_lot::Mutex;
-use roster_engine::node::Input;
-use roster_model::{CommittedChange, Suffrage};
+use roster_engine::{node::Input, serving::Fence};
+use roster_model::{CommittedChange, StoreState, Suffrage};
 use roster_runtime::{Runtime, release_memory};
 use tokio::{
     runtime::Builder,
@@ -23,9 +23,10 @@ use tokio_util::sync::{CancellationToken, DropGuard};
 
 use super::state_machine::ChangeListener;
 use crate::raft::{
-    GroupProblem,
+    GroupExit, GroupProblem,
     applied::SharedAppliedState,
     blocking::off_thread,
+    diagnosis::Check,
     formation::may_act_as_member,
     group::{Group, Participation, Raft, RaftSettings, RaftSignals, RunningRaft},
     identity::MemberIdentity,
@@ -99,13 +100,15 @@ impl Group {
             .seed
             .unwrap_or(self.disk_id.0 as u64 ^ self.runtime.time());
         let run = async {
-            self.set_recovering(true);
             if let Err(why) = self.run_until(&stop).await {
-                if !self.recovery.is_finished() {
-                    // What this node has is incomplete, or it has nothing.
-                    self.set_refusal(Some(&why));
+                // `record_stop` has reported the failure of a store on which Raft was running.
+                if self.diagnosis.facts().store == StoreState::Writable {
+                    self.diagnosis.set_store(StoreState::FailedAtStart);
                 }
-                self.set_recovering(false);
+                if !self.runtime.policy().persistent.is_served() {
+                    // What this node has is incomplete, or it has nothing.
+                    self.diagnosis.set_fence(Fence::Unreadable, &why);
+                }
                 self.set_broken(why.clone());
                 stop.run_until_cancelled(self.run_read_replica(&why)).await;
             }
@@ -137,7 +140,7 @@ impl Group {
 
         if self.is_alone() {
             // This node does not wait for others, so it has caught up in a moment.
-            let _ = tokio::time::timeout(self.settings.recovery, self.recovery.decided()).await;
+            let _ = tokio::time::timeout(self.settings.recovery, self.wait_for_recovery()).await;
         }
     }
 
@@ -162,10 +165,9 @@ impl Group {
                 .load()
                 .map_err(|error| error.to_string())?;
             let Some(identity) = identity else {
+                self.recover_without_identity();
                 if self.identity_file().is_retired() {
-                    // This node was removed from its group, so it has no leader to catch up with.
-                    self.set_recovering(false);
-                    self.set_participation(Participation::Removed);
+                    self.leave_group();
                     return Ok(());
                 }
 
@@ -177,8 +179,6 @@ impl Group {
                     () = stop.cancelled() => return Ok(()),
                     () = self.identity_changed.notified() => continue,
                     () = self.bootstrap_or_join() => continue,
-                    // Decides meanwhile when this node serves persistent data. Never returns.
-                    () = self.recover() => continue,
                 }
             };
 
@@ -241,7 +241,10 @@ impl Group {
                 let why = "this node is becoming another member";
                 self.set_participation(Participation::Waiting(why.into()));
             }
-            StopReason::Broken(why) => self.set_participation(Participation::Broken(why.clone())),
+            StopReason::Broken(why) => {
+                self.diagnosis.set_store(StoreState::Failed);
+                self.set_participation(Participation::Broken(why.clone()));
+            }
             StopReason::Removed => self.set_removed(),
             StopReason::RolledBack => self.restart_as_new_member(running, ROLLED_BACK),
             StopReason::WrongAddress(member) => {
@@ -249,7 +252,8 @@ impl Group {
                     stored: member.address.clone(),
                     current: self.address(),
                 };
-                self.set_problems(vec![problem.clone()]);
+                self.diagnosis
+                    .report(Check::Identity, Some(problem.clone()));
                 self.set_participation(Participation::Broken(problem.to_string()));
             }
             StopReason::Diverged => self.set_diverged(),
@@ -271,7 +275,7 @@ impl Group {
         tracing::warn!("raft did not stop in time");
         if let StopReason::Broken(why) = reason {
             // A read replica must wait, because the state machine may still apply entries.
-            self.set_refusal(Some(why));
+            self.diagnosis.set_fence(Fence::Unreadable, why);
             stop.run_until_cancelled(running.state_machine_dropped.cancelled())
                 .await;
         }
@@ -280,12 +284,12 @@ impl Group {
     /// Refuses persistent data, marks the directory for quarantine, and asks the server to restart,
     /// so that the node joins as a new member.
     fn restart_as_new_member(&self, running: &RunningRaft, why: &str) {
-        self.set_refusal(Some(why));
+        self.diagnosis.set_fence(Fence::RolledBack, why);
         match quarantine::mark_rolled_back(&self.bootstrap.dir, &running.other_addresses()) {
             Ok(()) => {
                 tracing::warn!("{why}; it restarts, keeps that copy, and joins as a new member");
                 self.set_participation(Participation::Waiting(why.into()));
-                self.rolled_back.cancel();
+                self.diagnosis.request_exit(GroupExit::RolledBack);
             }
             Err(error) => self.set_broken(format!("{why}, and it cannot be set aside: {error}")),
         }
@@ -294,7 +298,10 @@ impl Group {
     /// Takes this node out of Raft because its data differs from that of the quorum, and marks the
     /// directory so that a restart does not undo that.
     fn set_diverged(&self) {
-        self.set_problems(vec![GroupProblem::Diverged]);
+        self.diagnosis
+            .report(Check::Identity, Some(GroupProblem::Diverged));
+        // A quorum has now decided who is right.
+        self.diagnosis.report(Check::States, None);
         if let Err(error) = quarantine::mark_diverged(&self.bootstrap.dir) {
             tracing::error!(
                 %error,
@@ -320,7 +327,7 @@ impl Group {
     pub(super) fn set_removed(&self) {
         tracing::warn!("the group removed this node; it needs a new data directory to join again");
         // This comes first, so that the clients move even if the disk hangs.
-        self.set_participation(Participation::Removed);
+        self.leave_group();
 
         if let Err(error) = self.identity_file().retire() {
             tracing::error!(
@@ -329,13 +336,21 @@ impl Group {
         }
     }
 
+    /// Fences this node as removed, and asks the server to stop.
+    fn leave_group(&self) {
+        self.diagnosis
+            .set_fence(Fence::Removed, "the group removed this node");
+        self.set_participation(Participation::Removed);
+        self.diagnosis.request_exit(GroupExit::Removed);
+    }
+
     /// Opens and checks the store, and gives its state to the registry.
     async fn open_store(&self, identity: MemberIdentity) -> Result<Store, String> {
         let medium = self.medium.clone();
         let opened = off_thread(move || medium.open()).await;
         if let Ok(Err(error @ StoreError::Stuck { .. })) = &opened {
-            // The first error is enough.
-            let _ = self.stuck_store.set(error.clone());
+            self.diagnosis
+                .request_exit(GroupExit::StuckStore(error.clone()));
         }
         let store = opened
             .map_err(|panic| panic.to_string())?
@@ -523,7 +538,7 @@ impl Group {
             () = self.cross_check_regularly(running) => StopReason::Stopped,
             () = self.announce_data(running) => StopReason::Stopped,
             () = join => StopReason::Stopped,
-            () = self.recover() => StopReason::Stopped,
+            () = self.recover(running) => StopReason::Stopped,
             () = self.expire_settings_regularly(running) => StopReason::Stopped,
             () = self.remove_ended_overrides(running) => StopReason::Stopped,
             () = self.leave_joint_configurations(running) => StopReason::Stopped,
@@ -678,7 +693,7 @@ impl RunningRaft {
 
 /// Passes an input to the engine that the engine never refuses. A refusal is ignored, but panics in
 /// debug builds.
-pub(super) fn feed_node(runtime: &Runtime, input: Input) {
+fn feed_node(runtime: &Runtime, input: Input) {
     let answer = runtime.handle(input);
     debug_assert!(answer.is_ok(), "the node refused {answer:?}");
 }

@@ -9,8 +9,7 @@
 //! - An acknowledged change survives a power cut of all nodes.
 //! - If the store fails, this node stops voting and follows the leader in memory
 //!   (`read_replica.rs`).
-//! - A node that cannot vouch for its data refuses to answer from it (`cross_check.rs`,
-//!   `recovery.rs`).
+//! - A node that cannot vouch for its data refuses to answer from it (`diagnosis.rs`).
 //!
 //! Start with `propose.rs`: it shows how a change is made. `outbox.rs` sends it to the leader, and
 //! `state_machine.rs` applies it. `bootstrap.rs` shows how a node becomes a member, and
@@ -26,6 +25,7 @@ mod codec;
 mod compaction;
 mod consensus;
 mod cross_check;
+mod diagnosis;
 mod disk_stall;
 mod error;
 mod eviction;
@@ -63,6 +63,7 @@ mod version;
 pub use backup::{Backup, BackupContents};
 pub use codec::{decode_entry, encode_entry};
 pub use consensus::{Consensus, MemberChange};
+pub use diagnosis::GroupExit;
 pub use error::GroupError;
 pub use group::{Bootstrap, Group, PROPOSALS, RaftSettings};
 pub use identity::MemberIdentityError;

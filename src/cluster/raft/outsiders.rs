@@ -48,8 +48,8 @@ pub(super) struct Outsiders {
     pub(super) invited: BTreeSet<CompactString>,
     /// Whether the own group had a quorum at the last check.
     pub(super) had_quorum: bool,
-    /// Whether this node yields because its group has no users' data. It still accepts ephemeral
-    /// instances, and a client that registers one must not bring it back into service.
+    /// Whether this node yields because its group has no users' data. An instance that was
+    /// registered in the last moment before that must not bring it back into service.
     yields_as_unused: bool,
     /// Whether this node has ever had ephemeral instances while it served.
     had_instances: bool,

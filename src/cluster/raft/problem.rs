@@ -4,6 +4,7 @@
 use std::{fmt, path::PathBuf};
 
 use compact_str::CompactString;
+use roster_engine::serving::Fence;
 use roster_model::{Language, phrase};
 use strum::{IntoStaticStr, VariantNames};
 
@@ -57,15 +58,26 @@ impl GroupProblem {
         self.into()
     }
 
+    /// The fence that the problem sets, if the node must not answer from its persistent data.
+    pub fn fence(&self) -> Option<Fence> {
+        match self {
+            Self::Diverged => Some(Fence::Diverged),
+            Self::StatesDiffer(_) => Some(Fence::StatesDiffer),
+            Self::WrongAddress { .. } => Some(Fence::WrongAddress),
+            Self::SeparateCluster(_) => Some(Fence::OtherGroup),
+            Self::ForeignNodes(_)
+            | Self::AddressChanged { .. }
+            | Self::LostDisks(_)
+            | Self::DiskNearlyFull(_)
+            | Self::NoQuorum(_)
+            | Self::OldKey
+            | Self::Quarantine(_) => None,
+        }
+    }
+
     /// Whether the node must not answer from its persistent data.
     pub fn stops_serving(&self) -> bool {
-        matches!(
-            self,
-            Self::Diverged
-                | Self::StatesDiffer(_)
-                | Self::WrongAddress { .. }
-                | Self::SeparateCluster(_)
-        )
+        self.fence().is_some()
     }
 
     /// Tells an operator in `language` what is wrong, without the advice.

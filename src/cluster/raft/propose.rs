@@ -118,14 +118,6 @@ impl Consensus for Group {
         result
     }
 
-    fn is_recovered(&self) -> bool {
-        self.recovery.is_finished()
-    }
-
-    async fn recovered(&self) {
-        self.recovery.finished().await;
-    }
-
     fn status(&self) -> Status {
         Group::status(self)
     }
@@ -183,12 +175,11 @@ impl Consensus for Group {
             return Err(self.not_ready());
         }
 
-        let problems = self.problems.lock();
+        let problems = self.diagnosis.problems();
         let warning = match problems.iter().find(|problem| problem.stops_serving()) {
             Some(problem) => Some(problem.to_string()),
             None => confirmed.err().map(|why| why.to_string()),
         };
-        drop(problems);
 
         Ok(Backup {
             chunks: stream_state(applied, self.bootstrap.keys.clone(), lock),
@@ -280,7 +271,10 @@ impl Group {
         let deadline = Instant::now() + self.settings.write_deadline;
 
         // The validation needs current data.
-        if timeout_at(deadline, self.recovery.decided()).await.is_err() {
+        if timeout_at(deadline, self.wait_for_recovery())
+            .await
+            .is_err()
+        {
             return Err(self.not_ready());
         }
 

@@ -81,11 +81,6 @@ pub fn prepare_rejoin(data: &DataDir) -> io::Result<Option<Vec<CompactString>>> 
     }))
 }
 
-/// Whether the node was rolled back, and has not joined again yet.
-pub(super) fn is_rejoining(dir: &Path) -> bool {
-    rejoin_file(dir).exists()
-}
-
 /// Removes the file `raft.rejoin`, if there is one, to record that a node which was rolled back has
 /// joined again.
 pub(super) fn finish_rejoin(dir: &Path) -> io::Result<()> {

@@ -8,6 +8,7 @@ use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
 use futures_util::{StreamExt, stream::FuturesUnordered};
 use openraft::RaftLogReader;
+use roster_engine::serving::Fence;
 use roster_runtime::propagate_panic;
 use roster_wire::proto::raft::{self as proto, snapshot_piece::Piece};
 use tokio::time::{sleep, timeout};
@@ -19,6 +20,7 @@ use crate::raft::{
     bootstrap::NodeStatus,
     checkpoint::Checkpoint,
     codec::{decode_entry, encode_entry},
+    diagnosis::Check,
     group::{Group, Leader, RunningRaft},
     network::MemberClient,
     store::decode_snapshot,
@@ -73,7 +75,7 @@ impl Group {
                 let is_incompatible = matches!(status.code(), Code::Unimplemented | Code::DataLoss);
                 if is_incompatible {
                     // The data of this node can only get older, so stop serving it.
-                    self.set_refusal(Some(why));
+                    self.diagnosis.set_fence(Fence::Unreadable, why);
                 }
             }
             sleep(PAUSE).await;
@@ -191,7 +193,7 @@ impl Group {
             && let Some(problem) = self.find_other_groups(group, has_quorum, &foreign)
             && problem.stops_serving()
         {
-            self.set_problems(vec![problem]);
+            self.diagnosis.report(Check::OtherGroups, Some(problem));
         }
         None
     }
@@ -245,12 +247,23 @@ impl Group {
                     }
                     self.ask_to_join(&source.address).await;
                 }
-                // This also ends any refusal to serve persistent data.
-                self.set_problems(Vec::new());
-                // A replica asks nobody else now, so it would not notice that an outsider has left.
-                self.peers.set_foreign(&[]);
+                self.trust_replicated_data();
             }
         }
+    }
+
+    /// Ends the doubts about the data of this node, which has caught up as a read replica.
+    ///
+    /// Without Raft, the replica takes over its checks. The leader compares the states with each
+    /// fetch, and a group with a leader has a quorum and yields to no other.
+    fn trust_replicated_data(&self) {
+        self.recover_as_read_replica();
+        self.diagnosis.clear_fence(Fence::Unreadable);
+        for check in [Check::States, Check::OtherGroups, Check::Quorum] {
+            self.diagnosis.report(check, None);
+        }
+        // A replica asks nobody else now, so it would not notice that an outsider has left.
+        self.peers.set_foreign(&[]);
     }
 
     /// Fetches and applies the next committed entries, or the whole state. Returns the index of the

@@ -111,7 +111,7 @@ impl Group {
     /// Collects how this node takes part in the Raft group, and its current problems, for operators
     /// and metrics. Waits neither for another node nor for the disk.
     pub(crate) fn status(&self) -> Status {
-        let mut problems = self.problems.lock().clone();
+        let mut problems = self.diagnosis.problems();
         let (part, why, member) = match self.participation() {
             Participation::Running(running) => {
                 // For a node that stays alone, the stored address does not matter.
@@ -163,9 +163,7 @@ impl Group {
     pub(super) fn store_state(&self) -> StoreState {
         match self.participation() {
             Participation::Running(running) if running.is_stalled() => StoreState::Stalled,
-            Participation::Broken(_) if self.has_run.initialized() => StoreState::Failed,
-            Participation::Broken(_) => StoreState::FailedAtStart,
-            _ => StoreState::Writable,
+            _ => self.diagnosis.facts().store,
         }
     }
 

@@ -22,7 +22,7 @@ use thiserror::Error;
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::raft::{
-    Consensus, GroupError,
+    Consensus, GroupError, GroupExit,
     blocking::off_thread,
     group::{Group, RunningRaft},
     membership::MemberChangeError,
@@ -85,18 +85,11 @@ pub(super) fn note_version(dir: &Path, version: ClusterVersion) -> Result<bool, 
 }
 
 impl Group {
-    /// Returns when the cluster turns out to be too new for this binary. The node must stop then:
-    /// its data would only get older.
-    pub async fn binary_too_old(&self) -> BinaryTooOld {
-        *self.too_old.wait().await
-    }
-
-    /// Fails if the cluster's `version` is too new for this binary. Then it also wakes
-    /// [`Group::binary_too_old`], which stops the server.
+    /// Fails if the cluster's `version` is too new for this binary. Then it also asks the server to
+    /// stop.
     pub(super) fn check_binary(&self, version: ClusterVersion) -> Result<(), BinaryTooOld> {
         BinaryTooOld::check(version, self.settings.newest_version).inspect_err(|error| {
-            // The first one is enough.
-            let _ = self.too_old.set(*error);
+            self.diagnosis.request_exit(GroupExit::BinaryTooOld(*error));
         })
     }
 
@@ -249,10 +242,9 @@ impl Group {
     /// not look like an unfinished upgrade. Skips that if a member prevents the raise, and gives up
     /// after the `recovery` timeout. In any cluster it then waits until the registry shows all
     /// applied entries.
-    pub(super) async fn wait_for_first_version(&self) {
-        let Ok(running) = self.running() else { return };
+    pub(super) async fn wait_for_first_version(&self, running: &RunningRaft) {
         let is_new = running.shared.current().state.is_empty();
-        if is_new && self.first_version(&running).await.is_ok() {
+        if is_new && self.first_version(running).await.is_ok() {
             // A member may fail before the leader asks it.
             let _ = timeout(
                 self.settings.recovery,

@@ -4,7 +4,10 @@ use compact_str::CompactString;
 use roster_model::{Address, ClientId, Incarnation, NodeId, Suffrage};
 use roster_wire::peer::{MemberState, Phase};
 
-use crate::distro::responsible_node::{responsible, weight};
+use crate::{
+    distro::responsible_node::{responsible, weight},
+    serving::ServingPolicy,
+};
 
 /// This node and the other members. A new one is made after each change.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -38,6 +41,8 @@ pub struct Peer {
     pub suffrage: Suffrage,
     /// Whether its clock differs much from the clock of this node.
     pub skewed: bool,
+    /// Whether it last reported that it does not answer from its persistent data.
+    pub lacks_data: bool,
 }
 
 impl Peer {
@@ -77,17 +82,21 @@ impl Cluster {
 
     /// The position of this node in the order in which the reachable serving nodes take on the work
     /// for an origin. The node with rank 0 imports from the origin. In a partition, each side has
-    /// such a node. `None` unless this node serves.
-    pub fn rank_for(&self, origin: &str) -> Option<usize> {
+    /// such a node. `None` unless this node serves, and its `policy` allows all reads: the origins
+    /// are persistent data.
+    pub fn rank_for(&self, origin: &str, policy: &ServingPolicy) -> Option<usize> {
+        if self.phase != Phase::Serving || !policy.serves_everything() {
+            return None;
+        }
+
         let client = ClientId::imported(origin, &Address::default());
-        let heard = self
-            .peers
-            .iter()
-            .filter(|peer| peer.state == MemberState::Up && peer.takes_clients());
+        let heard = self.peers.iter().filter(|peer| {
+            peer.state == MemberState::Up && peer.takes_clients() && !peer.lacks_data
+        });
         let before = heard
             .filter_map(Peer::id)
             .filter(|node| weight(&client, *node) > weight(&client, self.this.node));
-        (self.phase == Phase::Serving).then(|| before.count())
+        Some(before.count())
     }
 
     /// Whether an incarnation still owns its publications: its node is neither down nor leaving,

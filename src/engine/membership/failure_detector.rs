@@ -680,6 +680,7 @@ impl Members {
         member.known = heartbeat.known.clone();
         member.peer_count = heartbeat.peer_count;
         member.health = heartbeat.health.as_deref().cloned();
+        member.peer.lacks_data = matches!(&member.health, Some(report) if !report.is_recovered);
     }
 
     /// Marks members as suspect when they have been silent for too long. Marks them as down, and

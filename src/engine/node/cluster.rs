@@ -38,17 +38,18 @@ impl Node {
         }
     }
 
-    /// Passes membership transitions on to Distro and the probe scheduler, and publishes them to
-    /// readers.
+    /// Passes membership transitions on to Distro, the serving policy and the probe scheduler, and
+    /// publishes them to readers.
     ///
     /// If owners have changed or a member is back, HTTP clients are asked to register again,
     /// because their last write may have gone to another node. If this node was alone until now,
     /// their heartbeat timeouts restart.
     pub(super) fn apply_member_changes(&mut self, now: Now) {
-        let Some(before) =
-            self.distro
-                .apply_transitions(now.tick, &self.registry, &mut self.members)
-        else {
+        let before = self
+            .distro
+            .apply_transitions(now.tick, &self.registry, &mut self.members);
+        self.update_policy(now.tick);
+        let Some(before) = before else {
             // The view of the cluster has not changed.
             return;
         };

@@ -10,7 +10,7 @@ use roster_model::{
 
 use crate::{
     configs::{ConfigChange, Configs},
-    node::{Input, Node, NodeError, Output, Poll, Reply},
+    node::{Node, NodeError, Output, Reply},
     registry::Registry,
 };
 
@@ -76,10 +76,10 @@ impl Node {
                         continue;
                     }
 
-                    let cause = if self.reader.is_recovering() {
-                        Cause::Loaded
-                    } else {
+                    let cause = if self.policy.persistent.is_served() {
                         Cause::Committed(by)
+                    } else {
+                        Cause::Loaded
                     };
                     self.change(now, cause, |registry| registry.apply_committed(change));
                 }
@@ -173,19 +173,5 @@ impl Node {
         let switches = self.reader.switches();
         self.push.switch(switches.pushes(), switches.push_cache());
         self.probes.switch(&switches);
-    }
-
-    /// Fails if `asked` is a subscription, a UDP poll or a proposal to validate, and this node may
-    /// lack committed changes that affect the answer. All other inputs pass, so ephemeral writes
-    /// still work.
-    pub(super) fn check_recovered(&self, asked: &Input) -> Result<(), NodeError> {
-        match asked {
-            _ if !self.reader.is_recovering() => Ok(()),
-            Input::Validate(_) => self.reader.complete().map(drop),
-            Input::Subscribe { service, .. } | Input::Poll(Poll { service, .. }) => {
-                self.reader.service(service).map(drop)
-            }
-            _ => Ok(()),
-        }
     }
 }

@@ -1,11 +1,9 @@
 //! Why a node refuses an input, with the codes of Nacos.
 
-use std::sync::Arc;
-
 use roster_model::{Outcome, RegistryError};
 use thiserror::Error;
 
-use crate::{node::Reply, registry::ListTooLongError};
+use crate::{node::Reply, registry::ListTooLongError, serving::Unavailability};
 
 /// Why an input was refused. It changed nothing.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
@@ -13,17 +11,15 @@ pub enum NodeError {
     /// The registry refuses the change, here or on all nodes.
     #[error("errCode: {}, errMsg: {} ", .0.code(), .0)]
     Registry(#[from] RegistryError),
-    /// This node may lack changes that were committed while it was away, and they could change the
-    /// answer.
+    /// This node is still getting the data of its cluster, which could change the answer.
     #[error(
         "server is STARTING now, please try again later! (this node is still catching up with the \
          cluster)"
     )]
     Recovering,
-    /// This node cannot vouch for its persistent data. The text says why, and what the operator can
-    /// do.
-    #[error("this node cannot serve persistent data: {0}")]
-    Unavailable(Arc<str>),
+    /// The serving policy forbids an answer. Another node may give one.
+    #[error(transparent)]
+    Unavailable(Unavailability),
     /// A write waited for so long that its client may have made a newer one at another node.
     #[error("this node could not do the write in time, please try again")]
     Late,

@@ -1,10 +1,12 @@
-//! Evacuation: a node that is cut off asks its clients to try another node
+//! Evacuation: a node moves its clients to other nodes, for as long as its serving policy says so
 //! (`docs/design/liveness.md`).
 //!
-//! The other nodes take this node for dead, and remove its instances when their leases end. So its
-//! providers must register there before that. But this node may as well be the last one that runs.
-//! It therefore refuses no client, keeps the instances of those that have left, and asks a client
-//! less and less often if it keeps returning.
+//! The hard case is a node that is cut off. The other nodes take it for dead, and remove its
+//! instances when their leases end. So its providers must register there before that. But this node
+//! may as well be the last one that runs. It therefore refuses no client, keeps the instances of
+//! those that have left, and asks a client less and less often if it keeps returning.
+//!
+//! A node that knows a better one, or is outside the cluster, lets no client return.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -17,12 +19,16 @@ use roster_wire::peer::{MemberState, Phase};
 use crate::{
     node::{Node, Output, Reply},
     registry::{ClientNo, Registry, ServiceNo},
+    serving::{Clients, ServingPolicy},
     task::DelayedTasks,
 };
 
 /// How long the node is cut off before the evacuation begins. After a cut of 5 s, the nodes have
 /// reconnected by then. The shortest node lease leaves 12 s more for the moves.
 const START_MILLIS: Millis = 8_000;
+/// The same for a node that knows a better one. Two members that find that their data differs fence
+/// themselves within this time of each other, and then neither is better.
+const REDIRECT_START_MILLIS: Millis = 4_000;
 
 /// The pace: [`MOVES_PER_BATCH`] clients in this time, or 1,000 a second.
 const BATCH_MILLIS: Millis = 50;
@@ -46,14 +52,18 @@ const LARGE_MINORITY_PEERS: usize = 2;
 const URGENT_MILLIS: Millis = 20_000;
 /// The most departures that are remembered.
 const MAX_DEPARTURES: usize = 200_000;
-/// At the slowest, one of so many heartbeats in a row is redirected.
-const MAX_BEAT_STREAK: u32 = 64;
+/// At the slowest, one of so many heartbeats or long polls in a row is redirected.
+const MAX_STREAK: u32 = 64;
+/// How often a client renews its long poll for configs.
+const LONG_POLL_MILLIS: Millis = 30_000;
 
 /// The local connections, and whether they are being moved.
 #[derive(Debug, Default)]
 pub(super) struct Evacuator {
     /// The connections of Nacos clients, watchers and xDS clients.
     connections: BTreeSet<ClientId>,
+    /// What the serving policy says of clients. `Accept` while the node stops.
+    clients: Clients,
     state: State,
 }
 
@@ -61,12 +71,12 @@ pub(super) struct Evacuator {
 enum State {
     #[default]
     Connected,
-    /// The node is cut off, and the evacuation begins at this time.
+    /// The evacuation begins at this time.
     Waiting(Tick),
     Evacuating(Box<Evacuation>),
 }
 
-/// One evacuation. It lasts as long as the node is cut off.
+/// One evacuation. It lasts as long as its cause.
 #[derive(Debug)]
 struct Evacuation {
     began: Tick,
@@ -83,7 +93,9 @@ struct Evacuation {
     /// How many clients were asked, and how many of them returned, each counted once.
     asked: usize,
     returned: usize,
-    beats: BTreeMap<(ServiceNo, ClientNo), BeatStreak>,
+    beats: BTreeMap<(ServiceNo, ClientNo), Streak>,
+    /// By the hash that identifies the sender.
+    long_polls: BTreeMap<u64, Streak>,
 }
 
 /// A connection that is to be moved.
@@ -173,11 +185,40 @@ impl Departures {
     }
 }
 
-/// The heartbeats of an instance that have come to this node, with none missing in between.
+/// The heartbeats of an instance, or the long polls of a client, that have come to this node with
+/// none missing in between.
 #[derive(Clone, Copy, Debug)]
-struct BeatStreak {
+struct Streak {
     last: Tick,
     count: u32,
+}
+
+impl Streak {
+    /// The requests before the evacuation may have come here too, so one is counted already.
+    fn new(now: Tick) -> Self {
+        Self {
+            last: now,
+            count: 1,
+        }
+    }
+
+    /// Records a request that its sender repeats at this `interval`. The reply sends the sender
+    /// to another node after the second request in a row, the fourth, the eighth, and so on.
+    fn record(&mut self, now: Tick, interval: Millis) -> Reply {
+        let was_elsewhere = now.since(self.last) > interval.saturating_add(interval / 2);
+        self.last = now;
+        if was_elsewhere {
+            self.count = 1;
+            return Reply::Done;
+        }
+
+        self.count = self.count.wrapping_add(1);
+        if self.count.is_power_of_two() || self.count.is_multiple_of(MAX_STREAK) {
+            Reply::TryAnotherNode
+        } else {
+            Reply::Done
+        }
+    }
 }
 
 impl Evacuation {
@@ -193,6 +234,7 @@ impl Evacuation {
             asked: 0,
             returned: 0,
             beats: BTreeMap::new(),
+            long_polls: BTreeMap::new(),
         }
     }
 
@@ -266,28 +308,37 @@ impl Evacuation {
         let pause = evacuee.back_off();
         self.scheduled.add(id, evacuee, now + pause);
     }
-
-    /// Records a heartbeat, and returns whether its sender should try another node: after the
-    /// second one in a row, the fourth, the eighth, and so on.
-    fn record_beat(&mut self, now: Tick, key: (ServiceNo, ClientNo), interval: Millis) -> bool {
-        // The heartbeats before the evacuation may have come here too.
-        let streak = self.beats.entry(key).or_insert(BeatStreak {
-            last: now,
-            count: 1,
-        });
-        let has_beaten_elsewhere = now.since(streak.last) > interval.saturating_add(interval / 2);
-        streak.last = now;
-        if has_beaten_elsewhere {
-            streak.count = 1;
-            return false;
-        }
-
-        streak.count = streak.count.wrapping_add(1);
-        streak.count.is_power_of_two() || streak.count.is_multiple_of(MAX_BEAT_STREAK)
-    }
 }
 
 impl Evacuator {
+    /// Schedules, restarts or ends the evacuation after a change of the serving policy.
+    pub(super) fn follow_policy(&mut self, now: Tick, policy: &ServingPolicy, phase: Phase) {
+        // A node that stops closes its connections by itself.
+        let clients = match phase {
+            Phase::Serving => policy.clients,
+            Phase::Loading | Phase::Leaving => Clients::Accept,
+        };
+        if clients == std::mem::replace(&mut self.clients, clients) {
+            return;
+        }
+
+        let start = match clients {
+            Clients::Accept | Clients::Defer => {
+                self.state = State::Connected;
+                return;
+            }
+            Clients::PreferOthers => now + START_MILLIS,
+            Clients::Redirect => now + REDIRECT_START_MILLIS,
+            Clients::Expel => now,
+        };
+        self.state = match self.state {
+            State::Connected => State::Waiting(start),
+            State::Waiting(earlier) => State::Waiting(start.min(earlier)),
+            // With another cause, the clients that have stayed or returned are asked again.
+            State::Evacuating(_) => State::Evacuating(Box::new(Evacuation::new(now))),
+        };
+    }
+
     /// Records a new connection. A Nacos client must be in the registry already.
     pub(super) fn connected(&mut self, now: Tick, id: ClientId, registry: &Registry) {
         if self.connections.insert(id.clone())
@@ -350,20 +401,15 @@ impl Evacuator {
 }
 
 impl Node {
-    /// Begins, continues or ends the evacuation, and appends the moves that are due to `out`.
+    /// Begins or continues the evacuation, and appends the moves that are due to `out`.
     pub(super) fn poll_evacuation(&mut self, now: Tick, out: &mut Vec<Output>) {
-        if self.evacuator.is_evacuating() {
+        // Only across a cut does this node miss where its clients have registered again.
+        if self.evacuator.is_evacuating() && self.cluster().is_cut_off() {
             self.distro.note_evacuating(now);
         }
 
-        let cluster = self.members.cluster();
-        if cluster.phase != Phase::Serving || !cluster.is_cut_off() {
-            self.evacuator.state = State::Connected;
-            return;
-        }
-
         self.evacuator.state = match std::mem::take(&mut self.evacuator.state) {
-            State::Connected => State::Waiting(now + START_MILLIS),
+            State::Connected => State::Connected,
             State::Waiting(start) if now < start => State::Waiting(start),
             State::Waiting(_) => {
                 out.push(Output::Evacuating);
@@ -386,10 +432,6 @@ impl Node {
         let reached = peers.iter().filter(|peer| peer.state == MemberState::Up);
         evacuation.is_in_large_minority = reached.count() >= LARGE_MINORITY_PEERS;
         evacuation.scan(now, &self.evacuator.connections, &self.registry);
-        // A node that refuses reads could not serve the clients that return.
-        if self.reader.complete().is_err() {
-            return;
-        }
 
         // Moves add to the load, so a saturated node makes only the first attempts of providers
         // and of new clients.
@@ -400,8 +442,8 @@ impl Node {
                 next = evacuation.pop_consumer(&self.registry);
             }
             let Some((id, evacuee)) = next else { return };
-            // This node may be the last one, and such a client might not return to it in time.
-            if !evacuee.moves_reliably() {
+            // If this node is the last one, such a client might not return to it in time.
+            if self.evacuator.clients == Clients::PreferOthers && !evacuee.moves_reliably() {
                 continue;
             }
 
@@ -438,11 +480,25 @@ impl Node {
             _ => return Reply::Done,
         };
 
-        if let State::Evacuating(evacuation) = &mut self.evacuator.state
-            && evacuation.record_beat(now, key, interval)
-        {
-            return Reply::TryAnotherNode;
+        let State::Evacuating(evacuation) = &mut self.evacuator.state else {
+            return Reply::Done;
+        };
+        let streak = evacuation.beats.entry(key).or_insert(Streak::new(now));
+        streak.record(now, interval)
+    }
+
+    /// Decides whether the sender of a long poll for configs should try another node.
+    pub(super) fn long_poll_arrived(&mut self, now: Tick, client: u64) -> Reply {
+        let State::Evacuating(evacuation) = &mut self.evacuator.state else {
+            return Reply::Done;
+        };
+        if evacuation.long_polls.len() == MAX_DEPARTURES {
+            evacuation.long_polls.clear();
         }
-        Reply::Done
+
+        let streak = evacuation.long_polls.entry(client);
+        streak
+            .or_insert(Streak::new(now))
+            .record(now, LONG_POLL_MILLIS)
     }
 }

@@ -20,6 +20,7 @@ use crate::{
     node::{Poll, Write},
     push::{EncodedPushes, PushNo},
     registry::{ClientNo, ServiceNo},
+    serving::RaftFacts,
 };
 
 /// One event: a request, or a change of a connection or of the cluster. Addresses of members are
@@ -54,6 +55,9 @@ pub enum Input {
         client: ClientId,
         service: ServiceKey,
     },
+    /// A long poll for configs waits at this node. Asks whether its sender should try another node.
+    /// `client` is a hash that is the same for all polls of that sender.
+    LongPoll { client: u64 },
     /// A client deregisters an instance that its connection does not publish. It may be held from
     /// the connection before.
     DeregisterHeld {
@@ -125,14 +129,14 @@ pub enum Input {
     Committed(Vec<CommittedChange>),
     /// Finds expired metadata, in a batch of services after this one.
     FindExpired { after: Option<ServiceNo> },
-    /// Whether this node may lack changes that Raft committed while it was away.
-    Recovering(bool),
+    /// What the Raft group knows of this node from now on. The serving policy depends on it.
+    Raft(RaftFacts),
+    /// Whether this node is a voter, and the other voters have a quorum without it. Until the first
+    /// such input the node assumes so.
+    QuorumWithoutThisNode(bool),
     /// Whether this node may connect to the other members. A starting node does that only when it
     /// has read them from its store, and `loading_limit` counts from then.
     Dialing(bool),
-    /// This node cannot vouch for its persistent data, for this reason. It refuses to answer from
-    /// it until the next `Recovering`.
-    Unavailable(Arc<str>),
     /// A subscriber answered a push. Without a number it is the oldest that has no answer yet.
     Acked {
         client: ClientId,

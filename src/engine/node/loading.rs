@@ -161,7 +161,7 @@ impl Node {
     /// Whether this node may still lack instances, because it is loading them from the members or
     /// may lack committed changes.
     pub(super) fn is_starting(&self) -> bool {
-        self.loading.is_some() || self.reader.is_recovering()
+        self.loading.is_some() || !self.policy.persistent.is_served()
     }
 
     /// Whether no state from the journal is left to replay. Also true if there was no journal.

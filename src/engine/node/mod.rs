@@ -19,6 +19,7 @@ mod loading;
 mod merge;
 mod output;
 mod pause;
+mod policy;
 mod polling;
 mod probes;
 mod proxy_outage;
@@ -55,6 +56,7 @@ use crate::{
     node::{evacuation::Evacuator, loading::Loading, pause::PauseDetector},
     push::{FuzzyWatches, PushCounts, PushEngine, PushSettings},
     registry::{Change, ClientNo, Registry, RegistryLimits, RegistrySize, ServiceNo, TraceEntry},
+    serving::{RaftFacts, ServingPolicy},
     task::DelayedTasks,
 };
 
@@ -162,6 +164,11 @@ pub struct Node {
     polling: DelayedTasks<(ServiceNo, ClientNo), (Tick, IpAddr)>,
     clock: SharedClock,
     reader: Arc<Reader>,
+    policy: Arc<ServingPolicy>,
+    /// The last [`Input::Raft`].
+    raft_facts: RaftFacts,
+    /// The last [`Input::QuorumWithoutThisNode`].
+    has_quorum_without_this_node: bool,
     members: Members,
     distro: Distro,
     address_reuse: AddressReuse,
@@ -227,7 +234,10 @@ impl Node {
             Some(Loading::new(Some(until), now.tick))
         };
 
-        Self {
+        let mut node = Self {
+            policy: Arc::default(),
+            raft_facts: RaftFacts::default(),
+            has_quorum_without_this_node: true,
             loading_limit: settings.loading_limit,
             members: Members::new(settings.member, this, address, &peers, joins),
             distro: Distro::new(this, settings.leases),
@@ -257,14 +267,16 @@ impl Node {
             polling: DelayedTasks::default(),
             clock,
             changes: [0; Change::VARIANTS.len()],
-        }
+        };
+        node.update_policy(now.tick);
+        node
     }
 
     /// Applies one input, and returns the reply for its sender. Sends nothing: pushes and messages
     /// come from a later [`Node::poll`], so check [`Node::next_deadline`] afterwards. An error
     /// means that the requested change was not made.
     pub fn handle(&mut self, now: Now, input: Input) -> Result<Reply, NodeError> {
-        self.check_recovered(&input)?;
+        self.check_policy(&input)?;
 
         match input {
             // Connections of clients.
@@ -316,6 +328,7 @@ impl Node {
                     registry.listen(&client, &recipient, &configs)
                 })?;
             }
+            Input::LongPoll { client } => return Ok(self.long_poll_arrived(now.tick, client)),
             Input::Unlisten { client, configs } => {
                 self.change(now, Cause::Client, |registry| {
                     registry.unlisten(&client, &configs);
@@ -377,13 +390,18 @@ impl Node {
                 let (keys, last) = self.registry.find_expired(now.tick, after);
                 return Ok(Reply::Expired(keys, last));
             }
-            Input::Recovering(true) => self.reader.set_refusal(Some(NodeError::Recovering)),
-            Input::Recovering(false) => self.reader.set_refusal(None),
-            Input::Unavailable(why) => self.reader.set_refusal(Some(NodeError::Unavailable(why))),
+            Input::Raft(facts) => {
+                self.raft_facts = facts;
+                self.update_policy(now.tick);
+            }
 
             // Other members.
             Input::Membership { members } => self.membership(now, members),
             Input::Health(report) => self.members.set_health(now.tick, report),
+            Input::QuorumWithoutThisNode(has_quorum) => {
+                self.has_quorum_without_this_node = has_quorum;
+                self.update_policy(now.tick);
+            }
             Input::Dialing(is_dialing) => self.set_dialing(now.tick, is_dialing),
             Input::Linked { address, peer } => self.linked(now, &address, peer),
             Input::Unlinked { address, vacant } => self.unlinked(now, &address, vacant),

@@ -34,7 +34,7 @@ pub enum Reply {
     Deregistered(bool),
     /// The answer to a heartbeat.
     Beat(Beat),
-    /// This node is cut off, so the client should repeat its heartbeat at another one.
+    /// This node is being evacuated, so the client should repeat its request at another one.
     TryAnotherNode,
     /// The list of a service, to be encoded by [`Reader::list`](crate::node::Reader::list).
     Snapshot(ListSnapshot),
@@ -118,7 +118,7 @@ pub enum Output {
     /// connections, and report each answer with
     /// [`Input::DetectionAnswered`](crate::node::Input::DetectionAnswered).
     Resumed(Millis),
-    /// This node has been cut off for so long that it begins to move its clients.
+    /// This node begins to move its clients. Its serving policy says why.
     Evacuating,
     /// Make this connection try another node, unless its client could not get in again.
     Move(ClientId),

@@ -12,7 +12,8 @@ use std::{
 use compact_str::CompactString;
 use parking_lot::RwLock;
 use roster_model::{
-    ClientId, Millis, Namespace, Now, Origin, ServiceKey, SharedClock, Switches, Tick,
+    ClientId, ConfigKey, Millis, Namespace, Now, Origin, Recipient, ServiceKey, SharedClock,
+    Switches, Tick,
 };
 use roster_wire::{Compression, EncodedList};
 
@@ -24,10 +25,10 @@ use crate::{
     registry::{
         CaseInsensitiveMatch, ClientDetail, EncodedHosts, Selection, Service, ServiceView, Views,
     },
+    serving::ServingPolicy,
 };
 
-/// Read access to a node. While it catches up with the Raft group, it answers no reads of services
-/// (`docs/design/raft.md`).
+/// Read access to a node. Each read that returns a `Result` follows the [`ServingPolicy`].
 #[derive(Debug)]
 pub struct Reader {
     views: Arc<Views>,
@@ -37,10 +38,9 @@ pub struct Reader {
     pub(super) origins: RwLock<Arc<BTreeMap<CompactString, Origin>>>,
     pub(super) access: RwLock<Arc<AccessRules>>,
     pub(super) configs: RwLock<Configs>,
-    /// The answer to reads of persistent data, while this node cannot vouch for it.
-    refusal: RwLock<Option<NodeError>>,
-    /// Whether there is a refusal. Each query reads this, so it needs no lock.
-    recovering: AtomicBool,
+    policy: RwLock<Arc<ServingPolicy>>,
+    /// Whether the policy serves everything. Each query reads this, so it needs no lock.
+    serves_everything: AtomicBool,
     /// Each watcher of services has a clone.
     watched: Arc<()>,
 }
@@ -94,7 +94,7 @@ impl ListSnapshot {
 
 impl Reader {
     /// A reader of the registry's `views`, with default switches and without namespaces, users or
-    /// configs. It refuses no reads until `set_refusal` is called.
+    /// configs. It refuses no reads until `set_policy` is called.
     pub(super) fn new(views: Arc<Views>, clock: SharedClock, limits: ConfigLimits) -> Self {
         Self {
             views,
@@ -104,8 +104,8 @@ impl Reader {
             origins: RwLock::default(),
             access: RwLock::default(),
             configs: RwLock::new(Configs::new(limits)),
-            refusal: RwLock::default(),
-            recovering: AtomicBool::new(false),
+            policy: RwLock::default(),
+            serves_everything: AtomicBool::new(true),
             watched: Arc::new(()),
         }
     }
@@ -134,7 +134,7 @@ impl Reader {
 
     /// Users, roles and permissions. Fails while this node may lack committed changes.
     pub fn committed_access(&self) -> Result<Arc<AccessRules>, NodeError> {
-        self.complete().map(|_| self.access())
+        self.check_persistent().map(|()| self.access())
     }
 
     /// All configs. While the node recovers they may be old.
@@ -144,7 +144,27 @@ impl Reader {
 
     /// All configs. Fails while this node may lack committed changes.
     pub fn committed_configs(&self) -> Result<Configs, NodeError> {
-        self.complete().map(|_| self.configs())
+        self.check_persistent().map(|()| self.configs())
+    }
+
+    /// Whether a listener that has the content with `md5` must read a config again. Fails while
+    /// this node may lack committed changes.
+    ///
+    /// A node that is cut off reports no deletion. The config may be newer than the cut, and the
+    /// listener may have it from another node.
+    pub fn is_config_outdated(
+        &self,
+        key: &ConfigKey,
+        listener: &Recipient,
+        md5: &str,
+    ) -> Result<bool, NodeError> {
+        self.check_persistent()?;
+        let configs = self.configs.read();
+        let served = configs.served_md5(key, listener);
+        if served == md5 {
+            return Ok(false);
+        }
+        Ok(!served.is_empty() || !self.policy.read().doubts_empty_lists)
     }
 
     /// All origins by name, also those that have ended. While the node recovers they may be old.
@@ -152,17 +172,31 @@ impl Reader {
         self.origins.read().clone()
     }
 
-    /// Whether reads of persistent data are refused, because this node is catching up with Raft or
-    /// cannot trust its store.
-    pub(super) fn is_recovering(&self) -> bool {
-        self.recovering.load(Ordering::Acquire)
+    /// What this node answers now.
+    pub fn policy(&self) -> Arc<ServingPolicy> {
+        self.policy.read().clone()
     }
 
-    /// Sets the error with which reads of persistent data fail from now on. None allows them again.
-    pub(super) fn set_refusal(&self, refusal: Option<NodeError>) {
-        let mut current = self.refusal.write();
-        self.recovering.store(refusal.is_some(), Ordering::Release);
-        *current = refusal;
+    pub(super) fn set_policy(&self, policy: Arc<ServingPolicy>) {
+        let mut current = self.policy.write();
+        self.serves_everything
+            .store(policy.serves_everything(), Ordering::Release);
+        *current = policy;
+    }
+
+    /// Applies a check of the policy that cannot fail while the node serves everything.
+    fn check(
+        &self,
+        check: impl FnOnce(&ServingPolicy) -> Result<(), NodeError>,
+    ) -> Result<(), NodeError> {
+        if self.serves_everything.load(Ordering::Acquire) {
+            return Ok(());
+        }
+        check(&self.policy.read())
+    }
+
+    fn check_persistent(&self) -> Result<(), NodeError> {
+        self.check(|policy| policy.persistent.check())
     }
 
     /// All services and clients. While the node recovers some may be missing.
@@ -170,34 +204,29 @@ impl Reader {
         &self.views
     }
 
-    /// All services and clients. Fails while this node may lack committed changes.
+    /// All services and clients. Fails while this node may lack some of them.
     pub fn complete(&self) -> Result<&Views, NodeError> {
-        if self.is_recovering()
-            && let Some(refusal) = &*self.refusal.read()
-        {
-            return Err(refusal.clone());
-        }
+        self.check(ServingPolicy::check_complete)?;
         Ok(&self.views)
     }
 
-    /// The services and clients that this node has. Fails while it catches up, but not if its store
-    /// has failed for good. Persistent instances may be missing then.
+    /// The services and clients that this node has. Fails unless it serves ephemeral instances.
+    /// Persistent ones may be missing.
     pub fn available(&self) -> Result<&Views, NodeError> {
-        match self.complete() {
-            Err(NodeError::Unavailable(_)) => Ok(&self.views),
-            result => result,
-        }
+        self.check(|policy| policy.ephemeral.check())?;
+        Ok(&self.views)
     }
 
     /// All created namespaces, without the default one. Fails while this node may lack committed
     /// changes.
     pub fn namespaces(&self) -> Result<Arc<Namespaces>, NodeError> {
-        self.complete().map(|_| self.namespaces.read().clone())
+        self.check_persistent()?;
+        Ok(self.namespaces.read().clone())
     }
 
     /// All switches. Fails while this node may lack committed changes.
     pub fn committed_switches(&self) -> Result<Arc<Switches>, NodeError> {
-        self.complete().map(|_| self.switches())
+        self.check_persistent().map(|()| self.switches())
     }
 
     /// A service with its current view, even one that exists only because it has subscribers.
@@ -239,7 +268,7 @@ impl Reader {
         client: &ClientId,
     ) -> Result<Option<(ClientDetail, Millis)>, NodeError> {
         if client.is_persistent() {
-            self.complete()?;
+            self.check_persistent()?;
         }
         let found = self.views.client(client);
         Ok(found.map(|detail| {
@@ -322,17 +351,10 @@ impl Reader {
         Input::Encoded(task.run(now, &self.views))
     }
 
-    /// Fails if an answer about `service` (`None`: it was not found) could be wrong for lack of
-    /// committed changes. While this node catches up, it always fails. If its persistent data is
-    /// unavailable for good, listed ephemeral services still pass.
+    /// Fails if an answer about `service` could be wrong for lack of data, see
+    /// [`ServingPolicy::check_service`].
     pub fn check_certain(&self, service: Option<&ServiceView>) -> Result<(), NodeError> {
-        let is_certain = service.is_some_and(|view| view.listed && view.ephemeral);
-        if is_certain {
-            self.available()
-        } else {
-            self.complete()
-        }
-        .map(drop)
+        self.check(|policy| policy.check_service(service))
     }
 }
 
@@ -364,10 +386,11 @@ impl crate::node::Node {
             .expect("short enough")
     }
 
-    /// The list that readers see.
+    /// The list that readers see, or would see if the serving policy let them.
     pub(crate) fn seen(&self, now: Now, service: &ServiceKey) -> EncodedList {
-        self.reader
-            .query(now, service, Selection::default(), usize::MAX)
-            .expect("short enough")
+        let stamp = |floor| self.clock.lock().stamp(now, floor);
+        let (service, stamp) = self.reader.views.stamped(service, stamp);
+        let snapshot = ListSnapshot::new(service, Selection::default(), stamp);
+        self.listed(now, crate::node::Reply::Snapshot(snapshot))
     }
 }

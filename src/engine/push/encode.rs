@@ -33,7 +33,7 @@ type ListResult = Result<EncodedHosts, ListTooLongError>;
 #[derive(Clone, Debug)]
 pub(super) struct ListSource {
     service: Arc<Service>,
-    view: ServiceView,
+    pub(super) view: ServiceView,
     /// The stamp that its lists had at that moment.
     stamp: Millis,
     /// The lists of the last task.

@@ -23,8 +23,13 @@ mod retry;
 mod settings;
 #[cfg(test)]
 mod tests;
+mod withheld;
 
-use std::{collections::BTreeMap, ops::Bound};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    ops::Bound,
+    sync::Arc,
+};
 
 pub use backlog::{Backlog, BacklogFull};
 pub use encode::{EncodeTask, EncodedPushes};
@@ -46,6 +51,7 @@ use crate::{
         retry::{Delivery, InFlight, Retry},
     },
     registry::{Change, ClientNo, ConfigNo, Registry, ServiceNo, Topic},
+    serving::ServingPolicy,
     task::DelayedTasks,
 };
 
@@ -124,6 +130,9 @@ pub(crate) struct PushEngine {
     paces: BTreeMap<Topic, PushPace>,
     large: LargeLists,
     refreshes: Refreshes,
+    policy: Arc<ServingPolicy>,
+    /// The services whose lists the policy has kept from a subscriber.
+    withheld: BTreeSet<ServiceNo>,
     last_number: u64,
     counts: PushCounts,
     /// Whether operators allow pushes. Scheduled pushes wait while this is false.
@@ -219,6 +228,7 @@ impl PushEngine {
                 self.forget(Topic::Service(service));
                 self.acks.forget(service);
                 self.large.forget(service);
+                self.withheld.remove(&service);
             }
             Change::ConfigForgotten(config) => self.forget(Topic::Config(config)),
 
@@ -479,6 +489,7 @@ impl PushEngine {
                 Topic::Service(service) => {
                     let source =
                         source.unwrap_or_else(|| ListSource::new(now, service, registry, clock));
+                    self.withhold(service, &source.view, &mut clients, registry);
                     let task = EncodeTask::new(source, clients, burst, recipients);
                     cost += task.cost() / INSTANCES_PER_PUSH;
                     self.encode_tasks += 1;

@@ -39,6 +39,10 @@ impl ServiceCommit<'_> {
         let old_publisher = old.as_deref();
         let new_publisher = new.map(SharedPublisher::as_ref);
 
+        if old.is_some() {
+            self.view.has_timed_out = self.trace.cause.is_timeout();
+        }
+
         // Overrides and health statuses depend on which instances are there.
         let affected = instances_of(old_publisher)
             .iter()

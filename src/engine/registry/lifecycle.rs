@@ -59,6 +59,12 @@ impl Registry {
             let Some((number, ())) = self.empty_services.pop_due(self.now) else {
                 break;
             };
+            if self.keeps_timed_out_services && self.service(number).lock().has_timed_out {
+                let next_check = self.now + self.limits.empty_service_expiry.max(1_000);
+                self.empty_services.add(number, (), next_check);
+                continue;
+            }
+
             self.commit(number, |commit| commit.set_listed(false));
             // What operators set on the service expires later, counting from now.
             if let Some(record) = &mut self.service(number).lock().record {

@@ -161,6 +161,9 @@ pub struct Registry {
     leaving_providers: VecDeque<(ClientNo, Cause)>,
     /// Listed services without instances, due when lists do not show them any more.
     empty_services: DelayedTasks<ServiceNo, ()>,
+    /// Whether an empty service stays listed if its instances have only timed out. Gateways delete
+    /// the route of a service that a node does not name, so a node that is cut off keeps it.
+    pub(crate) keeps_timed_out_services: bool,
     /// Services with something set on them.
     services_with_settings: BTreeSet<ServiceNo>,
     /// Overrides that have ended here, with their times, until the Raft group removes or replaces
@@ -198,6 +201,7 @@ impl Registry {
             leaving: VecDeque::new(),
             leaving_providers: VecDeque::new(),
             empty_services: DelayedTasks::default(),
+            keeps_timed_out_services: false,
             services_with_settings: BTreeSet::new(),
             ended_overrides: BTreeMap::new(),
             selecting: BTreeSet::new(),

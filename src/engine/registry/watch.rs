@@ -461,7 +461,7 @@ fn event(
 
 impl Views {
     /// A service with its current view. `None` if it is unknown or unlisted.
-    fn listed(&self, key: &ServiceKey) -> Option<(Arc<Service>, ServiceView)> {
+    pub fn listed(&self, key: &ServiceKey) -> Option<(Arc<Service>, ServiceView)> {
         self.find(key)
             .map(Service::with_view)
             .filter(|(_, view)| view.listed)

@@ -7,12 +7,14 @@
 
 mod chance;
 mod publication;
+mod raft_facts;
 mod standalone_machine;
 mod thorough;
 mod watched;
 
 pub use chance::Chance;
 pub use publication::newest_publication;
+pub use raft_facts::{data_state, fenced};
 pub use standalone_machine::StandaloneMachine;
 pub use thorough::{few_or_all, is_thorough};
 pub use watched::Watched;

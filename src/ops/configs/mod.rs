@@ -76,7 +76,7 @@ impl Ops {
         client: &Recipient,
         md5: &str,
     ) -> Result<bool, NodeError> {
-        Ok(self.all_configs()?.served_md5(key, client) != md5)
+        self.reader(key).is_config_outdated(key, client, md5)
     }
 
     /// Whether a config exists, has a gray release, or has former versions.

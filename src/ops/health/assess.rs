@@ -82,21 +82,11 @@ impl Observation {
         }
     }
 
-    /// Whether the member can take clients. Missing peers, a missing leader and a disk that fails
-    /// while the node runs do not count, because all nodes can have these at once.
-    ///
-    /// A voter that started without its store is not ready, so that a rollout stops before it takes
-    /// the next vote. That ends when no quorum is left to protect.
-    pub(super) fn is_ready(&self, has_quorum_without: impl FnOnce() -> bool) -> bool {
-        if self.silent_for.is_some() || self.phase != Phase::Serving {
-            return false;
-        }
-        let Some(report) = &self.report else {
-            return true;
-        };
-
-        let halts_rollout = report.store == StoreState::FailedAtStart && has_quorum_without();
-        report.is_recovered && !halts_rollout
+    /// Whether the member is heard, and its serving policy makes it ready for clients.
+    fn is_ready(&self) -> bool {
+        self.silent_for.is_none()
+            && self.phase == Phase::Serving
+            && self.report.as_ref().is_none_or(|report| report.is_ready)
     }
 }
 
@@ -130,10 +120,8 @@ pub(super) fn assess(nodes: &[Observation], voter_sets: Vec<Vec<CompactString>>)
 
     // A minority cannot tell who is dead, and would draw all clients to itself.
     let is_minority = is_cut_off || health.verdict == ClusterVerdict::NoQuorum;
-    for (index, observed) in nodes.iter().enumerate() {
-        let ready = observed.is_ready(|| has_quorum_without(nodes, &health, &observed.address));
-        let node = &mut health.nodes[index];
-        node.ready = ready;
+    for (node, observed) in health.nodes.iter_mut().zip(nodes) {
+        node.ready = observed.is_ready();
         node.listed = is_listed(node, observed) || (is_minority && node.state == HealthState::Down);
     }
 
@@ -214,7 +202,11 @@ fn find_verdict(health: &ClusterHealth, has_leader: bool, is_cut_off: bool) -> C
 /// Whether the member at `address`, which cannot vote, is a voter that the others do without.
 ///
 /// A short cut or a slow sync does not end that. A moment of readiness would let a rollout go on.
-fn has_quorum_without(nodes: &[Observation], health: &ClusterHealth, address: &str) -> bool {
+pub(super) fn has_quorum_without(
+    nodes: &[Observation],
+    health: &ClusterHealth,
+    address: &str,
+) -> bool {
     let may_vote_soon = |voter: &NodeHealth| {
         let observed = nodes.iter().find(|node| node.address == voter.address);
         let silence = observed.and_then(|node| node.silent_for);

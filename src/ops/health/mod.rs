@@ -1,7 +1,7 @@
 //! One health state for each node, and one verdict for the cluster (`docs/design/health.md`).
 //!
 //! Each node sends a [`HealthReport`] with its heartbeats. [`Ops::health`] passes the reports and
-//! the view of the failure detector to `assess`, a pure function. Probes, the address server,
+//! the view of the failure detector to `assess`, a pure function. The address server,
 //! rebalancing, the commands, the console and the metrics all use its result. `stop.rs` decides
 //! from that result whether a node can be stopped.
 
@@ -27,7 +27,7 @@ use roster_wire::peer::MemberState;
 use strum::VariantArray;
 use tokio::time::sleep;
 
-use self::assess::{Observation, assess};
+use self::assess::{Observation, assess, has_quorum_without};
 pub(crate) use self::lag::LagTracker;
 pub use self::stop::{StopBlocker, check_stop};
 use crate::Ops;
@@ -40,17 +40,7 @@ impl Ops {
     /// the disk nor for Raft.
     pub fn health(&self) -> ClusterHealth {
         let cluster = self.cluster();
-        let members = self.connections.runtime().members();
-
-        let mut nodes = vec![self.observe_self(&cluster)];
-        nodes.extend(members.into_iter().map(observe_peer));
-        for report in nodes.iter_mut().filter_map(|node| node.report.as_mut()) {
-            if let LeaderContact::Follows(leader) = &mut report.leader {
-                use_advertised_address(&cluster, leader);
-            }
-        }
-
-        assess(&nodes, self.voter_sets(&cluster))
+        assess(&self.observe_all(&cluster), self.voter_sets(&cluster))
     }
 
     /// The state that [`Ops::health`] gives this node.
@@ -58,11 +48,9 @@ impl Ops {
         self.observe_self(&self.cluster()).reported_state()
     }
 
-    /// Whether the cluster has an admin, and [`Ops::health`] finds this node ready. Probes are
-    /// frequent, so the other members are assessed only if the answer depends on them.
+    /// Whether the serving policy makes this node ready, and the cluster has an admin.
     pub fn is_ready_for_clients(&self) -> bool {
-        let this = self.observe_self(&self.cluster());
-        self.authorizer.is_ready() && this.is_ready(|| !self.health().nodes[0].ready)
+        self.connections.runtime().policy().is_ready && self.authorizer.is_ready()
     }
 
     /// The state of the Raft group. Its problems include a missing quorum, if `health` finds one.
@@ -84,10 +72,12 @@ impl Ops {
         status
     }
 
-    /// Keeps the report in this node's heartbeats current. Never completes.
+    /// Keeps the report in this node's heartbeats current, and tells the engine whether the others
+    /// have a quorum without this node. Never completes.
     pub async fn report_health_regularly(self: Arc<Self>) {
         let runtime = self.connections.runtime();
         let mut changes = runtime.cluster_changes();
+        let mut policies = runtime.policy_changes();
         loop {
             let reports = runtime.members().into_iter().filter_map(|peer| peer.health);
             let newest = reports
@@ -100,7 +90,14 @@ impl Ops {
                 .lock()
                 .observe(runtime.clock().tick(), applied, newest);
 
+            // The report says whether this node is ready, which depends on the quorum.
             let cluster = self.cluster();
+            let nodes = self.observe_all(&cluster);
+            let health = assess(&nodes, self.voter_sets(&cluster));
+            let has_quorum = has_quorum_without(&nodes, &health, &cluster.address);
+            let reply = runtime.handle(Input::QuorumWithoutThisNode(has_quorum));
+            debug_assert!(reply.is_ok(), "the node never refuses this fact");
+
             let reply = runtime.handle(Input::Health(self.own_report(&cluster)));
             debug_assert!(reply.is_ok(), "the node never refuses `Input::Health`");
 
@@ -108,15 +105,33 @@ impl Ops {
             tokio::select! {
                 () = sleep(REPORT_INTERVAL), if !cluster.peers.is_empty() => {}
                 _ = changes.changed() => {}
+                _ = policies.changed() => {}
             }
         }
     }
 
     fn own_report(&self, cluster: &Cluster) -> HealthReport {
+        let policy = self.connections.runtime().policy();
         let mut report = self.group.health_report();
+        report.is_recovered = policy.persistent.is_served();
+        report.is_ready = policy.is_ready;
         report.is_lagging = self.lag.lock().is_lagging();
         report.is_cut_off = cluster.is_cut_off();
         report
+    }
+
+    /// What this node knows of each member. It comes first itself.
+    fn observe_all(&self, cluster: &Cluster) -> Vec<Observation> {
+        let members = self.connections.runtime().members();
+
+        let mut nodes = vec![self.observe_self(cluster)];
+        nodes.extend(members.into_iter().map(observe_peer));
+        for report in nodes.iter_mut().filter_map(|node| node.report.as_mut()) {
+            if let LeaderContact::Follows(leader) = &mut report.leader {
+                use_advertised_address(cluster, leader);
+            }
+        }
+        nodes
     }
 
     fn observe_self(&self, cluster: &Cluster) -> Observation {

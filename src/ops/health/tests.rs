@@ -1,3 +1,4 @@
+use roster_engine::serving::{NodeFacts, PeerSummary, RaftFacts, serving_policy};
 use roster_model::{StoreState, Tick};
 use roster_schema::{
     ClusterVerdict::{Degraded, NoQuorum},
@@ -33,6 +34,7 @@ impl Scenario {
                 },
                 has_joined: true,
                 is_recovered: true,
+                is_ready: true,
                 ..HealthReport::default()
             }),
             address,
@@ -64,6 +66,26 @@ impl Scenario {
         for node in &mut self.nodes[1..] {
             node.unreachable.push(address.clone());
         }
+    }
+
+    /// Lets the serving policy of a member decide whether it reports that it is ready.
+    fn decide_readiness(&mut self, index: usize) {
+        let raft = RaftFacts {
+            store: self.report(index).store,
+            ..RaftFacts::default()
+        };
+        let node = NodeFacts {
+            phase: Phase::Serving,
+            raft: &raft,
+            is_cut_off: false,
+        };
+
+        let address = &self.nodes[index].address;
+        let peers = PeerSummary {
+            has_serving_peer: true,
+            has_quorum_without_this_node: has_quorum_without(&self.nodes, &self.health(), address),
+        };
+        self.report(index).is_ready = serving_policy(node, peers).is_ready;
     }
 
     fn health(&self) -> ClusterHealth {
@@ -223,6 +245,9 @@ fn a_bad_store_costs_readiness_only_at_the_start_and_only_while_a_quorum_remains
         for (index, store) in stores.into_iter().enumerate() {
             cluster.report(index).store = store;
         }
+        for index in 0..3 {
+            cluster.decide_readiness(index);
+        }
 
         let health = cluster.health();
         let has_quorum = stores.iter().filter(|store| **store == Writable).count() >= 2;
@@ -251,8 +276,11 @@ fn a_short_cut_does_not_release_a_halted_rollout() {
     let mut cluster = Scenario::healthy("abc", "b");
     cluster.report(0).store = StoreState::FailedAtStart;
     cluster.kill(1, MemberState::Suspect);
+    cluster.decide_readiness(0);
     assert_eq!(cluster.select(|node| node.ready), "ac");
+
     cluster.nodes[1].silent_for = Some(5_000);
+    cluster.decide_readiness(0);
     assert_eq!(cluster.select(|node| node.ready), "c");
 }
 
@@ -269,7 +297,7 @@ fn the_list_of_servers_is_never_empty() {
     let mut cluster = Scenario::healthy("ab", "a");
     for (index, listed) in [(0, "b"), (1, "ab")] {
         cluster.report(index).is_untrusted = true;
-        cluster.report(index).is_recovered = false;
+        cluster.report(index).is_ready = false;
         assert_eq!(cluster.select(|node| node.listed), listed);
     }
 }

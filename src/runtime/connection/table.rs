@@ -18,6 +18,7 @@ use roster_engine::{
     node::{Input, NodeError, Reply},
     push::Push,
     registry::ListenerTable,
+    serving::Clients,
 };
 use roster_model::{ClientId, CloseReason, ConfigKey, Millis, MoveMethod, ServiceKey, Tick};
 use roster_wire as wire;
@@ -568,20 +569,28 @@ impl Connections {
         true
     }
 
-    /// Makes a client or a watcher try another node, because this one is cut off. The client may
-    /// find no other node. So it is left alone if this node would not let it in again, because of a
-    /// limit for connections or unless it `can_log_in`.
+    /// Makes a client or a watcher try another node, as the serving policy demands.
+    ///
+    /// A client is left alone if it could end up without any node: unless it `can_log_in` again, or
+    /// if this node may be the last one and has no room for its return. But a node outside the
+    /// cluster is of no use to any client, and closes each connection.
     pub fn evacuate(&self, id: &ClientId, can_log_in: impl FnOnce(&Connection) -> bool) {
+        let clients = self.runtime.policy().clients;
         let connection = {
             let table = self.table.read();
             let client = table.connections.get(id);
-            if client.is_some_and(|client| table.check_limits(client).is_err()) {
+            if clients == Clients::PreferOthers
+                && client.is_some_and(|client| table.check_limits(client).is_err())
+            {
                 tracing::debug!(connection = %id, "not moved: no room for its return");
                 return;
             }
             client.or_else(|| table.watchers.get(id)).cloned()
         };
         let Some(connection) = connection else { return };
+        if clients == Clients::Expel {
+            return self.close(&connection, CloseReason::Moved);
+        }
         if !can_log_in(&connection) {
             tracing::debug!(connection = %id, "not moved: it could not log in again");
             return;

@@ -235,7 +235,7 @@ fn health_report() -> impl Strategy<Value = HealthReport> {
         Just(LeaderContact::LostQuorum),
         text().prop_map(|address| LeaderContact::Follows(address.into()))
     ];
-    (store, leader, any::<u64>(), any::<[bool; 5]>()).prop_map(|(store, leader, applied, flags)| {
+    (store, leader, any::<u64>(), any::<[bool; 6]>()).prop_map(|(store, leader, applied, flags)| {
         HealthReport {
             store,
             leader,
@@ -245,6 +245,7 @@ fn health_report() -> impl Strategy<Value = HealthReport> {
             is_untrusted: flags[2],
             is_lagging: flags[3],
             is_cut_off: flags[4],
+            is_ready: flags[5],
         }
     })
 }

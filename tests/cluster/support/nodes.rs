@@ -370,8 +370,8 @@ impl Cluster {
             let Some(cluster) = node.cluster().await else {
                 return false;
             };
-            // A node that finds no leader within `recovery_limit` is ready, but refuses reads again
-            // while it catches up. On a busy machine, founding the group takes that long.
+            // A restarted node that finds no leader within `recovery_limit` is ready, but refuses
+            // reads again while it catches up.
             let own_state = cluster["health"]["nodes"][0]["state"].as_str();
             if matches!(own_state, Some("joining" | "no-leader" | "catching-up")) {
                 return false;

@@ -177,8 +177,8 @@ impl Histories {
         );
         let (node, outputs) = self.replay(process, &steps);
         node.assert_invariants();
-        let view = node.reader().service(&service(0)).ok().flatten();
-        let shown = view.and_then(|(_, view)| {
+        let view = node.reader().views().find(&service(0));
+        let shown = view.map(|service| service.view()).and_then(|view| {
             view.visible()
                 .next()
                 .map(|(_, instance)| instance.weight as u32)

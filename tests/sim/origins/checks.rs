@@ -90,10 +90,11 @@ impl Origins {
             let Some(reader) = at.reader().filter(|reader| !reader.origins().is_empty()) else {
                 return;
             };
-            let view = reader
-                .service(&key)
-                .expect("recovered")
-                .map(|(_, view)| view);
+            // A node that is loading gives no lists.
+            if !reader.policy().serves_everything() {
+                return;
+            }
+            let view = at.service_view(&key);
             let before = self
                 .seen
                 .remove(&(host, service))

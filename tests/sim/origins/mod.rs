@@ -310,10 +310,11 @@ impl World {
             }
 
             let cluster = process.node.cluster().clone();
+            let policy = process.node.policy().clone();
             origins.tell_links(self, host);
             origins.check(self, host);
             for (number, name) in NAMES.iter().enumerate() {
-                match cluster.rank_for(name) {
+                match cluster.rank_for(name, &policy) {
                     Some(0) if number == DIRECT => origins.register(self, host),
                     Some(0) => origins.follow(self, host, number),
                     _ => drop(origins.followers.remove(&(host, number))),

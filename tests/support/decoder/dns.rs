@@ -13,7 +13,6 @@ use roster_api::dns::{DnsSettings, DnsTransport, ResolveContext, Resolver, ZoneN
 use roster_engine::node::{Input, Membership, NodeSettings, WriteOperation};
 use roster_model::{Attributes, Instance, NodeId, Published, ServiceKey};
 use roster_runtime::{DataDir, Runtime};
-use roster_wire::peer::Phase;
 use tempfile::TempDir;
 
 /// Names of all forms, and the types that clients ask for.
@@ -130,7 +129,6 @@ impl Server {
         let runtime = &self.runtime;
         let moment = ResolveContext {
             reader: runtime.reader(),
-            phase: Phase::Serving,
             now: runtime.clock().tick(),
         };
         let mut out = Vec::new();

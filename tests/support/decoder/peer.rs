@@ -332,11 +332,17 @@ impl Default for RenewedNode {
         renewed.handle(Input::Connect("own".into(), Attributes::default()));
         let service = ServiceKey::new("", "", "orders").expect("legal");
         let content = Published::One(Default::default());
-        renewed.handle(Input::write(
-            "own".into(),
-            service,
-            WriteOperation::Register(content),
-        ));
+        // A node that is loading takes only forwarded writes.
+        let steady = renewed.node.steady_time(now.tick);
+        renewed.handle(Input::Forwarded {
+            valid: steady..steady + 1_000,
+            write: roster_engine::node::Write {
+                client: "own".into(),
+                service,
+                what: WriteOperation::Register(content),
+                by: None,
+            },
+        });
         renewed
     }
 }

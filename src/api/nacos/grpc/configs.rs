@@ -119,15 +119,21 @@ impl UnaryService {
             })?;
         }
 
-        let committed = self
-            .read_when_ready(|runtime| runtime.reader().committed_configs())
+        let recipient = connection.recipient();
+        let comparing = self.read_when_ready(|runtime| {
+            let reader = runtime.reader();
+            let mut outdated = Vec::new();
+            for config in &configs {
+                if reader.is_config_outdated(&config.key, &recipient, &config.md5)? {
+                    outdated.push(config);
+                }
+            }
+            Ok(outdated)
+        });
+        let outdated = comparing
             .await
             .map_err(|rejection| config_refusal(&rejection))?;
-        let recipient = connection.recipient();
-        let outdated = configs
-            .iter()
-            .filter(|config| committed.served_md5(&config.key, &recipient) != config.md5);
-        Ok(wire::changed_configs(outdated))
+        Ok(wire::changed_configs(outdated.into_iter()))
     }
 }
 

@@ -10,7 +10,7 @@ mod configs;
 mod fuzzy_watch;
 mod request;
 mod request_budget;
-mod status;
+pub(crate) mod status;
 mod stream;
 #[cfg(test)]
 mod tests;

@@ -1,6 +1,6 @@
 //! The unary service `Request`: registrations, subscriptions and queries.
 
-use std::{sync::Arc, time::Duration};
+use std::sync::Arc;
 
 use compact_str::CompactString;
 use roster_auth::{Authorized, Authorizer, Principal};
@@ -12,7 +12,7 @@ use roster_engine::{
 };
 use roster_model::{
     CONSISTENCY, ClusterFilter, Consistency, PersistentOperation, Proposal, Published,
-    RegistryError, Sdk, ServiceKey,
+    RegistryError, ServiceKey,
 };
 use roster_runtime::{
     Party, Runtime,
@@ -24,7 +24,7 @@ use roster_wire::{
     Body, BodyParts, Compression, InstanceOperation, PersistentInstanceOperation, RequestError,
     RequestType, ResponseShape, ServiceInfo, proto::Payload,
 };
-use tokio::time::{Instant, timeout};
+use tokio::time::Instant;
 use tonic::Status;
 
 use crate::nacos::grpc::{authorization, status};
@@ -34,10 +34,6 @@ const APP: &str = "app";
 
 /// The program of a client in the audit trail.
 pub(super) const AGENT: &str = "gRPC";
-
-/// How long a read waits for a node that is still catching up with the cluster. SDKs time out after
-/// 3 s and then try again.
-const CATCHING_UP: Duration = Duration::from_secs(2);
 
 /// The gRPC service `Request`.
 pub(crate) struct UnaryService {
@@ -73,7 +69,7 @@ impl UnaryService {
     /// overloaded, and reserves memory for the response. `compression` is what the client accepts
     /// in this call. With `over_budget` there was no memory to read the request, and it is refused.
     /// Refusals are ordinary responses with an error code. `Err` is only for a `ServerCheckRequest`
-    /// while the node is loading or catching up, so that the client tries another node.
+    /// that the serving policy refuses, so that the client tries another node.
     pub(super) async fn request(
         &self,
         payload: &Payload,
@@ -87,10 +83,9 @@ impl UnaryService {
 
         // A client begins with this check. If it fails, the client tries another node.
         if kind == Some(RequestType::ServerCheck) {
-            status::refuse_while_loading(self.connections.runtime().cluster().phase)?;
-            Box::pin(self.catch_up())
+            Box::pin(self.admit_client())
                 .await
-                .map_err(|_| Status::unavailable("the node is catching up"))?;
+                .map_err(|error| status::not_serving(&error))?;
         }
 
         let credentials = authorization::credentials(metadata.map(|metadata| &metadata.headers));
@@ -534,24 +529,29 @@ impl UnaryService {
             .map_err(|bytes| too_long(connection, bytes, "Ask for fewer services in a page."))
     }
 
-    /// Waits up to [`CATCHING_UP`] if this node is still catching up with Raft after its start.
-    /// Fails if the node still refuses reads then.
+    /// Fails unless this node takes a new client, and can answer it after a short wait.
+    async fn admit_client(&self) -> Result<(), NodeError> {
+        self.runtime().policy().check_new_client()?;
+        self.catch_up().await
+    }
+
+    /// Waits a moment if this node is still catching up with Raft after its start. Fails if the
+    /// node still refuses reads then.
     async fn catch_up(&self) -> Result<(), NodeError> {
         self.read_when_ready(|runtime| runtime.reader().available().map(drop))
             .await
     }
 
     /// Runs the read `ask` on the node. If it fails because the node is still catching up with
-    /// Raft, this waits for up to [`CATCHING_UP`] and runs `ask` once more. Catching up usually
-    /// takes less than a second, and not every program tries again after an error.
+    /// Raft, this waits a moment and runs `ask` once more.
     pub(crate) async fn read_when_ready<T>(
         &self,
         ask: impl Fn(&Runtime) -> Result<T, NodeError>,
     ) -> Result<T, NodeError> {
         let mut answer = ask(self.connections.runtime());
         if let Err(NodeError::Recovering) = answer {
-            // After a timeout the node refuses again.
-            let _ = timeout(CATCHING_UP, self.group.recovered()).await;
+            // Boxed, so that this rare wait does not enlarge the future of each request.
+            Box::pin(self.runtime().wait_for_data()).await;
             answer = ask(self.connections.runtime());
         }
         answer
@@ -612,7 +612,7 @@ fn overloaded(
     connection: &Connection,
     error: BudgetError,
 ) -> RequestError {
-    let is_typed = kind.is_some() && !matches!(Sdk::of(&connection.agent()), Sdk::Go | Sdk::Rust);
+    let is_typed = kind.is_some() && connection.profile().repeats_refused_requests;
     let refusal = if is_typed {
         RequestError::for_caller
     } else {

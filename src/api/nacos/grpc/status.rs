@@ -1,7 +1,7 @@
 //! The few errors that Nacos reports as a gRPC status, with the same codes and texts.
 
+use roster_engine::node::NodeError;
 use roster_model::limits;
-use roster_wire::peer::Phase;
 use tonic::{Status, metadata::MetadataValue};
 
 /// The `UNIMPLEMENTED` status for a path that is no gRPC method of this server.
@@ -17,13 +17,13 @@ pub(crate) fn unreadable() -> Status {
     Status::unknown("Application error processing RPC")
 }
 
-/// Fails with the status `UNAVAILABLE` if `phase` says that the node is loading, so that the client
-/// tries another node.
-pub(crate) fn refuse_while_loading(phase: Phase) -> Result<(), Status> {
-    match phase {
-        Phase::Loading => Err(Status::unavailable("the node is loading")),
-        Phase::Serving | Phase::Leaving => Ok(()),
-    }
+/// The `UNAVAILABLE` status for a client that this node does not take, so that it tries another.
+/// Anybody may ask, so the text does not say what is wrong with the node.
+pub(crate) fn not_serving(error: &NodeError) -> Status {
+    Status::unavailable(match error {
+        NodeError::Recovering => "the node is loading",
+        _ => "the node does not serve; its log and `roster doctor` say why",
+    })
 }
 
 /// The `RESOURCE_EXHAUSTED` status for a message above the size limit. `bytes` is its length, if
@@ -52,22 +52,7 @@ pub(crate) fn unknown_compression(name: &[u8]) -> Status {
 
 #[cfg(test)]
 mod tests {
-    use tonic::Code;
-
     use super::*;
-
-    #[test]
-    fn only_a_node_that_loads_refuses_clients() {
-        let refused = refuse_while_loading(Phase::Loading).expect_err("refused");
-        assert_eq!(
-            (refused.code(), refused.message()),
-            (Code::Unavailable, "the node is loading")
-        );
-        assert!(
-            refuse_while_loading(Phase::Serving).is_ok()
-                && refuse_while_loading(Phase::Leaving).is_ok()
-        );
-    }
 
     #[test]
     fn an_oversized_message_is_refused_in_the_words_of_nacos() {

@@ -27,7 +27,7 @@ impl bi_request_stream_server::BiRequestStream for BiStreamService {
     type requestBiStreamStream = stream::Empty<Result<Payload, Status>>;
 
     /// Opens a client's stream: spawns the task that reads its messages, and attaches the queue of
-    /// pushes to the response. Refuses while the node is loading, or if the connection has too many
+    /// pushes to the response. Refuses if the node takes no clients, or if the connection has too many
     /// streams.
     async fn request_bi_stream(
         &self,
@@ -39,7 +39,11 @@ impl bi_request_stream_server::BiRequestStream for BiStreamService {
             .cloned()
             .ok_or_else(status::unreadable)?;
 
-        status::refuse_while_loading(self.connections.runtime().cluster().phase)?;
+        let policy = self.connections.runtime().policy();
+        policy
+            .check_new_client()
+            .map_err(|error| status::not_serving(&error))?;
+
         // The stream counts towards the connection's limit for as long as this guard lives.
         let reading = connection.begin_reading();
         if reading.is_excessive() {

@@ -5,7 +5,11 @@ use std::{net::SocketAddr, sync::Arc, time::Duration};
 use parking_lot::Mutex;
 use roster_auth::{AuthMode, Authorizer};
 use roster_cluster::raft::{Consensus, GroupError};
-use roster_engine::node::{Input, Membership, NodeSettings, Reply};
+use roster_engine::{
+    node::{Input, Membership, NodeSettings, Reply},
+    serving::{DataState, Fence},
+};
+use roster_engine_test_support::{data_state, fenced};
 use roster_model::{CommittedChange, CommittedValue, Instance, NodeId, Proposal, ServiceKey};
 use roster_runtime::{
     DataDir, Runtime,
@@ -21,22 +25,12 @@ use crate::nacos::grpc::request::UnaryService;
 struct PartitionedGroup {
     failure: GroupError,
     caught_up: Mutex<u32>,
-    /// The node, if it has caught up as soon as anybody waits for it.
-    recovers: Mutex<Option<Arc<Runtime>>>,
 }
 
 #[tonic::async_trait]
 impl Consensus for PartitionedGroup {
     async fn propose(&self, _: Proposal) -> Result<Reply, GroupError> {
         Err(self.failure.clone())
-    }
-
-    async fn recovered(&self) {
-        if let Some(runtime) = self.recovers.lock().take() {
-            runtime
-                .handle(Input::Recovering(false))
-                .expect("never refused");
-        }
     }
 
     async fn catch_up(&self) -> Result<(), GroupError> {
@@ -92,7 +86,6 @@ impl TestClient {
         let group = Arc::new(PartitionedGroup {
             failure,
             caught_up: Mutex::default(),
-            recovers: Mutex::default(),
         });
         let (runtime, own) = (connections.runtime().clone(), group.clone());
         let authorizer =
@@ -235,7 +228,7 @@ async fn a_node_that_is_catching_up_refuses_as_one_that_starts() {
     own["instance"] = json!({"ip": "10.0.0.1", "port": 1});
     assert_eq!(client.ask("InstanceRequest", &own, "").await.1, 0);
     runtime
-        .handle(Input::Recovering(true))
+        .handle(data_state(DataState::CatchingUp))
         .expect("never refused");
     let reads = |name: &str| {
         let mut body = named(name);
@@ -267,7 +260,7 @@ async fn a_node_that_is_catching_up_refuses_as_one_that_starts() {
     };
     assert!(check().await.is_err(), "new clients try another node");
     runtime
-        .handle(Input::Unavailable("it cannot catch up".into()))
+        .handle(fenced(Fence::Unreadable))
         .expect("never refused");
     assert!(check().await.is_ok());
     for (kind, body) in reads("own") {
@@ -280,9 +273,11 @@ async fn a_node_that_is_catching_up_refuses_as_one_that_starts() {
     // Whoever asks while it takes a moment is answered.
     for (kind, body) in reads("nobody") {
         runtime
-            .handle(Input::Recovering(true))
+            .handle(data_state(DataState::CatchingUp))
             .expect("never refused");
-        *client.group.recovers.lock() = Some(runtime.clone());
-        assert_eq!(client.ask(kind, &body, "").await.1, 0, "{kind}");
+        // `join!` polls the request first, so the request is waiting when the node has caught up.
+        let catch_up = async { runtime.handle(data_state(DataState::Current)) };
+        let (answer, _) = tokio::join!(biased; client.ask(kind, &body, ""), catch_up);
+        assert_eq!(answer.1, 0, "{kind}");
     }
 }

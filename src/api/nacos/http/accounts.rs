@@ -461,9 +461,7 @@ impl From<AuthError> for NacosError {
             AuthError::Password(error) => error.into(),
             AuthError::Group(error) => error.into(),
             AuthError::Node(error) => error.into(),
-            AuthError::Oidc(OidcError::Unavailable(_)) => {
-                NodeError::Unavailable(error.to_string().into()).into()
-            }
+            AuthError::Oidc(OidcError::Unavailable(_)) => Self::unavailable(error.to_string()),
             _ => Self::Forbidden(error),
         }
     }

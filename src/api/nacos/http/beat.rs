@@ -6,6 +6,8 @@ use roster_wire as wire;
 use roster_wire::FullBeat;
 use serde::Serialize;
 
+use roster_engine::serving::Clients;
+
 use super::{
     instance,
     param::{
@@ -13,6 +15,7 @@ use super::{
     },
     prelude::*,
 };
+use crate::http::caller::is_sdk;
 
 pub(super) const ROUTES: &[Route] = &[
     Route::nacos(Put, "/v1/ns/instance/beat", V1, &BEAT),
@@ -134,13 +137,13 @@ fn beat(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
     ))
 }
 
-/// The [`Input::BeatServed`] for a write, if it is the heartbeat of an SDK and this node is cut off.
-/// Other senders, such as scripts, may not try another node after an error.
-pub(super) fn served_while_cut_off(call: &NacosCall<'_>, input: &Input) -> Option<Box<Input>> {
+/// The [`Input::BeatServed`] for a write, if it is the heartbeat of an SDK and this node does not
+/// keep its clients. Other senders, such as scripts, may not try another node after an error.
+pub(super) fn served_while_evacuating(call: &NacosCall<'_>, input: &Input) -> Option<Box<Input>> {
     if let Input::Write(write) = input
         && let WriteOperation::Beat(_) = write.what
-        && call.context.agent().starts_with("Nacos-")
-        && call.api.cluster().is_cut_off()
+        && is_sdk(call.context.agent())
+        && call.api.policy().clients != Clients::Accept
     {
         return Some(Box::new(Input::BeatServed {
             client: write.client.clone(),
@@ -161,7 +164,8 @@ pub(super) fn redirect(
         && let Reply::TryAnotherNode = call.api.connections.runtime().handle(served)?
     {
         return Err(NacosError::unavailable(
-            "this node is cut off from its cluster; repeat the heartbeat at another node".into(),
+            "this node may lack changes of its cluster; repeat the heartbeat at another node"
+                .into(),
         ));
     }
     Ok(())

@@ -1,5 +1,5 @@
-//! Refuses requests before they reach their handler. This happens while the node is loading. In the
-//! v1 API it also happens when a switch limits the path or sets the server to down, and for unknown
+//! Refuses requests before they reach their handler. This happens while the node is loading the
+//! data of its cluster. In the v1 API it also happens when a switch limits the path or sets the server to down, and for unknown
 //! methods.
 
 use axum::{
@@ -7,9 +7,9 @@ use axum::{
     http::{Method, StatusCode, Uri},
     response::{IntoResponse, Response},
 };
+use roster_engine::serving::Clients;
 use roster_model::{ServerStatus, Switches};
 use roster_runtime::metrics::UNKNOWN;
-use roster_wire::peer::Phase;
 
 use crate::{
     http::{Api, caller},
@@ -29,13 +29,16 @@ const GUARDED: [(&str, ApiVersion); 5] = [
 /// because of a switch or the method HEAD. Counts the refusal in the metrics. `None` if the request
 /// may pass. This is no layer of the router, because a layer would cost each request more.
 pub(crate) fn refusal(api: &Api, request: &Request) -> Option<Response> {
-    let phase = api.cluster().phase;
+    let clients = api.policy().clients;
     let (version, refusal) = if http::is_v1(api, request.uri()) {
-        (ApiVersion::V1, refused_by(&api.switches(), phase, request)?)
+        (
+            ApiVersion::V1,
+            refused_by(&api.switches(), clients, request)?,
+        )
     } else {
         // Console paths are also served at the root.
         let path = request.uri().path();
-        refused_while(phase, api.settings.context.strip(path).unwrap_or(path))?
+        refused_while(clients, api.settings.context.strip(path).unwrap_or(path))?
     };
     let counter = api.metrics.http("refused", version.name(), UNKNOWN);
     counter
@@ -46,8 +49,8 @@ pub(crate) fn refusal(api: &Api, request: &Request) -> Option<Response> {
 
 /// The server status for Nacos clients: `Starting` while the node is loading, and otherwise what
 /// the switches say.
-pub(super) fn status(switches: &Switches, phase: Phase) -> ServerStatus {
-    if phase == Phase::Loading {
+pub(super) fn status(switches: &Switches, clients: Clients) -> ServerStatus {
+    if clients == Clients::Defer {
         ServerStatus::Starting
     } else {
         switches.server_status()
@@ -55,10 +58,10 @@ pub(super) fn status(switches: &Switches, phase: Phase) -> ServerStatus {
 }
 
 /// While the node is loading, the 503 response and its API version for a path of the v2 or v3
-/// naming API or of Prometheus discovery. `None` in other phases, for other paths, and for the
+/// naming API or of Prometheus discovery. `None` at other times, for other paths, and for the
 /// metrics of operators.
-fn refused_while(phase: Phase, path: &str) -> Option<(ApiVersion, Response)> {
-    if phase != Phase::Loading {
+fn refused_while(clients: Clients, path: &str) -> Option<(ApiVersion, Response)> {
+    if clients != Clients::Defer {
         return None;
     }
     let (_, version) = GUARDED
@@ -78,16 +81,16 @@ fn is_status_path(path: &str) -> bool {
 /// The refusal of a v1 naming request: a switch limits its URL, the server status excludes it, or
 /// its method is HEAD. `None` if the request may pass. The server status does not exclude other
 /// Nacos servers.
-fn refused_by(switches: &Switches, phase: Phase, request: &Request) -> Option<Response> {
+fn refused_by(switches: &Switches, clients: Clients, request: &Request) -> Option<Response> {
     if let Some(status) = limited(switches, request.uri()) {
         return Some(status.into_response());
     }
-    let status = status(switches, phase);
+    let status = status(switches, clients);
     let reads = request.method() == Method::GET;
     // Other servers are always served. Otherwise a Nacos cluster could never start.
     let is_server = || caller::agent(request.headers()).starts_with("Nacos-Server");
     let answers =
-        status.serves(reads) || (phase == Phase::Loading && is_status_path(request.uri().path()));
+        status.serves(reads) || (clients == Clients::Defer && is_status_path(request.uri().path()));
     if !answers && !is_server() {
         let text = format!("server is {}now, please try again later!", status.name());
         return Some((StatusCode::SERVICE_UNAVAILABLE, text).into_response());
@@ -128,23 +131,23 @@ mod tests {
     async fn a_loading_node_returns_no_lists() {
         let switches = Switches::default();
         let list = request("/nacos/v1/ns/instance/list?serviceName=s", "");
-        let refused = refused_by(&switches, Phase::Loading, &list).expect("refused");
+        let refused = refused_by(&switches, Clients::Defer, &list).expect("refused");
         assert_eq!(refused.status(), StatusCode::SERVICE_UNAVAILABLE);
         assert_eq!(
             text(refused).await,
             "server is STARTINGnow, please try again later!"
         );
-        assert!(refused_by(&switches, Phase::Serving, &list).is_none());
-        assert!(refused_by(&switches, Phase::Leaving, &list).is_none());
+        assert!(refused_by(&switches, Clients::Accept, &list).is_none());
+        assert!(refused_by(&switches, Clients::PreferOthers, &list).is_none());
         let from_server = request("/nacos/v1/ns/instance/list", "Nacos-Server:v2");
-        assert!(refused_by(&switches, Phase::Loading, &from_server).is_none());
+        assert!(refused_by(&switches, Clients::Defer, &from_server).is_none());
         for path in [
             "/v2/ns/instance/list",
             "/v3/client/ns/instance/list",
             "/v3/admin/ns/service/list",
             "/v3/console/ns/service/list",
         ] {
-            let (version, refused) = refused_while(Phase::Loading, path).expect(path);
+            let (version, refused) = refused_while(Clients::Defer, path).expect(path);
             assert_eq!(
                 (refused.status(), version == ApiVersion::V1),
                 (StatusCode::SERVICE_UNAVAILABLE, false)
@@ -154,10 +157,10 @@ mod tests {
                 body["data"],
                 "server is STARTING now, please try again later!"
             );
-            assert!(refused_while(Phase::Serving, path).is_none());
+            assert!(refused_while(Clients::Accept, path).is_none());
         }
         assert!(
-            refused_while(Phase::Loading, "/prometheus").is_some(),
+            refused_while(Clients::Defer, "/prometheus").is_some(),
             "Prometheus keeps its targets then"
         );
     }
@@ -165,11 +168,11 @@ mod tests {
     #[test]
     fn a_loading_node_reports_its_status() {
         let switches = Switches::default();
-        assert_eq!(status(&switches, Phase::Loading).name(), "STARTING");
-        assert_eq!(status(&switches, Phase::Serving).name(), "UP");
+        assert_eq!(status(&switches, Clients::Defer).name(), "STARTING");
+        assert_eq!(status(&switches, Clients::Accept).name(), "UP");
         for path in ["/nacos/v1/ns/operator/metrics", "/nacos/v1/ns/ops/metrics/"] {
             assert!(
-                refused_by(&switches, Phase::Loading, &request(path, "")).is_none(),
+                refused_by(&switches, Clients::Defer, &request(path, "")).is_none(),
                 "{path}"
             );
         }
@@ -181,7 +184,7 @@ mod tests {
             "/v2/core/cluster/node/self",
             "/metrics",
         ] {
-            assert!(refused_while(Phase::Loading, path).is_none(), "{path}");
+            assert!(refused_while(Clients::Defer, path).is_none(), "{path}");
         }
     }
 }

@@ -23,6 +23,7 @@ use super::{
     },
     prelude::*,
 };
+use crate::http::caller::is_sdk;
 
 pub(super) const ROUTES: &[Route] = &[
     Route::nacos(Post, "/v1/ns/instance", V1, &REGISTER),
@@ -298,7 +299,11 @@ fn list(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
             };
             // The service's selector needs to know who asks. The port 0 is a placeholder.
             let consumer = ClientId::address(&call.principal.address().to_string(), 0);
-            call.api.query(&service, Some(&consumer), selection)?
+            let list = call.api.query(&service, Some(&consumer), selection)?;
+            if !is_sdk(call.context.agent()) {
+                call.api.check_list(list.count)?;
+            }
+            list
         }
     };
 

@@ -57,7 +57,7 @@ const LOG: Operation = Operation::new(OperationId::SetLogLevel, log).params(&[
 fn metrics(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
     // The flag is on by default.
     let only_status = call.given("onlyStatus").is_none() || call.read_flag("onlyStatus")?;
-    let status = guard::status(&call.api.switches(), call.api.cluster().phase).name();
+    let status = guard::status(&call.api.switches(), call.api.policy().clients).name();
     if only_status {
         return Ok(NacosAnswer::json(&json!({"status": status})));
     }

@@ -169,6 +169,7 @@ fn targets(
             targets.push(PrometheusTarget::new(&instance));
         }
     }
+    call.api.check_list(targets.len())?;
     Ok(NacosAnswer::json(&targets))
 }
 

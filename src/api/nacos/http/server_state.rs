@@ -2,6 +2,7 @@
 
 use roster_auth::AuthMode;
 use roster_cluster::raft::GroupProblem;
+use roster_engine::serving::Clients;
 use roster_schema::HealthState;
 use serde_json::{Value, json};
 
@@ -68,7 +69,7 @@ const LIVENESS: Operation = Operation::new(OperationId::IsLive, |call| {
 const READINESS: Operation = Operation::new(OperationId::IsReady, |call| {
     Ok(match readiness(call)? {
         // The node stays ready, because it may be the last one.
-        NextStep::Answer(answer) if call.api.cluster().is_cut_off() => {
+        NextStep::Answer(answer) if call.api.policy().clients == Clients::PreferOthers => {
             NacosAnswer::Degraded(Box::new(answer)).into()
         }
         step => step,

@@ -12,6 +12,7 @@ use super::{
     param::{GROUP, METADATA, NAMESPACE, PAGE, PAGE_SIZE, SERVICE},
     prelude::*,
 };
+use crate::http::caller::is_sdk;
 
 pub(super) const ROUTES: &[Route] = &[
     Route::nacos(Get, "/v1/ns/service/list", V1, &NAMES),
@@ -134,6 +135,9 @@ fn names(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
     let group = call.authorize(call.group()?)?;
     let views = call.api.reader(&group).available()?;
     let (count, names) = views.names(&group, page, size);
+    if !is_sdk(call.context.agent()) {
+        call.api.check_list(count)?;
+    }
 
     Ok(NacosAnswer::json(&match call.version {
         V1 => json!({"count": count, "doms": names}),

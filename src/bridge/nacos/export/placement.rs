@@ -63,12 +63,7 @@ impl<'a> ExportPlacement<'a> {
 
     /// The two exporting nodes choose from opposite ends. Their ranks change as nodes come and go.
     fn order(&self) -> MemberOrder {
-        match self
-            .task
-            .runtime()
-            .cluster()
-            .rank_for(&self.task.origin.name)
-        {
+        match self.task.runtime().rank_for(&self.task.origin.name) {
             None | Some(0) => MemberOrder::Ascending,
             Some(_) => MemberOrder::Descending,
         }

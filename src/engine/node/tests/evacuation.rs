@@ -95,20 +95,6 @@ fn the_instance_of_a_client_that_has_left_stays_for_three_more_minutes() {
 }
 
 #[test]
-fn a_node_that_could_not_serve_returning_clients_moves_none() {
-    let mut nodes = Nodes::start(3);
-    nodes.publish(0, "provider", "s", 1);
-    nodes.handle(0, Input::Recovering(true));
-    cut_off(&mut nodes);
-    nodes.pass(20_000);
-    assert!(nodes.moves.is_empty());
-
-    nodes.handle(0, Input::Recovering(false));
-    nodes.pass(100);
-    assert_eq!(nodes.moves.len(), 1);
-}
-
-#[test]
 fn heartbeats_that_keep_coming_are_redirected_less_often() {
     let mut nodes = Nodes::start(3);
     nodes.register_beating(1..2);

@@ -13,7 +13,7 @@ use super::{
     nodes::{Nodes, address, key, one},
     *,
 };
-use crate::health::ProbeCounts;
+use crate::{health::ProbeCounts, serving::DataState, test_support::data_state};
 
 const INTERVAL: Millis = 5_000;
 /// After this time, each new instance was probed once.
@@ -171,7 +171,7 @@ fn a_recovering_node_applies_a_status_that_came_before_its_instance() {
             .map(health)
             .into(),
     );
-    nodes.handle(0, Input::Recovering(true));
+    nodes.handle(0, data_state(DataState::CatchingUp));
     nodes.handle(
         0,
         Input::Peer {
@@ -181,7 +181,7 @@ fn a_recovering_node_applies_a_status_that_came_before_its_instance() {
         },
     );
     nodes.register_persistent(1..3);
-    nodes.handle(0, Input::Recovering(false));
+    nodes.handle(0, data_state(DataState::Current));
     assert_eq!(nodes.unhealthy(0, "db"), [1]);
     nodes.register_persistent(3..4);
     assert_eq!(

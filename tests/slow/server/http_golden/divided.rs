@@ -3,7 +3,8 @@
 use std::sync::{Arc, OnceLock};
 
 use roster_cluster::raft::{Consensus, GroupError};
-use roster_engine::node::{Input, Reply};
+use roster_engine::{node::Reply, serving::DataState};
+use roster_engine_test_support::data_state;
 use roster_model::Proposal;
 use roster_runtime::Runtime;
 
@@ -144,12 +145,13 @@ fn a_node_that_is_catching_up_never_says_that_something_does_not_exist() {
         let (target, node) = (target, made.get().expect("made"));
         let description = ask(&target, "GET", "/roster/v1/openapi.json").await.1;
         let description = serde_json::from_str(&description).expect("JSON");
-        // A watch waits until the node has caught up. The Raft group of this test has no backups.
+        // A watch never ends. The Raft group of this test has no backups.
         let all = readers(&description)
             .into_iter()
             .filter(|one| !one.is_stream && !one.key.ends_with("/backup"));
         let all: Vec<(String, String)> = all.map(|one| (one.key, one.target)).collect();
-        node.handle(Input::Recovering(true)).expect("never refused");
+        node.handle(data_state(DataState::CatchingUp))
+            .expect("never refused");
         let mut answered = Vec::new();
         for (key, path) in &all {
             let (status, text) = ask(&target, "GET", path).await;
@@ -181,7 +183,7 @@ fn a_node_that_is_catching_up_never_says_that_something_does_not_exist() {
                 .0,
             503
         );
-        node.handle(Input::Recovering(false))
+        node.handle(data_state(DataState::Current))
             .expect("never refused");
         for (key, path) in &all {
             assert_ne!(ask(&target, "GET", path).await.0, 503, "{key}");

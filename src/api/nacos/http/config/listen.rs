@@ -4,8 +4,12 @@ use std::{collections::BTreeMap, time::Duration};
 
 use compact_str::CompactString;
 use roster_auth::{Authorized, Principal, TokenError};
-use roster_engine::registry::ListeningClient;
-use roster_model::{Attributes, ConfigKey, Recipient};
+use roster_engine::{
+    node::{Input, Reply},
+    registry::ListeningClient,
+    serving::Clients,
+};
+use roster_model::{Attributes, ConfigKey, Fingerprint, Recipient};
 use roster_ops::{Ops, configs::search::ConfigFilter};
 use roster_wire::proto::operator::ConfigListener;
 use serde_json::json;
@@ -191,7 +195,8 @@ fn listening_param(call: &NacosCall<'_>) -> Result<String, NacosError> {
 }
 
 /// Waits until some configs in `listening` differ from their MD5s there, and returns their names.
-/// Empty if none does by `until`. Fails if the login ends meanwhile.
+/// Empty if none does by `until`. Fails if the login ends meanwhile, or if the sender should try
+/// another node.
 async fn wait_for_changes(
     api: &Ops,
     listening: &str,
@@ -199,6 +204,8 @@ async fn wait_for_changes(
     recipient: &Recipient,
     until: Instant,
 ) -> Result<String, NacosError> {
+    let runtime = api.connections.runtime();
+    let mut policy = runtime.policy_changes();
     let mut watch = api.connections.config_watches().begin();
     loop {
         // The list is read anew, because the permissions may have changed during the wait.
@@ -213,12 +220,31 @@ async fn wait_for_changes(
             return Ok(changed);
         }
 
+        // The start of an evacuation wakes all polls, so those that wait already come here too.
+        if runtime.policy().clients != Clients::Accept {
+            let client = sender_hash(principal, listening);
+            if let Reply::TryAnotherNode = runtime.handle(Input::LongPoll { client })? {
+                return Err(NacosError::unavailable(
+                    "this node may lack changes of its cluster; listen at another node".into(),
+                ));
+            }
+        }
+
         tokio::select! {
             _ = watch.changed() => {}
+            _ = policy.changed() => {}
             () = sleep_until(until) => return Ok(String::new()),
             () = principal.revoked() => {
                 return Err(NacosError::Forbidden(TokenError::Invalid.into()));
             }
         }
     }
+}
+
+/// A hash that is the same for the polls of one client, as long as its configs do not change.
+fn sender_hash(principal: &Principal, listening: &str) -> u64 {
+    let mut hash = Fingerprint::default();
+    hash.text(&principal.address().to_string());
+    hash.text(listening);
+    hash.finish()
 }

@@ -9,6 +9,8 @@ use openraft::ServerState;
 use roster_model::ClusterVersion;
 
 use super::{machine::Machine, trace::Trace};
+use roster_engine::serving::Fence;
+
 use crate::raft::{
     GroupProblem,
     group::{Participation, RunningRaft},
@@ -52,12 +54,10 @@ fn observe(machine: &Machine) -> NodeState {
             ..NodeState::default()
         };
     };
-    let is_alarmed = group.rolled_back.is_cancelled()
-        || group
-            .problems
-            .lock()
-            .iter()
-            .any(GroupProblem::stops_serving);
+    let fences = group.diagnosis.facts().fences;
+    let is_alarmed = fences
+        .keys()
+        .any(|fence| !matches!(fence, Fence::Removed | Fence::Unreadable));
     assert!(
         !is_alarmed,
         "{} distrusts its data, although all disks keep their promises",

@@ -239,8 +239,8 @@ pub(super) async fn run(machine: Arc<Mutex<Machine>>, seed: u64) -> turmoil::Res
     machine.lock().requests = Some(sender);
     tokio::select! {
         () = requests::answer(&group, asked) => {}
-        // A removed node stops serving.
-        () = group.removed() => {}
+        // The server ends the process of a node that was removed, for example.
+        _ = group.exit() => {}
     }
     machine.lock().requests = None;
     std::future::pending().await

@@ -78,7 +78,8 @@ fn nodes_whose_disks_need_three_seconds_for_their_identity_become_members() {
             // The founding outlasts the usual wait for a leader, but nobody may give up on it.
             for (machine, seen) in cluster.machines.iter().zip(&cluster.seen) {
                 let group = machine.lock().group.upgrade();
-                let serves = group.is_some_and(|group| group.recovery.is_finished());
+                let serves =
+                    group.is_some_and(|group| group.runtime.policy().persistent.is_served());
                 assert!(!serves || seen.leader.is_some(), "{seen:?}");
             }
             faults::is_whole(cluster, &[0, 1, 2])
@@ -135,7 +136,7 @@ fn a_joining_node_with_a_slow_disk_does_not_answer_before_it_has_data() {
             .lock()
             .group
             .upgrade()
-            .is_some_and(|group| group.recovery.is_finished())
+            .is_some_and(|group| group.runtime.policy().persistent.is_served())
     });
     cluster.pass(Duration::from_millis(10));
     assert_ne!(cluster.seen[joining].applied, 0);

@@ -44,7 +44,7 @@ fn assert_is_non_voter(cluster: &mut Cluster, node: usize, voters: usize) {
         group
             .running()
             .is_ok_and(|running| running.has_joined() && !running.is_voter())
-            && group.recovery.is_finished()
+            && group.runtime.policy().persistent.is_served()
     });
     cluster.pass(Duration::from_secs(3));
     assert_eq!(

@@ -84,14 +84,13 @@ async fn answer_one(group: &Group, request: Request) -> Answer {
             group.propose(Proposal::Instance(operation)).await.map(drop)
         }
         Request::Count(number) => {
-            let now = group.runtime.clock().now();
-            match group.runtime.reader().query(
-                now,
-                &numbered(number),
-                Selection::default(),
-                usize::MAX,
-            ) {
-                Ok(list) => return Answer::Seen(Some(list.count as u64)),
+            // The engine has no peers for Distro here, so only the persistent data counts.
+            match group.runtime.policy().persistent.check() {
+                Ok(()) => {
+                    let service = group.runtime.reader().views().find(&numbered(number));
+                    let count = service.map_or(0, |service| service.view().instances);
+                    return Answer::Seen(Some(count as u64));
+                }
                 Err(rejection) => Err(rejection.into()),
             }
         }

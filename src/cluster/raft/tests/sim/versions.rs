@@ -62,7 +62,7 @@ fn a_new_cluster_has_its_version_before_a_node_is_ready() {
                 .iter()
                 .filter_map(|machine| machine.lock().group.upgrade());
             let ready = groups
-                .filter(|group| group.recovery.is_finished())
+                .filter(|group| group.runtime.policy().persistent.is_served())
                 .filter_map(|group| group.running().ok());
             ready
                 .inspect(|running| assert_eq!(running.shared.version(), OLD))
@@ -166,7 +166,10 @@ fn an_old_binary_takes_no_part_after_the_raise() {
             .lock()
             .group
             .upgrade()
-            .is_some_and(|group| group.too_old.initialized())
+            .is_some_and(|group| {
+                let exit = group.diagnosis.exit().get();
+                matches!(exit, Some(crate::raft::GroupExit::BinaryTooOld(_)))
+            })
     };
     assert!(must_stop(&cluster, joiner) && !must_stop(&cluster, 2));
 

@@ -1,0 +1,431 @@
+//! The serving policy: what a node answers in each of its states (`docs/design/serving.md`).
+//!
+//! An error makes a client try another node, or keep what it has. An empty list or "no such config"
+//! makes it throw that away. So a node that does not know must never answer "nothing".
+//!
+//! Each fact in [`NodeFacts`] has one writer, and [`serving_policy`] turns the facts into a
+//! [`ServingPolicy`]. Requests, open streams, the evacuator and the probes follow that policy, and
+//! do not look at the facts.
+
+use std::{collections::BTreeMap, sync::Arc};
+
+use roster_model::StoreState;
+use roster_wire::peer::Phase;
+use thiserror::Error;
+
+use crate::{node::NodeError, registry::ServiceView};
+
+/// How complete the persistent data of a node is.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, strum::VariantArray)]
+pub enum DataState {
+    /// The node has never had the data of its cluster: it is new, or its directory was emptied.
+    Missing,
+    /// The node reads its store, or applies what was committed while it was away.
+    CatchingUp,
+    /// The node has found no leader since its start, so it has what it had when it stopped.
+    Stale,
+    /// The node has caught up with a leader. It may have lost that leader since.
+    #[default]
+    Current,
+}
+
+/// A finding that forbids a node to answer from its persistent data. The gravest comes first.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, strum::VariantArray)]
+pub enum Fence {
+    /// The cluster has removed the node.
+    Removed,
+    /// The data directory is from before a write that the node acknowledged, or from before the
+    /// node was replaced.
+    RolledBack,
+    /// The data directory is that of a member at another address, so it was moved or copied.
+    WrongAddress,
+    /// Another Raft group has taken the place of the node's group.
+    OtherGroup,
+    /// The data differs from that of the quorum.
+    Diverged,
+    /// The data differs from that of other members, and no quorum decides who is right.
+    StatesDiffer,
+    /// The store has failed, and the node cannot get the data from a leader either.
+    Unreadable,
+}
+
+impl Fence {
+    /// Whether the node is outside the cluster, so that no other node learns of its clients.
+    pub fn is_outside(self) -> bool {
+        match self {
+            Self::Removed | Self::RolledBack | Self::WrongAddress | Self::OtherGroup => true,
+            Self::Diverged | Self::StatesDiffer | Self::Unreadable => false,
+        }
+    }
+}
+
+/// What the Raft group knows of this node. The default is that of a healthy member.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct RaftFacts {
+    /// How complete the persistent data is.
+    pub data: DataState,
+    /// Whether the store has failed. A disk that only hangs changes no answer, and is not reported.
+    pub store: StoreState,
+    /// The fences, each with a text that tells an operator what is wrong and what to do.
+    pub fences: BTreeMap<Fence, Arc<str>>,
+}
+
+/// What a node knows of itself.
+#[derive(Clone, Copy, Debug)]
+pub struct NodeFacts<'a> {
+    /// Whether the node loads the ephemeral instances of the others, serves, or leaves.
+    pub phase: Phase,
+    /// What the Raft group knows.
+    pub raft: &'a RaftFacts,
+    /// Whether the voters that the node does not reach could form a quorum without it.
+    pub is_cut_off: bool,
+}
+
+/// What a node knows of the other members.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct PeerSummary {
+    /// Whether a reachable member takes clients and answers from its persistent data.
+    pub has_serving_peer: bool,
+    /// Whether this node is a voter, and the other voters have a quorum without it.
+    pub has_quorum_without_this_node: bool,
+}
+
+/// Why a node refuses a request that another node may answer.
+#[derive(Clone, Debug, PartialEq, Eq, Error)]
+pub enum Unavailability {
+    /// The node is fenced. The text says why, and what the operator can do.
+    #[error("{}: {}", consequence(*.0), .1)]
+    Fenced(Fence, Arc<str>),
+    /// The node has not joined its cluster. The text says what it waits for.
+    #[error("this node cannot serve persistent data: {0}")]
+    NotJoined(Arc<str>),
+    /// The answer would be empty, and the node may only have missed the instances.
+    #[error(
+        "this node knows no such instances, but it is cut off from its cluster and may have missed \
+         them; ask another node"
+    )]
+    CutOff,
+}
+
+fn consequence(fence: Fence) -> &'static str {
+    if fence.is_outside() {
+        "this node is outside its cluster"
+    } else {
+        "this node cannot serve persistent data"
+    }
+}
+
+/// Whether a node answers from one kind of data.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub enum Access {
+    /// It answers.
+    #[default]
+    Serve,
+    /// It is still getting the data. A request may wait a moment for that, and then fails.
+    Wait,
+    /// It does not answer, however long a caller waits.
+    Refuse(Unavailability),
+}
+
+impl Access {
+    /// Whether the node answers.
+    pub fn is_served(&self) -> bool {
+        *self == Self::Serve
+    }
+
+    /// Fails with the error for the caller, unless the node answers.
+    pub fn check(&self) -> Result<(), NodeError> {
+        match self {
+            Self::Serve => Ok(()),
+            Self::Wait => Err(NodeError::Recovering),
+            Self::Refuse(cause) => Err(NodeError::Unavailable(cause.clone())),
+        }
+    }
+}
+
+/// What a node does with clients.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Clients {
+    /// It takes and keeps them.
+    #[default]
+    Accept,
+    /// It asks them to try another node, and serves those that return. It may be the last node.
+    PreferOthers,
+    /// It knows a better node. So it takes no new client, and moves the others. Those that cannot
+    /// move keep their instances.
+    Redirect,
+    /// It is outside the cluster. So it acknowledges nothing, and closes all connections.
+    Expel,
+    /// It has not got the data of the cluster yet. So it takes no client, and acknowledges nothing.
+    Defer,
+}
+
+/// What a node answers. The default is the policy of a healthy node.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ServingPolicy {
+    /// For configs, users, persistent instances, and all else that goes through Raft.
+    pub persistent: Access,
+    /// For the ephemeral services that the node lists. Their overrides may be old, unless
+    /// `persistent` is served too.
+    pub ephemeral: Access,
+    /// For connections, registrations and heartbeats.
+    pub clients: Clients,
+    /// Whether an empty list may only mean that the instances are at nodes that this one misses.
+    pub doubts_empty_lists: bool,
+    /// Whether load balancers should send clients, and a rollout may go on to the next node.
+    pub is_ready: bool,
+}
+
+impl Default for ServingPolicy {
+    fn default() -> Self {
+        Self {
+            persistent: Access::Serve,
+            ephemeral: Access::Serve,
+            clients: Clients::Accept,
+            doubts_empty_lists: false,
+            is_ready: true,
+        }
+    }
+}
+
+/// Decides what a node answers.
+///
+/// A trouble that all nodes can have at once never ends the service of ephemeral instances: a
+/// fenced member gives up its clients only if it hears a member that serves.
+pub fn serving_policy(node: NodeFacts<'_>, peers: PeerSummary) -> ServingPolicy {
+    let fence = node.raft.fences.first_key_value();
+    let persistent = match (fence, node.raft.data) {
+        (Some((fence, why)), _) => Access::Refuse(Unavailability::Fenced(*fence, why.clone())),
+        (None, DataState::Missing | DataState::CatchingUp) => Access::Wait,
+        (None, DataState::Stale | DataState::Current) => Access::Serve,
+    };
+
+    let clients = if fence.is_some_and(|(fence, _)| fence.is_outside()) {
+        Clients::Expel
+    } else if node.phase == Phase::Loading || node.raft.data == DataState::Missing {
+        Clients::Defer
+    } else if fence.is_some() && peers.has_serving_peer {
+        Clients::Redirect
+    } else if node.is_cut_off || (persistent == Access::Wait && peers.has_serving_peer) {
+        Clients::PreferOthers
+    } else {
+        Clients::Accept
+    };
+
+    // Overrides are persistent. So a node without them could offer an instance that is disabled,
+    // which is right only if no node can do better.
+    let ephemeral = match clients {
+        Clients::Expel | Clients::Redirect => persistent.clone(),
+        Clients::Defer => Access::Wait,
+        Clients::Accept | Clients::PreferOthers if persistent == Access::Wait => Access::Wait,
+        Clients::Accept | Clients::PreferOthers => Access::Serve,
+    };
+
+    // A change that costs each restarted voter its store must not reach the next voter. That ends
+    // when no quorum is left to protect.
+    let halts_rollout =
+        node.raft.store == StoreState::FailedAtStart && peers.has_quorum_without_this_node;
+
+    ServingPolicy {
+        is_ready: node.phase == Phase::Serving && persistent.is_served() && !halts_rollout,
+        persistent,
+        ephemeral,
+        clients,
+        doubts_empty_lists: node.is_cut_off,
+    }
+}
+
+impl ServingPolicy {
+    /// Whether the node answers all reads.
+    pub fn serves_everything(&self) -> bool {
+        self.persistent.is_served() && self.ephemeral.is_served()
+    }
+
+    /// Whether the node is still getting some of its data, so that a request may wait for that.
+    pub fn is_waiting(&self) -> bool {
+        self.persistent == Access::Wait || self.ephemeral == Access::Wait
+    }
+
+    /// Fails unless the node answers all reads, as it must to list services, or to say that a
+    /// service does not exist.
+    pub fn check_complete(&self) -> Result<(), NodeError> {
+        self.persistent.check()?;
+        self.ephemeral.check()
+    }
+
+    /// Fails unless the node answers for this service. `None` is a service that it does not know.
+    pub fn check_service(&self, service: Option<&ServiceView>) -> Result<(), NodeError> {
+        if service.is_some_and(|view| view.listed && view.ephemeral) {
+            self.ephemeral.check()
+        } else {
+            self.check_complete()
+        }
+    }
+
+    /// Fails unless the node may say that there are no instances.
+    ///
+    /// The subscriptions and queries of SDKs do not ask this. Applications would not start at the
+    /// last node that runs, if they could not subscribe to a service without providers.
+    pub fn check_empty_list(&self) -> Result<(), NodeError> {
+        if self.doubts_empty_lists {
+            return Err(NodeError::Unavailable(Unavailability::CutOff));
+        }
+        Ok(())
+    }
+
+    /// Whether a stream must not be sent a list of this service if that has no callable instance.
+    /// The instances have only timed out here, and may be alive on the other side of a cut.
+    pub fn withholds_if_empty(&self, service: &ServiceView) -> bool {
+        self.doubts_empty_lists && service.has_timed_out
+    }
+
+    /// Whether a stream may be sent the state of this service now. If not, the stream must read the
+    /// service again when the service or the policy changes.
+    pub fn may_stream(&self, service: &ServiceView) -> bool {
+        let is_doubted = self.withholds_if_empty(service) && service.callable().is_empty();
+        self.check_service(Some(service)).is_ok() && !is_doubted
+    }
+
+    /// Fails unless the node takes new connections and streams.
+    pub fn check_new_client(&self) -> Result<(), NodeError> {
+        match self.clients {
+            Clients::Accept | Clients::PreferOthers => Ok(()),
+            Clients::Redirect | Clients::Expel | Clients::Defer => self.check_complete(),
+        }
+    }
+
+    /// Fails unless the node acknowledges registrations, heartbeats and deregistrations.
+    pub fn check_write(&self) -> Result<(), NodeError> {
+        match self.clients {
+            Clients::Accept | Clients::PreferOthers | Clients::Redirect => Ok(()),
+            Clients::Expel | Clients::Defer => self.check_complete(),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use strum::VariantArray;
+
+    use super::*;
+
+    /// Each data state with each store state and each set of fences.
+    fn all_raft_facts() -> Vec<RaftFacts> {
+        let stores = [
+            StoreState::Writable,
+            StoreState::Failed,
+            StoreState::FailedAtStart,
+        ];
+
+        let mut all = Vec::new();
+        for set in 0..1_u32 << Fence::VARIANTS.len() {
+            let chosen = (0..)
+                .zip(Fence::VARIANTS)
+                .filter(|(bit, _)| set >> bit & 1 == 1);
+            let fences: BTreeMap<_, _> = chosen.map(|(_, fence)| (*fence, "why".into())).collect();
+            for &data in DataState::VARIANTS {
+                all.extend(stores.map(|store| RaftFacts {
+                    data,
+                    store,
+                    fences: fences.clone(),
+                }));
+            }
+        }
+        all
+    }
+
+    /// Calls `check` with each combination of facts, and the policy for it.
+    fn for_all_facts(check: impl Fn(NodeFacts<'_>, PeerSummary, &ServingPolicy)) {
+        for raft in &all_raft_facts() {
+            for phase in [Phase::Loading, Phase::Serving, Phase::Leaving] {
+                for bits in 0..8 {
+                    let node = NodeFacts {
+                        phase,
+                        raft,
+                        is_cut_off: bits & 1 != 0,
+                    };
+                    let peers = PeerSummary {
+                        has_serving_peer: bits & 2 != 0,
+                        has_quorum_without_this_node: bits & 4 != 0,
+                    };
+                    check(node, peers, &serving_policy(node, peers));
+                }
+            }
+        }
+    }
+
+    fn is_outside(node: NodeFacts<'_>) -> bool {
+        node.raft.fences.keys().any(|fence| fence.is_outside())
+    }
+
+    fn has_data(node: NodeFacts<'_>) -> bool {
+        matches!(node.raft.data, DataState::Stale | DataState::Current)
+    }
+
+    #[test]
+    fn only_a_node_with_trusted_data_says_that_a_service_does_not_exist() {
+        for_all_facts(|node, _, policy| {
+            let knows =
+                has_data(node) && node.raft.fences.is_empty() && node.phase != Phase::Loading;
+
+            assert_eq!(policy.check_service(None).is_ok(), knows, "{node:?}");
+            assert_eq!(policy.check_empty_list().is_err(), node.is_cut_off);
+        });
+    }
+
+    #[test]
+    fn a_node_that_is_outside_or_never_had_the_data_does_nothing_for_clients() {
+        for_all_facts(|node, _, policy| {
+            if is_outside(node) || node.raft.data == DataState::Missing {
+                assert!(policy.check_new_client().is_err(), "{node:?}");
+                assert!(policy.check_write().is_err(), "{node:?}");
+                assert!(!policy.ephemeral.is_served(), "{node:?}");
+                assert!(!policy.persistent.is_served(), "{node:?}");
+            }
+        });
+    }
+
+    #[test]
+    fn a_member_without_a_better_peer_serves_ephemeral_instances() {
+        for_all_facts(|node, peers, policy| {
+            let is_member = has_data(node) && !is_outside(node) && node.phase != Phase::Loading;
+            if is_member && !peers.has_serving_peer {
+                assert!(policy.check_new_client().is_ok(), "{node:?}");
+                assert!(policy.check_write().is_ok(), "{node:?}");
+                assert!(policy.ephemeral.is_served(), "{node:?}");
+            }
+        });
+    }
+
+    #[test]
+    fn a_node_keeps_its_clients_only_if_no_other_may_do_better() {
+        for_all_facts(|node, peers, policy| {
+            let has_better_peer = peers.has_serving_peer && !policy.persistent.is_served();
+            let is_member = !is_outside(node)
+                && node.phase != Phase::Loading
+                && node.raft.data != DataState::Missing;
+
+            assert_eq!(
+                policy.clients == Clients::Accept,
+                is_member && !has_better_peer && !node.is_cut_off,
+                "{node:?} {peers:?}"
+            );
+        });
+    }
+
+    #[test]
+    fn a_ready_node_serves_everything_and_a_cut_ends_no_readiness() {
+        for_all_facts(|node, peers, policy| {
+            if policy.is_ready {
+                assert!(policy.serves_everything(), "{node:?}");
+                assert!(policy.check_new_client().is_ok(), "{node:?}");
+            }
+
+            let cut_off = NodeFacts {
+                is_cut_off: true,
+                ..node
+            };
+            assert_eq!(serving_policy(cut_off, peers).is_ready, policy.is_ready);
+        });
+    }
+}
