@@ -6,7 +6,7 @@
 use std::{sync::Arc, time::Duration};
 
 use parking_lot::Mutex;
-use roster_model::RaftRole;
+use roster_model::{ProblemKind, RaftRole};
 use roster_schema::{ClusterStatus, PeerState};
 use tokio::time::timeout;
 
@@ -166,7 +166,7 @@ impl Monitor {
                         .raft
                         .problems
                         .iter()
-                        .any(|problem| problem.kind == "quarantine");
+                        .any(|problem| problem.kind == ProblemKind::Quarantine);
                     if let Some(period) = detect_change(&mut member_id, member.id, now) {
                         // A node that discards its data keeps it in quarantine.
                         let has_discarded = has_quarantine && !had_quarantine;

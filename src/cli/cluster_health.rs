@@ -5,7 +5,7 @@ use std::{process::ExitCode, time::Duration};
 use anyhow::Context;
 use clap::Args;
 use compact_str::{CompactString, ToCompactString};
-use roster_model::HostPort;
+use roster_model::{HostPort, ProblemKind};
 use roster_ops::health::{StopBlocker, check_stop};
 use roster_process::terminal::say;
 use roster_schema::{
@@ -105,7 +105,7 @@ async fn check_once(args: &OkToStopArgs) -> anyhow::Result<CompactString> {
 pub(super) fn lacks_quorum(raft: &RaftGroupStatus) -> bool {
     raft.problems
         .iter()
-        .any(|problem| problem.kind == "no_quorum")
+        .any(|problem| problem.kind == ProblemKind::NoQuorum)
 }
 
 /// The verdict in one line.

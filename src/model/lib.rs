@@ -51,6 +51,7 @@ mod proposal;
 mod publication;
 mod quota;
 mod raft_role;
+mod raft_status;
 mod sdk;
 mod service_metadata;
 mod steady;
@@ -104,6 +105,7 @@ pub use proposal::{
 pub use publication::{Publication, PublicationId, PublicationState, SuspicionTime, Version};
 pub use quota::{NamespaceQuotas, QuotaTable};
 pub use raft_role::RaftRole;
+pub use raft_status::{ProblemKind, RaftPart};
 pub use sdk::{MoveMethod, Sdk, SdkProfile};
 pub use service_metadata::{
     Address, Amended, AmendedMetadata, Amendment, ClusterMetadata, HealthChecker, Override,

@@ -87,11 +87,11 @@ fn raft_member_status(status: MemberStatus) -> RaftMemberStatus {
 
 fn raft_group_status(status: Status) -> RaftGroupStatus {
     let problems = status.problems.iter().map(|problem| RaftProblem {
-        kind: problem.kind().into(),
+        kind: problem.kind(),
         text: problem.to_string(),
     });
     RaftGroupStatus {
-        part: status.part.into(),
+        part: status.part,
         why: Some(status.why).filter(|why| !why.is_empty()),
         problems: problems.collect(),
         member: status.member.map(raft_member_status),

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use compact_str::CompactString;
-use roster_model::{Millis, RaftRole};
+use roster_model::{Millis, ProblemKind, RaftPart, RaftRole};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -143,7 +143,8 @@ pub struct PeerNodeStatus {
 #[serde(rename_all = "camelCase")]
 pub struct RaftGroupStatus {
     /// `waiting`, `member`, `broken` or `removed`.
-    pub part: CompactString,
+    #[schemars(with = "String")]
+    pub part: RaftPart,
     /// Why the node is not a member.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub why: Option<String>,
@@ -160,7 +161,8 @@ pub struct RaftGroupStatus {
 #[serde(rename_all = "camelCase")]
 pub struct RaftProblem {
     /// A word for programs, such as `no_quorum`.
-    pub kind: CompactString,
+    #[schemars(with = "String")]
+    pub kind: ProblemKind,
     /// What is wrong, and what to do.
     pub text: String,
 }

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
+use roster_model::RaftPart;
 use roster_schema::HealthState;
 use tokio::time::sleep;
 
@@ -24,7 +25,7 @@ impl Injector {
 
         let report = retry(NOTICED, || async {
             let raft = self.target.cluster(node).await.context("no answer")?.raft;
-            ensure!(raft.part == "broken");
+            ensure!(raft.part == RaftPart::Broken);
             Ok(format!("it reported: {:?}", raft.why.unwrap_or_default()))
         });
         let evidence = report.await.ok();

@@ -4,6 +4,7 @@
 use std::{fs, time::Duration};
 
 use anyhow::{Context, Result, ensure};
+use roster_model::RaftPart;
 use tokio::time::sleep;
 
 use crate::{
@@ -46,7 +47,7 @@ impl Injector {
         let has_noticed = retry(READY, || async {
             let is_ready = self.target.is_ready(node).await;
             let cluster = self.target.cluster(node).await;
-            let is_broken = cluster.is_some_and(|cluster| cluster.raft.part == "broken");
+            let is_broken = cluster.is_some_and(|cluster| cluster.raft.part == RaftPart::Broken);
             ensure!(
                 is_ready || is_broken,
                 "{} is not ready, and reports no damage",

@@ -4,6 +4,7 @@ use std::{fs, path::PathBuf, time::Duration};
 
 use anyhow::{Context, Result, ensure};
 use reqwest::Method;
+use roster_model::ProblemKind;
 use roster_schema::{HealthState, NoInput, endpoints};
 use rustix::process::Signal;
 use tokio::{
@@ -166,7 +167,7 @@ impl Injector {
             .unwrap_or_default();
         if !problems
             .iter()
-            .any(|problem| problem.kind == "wrong_address")
+            .any(|problem| problem.kind == ProblemKind::WrongAddress)
         {
             return Ok(Injection::without_effect(name(node)));
         }

@@ -4,7 +4,7 @@
 use std::io;
 
 /// Runs `work` on a thread that may block. Returns an error if it panics.
-pub(super) async fn off_thread<T, F>(work: F) -> io::Result<T>
+pub(crate) async fn off_thread<T, F>(work: F) -> io::Result<T>
 where
     T: Send + 'static,
     F: FnOnce() -> T + Send + 'static,
@@ -69,7 +69,7 @@ pub(crate) mod simulated {
 
     /// Runs `work` on a new thread, and lets simulated time pass whenever it calls
     /// [`disk_takes_time`]. Returns an error if it panics.
-    pub(super) async fn run<T: Send + 'static>(
+    pub(crate) async fn run<T: Send + 'static>(
         work: impl FnOnce() -> T + Send + 'static,
     ) -> io::Result<T> {
         // The thread and the simulation take turns: the thread reports that it pauses for the disk,

@@ -1,8 +1,21 @@
 //! The errors of the raft group.
 
+use std::{io, path::PathBuf, sync::Arc};
+
 use hyper::StatusCode;
+use openraft::{
+    ConfigError,
+    errors::{Fatal, RaftError},
+};
 use roster_engine::node::NodeError;
+use roster_model::{BinaryTooOld, RaftPart};
 use thiserror::Error;
+
+use crate::raft::{
+    GroupProblem, MemberIdentityError, VersionFileError,
+    store::{DAMAGE_ADVICE, StoreError},
+    types::TypeConfig,
+};
 
 /// Why the raft group did not do what it was asked.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
@@ -33,4 +46,79 @@ impl GroupError {
             Self::Unknown(_) => StatusCode::GATEWAY_TIMEOUT,
         }
     }
+}
+
+impl From<NotRunning> for GroupError {
+    fn from(cause: NotRunning) -> Self {
+        Self::Unavailable(cause.to_string())
+    }
+}
+
+/// Why Raft does not run on this node.
+#[derive(Clone, Debug, Error)]
+pub(crate) enum NotRunning {
+    #[error("this node has not read its stored data yet")]
+    Starting,
+    /// The node is not a member yet. The text tells an operator what it waits for.
+    #[error("{0}")]
+    Joining(String),
+    #[error("this node is becoming another member")]
+    ChangingIdentity,
+    #[error("this node is stopping")]
+    Stopping,
+    /// Only a restart changes this.
+    #[error(transparent)]
+    Failed(Arc<RaftFailure>),
+    /// The data of the node is wrong, so it has left Raft.
+    #[error("{0}")]
+    Fenced(GroupProblem),
+    #[error("this node was removed from the group")]
+    Removed,
+}
+
+impl NotRunning {
+    /// How the status of the node names this state.
+    pub(crate) fn part(&self) -> RaftPart {
+        match self {
+            Self::Starting | Self::Joining(_) | Self::ChangingIdentity | Self::Stopping => {
+                RaftPart::Waiting
+            }
+            Self::Failed(_) | Self::Fenced(_) => RaftPart::Broken,
+            Self::Removed => RaftPart::Removed,
+        }
+    }
+}
+
+/// Why Raft could not start on this node, or cannot go on.
+#[derive(Debug, Error)]
+pub(crate) enum RaftFailure {
+    #[error(transparent)]
+    Store(#[from] StoreError),
+    #[error(transparent)]
+    Identity(#[from] MemberIdentityError),
+    #[error(transparent)]
+    VersionFile(#[from] VersionFileError),
+    #[error(transparent)]
+    BinaryTooOld(#[from] BinaryTooOld),
+    /// The store in this directory was emptied, although the node has been a member.
+    #[error(
+        "the store in {} was emptied, so this node has forgotten its votes. {DAMAGE_ADVICE}",
+        .0.display()
+    )]
+    Emptied(PathBuf),
+    #[error("the newest snapshot of this node is damaged. {DAMAGE_ADVICE}")]
+    DamagedSnapshot,
+    #[error("cannot empty the store: {0}")]
+    Clear(StoreError),
+    #[error("{why}, and it cannot be set aside: {cause}")]
+    Quarantine { why: &'static str, cause: io::Error },
+    /// The thread that worked on the disk has panicked.
+    #[error(transparent)]
+    Panic(io::Error),
+    #[error(transparent)]
+    Settings(#[from] ConfigError),
+    #[error(transparent)]
+    Start(#[from] RaftError<TypeConfig, ConfigError>),
+    #[error(transparent)]
+    Openraft(#[from] Fatal<TypeConfig>),
 }

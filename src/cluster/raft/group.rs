@@ -15,7 +15,7 @@ use std::{
 use compact_str::CompactString;
 use openraft::async_runtime::WatchReceiver;
 use parking_lot::Mutex;
-use roster_model::{ClusterVersion, Millis, NodeId, Suffrage};
+use roster_model::{ClusterVersion, Millis, NodeId, RaftPart, Suffrage};
 use roster_runtime::{Runtime, random_bits};
 use tokio::{
     runtime::Handle,
@@ -31,20 +31,23 @@ use crate::{
     peer::{PeerDialer, Peers},
     raft::{
         GroupExit,
-        applied::SharedAppliedState,
-        client_pool::ClientPool,
-        diagnosis::Diagnosis,
-        health::DiskScan,
-        identity::{IdentityFile, MemberIdentity, MemberIdentityError},
+        error::NotRunning,
+        integrity::diagnosis::Diagnosis,
         lifecycle::StopReason,
-        outbox::Outbox,
-        outsiders::Outsiders,
-        proposal_ids::ProposalIds,
-        propose::{Attempt, ReadIndex},
-        read_batch::ReadBatcher,
-        service,
-        state_machine::StateMachine,
+        members::{
+            identity::{IdentityFile, MemberIdentity, MemberIdentityError},
+            outsiders::Outsiders,
+        },
+        monitoring::health::DiskScan,
+        requests::{
+            outbox::Outbox,
+            proposal_ids::ProposalIds,
+            propose::{Attempt, ReadIndex},
+            read_batch::ReadBatcher,
+        },
+        state::{applied::SharedAppliedState, state_machine::StateMachine},
         store::{LogStore, Medium, OnDisk, Snapshots},
+        transport::{client_pool::ClientPool, service},
         types::{RaftMember, RaftMembership, RaftMetrics, TypeConfig},
     },
 };
@@ -54,9 +57,6 @@ use crate::{
 pub const PROPOSALS: usize = 4_096;
 /// The same for proposals that this node handles as the leader, whichever node they come from.
 const LEADER_PROPOSALS: usize = 16_384;
-
-/// The reason why a node refuses requests while it is [`Participation::Starting`].
-pub(super) const STARTING: &str = "this node has not read its stored data yet";
 
 /// Times and sizes of the raft group.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -118,40 +118,40 @@ pub struct Bootstrap {
     pub suffrage: Suffrage,
 }
 
-pub(super) type Raft = openraft::Raft<TypeConfig, StateMachine>;
+pub(crate) type Raft = openraft::Raft<TypeConfig, StateMachine>;
 
 /// A running raft, and what belongs to it.
-pub(super) struct RunningRaft {
-    pub(super) raft: Raft,
-    pub(super) identity: MemberIdentity,
+pub(crate) struct RunningRaft {
+    pub(crate) raft: Raft,
+    pub(crate) identity: MemberIdentity,
     /// The applied state.
-    pub(super) shared: Arc<SharedAppliedState>,
-    pub(super) snapshots: Snapshots,
-    pub(super) log: LogStore,
+    pub(crate) shared: Arc<SharedAppliedState>,
+    pub(crate) snapshots: Snapshots,
+    pub(crate) log: LogStore,
     /// When this node last accepted a message from a leader.
-    pub(super) last_append_at: Mutex<Option<Instant>>,
-    pub(super) signals: Arc<RaftSignals>,
+    pub(crate) last_append_at: Mutex<Option<Instant>>,
+    pub(crate) signals: Arc<RaftSignals>,
     /// The main addresses at which empty nodes must hear that this node has data.
-    pub(super) announce_to: watch::Sender<BTreeSet<CompactString>>,
+    pub(crate) announce_to: watch::Sender<BTreeSet<CompactString>>,
     /// For how long no member has reached each other non-voter, by its id.
-    pub(super) silences: Mutex<BTreeMap<u64, Millis>>,
+    pub(crate) silences: Mutex<BTreeMap<u64, Millis>>,
     /// Cancelled when openraft has dropped the state machine, and so applies nothing more.
-    pub(super) state_machine_dropped: CancellationToken,
+    pub(crate) state_machine_dropped: CancellationToken,
 }
 
 /// What the parts of a running raft tell each other. Its connections exist before [`RunningRaft`]
 /// does.
 #[derive(Default)]
-pub(super) struct RaftSignals {
+pub(crate) struct RaftSignals {
     /// Why raft must stop. Once this is set, the node answers no request of Raft.
-    pub(super) stop_reason: SetOnce<StopReason>,
+    pub(crate) stop_reason: SetOnce<StopReason>,
     /// The log entries before this index are purged, or are about to be.
-    pub(super) first_kept: AtomicU64,
+    pub(crate) first_kept: AtomicU64,
 }
 
 impl RaftSignals {
     /// Asks Raft to stop on this node. Only the first reason is kept.
-    pub(super) fn stop(&self, reason: StopReason) {
+    pub(crate) fn stop(&self, reason: StopReason) {
         // The first reason counts.
         let _ = self.stop_reason.set(reason);
     }
@@ -159,74 +159,61 @@ impl RaftSignals {
 
 /// The member to which this node sends requests for the leader.
 #[derive(Clone)]
-pub(super) struct Leader {
-    pub(super) identity: MemberIdentity,
+pub(crate) struct Leader {
+    pub(crate) identity: MemberIdentity,
     /// Its main address.
-    pub(super) address: CompactString,
+    pub(crate) address: CompactString,
 }
 
-/// How this node takes part in the group.
-#[derive(Clone)]
-pub(super) enum Participation {
-    /// The node has not read its stored data yet.
-    Starting,
-    /// The node is not a member yet. The text says why.
-    Waiting(String),
-    /// Raft runs.
-    Running(Arc<RunningRaft>),
-    /// Raft stopped because its store failed or its data is wrong. The text says why. Only a
-    /// restart changes this.
-    Broken(String),
-    /// The group removed this node.
-    Removed,
-}
+/// How this node takes part in the group: with a running Raft, or not at all.
+pub(crate) type Participation = Result<Arc<RunningRaft>, NotRunning>;
 
 /// The raft group, seen from this node.
 pub struct Group {
     /// A reference to itself, for tasks that outlive the call that starts them.
     this: Weak<Self>,
     /// Id of the data directory. A node whose directory was emptied gets another one.
-    pub(super) disk_id: NodeId,
-    pub(super) runtime: Arc<Runtime>,
-    pub(super) peers: Arc<Peers>,
+    pub(crate) disk_id: NodeId,
+    pub(crate) runtime: Arc<Runtime>,
+    pub(crate) peers: Arc<Peers>,
 
-    pub(super) medium: Arc<dyn Medium>,
-    pub(super) bootstrap: Bootstrap,
-    pub(super) settings: RaftSettings,
+    pub(crate) medium: Arc<dyn Medium>,
+    pub(crate) bootstrap: Bootstrap,
+    pub(crate) settings: RaftSettings,
     /// Counts up. Its hashes are the random numbers of [`Group::jitter`].
     random: AtomicU64,
     part: watch::Sender<Participation>,
-    pub(super) diagnosis: Diagnosis,
+    pub(crate) diagnosis: Diagnosis,
     /// Notified when this node got another identity. Raft must then be started anew.
-    pub(super) identity_changed: Notify,
+    pub(crate) identity_changed: Notify,
     /// Held while an identity is stored.
-    pub(super) storing_identity: tokio::sync::Mutex<()>,
+    pub(crate) storing_identity: tokio::sync::Mutex<()>,
     /// Held by the leader while it changes the members.
-    pub(super) changing_members: Arc<tokio::sync::Mutex<()>>,
+    pub(crate) changing_members: Arc<tokio::sync::Mutex<()>>,
     /// Held while a backup is written.
-    pub(super) backing_up: Arc<tokio::sync::Mutex<()>>,
-    pub(super) ids: ProposalIds,
+    pub(crate) backing_up: Arc<tokio::sync::Mutex<()>>,
+    pub(crate) ids: ProposalIds,
     /// One permit for each further proposal that callers of this node may make.
-    pub(super) proposals: Semaphore,
+    pub(crate) proposals: Semaphore,
     /// One permit for each further proposal that this node may handle as the leader.
-    pub(super) leader_proposals: Semaphore,
+    pub(crate) leader_proposals: Semaphore,
     /// The async runtime of the server. All that must go on while the disk hangs runs there,
     /// because the thread of Raft may block in the database.
-    pub(super) workers: Handle,
+    pub(crate) workers: Handle,
     /// For the proposals and reads of callers, and for a read replica. It runs on the `workers`.
-    pub(super) clients: ClientPool,
+    pub(crate) clients: ClientPool,
     /// For heartbeats, votes and status requests. Only the thread of raft uses them, so they never
     /// wait for other threads.
-    pub(super) control: Arc<ClientPool>,
-    pub(super) reads: Arc<ReadBatcher<Result<ReadIndex, Attempt>>>,
+    pub(crate) control: Arc<ClientPool>,
+    pub(crate) reads: Arc<ReadBatcher<Result<ReadIndex, Attempt>>>,
     /// The state that the registry shows. It outlasts raft. None if no store was read.
-    pub(super) applied: Mutex<Option<Arc<SharedAppliedState>>>,
+    pub(crate) applied: Mutex<Option<Arc<SharedAppliedState>>>,
     /// The leader that this node follows as a read replica.
-    pub(super) replica_source: watch::Sender<Option<Leader>>,
-    pub(super) outsiders: Mutex<Outsiders>,
+    pub(crate) replica_source: watch::Sender<Option<Leader>>,
+    pub(crate) outsiders: Mutex<Outsiders>,
     /// What the last scan of the data directory has found.
-    pub(super) disk_scan: Mutex<DiskScan>,
-    pub(super) outbox: Outbox,
+    pub(crate) disk_scan: Mutex<DiskScan>,
+    pub(crate) outbox: Outbox,
 }
 
 impl Group {
@@ -250,7 +237,7 @@ impl Group {
 
     /// Like [`Group::new`], but with another network (`calls`) and another disk (`medium`), for the
     /// simulation.
-    pub(super) fn from_parts(
+    pub(crate) fn from_parts(
         runtime: Arc<Runtime>,
         peers: Arc<Peers>,
         calls: Arc<dyn PeerDialer>,
@@ -284,7 +271,7 @@ impl Group {
             bootstrap,
             settings,
             random: AtomicU64::new(jitter_seed),
-            part: watch::Sender::new(Participation::Starting),
+            part: watch::Sender::new(Err(NotRunning::Starting)),
             identity_changed: Notify::new(),
             storing_identity: tokio::sync::Mutex::default(),
             changing_members: Arc::default(),
@@ -310,21 +297,21 @@ impl Group {
     }
 
     /// A new `Arc` of this group, for a task that outlives the current call.
-    pub(super) fn arc(&self) -> Arc<Self> {
+    pub(crate) fn arc(&self) -> Arc<Self> {
         self.this.upgrade().expect("the caller holds a reference")
     }
 
-    pub(super) fn identity_file(&self) -> IdentityFile {
+    pub(crate) fn identity_file(&self) -> IdentityFile {
         IdentityFile::new(&self.bootstrap.dir)
     }
 
     /// Main address of this node.
-    pub(super) fn address(&self) -> CompactString {
+    pub(crate) fn address(&self) -> CompactString {
         self.runtime.cluster().address.clone()
     }
 
     /// The nodes that bootstrap the group together. Empty if this node joins a group.
-    pub(super) fn initial_members(&self) -> &[CompactString] {
+    pub(crate) fn initial_members(&self) -> &[CompactString] {
         if self.bootstrap.is_initial_member {
             &self.bootstrap.seeds
         } else {
@@ -333,48 +320,43 @@ impl Group {
     }
 
     /// Whether this node encrypts its data.
-    pub(super) fn has_key(&self) -> bool {
+    pub(crate) fn has_key(&self) -> bool {
         self.bootstrap.keys.primary_id().is_some()
     }
 
     /// Whether this node must stay out of a cluster that encrypts its data.
-    pub(super) fn lacks_key(&self) -> bool {
+    pub(crate) fn lacks_key(&self) -> bool {
         !self.has_key() && !self.settings.join_unencrypted
     }
 
     /// A random factor between 0.5 and 1.5 for pauses, so that nodes do not retry at the same
     /// moments.
-    pub(super) fn jitter(&self) -> f64 {
+    pub(crate) fn jitter(&self) -> f64 {
         let number = self.random.fetch_add(1, Ordering::Relaxed);
         0.5 + f64::from((xxh3_64(&number.to_le_bytes()) >> 32) as u32) / f64::from(u32::MAX)
     }
 
     /// Records whether Raft runs on this node, or why it does not, and wakes the tasks that watch
     /// for that.
-    pub(super) fn set_participation(&self, part: Participation) {
-        self.part.send_replace(part);
+    pub(crate) fn set_participation(&self, part: Participation) {
+        self.part.send_modify(|current| *current = part);
     }
 
-    /// Whether Raft runs on this node now, or why it does not.
-    pub(super) fn participation(&self) -> Participation {
-        self.part.borrow().clone()
-    }
-
-    pub(super) fn watch_participation(&self) -> watch::Receiver<Participation> {
+    pub(crate) fn watch_participation(&self) -> watch::Receiver<Participation> {
         self.part.subscribe()
     }
 
     /// Whether the group removed this node.
     pub fn is_removed(&self) -> bool {
-        matches!(self.participation(), Participation::Removed)
+        matches!(self.running(), Err(NotRunning::Removed))
     }
 
     /// Whether this node can reach no leader while its process runs, so that retrying a proposal is
     /// useless: the group has removed it, or Raft has failed on the only member.
-    pub(super) fn is_leaderless_for_good(&self) -> bool {
-        match self.participation() {
-            Participation::Removed => true,
-            Participation::Broken(_) => self.runtime.cluster().peers.is_empty(),
+    pub(crate) fn is_leaderless_for_good(&self) -> bool {
+        match self.running().map_err(|cause| cause.part()) {
+            Err(RaftPart::Removed) => true,
+            Err(RaftPart::Broken) => self.runtime.cluster().peers.is_empty(),
             _ => false,
         }
     }
@@ -382,7 +364,7 @@ impl Group {
     /// The leader that this node knows of, if any. It may be dead. The leader of a read replica
     /// comes first, because Raft learns of no election while the disk hangs. Without one, fails
     /// with the reason if Raft does not run.
-    pub(super) fn leader(&self) -> Result<Option<Leader>, String> {
+    pub(crate) fn leader(&self) -> Result<Option<Leader>, NotRunning> {
         if let Some(source) = self.replica_source.borrow().clone() {
             return Ok(Some(source));
         }
@@ -398,7 +380,7 @@ impl Group {
     }
 
     /// The running Raft, if this node is `leader`.
-    pub(super) fn running_as(&self, leader: &Leader) -> Option<Arc<RunningRaft>> {
+    pub(crate) fn running_as(&self, leader: &Leader) -> Option<Arc<RunningRaft>> {
         self.running()
             .ok()
             .filter(|running| running.identity == leader.identity)
@@ -406,7 +388,7 @@ impl Group {
 
     /// Returns when this node learns of another leader than `known`, either from Raft or as a read
     /// replica. For `None`, returns when either of the two begins to follow a new leader.
-    pub(super) async fn leader_replaced(&self, known: Option<&Leader>) {
+    pub(crate) async fn leader_replaced(&self, known: Option<&Leader>) {
         let id_of = |leader: &Leader| leader.identity.id;
         let mut sources = self.replica_source.subscribe();
         let known = known.or(sources.borrow().as_ref()).map(id_of);
@@ -434,7 +416,7 @@ impl Group {
     }
 
     /// Whether this node fetches the entries of a leader, because its disk has failed or hangs.
-    pub(super) fn is_read_replica(&self) -> bool {
+    pub(crate) fn is_read_replica(&self) -> bool {
         self.replica_source.borrow().is_some()
     }
 
@@ -445,36 +427,31 @@ impl Group {
 
     /// The applied state that the registry shows, even after Raft has stopped. `None` if no state
     /// was loaded yet.
-    pub(super) fn applied(&self) -> Option<Arc<SharedAppliedState>> {
+    pub(crate) fn applied(&self) -> Option<Arc<SharedAppliedState>> {
         self.applied.lock().clone()
     }
 
     /// The running raft, or the reason why there is none.
-    pub(super) fn running(&self) -> Result<Arc<RunningRaft>, String> {
-        match self.participation() {
-            Participation::Running(running) => Ok(running),
-            Participation::Starting => Err(STARTING.into()),
-            Participation::Waiting(why) | Participation::Broken(why) => Err(why),
-            Participation::Removed => Err("this node was removed from the group".into()),
-        }
+    pub(crate) fn running(&self) -> Participation {
+        self.part.borrow().clone()
     }
 }
 
 impl RunningRaft {
     /// A copy of the state that openraft last reported, such as the role, the leader, the members
     /// and the log positions.
-    pub(super) fn metrics(&self) -> RaftMetrics {
+    pub(crate) fn metrics(&self) -> RaftMetrics {
         self.raft.metrics().borrow_watched().clone()
     }
 
     /// The voters and learners according to the newest membership in this node's log, which may not
     /// be committed yet.
-    pub(super) fn members(&self) -> RaftMembership {
+    pub(crate) fn members(&self) -> RaftMembership {
         self.metrics().membership_config.membership().clone()
     }
 
     /// The main addresses of the other members.
-    pub(super) fn other_addresses(&self) -> Vec<CompactString> {
+    pub(crate) fn other_addresses(&self) -> Vec<CompactString> {
         self.members()
             .nodes()
             .filter(|(id, _)| **id != self.identity.id)
@@ -483,13 +460,13 @@ impl RunningRaft {
     }
 
     /// Whether this node has ever voted or written a log entry.
-    pub(super) fn has_data(&self) -> bool {
+    pub(crate) fn has_data(&self) -> bool {
         // The metrics of openraft do not tell this right after the start.
         self.log.has_data()
     }
 
     /// The leader that this node knows of. It may be dead.
-    pub(super) fn leader(&self) -> Option<(u64, RaftMember)> {
+    pub(crate) fn leader(&self) -> Option<(u64, RaftMember)> {
         // This runs for each proposal, so it does not clone all metrics.
         let metrics = self.raft.metrics();
         let metrics = metrics.borrow_watched();
@@ -514,7 +491,7 @@ impl RunningRaft {
 
     /// Whether this node has finished joining: it votes, or the group has committed that it is a
     /// non-voter.
-    pub(super) fn has_joined(&self) -> bool {
+    pub(crate) fn has_joined(&self) -> bool {
         let committed = self.metrics().committed_membership_config;
         self.is_voter()
             || committed
@@ -523,7 +500,7 @@ impl RunningRaft {
     }
 
     /// Whether this node votes, according to the newest membership that it knows.
-    pub(super) fn is_voter(&self) -> bool {
+    pub(crate) fn is_voter(&self) -> bool {
         self.metrics()
             .membership_config
             .voter_ids()

@@ -4,7 +4,7 @@
 //! If the store fails, only raft stops: the node goes on as a read replica, and ephemeral instances
 //! are not affected.
 
-use std::{collections::BTreeMap, error::Error, io, path::Path, sync::Arc, thread, time::Duration};
+use std::{collections::BTreeMap, io, sync::Arc, thread, time::Duration};
 
 use compact_str::CompactString;
 use futures_util::future::BoxFuture;
@@ -21,18 +21,17 @@ use tokio::{
 };
 use tokio_util::sync::{CancellationToken, DropGuard};
 
-use super::state_machine::ChangeListener;
+use crate::raft::state::state_machine::ChangeListener;
 use crate::raft::{
     GroupExit, GroupProblem,
-    applied::SharedAppliedState,
     blocking::off_thread,
-    diagnosis::Check,
-    formation::may_act_as_member,
+    error::{NotRunning, RaftFailure},
     group::{Group, Participation, Raft, RaftSettings, RaftSignals, RunningRaft},
-    identity::MemberIdentity,
-    network::Network,
-    quarantine,
-    store::{DAMAGE_ADVICE, Store, StoreError},
+    integrity::{diagnosis::Check, quarantine},
+    members::{formation::may_act_as_member, identity::MemberIdentity},
+    state::applied::SharedAppliedState,
+    store::{Store, StoreError},
+    transport::network::Network,
     types::{RaftMember, RaftMembership, RaftMetrics, TypeConfig},
 };
 
@@ -50,13 +49,13 @@ const ROLLED_BACK: &str =
 
 /// Why raft stopped.
 #[derive(Clone)]
-pub(super) enum StopReason {
+pub(crate) enum StopReason {
     /// The server stops.
     Stopped,
     /// This node is another member now.
     IdentityChanged,
     /// The store or raft itself failed.
-    Broken(String),
+    Broken(Arc<RaftFailure>),
     /// The group removed this node.
     Removed,
     /// This node lacks entries that it has acknowledged.
@@ -65,6 +64,12 @@ pub(super) enum StopReason {
     Diverged,
     /// The data directory is that of this member, which has another address.
     WrongAddress(RaftMember),
+}
+
+impl StopReason {
+    pub(crate) fn broken(failure: impl Into<RaftFailure>) -> Self {
+        Self::Broken(Arc::new(failure.into()))
+    }
 }
 
 impl Group {
@@ -93,24 +98,25 @@ impl Group {
     /// Runs Raft on the current async runtime until `stop` is cancelled, or this node is removed,
     /// rolled back or diverged. If the store fails, the node goes on as a read replica in memory,
     /// so that clients still get current data. May be called once.
-    pub(super) async fn run(self: Arc<Self>, stop: CancellationToken) {
+    pub(crate) async fn run(self: Arc<Self>, stop: CancellationToken) {
         // Nodes with the same seed would start elections at the same moments.
         let seed = self
             .settings
             .seed
             .unwrap_or(self.disk_id.0 as u64 ^ self.runtime.time());
         let run = async {
-            if let Err(why) = self.run_until(&stop).await {
+            if let Err(failure) = self.run_until(&stop).await {
                 // `record_stop` has reported the failure of a store on which Raft was running.
                 if self.diagnosis.facts().store == StoreState::Writable {
                     self.diagnosis.set_store(StoreState::FailedAtStart);
                 }
                 if !self.runtime.policy().persistent.is_served() {
                     // What this node has is incomplete, or it has nothing.
-                    self.diagnosis.set_fence(Fence::Unreadable, &why);
+                    self.diagnosis.set_fence(Fence::Unreadable, &failure);
                 }
-                self.set_broken(why.clone());
-                stop.run_until_cancelled(self.run_read_replica(&why)).await;
+                self.set_broken(failure.clone());
+                stop.run_until_cancelled(self.run_read_replica(&failure))
+                    .await;
             }
         };
         DeterministicRng::<TokioRuntime>::scope(seed, run).await;
@@ -126,7 +132,7 @@ impl Group {
     /// The body of [`Self::loaded`], which boxes it so that only this crate compiles it.
     async fn wait_until_loaded(&self) {
         let mut part = self.watch_participation();
-        let is_loaded = |part: &Participation| !matches!(part, Participation::Starting);
+        let is_loaded = |part: &Participation| !matches!(part, Err(NotRunning::Starting));
         // Only `is_err` is kept: the value itself would lock the part.
         if tokio::time::timeout(LOAD_TIMEOUT, part.wait_for(is_loaded))
             .await
@@ -158,12 +164,9 @@ impl Group {
     /// Opens the store and runs Raft, after waiting for an identity if this node has none. Starts
     /// Raft anew when the identity changes. Returns `Ok` when `stop` is cancelled, or this node is
     /// removed, rolled back or diverged. An error says how the store or Raft has failed.
-    async fn run_until(&self, stop: &CancellationToken) -> Result<(), String> {
+    async fn run_until(&self, stop: &CancellationToken) -> Result<(), Arc<RaftFailure>> {
         loop {
-            let identity = self
-                .identity_file()
-                .load()
-                .map_err(|error| error.to_string())?;
+            let identity = self.identity_file().load().map_err(RaftFailure::from)?;
             let Some(identity) = identity else {
                 self.recover_without_identity();
                 if self.identity_file().is_retired() {
@@ -172,9 +175,8 @@ impl Group {
                 }
 
                 // From now on this node tells others that it has no data.
-                self.set_participation(Participation::Waiting(
-                    "this node does not belong to a group yet".into(),
-                ));
+                let why = "this node does not belong to a group yet".into();
+                self.set_participation(Err(NotRunning::Joining(why)));
                 tokio::select! {
                     () = stop.cancelled() => return Ok(()),
                     () = self.identity_changed.notified() => continue,
@@ -217,15 +219,13 @@ impl Group {
                     }
                     return Ok(());
                 }
-                StopReason::Broken(why) => return Err(why),
+                StopReason::Broken(failure) => return Err(failure),
                 // The next round starts Raft with the new identity. Data is never cleared for that.
                 StopReason::IdentityChanged if had_data => {}
                 StopReason::IdentityChanged => {
                     // The store has no data, but it names the old identity.
                     drop(running);
-                    self.medium
-                        .clear()
-                        .map_err(|error| format!("cannot empty the store: {error}"))?;
+                    self.medium.clear().map_err(RaftFailure::Clear)?;
                 }
             }
         }
@@ -234,16 +234,13 @@ impl Group {
     /// Records why Raft no longer runs on this node, so that requests are refused with that reason.
     fn record_stop(&self, running: &RunningRaft, reason: &StopReason) {
         match reason {
-            StopReason::Stopped => {
-                self.set_participation(Participation::Waiting("this node is stopping".into()));
-            }
+            StopReason::Stopped => self.set_participation(Err(NotRunning::Stopping)),
             StopReason::IdentityChanged => {
-                let why = "this node is becoming another member";
-                self.set_participation(Participation::Waiting(why.into()));
+                self.set_participation(Err(NotRunning::ChangingIdentity))
             }
-            StopReason::Broken(why) => {
+            StopReason::Broken(failure) => {
                 self.diagnosis.set_store(StoreState::Failed);
-                self.set_participation(Participation::Broken(why.clone()));
+                self.set_participation(Err(NotRunning::Failed(failure.clone())));
             }
             StopReason::Removed => self.set_removed(),
             StopReason::RolledBack => self.restart_as_new_member(running, ROLLED_BACK),
@@ -254,7 +251,7 @@ impl Group {
                 };
                 self.diagnosis
                     .report(Check::Identity, Some(problem.clone()));
-                self.set_participation(Participation::Broken(problem.to_string()));
+                self.set_participation(Err(NotRunning::Fenced(problem)));
             }
             StopReason::Diverged => self.set_diverged(),
         }
@@ -273,9 +270,9 @@ impl Group {
         }
 
         tracing::warn!("raft did not stop in time");
-        if let StopReason::Broken(why) = reason {
+        if let StopReason::Broken(failure) = reason {
             // A read replica must wait, because the state machine may still apply entries.
-            self.diagnosis.set_fence(Fence::Unreadable, why);
+            self.diagnosis.set_fence(Fence::Unreadable, failure);
             stop.run_until_cancelled(running.state_machine_dropped.cancelled())
                 .await;
         }
@@ -283,15 +280,15 @@ impl Group {
 
     /// Refuses persistent data, marks the directory for quarantine, and asks the server to restart,
     /// so that the node joins as a new member.
-    fn restart_as_new_member(&self, running: &RunningRaft, why: &str) {
+    fn restart_as_new_member(&self, running: &RunningRaft, why: &'static str) {
         self.diagnosis.set_fence(Fence::RolledBack, why);
         match quarantine::mark_rolled_back(&self.bootstrap.dir, &running.other_addresses()) {
             Ok(()) => {
                 tracing::warn!("{why}; it restarts, keeps that copy, and joins as a new member");
-                self.set_participation(Participation::Waiting(why.into()));
+                self.set_participation(Err(NotRunning::Stopping));
                 self.diagnosis.request_exit(GroupExit::RolledBack);
             }
-            Err(error) => self.set_broken(format!("{why}, and it cannot be set aside: {error}")),
+            Err(cause) => self.set_broken(Arc::new(RaftFailure::Quarantine { why, cause })),
         }
     }
 
@@ -309,22 +306,22 @@ impl Group {
                  again"
             );
         }
-        self.set_participation(Participation::Broken(GroupProblem::Diverged.to_string()));
+        self.set_participation(Err(NotRunning::Fenced(GroupProblem::Diverged)));
     }
 
     /// Logs and records that Raft has failed on this node until its next restart.
-    fn set_broken(&self, why: String) {
+    fn set_broken(&self, failure: Arc<RaftFailure>) {
         tracing::error!(
-            why,
+            why = failure.to_string(),
             "persistent instances cannot be changed through this node any more; ephemeral \
              instances are not affected"
         );
-        self.set_participation(Participation::Broken(why));
+        self.set_participation(Err(NotRunning::Failed(failure)));
     }
 
     /// Records, also on disk, that the group has removed this node, so that it never acts as that
     /// member again.
-    pub(super) fn set_removed(&self) {
+    pub(crate) fn set_removed(&self) {
         tracing::warn!("the group removed this node; it needs a new data directory to join again");
         // This comes first, so that the clients move even if the disk hangs.
         self.leave_group();
@@ -340,24 +337,20 @@ impl Group {
     fn leave_group(&self) {
         self.diagnosis
             .set_fence(Fence::Removed, "the group removed this node");
-        self.set_participation(Participation::Removed);
+        self.set_participation(Err(NotRunning::Removed));
         self.diagnosis.request_exit(GroupExit::Removed);
     }
 
     /// Opens and checks the store, and gives its state to the registry.
-    async fn open_store(&self, identity: MemberIdentity) -> Result<Store, String> {
+    async fn open_store(&self, identity: MemberIdentity) -> Result<Store, RaftFailure> {
         let medium = self.medium.clone();
         let opened = off_thread(move || medium.open()).await;
         if let Ok(Err(error @ StoreError::Stuck { .. })) = &opened {
             self.diagnosis
                 .request_exit(GroupExit::StuckStore(error.clone()));
         }
-        let store = opened
-            .map_err(|panic| panic.to_string())?
-            .map_err(|error| error.to_string())?;
-        self.check_store_not_emptied(identity, &store)
-            .await
-            .map_err(|error| error.to_string())?;
+        let store = opened.map_err(RaftFailure::Panic)??;
+        self.check_store_not_emptied(identity, &store).await?;
 
         self.scan_disk().await;
         self.show(&store.shared());
@@ -371,7 +364,7 @@ impl Group {
         &self,
         identity: MemberIdentity,
         store: &Store,
-    ) -> Result<Arc<RunningRaft>, String> {
+    ) -> Result<Arc<RunningRaft>, RaftFailure> {
         let shared = store.shared();
         let signals = Arc::<RaftSignals>::default();
         let network = Network {
@@ -380,8 +373,8 @@ impl Group {
             identity,
             acknowledged: BTreeMap::new(),
         };
-        let config = openraft_config(&self.settings, identity).validate();
-        let config = Arc::new(config.map_err(|error| error.to_string())?);
+        let config = openraft_config(&self.settings, identity).validate()?;
+        let config = Arc::new(config);
 
         let state_machine_dropped = CancellationToken::new();
         let listener = RegistryListener {
@@ -390,13 +383,11 @@ impl Group {
         };
         let machine = store.state_machine(Arc::new(listener));
 
-        let raft = Raft::new(identity.id, config, network, store.log(), machine).await;
-        let raft = raft.map_err(|error| error.to_string())?;
+        let raft = Raft::new(identity.id, config, network, store.log(), machine).await?;
 
         let stored = raft
             .with_raft_state(|state| state.membership_state.effective().membership().clone())
-            .await;
-        let stored = stored.map_err(|error| error.to_string())?;
+            .await?;
 
         let running = Arc::new(RunningRaft {
             raft,
@@ -420,12 +411,7 @@ impl Group {
 
         if is_only_voter(&running.shared, identity.id) {
             // Lead at once instead of waiting for the election timeout.
-            running
-                .raft
-                .trigger()
-                .elect(false)
-                .await
-                .map_err(|error| error.to_string())?;
+            running.raft.trigger().elect(false).await?;
         }
 
         // Connect to the stored members before the node counts as loaded, because the settings do
@@ -434,7 +420,7 @@ impl Group {
             self.set_cluster_members(&stored);
         }
         self.load_group_history();
-        self.set_participation(Participation::Running(running.clone()));
+        self.set_participation(Ok(running.clone()));
         Ok(running)
     }
 
@@ -469,14 +455,14 @@ impl Group {
         &self,
         identity: MemberIdentity,
         store: &Store,
-    ) -> Result<(), Box<dyn Error + Send + Sync>> {
+    ) -> Result<(), RaftFailure> {
         let file = self.identity_file();
         // The store and the identity file each get a marker at the first start. If only the file
         // has it, the store was emptied since.
         let is_store_marked = store.value(OWNED)?.is_some();
         let is_file_marked = file.is_used()?;
         if is_file_marked && !is_store_marked {
-            return Err(emptied(&self.bootstrap.dir).into());
+            return Err(RaftFailure::Emptied(self.bootstrap.dir.clone()));
         }
         if is_file_marked {
             return Ok(());
@@ -529,8 +515,8 @@ impl Group {
             end = running.signals.stop_reason.wait() => end.clone(),
             end = self.watch_members(running) => end,
             Err(fatal) = running.compact_log() => stop_reason_of(&fatal),
-            error = running.log.maintain_witness() => StopReason::Broken(error.to_string()),
-            why = self.persist_version_raises(running) => StopReason::Broken(why),
+            error = running.log.maintain_witness() => StopReason::broken(error),
+            failure = self.persist_version_raises(running) => StopReason::broken(failure),
             // These never return.
             () = self.handle_disk_stalls(running) => StopReason::Stopped,
             () = self.replace_dead_leaders(running) => StopReason::Stopped,
@@ -610,7 +596,7 @@ impl Group {
     /// Makes the Raft members the members for Distro too: connects to new ones, and drops the
     /// connections to removed ones. Uses this node's current address instead of its stored one, so
     /// that it does not dial itself.
-    pub(super) fn set_cluster_members(&self, membership: &RaftMembership) {
+    pub(crate) fn set_cluster_members(&self, membership: &RaftMembership) {
         let mut members = BTreeMap::<CompactString, _>::new();
         for (_, member) in membership.nodes() {
             let address = if member.node == self.disk_id {
@@ -660,14 +646,6 @@ fn is_only_voter(shared: &SharedAppliedState, id: u64) -> bool {
     shared.current().meta.last_membership.voter_ids().eq([id])
 }
 
-/// The error message for a store that was emptied although this node has been a member.
-fn emptied(dir: &Path) -> String {
-    format!(
-        "the store in {} was emptied, so this node has forgotten its votes. {DAMAGE_ADVICE}",
-        dir.display()
-    )
-}
-
 /// Converts a fatal error of openraft into the reason for stopping. Panics if openraft has
 /// panicked: a node goes on after an error of the disk, but not after a bug.
 fn stop_reason_of(fatal: &Fatal<TypeConfig>) -> StopReason {
@@ -675,7 +653,7 @@ fn stop_reason_of(fatal: &Fatal<TypeConfig>) -> StopReason {
         !matches!(fatal, Fatal::Panicked),
         "a task of openraft has panicked"
     );
-    StopReason::Broken(fatal.to_string())
+    StopReason::broken(fatal.clone())
 }
 
 impl RunningRaft {

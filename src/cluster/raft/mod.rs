@@ -7,71 +7,51 @@
 //!
 //! Promises:
 //! - An acknowledged change survives a power cut of all nodes.
-//! - If the store fails, this node stops voting and follows the leader in memory
-//!   (`read_replica.rs`).
-//! - A node that cannot vouch for its data refuses to answer from it (`diagnosis.rs`).
+//! - If the store fails, this node stops voting and follows the leader in memory.
+//! - A node that cannot vouch for its data refuses to answer from it.
 //!
-//! Start with `propose.rs`: it shows how a change is made. `outbox.rs` sends it to the leader, and
-//! `state_machine.rs` applies it. `bootstrap.rs` shows how a node becomes a member, and
-//! `version.rs` how releases work together.
+//! `group.rs` has what all parts share, and `lifecycle.rs` starts and stops Raft. Start with
+//! `requests/propose.rs`, which shows how a change is made.
+//!
+//! - `requests/`: proposals and strong reads.
+//! - `state/`: applies the log. `store/` keeps the log and the state on disk.
+//! - `members/`: founds the group, joins it, and changes its members.
+//! - `integrity/`: catches up after a start, checks the data, and handles a failed disk.
+//! - `transport/`: the gRPC service between the members.
+//! - `monitoring/`: status, health and metrics.
+//! - `backups/`: backup, restore and recovery.
 
-mod applied;
-mod backup;
+mod backups;
 mod blocking;
-mod bootstrap;
-mod checkpoint;
-mod client_pool;
-mod codec;
-mod compaction;
 mod consensus;
-mod cross_check;
-mod diagnosis;
-mod disk_stall;
 mod error;
-mod eviction;
-mod expiry;
-mod fast_election;
-mod formation;
 mod group;
-mod health;
-mod problem;
-mod quarantine;
-mod read_batch;
-mod read_replica;
-
-mod identity;
-mod key_usage;
+mod integrity;
 mod lifecycle;
-mod membership;
-mod metrics;
-mod network;
-mod offline;
-mod outbox;
-mod outsiders;
-mod proposal_ids;
-mod propose;
-mod recovery;
-mod service;
-mod state_machine;
-mod status;
+mod members;
+mod monitoring;
+mod requests;
+mod state;
 pub mod store;
 #[cfg(test)]
 mod tests;
+mod transport;
 pub mod types;
-mod version;
 
-pub use backup::{Backup, BackupContents};
-pub use codec::{decode_entry, encode_entry};
+pub use backups::{
+    backup::{Backup, BackupContents},
+    offline::{recover, restore},
+};
 pub use consensus::{Consensus, MemberChange};
-pub use diagnosis::GroupExit;
 pub use error::GroupError;
 pub use group::{Bootstrap, Group, PROPOSALS, RaftSettings};
-pub use identity::MemberIdentityError;
-pub use key_usage::{KeyCheckError, KeyUsage, check_keys};
-pub use metrics::publish_metrics;
-pub use offline::{recover, restore};
-pub use outbox::UNCOMMITTED_BYTES;
-pub use problem::GroupProblem;
-pub use quarantine::prepare_rejoin;
-pub use status::{KnownMember, MemberStatus, Status};
-pub use version::{VersionFileError, check_version};
+pub use integrity::{diagnosis::GroupExit, problem::GroupProblem, quarantine::prepare_rejoin};
+pub use members::identity::MemberIdentityError;
+pub use monitoring::{
+    key_usage::{KeyCheckError, KeyUsage, check_keys},
+    metrics::publish_metrics,
+    status::{KnownMember, MemberStatus, Status},
+};
+pub use requests::outbox::UNCOMMITTED_BYTES;
+pub use state::version::{VersionFileError, check_version};
+pub use transport::codec::{decode_entry, encode_entry};

@@ -37,7 +37,7 @@ pub struct RaftMember {
 
 impl RaftMember {
     /// A member that is meant to vote.
-    pub(super) fn voter(address: CompactString, node: NodeId) -> Self {
+    pub(crate) fn voter(address: CompactString, node: NodeId) -> Self {
         Self {
             address,
             node,

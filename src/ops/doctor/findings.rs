@@ -13,8 +13,8 @@ use roster_engine::{
     registry::{Service, Views},
 };
 use roster_model::{
-    Attributes, DEFAULT_GROUP, DEFAULT_NAMESPACE, Language, Millis, Origin, Sdk, ServiceKey,
-    limits, phrase,
+    Attributes, DEFAULT_GROUP, DEFAULT_NAMESPACE, Language, Millis, Origin, ProblemKind, RaftPart,
+    Sdk, ServiceKey, limits, phrase,
 };
 use roster_runtime::{MemoryLimit, Party, admission::OverloadReport, connection::Connection};
 use roster_schema::{ClusterHealth, ClusterVerdict, HealthState, NodeHealth};
@@ -72,10 +72,10 @@ impl Finding {
     /// consequences.
     pub(super) fn rank(&self) -> (bool, usize) {
         let mut causes = ["certificate", "handshake_refused", "auth_differs"]
-            .iter()
-            .chain(GroupProblem::KINDS)
-            .chain(&["no_group", "store_stalled", "no_leader"]);
-        let position = causes.position(|kind| *kind == self.kind);
+            .into_iter()
+            .chain(ProblemKind::known().map(ProblemKind::name))
+            .chain(["no_group", "store_stalled", "no_leader"]);
+        let position = causes.position(|kind| kind == self.kind);
         (!self.serious, position.unwrap_or(usize::MAX))
     }
 }
@@ -119,7 +119,7 @@ fn report_group_problem(language: Language, problem: &GroupProblem, group: &Stat
     };
     Finding::new(
         serious,
-        problem.kind(),
+        problem.kind().name(),
         problem.description(language),
         problem.advice(language),
     )
@@ -185,14 +185,12 @@ fn check_member(
 /// Reports that this node is not in the Raft group. `None` otherwise, and for a node that does not
 /// trust its data, which `report_group_problem` reports.
 fn check_group(language: Language, group: &Status) -> Option<Finding> {
-    // `part` is the state of this node in the Raft group.
     let advice = match group.part {
-        "member" => return None,
-        "broken" if group.problems.iter().any(GroupProblem::stops_serving) => return None,
-        "broken" => phrase!(language, "if-disk-full-or"),
-        "removed" => phrase!(language, "node-removed-cluster-stop"),
-        // "waiting": the node has not joined a group yet.
-        _ => phrase!(language, "first-start-all-nodes"),
+        RaftPart::Member => return None,
+        RaftPart::Broken if group.problems.iter().any(GroupProblem::stops_serving) => return None,
+        RaftPart::Broken => phrase!(language, "if-disk-full-or"),
+        RaftPart::Removed => phrase!(language, "node-removed-cluster-stop"),
+        RaftPart::Waiting => phrase!(language, "first-start-all-nodes"),
     };
     let why = &group.why;
     let problem = phrase!(language, "node-outside-group", why);
@@ -1011,7 +1009,7 @@ mod tests {
         );
 
         let waiting = Status {
-            part: "waiting",
+            part: RaftPart::Waiting,
             why: "n3 is missing".into(),
             ..Status::default()
         };

@@ -392,7 +392,7 @@ mod tests {
             ..MemberStatus::default()
         };
         let status = Status {
-            part: "member",
+            part: roster_model::RaftPart::Member,
             member: Some(member),
             ..Status::default()
         };

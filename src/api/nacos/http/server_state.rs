@@ -1,7 +1,6 @@
 //! State, liveness and readiness of the server, and texts for the console.
 
 use roster_auth::AuthMode;
-use roster_cluster::raft::GroupProblem;
 use roster_engine::serving::Clients;
 use roster_schema::HealthState;
 use serde_json::{Value, json};
@@ -175,7 +174,7 @@ fn readiness(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
         .problems
         .iter()
         .find(|problem| problem.stops_serving())
-        .map(GroupProblem::kind);
+        .map(|problem| problem.kind().name());
     let has_failed = call.api.own_health() == HealthState::StoreFailed;
     let cause = cause.or(has_failed.then_some("store_failed"));
     let hint = cause

@@ -14,17 +14,19 @@ use prost::Message;
 use roster_engine::state_machine::Pair;
 use roster_wire::{
     compress::{compress, decompress},
+    peer::MessageError,
     proto::raft as proto,
+    raft::DecodeError,
 };
 
 use crate::raft::{
-    applied::AppliedState,
-    codec::{decode_log_id, decode_meta, encode_log_id, encode_meta},
+    state::applied::AppliedState,
     store::{
         StoreError,
         disk::{self, Disk, Tree},
         record,
     },
+    transport::codec::{decode_log_id, decode_meta, encode_log_id, encode_meta},
     types::{LogId, SnapshotMeta},
 };
 
@@ -75,7 +77,9 @@ impl AppliedStore {
         let disk = &*self.disk;
         let mut failed = None;
         record::for_each(disk, Tree::State, &step_key(0), None, &mut |_, step| {
-            failed = apply_step(applied, &step).err();
+            failed = apply_step(applied, &step)
+                .err()
+                .map(|error| error.to_string());
             if failed.is_some() {
                 ControlFlow::Break(())
             } else {
@@ -159,14 +163,31 @@ impl AppliedStore {
     }
 }
 
+/// What is wrong with a stored step.
+#[derive(Debug, thiserror::Error)]
+enum StepError {
+    #[error("stored changes cannot be decompressed")]
+    Compression,
+    #[error(transparent)]
+    Encoding(#[from] prost::DecodeError),
+    #[error(transparent)]
+    Metadata(#[from] MessageError),
+    #[error(transparent)]
+    Change(#[from] DecodeError),
+    #[error(
+        "the applied state ends with entry {}, but the next stored changes begin after entry {after}",
+        last.map_or("nothing".to_owned(), |last| last.to_string())
+    )]
+    Gap { last: Option<LogId>, after: LogId },
+}
+
 /// Decodes a stored batch of changes, and applies it to `applied`. It may overlap with what is
 /// applied already. Fails if it is damaged, or if there is a gap before it.
-fn apply_step(applied: &mut AppliedState, compressed: &[u8]) -> Result<(), String> {
+fn apply_step(applied: &mut AppliedState, compressed: &[u8]) -> Result<(), StepError> {
     // No limit: the checksum was right, and one batch of entries can make a step of any length.
-    let encoded =
-        decompress(compressed, usize::MAX).ok_or("stored changes cannot be decompressed")?;
-    let step = proto::Step::decode(Bytes::from(encoded)).map_err(|error| error.to_string())?;
-    let meta = decode_meta(step.meta).map_err(|error| error.to_string())?;
+    let encoded = decompress(compressed, usize::MAX).ok_or(StepError::Compression)?;
+    let step = proto::Step::decode(Bytes::from(encoded))?;
+    let meta = decode_meta(step.meta)?;
 
     // The step must not begin beyond the applied state. `None`, the empty state, is less than any
     // log id.
@@ -174,18 +195,13 @@ fn apply_step(applied: &mut AppliedState, compressed: &[u8]) -> Result<(), Strin
     if let Some(after) = step.after.map(decode_log_id)
         && Some(after) > last
     {
-        let last = last.map_or("nothing".to_owned(), |last| last.to_string());
-        return Err(format!(
-            "the applied state ends with entry {last}, but the next stored changes begin after \
-             entry {after}"
-        ));
+        return Err(StepError::Gap { last, after });
     }
 
     for change in step.changes {
         applied
             .state
-            .restore(&change.key, change.value.as_deref())
-            .map_err(|error| error.to_string())?;
+            .restore(&change.key, change.value.as_deref())?;
     }
     applied.meta = meta;
     Ok(())

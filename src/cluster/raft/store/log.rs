@@ -31,7 +31,6 @@ use tokio::{
 };
 
 use crate::raft::{
-    codec::encode_vote,
     store::{
         StoreError,
         disk::{Disk, Tree, barrier, barrier_then},
@@ -40,6 +39,7 @@ use crate::raft::{
         record, runs,
         sync_latency::{PendingSync, SyncLatency},
     },
+    transport::codec::encode_vote,
     types::{Entry, LogId, TypeConfig, Vote},
 };
 

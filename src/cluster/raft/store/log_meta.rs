@@ -8,13 +8,13 @@ use prost::Message;
 use roster_wire::proto::raft as proto;
 
 use crate::raft::{
-    codec::{decode_log_id, decode_vote, encode_log_id, encode_vote},
     store::{
         StoreError,
         disk::{Disk, Tree},
         log_sizes::LogSizes,
         record, runs,
     },
+    transport::codec::{decode_log_id, decode_vote, encode_log_id, encode_vote},
     types::{LogId, Vote},
 };
 

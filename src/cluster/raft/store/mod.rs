@@ -58,14 +58,14 @@ pub use self::{
     snapshot_file::write as encode_snapshot,
     snapshots::{IncomingSnapshot, SnapshotData, Snapshots, read_snapshot, snapshot_key},
 };
-pub use crate::raft::{
+pub use crate::raft::state::{
     applied::{AppliedState, SharedAppliedState},
     state_machine::{ChangeListener, StateMachine},
 };
 use crate::{
     encryption::{EncryptionKey, KeyRing},
     raft::{
-        applied::{DecodedEntry, Effects},
+        state::applied::{DecodedEntry, Effects},
         store::{
             disk::{Disk, Tree},
             encrypted_disk::EncryptedDisk,

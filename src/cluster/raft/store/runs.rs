@@ -12,12 +12,12 @@ use prost::Message;
 use roster_wire::proto::raft as proto;
 
 use crate::raft::{
-    codec::{decode_entry, encode_entry},
     store::{
         StoreError,
         disk::{Disk, DiskWrite, Tree},
         record,
     },
+    transport::codec::{decode_entry, encode_entry},
     types::Entry,
 };
 

@@ -18,9 +18,10 @@ use roster_wire::proto::raft as proto;
 
 use crate::encryption::{KeyRing, VALUE_MAGIC};
 use crate::raft::{
-    applied::{AppliedState, DecodedEntry, Effects},
-    checkpoint::exclude_each_other,
-    codec::decode_entry,
+    state::{
+        applied::{AppliedState, DecodedEntry, Effects},
+        checkpoint::exclude_each_other,
+    },
     store::{
         database::{self, SNAPSHOTS_NAME},
         encrypted_disk::log_value,
@@ -29,6 +30,7 @@ use crate::raft::{
         rewrite::stored_key,
         snapshot_key, snapshots,
     },
+    transport::codec::decode_entry,
     types::Entry,
 };
 

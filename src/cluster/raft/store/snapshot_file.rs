@@ -20,8 +20,8 @@ use roster_wire::{
 };
 
 use crate::raft::{
-    codec::{decode_meta, encode_meta},
     store::{StoreError, record::FORMAT},
+    transport::codec::{decode_meta, encode_meta},
     types::SnapshotMeta,
 };
 
@@ -105,7 +105,7 @@ fn decode(
     previous: &State,
 ) -> Result<(State, SnapshotMeta), Box<dyn Error>> {
     // The last four bytes are the checksum.
-    let left = size.checked_sub(4).ok_or("it is cut off")?;
+    let left = size.checked_sub(4).ok_or(FrameError::Truncated)?;
     let mut input = FrameReader {
         input,
         crc: crc32fast::Hasher::new(),
@@ -178,6 +178,21 @@ impl<T: Write> Write for ChecksumWriter<T> {
     }
 }
 
+/// What is wrong with the frames or the checksum of a snapshot.
+#[derive(Debug, thiserror::Error)]
+enum FrameError {
+    #[error("it is cut off")]
+    Truncated,
+    #[error("it cannot be read: {0}")]
+    Io(#[from] io::Error),
+    #[error("one of its messages claims to have {0} bytes")]
+    Length(u64),
+    #[error("there are {0} bytes too many")]
+    TrailingBytes(u64),
+    #[error("its checksum is wrong")]
+    Checksum,
+}
+
 /// Reads the messages of a snapshot and the checksum at the end.
 struct FrameReader<T> {
     input: T,
@@ -187,19 +202,17 @@ struct FrameReader<T> {
 
 impl<T: Read> FrameReader<T> {
     /// Fills `bytes` from the snapshot, and adds them to the running checksum.
-    fn take(&mut self, bytes: &mut [u8]) -> Result<(), String> {
+    fn take(&mut self, bytes: &mut [u8]) -> Result<(), FrameError> {
         self.left = self
             .left
             .checked_sub(bytes.len() as u64)
-            .ok_or("it is cut off")?;
-        self.input
-            .read_exact(bytes)
-            .map_err(|error| format!("it cannot be read: {error}"))?;
+            .ok_or(FrameError::Truncated)?;
+        self.input.read_exact(bytes)?;
         self.crc.update(bytes);
         Ok(())
     }
 
-    fn byte(&mut self) -> Result<u8, String> {
+    fn byte(&mut self) -> Result<u8, FrameError> {
         let mut byte = [0];
         self.take(&mut byte)?;
         Ok(byte[0])
@@ -207,7 +220,7 @@ impl<T: Read> FrameReader<T> {
 
     /// Reads one message or block, which follows its length as a varint. Refuses an implausible
     /// length before allocating.
-    fn frame(&mut self) -> Result<Vec<u8>, String> {
+    fn frame(&mut self) -> Result<Vec<u8>, FrameError> {
         let mut length = 0u64;
         for shift in (0..35).step_by(7) {
             let byte = self.byte()?;
@@ -217,7 +230,7 @@ impl<T: Read> FrameReader<T> {
             }
         }
         if length > self.left.min(LONGEST as u64) {
-            return Err(format!("one of its messages claims to have {length} bytes"));
+            return Err(FrameError::Length(length));
         }
         let mut bytes = vec![0; usize::try_from(length).expect("was compared")];
         self.take(&mut bytes)?;
@@ -225,18 +238,16 @@ impl<T: Read> FrameReader<T> {
     }
 
     /// Checks that all content was read, and that the checksum at the end matches it.
-    fn finish(mut self) -> Result<(), String> {
+    fn finish(mut self) -> Result<(), FrameError> {
         if self.left != 0 {
-            return Err(format!("there are {} bytes too many", self.left));
+            return Err(FrameError::TrailingBytes(self.left));
         }
         let mut sum = [0; 4];
-        self.input
-            .read_exact(&mut sum)
-            .map_err(|error| format!("it cannot be read: {error}"))?;
+        self.input.read_exact(&mut sum)?;
         if u32::from_be_bytes(sum) == self.crc.finalize() {
             Ok(())
         } else {
-            Err("its checksum is wrong".into())
+            Err(FrameError::Checksum)
         }
     }
 }

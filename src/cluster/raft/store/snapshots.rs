@@ -27,8 +27,8 @@ use roster_runtime::durable;
 
 use crate::encryption::{EncryptionKey, FileCipher, FileEncryptor, KeyId, KeyRing};
 use crate::raft::{
-    applied::AppliedState,
     blocking::off_thread,
+    state::applied::AppliedState,
     store::{StoreError, files, snapshot_file},
     types::{LogId, SnapshotMeta},
 };

@@ -6,7 +6,7 @@
 
 use stateright::{Checker, Model, Property};
 
-use crate::raft::formation::{
+use crate::raft::members::formation::{
     Caller, Decision, EmptyNode, GroupFacts, Outsider, SeedState, may_act_as_member, must_yield,
     successor_id,
 };

@@ -14,8 +14,8 @@ use roster_engine::state_machine::State;
 use roster_model::{ClusterVersion, Proposal, ProposalId};
 
 use crate::raft::{
-    identity::{IdentityFile, MemberIdentityError},
-    offline::{OfflineError, recover, restore},
+    backups::offline::{OfflineError, recover, restore},
+    members::identity::{IdentityFile, MemberIdentityError},
     store::Store,
     types::SnapshotMeta,
 };

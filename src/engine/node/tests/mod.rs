@@ -26,6 +26,7 @@ mod probes;
 mod regressions;
 mod replaced;
 mod selector;
+mod serving;
 mod standalone;
 mod steps;
 mod suspicion;

@@ -8,7 +8,7 @@ use roster_wire::proto;
 
 use super::suite::{entries, entry, long};
 use crate::raft::store::{memory::MemoryDisk, *};
-use crate::raft::{codec::encode_entry, types::Entry};
+use crate::raft::{transport::codec::encode_entry, types::Entry};
 
 fn read(disk: &MemoryDisk, from: u64, before: u64) -> Vec<Entry> {
     let mut all = Vec::new();

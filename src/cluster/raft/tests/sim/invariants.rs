@@ -11,10 +11,7 @@ use roster_model::ClusterVersion;
 use super::{machine::Machine, trace::Trace};
 use roster_engine::serving::Fence;
 
-use crate::raft::{
-    GroupProblem,
-    group::{Participation, RunningRaft},
-};
+use crate::raft::{GroupProblem, error::NotRunning, group::RunningRaft};
 
 /// What is visible of a node at one moment.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -67,25 +64,12 @@ fn observe(machine: &Machine) -> NodeState {
         incarnation: machine.incarnations,
         ..NodeState::default()
     };
-    match group.participation() {
-        Participation::Starting => NodeState {
-            part: "starting",
-            ..seen
-        },
-        Participation::Waiting(_) => NodeState {
-            part: "waiting",
-            ..seen
-        },
-        Participation::Broken(_) => NodeState {
-            part: "broken",
-            ..seen
-        },
-        Participation::Removed => NodeState {
-            part: "removed",
-            ..seen
-        },
-        Participation::Running(running) => observe_member(&running, machine.incarnations),
-    }
+    let part = match group.running() {
+        Ok(running) => return observe_member(&running, machine.incarnations),
+        Err(NotRunning::Starting) => "starting",
+        Err(cause) => cause.part().into(),
+    };
+    NodeState { part, ..seen }
 }
 
 fn observe_member(running: &RunningRaft, incarnation: u64) -> NodeState {

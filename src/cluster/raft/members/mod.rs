@@ -1,0 +1,11 @@
+//! Who is in the group: founding it, joining it, and changing its members.
+//!
+//! `formation.rs` has the rules, and `bootstrap.rs` shows how a node becomes a member.
+
+pub(super) mod bootstrap;
+pub(super) mod eviction;
+pub(super) mod fast_election;
+pub(super) mod formation;
+pub(super) mod identity;
+pub(super) mod membership;
+pub(super) mod outsiders;

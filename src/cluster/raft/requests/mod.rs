@@ -1,0 +1,9 @@
+//! Proposals and strong reads, from the node that gets them to the leader and back.
+//!
+//! Start with `propose.rs`. `outbox.rs` sends the proposals to the leader in batches.
+
+pub(super) mod expiry;
+pub(super) mod outbox;
+pub(super) mod proposal_ids;
+pub(super) mod propose;
+pub(super) mod read_batch;

@@ -1,0 +1,6 @@
+//! The gRPC service between the members: its client, its server and its encodings.
+
+pub(super) mod client_pool;
+pub(super) mod codec;
+pub(super) mod network;
+pub(super) mod service;
