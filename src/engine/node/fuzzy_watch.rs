@@ -1,6 +1,6 @@
 //! Fuzzy watch: clients watch which services or configs match a pattern.
 
-use roster_model::{ClientId, Now};
+use roster_model::{ClientId, Now, Tick};
 
 use crate::{
     node::{Node, Output, Reply},
@@ -30,20 +30,25 @@ impl Node {
         Reply::Acked(delay)
     }
 
+    /// When fuzzy watch notifications are due next. They wait while this node is getting its data.
+    pub(super) fn fuzzy_updates_due(&self) -> Option<Tick> {
+        if self.policy.is_waiting() {
+            return None;
+        }
+        self.fuzzy_watches.next_due()
+    }
+
     /// Appends one batch of the due fuzzy watch notifications to `out`. They tell clients which
     /// services or configs matching their patterns exist, have appeared or have disappeared.
     pub(super) fn push_fuzzy_updates(&mut self, now: Now, out: &mut Vec<Output>) {
-        if self
-            .fuzzy_watches
-            .next_due()
-            .is_some_and(|due| due <= now.tick)
-        {
+        if self.fuzzy_updates_due().is_some_and(|due| due <= now.tick) {
             let rules = self.reader.access();
             let configs = self.reader.configs();
             let watched = WatchedSource {
                 registry: &self.registry,
                 configs: &configs,
                 rules: &rules,
+                policy: &self.policy,
             };
             self.fuzzy_watches
                 .poll(now.tick, watched, || self.push.take_number(), out);

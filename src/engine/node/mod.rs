@@ -484,7 +484,7 @@ impl Node {
             self.push.next_due(),
             self.probes.next_due(),
             self.status_sync.next_due(),
-            self.fuzzy_watches.next_due(),
+            self.fuzzy_updates_due(),
             self.proxy_outages.next_due(),
             self.cluster_due(),
         ];

@@ -21,6 +21,7 @@ use crate::{
         name_log::NameLog,
     },
     registry::{ClientNo, Registry},
+    serving::ServingPolicy,
     task::{DelayedTasks, steps},
 };
 
@@ -65,6 +66,8 @@ pub(crate) struct WatchedSource<'a> {
     pub configs: &'a Configs,
     /// What users may read.
     pub rules: &'a AccessRules,
+    /// Whether this node may say that a name is gone.
+    pub policy: &'a ServingPolicy,
 }
 
 impl WatchedSource<'_> {
@@ -78,8 +81,19 @@ impl WatchedSource<'_> {
             WatchedName::Config(key) if self.configs.get(key, "").is_some() => {
                 ClientKnowledge::Exists
             }
-            _ => ClientKnowledge::Absent,
+            _ if self.knows_absence(name) => ClientKnowledge::Absent,
+            _ => ClientKnowledge::Unknown,
         }
+    }
+
+    /// Whether the serving policy lets this node say that a name which it lacks is gone.
+    fn knows_absence(&self, name: &WatchedName) -> bool {
+        if let WatchedName::Service(key) = name
+            && let Some((_, view)) = self.registry.views().listed(key)
+        {
+            return self.policy.may_stream(&view);
+        }
+        self.policy.check_complete().is_ok() && self.policy.check_empty_list().is_ok()
     }
 }
 

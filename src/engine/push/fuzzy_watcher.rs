@@ -25,6 +25,9 @@ pub(super) enum ClientKnowledge {
     Absent,
     /// The user may not read the name.
     Hidden,
+    /// This node lacks the name, but may only have missed it. The client keeps what it has, and
+    /// asks again every 3 minutes.
+    Unknown,
 }
 
 /// A client with fuzzy watches.
@@ -157,7 +160,11 @@ impl FuzzyWatcher {
             // Retries, and names that the client must drop. It may have these names already, so a
             // hidden one is reported as absent instead of being skipped.
             if let Some(name) = self.queued_changes.pop_first() {
-                let exists = knowledge_of(&name) == ClientKnowledge::Exists;
+                let exists = match knowledge_of(&name) {
+                    ClientKnowledge::Exists => true,
+                    ClientKnowledge::Absent | ClientKnowledge::Hidden => false,
+                    ClientKnowledge::Unknown => continue,
+                };
                 return Some(FuzzyUpdate::Changed { name, exists });
             }
 
@@ -171,7 +178,7 @@ impl FuzzyWatcher {
                 let exists = match knowledge_of(name) {
                     ClientKnowledge::Exists => true,
                     ClientKnowledge::Absent => false,
-                    ClientKnowledge::Hidden => continue,
+                    ClientKnowledge::Hidden | ClientKnowledge::Unknown => continue,
                 };
                 let name = name.clone();
                 return Some(FuzzyUpdate::Changed { name, exists });

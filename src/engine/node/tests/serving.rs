@@ -1,12 +1,13 @@
 //! What follows from the serving policy in a cluster: which clients move, which pushes are
 //! withheld, and who works for an origin. `src/engine/serving.rs` tests the policy itself.
 
-use roster_model::{Attributes, CloseReason, HealthReport};
+use roster_model::{Attributes, CloseReason, HealthReport, NamePattern, ResourceKind};
 use roster_wire::Compression;
 use strum::VariantArray;
 
 use super::{nodes::*, *};
 use crate::{
+    acl::Visibility,
     membership::ALONE_MILLIS,
     serving::{DataState, Fence},
     test_support::{data_state, fenced},
@@ -164,6 +165,30 @@ fn a_service_that_times_out_in_a_cut_stays_listed_and_is_pushed_only_after_it() 
 
     nodes.pass(SETTINGS.registry.empty_service_expiry);
     assert_eq!(nodes.stats(0).size.services, 0);
+}
+
+#[test]
+fn a_fuzzy_watch_hears_of_a_deregistration_in_a_cut_but_not_of_a_timeout() {
+    let mut nodes = healthy_cluster();
+    nodes.handle(0, Input::Connect("watcher".into(), Attributes::default()));
+    let watch = Input::FuzzyWatch {
+        client: "watcher".into(),
+        pattern: Arc::new(NamePattern::new(ResourceKind::Services, "public>>*>>*")),
+        visibility: Visibility::Everything,
+        initial: false,
+    };
+    nodes.handle(0, watch);
+    nodes.publish(0, "local", "local", 1);
+    nodes.publish(1, "remote", "remote", 2);
+    assert_eq!(pushes_within(&mut nodes, 2_000), 2);
+
+    cut_off(&mut nodes);
+    assert_eq!(pushes_within(&mut nodes, ALONE_MILLIS + 10_000), 0);
+    assert_eq!(nodes.count(0, "remote"), 0);
+
+    let deregister = Input::write("local".into(), key("local"), WriteOperation::Deregister);
+    nodes.handle(0, deregister);
+    assert_eq!(pushes_within(&mut nodes, 2_000), 1);
 }
 
 #[test]
