@@ -122,15 +122,20 @@ pub fn overdue_after_connection(
     let has_restarted = oracle.began[owner] >= end;
     let was_paused = connection.closed_in_pause.is_some();
     let is_node_lost = connection.close_reason.is_none();
-    let missed_member =
-        (0..world.hosts.len()).any(|other| other != owner && oracle.had_trouble(host, other, end));
+    // The next process of the owner is a member like any other.
+    let missed_next_owner = has_restarted && oracle.trouble_from(host, owner) > oracle.began[owner];
+    let missed_member = missed_next_owner
+        || (0..world.hosts.len())
+            .any(|other| other != owner && oracle.had_trouble(host, other, end));
     let missed_owner = oracle.had_trouble(host, owner, end);
     let has_other_fault = has_other_fault(world, host, owner, end);
     let missed_close = !is_node_lost
         && missed_owner
         && (!was_paused || has_restarted || oracle.well(owner, owner, now).is_none());
-    let is_unconfirmed =
-        oracle.trouble(host, owner, now).is_some() && !oracle.has_majority(host, end);
+    // A majority that returns after the owner has restarted no longer misses it.
+    let lacks_witnesses = !oracle.has_majority(host, end)
+        || (has_restarted && oracle.was_cut_off(host, oracle.began[owner]));
+    let is_unconfirmed = oracle.trouble(host, owner, now).is_some() && lacks_witnesses;
     let kind = world.clients[connection.client].kind;
     let may_have_moved = connection.close_reason == Some(CloseReason::Moved) || was_paused;
     let last_cut = now.saturating_sub(WorstCase::CutEnded.bound(kind));
@@ -148,6 +153,8 @@ pub fn overdue_after_connection(
 
     let is_excused = world.try_excuses(&[
         (Excuse::LostMessages, world.plan.wild && before(hold.until)),
+        // An owner that was paused is itself missed, until it is in sync with the others again.
+        (Excuse::LeaseExtended, was_paused && before(end + RECOVERY)),
         (
             Excuse::LeaseExtended,
             missed_member && before(hold.until.min(recovered) + hold.length),
