@@ -237,7 +237,7 @@ fn describe_member(identity: MemberIdentity, store: &Store, end: LogId) -> Strin
 
 /// Appends after the log entry `end` a membership with only this node, at `address`, and gives the
 /// group a new id.
-async fn found_new_group(
+pub(crate) async fn found_new_group(
     dir: &Path,
     store: &Store,
     identity: MemberIdentity,

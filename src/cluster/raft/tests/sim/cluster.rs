@@ -9,6 +9,7 @@ use std::{
 
 use compact_str::CompactString;
 use parking_lot::Mutex;
+use roster_engine::serving::Fence;
 use roster_engine_test_support::{Chance, is_thorough};
 use tokio::sync::oneshot;
 use turmoil::{Builder, Sim};
@@ -19,6 +20,7 @@ use super::{
     requests::{Answer, Call, Request},
     trace::Trace,
 };
+use crate::raft::store::AppliedState;
 
 /// Time passes in ticks. Messages arrive only between ticks, and each tick costs real time.
 pub(super) const FINE_TICK: Duration = Duration::from_millis(1);
@@ -143,6 +145,15 @@ impl Cluster {
         }
     }
 
+    /// Lets time pass, and panics unless a condition holds all the while.
+    pub(super) fn throughout(&mut self, what: &str, time: Duration, holds: impl Fn(&Self) -> bool) {
+        let end = self.sim.elapsed() + time;
+        while self.sim.elapsed() < end {
+            self.step();
+            assert!(holds(self), "not for {time:?}: {what}; {:#?}", self.seen);
+        }
+    }
+
     /// Lets time pass until a condition holds, and returns how long that took. Panics after
     /// `bound`.
     pub(super) fn until(
@@ -193,6 +204,18 @@ impl Cluster {
         }
     }
 
+    /// The state that a running node shows.
+    pub(super) fn applied_state(&self, node: usize) -> AppliedState {
+        let group = self.machines[node].lock().group.upgrade();
+        let applied = group.expect("the node runs").applied();
+        applied.expect("the node has read its store").current()
+    }
+
+    /// Tells the invariants that a node gets a cause for this fence.
+    pub(super) fn expect_fence(&self, node: usize, fence: Fence) {
+        self.machines[node].lock().expected_fences.insert(fence);
+    }
+
     pub(super) fn others(&self, node: usize) -> Vec<usize> {
         (0..self.machines.len())
             .filter(|other| *other != node)
@@ -232,11 +255,17 @@ impl Cluster {
         self.sim.bounce(self.name(node));
     }
 
+    /// Starts the process of a node, and removes all its partitions.
     pub(super) fn start(&mut self, node: usize) {
+        self.mend(&[node], &self.others(node));
+        self.start_process(node);
+    }
+
+    /// Starts the process of a node, and leaves the network as it is.
+    pub(super) fn start_process(&mut self, node: usize) {
         self.machines[node].lock().is_vacant = false;
         let name = self.name(node);
         self.trace.note(&format!("{name} is started again"));
-        self.mend(&[node], &self.others(node));
         self.sim.bounce(name.as_str());
     }
 

@@ -1,6 +1,9 @@
-//! The faults. Each one ends, and the cluster must recover before the next.
+//! Single faults, each with its own promises. The cluster must recover before the next one.
+//! `overlaps.rs` has faults that happen together.
 
 use std::time::Duration;
+
+use roster_engine::serving::Fence;
 
 use super::{
     cluster::Cluster,
@@ -20,7 +23,7 @@ const TRANSFERRED: Duration = Duration::from_millis(1_000);
 /// Number of power cuts in a row. Each can only lose what was written in the last milliseconds.
 const POWER_CUTS: usize = 2;
 /// How long a node may take to become a voter.
-const JOINED: Duration = Duration::from_secs(40);
+pub(super) const JOINED: Duration = Duration::from_secs(40);
 
 /// Injects a fault and repairs it. It gets the leader and a random member.
 pub(super) type Fault = fn(&mut Run, usize, usize);
@@ -55,7 +58,7 @@ impl Run {
         self.cluster.trace.note(&format!("whole after {took:?}"));
     }
 
-    fn time(&mut self, low: u64, high: u64) -> Duration {
+    pub(super) fn time(&mut self, low: u64, high: u64) -> Duration {
         Duration::from_millis(self.cluster.chance.within(low, high))
     }
 
@@ -80,7 +83,7 @@ impl Run {
     }
 
     /// Ends the process of a node, more often than not by a power cut.
-    fn crash(&mut self, node: usize) {
+    pub(super) fn crash(&mut self, node: usize) {
         if self.cluster.chance.percent(70) {
             self.cluster.cut_power(node);
         } else {
@@ -300,6 +303,7 @@ impl Run {
             any
         };
         let address = address(&self.cluster.name(node)).to_string();
+        self.cluster.expect_fence(node, Fence::Removed);
         self.change(&MemberChange::Remove(address));
         self.gone.push(node);
         self.cluster

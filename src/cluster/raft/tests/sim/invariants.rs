@@ -1,17 +1,20 @@
-//! What must hold at every moment: nodes that applied the same entries have the same state, and
-//! neither the applied index nor the term of a running node goes back.
+//! What must hold at every moment:
+//! - Nodes that applied the same entries have the same state.
+//! - Neither the applied index nor the term of a running node goes back.
+//! - No node is fenced without a cause, and its serving policy follows from its facts.
+//! - A node that serves has what was committed before it got its directory. A current one also has
+//!   what was committed before its start.
 //!
 //! There may be several leaders in one term: openraft orders leaders by term and then by node id.
 
 use std::collections::BTreeMap;
 
 use openraft::ServerState;
-use roster_model::ClusterVersion;
+use roster_engine::serving::{Access, DataState, Fence, RaftFacts, ServingPolicy};
+use roster_model::{ClusterVersion, StoreState};
 
 use super::{machine::Machine, trace::Trace};
-use roster_engine::serving::Fence;
-
-use crate::raft::{GroupProblem, error::NotRunning, group::RunningRaft};
+use crate::raft::{error::NotRunning, group::RunningRaft};
 
 /// What is visible of a node at one moment.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -35,6 +38,13 @@ pub(super) struct NodeState {
     pub(super) voters: usize,
     /// Index of the last log entry.
     pub(super) last: u64,
+    /// None while the node is down.
+    pub(super) data: Option<DataState>,
+    pub(super) fences: Vec<Fence>,
+    /// Whether its policy lets it answer from persistent data.
+    pub(super) serves: bool,
+    /// Index of the last entry that readers see, even if Raft does not run.
+    pub(super) shown: u64,
 }
 
 /// Remembers what was seen so far, and compares it.
@@ -42,6 +52,22 @@ pub(super) struct Invariants {
     trace: Trace,
     seen: Vec<NodeState>,
     hashes: BTreeMap<u64, (u64, String)>,
+    obligations: BTreeMap<usize, Obligations>,
+}
+
+/// What a machine owes, because of what it and the others have shown earlier.
+#[derive(Default)]
+struct Obligations {
+    disk_id: u128,
+    incarnation: u64,
+    /// The highest index that any node had applied when this machine was last checked.
+    committed: u64,
+    /// The same when it got its directory.
+    committed_before_directory: u64,
+    /// The same when its process started.
+    committed_before_start: u64,
+    /// Whether it has served persistent data from this directory.
+    has_served: bool,
 }
 
 fn observe(machine: &Machine) -> NodeState {
@@ -51,31 +77,106 @@ fn observe(machine: &Machine) -> NodeState {
             ..NodeState::default()
         };
     };
-    let fences = group.diagnosis.facts().fences;
-    let is_alarmed = fences
-        .keys()
-        .any(|fence| !matches!(fence, Fence::Removed | Fence::Unreadable));
-    assert!(
-        !is_alarmed,
-        "{} distrusts its data, although all disks keep their promises",
-        machine.name
-    );
-    let seen = NodeState {
+
+    let (facts, policy) = (group.diagnosis.facts(), group.runtime.policy());
+    check_fences(machine, &facts);
+    check_policy(&machine.name, &facts, &policy);
+
+    let in_raft = match group.running() {
+        Ok(running) => observe_member(&running),
+        Err(NotRunning::Starting) => NodeState {
+            part: "starting",
+            ..NodeState::default()
+        },
+        Err(cause) => NodeState {
+            part: cause.part().into(),
+            ..NodeState::default()
+        },
+    };
+    NodeState {
         incarnation: machine.incarnations,
-        ..NodeState::default()
-    };
-    let part = match group.running() {
-        Ok(running) => return observe_member(&running, machine.incarnations),
-        Err(NotRunning::Starting) => "starting",
-        Err(cause) => cause.part().into(),
-    };
-    NodeState { part, ..seen }
+        data: Some(facts.data),
+        fences: facts.fences.into_keys().collect(),
+        serves: policy.persistent.is_served(),
+        shown: group.applied().map_or(0, |shared| shared.current().index()),
+        ..in_raft
+    }
 }
 
-fn observe_member(running: &RunningRaft, incarnation: u64) -> NodeState {
+/// Panics at a fence without a cause.
+fn check_fences(machine: &Machine, facts: &RaftFacts) {
+    for (fence, why) in &facts.fences {
+        let has_cause = match fence {
+            Fence::Unreadable => facts.store != StoreState::Writable,
+            _ => machine.expected_fences.contains(fence),
+        };
+        assert!(
+            has_cause,
+            "false alarm at {}: {fence:?}: {why}",
+            machine.name
+        );
+    }
+}
+
+/// Panics unless the policy that requests see follows from what the group has found.
+fn check_policy(name: &str, facts: &RaftFacts, policy: &ServingPolicy) {
+    let has_data = matches!(facts.data, DataState::Stale | DataState::Current);
+    let agrees = match &policy.persistent {
+        Access::Serve => has_data && facts.fences.is_empty(),
+        Access::Wait => !has_data && facts.fences.is_empty(),
+        Access::Refuse(_) => !facts.fences.is_empty(),
+    };
+    assert!(agrees, "{name} has {facts:?}, but {policy:?}");
+
+    let is_outside = facts.fences.keys().any(|fence| fence.is_outside());
+    if is_outside || facts.data == DataState::Missing {
+        let is_closed = !policy.is_ready
+            && !policy.ephemeral.is_served()
+            && policy.check_new_client().is_err()
+            && policy.check_write().is_err();
+        assert!(is_closed, "{name} has {facts:?}, but {policy:?}");
+    }
+}
+
+impl Obligations {
+    /// Panics if a node claims more data than it has, or denies data that it has served.
+    /// `committed` is the highest index that any node has applied.
+    fn check(&mut self, machine: &Machine, seen: &NodeState, committed: u64) {
+        // What was applied since the last check may be from after the start.
+        let earlier = std::mem::replace(&mut self.committed, committed);
+        if self.disk_id != machine.disk_id() {
+            self.disk_id = machine.disk_id();
+            self.committed_before_directory = earlier;
+            self.has_served = false;
+        }
+        if self.incarnation != machine.incarnations {
+            self.incarnation = machine.incarnations;
+            self.committed_before_start = earlier;
+        }
+
+        let name = &machine.name;
+        let owed = match seen.data {
+            Some(DataState::Current) => self.committed_before_start,
+            Some(DataState::Stale) => self.committed_before_directory,
+            // A removed node has given up its identity, and so belongs to no cluster.
+            Some(DataState::Missing) if seen.fences.contains(&Fence::Removed) => 0,
+            Some(DataState::Missing) => {
+                assert!(
+                    !self.has_served,
+                    "{name} has served, and now misses its data"
+                );
+                0
+            }
+            Some(DataState::CatchingUp) | None => 0,
+        };
+        assert!(seen.shown >= owed, "{name} lacks entry {owed}: {seen:?}");
+        self.has_served |= seen.serves;
+    }
+}
+
+fn observe_member(running: &RunningRaft) -> NodeState {
     let (metrics, applied) = (running.metrics(), running.shared.current());
     NodeState {
-        incarnation,
         part: "member",
         id: running.identity.id,
         term: metrics.current_term,
@@ -97,6 +198,7 @@ fn observe_member(running: &RunningRaft, incarnation: u64) -> NodeState {
             .collect(),
         voters: metrics.membership_config.voter_ids().count(),
         last: metrics.last_log_index.unwrap_or_default(),
+        ..NodeState::default()
     }
 }
 
@@ -106,6 +208,7 @@ impl Invariants {
             trace,
             seen: Vec::new(),
             hashes: BTreeMap::new(),
+            obligations: BTreeMap::new(),
         }
     }
 
@@ -114,6 +217,14 @@ impl Invariants {
         self.seen
             .resize(self.seen.len().max(node + 1), NodeState::default());
         let (seen, name) = (observe(machine), &machine.name);
+
+        let committed = self.hashes.last_key_value().map_or(0, |(index, _)| *index);
+        let obligations = self.obligations.entry(node).or_insert_with(|| Obligations {
+            committed,
+            ..Obligations::default()
+        });
+        obligations.check(machine, &seen, committed);
+
         let before = std::mem::replace(&mut self.seen[node], seen.clone());
         if before == seen {
             return seen;
@@ -125,10 +236,13 @@ impl Invariants {
             leader,
             applied,
             hash,
+            data,
+            fences,
             ..
         } = &seen;
         self.trace.note(&format!(
-            "{name} {part} {id} T{term} follows {leader:?} shows {applied} {hash:016x}"
+            "{name} {part} {id} T{term} follows {leader:?} shows {applied} {hash:016x} \
+             {data:?} {fences:?}"
         ));
         if seen.part == "member"
             && before.part == "member"
@@ -148,7 +262,7 @@ impl Invariants {
                 seen.term
             );
         }
-        if seen.applied > 0 {
+        if seen.applied > 0 && !machine.has_own_history {
             let (known, who) = self
                 .hashes
                 .entry(seen.applied)

@@ -4,7 +4,9 @@
 //! cluster port and the group itself. The directory is a real one. The store is in memory.
 
 use std::{
-    path::PathBuf,
+    collections::BTreeSet,
+    fs,
+    path::{Path, PathBuf},
     sync::{
         Arc, Weak,
         atomic::{AtomicI64, Ordering::Relaxed},
@@ -14,7 +16,10 @@ use std::{
 
 use compact_str::CompactString;
 use parking_lot::Mutex;
-use roster_engine::node::{self, Input, Membership};
+use roster_engine::{
+    node::{self, Input, Membership},
+    serving::Fence,
+};
 use roster_model::{ClusterVersion, NodeId, Suffrage};
 use roster_runtime::{Clock, DataDir, Runtime, durable};
 use tempfile::TempDir;
@@ -28,8 +33,11 @@ use super::{
 use crate::{
     peer::{self, Peers},
     raft::{
-        Bootstrap, Group, RaftSettings,
-        store::memory::{InMemory, MemoryDisk},
+        Bootstrap, Group, RaftSettings, prepare_rejoin,
+        store::{
+            AppliedState, Medium, Store,
+            memory::{InMemory, MemoryDisk},
+        },
     },
 };
 
@@ -38,6 +46,8 @@ pub(super) const PORT: u16 = 8848;
 pub(super) const EPOCH: Duration = Duration::from_secs(1_800_000_000);
 /// Shorter than in the product, because simulated minutes take real time too.
 pub(super) const NON_VOTER_TIMEOUT: Duration = Duration::from_secs(15);
+/// What is added to the disk id of a machine when it gets an empty directory.
+const NEXT_DISK_ID: u128 = 1_000;
 /// Capacity of the queue of requests.
 const WAITING: usize = 64;
 
@@ -59,6 +69,16 @@ pub(super) struct Machine {
     /// Where callers send their requests. None while the node does not run.
     pub(super) requests: Option<mpsc::Sender<Call>>,
     pub(super) group: Weak<Group>,
+    /// The fences for which a test has given a cause. Any other is a false alarm.
+    pub(super) expected_fences: BTreeSet<Fence>,
+    /// Whether a test has given it another history than that of the other machines.
+    pub(super) has_own_history: bool,
+}
+
+/// A copy of all that a machine has stored.
+pub(super) struct DiskImage {
+    data: DataDirectory,
+    disk: MemoryDisk,
 }
 
 /// A directory with a fixed disk id. The product would draw a random one.
@@ -70,12 +90,35 @@ struct DataDirectory {
 impl DataDirectory {
     fn new(id: u128) -> Self {
         let dir = tempfile::tempdir().expect("a directory");
-        durable::replace(dir.path(), "disk", |file| {
-            let line = durable::seal(&format!("roster-raft-disk 1 {}", NodeId(id)));
+        let data = Self { dir, id };
+        data.write_id();
+        data
+    }
+
+    fn raft(&self) -> PathBuf {
+        DataDir::raft_in(self.dir.path())
+    }
+
+    fn write_id(&self) {
+        fs::create_dir(self.raft()).expect("is new");
+        durable::replace(&self.raft(), "disk", |file| {
+            let line = durable::seal(&format!("roster-raft-disk 1 {}", NodeId(self.id)));
             std::io::Write::write_all(file, line.as_bytes())
         })
         .expect("is written");
-        Self { dir, id }
+    }
+}
+
+fn copy_tree(from: &Path, to: &Path) {
+    for entry in fs::read_dir(from).expect("a directory") {
+        let entry = entry.expect("is readable");
+        let copy = to.join(entry.file_name());
+        if entry.path().is_dir() {
+            fs::create_dir(&copy).expect("is new");
+            copy_tree(&entry.path(), &copy);
+        } else {
+            fs::copy(entry.path(), copy).expect("is copied");
+        }
     }
 }
 
@@ -121,13 +164,77 @@ impl Machine {
             clock_off: Arc::default(),
             requests: None,
             group: Weak::new(),
+            expected_fences: BTreeSet::new(),
+            has_own_history: false,
         }
     }
 
     /// Empties the disk and the directory.
     pub(super) fn wipe(&mut self) {
-        self.data = DataDirectory::new(self.data.id + 1_000);
+        self.data = DataDirectory::new(self.data.id + NEXT_DISK_ID);
         self.disk = MemoryDisk::default();
+    }
+
+    /// Copies the disk and the directory of a stopped node.
+    pub(super) fn image(&self) -> DiskImage {
+        let dir = tempfile::tempdir().expect("a directory");
+        copy_tree(self.data.dir.path(), dir.path());
+        DiskImage {
+            data: DataDirectory {
+                dir,
+                id: self.data.id,
+            },
+            disk: self.disk.after_power_cut_with(usize::MAX),
+        }
+    }
+
+    /// Replaces the disk and the directory of a stopped node.
+    pub(super) fn restore(&mut self, image: DiskImage) {
+        (self.data, self.disk) = (image.data, image.disk);
+    }
+
+    /// Does what the server does before it starts a node that has found itself rolled back.
+    pub(super) fn prepare_rejoin(&mut self) {
+        let data = DataDir::open(self.data.dir.path()).expect("is usable");
+        let members = prepare_rejoin(&data).expect("the data is set aside");
+        self.seeds = members.expect("the node has marked its directory");
+        self.is_initial_member = false;
+
+        self.data.id += NEXT_DISK_ID;
+        self.data.write_id();
+        self.disk = MemoryDisk::default();
+    }
+
+    /// Changes the store of a stopped node. No simulated time passes.
+    pub(super) fn edit_store(&self, edit: impl AsyncFnOnce(&Store)) {
+        let runtime = tokio::runtime::Builder::new_current_thread()
+            .enable_time()
+            .start_paused(true)
+            .build()
+            .expect("a runtime");
+        runtime.block_on(async { edit(&self.medium().open().expect("is intact")).await });
+    }
+
+    /// Gives a stopped node a snapshot, from which it loads its state at the next start.
+    pub(super) fn write_snapshot(&self, AppliedState { state, meta }: AppliedState) {
+        self.edit_store(async |store| {
+            store
+                .snapshots()
+                .write(state, meta)
+                .await
+                .expect("is written");
+        });
+    }
+
+    fn medium(&self) -> InMemory {
+        InMemory {
+            disk: self.disk.clone(),
+            snapshots: self.dir().join("snapshots"),
+        }
+    }
+
+    pub(super) fn disk_id(&self) -> u128 {
+        self.data.id
     }
 
     fn settings(&self, seed: u64) -> RaftSettings {
@@ -144,7 +251,7 @@ impl Machine {
     }
 
     pub(super) fn dir(&self) -> PathBuf {
-        self.data.dir.path().to_owned()
+        self.data.raft()
     }
 }
 
@@ -193,10 +300,6 @@ fn begin(machine: &mut Machine, seed: u64) -> (Arc<Group>, Arc<Peers>) {
         ..peer::PeerSettings::default()
     };
     let peers = Peers::new(runtime.clone(), &settings).expect("are dialled");
-    let medium = InMemory {
-        disk: machine.disk.clone(),
-        snapshots: machine.dir().join("snapshots"),
-    };
     let bootstrap = Bootstrap {
         dir: machine.dir(),
         keys: crate::encryption::KeyRing::default(),
@@ -209,7 +312,7 @@ fn begin(machine: &mut Machine, seed: u64) -> (Arc<Group>, Arc<Peers>) {
         runtime,
         peers.clone(),
         calls,
-        Arc::new(medium),
+        Arc::new(machine.medium()),
         bootstrap,
         machine.settings(seed),
     );

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use roster_engine::serving::Fence;
 use roster_model::{ClusterVersion, Suffrage};
 
 use super::{
@@ -36,7 +37,7 @@ pub(super) fn add_non_voter(cluster: &mut Cluster) -> usize {
 
 /// Waits until `node` serves as a non-voter, and then checks for a while that nobody gives it a
 /// vote.
-fn assert_is_non_voter(cluster: &mut Cluster, node: usize, voters: usize) {
+pub(super) fn assert_is_non_voter(cluster: &mut Cluster, node: usize, voters: usize) {
     cluster.until("it serves as a non-voter", BOUND, |cluster| {
         let Some(group) = cluster.machines[node].lock().group.upgrade() else {
             return false;
@@ -157,7 +158,7 @@ fn an_empty_non_voter_at_the_address_of_a_dead_voter_gets_no_vote() {
     assert_ne!(cluster.seen[node].id, before);
 }
 
-fn wait_for_members(cluster: &mut Cluster, count: usize) -> Duration {
+pub(super) fn wait_for_members(cluster: &mut Cluster, count: usize) -> Duration {
     cluster.until("the leader has so many members", 3 * BOUND, |cluster| {
         cluster
             .leader()
@@ -204,6 +205,7 @@ fn a_new_leader_evicts_no_voter_and_an_operator_makes_an_eviction_final() {
     let leader = cluster.leader().expect("was elected");
     assert_eq!(cluster.seen[leader].voters, 3);
 
+    cluster.expect_fence(node, Fence::Removed);
     let removal = MemberChange::Remove(address(&cluster.name(node)).to_string());
     assert_eq!(change(&mut cluster, leader, removal), Answer::Done);
     cluster.start(node);

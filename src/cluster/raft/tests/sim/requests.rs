@@ -4,7 +4,6 @@
 use std::sync::Arc;
 
 use compact_str::CompactString;
-use roster_engine::registry::Selection;
 use roster_engine_test_support::Chance;
 use roster_model::{
     Address, Amended, AmendedMetadata, Amendment, CommittedKey, CommittedValue, Config, ConfigKey,

@@ -1,5 +1,5 @@
-//! One run of the simulation: nodes bootstrap a group, callers write and read, faults happen, and
-//! at the end all recorded answers are checked.
+//! One run of the simulation: nodes bootstrap a group, callers write and read, faults happen one
+//! by one and then together, and at the end all recorded answers are checked.
 
 use std::{
     sync::{Arc, atomic::Ordering::Relaxed},
@@ -17,7 +17,7 @@ use super::{
 
 /// How long bootstrapping the group may take.
 const BOOTSTRAPPED: Duration = Duration::from_secs(10);
-/// Number of faults in a run.
+/// Number of single faults in a run.
 const FAULTS: usize = 3;
 /// The longest time until the last callers are answered at the end.
 const WAITED: Duration = Duration::from_secs(6);
@@ -47,6 +47,7 @@ pub(super) fn run(seed: u64) {
         run.pause(100, 600);
         run.break_by(FAULT_KINDS[(seed as usize * FAULTS + number) % FAULT_KINDS.len()]);
     }
+    run.overlap_faults();
     run.end();
 }
 

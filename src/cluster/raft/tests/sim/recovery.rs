@@ -1,0 +1,127 @@
+//! What a node serves after a start if it finds no leader: nothing if it never had the data of its
+//! cluster, and otherwise what it has stored.
+
+use std::time::Duration;
+
+use roster_engine::serving::DataState;
+
+use super::{
+    cluster::Cluster,
+    non_voters::{add_non_voter, assert_is_non_voter, started, wait_for_members},
+    requests::{Answer, Request},
+};
+
+const VOTERS: [usize; 3] = [0, 1, 2];
+const BOUND: Duration = Duration::from_secs(30);
+const SERVICE: u64 = 1;
+
+/// Three voters that all show [`SERVICE`].
+fn with_service() -> Cluster {
+    let mut cluster = started();
+    assert_eq!(cluster.ask(0, Request::Make(SERVICE)), Some(Answer::Done));
+
+    let index = cluster.applied_state(0).index();
+    cluster.until("all have it", BOUND, |cluster| {
+        cluster
+            .seen
+            .iter()
+            .all(|seen| seen.serves && seen.applied >= index)
+    });
+    cluster
+}
+
+/// Starts a stopped node so that it reaches no other, and waits until it serves stale data.
+fn start_cut_off(cluster: &mut Cluster, node: usize) {
+    cluster.part(&[node], &cluster.others(node));
+    cluster.start_process(node);
+
+    cluster.until("it serves", BOUND, |cluster| cluster.seen[node].serves);
+    assert_eq!(cluster.seen[node].data, Some(DataState::Stale));
+}
+
+fn assert_knows_service(cluster: &mut Cluster, node: usize) {
+    let answer = cluster.ask(node, Request::Count(SERVICE));
+    assert_eq!(answer, Some(Answer::Seen(Some(1))));
+}
+
+fn wait_for_data(cluster: &mut Cluster, node: usize, data: DataState) {
+    cluster.until(&format!("its data is {data:?}"), BOUND, |cluster| {
+        cluster.seen[node].data == Some(data)
+    });
+}
+
+#[test]
+fn an_emptied_node_that_reaches_no_peer_never_serves() {
+    // The first node is the one that would found a new group.
+    let (mut cluster, node) = (with_service(), 0);
+    for voter in VOTERS {
+        cluster.kill(voter);
+    }
+    cluster.refuse_connections(1);
+    cluster.machines[node].lock().wipe();
+    cluster.start(node);
+
+    wait_for_data(&mut cluster, node, DataState::Missing);
+    cluster.throughout("it waits", Duration::from_secs(180), |cluster| {
+        cluster.seen[node].data == Some(DataState::Missing) && !cluster.seen[node].serves
+    });
+
+    cluster.start(1);
+    cluster.start(2);
+    wait_for_data(&mut cluster, node, DataState::Current);
+    assert_knows_service(&mut cluster, node);
+}
+
+#[test]
+fn a_voter_without_a_leader_serves_stale_data_until_it_finds_one() {
+    let (mut cluster, node) = (with_service(), 1);
+    cluster.kill(node);
+
+    start_cut_off(&mut cluster, node);
+    assert_knows_service(&mut cluster, node);
+
+    cluster.mend(&[node], &VOTERS);
+    wait_for_data(&mut cluster, node, DataState::Current);
+}
+
+#[test]
+fn an_evicted_non_voter_without_a_leader_serves_stale_data() {
+    let mut cluster = with_service();
+    let node = add_non_voter(&mut cluster);
+    assert_is_non_voter(&mut cluster, node, 3);
+    cluster.kill(node);
+    wait_for_members(&mut cluster, 3);
+
+    // It knows nothing of its eviction.
+    start_cut_off(&mut cluster, node);
+    assert_knows_service(&mut cluster, node);
+
+    // It has stopped on its way back, after a snapshot in which it is no member.
+    cluster.kill(node);
+    let snapshot = cluster.applied_state(0);
+    assert_eq!(snapshot.meta.last_membership.nodes().count(), 3);
+    cluster.machines[node].lock().write_snapshot(snapshot);
+    start_cut_off(&mut cluster, node);
+    assert_knows_service(&mut cluster, node);
+}
+
+/// The commit index is written without a sync, so such a voter may not know that any entry of its
+/// log is committed.
+#[test]
+fn a_founder_that_loses_power_as_soon_as_it_serves_serves_again_without_a_leader() {
+    for (node, sync_millis) in [(0, 10), (1, 10), (0, 300), (1, 300)] {
+        let mut cluster = Cluster::new(1, VOTERS.len());
+        let disk = cluster.machines[node].lock().disk.clone();
+        disk.slow_down(Duration::from_millis(sync_millis));
+        cluster.until("it serves", BOUND, |cluster| {
+            cluster.seen.get(node).is_some_and(|seen| seen.serves)
+        });
+
+        for voter in VOTERS {
+            cluster.kill(voter);
+        }
+        cluster.machines[node].lock().disk = disk.after_power_cut();
+
+        start_cut_off(&mut cluster, node);
+    }
+}
