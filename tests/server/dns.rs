@@ -3,18 +3,22 @@
 use std::{collections::BTreeSet, net::SocketAddr};
 
 use domain::{
-    base::{Message, MessageBuilder, Name, Rtype, iana::Rcode},
+    base::{Message, Rtype, iana::Rcode},
     rdata::A,
 };
 use roster_engine::node::{Input, WriteOperation};
 use roster_model::{Attributes, Instance, Published, ServiceKey};
 use tokio::{
     io::{AsyncReadExt, AsyncWriteExt},
-    net::{TcpStream, UdpSocket},
+    net::TcpStream,
     time::timeout,
 };
 
-use crate::support::{DEADLINE, Node, eventually};
+use crate::support::{
+    DEADLINE, Node,
+    dns::{connect, question, udp},
+    eventually,
+};
 
 /// A node with a DNS server, and its address.
 async fn start() -> (Node, SocketAddr) {
@@ -47,39 +51,11 @@ fn publish(node: &Node, service: &str, count: u32) {
     runtime.handle(write).expect("registers");
 }
 
-fn question(id: u16, name: &str, rtype: Rtype) -> Vec<u8> {
-    let mut message = MessageBuilder::new_vec();
-    message.header_mut().set_id(id);
-    let mut message = message.question();
-    message
-        .push((Name::vec_from_str(name).expect("a name"), rtype))
-        .expect("short");
-    message.finish()
-}
-
 /// The code of an answer that is not cut, and the number of its records.
 fn summary(answer: &[u8]) -> (Rcode, u16) {
     let message = Message::from_slice(answer).expect("a header");
     assert!(!message.header().tc(), "records are missing");
     (message.header().rcode(), message.header_counts().ancount())
-}
-
-async fn connect(to: SocketAddr) -> UdpSocket {
-    let socket = UdpSocket::bind("127.0.0.1:0").await.expect("a socket");
-    socket.connect(to).await.expect("an address");
-    socket
-}
-
-async fn udp(to: SocketAddr, name: &str, rtype: Rtype) -> Vec<u8> {
-    let socket = connect(to).await;
-    socket.send(&question(7, name, rtype)).await.expect("sent");
-    let mut answer = vec![0; 4_096];
-    let length = timeout(DEADLINE, socket.recv(&mut answer))
-        .await
-        .expect("in time")
-        .expect("answered");
-    answer.truncate(length);
-    answer
 }
 
 async fn send_over_tcp(stream: &mut TcpStream, question: &[u8]) {

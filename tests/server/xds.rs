@@ -1,26 +1,19 @@
 //! xDS, as gRPC clients and Envoy use it. `tests/discovery` has the real ones.
 
-use prost::Message;
-use roster_net::grpc::aggregated_discovery_service_client::AggregatedDiscoveryServiceClient;
 use roster_wire::proto::xds::{
-    ClusterLoadAssignment, DeltaDiscoveryRequest, DeltaDiscoveryResponse, DiscoveryRequest,
-    DiscoveryResponse, Node as Client, lb_endpoint::HostIdentifier,
+    DeltaDiscoveryRequest, DeltaDiscoveryResponse, DiscoveryRequest, DiscoveryResponse,
+    Node as Client,
 };
 use tokio::sync::mpsc::{Sender, channel};
 use tokio_stream::wrappers::ReceiverStream;
-use tonic::{Streaming, metadata::MetadataValue, transport::Channel};
+use tonic::{Streaming, metadata::MetadataValue};
 
-use crate::support::{DEADLINE, ENDPOINTS, Node};
+use crate::support::{
+    DEADLINE, ENDPOINTS, Node,
+    xds::{CLUSTER, LISTENER, connect, ports},
+};
 
-const LISTENER: &str = "type.googleapis.com/envoy.config.listener.v3.Listener";
-const CLUSTER: &str = "type.googleapis.com/envoy.config.cluster.v3.Cluster";
 const ORDERS: &str = "public~DEFAULT_GROUP~orders";
-
-async fn connect(node: &Node) -> AggregatedDiscoveryServiceClient<Channel> {
-    AggregatedDiscoveryServiceClient::connect(format!("http://127.0.0.1:{}", node.grpc_port()))
-        .await
-        .expect("connects")
-}
 
 /// A stream of a gRPC client.
 pub struct Stream {
@@ -107,25 +100,6 @@ impl Stream {
         self.nonce = response.nonce;
         ports(&response.resources[0].value)
     }
-}
-
-fn ports(assignment: &[u8]) -> Vec<u32> {
-    let assignment = ClusterLoadAssignment::decode(assignment).expect("valid");
-    let endpoints = assignment
-        .endpoints
-        .into_iter()
-        .flat_map(|locality| locality.lb_endpoints);
-    let port = |endpoint: HostIdentifier| {
-        let HostIdentifier::Endpoint(endpoint) = endpoint;
-        let roster_wire::proto::xds::address::Address::SocketAddress(address) =
-            endpoint.address?.address?;
-        let roster_wire::proto::xds::socket_address::PortSpecifier::PortValue(port) =
-            address.port_specifier?;
-        Some(port)
-    };
-    endpoints
-        .filter_map(|endpoint| port(endpoint.host_identifier?))
-        .collect()
 }
 
 async fn register(node: &Node, port: u16, more: &str) {

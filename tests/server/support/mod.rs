@@ -6,6 +6,7 @@
 
 pub mod auth;
 mod certificates;
+pub mod dns;
 mod http;
 mod issuer;
 mod node;
@@ -14,6 +15,7 @@ mod raw;
 mod stream;
 mod transport;
 mod udp;
+pub mod xds;
 pub mod zip;
 
 use std::time::Duration;

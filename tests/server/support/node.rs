@@ -29,12 +29,27 @@ impl Node {
 
     /// Starts a node with a DNS server on a free port.
     pub async fn start_with_dns(change: impl FnOnce(&mut DnsSettings)) -> Self {
+        Self::launch_with_dns(|_| {}, change).await
+    }
+
+    /// Starts a node with a DNS server on a free port, and with other settings changed by `change`.
+    pub async fn start_with_dns_and(change: impl FnOnce(&mut RawSettings)) -> Self {
+        Self::launch_with_dns(change, |_| {}).await
+    }
+
+    async fn launch_with_dns(
+        change: impl FnOnce(&mut RawSettings),
+        change_dns: impl FnOnce(&mut DnsSettings),
+    ) -> Self {
         // The setting cannot choose a free port, because 0 turns DNS off.
-        let on = |settings: &mut RawSettings| settings.dns = Some(1);
+        let on = |settings: &mut RawSettings| {
+            settings.dns = Some(1);
+            change(settings);
+        };
         Self::launch(on, |settings| {
             let dns = settings.dns.as_mut().expect("DNS is on");
             dns.port = 0;
-            change(dns);
+            change_dns(dns);
         })
         .await
     }

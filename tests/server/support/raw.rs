@@ -209,6 +209,14 @@ impl RawClient {
         self.stream_acking(super::stream::acknowledge).await
     }
 
+    /// Opens a stream and drops it. Fails if the node refuses it.
+    pub async fn try_stream(&self) -> Result<(), Status> {
+        let mut client =
+            BiRequestStreamClient::with_origin(self.transport.clone(), self.origin.clone());
+        let opening = client.request_bi_stream(tokio_stream::pending::<Payload>());
+        in_time(opening).await.map(drop)
+    }
+
     /// Opens a stream and sends one message. The stream is never read.
     pub async fn unread_stream(&self, first: Payload) -> Streaming<Payload> {
         let mut client =

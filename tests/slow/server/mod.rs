@@ -1,9 +1,10 @@
 //! A node in the process of the test, as in `tests/server`. These tests replay recorded traffic with
-//! Nacos, or try every operation or setting.
+//! Nacos, or try every operation, setting or state.
 
 mod golden;
 mod http_golden;
 mod leaks;
+mod serving;
 mod settings;
 #[path = "../../server/support/mod.rs"]
 mod support;
