@@ -420,6 +420,7 @@ impl Group {
             self.set_cluster_members(&stored);
         }
         self.load_group_history();
+        self.load_differing_members();
         self.set_participation(Ok(running.clone()));
         Ok(running)
     }

@@ -12,7 +12,7 @@ use tokio::time::{Instant, sleep};
 use crate::raft::{
     GroupProblem,
     group::{Group, RunningRaft},
-    integrity::diagnosis::Check,
+    integrity::{diagnosis::Check, quarantine},
     lifecycle::StopReason,
     members::bootstrap::NodeStatus,
     state::checkpoint::exclude_each_other,
@@ -162,11 +162,41 @@ impl Group {
         self.choose_announcements(running, has_quorum, answers);
         let other_groups = self.find_other_groups(running.identity.group, has_quorum, answers);
 
-        let states = compare_states(running, &members, answers, &self.diagnosis.problems());
+        let previous = self.differing_members();
+        let states = compare_states(running, &members, answers, &previous);
         self.diagnosis.report(Check::States, states);
         self.diagnosis.report(Check::OtherGroups, other_groups);
         let lost_disks = find_lost_disks(running, &members, answers);
         self.diagnosis.report(Check::Quorum, lost_disks);
+
+        let differing = self.differing_members();
+        if differing != previous
+            && let Err(error) = quarantine::mark_states_differ(&self.bootstrap.dir, &differing)
+        {
+            tracing::error!(%error, "cannot store whose data differs from that of this node");
+        }
+    }
+
+    /// The addresses of the members whose state differs, if that fences this node.
+    fn differing_members(&self) -> Vec<CompactString> {
+        let mut problems = self.diagnosis.problems().into_iter();
+        let differing = problems.find_map(|problem| match problem {
+            GroupProblem::StatesDiffer(addresses) => Some(addresses),
+            _ => None,
+        });
+        differing.unwrap_or_default()
+    }
+
+    /// Fences this node if its state differed from that of other members when it stopped.
+    pub(crate) fn load_differing_members(&self) {
+        match quarantine::differing_members(&self.bootstrap.dir) {
+            Ok(None) => {}
+            Ok(Some(addresses)) => {
+                let problem = GroupProblem::StatesDiffer(addresses);
+                self.diagnosis.report(Check::States, Some(problem));
+            }
+            Err(error) => tracing::error!(%error, "cannot read whose data has differed"),
+        }
     }
 }
 
@@ -199,13 +229,13 @@ fn has_address(members: &RaftMembership, address: &str) -> bool {
 
 /// Compares this node's state hash with those of the other voters in `answers`. Stops Raft here if
 /// a majority of the voters differs. Returns `StatesDiffer` if more of the others differ than
-/// agree. For that, a silent member still counts as differing if it does in `previous`, the
-/// problems of the previous check.
+/// agree. For that, a silent member still counts as differing if it is in `previous`, the
+/// result of the previous check.
 fn compare_states(
     running: &RunningRaft,
     members: &RaftMembership,
     answers: &[NodeStatus],
-    previous: &[GroupProblem],
+    previous: &[CompactString],
 ) -> Option<GroupProblem> {
     let own = running.identity;
     let mut differing = Vec::new();
@@ -237,22 +267,19 @@ fn compare_states(
 }
 
 /// The addresses of the members whose state differed in the `previous` check, and that have not
-/// answered this one.
+/// shown a state in this one. A member with data shows none while Raft does not run there.
 fn silent_since_differing(
-    previous: &[GroupProblem],
+    previous: &[CompactString],
     members: &RaftMembership,
     answers: &[NodeStatus],
 ) -> Vec<CompactString> {
     let mut differing = Vec::new();
-    for problem in previous {
-        let GroupProblem::StatesDiffer(addresses) = problem else {
-            continue;
-        };
-        for address in addresses {
-            let is_silent = answers.iter().all(|other| other.address != *address);
-            if is_silent && has_address(members, address) {
-                differing.push(address.clone());
-            }
+    for address in previous {
+        let has_answered = answers.iter().any(|other| {
+            other.address == *address && (other.identity.is_some() || !other.has_data)
+        });
+        if !has_answered && has_address(members, address) {
+            differing.push(address.clone());
         }
     }
     differing

@@ -8,7 +8,8 @@
 //!   is a non-voter with a new address. While this file exists, the node only joins them, and never
 //!   bootstraps a group.
 //!
-//! In the directory, the files `rolled-back` and `diverged` keep these findings across a restart.
+//! In the directory, the files `rolled-back`, `diverged` and `states-differ` keep these findings
+//! across a restart.
 
 use std::{
     fs,
@@ -21,6 +22,7 @@ use roster_runtime::{DataDir, durable};
 
 const ROLLED_BACK: &str = "rolled-back";
 const DIVERGED: &str = "diverged";
+const STATES_DIFFER: &str = "states-differ";
 
 /// The path of `raft.quarantine` beside the Raft directory `dir`, where data that was set aside is
 /// kept. It need not exist.
@@ -72,7 +74,12 @@ pub fn prepare_rejoin(data: &DataDir) -> io::Result<Option<Vec<CompactString>>> 
             "set the old data aside; this node joins as a new member"
         );
     }
-    let members = durable::read(&rejoin_file(&dir))?;
+    read_addresses(&rejoin_file(&dir))
+}
+
+/// Reads a file with one address in each line. `None` if there is no such file.
+fn read_addresses(path: &Path) -> io::Result<Option<Vec<CompactString>>> {
+    let members = durable::read(path)?;
     Ok(members.map(|members| {
         String::from_utf8_lossy(&members)
             .lines()
@@ -99,10 +106,26 @@ pub(crate) fn is_diverged(dir: &Path) -> bool {
     dir.join(DIVERGED).exists()
 }
 
+/// Records the members whose state differs from that of this node, or that there are none.
+pub(crate) fn mark_states_differ(dir: &Path, members: &[CompactString]) -> io::Result<()> {
+    if members.is_empty() {
+        return durable::remove(&dir.join(STATES_DIFFER));
+    }
+    durable::replace(dir, STATES_DIFFER, |file| {
+        file.write_all(members.join("\n").as_bytes())
+    })
+}
+
+/// The members that [`mark_states_differ`] has recorded, if any.
+pub(crate) fn differing_members(dir: &Path) -> io::Result<Option<Vec<CompactString>>> {
+    read_addresses(&dir.join(STATES_DIFFER))
+}
+
 /// Removes the files that mark the data as rolled back, diverged or rejoining, because the data now
 /// starts a new group.
 pub(crate) fn clear_marks(dir: &Path) -> io::Result<()> {
-    [dir.join(ROLLED_BACK), dir.join(DIVERGED), rejoin_file(dir)]
-        .iter()
-        .try_for_each(|path| durable::remove(path))
+    for name in [ROLLED_BACK, DIVERGED, STATES_DIFFER] {
+        durable::remove(&dir.join(name))?;
+    }
+    durable::remove(&rejoin_file(dir))
 }

@@ -452,6 +452,10 @@ impl Raft for RaftService {
         if !running.raft.is_leader() || !running.is_led() || self.0.is_read_replica() {
             return Err(Status::unavailable("this node does not lead"));
         }
+        // The replica would take over the state of this node, and then trust it.
+        if !self.0.diagnosis.facts().fences.is_empty() {
+            return Err(Status::unavailable("this node distrusts its data"));
+        }
         running
             .entries_after(request.applied.map(Checkpoint::decode).unwrap_or_default())
             .await
