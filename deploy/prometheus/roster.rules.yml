@@ -31,7 +31,7 @@ groups:
     labels: {severity: warning}
     annotations:
       summary: "{{ $labels.instance }} has not been ready for 2 min"
-      description: A starting node is ready after loading_limit at the latest. Until then it refuses clients.
+      description: A starting node waits for the instances of the others for at most loading_limit. Until then it refuses clients.
   - alert: RosterOverloaded
     expr: roster_queue_delay_seconds > 0.1
     for: 2m

@@ -27,7 +27,9 @@ impl RequestEffect {
     /// Whether it is safe to send the request to another node after `error`, and may help.
     pub(super) fn may_repeat_after(self, error: &anyhow::Error) -> bool {
         match reason_of(error) {
-            Some(ErrorCode::Unavailable | ErrorCode::NoQuorum) => self != Self::LongChange,
+            Some(ErrorCode::Unavailable | ErrorCode::NoQuorum | ErrorCode::CutOff) => {
+                self != Self::LongChange
+            }
             Some(ErrorCode::OutcomeUnknown | ErrorCode::Internal) => self == Self::Read,
             Some(_) => false,
             None => self == Self::Read || is_unreachable(error),

@@ -95,6 +95,13 @@ pub(super) async fn run(
     }
 }
 
+/// Whether a part of the stream begins an event about a service, and not only has a revision or a
+/// keep-alive.
+fn announces_change(chunk: &[u8]) -> bool {
+    let mut lines = chunk.split(|byte| *byte == b'\n');
+    lines.any(|line| line == b"event: service" || line == b"event: gone")
+}
+
 impl InstanceWatch<'_> {
     /// Prints changes until the node fails. Returns `Ok` with the error if the output fails first.
     async fn follow_one_node(&mut self) -> anyhow::Result<io::Error> {
@@ -110,6 +117,7 @@ impl InstanceWatch<'_> {
             server: server.only(&[server.position()]),
             json: false,
         };
+        let mut has_changed = false;
         loop {
             match node.call(endpoints::LIST_INSTANCES, self.params).await {
                 Ok(list) => self.list = list,
@@ -117,6 +125,9 @@ impl InstanceWatch<'_> {
                     Some(ErrorCode::ServiceNotFound | ErrorCode::NamespaceNotFound) => {
                         self.list.hosts.clear();
                     }
+                    // Such a node announces a change only if it can vouch for it.
+                    Some(ErrorCode::CutOff) if has_changed => self.list.hosts.clear(),
+                    Some(ErrorCode::CutOff) => {}
                     _ => return Err(error),
                 },
             }
@@ -129,10 +140,15 @@ impl InstanceWatch<'_> {
             }
 
             let event = timeout(SILENCE_TIMEOUT, events.chunk()).await;
-            event
+            let event = event
                 .context("the node is silent")??
                 .context("the node has ended the watch")?;
-            let further_events = async { while let Ok(Some(_)) = events.chunk().await {} };
+            has_changed = announces_change(&event);
+            let further_events = async {
+                while let Ok(Some(event)) = events.chunk().await {
+                    has_changed |= announces_change(&event);
+                }
+            };
             let _ = timeout(MERGE_WINDOW, further_events).await;
         }
     }

@@ -24,7 +24,7 @@ use roster_engine::{
     registry::{
         self, RevisionError, Service, ServiceView, StateHash, WatchEvent, WatchScope, Watcher,
     },
-    serving::ServingPolicy,
+    serving::{Clients, ServingPolicy},
 };
 use roster_model::{Address, HealthStatus, Instance, ServiceKey, ServiceMetadata, limits};
 use roster_runtime::{
@@ -299,7 +299,7 @@ impl Watches {
 }
 
 impl Watch {
-    /// Waits for the next message. `None` when the node stops or gives up its clients, or the
+    /// Waits for the next message. `None` when the node stops or leaves its cluster, or the
     /// caller's login ends. The client should then resume from its last revision, at another node.
     pub async fn next(&mut self) -> Option<WatchMessage> {
         let principal = self.principal.clone();
@@ -319,7 +319,8 @@ impl Watch {
             if self.runtime.cluster().phase == Phase::Leaving {
                 return None;
             }
-            if self.runtime.policy().check_new_client().is_err() {
+            // For other causes the evacuator ends the watch, once it is clear that they last.
+            if self.runtime.policy().clients == Clients::Expel {
                 return None;
             }
 

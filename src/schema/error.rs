@@ -179,6 +179,9 @@ pub enum ErrorCode {
     NoQuorum,
     /// The node is starting, stopping or busy. Nothing was changed. Try again, or use another node.
     Unavailable,
+    /// The node knows no such instances, but it is cut off from its cluster and may have missed
+    /// them. Ask another node.
+    CutOff,
     /// The change may have been made, or may still be made. Read before you repeat it.
     OutcomeUnknown,
     /// An error in the node. Clients treat a code that they do not know in the same way.

@@ -257,7 +257,7 @@ settings! {
     raft_election: DurationSetting = DurationSetting(Duration::from_millis(650)), SHORT_POSITIVE;
     /// Write a Raft snapshot after this many log entries [default: 20000]
     snapshot_entries: u64 = 20_000, 1..=1_000_000_000;
-    /// While starting, refuse lists of persistent instances for at most this long if they may be
+    /// How long a restarted node looks for a leader before it serves its stored data, which may be
     /// outdated [default: 5s]
     recovery_limit: DurationSetting = DurationSetting(Duration::from_secs(5));
 

@@ -18,6 +18,7 @@ use roster_auth::{
 use roster_bridge::remote::BridgeError;
 use roster_cluster::raft::GroupError;
 use roster_engine::node::NodeError;
+use roster_engine::serving::Unavailability;
 use roster_model::{
     AccessError, ConfigError, Language, ParamError, RegistryError, ResourceError, phrase,
 };
@@ -290,6 +291,9 @@ impl ApiError {
         let code = match error {
             GroupError::Rejected(NodeError::Registry(_)) => ErrorCode::Conflict,
             GroupError::Rejected(NodeError::TooLong(_)) => ErrorCode::LimitReached,
+            GroupError::Rejected(NodeError::Unavailable(Unavailability::CutOff)) => {
+                ErrorCode::CutOff
+            }
             GroupError::Rejected(
                 NodeError::Recovering | NodeError::Unavailable(_) | NodeError::Late,
             )

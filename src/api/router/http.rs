@@ -14,6 +14,7 @@ use roster_engine::serving::Clients;
 use roster_model::{ContextPath, Language};
 use roster_runtime::metrics::UNKNOWN;
 use roster_schema::ErrorCode;
+use roster_wire::peer::Phase;
 use tokio::time::timeout;
 
 use crate::{
@@ -177,10 +178,17 @@ async fn serve(api: Arc<Api>, route: &'static Route, request: Request) -> Respon
 /// Fails with status 503 until the node has the data of its cluster, unless the route is
 /// marked `while_loading`.
 fn refuse_while_loading(api: &Api, route: &Route) -> ApiResult<()> {
-    if !route.while_loading && api.policy().clients == Clients::Defer {
-        return Err(ApiError::unavailable(STARTING));
+    if route.while_loading || api.policy().clients != Clients::Defer {
+        return Ok(());
     }
-    Ok(())
+
+    // Loading ends by itself. A node that has not joined after that may need an operator.
+    Err(ApiError::unavailable(match api.cluster().phase {
+        Phase::Loading => STARTING,
+        Phase::Serving | Phase::Leaving => {
+            "this node has not joined its cluster yet; `roster doctor` says what it waits for"
+        }
+    }))
 }
 
 /// The handler for requests with an unknown path or method. It answers with `respond` unless the

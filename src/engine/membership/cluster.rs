@@ -82,16 +82,19 @@ impl Cluster {
 
     /// The position of this node in the order in which the reachable serving nodes take on the work
     /// for an origin. The node with rank 0 imports from the origin. In a partition, each side has
-    /// such a node. `None` unless this node serves, and its `policy` allows all reads: the origins
-    /// are persistent data.
+    /// such a node. `None` unless this node serves.
+    ///
+    /// The origins are persistent data, so nodes that answer from it go first. If all are fenced,
+    /// they go on with the origins that they know. Otherwise their exports would end.
     pub fn rank_for(&self, origin: &str, policy: &ServingPolicy) -> Option<usize> {
-        if self.phase != Phase::Serving || !policy.serves_everything() {
+        if self.phase != Phase::Serving || !policy.ephemeral.is_served() {
             return None;
         }
 
         let client = ClientId::imported(origin, &Address::default());
+        let has_data = policy.persistent.is_served();
         let heard = self.peers.iter().filter(|peer| {
-            peer.state == MemberState::Up && peer.takes_clients() && !peer.lacks_data
+            peer.state == MemberState::Up && peer.takes_clients() && !(has_data && peer.lacks_data)
         });
         let before = heard
             .filter_map(Peer::id)

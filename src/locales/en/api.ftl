@@ -62,6 +62,7 @@ origin-failed = { $message }
 conflict = { $message }
 no-quorum = { $message }
 unavailable = { $message }
+cut-off = { $message }
 outcome-unknown = { $message }
 internal = { $message }
 

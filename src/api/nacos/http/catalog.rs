@@ -147,6 +147,7 @@ fn services(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
         }
         count += 1;
     }
+    call.api.check_list(count)?;
 
     if call.read_flag(WITH_INSTANCES.name)? {
         let services: Vec<_> = on_page
@@ -419,6 +420,7 @@ fn instances(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
     instances.sort_by(|a, b| a.instance.cluster.cmp(&b.instance.cluster));
 
     let count = instances.len();
+    call.api.check_list(count)?;
     let on_page = page.of(instances);
     if on_page.is_empty() {
         return Ok(NacosAnswer::json(&json!({"count": count})));

@@ -219,15 +219,25 @@ pub(super) fn listed(
     let cluster = call.given_cluster()?;
     let healthy_only = call.read_flag("healthyOnly")?;
     let all = call.publishers(&service)?;
-    let mut chosen = all.ok_or_else(|| NacosError::absent_service(&service))?;
+    let exists = all.is_some();
+
+    let mut chosen = all.unwrap_or_default();
     chosen.retain(|it| cluster.is_none_or(|cluster| it.instance.cluster == cluster));
-    if let Some(cluster) = cluster.filter(|_| chosen.is_empty()) {
+    let has_cluster = !chosen.is_empty();
+    chosen.retain(|it| it.instance.healthy || !healthy_only);
+
+    // The errors below say "nothing" too, so this check comes first.
+    call.api.check_list(chosen.len())?;
+    if !exists {
+        return Err(NacosError::absent_service(&service));
+    }
+    if let Some(cluster) = cluster.filter(|_| !has_cluster) {
         return Err(NacosError::absent(format!(
             "cluster {cluster} is not found!"
         )));
     }
+
     chosen.sort_by(|a, b| a.instance.cluster.cmp(&b.instance.cluster));
-    chosen.retain(|it| it.instance.healthy || !healthy_only);
     Ok((service, chosen))
 }
 

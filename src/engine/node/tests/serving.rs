@@ -253,3 +253,19 @@ fn a_node_without_trusted_data_has_no_rank_for_origins() {
         }
     }
 }
+
+#[test]
+fn one_node_follows_each_origin_if_all_are_fenced() {
+    let mut nodes = healthy_cluster();
+    for index in 0..3 {
+        set_facts(&mut nodes, index, fenced(Fence::StatesDiffer));
+    }
+    nodes.pass(1_500);
+
+    let mut ranks = Vec::new();
+    for node in nodes.nodes.iter().flatten() {
+        ranks.push(node.cluster().rank_for("site", node.policy()));
+    }
+    ranks.sort_unstable();
+    assert_eq!(ranks, [Some(0), Some(1), Some(2)]);
+}

@@ -45,6 +45,8 @@ pub enum Request {
     ScriptBeat,
     ScriptList,
     ScriptListV3,
+    AdminList,
+    CatalogList,
     ScriptNames,
     HttpConfig,
     /// The listener has the old content.
@@ -185,6 +187,17 @@ impl<'a> Caller<'a> {
             Request::ScriptListV3 => {
                 let target = list.replace("/v1/", "/v3/client/");
                 self.list(SCRIPT, &target, "data").await
+            }
+            Request::AdminList => {
+                let target = list.replace("/v1/", "/v3/admin/");
+                self.list(SCRIPT, &target, "data").await
+            }
+            Request::CatalogList => {
+                let target = format!(
+                    "/nacos/v1/ns/catalog/instances?serviceName={name}&clusterName=DEFAULT\
+                     &pageNo=1&pageSize=99"
+                );
+                self.list(SCRIPT, &target, "list").await
             }
             Request::NativeList => {
                 let target = format!("/roster/v1/instances?service={name}");

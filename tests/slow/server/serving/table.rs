@@ -95,7 +95,7 @@ pub fn answers(request: Request) -> &'static [(Name, [Answer; 8])] {
             (Persistent, [Right,  Right, Error, Error,   Error,   Error,  Error,  Error]),
             (Unknown,    [Empty,  Error, Error, Error,   Error,   Error,  Error,  Error]),
         ],
-        Prometheus => &[
+        AdminList | CatalogList | Prometheus => &[
             (Ephemeral,  [Right,  Right, Error, Error,   Error,   Error,  Error,  Error]),
             (Persistent, [Right,  Right, Error, Error,   Error,   Error,  Error,  Error]),
             (Unknown,    [Empty,  Error, Error, Error,   Error,   Error,  Error,  Error]),
