@@ -320,7 +320,10 @@ impl Watch {
                 return None;
             }
             // For other causes the evacuator ends the watch, once it is clear that they last.
-            if self.runtime.policy().clients == Clients::Expel {
+            if matches!(
+                self.runtime.policy().clients,
+                Clients::Expel | Clients::Defer
+            ) {
                 return None;
             }
 

@@ -86,6 +86,8 @@ pub enum Excuse {
     SubscriberOvertook,
     /// The subscriber did not acknowledge pushes.
     SubscriberMute,
+    /// The node is cut off, and does not push a list in which no healthy instance is left.
+    EmptyListWithheld,
 
     // Others
     /// During a fault, the nodes may disagree on which of them probes an instance.

@@ -76,6 +76,7 @@ controls! {
     ClockOutOfReach => a_clock_that_is_days_ahead,
     SubscriberOvertook => a_subscriber_that_is_faster_than_the_links,
     SubscriberMute => a_subscriber_that_never_acknowledges,
+    EmptyListWithheld => a_subscriber_that_is_cut_off_from_its_provider,
     ProberUnsettled => a_removed_member_that_still_probes,
     MemberNeverReturns => a_member_that_stays_down,
 }
@@ -422,6 +423,17 @@ fn a_subscriber_that_never_acknowledges(seed: u64) -> Scene {
         .act(0, 0, Act::Subscribe { service: 0 })
         .act(SECOND, 1, publish(1))
         .act(100 * SECOND, 1, publish(2))
+}
+
+/// The instance times out at the subscriber's node after 3 minutes.
+fn a_subscriber_that_is_cut_off_from_its_provider(seed: u64) -> Scene {
+    Scene::new(seed, 3, &[Rust; 2])
+        .with(|plan, _| {
+            plan.services = 2;
+            act(plan, FAULTS_FROM, 1, publish(1));
+            act(plan, FAULTS_FROM, 0, Act::Subscribe { service: 1 });
+        })
+        .split(280 * SECOND)
 }
 
 fn a_removed_member_that_still_probes(seed: u64) -> Scene {

@@ -37,6 +37,9 @@ use crate::raft::{
 
 /// How long the start of the server waits until the stored data is read.
 const LOAD_TIMEOUT: Duration = Duration::from_secs(60);
+/// How long it then waits for a node that is the only voter. A new one must first found its group,
+/// which takes a few syncs.
+const ALONE_TIMEOUT: Duration = Duration::from_secs(15);
 /// The maximum number of changes that are given to the registry under one lock.
 const CHANGES: usize = 512;
 /// Name of a record in the store. It is missing in a store that was emptied.
@@ -146,7 +149,7 @@ impl Group {
 
         if self.is_alone() {
             // This node does not wait for others, so it has caught up in a moment.
-            let _ = tokio::time::timeout(self.settings.recovery, self.wait_for_recovery()).await;
+            let _ = tokio::time::timeout(ALONE_TIMEOUT, self.wait_for_recovery()).await;
         }
     }
 
@@ -236,7 +239,7 @@ impl Group {
         match reason {
             StopReason::Stopped => self.set_participation(Err(NotRunning::Stopping)),
             StopReason::IdentityChanged => {
-                self.set_participation(Err(NotRunning::ChangingIdentity))
+                self.set_participation(Err(NotRunning::ChangingIdentity));
             }
             StopReason::Broken(failure) => {
                 self.diagnosis.set_store(StoreState::Failed);

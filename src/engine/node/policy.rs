@@ -58,6 +58,7 @@ impl Node {
         self.reader.set_policy(self.policy.clone());
         self.push
             .set_policy(now, self.policy.clone(), &self.registry);
+        self.fuzzy_watches.policy_changed();
         self.evacuator
             .follow_policy(now, &self.policy, cluster.phase);
     }

@@ -38,6 +38,8 @@ pub(crate) struct FuzzyWatches {
     watchers: BTreeMap<ClientNo, FuzzyWatcher>,
     /// Names that appeared or disappeared.
     log: NameLog,
+    /// Names that this node lacks, and that the serving policy did not let it report as gone.
+    withheld: NameLog,
     /// The last change in the log for which all clients were woken.
     woken_until: u64,
     wake_scan: Option<WakeScan>,
@@ -237,6 +239,14 @@ impl FuzzyWatches {
         }
     }
 
+    /// Reports the names that the last serving policy withheld as changed, so that they are read
+    /// again under the new one.
+    pub(crate) fn policy_changed(&mut self) {
+        for (_, name) in std::mem::take(&mut self.withheld).after(0) {
+            self.log.add(name.clone());
+        }
+    }
+
     /// Handles a client's ack or refusal of a notification, and schedules its next message.
     pub(crate) fn acked(&mut self, now: Tick, client: ClientNo, number: PushNo, success: bool) {
         if let Some(watcher) = self.watchers.get_mut(&client) {
@@ -300,8 +310,16 @@ impl FuzzyWatches {
 
             // Send the updates that the user may see, and keep each until its ack comes.
             let visibility = watcher.visibility.clone();
-            let knowledge_of = |name: &WatchedName| source.knowledge_of(&visibility, name);
-            while let Some(update) = watcher.next_update(now, &self.log, knowledge_of, &mut cost) {
+            let mut knowledge_of = |name: &WatchedName| {
+                let knowledge = source.knowledge_of(&visibility, name);
+                if knowledge == ClientKnowledge::Unknown {
+                    self.withheld.add(name.clone());
+                }
+                knowledge
+            };
+            while let Some(update) =
+                watcher.next_update(now, &self.log, &mut knowledge_of, &mut cost)
+            {
                 let number = next_push_number();
                 watcher.sent.insert(number, (now, update.clone()));
                 let push = Push {
@@ -387,5 +405,6 @@ impl FuzzyWatches {
         );
         self.due.assert_invariants();
         self.log.assert_invariants();
+        self.withheld.assert_invariants();
     }
 }

@@ -25,8 +25,8 @@ pub(super) enum ClientKnowledge {
     Absent,
     /// The user may not read the name.
     Hidden,
-    /// This node lacks the name, but may only have missed it. The client keeps what it has, and
-    /// asks again every 3 minutes.
+    /// This node lacks the name, but may only have missed it. The client keeps what it has, until
+    /// the serving policy changes.
     Unknown,
 }
 
@@ -148,7 +148,7 @@ impl FuzzyWatcher {
         &mut self,
         now: Tick,
         log: &NameLog,
-        knowledge_of: impl Fn(&WatchedName) -> ClientKnowledge,
+        mut knowledge_of: impl FnMut(&WatchedName) -> ClientKnowledge,
         steps: &mut usize,
     ) -> Option<FuzzyUpdate> {
         if now < self.paused_until || self.sent.len() >= IN_FLIGHT {
@@ -193,7 +193,7 @@ impl FuzzyWatcher {
                 break;
             };
             // Names that no longer exist go to `queued_changes`, so the batch may be empty.
-            let names = sync.take_batch(&knowledge_of, steps, &mut self.queued_changes);
+            let names = sync.take_batch(&mut knowledge_of, steps, &mut self.queued_changes);
             if !names.is_empty() {
                 sync.batches += 1;
                 let batch_number = sync.batches;
@@ -298,7 +298,7 @@ impl InitialSync {
     /// Java SDK only removes a name when it is told of a change.
     fn take_batch(
         &mut self,
-        knowledge_of: impl Fn(&WatchedName) -> ClientKnowledge,
+        mut knowledge_of: impl FnMut(&WatchedName) -> ClientKnowledge,
         steps: &mut usize,
         queued_changes: &mut BTreeSet<WatchedName>,
     ) -> Vec<WatchedName> {

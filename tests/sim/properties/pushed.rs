@@ -97,14 +97,18 @@ impl Pushed {
                 let is_foreign = held.host != host || !world.hosts[host].wiped.is_empty();
                 let is_out_of_reach =
                     is_foreign && (held.is_out_of_reach || !can_follow(world, held.stamp));
+                let shown = String::from_utf8_lossy(hosts);
+                let is_withheld = !shown.contains(r#""healthy":true"#)
+                    && world.oracle.was_cut_off(host, world.now - SOON);
                 if world.try_excuses(&[
                     (Excuse::ClockOutOfReach, is_out_of_reach),
                     (Excuse::SubscriberMute, was_mute),
+                    (Excuse::EmptyListWithheld, is_withheld),
                 ]) {
                     continue;
                 }
 
-                let (number, shown) = (client.number, String::from_utf8_lossy(hosts));
+                let number = client.number;
                 let text = String::from_utf8_lossy(&held.hosts);
                 let what = format!(
                     "client {number} at host {host} holds of service {service}\n{text} and \

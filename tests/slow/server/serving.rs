@@ -168,12 +168,9 @@ async fn streams_lose_timed_out_instances_only_after_the_cut() {
         assert!(!silent.was_emptied(), "{silent}");
     }
 
-    // A fuzzy watcher learns of the loss only when it next compares its names.
     fixture.leave();
     for (silent, _) in &pairs {
-        if silent.stream != Stream::FuzzyWatch {
-            assert!(silent.receives(&[]).await, "{silent}");
-        }
+        assert!(silent.receives(&[]).await, "{silent}");
     }
     fixture.stop().await;
 }

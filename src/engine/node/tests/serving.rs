@@ -189,6 +189,12 @@ fn a_fuzzy_watch_hears_of_a_deregistration_in_a_cut_but_not_of_a_timeout() {
     let deregister = Input::write("local".into(), key("local"), WriteOperation::Deregister);
     nodes.handle(0, deregister);
     assert_eq!(pushes_within(&mut nodes, 2_000), 1);
+
+    // The provider on the other side has left meanwhile, which the watcher hears after the cut.
+    let deregister = Input::write("remote".into(), key("remote"), WriteOperation::Deregister);
+    nodes.handle(1, deregister);
+    nodes.mend();
+    assert_eq!(pushes_within(&mut nodes, 30_000), 1);
 }
 
 #[test]

@@ -90,12 +90,12 @@ pub fn answers(request: Request) -> &'static [(Name, [Answer; 8])] {
             (Persistent, [Right,  Right, Error, Error,   Error,   Error,  Error,  Error]),
             (Unknown,    [Empty,  Empty, Error, Error,   Error,   Error,  Error,  Error]),
         ],
-        ScriptList | ScriptListV3 | NativeList | Dns => &[
+        ScriptList | ScriptListV3 | AdminList | CatalogList | NativeList | Dns => &[
             (Ephemeral,  [Right,  Right, Error, Right,   Error,   Error,  Error,  Error]),
             (Persistent, [Right,  Right, Error, Error,   Error,   Error,  Error,  Error]),
             (Unknown,    [Empty,  Error, Error, Error,   Error,   Error,  Error,  Error]),
         ],
-        AdminList | CatalogList | Prometheus => &[
+        Prometheus => &[
             (Ephemeral,  [Right,  Right, Error, Error,   Error,   Error,  Error,  Error]),
             (Persistent, [Right,  Right, Error, Error,   Error,   Error,  Error,  Error]),
             (Unknown,    [Empty,  Error, Error, Error,   Error,   Error,  Error,  Error]),
