@@ -54,6 +54,8 @@ pub(crate) use xds_acks::DiscoveryReaders;
 /// How long an SDK may need to obey a `ConnectResetRequest`. It first connects elsewhere, which may
 /// run into timeouts.
 const RESET_MILLIS: Millis = 15_000;
+/// How long it needs if another node answers. The Java SDK gives a request 3 s.
+const SWITCH_MILLIS: Millis = 1_000;
 /// A client that has acknowledged nothing so long after its first push does not understand pushes.
 const FIRST_ACK_MILLIS: Millis = 10_000;
 
@@ -69,6 +71,8 @@ pub struct Connection {
     /// Until this tick, the end of the connection is taken for the result of a
     /// `ConnectResetRequest`.
     reset_until: AtomicU64,
+    /// Until this tick, the client is probably switching to its next connection.
+    switching_until: AtomicU64,
     /// The tick by which the client must have acknowledged a push: 0 before the first push, and the
     /// maximum after the first ack.
     first_ack_due: AtomicU64,
@@ -293,6 +297,13 @@ impl Connection {
     /// were refused.
     pub fn login(&self) -> MutexGuard<'_, ConnectionLogin> {
         self.login.lock()
+    }
+
+    /// How much longer the client may need to leave this connection after a `ConnectResetRequest`.
+    /// `None` if it was not asked to within the last second.
+    pub fn remaining_switch(&self, now: Tick) -> Option<Duration> {
+        let until = Tick(self.switching_until.load(Ordering::Relaxed));
+        (now < until).then(|| Duration::from_millis(until.since(now)))
     }
 
     /// Whether the connection is set up. Waits up to `timeout` if a set-up may still arrive.

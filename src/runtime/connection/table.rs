@@ -30,7 +30,7 @@ use crate::{
     Party, Quoted, Runtime,
     connection::{
         BudgetError, Connection, ConnectionLoad, ConnectionPhase, DiscoveryReaders,
-        FIRST_ACK_MILLIS, KeyWatches, Liveness, Outbound, RESET_MILLIS, Reservation,
+        FIRST_ACK_MILLIS, KeyWatches, Liveness, Outbound, RESET_MILLIS, Reservation, SWITCH_MILLIS,
         acks::AckQueue,
         activity::ClientActivity,
         budget::Budget,
@@ -241,6 +241,7 @@ impl Connections {
             activity: ClientActivity::new(now.tick),
             detection_sent_at: AtomicU64::new(0),
             reset_until: AtomicU64::new(0),
+            switching_until: AtomicU64::new(0),
             first_ack_due: AtomicU64::new(NO_PUSH_YET),
             stream_seen: AtomicBool::new(false),
             plain_http: AtomicBool::new(false),
@@ -556,10 +557,14 @@ impl Connections {
         else {
             return false;
         };
-        connection.reset_until.store(
-            (self.runtime.clock().tick() + RESET_MILLIS).0,
-            Ordering::Relaxed,
-        );
+        let now = self.runtime.clock().tick();
+        connection
+            .reset_until
+            .store((now + RESET_MILLIS).0, Ordering::Relaxed);
+        connection
+            .switching_until
+            .store((now + SWITCH_MILLIS).0, Ordering::Relaxed);
+
         let target = target.or(connection
             .profile()
             .needs_reset_target

@@ -109,6 +109,25 @@ async fn an_operator_can_send_a_client_to_another_node() {
     node.stop().await;
 }
 
+/// Java 2.5.1 lost its registration for good after an answer that came 21 ms before it closed.
+#[tokio::test]
+async fn a_client_that_is_asked_to_move_gets_no_registration_confirmed_for_a_second() {
+    let node = Node::start().await;
+    let session = Session::connect(&node).await;
+    let id = session.client.id().await;
+
+    let before_reset = Instant::now();
+    let path = format!("/nacos/v2/core/loader/reloadClient?connectionId={id}");
+    node.ok("GET", &path).await;
+
+    // This client stays, so it is served in the end.
+    session.client.register("stays", instance(1)).await;
+    assert!(before_reset.elapsed() > Duration::from_millis(990));
+    session.client.subscribe("stays", "").await;
+    wait_for_push(&session, "stays", 1).await;
+    node.stop().await;
+}
+
 #[tokio::test]
 async fn a_stopping_node_ends_streams_with_an_error_so_that_sdks_reconnect() {
     let node = Node::start().await;

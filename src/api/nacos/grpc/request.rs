@@ -270,6 +270,15 @@ impl UnaryService {
             _ => {}
         }
 
+        // The Java SDK handles an answer and the end of a connection in different threads. If it
+        // hears of a success just before it closes, it may note that for its next connection, and
+        // never register there. A request that the close cuts short is repeated instead.
+        if let Some(remaining) = connection.remaining_switch(self.runtime().clock().tick())
+            && is_redone(kind, body)
+        {
+            Box::pin(tokio::time::sleep(remaining)).await;
+        }
+
         let settings = self.connections.settings();
         let now = self.runtime().clock().tick();
         if !connection.wait_registered(now, settings.setup_hold).await {
@@ -619,6 +628,15 @@ fn overloaded(
         RequestError::retryable
     };
     refusal(503, error.to_string())
+}
+
+/// Whether an SDK must repeat this request over each new connection.
+fn is_redone(kind: RequestType, body: &[u8]) -> bool {
+    match kind {
+        RequestType::Instance => !wire::may_deregister(body),
+        RequestType::BatchInstance | RequestType::SubscribeService => true,
+        _ => false,
+    }
 }
 
 /// Whether a request is a query for instances or a subscription, the two that can ask for a strong
