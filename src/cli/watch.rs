@@ -125,7 +125,8 @@ impl InstanceWatch<'_> {
                     Some(ErrorCode::ServiceNotFound | ErrorCode::NamespaceNotFound) => {
                         self.list.hosts.clear();
                     }
-                    // Such a node announces a change only if it can vouch for it.
+                    // A node that is cut off refuses each empty list. But its stream announces an
+                    // empty service only after a real deregistration, and never after a timeout.
                     Some(ErrorCode::CutOff) if has_changed => self.list.hosts.clear(),
                     Some(ErrorCode::CutOff) => {}
                     _ => return Err(error),

@@ -117,8 +117,9 @@ impl Ops {
         )
     }
 
-    /// Fails if a list has `count` zero, and this node may only have missed its entries. This is for
-    /// all readers but SDKs, see [`ServingPolicy::check_empty_list`].
+    /// Fails if a list with `count` entries is empty and this node is cut off, because the entries
+    /// may exist at other nodes. Requests of SDKs skip this check, for the reason that
+    /// [`ServingPolicy::check_empty_list`] gives.
     pub fn check_list(&self, count: usize) -> Result<(), NodeError> {
         if count > 0 {
             return Ok(());

@@ -228,8 +228,8 @@ impl Watches {
         }
     }
 
-    /// Has the connection of a watch closed when this node is evacuated, so that its client can resume
-    /// at another node.
+    /// Registers the connection of a watch for evacuation. When this node moves its clients, it
+    /// closes the connection, so that the client can resume at another node.
     pub fn register(&self, connection: &Arc<connection::Connection>, principal: &Principal) {
         self.connections
             .register_watcher(connection, principal.session());

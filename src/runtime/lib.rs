@@ -304,7 +304,7 @@ impl Runtime {
         let _ = changes.wait_for(|policy| condition(policy)).await;
     }
 
-    /// Lets a request wait while this node is getting its data, for at most [`DATA_WAIT`]. Catching
+    /// Lets a request wait while this node is getting its data, for at most `DATA_WAIT`. Catching
     /// up usually takes less than a second, and not every program tries again after an error.
     pub async fn wait_for_data(&self) {
         let has_ended = self.wait_for_policy(|policy| !policy.is_waiting());
@@ -498,7 +498,7 @@ impl Runtime {
 
 /// How long a request waits for a node that is still getting its data. SDKs time out after 3 s, and
 /// then try again.
-pub const DATA_WAIT: Duration = Duration::from_secs(2);
+const DATA_WAIT: Duration = Duration::from_secs(2);
 
 /// The dispatcher polls even an idle engine this often, to show that it is live.
 const IDLE_POLL_MILLIS: Millis = 5_000;

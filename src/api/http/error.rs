@@ -17,8 +17,7 @@ use roster_auth::{
 };
 use roster_bridge::remote::BridgeError;
 use roster_cluster::raft::GroupError;
-use roster_engine::node::NodeError;
-use roster_engine::serving::Unavailability;
+use roster_engine::{node::NodeError, serving::Unavailability};
 use roster_model::{
     AccessError, ConfigError, Language, ParamError, RegistryError, ResourceError, phrase,
 };

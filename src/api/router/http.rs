@@ -9,8 +9,7 @@ use axum::{
     http::{Method, StatusCode, Uri},
     response::Response,
 };
-use roster_engine::acl::Need;
-use roster_engine::serving::Clients;
+use roster_engine::{acl::Need, serving::Clients};
 use roster_model::{ContextPath, Language};
 use roster_runtime::metrics::UNKNOWN;
 use roster_schema::ErrorCode;

@@ -165,7 +165,8 @@ impl XdsClient {
         self.quiet_until = Instant::now() + PAUSE;
     }
 
-    /// Makes all due again that the last serving policy may have kept from the client.
+    /// Marks the endpoints and clusters as due that the previous serving policy has withheld. The
+    /// new policy may allow them, even if their services have not changed.
     fn policy_changed(&mut self) {
         for name in std::mem::take(&mut self.withheld) {
             self.subscription(ResourceType::Endpoints).changed(&name);

@@ -37,8 +37,8 @@ use crate::raft::{
 
 /// How long the start of the server waits until the stored data is read.
 const LOAD_TIMEOUT: Duration = Duration::from_secs(60);
-/// How long it then waits for a node that is the only voter. A new one must first found its group,
-/// which takes a few syncs.
+/// How long the start of the server then waits until a node that is the only voter has caught up.
+/// A new node must first bootstrap its group, which takes a few syncs of the disk.
 const ALONE_TIMEOUT: Duration = Duration::from_secs(15);
 /// The maximum number of changes that are given to the registry under one lock.
 const CHANGES: usize = 512;

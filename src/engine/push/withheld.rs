@@ -37,7 +37,8 @@ impl PushEngine {
         if self.policy.check_service(Some(view)).is_err() {
             clients.clear();
         } else if self.policy.withholds_if_empty(view) {
-            // A subscriber of some clusters can lose all its instances while the service has others.
+            // A subscriber may filter by cluster. So its list can be empty although the service
+            // still has instances in other clusters.
             let callable = view.callable();
             let clusters: BTreeSet<_> = callable.iter().map(|one| &one.cluster).collect();
             clients.retain(|client| {

@@ -1,9 +1,9 @@
 //! Overrides of ephemeral instances end with a deregistration.
 //!
 //! A deregistration needs no quorum. So each node that hears of it ends the override in its own
-//! registry at once, and then has it removed from the Raft group (`cluster/raft/requests/expiry.rs`). After
-//! any other end of a registration the same process may come back, so the override stays, and the
-//! next registration *inherits* it.
+//! registry at once, and then has it removed from the Raft group
+//! (`cluster/raft/requests/expiry.rs`). After any other end of a registration the same process may
+//! come back, so the override stays, and the next registration *inherits* it.
 
 use std::collections::{BTreeMap, BTreeSet};
 

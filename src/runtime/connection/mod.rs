@@ -54,7 +54,8 @@ pub(crate) use xds_acks::DiscoveryReaders;
 /// How long an SDK may need to obey a `ConnectResetRequest`. It first connects elsewhere, which may
 /// run into timeouts.
 const RESET_MILLIS: Millis = 15_000;
-/// How long it needs if another node answers. The Java SDK gives a request 3 s.
+/// How long an SDK needs to obey a `ConnectResetRequest` if another node answers at once. Requests
+/// can be delayed for this time, so it must stay below the Java SDK's request timeout of 3 s.
 const SWITCH_MILLIS: Millis = 1_000;
 /// A client that has acknowledged nothing so long after its first push does not understand pushes.
 const FIRST_ACK_MILLIS: Millis = 10_000;

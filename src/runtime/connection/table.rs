@@ -576,9 +576,9 @@ impl Connections {
 
     /// Makes a client or a watcher try another node, as the serving policy demands.
     ///
-    /// A client is left alone if it could end up without any node: unless it `can_log_in` again, or
-    /// if this node may be the last one and has no room for its return. But a node outside the
-    /// cluster is of no use to any client, and closes each connection.
+    /// A client stays if it could end up without any node. That is so if `can_log_in` says that its
+    /// login would fail, or if this node may be the last one and has no room for the client's
+    /// return. A node outside the cluster is of no use to any client, and closes each connection.
     pub fn evacuate(&self, id: &ClientId, can_log_in: impl FnOnce(&Connection) -> bool) {
         let clients = self.runtime.policy().clients;
         let connection = {

@@ -95,7 +95,8 @@ async fn check_streams(fixture: &Fixture, followers: &[(Follower, Reaction)]) ->
         });
     let have_reacted = join_all(reactions).await;
 
-    // The streams that hold have had as much time for the change as all others, and as the requests.
+    // A stream that must withhold the change would have sent it by now, because it has had as much
+    // time as the other streams and the requests.
     let during = Vec::from_iter(followers.iter().map(|(follower, _)| follower.latest()));
     fixture.leave();
 

@@ -270,9 +270,10 @@ impl UnaryService {
             _ => {}
         }
 
-        // The Java SDK handles an answer and the end of a connection in different threads. If it
-        // hears of a success just before it closes, it may note that for its next connection, and
-        // never register there. A request that the close cuts short is repeated instead.
+        // The Java SDK handles a response and the end of a connection in different threads. If a
+        // registration succeeds just before the SDK closes the old connection, the SDK may mark the
+        // instance as registered on the new connection, and never register it there. So the request
+        // waits here. The close then makes the request fail, and the SDK repeats it.
         if let Some(remaining) = connection.remaining_switch(self.runtime().clock().tick())
             && is_redone(kind, body)
         {

@@ -27,8 +27,8 @@ impl bi_request_stream_server::BiRequestStream for BiStreamService {
     type requestBiStreamStream = stream::Empty<Result<Payload, Status>>;
 
     /// Opens a client's stream: spawns the task that reads its messages, and attaches the queue of
-    /// pushes to the response. Refuses if the node takes no clients, or if the connection has too many
-    /// streams.
+    /// pushes to the response. Refuses if the node takes no clients, or if the connection has too
+    /// many streams.
     async fn request_bi_stream(
         &self,
         request: Request<Streaming<Payload>>,

@@ -1,12 +1,13 @@
 //! Heartbeats of instances that were registered over HTTP.
 
-use roster_engine::node::{Beat, Input, Reply, WriteOperation};
+use roster_engine::{
+    node::{Beat, Input, Reply, WriteOperation},
+    serving::Clients,
+};
 use roster_model::{ClientId, Switches};
 use roster_wire as wire;
 use roster_wire::FullBeat;
 use serde::Serialize;
-
-use roster_engine::serving::Clients;
 
 use super::{
     instance,

@@ -1,6 +1,6 @@
 //! Refuses requests before they reach their handler. This happens while the node is loading the
-//! data of its cluster. In the v1 API it also happens when a switch limits the path or sets the server to down, and for unknown
-//! methods.
+//! data of its cluster. In the v1 API it also happens when a switch limits the path or sets the
+//! server to down, and for unknown methods.
 
 use axum::{
     extract::Request,
