@@ -53,6 +53,9 @@ pub struct StatusAnswer {
     /// Whether its own history contradicts the checkpoint in the request.
     #[prost(bool, tag = "12")]
     pub contradicts: bool,
+    /// Whether its own history has that checkpoint. Neither is set if the history cannot tell.
+    #[prost(bool, tag = "17")]
+    pub confirms: bool,
     /// Whether it has lost contact with its leader, or as the leader with a majority.
     #[prost(bool, tag = "13")]
     pub is_leaderless: bool,

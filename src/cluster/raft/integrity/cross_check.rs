@@ -15,7 +15,7 @@ use crate::raft::{
     integrity::{diagnosis::Check, quarantine},
     lifecycle::StopReason,
     members::bootstrap::NodeStatus,
-    state::checkpoint::exclude_each_other,
+    state::checkpoint::{Checkpoint, Comparison, exclude_each_other},
     types::{LogId, RaftMembership, Vote},
 };
 
@@ -69,13 +69,15 @@ impl Group {
     /// dead non-voters. Never returns.
     pub(crate) async fn cross_check_regularly(&self, running: &RunningRaft) {
         let mut last_check = Instant::now();
+        let mut checked = running.shared.checkpoint();
         loop {
             let answers = self.ask_contacts(running).await;
             running.count_silences(&answers, last_check.elapsed());
             last_check = Instant::now();
 
             if self.check_membership(running, &answers).await {
-                self.cross_check(running, &answers);
+                self.cross_check(running, &answers, checked);
+                checked = running.shared.checkpoint();
                 self.remember_use(running);
                 self.evict_dead_non_voters(running).await;
                 self.end_invitations(running).await;
@@ -91,7 +93,8 @@ impl Group {
             && !self.outside_addresses(running).is_empty()
             && !running.shared.current().state.has_user_data()
         {
-            self.cross_check(running, &self.ask_contacts(running).await);
+            let answers = self.ask_contacts(running).await;
+            self.cross_check(running, &answers, running.shared.checkpoint());
         }
     }
 
@@ -155,7 +158,8 @@ impl Group {
     }
 
     /// Stops Raft if the `answers` show that this node has diverged, and records other problems.
-    fn cross_check(&self, running: &RunningRaft, answers: &[NodeStatus]) {
+    /// `checked` is the state that this node had at the previous check.
+    fn cross_check(&self, running: &RunningRaft, answers: &[NodeStatus], checked: Checkpoint) {
         let members = running.members();
         let has_quorum = has_quorum(running, &members, answers);
         self.outsiders.lock().had_quorum = has_quorum;
@@ -163,7 +167,7 @@ impl Group {
         let other_groups = self.find_other_groups(running.identity.group, has_quorum, answers);
 
         let previous = self.differing_members();
-        let states = compare_states(running, &members, answers, &previous);
+        let states = compare_states(running, &members, answers, checked, &previous);
         self.diagnosis.report(Check::States, states);
         self.diagnosis.report(Check::OtherGroups, other_groups);
         let lost_disks = find_lost_disks(running, &members, answers);
@@ -227,29 +231,29 @@ fn has_address(members: &RaftMembership, address: &str) -> bool {
     members.nodes().any(|(_, member)| member.address == address)
 }
 
-/// Compares this node's state hash with those of the other voters in `answers`. Stops Raft here if
-/// a majority of the voters differs. Returns `StatesDiffer` if more of the others differ than
-/// agree. For that, a silent member still counts as differing if it is in `previous`, the
-/// result of the previous check.
+/// Compares this node's state with those of the other voters in `answers`. Stops Raft here if a
+/// majority of the voters differs. Returns `StatesDiffer` if more of the others differ than agree.
+///
+/// The members in `previous`, the result of the previous check, count as differing until they are
+/// known to agree or have no data.
 fn compare_states(
     running: &RunningRaft,
     members: &RaftMembership,
     answers: &[NodeStatus],
+    checked: Checkpoint,
     previous: &[CompactString],
 ) -> Option<GroupProblem> {
     let own = running.identity;
     let mut differing = Vec::new();
-    let mut agreeing = 0;
+    let mut agreeing = Vec::new();
     for id in members.voter_ids().filter(|id| *id != own.id) {
         let Some(other) = answers.iter().find(|other| other.is_member(own.group, id)) else {
             continue;
         };
-        // Either node may be ahead, so each checks the other's state against its own history.
-        let other_found_mismatch = other.contradicts;
-        if other_found_mismatch || running.shared.contradicts(other.applied) {
-            differing.push(other.address.clone());
-        } else {
-            agreeing += 1;
+        match compare_state(running, other, checked) {
+            Comparison::Different => differing.push(other.address.clone()),
+            Comparison::Equal => agreeing.push(&other.address),
+            Comparison::Unknown => {}
         }
     }
 
@@ -259,30 +263,33 @@ fn compare_states(
     }
 
     // Old findings are added only now, so that they never stop Raft.
-    differing.extend(silent_since_differing(previous, members, answers));
-    if differing.len() <= agreeing {
+    for address in previous {
+        let is_emptied = answers
+            .iter()
+            .any(|other| other.address == *address && !other.has_data);
+        let is_decided = agreeing.contains(&address) || differing.contains(address);
+        if has_address(members, address) && !is_emptied && !is_decided {
+            differing.push(address.clone());
+        }
+    }
+
+    if differing.len() <= agreeing.len() {
         return None;
     }
     Some(GroupProblem::StatesDiffer(differing))
 }
 
-/// The addresses of the members whose state differed in the `previous` check, and that have not
-/// shown a state in this one. A member with data shows none while Raft does not run there.
-fn silent_since_differing(
-    previous: &[CompactString],
-    members: &RaftMembership,
-    answers: &[NodeStatus],
-) -> Vec<CompactString> {
-    let mut differing = Vec::new();
-    for address in previous {
-        let has_answered = answers.iter().any(|other| {
-            other.address == *address && (other.identity.is_some() || !other.has_data)
-        });
-        if !has_answered && has_address(members, address) {
-            differing.push(address.clone());
-        }
+/// Whether another member has the state of this node. Either may be ahead, so each compares the
+/// other's checkpoint with its own history.
+///
+/// A member that has not reached `checked` yet proves no agreement, because a difference may have
+/// begun in the entries that it lacks.
+fn compare_state(running: &RunningRaft, other: &NodeStatus, checked: Checkpoint) -> Comparison {
+    match (running.shared.compare(other.applied), other.comparison) {
+        (Comparison::Different, _) | (_, Comparison::Different) => Comparison::Different,
+        (Comparison::Equal, _) if other.applied.last >= checked.last => Comparison::Equal,
+        (_, found_by_other) => found_by_other,
     }
-    differing
 }
 
 /// Returns a problem if too few voters answer to form a quorum, and some of them came back with an

@@ -22,7 +22,7 @@ use crate::raft::{
     members::bootstrap::NodeStatus,
     state::{
         applied::{AppliedState, DecodedEntry, EntrySource, SharedAppliedState},
-        checkpoint::Checkpoint,
+        checkpoint::{Checkpoint, Comparison},
     },
     store::decode_snapshot,
     transport::{
@@ -301,7 +301,7 @@ impl Group {
                 let leader =
                     Self::send_status_request(&self.clients, &source.address, request).await;
                 let leader = leader.map_err(|error| Status::unavailable(error.to_string()))?;
-                if leader.contradicts {
+                if leader.comparison == Comparison::Different {
                     return Err(Status::aborted("the data differs from that of the leader"));
                 }
             }

@@ -37,7 +37,7 @@ use crate::{
             membership::{ANSWER_MARGIN, MemberChangeError},
             outsiders::ANNOUNCE_INTERVAL,
         },
-        state::checkpoint::Checkpoint,
+        state::checkpoint::{Checkpoint, Comparison},
         transport::client_pool::ClientPool,
         types::RaftMember,
     },
@@ -79,9 +79,9 @@ pub(crate) struct NodeStatus {
     pub(crate) newest_version: ClusterVersion,
     /// The cluster version that it has applied.
     pub(crate) version: ClusterVersion,
-    /// Its applied state, and whether its history contradicts the checkpoint in the request.
+    /// Its applied state, and what its history says of the checkpoint in the request.
     pub(crate) applied: Checkpoint,
-    pub(crate) contradicts: bool,
+    pub(crate) comparison: Comparison,
     /// The main address that it advertises.
     pub(crate) advertised: String,
     has_quorum: bool,
@@ -586,7 +586,11 @@ fn decode_status(
         is_leaderless: answer.is_leaderless,
         sync_latency: Duration::from_millis(answer.sync_latency),
         applied: answer.applied.map(Checkpoint::decode).unwrap_or_default(),
-        contradicts: answer.contradicts,
+        comparison: match (answer.contradicts, answer.confirms) {
+            (true, _) => Comparison::Different,
+            (false, true) => Comparison::Equal,
+            (false, false) => Comparison::Unknown,
+        },
         advertised: answer.address,
         has_quorum: answer.has_quorum,
         has_user_data: answer.has_user_data,

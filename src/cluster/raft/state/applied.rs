@@ -18,7 +18,7 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
 
 use crate::raft::{
     blocking::off_thread,
-    state::checkpoint::{Checkpoint, CheckpointHistory},
+    state::checkpoint::{Checkpoint, CheckpointHistory, Comparison},
     types::{Entry, LogId, RaftMembership, SnapshotMeta, StoredMembership},
 };
 
@@ -203,11 +203,14 @@ impl SharedAppliedState {
         self.history.lock().newest()
     }
 
+    /// Compares the checkpoint of another member with the recent history of this node.
+    pub(crate) fn compare(&self, other: Checkpoint) -> Comparison {
+        self.history.lock().compare(other)
+    }
+
     /// Whether the checkpoint of another member proves that its data has diverged from this node's.
-    /// False if the recent history cannot tell, for example because the other member is ahead or
-    /// far behind.
     pub(crate) fn contradicts(&self, other: Checkpoint) -> bool {
-        self.history.lock().contradicts(other)
+        self.compare(other) == Comparison::Different
     }
 
     /// The cluster version that this node has applied.

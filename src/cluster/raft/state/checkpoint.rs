@@ -44,6 +44,18 @@ pub(crate) fn exclude_each_other(one: LogId, other: LogId) -> bool {
     order.is_ne() && order != one.index.cmp(&other.index)
 }
 
+/// What the history of one member says of the checkpoint of another.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Comparison {
+    /// Both had the same state after that entry.
+    Equal,
+    /// Their data has diverged: the hashes after that entry differ, or no log can contain both last
+    /// entries.
+    Different,
+    /// The history cannot tell, because the other member is ahead or far behind.
+    Unknown,
+}
+
 /// The newest checkpoints of this member.
 #[derive(Debug)]
 pub(crate) struct CheckpointHistory {
@@ -76,18 +88,24 @@ impl CheckpointHistory {
         }
     }
 
-    /// Whether the checkpoint of another member proves that its data has diverged: its hash differs
-    /// from this node's hash at the same log index, or no log can contain both last entries. False
-    /// if the history cannot tell.
-    pub(crate) fn contradicts(&self, other: Checkpoint) -> bool {
+    /// Compares the checkpoint of another member with this node's state at the same log index.
+    pub(crate) fn compare(&self, other: Checkpoint) -> Comparison {
         let Some((ours, theirs)) = self.last.zip(other.last) else {
-            return false;
+            return Comparison::Unknown;
         };
+        if exclude_each_other(ours, theirs) {
+            return Comparison::Different;
+        }
+
         let hash = ours
             .index
             .checked_sub(theirs.index)
             .and_then(|age| self.hashes.get(usize::try_from(age).ok()?));
-        exclude_each_other(ours, theirs) || hash.is_some_and(|hash| *hash != other.hash)
+        match hash {
+            Some(hash) if *hash == other.hash => Comparison::Equal,
+            Some(_) => Comparison::Different,
+            None => Comparison::Unknown,
+        }
     }
 }
 
@@ -104,27 +122,24 @@ mod tests {
     }
 
     #[test]
-    fn only_certain_differences_count() {
+    fn only_certain_results_count() {
         let mut history = CheckpointHistory::new(at(1, 10, 100));
         history.push(at(2, 11, 110));
-        for possible in [
-            Checkpoint::default(),
-            at(1, 9, 0),
-            at(1, 10, 100),
-            at(2, 11, 110),
-            at(2, 12, 0),
-            at(3, 12, 0),
+
+        for (other, expected) in [
+            (Checkpoint::default(), Comparison::Unknown),
+            (at(1, 9, 0), Comparison::Unknown),
+            (at(2, 12, 0), Comparison::Unknown),
+            (at(3, 12, 0), Comparison::Unknown),
+            (at(1, 10, 100), Comparison::Equal),
+            (at(2, 11, 110), Comparison::Equal),
+            (at(1, 10, 101), Comparison::Different),
+            (at(2, 11, 111), Comparison::Different),
+            (at(3, 11, 110), Comparison::Different),
+            (at(3, 5, 0), Comparison::Different),
+            (at(1, 12, 0), Comparison::Different),
         ] {
-            assert!(!history.contradicts(possible), "{possible:?}");
-        }
-        for impossible in [
-            at(1, 10, 101),
-            at(2, 11, 111),
-            at(3, 11, 110),
-            at(3, 5, 0),
-            at(1, 12, 0),
-        ] {
-            assert!(history.contradicts(impossible), "{impossible:?}");
+            assert_eq!(history.compare(other), expected, "{other:?}");
         }
     }
 }

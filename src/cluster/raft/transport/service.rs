@@ -35,7 +35,7 @@ use crate::{
             fast_election::CandidateRank, identity::MemberIdentity, membership::MemberChangeError,
         },
         requests::{outbox::encode_answer, propose::Attempt},
-        state::checkpoint::Checkpoint,
+        state::checkpoint::{Checkpoint, Comparison},
         store::SnapshotData,
         transport::codec::{
             decode_entry, decode_log_id, decode_meta, decode_vote, encode_log_id, encode_vote,
@@ -220,7 +220,9 @@ impl Raft for RaftService {
             Ok(running) => {
                 describe_member(&running, &mut answer);
                 if let Some(theirs) = request.into_inner().applied {
-                    answer.contradicts = running.shared.contradicts(Checkpoint::decode(theirs));
+                    let comparison = running.shared.compare(Checkpoint::decode(theirs));
+                    answer.contradicts = comparison == Comparison::Different;
+                    answer.confirms = comparison == Comparison::Equal;
                 }
             }
         }
