@@ -13,12 +13,13 @@ use roster_wire::{Compression, EncodedList, room_for_hosts};
 use crate::{
     push::{
         LargeList, Push, PushAttempt, PushContent, PushEngine, PushTask, ack_latency::Receipt,
-        pace::Burst,
+        pace::Burst, withheld::withhold,
     },
     registry::{
         ClientNo, EncodedHosts, ListTooLongError, Registry, Selection, Service, ServiceNo,
         ServiceView, Subscription, Topic, Views,
     },
+    serving::ServingPolicy,
 };
 
 /// When the different lists of one task have so many bytes, its other subscribers get a later task.
@@ -132,12 +133,16 @@ pub struct EncodeTask(Box<EncodedPushes>);
 #[derive(Clone, Debug)]
 pub struct EncodedPushes {
     source: ListSource,
+    /// The serving policy when the task began.
+    policy: Arc<ServingPolicy>,
+    /// Whether that policy forbids the list of one of the clients.
+    has_withheld: bool,
     burst: Burst,
     recipients: Recipients,
     /// The clients whose turn it is.
     clients: Vec<ClientNo>,
-    /// Those of them that were subscribers when `source` was taken. They are looked up outside the
-    /// lock.
+    /// Those of them that were subscribers when `source` was taken, and may get their lists. They
+    /// are looked up outside the lock.
     subscribers: Vec<(ClientNo, Arc<Subscription>)>,
     /// The list of each subscriber, in the same order. Shorter than `subscribers` if [`TASK_BYTES`]
     /// was reached.
@@ -149,12 +154,15 @@ impl EncodeTask {
     /// taken.
     pub(super) fn new(
         source: ListSource,
+        policy: Arc<ServingPolicy>,
         clients: Vec<ClientNo>,
         burst: Burst,
         recipients: Recipients,
     ) -> Self {
         Self(Box::new(EncodedPushes {
             source,
+            policy,
+            has_withheld: false,
             burst,
             recipients,
             clients,
@@ -175,6 +183,8 @@ impl EncodeTask {
     pub(crate) fn run(mut self, now: Tick, views: &Views) -> Box<EncodedPushes> {
         let EncodedPushes {
             source,
+            policy,
+            has_withheld,
             clients,
             subscribers,
             lists,
@@ -187,6 +197,7 @@ impl EncodeTask {
                 subscribers.push((*client, subscription.clone()));
             }
         }
+        *has_withheld = withhold(policy, &source.view, subscribers);
         if subscribers.is_empty() {
             return self.0;
         }
@@ -283,6 +294,9 @@ impl PushEngine {
         let Some(service) = registry.number_of(&pushes.source.service) else {
             return;
         };
+        if pushes.has_withheld {
+            self.note_withheld(now.tick, service, &pushes.policy, registry);
+        }
 
         let task = FinishedTask {
             pushes: &pushes,

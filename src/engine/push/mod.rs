@@ -489,8 +489,8 @@ impl PushEngine {
                 Topic::Service(service) => {
                     let source =
                         source.unwrap_or_else(|| ListSource::new(now, service, registry, clock));
-                    self.withhold(service, &source.view, &mut clients, registry);
-                    let task = EncodeTask::new(source, clients, burst, recipients);
+                    let policy = self.policy.clone();
+                    let task = EncodeTask::new(source, policy, clients, burst, recipients);
                     cost += task.cost() / INSTANCES_PER_PUSH;
                     self.encode_tasks += 1;
                     out.push(task.into());

@@ -7,7 +7,7 @@ use roster_model::Tick;
 
 use crate::{
     push::PushEngine,
-    registry::{ClientNo, Registry, ServiceNo, ServiceView, Topic},
+    registry::{ClientNo, Registry, ServiceNo, ServiceView, Subscription, Topic},
     serving::ServingPolicy,
 };
 
@@ -25,33 +25,42 @@ impl PushEngine {
         }
     }
 
-    /// Removes the subscribers from `clients` that must not get their list of this `view`.
-    pub(super) fn withhold(
+    /// Records that a task has withheld lists of a service, following `policy`.
+    pub(super) fn note_withheld(
         &mut self,
+        now: Tick,
         service: ServiceNo,
-        view: &ServiceView,
-        clients: &mut Vec<ClientNo>,
+        policy: &Arc<ServingPolicy>,
         registry: &Registry,
     ) {
-        let count = clients.len();
-        if self.policy.check_service(Some(view)).is_err() {
-            clients.clear();
-        } else if self.policy.withholds_if_empty(view) {
-            // A subscriber may filter by cluster. So its list can be empty although the service
-            // still has instances in other clusters.
-            let callable = view.callable();
-            let clusters: BTreeSet<_> = callable.iter().map(|one| &one.cluster).collect();
-            clients.retain(|client| {
-                let subscription = registry.subscriber(service, *client);
-                subscription.is_some_and(|subscription| {
-                    let filter = &subscription.subscriber.filter;
-                    clusters.iter().any(|cluster| filter.matches(cluster))
-                })
-            });
-        }
-
-        if clients.len() < count {
+        if Arc::ptr_eq(policy, &self.policy) {
             self.withheld.insert(service);
+        } else {
+            // The policy has changed while the task ran.
+            self.changed(now, Topic::Service(service), registry);
         }
     }
+}
+
+/// Removes the `subscribers` that must not get their list of this `view`, and returns whether there
+/// were any. This may read all instances, so call it outside the node's lock.
+pub(super) fn withhold(
+    policy: &ServingPolicy,
+    view: &ServiceView,
+    subscribers: &mut Vec<(ClientNo, Arc<Subscription>)>,
+) -> bool {
+    let count = subscribers.len();
+    if policy.check_service(Some(view)).is_err() {
+        subscribers.clear();
+    } else if policy.withholds_if_empty(view) {
+        // A subscriber may filter by cluster. So its list can be empty although the service still
+        // has instances in other clusters.
+        let callable = view.callable();
+        let clusters: BTreeSet<_> = callable.iter().map(|one| &one.cluster).collect();
+        subscribers.retain(|(_, subscription)| {
+            let filter = &subscription.subscriber.filter;
+            clusters.iter().any(|cluster| filter.matches(cluster))
+        });
+    }
+    subscribers.len() < count
 }
