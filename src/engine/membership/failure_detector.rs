@@ -398,13 +398,15 @@ impl Members {
             .all(|member| member.contact() == Contact::Current)
     }
 
-    /// Whether a serving member has fallen silent without refusing connections. Heartbeats of HTTP
-    /// clients may be stuck at that member, so their instances get more time before they expire.
-    pub(crate) fn has_silent_member(&self) -> bool {
+    /// Whether a member is silent without refusing connections. Heartbeats of HTTP clients may be
+    /// stuck at that member, so their instances get more time before they expire.
+    ///
+    /// The last known phase of the member does not count. It may have restarted and begun to serve
+    /// since, or this node may have started after it fell silent.
+    pub(crate) fn has_silent_member(&self, now: Tick) -> bool {
         self.all.iter().any(|member| {
-            member.contact().is_silent()
-                && member.peer.phase == Phase::Serving
-                && member.progress.link != StreamState::Refused
+            let silence = member.silent_for(now).unwrap_or(0);
+            silence >= self.settings.suspect && member.progress.link != StreamState::Refused
         })
     }
 

@@ -327,7 +327,7 @@ impl Node {
         if self.loading.is_none() && !self.cluster().reaches_majority() {
             self.distro.discount_silences(elapsed);
         }
-        if self.members.has_silent_member() || self.members.are_most_absent() {
+        if self.members.has_silent_member(now.tick) || self.members.are_most_absent() {
             self.beats.hold(now.tick, self.distro.leases.heartbeat);
         }
         self.expire_leases(now);

@@ -318,6 +318,46 @@ fn heartbeats_may_be_lost_for_one_lease_while_most_nodes_are_down() {
     assert_eq!(nodes.count(0, "s"), 0);
 }
 
+/// Node 2 is gone, or hangs behind its open port. The others know different things of it.
+#[test]
+fn heartbeats_may_wait_at_any_member_that_does_not_refuse_them() {
+    #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+    enum LastSeen {
+        Serving,
+        Leaving,
+        Never,
+    }
+
+    for last_seen in [LastSeen::Serving, LastSeen::Leaving, LastSeen::Never] {
+        for error in [ConnectError::TimedOut, ConnectError::Refused] {
+            let mut nodes = http_cluster();
+            if last_seen == LastSeen::Leaving {
+                nodes.handle(2, Input::Leave);
+                nodes.pass(500);
+            }
+            nodes.kill(2);
+            for other in [0, 1] {
+                if last_seen == LastSeen::Never {
+                    nodes.kill(other);
+                    nodes.run(other);
+                }
+                nodes.miss(other, 2, error);
+                nodes.pass(10_000);
+            }
+            nodes.register_beating(1..10);
+
+            nodes.pass(SETTINGS.leases.heartbeat - 1_000);
+            let expected = match error {
+                ConnectError::TimedOut => 9,
+                ConnectError::Refused => 0,
+            };
+            assert_eq!(healthy(&nodes, 0), expected, "{last_seen:?}");
+            nodes.pass(2_000);
+            assert_eq!(healthy(&nodes, 0), 0, "{last_seen:?}");
+        }
+    }
+}
+
 #[test]
 fn a_node_without_a_quorum_keeps_unheard_providers_for_its_long_wait_and_one_heartbeat_lease() {
     let mut nodes = http_cluster();
