@@ -32,6 +32,12 @@ impl World {
             .unwrap_or(server)
     }
 
+    /// Whether a majority of the voters can confirm to `host` that a node is lost which was `gone`
+    /// by then. A host that has not got the current list of members counts the voters of an old one.
+    pub fn has_witnesses(&self, host: usize, gone: Micros) -> bool {
+        self.oracle.has_majority(host, gone) && self.hosts[host].members == Some(self.others(host))
+    }
+
     /// All other members.
     fn others(&self, host: usize) -> Vec<usize> {
         let is_one = |other: &usize| *other != host && self.hosts[*other].away == 0;

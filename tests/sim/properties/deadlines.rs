@@ -133,7 +133,7 @@ pub fn overdue_after_connection(
         && missed_owner
         && (!was_paused || has_restarted || oracle.well(owner, owner, now).is_none());
     // A majority that returns after the owner has restarted no longer misses it.
-    let lacks_witnesses = !oracle.has_majority(host, end)
+    let lacks_witnesses = !world.has_witnesses(host, end)
         || (has_restarted && oracle.was_cut_off(host, oracle.began[owner]));
     let is_unconfirmed = oracle.trouble(host, owner, now).is_some() && lacks_witnesses;
     let kind = world.clients[connection.client].kind;
@@ -225,7 +225,7 @@ pub fn overdue_after_heartbeat(
     // A node that was killed refuses connections, and so does not count as silent.
     let was_silent = was_partitioned(world, last) || oracle.last_pause + RECOVERY > last;
     let missed_member = (0..world.hosts.len()).any(|other| oracle.had_trouble(host, other, last));
-    let is_unconfirmed = missed_member && !oracle.has_majority(host, last);
+    let is_unconfirmed = missed_member && !world.has_witnesses(host, last);
 
     let were_most_down = oracle.last_minority + RECOVERY > last;
 
