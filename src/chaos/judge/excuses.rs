@@ -264,7 +264,7 @@ pub(super) fn excuse_absence(history: &FaultHistory, absence: &Absence) -> Optio
 /// Whether a cut has lasted so long that a living provider with this `lease` may be missing.
 fn cut_outlasts_lease(history: &FaultHistory, cut: &Outage, absence: &Absence, lease: f64) -> bool {
     let so_far = Period::new(
-        cut.period.from,
+        start_of_cuts(history, cut),
         absence.at.min(cut.period.until + RECONNECT),
     );
     // A lease counts from the last heartbeat, which may be 5 s older than the cut.
@@ -280,6 +280,18 @@ fn cut_outlasts_lease(history: &FaultHistory, cut: &Outage, absence: &Absence, l
         None => lease,
     };
     cut.node == absence.sighting.node && silence >= hold
+}
+
+/// When the series of cuts began that ends with `cut`. For their node, two cuts are one if it could
+/// not reconnect and hear a heartbeat between them.
+fn start_of_cuts(history: &FaultHistory, cut: &Outage) -> f64 {
+    let start = cut.period.from;
+    let previous = history.outages.iter().find(|other| {
+        (other.node, other.effect) == (cut.node, Effect::CutOff)
+            && other.period.from < start
+            && other.period.until + RECONNECT + GHOST_MARGIN > start
+    });
+    previous.map_or(start, |previous| start_of_cuts(history, previous))
 }
 
 /// Whether all nodes were down during the `owner`'s outage, the subscriber's node came back first,

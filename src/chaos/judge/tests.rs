@@ -232,6 +232,19 @@ fn a_long_cut_excuses_gaps_only_in_the_lists_of_the_cut_off_node() {
     assert_broken(&of_owner, over_http(400.0), Promise::Callable);
     assert_broken(&of_subscriber, over_http(155.0), Promise::Callable);
     assert_excused(&of_subscriber, over_http(165.0), Excuse::LeaseRanOut);
+
+    let after_cut_until = |until| {
+        history(&[
+            (0, Effect::CutOff, 80.0, until),
+            (0, Effect::CutOff, 100.0, 500.0),
+        ])
+    };
+    assert_excused(
+        &after_cut_until(99.0),
+        over_http(145.0),
+        Excuse::LeaseRanOut,
+    );
+    assert_broken(&after_cut_until(90.0), over_http(145.0), Promise::Callable);
 }
 
 #[test]
