@@ -404,9 +404,14 @@ impl Members {
     /// The last known phase of the member does not count. It may have restarted and begun to serve
     /// since, or this node may have started after it fell silent.
     pub(crate) fn has_silent_member(&self, now: Tick) -> bool {
-        self.all.iter().any(|member| {
-            let silence = member.silent_for(now).unwrap_or(0);
-            silence >= self.settings.suspect && member.progress.link != StreamState::Refused
+        self.all.iter().any(|member| match member.contact() {
+            Contact::Silent(_) => member.progress.link != StreamState::Refused,
+            // With an open stream, its first message is on its way.
+            Contact::Unknown => {
+                member.progress.link == StreamState::Failed
+                    && member.silent_for(now) >= Some(self.settings.suspect)
+            }
+            Contact::Resyncing | Contact::Current => false,
         })
     }
 
