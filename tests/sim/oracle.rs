@@ -99,6 +99,8 @@ struct Pair {
     well_since: Micros,
     /// When the current fault started, or the last one if it ended a short time ago.
     trouble_from: Micros,
+    /// The start of the last disruption, even if the pair had not yet recovered from the one before.
+    last_disrupted: Micros,
 }
 
 impl Oracle {
@@ -113,7 +115,8 @@ impl Oracle {
                 Pair {
                     disrupted_since: Some(0),
                     well_since: 0,
-                    trouble_from: 0
+                    trouble_from: 0,
+                    last_disrupted: 0,
                 };
                 hosts * hosts
             ],
@@ -290,6 +293,7 @@ impl Oracle {
                 match (pair.disrupted_since, is_disrupted(a, b)) {
                     (None, true) => {
                         pair.disrupted_since = Some(now);
+                        pair.last_disrupted = now;
                         if now - pair.well_since > RECOVERY {
                             pair.trouble_from = now;
                         }
@@ -345,6 +349,11 @@ impl Oracle {
             pair.well_since
         };
         (end > moment).then(|| end - pair.trouble_from)
+    }
+
+    /// When a pair last stopped working together, however briefly it had worked.
+    pub fn last_disrupted(&self, a: usize, b: usize) -> Micros {
+        self.pairs[a * self.hosts + b].last_disrupted
     }
 
     /// When the current or last fault of a pair started.

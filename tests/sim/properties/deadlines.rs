@@ -123,7 +123,8 @@ pub fn overdue_after_connection(
     let was_paused = connection.closed_in_pause.is_some();
     let is_node_lost = connection.close_reason.is_none();
     // The next process of the owner is a member like any other.
-    let missed_next_owner = has_restarted && oracle.trouble_from(host, owner) > oracle.began[owner];
+    let missed_next_owner =
+        has_restarted && oracle.last_disrupted(host, owner) > oracle.began[owner];
     let missed_member = missed_next_owner
         || (0..world.hosts.len())
             .any(|other| other != owner && oracle.had_trouble(host, other, end));
