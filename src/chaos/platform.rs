@@ -198,7 +198,8 @@ mod tests {
         assert!(kinds.contains(&FaultKind::KillLeader));
         assert_eq!(
             skipped[0],
-            "clock-jump, full-disk, failing-sync, hanging-disk, hanging-leader-disk: no library"
+            "clock-jump, full-disk, failing-sync, hanging-disk, hanging-leader-disk, slow-disks: \
+             no library"
         );
         for kind in FaultKind::value_variants() {
             if *kind == FaultKind::RollingRestart {

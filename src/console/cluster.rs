@@ -87,6 +87,8 @@ fn state_badge(visit: &Visit, state: HealthState) -> Badge {
         HealthState::StoreFailed => Badge::bad(visit.t("node-store-failed")),
         HealthState::StoreStalled => Badge::bad(visit.t("node-store-stalled")),
         HealthState::CutOff => Badge::bad(visit.t("node-cut-off")),
+        HealthState::Starved => Badge::bad(visit.t("node-starved")),
+        HealthState::ReadReplica => Badge::weak(visit.t("node-read-replica")),
         HealthState::Suspect => Badge::weak(visit.t("suspect")),
         HealthState::Stopping => Badge::weak(visit.t("node-stopping")),
         HealthState::Starting => Badge::weak(visit.t("node-starting")),

@@ -79,6 +79,8 @@ pub struct NodeFacts<'a> {
     pub raft: &'a RaftFacts,
     /// Whether the voters that the node does not reach could form a quorum without it.
     pub is_cut_off: bool,
+    /// Whether the node has lacked changes for seconds that another member has applied.
+    pub is_lagging: bool,
 }
 
 /// What a node knows of the other members.
@@ -200,13 +202,19 @@ pub fn serving_policy(node: NodeFacts<'_>, peers: PeerSummary) -> ServingPolicy 
         (None, DataState::Stale | DataState::Current) => Access::Serve,
     };
 
+    // Old data is better than none, so such a node still answers the clients that stay.
+    let is_outdated = node.is_lagging && peers.has_serving_peer;
+
     let clients = if fence.is_some_and(|(fence, _)| fence.is_outside()) {
         Clients::Expel
     } else if node.phase == Phase::Loading || node.raft.data == DataState::Missing {
         Clients::Defer
     } else if fence.is_some() && peers.has_serving_peer {
         Clients::Redirect
-    } else if node.is_cut_off || (persistent == Access::Wait && peers.has_serving_peer) {
+    } else if node.is_cut_off
+        || is_outdated
+        || (persistent == Access::Wait && peers.has_serving_peer)
+    {
         Clients::PreferOthers
     } else {
         Clients::Accept
@@ -227,7 +235,10 @@ pub fn serving_policy(node: NodeFacts<'_>, peers: PeerSummary) -> ServingPolicy 
         node.raft.store == StoreState::FailedAtStart && peers.has_quorum_without_this_node;
 
     ServingPolicy {
-        is_ready: node.phase == Phase::Serving && persistent.is_served() && !halts_rollout,
+        is_ready: node.phase == Phase::Serving
+            && persistent.is_served()
+            && !halts_rollout
+            && !is_outdated,
         persistent,
         ephemeral,
         clients,
@@ -338,11 +349,12 @@ mod tests {
     fn for_all_facts(check: impl Fn(NodeFacts<'_>, PeerSummary, &ServingPolicy)) {
         for raft in &all_raft_facts() {
             for phase in [Phase::Loading, Phase::Serving, Phase::Leaving] {
-                for bits in 0..8 {
+                for bits in 0..16 {
                     let node = NodeFacts {
                         phase,
                         raft,
                         is_cut_off: bits & 1 != 0,
+                        is_lagging: bits & 8 != 0,
                     };
                     let peers = PeerSummary {
                         has_serving_peer: bits & 2 != 0,
@@ -400,7 +412,8 @@ mod tests {
     #[test]
     fn a_node_keeps_its_clients_only_if_no_other_may_do_better() {
         for_all_facts(|node, peers, policy| {
-            let has_better_peer = peers.has_serving_peer && !policy.persistent.is_served();
+            let is_worse = !policy.persistent.is_served() || node.is_lagging;
+            let has_better_peer = peers.has_serving_peer && is_worse;
             let is_member = !is_outside(node)
                 && node.phase != Phase::Loading
                 && node.raft.data != DataState::Missing;

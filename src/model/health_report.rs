@@ -51,6 +51,11 @@ pub struct HealthReport {
     pub is_lagging: bool,
     /// Whether the voters that the node does not reach could form a quorum without it.
     pub is_cut_off: bool,
+    /// Whether the node gets its entries or reaches the leader past Raft, because of a broken link
+    /// or a store that is behind. What it has applied may be only in its memory.
+    pub is_read_replica: bool,
+    /// Whether the process of the node gets too little CPU time to keep its timers.
+    pub is_starved: bool,
 }
 
 impl HealthReport {

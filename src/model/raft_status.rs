@@ -63,6 +63,8 @@ pub enum ProblemKind {
     AddressChanged,
     /// There is no leader, and voters have lost their data.
     LostDisks,
+    /// A non-voter runs, but was evicted and cannot join again.
+    Evicted,
     /// The disk of the store has little room left.
     DiskNearlyFull,
     /// Too few voters take part to elect a leader.

@@ -72,7 +72,10 @@ use roster_runtime::{FairQueue, connection::Connections, metrics::Metrics, probe
 use thiserror::Error;
 
 use crate::{
-    health::LagTracker, recorder::FlightRecorder, search::SearchCache, trend::LoadSamples,
+    health::{LagTracker, StarvationDetector},
+    recorder::FlightRecorder,
+    search::SearchCache,
+    trend::LoadSamples,
 };
 
 roster_model::catalog!("ops");
@@ -100,6 +103,8 @@ pub struct Ops {
     search: SearchCache,
     load: LoadSamples,
     lag: Mutex<LagTracker>,
+    /// Whether the process of this node runs too rarely.
+    starvation: Mutex<StarvationDetector>,
     /// Allows one scan of all events or all clients at a time.
     scan_queue: FairQueue,
     /// Allows one search, export or syntax check of configs at a time.
@@ -187,6 +192,7 @@ impl Ops {
             search: SearchCache::default(),
             load: LoadSamples::default(),
             lag: Mutex::default(),
+            starvation: Mutex::default(),
             scan_queue: FairQueue::default(),
             config_work: FairQueue::default(),
             name_queue: FairQueue::default(),

@@ -123,6 +123,8 @@ pub enum HealthState {
     StoreFailed,
     /// Its disk does not answer. It does not vote meanwhile.
     StoreStalled,
+    /// Its process gets too little CPU time, so it answers late.
+    Starved,
     /// It loads the instances of the other nodes.
     Starting,
     /// It is not a full member of the Raft group yet.
@@ -133,6 +135,8 @@ pub enum HealthState {
     NoLeader,
     /// It lacks changes that other members have applied.
     CatchingUp,
+    /// Its link with the leader is broken, or its store is behind. It may have changes only in memory.
+    ReadReplica,
     /// Nothing is wrong with it.
     Healthy,
     /// It runs another release, and does not report its health in a form that is known here.

@@ -118,7 +118,7 @@ fn raft_messages_are_those_of_all_releases() {
         previous: log_id(7),
         entries: entries(command.clone()),
         committed: log_id(6),
-        acknowledged: None,
+        ..AppendRequest::default()
     };
     let vote = VoteRequest {
         target: TARGET,
@@ -131,6 +131,7 @@ fn raft_messages_are_those_of_all_releases() {
         target: TARGET,
         commands: vec![command],
         timeout: 900,
+        may_relay: false,
     };
     let status = StatusAnswer {
         identity: TARGET,

@@ -142,6 +142,10 @@ pub struct HealthReport {
     pub is_cut_off: bool,
     #[prost(bool, tag = "10")]
     pub is_ready: bool,
+    #[prost(bool, tag = "11")]
+    pub is_read_replica: bool,
+    #[prost(bool, tag = "12")]
+    pub is_starved: bool,
     /// Absent if the sender has heard no leader lately.
     #[prost(oneof = "health_report::Leader", tags = "2, 3")]
     pub leader: ::core::option::Option<health_report::Leader>,

@@ -47,7 +47,7 @@ pub struct StatusAnswer {
     /// The cluster version that it has applied. 0 if it is no member.
     #[prost(uint32, tag = "10")]
     pub version: u32,
-    /// Its applied state. Absent if it is no member.
+    /// Its applied state. Absent if it is no member, and has no state to offer.
     #[prost(message, optional, tag = "11")]
     pub applied: ::core::option::Option<Checkpoint>,
     /// Whether its own history contradicts the checkpoint in the request.
@@ -91,6 +91,15 @@ pub struct StatusAnswer {
     /// Whether it has no key, and its operator has not allowed it to join an encrypted cluster.
     #[prost(bool, tag = "27")]
     pub lacks_key: bool,
+    /// Present if read replicas may copy its applied state, even if its store has failed: the target of their requests.
+    #[prost(message, optional, tag = "28")]
+    pub offers_state_as: ::core::option::Option<Identity>,
+    /// Main address of the leader to which it would pass requests on. Empty if it cannot be a relay.
+    #[prost(string, tag = "29")]
+    pub relays_to: ::prost::alloc::string::String,
+    /// Whether `applied` is ahead of its store, and so may be a copy of the state of another member.
+    #[prost(bool, tag = "30")]
+    pub is_ahead_of_store: bool,
 }
 /// For how long no member has reached a non-voter.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
@@ -218,6 +227,12 @@ pub struct AppendRequest {
     /// The highest index that the target has acknowledged to this leader. If its log is shorter now, it has lost data.
     #[prost(uint64, optional, tag = "6")]
     pub acknowledged: ::core::option::Option<u64>,
+    /// How long the oldest unfinished sync of the leader has waited, in milliseconds.
+    #[prost(uint64, tag = "7")]
+    pub sync_wait: u64,
+    /// Whether a large request to the target has been on its way for long, and so delays the small ones.
+    #[prost(bool, tag = "8")]
+    pub is_link_busy: bool,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct AppendAnswer {
@@ -341,7 +356,7 @@ pub mod transfer_answer {
 pub struct ProbeLeaderRequest {
     #[prost(message, optional, tag = "1")]
     pub target: ::core::option::Option<Identity>,
-    /// The vote of the leader that refuses the caller.
+    /// The vote of the leader that the caller probes.
     #[prost(message, optional, tag = "2")]
     pub vote: ::core::option::Option<Ballot>,
     /// The last log entry and the member id of the caller.
@@ -349,15 +364,20 @@ pub struct ProbeLeaderRequest {
     pub last: ::core::option::Option<LogId>,
     #[prost(uint64, tag = "4")]
     pub candidate: u64,
+    /// Whether its last probe of the leader was late or has failed. The called node then probes too.
+    #[prost(bool, tag = "5")]
+    pub has_doubts: bool,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ProbeLeaderAnswer {
-    /// Whether the called node follows the same leader, and is refused by it too.
+    /// Only earlier releases set these two.
     #[prost(bool, tag = "1")]
     pub is_refused: bool,
-    /// Whether it also has a longer log, or the same log and a higher id. Then it is the one to start an election.
     #[prost(bool, tag = "2")]
     pub is_better_candidate: bool,
+    /// Whether the called node finds the leader at fault, reaches the caller, and is no better candidate.
+    #[prost(bool, tag = "3")]
+    pub supports: bool,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ProposeRequest {
@@ -369,6 +389,9 @@ pub struct ProposeRequest {
     /// How long the caller waits, in milliseconds.
     #[prost(uint64, tag = "3")]
     pub timeout: u64,
+    /// Whether the called node is to pass the request on to the leader.
+    #[prost(bool, tag = "4")]
+    pub may_relay: bool,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct ProposeAnswer {
@@ -422,6 +445,9 @@ pub struct Busy {}
 pub struct ReadIndexRequest {
     #[prost(message, optional, tag = "1")]
     pub target: ::core::option::Option<Identity>,
+    /// Whether the called node is to pass the request on to the leader.
+    #[prost(bool, tag = "2")]
+    pub may_relay: bool,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ReadIndexAnswer {
@@ -450,12 +476,58 @@ pub struct FetchRequest {
     /// What the caller has applied.
     #[prost(message, optional, tag = "2")]
     pub applied: ::core::option::Option<Checkpoint>,
+    #[prost(enumeration = "fetch_request::Source", tag = "3")]
+    pub source: i32,
+}
+/// Nested message and enum types in `FetchRequest`.
+pub mod fetch_request {
+    /// What the caller takes the called node for. That refuses if it is less.
+    #[derive(
+        Clone,
+        Copy,
+        Debug,
+        PartialEq,
+        Eq,
+        Hash,
+        PartialOrd,
+        Ord,
+        ::prost::Enumeration
+    )]
+    #[repr(i32)]
+    pub enum Source {
+        Leader = 0,
+        /// A member that has a leader.
+        Relay = 1,
+        Member = 2,
+    }
+    impl Source {
+        /// String value of the enum field names used in the ProtoBuf definition.
+        ///
+        /// The values are not transformed in any way and thus are considered stable
+        /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+        pub fn as_str_name(&self) -> &'static str {
+            match self {
+                Self::Leader => "SOURCE_LEADER",
+                Self::Relay => "SOURCE_RELAY",
+                Self::Member => "SOURCE_MEMBER",
+            }
+        }
+        /// Creates an enum from field names used in the ProtoBuf definition.
+        pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+            match value {
+                "SOURCE_LEADER" => Some(Self::Leader),
+                "SOURCE_RELAY" => Some(Self::Relay),
+                "SOURCE_MEMBER" => Some(Self::Member),
+                _ => None,
+            }
+        }
+    }
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct FetchAnswer {
     #[prost(message, repeated, tag = "1")]
     pub entries: ::prost::alloc::vec::Vec<Entry>,
-    /// The index of the last entry that the leader has applied.
+    /// The index of the last entry that the called node has applied.
     #[prost(uint64, tag = "2")]
     pub applied: u64,
     /// The log cannot bring the caller up to date, so it must call Download.

@@ -247,7 +247,7 @@ pub mod raft_client {
                 .insert(GrpcMethod::new("roster.raft.v1.Raft", "Transfer"));
             self.inner.unary(req, path, codec).await
         }
-        /// Asks a voter whether the leader refuses its connections, as after the death of its process.
+        /// Asks a voter whether it finds the leader at fault too, and would elect the caller.
         pub async fn probe_leader(
             &mut self,
             request: impl tonic::IntoRequest<
@@ -355,7 +355,7 @@ pub mod raft_client {
                 .insert(GrpcMethod::new("roster.raft.v1.Raft", "Change"));
             self.inner.unary(req, path, codec).await
         }
-        /// For a member whose store has failed: returns the next entries that the leader has applied. Waits a moment if there are none.
+        /// For a read replica: returns the next entries that the called member has applied. Waits a moment if there are none.
         pub async fn fetch(
             &mut self,
             request: impl tonic::IntoRequest<
@@ -381,7 +381,7 @@ pub mod raft_client {
             req.extensions_mut().insert(GrpcMethod::new("roster.raft.v1.Raft", "Fetch"));
             self.inner.unary(req, path, codec).await
         }
-        /// For a member whose store has failed: returns the applied state in the format of a snapshot's file. There is no head.
+        /// For a read replica: returns the applied state in the format of a snapshot's file. There is no head.
         pub async fn download(
             &mut self,
             request: impl tonic::IntoRequest<
@@ -482,7 +482,7 @@ pub mod raft_server {
             tonic::Response<::roster_wire::proto::roster::raft::v1::TransferAnswer>,
             tonic::Status,
         >;
-        /// Asks a voter whether the leader refuses its connections, as after the death of its process.
+        /// Asks a voter whether it finds the leader at fault too, and would elect the caller.
         async fn probe_leader(
             &self,
             request: tonic::Request<
@@ -522,7 +522,7 @@ pub mod raft_server {
             tonic::Response<::roster_wire::proto::roster::raft::v1::ChangeAnswer>,
             tonic::Status,
         >;
-        /// For a member whose store has failed: returns the next entries that the leader has applied. Waits a moment if there are none.
+        /// For a read replica: returns the next entries that the called member has applied. Waits a moment if there are none.
         async fn fetch(
             &self,
             request: tonic::Request<::roster_wire::proto::roster::raft::v1::FetchRequest>,
@@ -539,7 +539,7 @@ pub mod raft_server {
             >
             + std::marker::Send
             + 'static;
-        /// For a member whose store has failed: returns the applied state in the format of a snapshot's file. There is no head.
+        /// For a read replica: returns the applied state in the format of a snapshot's file. There is no head.
         async fn download(
             &self,
             request: tonic::Request<

@@ -31,8 +31,9 @@ use crate::{
     peer::{PeerDialer, Peers},
     raft::{
         GroupExit,
+        elections::failover::LeaderMonitor,
         error::NotRunning,
-        integrity::diagnosis::Diagnosis,
+        integrity::{diagnosis::Diagnosis, read_replica::ReadReplica},
         lifecycle::StopReason,
         members::{
             identity::{IdentityFile, MemberIdentity, MemberIdentityError},
@@ -130,6 +131,7 @@ pub(crate) struct RunningRaft {
     pub(crate) log: LogStore,
     /// When this node last accepted a message from a leader.
     pub(crate) last_append_at: Mutex<Option<Instant>>,
+    pub(crate) monitor: LeaderMonitor,
     pub(crate) signals: Arc<RaftSignals>,
     /// The main addresses at which empty nodes must hear that this node has data.
     pub(crate) announce_to: watch::Sender<BTreeSet<CompactString>>,
@@ -155,14 +157,6 @@ impl RaftSignals {
         // The first reason counts.
         let _ = self.stop_reason.set(reason);
     }
-}
-
-/// The member to which this node sends requests for the leader.
-#[derive(Clone)]
-pub(crate) struct Leader {
-    pub(crate) identity: MemberIdentity,
-    /// Its main address.
-    pub(crate) address: CompactString,
 }
 
 /// How this node takes part in the group: with a running Raft, or not at all.
@@ -208,8 +202,7 @@ pub struct Group {
     pub(crate) reads: Arc<ReadBatcher<Result<ReadIndex, Attempt>>>,
     /// The state that the registry shows. It outlasts raft. None if no store was read.
     pub(crate) applied: Mutex<Option<Arc<SharedAppliedState>>>,
-    /// The leader that this node follows as a read replica.
-    pub(crate) replica_source: watch::Sender<Option<Leader>>,
+    pub(crate) replica: ReadReplica,
     pub(crate) outsiders: Mutex<Outsiders>,
     /// What the last scan of the data directory has found.
     pub(crate) disk_scan: Mutex<DiskScan>,
@@ -284,7 +277,7 @@ impl Group {
             control: Arc::new(ClientPool::new(calls, None)),
             reads: ReadBatcher::new(),
             applied: Mutex::default(),
-            replica_source: watch::Sender::new(None),
+            replica: ReadReplica::default(),
             outsiders: Mutex::default(),
             outbox: Outbox::default(),
         }))
@@ -361,65 +354,6 @@ impl Group {
         }
     }
 
-    /// The leader that this node knows of, if any. It may be dead. The leader of a read replica
-    /// comes first, because Raft learns of no election while the disk hangs. Without one, fails
-    /// with the reason if Raft does not run.
-    pub(crate) fn leader(&self) -> Result<Option<Leader>, NotRunning> {
-        if let Some(source) = self.replica_source.borrow().clone() {
-            return Ok(Some(source));
-        }
-
-        let running = self.running()?;
-        Ok(running.leader().map(|(id, member)| Leader {
-            identity: MemberIdentity {
-                id,
-                ..running.identity
-            },
-            address: member.address,
-        }))
-    }
-
-    /// The running Raft, if this node is `leader`.
-    pub(crate) fn running_as(&self, leader: &Leader) -> Option<Arc<RunningRaft>> {
-        self.running()
-            .ok()
-            .filter(|running| running.identity == leader.identity)
-    }
-
-    /// Returns when this node learns of another leader than `known`, either from Raft or as a read
-    /// replica. For `None`, returns when either of the two begins to follow a new leader.
-    pub(crate) async fn leader_replaced(&self, known: Option<&Leader>) {
-        let id_of = |leader: &Leader| leader.identity.id;
-        let mut sources = self.replica_source.subscribe();
-        let known = known.or(sources.borrow().as_ref()).map(id_of);
-        let is_other = |source: &Option<Leader>| {
-            source
-                .as_ref()
-                .is_some_and(|leader| Some(id_of(leader)) != known)
-        };
-
-        let elected = async {
-            match self.running() {
-                Ok(running) if !self.is_read_replica() => {
-                    running.wait_for_other_leader(known).await;
-                }
-                // The Raft of a read replica may still name a former leader.
-                _ => std::future::pending().await,
-            }
-        };
-        tokio::select! {
-            biased;
-            () = elected => {}
-            // This fails only without a sender, and `self` holds it.
-            _ = sources.wait_for(is_other) => {}
-        }
-    }
-
-    /// Whether this node fetches the entries of a leader, because its disk has failed or hangs.
-    pub(crate) fn is_read_replica(&self) -> bool {
-        self.replica_source.borrow().is_some()
-    }
-
     /// Returns when the process of this node must end, with the reason.
     pub async fn exit(&self) -> GroupExit {
         self.diagnosis.exit().wait().await.clone()
@@ -476,7 +410,7 @@ impl RunningRaft {
 
     /// Returns when this node learns of a leader whose member id differs from `than`, or from that
     /// of its present leader for `None`.
-    async fn wait_for_other_leader(&self, than: Option<u64>) {
+    pub(crate) async fn wait_for_other_leader(&self, than: Option<u64>) {
         // Unlike `metrics()`, these do not change with each log entry.
         let mut changes = self.raft.server_metrics();
         let than = than.or(changes.borrow_watched().current_leader);

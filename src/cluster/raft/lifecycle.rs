@@ -25,6 +25,7 @@ use crate::raft::state::state_machine::ChangeListener;
 use crate::raft::{
     GroupExit, GroupProblem,
     blocking::off_thread,
+    elections::failover::LeaderMonitor,
     error::{NotRunning, RaftFailure},
     group::{Group, Participation, Raft, RaftSettings, RaftSignals, RunningRaft},
     integrity::{diagnosis::Check, quarantine},
@@ -373,8 +374,9 @@ impl Group {
         let network = Network {
             control: self.control.clone(),
             signals: signals.clone(),
+            sync_latency: store.log().sync_latency().clone(),
             identity,
-            acknowledged: BTreeMap::new(),
+            progress: BTreeMap::new(),
         };
         let config = openraft_config(&self.settings, identity).validate()?;
         let config = Arc::new(config);
@@ -399,6 +401,7 @@ impl Group {
             snapshots: store.snapshots(),
             log: store.log(),
             last_append_at: Mutex::default(),
+            monitor: LeaderMonitor::default(),
             signals,
             announce_to: watch::Sender::default(),
             silences: Mutex::default(),
@@ -522,8 +525,9 @@ impl Group {
             error = running.log.maintain_witness() => StopReason::broken(error),
             failure = self.persist_version_raises(running) => StopReason::broken(failure),
             // These never return.
-            () = self.handle_disk_stalls(running) => StopReason::Stopped,
-            () = self.replace_dead_leaders(running) => StopReason::Stopped,
+            () = self.back_off_elections(running) => StopReason::Stopped,
+            () = self.replace_failed_leaders(running) => StopReason::Stopped,
+            () = self.read_ahead_when_needed(running) => StopReason::Stopped,
             () = self.set_first_version(running) => StopReason::Stopped,
             () = self.cross_check_regularly(running) => StopReason::Stopped,
             () = self.announce_data(running) => StopReason::Stopped,
@@ -577,7 +581,7 @@ impl Group {
                 running.raft.runtime_config().tick(ticks);
             }
 
-            // While the store catches up after a stall, the node already knows later members.
+            // A read replica already knows later members than its store.
             let applied = running.shared.current().meta.last_membership;
             let is_newest = metrics.membership_config.log_id() >= applied.log_id();
             if member_count > 0 && is_newest && !members.nodes().eq(connected.nodes()) {

@@ -16,7 +16,8 @@
 //! - `requests/`: proposals and strong reads.
 //! - `state/`: applies the log. `store/` keeps the log and the state on disk.
 //! - `members/`: founds the group, joins it, and changes its members.
-//! - `integrity/`: catches up after a start, checks the data, and handles a failed disk.
+//! - `elections/`: replaces a leader that does not serve, and gives elections their time.
+//! - `integrity/`: catches up after a start, checks the data, and copies it when Raft cannot.
 //! - `transport/`: the gRPC service between the members.
 //! - `monitoring/`: status, health and metrics.
 //! - `backups/`: backup, restore and recovery.
@@ -24,6 +25,7 @@
 mod backups;
 mod blocking;
 mod consensus;
+mod elections;
 mod error;
 mod group;
 mod integrity;

@@ -862,6 +862,11 @@ impl Members {
         }
     }
 
+    /// Whether the last report of this node says that it does not keep up with the others.
+    pub(crate) fn is_lagging(&self) -> bool {
+        self.health.as_ref().is_some_and(|report| report.is_lagging)
+    }
+
     /// The main addresses of the third members that `member` does not hear. Empty while `member`
     /// is silent itself.
     pub(crate) fn unreachable_from(&self, member: &Member) -> Vec<CompactString> {

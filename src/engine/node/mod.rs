@@ -397,7 +397,10 @@ impl Node {
 
             // Other members.
             Input::Membership { members } => self.membership(now, members),
-            Input::Health(report) => self.members.set_health(now.tick, report),
+            Input::Health(report) => {
+                self.members.set_health(now.tick, report);
+                self.update_policy(now.tick);
+            }
             Input::QuorumWithoutThisNode(has_quorum) => {
                 self.has_quorum_without_this_node = has_quorum;
                 self.update_policy(now.tick);

@@ -43,6 +43,7 @@ impl Node {
             phase: cluster.phase,
             raft: &self.raft_facts,
             is_cut_off: cluster.is_cut_off(),
+            is_lagging: self.members.is_lagging(),
         };
         let peers = PeerSummary {
             has_serving_peer: self.members.all.iter().any(serves_everything),

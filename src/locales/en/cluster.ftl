@@ -18,5 +18,7 @@ start-all-members-their = Start all members that have their data, and check that
 free-some-space-outside = Free some space outside of the data directory. With a full disk, the node stops voting until it is restarted.
 start-them-or-repair = Start them, or repair their disks or the network. Only if they are lost for good, use `roster cluster recover` on one remaining node.
 store-keeps-old-key = the store could not be copied with the new key, so it keeps its old key, or stays unencrypted if it had none
+evicted-nodes-run = these non-voters run, but were evicted because no member could connect to them, so the cluster lacks their instances: { $nodes }
+open-cluster-port = Let the members connect to the cluster port at these addresses. The nodes then join again by themselves.
 make-room-for-copy = Keep the old key in the key file. Make room for a copy of the store, and restart the node. Its log has the error.
 node-does-not-need = The node does not need it. Move it to an archive when you have checked that no data is missing.

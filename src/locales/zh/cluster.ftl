@@ -18,5 +18,7 @@ start-all-members-their = 请启动所有仍有数据的成员，并检查其他
 free-some-space-outside = 请释放数据目录之外的空间。磁盘写满后，节点在重启前不再投票。
 start-them-or-repair = 请启动它们，或修复其磁盘或网络。只有在它们永久丢失时，才在一个剩余节点上使用 `roster cluster recover`。
 store-keeps-old-key = 无法用新密钥复制存储，因此它保留旧密钥；如果原来没有密钥，则仍未加密
+evicted-nodes-run = 这些非投票节点仍在运行，但因为没有成员能连接到它们而被驱逐，因此集群缺少它们的实例：{ $nodes }
+open-cluster-port = 请允许各成员连接这些地址的集群端口。之后这些节点会自行重新加入。
 make-room-for-copy = 请在密钥文件中保留旧密钥。为存储的副本腾出空间，然后重启节点。错误见其日志。
 node-does-not-need = 节点不再需要它。确认没有数据丢失后，请将其移走归档。

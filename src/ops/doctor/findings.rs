@@ -74,7 +74,7 @@ impl Finding {
         let mut causes = ["certificate", "handshake_refused", "auth_differs"]
             .into_iter()
             .chain(ProblemKind::known().map(ProblemKind::name))
-            .chain(["no_group", "store_stalled", "no_leader"]);
+            .chain(["no_group", "store_stalled", "starved", "no_leader"]);
         let position = causes.position(|kind| kind == self.kind);
         (!self.serious, position.unwrap_or(usize::MAX))
     }
@@ -211,6 +211,16 @@ fn check_own_health(
             "store_stalled",
             phrase!(language, "store-stalled", address),
             phrase!(language, "check-disk"),
+        )),
+        HealthState::Starved => findings.push(Finding::serious(
+            "starved",
+            phrase!(language, "starved", address),
+            phrase!(language, "give-node-cpu"),
+        )),
+        HealthState::ReadReplica => findings.push(Finding::warning(
+            "read_replica",
+            phrase!(language, "read-replica", address),
+            phrase!(language, "check-network-between-nodes"),
         )),
         HealthState::CutOff => findings.push(Finding::serious(
             "cut_off",

@@ -67,6 +67,8 @@ impl Observation {
             HealthState::StoreFailed
         } else if report.store == StoreState::Stalled {
             HealthState::StoreStalled
+        } else if report.is_starved {
+            HealthState::Starved
         } else if self.phase == Phase::Loading {
             HealthState::Starting
         } else if !report.has_joined {
@@ -77,6 +79,8 @@ impl Observation {
             HealthState::NoLeader
         } else if report.is_lagging || !report.is_recovered {
             HealthState::CatchingUp
+        } else if report.is_read_replica {
+            HealthState::ReadReplica
         } else {
             HealthState::Healthy
         }

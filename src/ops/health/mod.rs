@@ -7,6 +7,7 @@
 
 mod assess;
 mod lag;
+mod starvation;
 mod stop;
 #[cfg(test)]
 mod tests;
@@ -25,11 +26,11 @@ use roster_runtime::metrics::names;
 use roster_schema::{ClusterHealth, ClusterVerdict, HealthState};
 use roster_wire::peer::MemberState;
 use strum::VariantArray;
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep_until};
 
 use self::assess::{Observation, assess, has_quorum_without};
-pub(crate) use self::lag::LagTracker;
 pub use self::stop::{StopBlocker, check_stop};
+pub(crate) use self::{lag::LagTracker, starvation::StarvationDetector};
 use crate::Ops;
 
 /// How often a node renews the report that its heartbeats carry.
@@ -102,10 +103,19 @@ impl Ops {
             debug_assert!(reply.is_ok(), "the node never refuses `Input::Health`");
 
             // A single node sends no heartbeats, so it needs no timer.
+            let has_peers = !cluster.peers.is_empty();
+            let deadline = Instant::now() + REPORT_INTERVAL;
             tokio::select! {
-                () = sleep(REPORT_INTERVAL), if !cluster.peers.is_empty() => {}
+                () = sleep_until(deadline), if has_peers => {}
                 _ = changes.changed() => {}
                 _ = policies.changed() => {}
+            }
+
+            let mut starvation = self.starvation.lock();
+            if !has_peers {
+                *starvation = StarvationDetector::default();
+            } else if let Some(delay) = Instant::now().checked_duration_since(deadline) {
+                starvation.observe(delay);
             }
         }
     }
@@ -116,6 +126,7 @@ impl Ops {
         report.is_recovered = policy.persistent.is_served();
         report.is_ready = policy.is_ready;
         report.is_lagging = self.lag.lock().is_lagging();
+        report.is_starved = self.starvation.lock().is_starved();
         report.is_cut_off = cluster.is_cut_off();
         report
     }

@@ -78,6 +78,7 @@ impl Scenario {
             phase: Phase::Serving,
             raft: &raft,
             is_cut_off: false,
+            is_lagging: false,
         };
 
         let address = &self.nodes[index].address;

@@ -31,6 +31,8 @@ pub(super) fn encode_report(report: &HealthReport) -> proto::HealthReport {
         is_untrusted: report.is_untrusted,
         is_lagging: report.is_lagging,
         is_cut_off: report.is_cut_off,
+        is_read_replica: report.is_read_replica,
+        is_starved: report.is_starved,
     }
 }
 
@@ -69,5 +71,7 @@ pub(super) fn decode_report(
         is_untrusted: report.is_untrusted,
         is_lagging: report.is_lagging,
         is_cut_off: report.is_cut_off,
+        is_read_replica: report.is_read_replica,
+        is_starved: report.is_starved,
     }))
 }

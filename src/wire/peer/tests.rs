@@ -235,7 +235,7 @@ fn health_report() -> impl Strategy<Value = HealthReport> {
         Just(LeaderContact::LostQuorum),
         text().prop_map(|address| LeaderContact::Follows(address.into()))
     ];
-    (store, leader, any::<u64>(), any::<[bool; 6]>()).prop_map(|(store, leader, applied, flags)| {
+    (store, leader, any::<u64>(), any::<[bool; 8]>()).prop_map(|(store, leader, applied, flags)| {
         HealthReport {
             store,
             leader,
@@ -246,6 +246,8 @@ fn health_report() -> impl Strategy<Value = HealthReport> {
             is_lagging: flags[3],
             is_cut_off: flags[4],
             is_ready: flags[5],
+            is_read_replica: flags[6],
+            is_starved: flags[7],
         }
     })
 }

@@ -285,6 +285,11 @@ fn compare_states(
 /// A member that has not reached `checked` yet proves no agreement, because a difference may have
 /// begun in the entries that it lacks.
 fn compare_state(running: &RunningRaft, other: &NodeStatus, checked: Checkpoint) -> Comparison {
+    // A read replica may have copied its state, which must not give that state a second vote.
+    if other.is_ahead_of_store {
+        return Comparison::Unknown;
+    }
+
     match (running.shared.compare(other.applied), other.comparison) {
         (Comparison::Different, _) | (_, Comparison::Different) => Comparison::Different,
         (Comparison::Equal, _) if other.applied.last >= checked.last => Comparison::Equal,

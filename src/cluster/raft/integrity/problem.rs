@@ -36,6 +36,8 @@ pub enum GroupProblem {
     },
     /// There is no leader, and these voters answer with a new data directory.
     LostDisks(Vec<CompactString>),
+    /// These non-voters run, but are evicted. This node may be one of them.
+    Evicted(Vec<CompactString>),
     /// The disk of the store has only so many free bytes.
     DiskNearlyFull(u64),
     /// There is no leader, because these voters do not take part.
@@ -57,6 +59,7 @@ impl GroupProblem {
             Self::ForeignNodes(_) => ProblemKind::ForeignNodes,
             Self::AddressChanged { .. } => ProblemKind::AddressChanged,
             Self::LostDisks(_) => ProblemKind::LostDisks,
+            Self::Evicted(_) => ProblemKind::Evicted,
             Self::DiskNearlyFull(_) => ProblemKind::DiskNearlyFull,
             Self::NoQuorum(_) => ProblemKind::NoQuorum,
             Self::OldKey => ProblemKind::OldKey,
@@ -74,6 +77,7 @@ impl GroupProblem {
             Self::ForeignNodes(_)
             | Self::AddressChanged { .. }
             | Self::LostDisks(_)
+            | Self::Evicted(_)
             | Self::DiskNearlyFull(_)
             | Self::NoQuorum(_)
             | Self::OldKey
@@ -109,6 +113,10 @@ impl GroupProblem {
                 let nodes = nodes.join(", ");
                 phrase!(language, "there-no-quorum-members", nodes)
             }
+            Self::Evicted(nodes) => {
+                let nodes = nodes.join(", ");
+                phrase!(language, "evicted-nodes-run", nodes)
+            }
             Self::DiskNearlyFull(bytes) => {
                 let free = bytes >> 20;
                 phrase!(language, "disk-data-directory-nearly", free)
@@ -140,6 +148,7 @@ impl GroupProblem {
                 phrase!(language, "directory-moved-or-copied", stored, current)
             }
             Self::LostDisks(_) => phrase!(language, "start-all-members-their"),
+            Self::Evicted(_) => phrase!(language, "open-cluster-port"),
             Self::DiskNearlyFull(_) => phrase!(language, "free-some-space-outside"),
             Self::NoQuorum(_) => phrase!(language, "start-them-or-repair"),
             Self::OldKey => phrase!(language, "make-room-for-copy"),

@@ -1,265 +1,397 @@
-//! A member whose store has failed goes on as a read replica: it fetches committed entries from the
-//! leader, and applies them in memory. So its clients get current data and pushes. It does not vote
-//! and acknowledges nothing, so it needs no disk. Their writes are forwarded to the leader.
+//! A member that does not get the committed entries through Raft goes on as a *read replica*: it
+//! fetches them from another member, and applies them in memory (`docs/design/raft.md`). So its
+//! clients get current data and pushes. Their writes take the route to that member.
 //!
-//! A member whose disk hangs does the same until its store has caught up (`disk_stall.rs`).
+//! The cause does not matter: a failed store, a slow disk, or a broken link with the leader. A read
+//! replica acknowledges nothing that it has fetched, so no quorum counts on that copy.
 
-use std::{collections::BTreeSet, sync::Arc, time::Duration};
+use std::{
+    sync::{
+        Arc, OnceLock,
+        atomic::{AtomicBool, Ordering::Relaxed},
+    },
+    time::Duration,
+};
 
-use futures_util::{StreamExt, stream::FuturesUnordered};
+use compact_str::CompactString;
 use openraft::RaftLogReader;
-use roster_engine::serving::Fence;
+use roster_engine::serving::{DataState, Fence};
 use roster_runtime::propagate_panic;
-use roster_wire::proto::raft::{self as proto, snapshot_piece::Piece};
-use tokio::time::{sleep, timeout};
+use roster_wire::proto::raft::{
+    self as proto, fetch_request::Source as FetchSource, snapshot_piece::Piece,
+};
+use tokio::{
+    sync::watch,
+    task::JoinSet,
+    time::{sleep, timeout},
+};
 use tonic::{Code, Status};
 
 use crate::raft::{
     blocking::off_thread,
-    error::RaftFailure,
-    group::{Group, Leader, RunningRaft},
+    error::{NotRunning, RaftFailure},
+    group::{Group, RunningRaft},
     integrity::diagnosis::Check,
-    members::bootstrap::NodeStatus,
+    members::identity::MemberIdentity,
+    requests::route::{Route, Source},
     state::{
         applied::{AppliedState, DecodedEntry, EntrySource, SharedAppliedState},
         checkpoint::{Checkpoint, Comparison},
     },
-    store::decode_snapshot,
+    store::{LogStore, decode_snapshot},
     transport::{
         codec::{decode_entry, encode_entry},
         network::MemberClient,
     },
+    types::LogId,
 };
 
-/// How long the leader holds a request while there are no new entries.
+/// How long a source holds a request while there are no new entries.
 const LONG_POLL: Duration = Duration::from_millis(500);
-/// Pause before the replica looks for the leader again.
+/// Pause before the replica looks for a source again.
 const PAUSE: Duration = Duration::from_millis(200);
-/// A search for the leader that takes longer than this is hedged by another one.
-const SEARCH_HEDGE_DELAY: Duration = Duration::from_secs(1);
+/// A node becomes a read replica when a sync has waited, or its leader has been silent, for this
+/// long. That does no harm, so it begins early enough for a write to meet its deadline.
+const READ_AHEAD_AFTER: Duration = Duration::from_secs(1);
+/// Pause between two checks of the route in use, and the longest pause while there is no source.
+const SEARCH_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Names the leader that this node follows as a read replica, until it is dropped.
-struct ReplicaSourceGuard<'a>(&'a Group);
+/// What the other parts of the group know of the read replica.
+#[derive(Default)]
+pub(crate) struct ReadReplica {
+    /// The route to the leader, while the replica has one.
+    pub(crate) route: watch::Sender<Option<Route>>,
+    /// Whether it copies from a member that is ahead, for lack of a route.
+    is_copying: AtomicBool,
+    /// Whether the store lacks entries that the replica has shown for a while.
+    is_store_behind: AtomicBool,
+    /// The member that this node was when its store failed.
+    identity: OnceLock<MemberIdentity>,
+}
 
-impl<'a> ReplicaSourceGuard<'a> {
-    fn new(group: &'a Group, source: &Leader) -> Self {
-        group.replica_source.send_replace(Some(source.clone()));
-        Self(group)
+impl ReadReplica {
+    pub(crate) fn is_store_behind(&self) -> bool {
+        self.is_store_behind.load(Relaxed)
+    }
+
+    pub(super) fn is_copying(&self) -> bool {
+        self.is_copying.load(Relaxed)
     }
 }
 
-impl Drop for ReplicaSourceGuard<'_> {
+/// The connection to a source. The group knows of it until this is dropped.
+struct Upstream<'a> {
+    replica: &'a ReadReplica,
+    client: MemberClient,
+    identity: MemberIdentity,
+    address: CompactString,
+    kind: FetchSource,
+}
+
+impl Drop for Upstream<'_> {
     fn drop(&mut self) {
-        self.0.replica_source.send_replace(None);
+        self.replica.route.send_replace(None);
+        self.replica.is_copying.store(false, Relaxed);
     }
+}
+
+/// Why a read replica has left its source without an error.
+#[derive(PartialEq, Eq)]
+enum ReplicationEnd {
+    /// There is a better source, or this one has nothing more.
+    SourceReplaced,
+    /// The group has removed this node.
+    Removed,
 }
 
 impl Group {
-    /// After the store has failed: keeps applying the leader's committed entries in memory, without
-    /// voting, so that clients still get current data. If the leader's release is incompatible,
-    /// refuses persistent data with the `failure` of the store. Returns when the group removes
-    /// this node.
+    /// Whether this node fetches the entries of a leader, directly or through a relay.
+    pub(crate) fn is_read_replica(&self) -> bool {
+        self.replica.route.borrow().is_some()
+    }
+
+    /// The applied state that read replicas may copy, and the identity under which they ask for it.
+    /// They would trust it, so this fails unless this node does.
+    pub(crate) fn offered_state(
+        &self,
+    ) -> Result<(MemberIdentity, Arc<SharedAppliedState>), Status> {
+        let identity = match self.running() {
+            Ok(running) if !running.signals.stop_reason.initialized() => Some(running.identity),
+            Err(NotRunning::Failed(_)) => self.replica.identity.get().copied(),
+            Ok(_) | Err(_) => None,
+        };
+        let facts = self.diagnosis.facts();
+        let is_trusted = facts.fences.is_empty() && facts.data != DataState::Missing;
+
+        let offered = identity.zip(self.applied()).filter(|_| is_trusted);
+        offered.ok_or_else(|| Status::unavailable("this node has no data that it trusts"))
+    }
+
+    /// After the store has failed: keeps applying committed entries in memory, without voting. If
+    /// the release of the source is incompatible, refuses persistent data with the `failure` of the
+    /// store. Returns when the group removes this node.
     pub(crate) async fn run_read_replica(&self, failure: &RaftFailure) {
         // The file with the identity may be damaged too.
         let group = match self.identity_file().load() {
-            Ok(Some(identity)) => Some(identity.group),
+            Ok(Some(identity)) => Some(self.replica.identity.get_or_init(|| identity).group),
             Ok(None) | Err(_) => None,
         };
 
         loop {
-            if let Some(source) = self.find_source(group).await {
-                let status = match self.replicate_from(&source).await {
-                    // Replication ends without an error only when this node is no longer a member.
-                    Ok(()) => return self.set_removed(),
-                    Err(status) => status,
-                };
-                tracing::debug!(leader = %source.address, %status, "cannot fetch entries");
-
-                // A leader of another release may lack the call (`Unimplemented`), or send data
-                // that this node cannot decode (`DataLoss`).
-                let is_incompatible = matches!(status.code(), Code::Unimplemented | Code::DataLoss);
-                if is_incompatible {
-                    // The data of this node can only get older, so stop serving it.
+            match self.find_source_and_replicate(group).await {
+                Ok(ReplicationEnd::Removed) => return self.set_removed(),
+                // A member of another release may lack the call (`Unimplemented`), or send data
+                // that this node cannot decode (`DataLoss`). Then its data can only get older.
+                Err(status) if matches!(status.code(), Code::Unimplemented | Code::DataLoss) => {
                     self.diagnosis.set_fence(Fence::Unreadable, failure);
                 }
+                Ok(ReplicationEnd::SourceReplaced) | Err(_) => {}
             }
             sleep(PAUSE).await;
         }
     }
 
-    /// While the disk hangs: keeps applying the committed entries of another member that leads.
-    /// Raft still runs, and remains in charge of checking the data. Never returns, and
-    /// may be dropped at any time.
-    pub(crate) async fn read_ahead_of_store(&self, running: &RunningRaft) {
-        let mut members_at = None;
-        loop {
-            if let Some(source) = self.find_source(Some(running.identity.group)).await
-                && let Ok(mut client) = self.clients.connect(&source.address)
-            {
-                let _source = ReplicaSourceGuard::new(self, &source);
-                let status = loop {
-                    if let Err(status) =
-                        self.fetch_next(&mut client, &source, &running.shared).await
-                    {
-                        break status;
-                    }
+    /// While Raft runs: makes this node a read replica whenever Raft is late, until this is dropped.
+    /// The work runs outside the thread of Raft, which sled blocks if it writes a batch during a
+    /// flush.
+    pub(crate) async fn read_ahead_when_needed(&self, running: &Arc<RunningRaft>) {
+        let group = self.arc();
+        let running = running.clone();
+        let mut task = JoinSet::new();
+        task.spawn_on(
+            async move { group.watch_for_delays(&running).await },
+            &self.workers,
+        );
 
-                    let members = running.shared.current().meta.last_membership;
-                    if *members.log_id()
-                        > members_at.max(*running.metrics().membership_config.log_id())
-                    {
-                        members_at = *members.log_id();
-                        self.set_cluster_members(members.membership());
-                    }
-                };
-                tracing::debug!(leader = %source.address, %status, "cannot fetch entries");
+        if let Some(ended) = task.join_next().await {
+            propagate_panic(ended);
+        }
+    }
+
+    async fn watch_for_delays(&self, running: &RunningRaft) {
+        loop {
+            let waited = running.log.sync_latency().current();
+            sleep(READ_AHEAD_AFTER.saturating_sub(waited)).await;
+
+            let waited = running.log.sync_latency().current();
+            let is_disk_late = waited >= READ_AHEAD_AFTER;
+            if is_disk_late {
+                tracing::warn!(
+                    ?waited,
+                    "the disk is slow or hangs: a sync has not finished"
+                );
+            } else if !self.is_apart_from_leader(running) {
+                continue;
+            }
+
+            tokio::select! {
+                biased;
+                () = self.raft_keeps_up(running) => {}
+                () = Box::pin(self.read_ahead(running)) => {}
+            }
+            if is_disk_late {
+                tracing::info!("the disk keeps up again");
+            }
+        }
+    }
+
+    /// Whether this member does not hear a leader, or cannot call it. A node that joins gets its data
+    /// through Raft, and one that is fenced must keep the data that the others are to judge.
+    fn is_apart_from_leader(&self, running: &RunningRaft) -> bool {
+        (!running.hears_leader() || running.monitor.is_leader_unusable())
+            && running.has_cluster_data()
+            && self.diagnosis.facts().fences.is_empty()
+    }
+
+    /// Returns when syncs are timely, the leader is in reach, and the store lags behind the read
+    /// replica by less than [`READ_AHEAD_AFTER`]. Under steady writes it would never draw level. A
+    /// fenced node waits only for its disk.
+    async fn raft_keeps_up(&self, running: &RunningRaft) {
+        loop {
+            let shown = running.shared.checkpoint().last;
+            sleep(READ_AHEAD_AFTER).await;
+
+            let has_stored = running.shared.last_stored() >= shown;
+            self.replica.is_store_behind.store(!has_stored, Relaxed);
+
+            let is_fenced = !self.diagnosis.facts().fences.is_empty();
+            let is_done = is_fenced || (has_stored && !self.is_apart_from_leader(running));
+            if running.is_disk_timely() && is_done {
+                return;
+            }
+        }
+    }
+
+    /// Keeps applying the committed entries of other members. Raft still runs, and remains in charge
+    /// of checking the data. Never returns, and may be dropped at any time.
+    async fn read_ahead(&self, running: &RunningRaft) {
+        loop {
+            tokio::select! {
+                biased;
+                // The route of the replica would hide the new leader from requests.
+                () = running.wait_for_other_leader(None) => {}
+                // Raft notices a removal itself, and any error only needs another try.
+                _ = self.find_source_and_replicate(Some(running.identity.group)) => {}
             }
             sleep(PAUSE).await;
         }
     }
 
-    /// Searches for the leader like [`Self::search_once`]. A search that began before an election
-    /// may wait for a silent node until its timeout, although the others know the new leader by
-    /// then. So further searches start meanwhile, and the first result counts.
-    async fn find_source(&self, group: Option<u128>) -> Option<Leader> {
-        let mut searches = FuturesUnordered::new();
-        loop {
-            searches.push(self.search_once(group));
-            if let Ok(Some(found)) = timeout(SEARCH_HEDGE_DELAY, searches.next()).await {
-                return found;
+    /// Searches for a source in the Raft group with the id `group`, and replicates from it.
+    async fn find_source_and_replicate(
+        &self,
+        group: Option<u128>,
+    ) -> Result<ReplicationEnd, Status> {
+        let result = match self.wait_for_source(group).await {
+            Source::Led { route, read_index } => tokio::select! {
+                biased;
+                result = Box::pin(self.follow(&route, read_index)) => result,
+                () = Box::pin(self.wait_until_outdated(&route)) => Ok(ReplicationEnd::SourceReplaced),
+            },
+            Source::Ahead { identity, address } => {
+                let copied = Box::pin(self.copy_from(identity, address)).await;
+                copied.map(|()| ReplicationEnd::SourceReplaced)
             }
-        }
-    }
-
-    /// Asks voters and seeds for the leader of the Raft group with the id `group`. If that id is
-    /// lost, trusts any node that accepts this one as a member. None if no leader is found, or its
-    /// cluster version is too new. Without a leader, records a problem if nodes belong to another
-    /// group.
-    async fn search_once(&self, group: Option<u128>) -> Option<Leader> {
-        let members = self.runtime.members();
-        let mut addresses = BTreeSet::new();
-        addresses.extend(&self.bootstrap.seeds);
-        for member in members.iter() {
-            if member.peer.suffrage.is_voter() {
-                addresses.insert(&member.peer.listed_address);
-            }
-        }
-        addresses.remove(&self.address());
-
-        let mut foreign = Vec::new();
-        let mut has_quorum = false;
-        let mut answers: FuturesUnordered<_> = addresses
-            .into_iter()
-            .map(|address| self.ask_leader_of(address))
-            .collect();
-        while let Some(answer) = answers.next().await {
-            // `other` is the status of the asked node's leader, or its own if it has no leader.
-            let Some((asked, mut other)) = answer else {
-                continue;
-            };
-            let Some(identity) = other.identity else {
-                // Raft does not run on that node.
-                continue;
-            };
-
-            let is_own_group = match group {
-                Some(group) => group == identity.group,
-                // The group id is lost. An open link shows that the node accepts this one.
-                None => members
-                    .iter()
-                    .any(|member| member.peer.listed_address == asked && member.linked),
-            };
-            if !is_own_group {
-                other.address = asked.into();
-                foreign.push(other);
-                continue;
-            }
-            has_quorum |= other.facts().is_some_and(|own| own.has_quorum);
-
-            // Raft may have failed here on an entry of a newer release. Then this check tells the
-            // server to stop this node.
-            if self.check_binary(other.version).is_err() {
-                return None;
-            }
-
-            let leads_with_quorum = other.leader == other.address && !other.is_leaderless;
-            if leads_with_quorum {
-                return Some(Leader {
-                    identity,
-                    address: other.address,
-                });
-            }
-        }
-
-        // Without its own group id, this node cannot tell who is foreign. While Raft runs, the
-        // regular check does this.
-        if let Some(group) = group
-            && self.running().is_err()
-            && let Some(problem) = self.find_other_groups(group, has_quorum, &foreign)
-            && problem.stops_serving()
-        {
-            self.diagnosis.report(Check::OtherGroups, Some(problem));
-        }
-        None
-    }
-
-    /// Asks the node at `address` for its leader, which need not be a seed. Returns `address` with
-    /// the status of that leader, or with the node's own status if it has no leader. None if a
-    /// request fails.
-    async fn ask_leader_of<'a>(&self, address: &'a str) -> Option<(&'a str, NodeStatus)> {
-        let other = self.ask(address).await.ok()?;
-        let follows_this_node = other.leader == self.address();
-        let leader = if other.is_leaderless || other.leader.is_empty() || follows_this_node {
-            other
-        } else {
-            self.ask(&other.leader).await.ok()?
         };
-        Some((address, leader))
+
+        if let Err(status) = &result {
+            tracing::debug!(%status, "cannot fetch entries");
+        }
+        result
     }
 
-    /// Keeps fetching committed entries from the leader, and applies them in memory. Returns `Ok`
-    /// when this node is no longer a member, and an error when a fetch fails.
-    async fn replicate_from(&self, source: &Leader) -> Result<(), Status> {
-        let mut client = self.clients.connect(&source.address)?;
-        let _source = ReplicaSourceGuard::new(self, source);
+    /// Searches until there is a source. Without a quorum all members do that, so they back off.
+    async fn wait_for_source(&self, group: Option<u128>) -> Source {
+        let mut pause = PAUSE;
+        loop {
+            if let Some(source) = self.find_source(group).await {
+                return source;
+            }
+            sleep(pause).await;
+            pause = SEARCH_INTERVAL.min(pause * 2);
+        }
+    }
+
+    /// Returns when another member leads, or the relay of `route` no longer reaches the leader. A
+    /// timeout would not do, because a large answer may take long on a slow link. Nor would a faster
+    /// source, because this node's own transfer slows the one in use.
+    async fn wait_until_outdated(&self, route: &Route) {
+        loop {
+            sleep(SEARCH_INTERVAL).await;
+            if route.is_relayed() && self.request_read_index(route).await.is_err() {
+                return;
+            }
+
+            let found = self.find_source(Some(route.identity.group)).await;
+            if matches!(found, Some(Source::Led { route: other, .. }) if other.leader() != route.leader())
+            {
+                return;
+            }
+        }
+    }
+
+    fn connect_upstream(
+        &self,
+        identity: MemberIdentity,
+        address: CompactString,
+        kind: FetchSource,
+    ) -> Result<Upstream<'_>, Status> {
+        Ok(Upstream {
+            replica: &self.replica,
+            client: self.clients.connect(&address)?,
+            identity,
+            address,
+            kind,
+        })
+    }
+
+    /// Fetches what a member has applied beyond this node. That member may lack later entries, so
+    /// this ends no doubt about the data.
+    async fn copy_from(
+        &self,
+        identity: MemberIdentity,
+        address: CompactString,
+    ) -> Result<(), Status> {
+        let Some(shared) = self.applied() else {
+            return Ok(());
+        };
+        let mut upstream = self.connect_upstream(identity, address, FetchSource::Member)?;
+        self.replica.is_copying.store(true, Relaxed);
+
+        // A later answer never raises the target, or it would be a moving one.
+        let mut target = u64::MAX;
+        while shared.current().index() < target {
+            target = target.min(self.fetch_next(&mut upstream, &shared).await?);
+        }
+        self.follow_members(&shared, &mut None);
+        Ok(())
+    }
+
+    /// Keeps fetching committed entries over `route`, until a fetch fails or this node is removed.
+    /// The leader has committed at least `read_index`.
+    async fn follow(&self, route: &Route, read_index: u64) -> Result<ReplicationEnd, Status> {
+        let kind = match route.relays_to {
+            Some(_) => FetchSource::Relay,
+            None => FetchSource::Leader,
+        };
+        let mut upstream = self.connect_upstream(route.identity, route.address.clone(), kind)?;
+        self.replica.route.send_replace(Some(route.clone()));
+
         let shared = self
             .applied()
             .unwrap_or_else(|| Arc::new(SharedAppliedState::new(AppliedState::default())));
-        let mut last_membership_log_id = None;
-
+        let mut members_at = None;
         loop {
-            let leader_applied = self.fetch_next(&mut client, source, &shared).await?;
+            if self.running().is_ok_and(|running| running.gets_entries()) {
+                // Only the requests of this node need the route. It must end when it stops working.
+                sleep(LONG_POLL).await;
+                let read = self.request_read_index(route).await;
+                read.map_err(|failure| Status::unavailable(failure.to_string()))?;
+                continue;
+            }
+
+            let source_applied = self.fetch_next(&mut upstream, &shared).await?;
             // If this node had no state, `shared` was created above and is not published yet.
             *self.applied.lock() = Some(shared.clone());
+            self.follow_members(&shared, &mut members_at);
 
+            // While Raft runs, it does the rest itself. An older membership may lack this node only
+            // because it had not joined yet.
             let applied = shared.current();
-            let members = &applied.meta.last_membership;
-            if last_membership_log_id != *members.log_id() {
-                last_membership_log_id = *members.log_id();
-                self.set_cluster_members(members.membership());
+            if self.running().is_ok() || applied.index() < source_applied.max(read_index) {
+                continue;
             }
 
-            // An older membership may lack this node only because it had not joined yet.
-            let has_caught_up = applied.index() >= leader_applied;
-            if has_caught_up {
-                let is_member = members.nodes().any(|(_, member)| {
-                    member.node == self.disk_id || member.address == self.address()
-                });
-                if !is_member {
-                    let evicted = applied.state.evicted_members();
-                    if evicted.iter().all(|member| member.disk != self.disk_id) {
-                        return Ok(());
-                    }
-                    self.ask_to_join(&source.address).await;
+            let mut members = applied.meta.last_membership.nodes();
+            if !members.any(|(_, one)| one.node == self.disk_id || one.address == self.address()) {
+                let evicted = applied.state.evicted_members();
+                if evicted.iter().all(|member| member.disk != self.disk_id) {
+                    return Ok(ReplicationEnd::Removed);
                 }
-                self.trust_replicated_data();
+                self.ask_to_join(route.leader()).await;
             }
+            self.trust_replicated_data();
+        }
+    }
+
+    /// Connects this node to the members of the applied state, unless Raft knows later ones.
+    /// `members_at` is the log entry that named the members at the previous call.
+    fn follow_members(&self, shared: &SharedAppliedState, members_at: &mut Option<LogId>) {
+        let members = shared.current().meta.last_membership;
+        let in_raft = match self.running() {
+            Ok(running) => *running.metrics().membership_config.log_id(),
+            Err(_) => None,
+        };
+
+        if *members.log_id() > in_raft.max(*members_at) {
+            *members_at = *members.log_id();
+            self.set_cluster_members(members.membership());
         }
     }
 
     /// Ends the doubts about the data of this node, which has caught up as a read replica.
     ///
-    /// Without Raft, the replica takes over its checks. The leader compares the states with each
+    /// Without Raft, the replica takes over its checks. Its source compares the states with each
     /// fetch, and a group with a leader has a quorum and yields to no other.
     fn trust_replicated_data(&self) {
         self.recover_as_read_replica();
@@ -272,63 +404,42 @@ impl Group {
     }
 
     /// Fetches and applies the next committed entries, or the whole state. Returns the index of the
-    /// last entry that the leader has applied.
+    /// last entry that the source has applied.
     async fn fetch_next(
         &self,
-        client: &mut MemberClient,
-        source: &Leader,
+        upstream: &mut Upstream<'_>,
         shared: &Arc<SharedAppliedState>,
     ) -> Result<u64, Status> {
+        let applied = Some(shared.checkpoint().encode());
         let request = proto::FetchRequest {
-            target: Some(source.identity.encode()),
-            applied: Some(shared.checkpoint().encode()),
+            target: Some(upstream.identity.encode()),
+            applied,
+            source: upstream.kind.into(),
         };
-        let answer = tokio::select! {
-            biased;
-            answer = client.fetch(request) => answer?.into_inner(),
-            () = self.wait_for_other_source(source) => {
-                return Err(Status::unavailable("another member became the leader"));
-            }
-        };
-
-        if answer.needs_download {
-            // The leader's state would hide from the cross-check that the store has diverged.
-            if self.running().is_ok() {
-                let request = proto::StatusRequest {
-                    applied: Some(shared.checkpoint().encode()),
-                    ..proto::StatusRequest::default()
-                };
-                let leader =
-                    Self::send_status_request(&self.clients, &source.address, request).await;
-                let leader = leader.map_err(|error| Status::unavailable(error.to_string()))?;
-                if leader.comparison == Comparison::Different {
-                    return Err(Status::aborted("the data differs from that of the leader"));
-                }
-            }
-            self.download(client, source, shared.clone()).await?;
-        } else {
+        let answer = upstream.client.fetch(request).await?.into_inner();
+        if !answer.needs_download {
             self.apply_fetched(shared.clone(), answer.entries).await?;
+            return Ok(answer.applied);
         }
+
+        // Another state would hide from the cross-check that the store has diverged. And if two
+        // followers differ, nothing says which of them is right.
+        if self.running().is_ok() || upstream.kind != FetchSource::Leader {
+            let request = proto::StatusRequest {
+                applied,
+                ..proto::StatusRequest::default()
+            };
+            let source = Self::send_status_request(&self.clients, &upstream.address, request).await;
+            let source = source.map_err(|error| Status::unavailable(error.to_string()))?;
+            if source.comparison == Comparison::Different {
+                return Err(Status::aborted("the data differs from that of the source"));
+            }
+        }
+        self.download(upstream, shared.clone()).await?;
         Ok(answer.applied)
     }
 
-    /// Returns when `source` is late with an answer, and another member leads. A timeout would not
-    /// do, because a large answer may take long on a slow link.
-    async fn wait_for_other_source(&self, source: &Leader) {
-        sleep(LONG_POLL).await;
-        loop {
-            sleep(PAUSE).await;
-            // The search also asks the silent leader, so it may not end by itself.
-            let search = Box::pin(self.search_once(Some(source.identity.group)));
-            if let Ok(Some(leader)) = timeout(LONG_POLL, search).await
-                && leader.identity != source.identity
-            {
-                return;
-            }
-        }
-    }
-
-    /// Applies entries of the leader to the state in memory and to the registry. Applies none if
+    /// Applies fetched entries to the state in memory and to the registry. Applies none if
     /// one cannot be decoded.
     async fn apply_fetched(
         &self,
@@ -345,7 +456,7 @@ impl Group {
         let runtime = self.runtime.clone();
         let applying = tokio::spawn(async move {
             shared
-                .apply(EntrySource::Leader, decoded, |changes| {
+                .apply(EntrySource::Member, decoded, |changes| {
                     runtime.committed_without_blocking(changes)
                 })
                 .await;
@@ -354,19 +465,18 @@ impl Group {
         Ok(())
     }
 
-    /// Downloads the leader's whole applied state, replaces the state in `shared` by it, and passes
+    /// Downloads the whole applied state of a source, replaces the state in `shared` by it, and passes
     /// the differences to the registry. For a read replica that cannot catch up from the log.
     /// Nothing is written to disk.
     async fn download(
         &self,
-        client: &mut MemberClient,
-        source: &Leader,
+        upstream: &mut Upstream<'_>,
         shared: Arc<SharedAppliedState>,
     ) -> Result<(), Status> {
         let request = proto::DownloadRequest {
-            target: Some(source.identity.encode()),
+            target: Some(upstream.identity.encode()),
         };
-        let mut pieces = client.download(request).await?.into_inner();
+        let mut pieces = upstream.client.download(request).await?.into_inner();
         let mut file = Vec::new();
         while let Some(Piece::Bytes(bytes)) = pieces.message().await?.and_then(|piece| piece.piece)
         {
@@ -377,14 +487,14 @@ impl Group {
         let previous = shared.current().state;
         let decoded = off_thread(move || {
             let size = file.len() as u64;
-            decode_snapshot("the state of the leader", &*file, size, &previous)
+            decode_snapshot("the state of another member", &*file, size, &previous)
         });
         let (state, meta) = decoded.await?.map_err(unreadable)?;
 
         let runtime = self.runtime.clone();
         let state = AppliedState { state, meta };
         shared
-            .replace(EntrySource::Leader, state, move |changes| {
+            .replace(EntrySource::Member, state, move |changes| {
                 runtime.committed(changes);
             })
             .await?;
@@ -392,47 +502,64 @@ impl Group {
     }
 }
 
-/// The status `DataLoss` for data of the leader that this node cannot decode. It makes a read
+impl RunningRaft {
+    fn hears_leader(&self) -> bool {
+        self.was_led_within(READ_AHEAD_AFTER.as_millis() as u64)
+    }
+
+    fn is_disk_timely(&self) -> bool {
+        self.log.sync_latency().recent_peak() < READ_AHEAD_AFTER
+    }
+
+    /// Whether Raft brings this node the new entries in time, and has brought all that it shows.
+    fn gets_entries(&self) -> bool {
+        self.hears_leader() && self.is_disk_timely() && !self.shared.is_ahead_of_store()
+    }
+}
+
+/// The status `DataLoss` for data of a source that this node cannot decode. It makes a read
 /// replica refuse persistent data.
 fn unreadable(error: impl std::fmt::Display) -> Status {
     Status::data_loss(error.to_string())
 }
 
-impl RunningRaft {
-    /// As the leader: the next batch of applied entries after a read replica's checkpoint. Waits up
-    /// to [`LONG_POLL`] if there are none. Sets `needs_download` instead if the replica is empty or
-    /// has diverged, or the entries are purged.
-    pub(crate) async fn entries_after(
-        &self,
-        replica: Checkpoint,
-    ) -> Result<proto::FetchAnswer, Status> {
-        let next = replica.last.map_or(0, |last| last.index + 1);
-        // Without a new entry, the answer is empty.
-        let _ = timeout(LONG_POLL, self.shared.wait_applied(next)).await;
+/// As a source: the next batch of applied entries after the checkpoint of a `replica`. Waits up to
+/// [`LONG_POLL`] if there are none. Sets `needs_download` instead if the replica is empty or has
+/// diverged, or the entries are not in the `log`. There is no log if the store has failed or hangs.
+pub(crate) async fn entries_after(
+    shared: &SharedAppliedState,
+    log: Option<LogStore>,
+    replica: Checkpoint,
+) -> Result<proto::FetchAnswer, Status> {
+    let next = replica.last.map_or(0, |last| last.index + 1);
+    // Without a new entry, the answer is empty.
+    let _ = timeout(LONG_POLL, shared.wait_applied(next)).await;
+    let applied = shared.current().index();
 
-        // Only up to there is this node's own log known to be committed.
-        let applied = self.shared.stored().index();
-        let entries = self
-            .log
-            .clone()
-            .limited_get_log_entries(next, applied + 1)
-            .await?;
-
-        // The log silently leaves out purged entries, so they show as a gap at the start.
-        let first_index = entries.first().map(|first| first.log_id.index);
-        let is_purged = next <= applied && first_index != Some(next);
-        let needs_download =
-            replica.last.is_none() || is_purged || self.shared.contradicts(replica);
-
-        let entries = if needs_download {
-            Vec::new()
-        } else {
-            entries.iter().map(encode_entry).collect()
-        };
-        Ok(proto::FetchAnswer {
-            entries,
-            applied,
-            needs_download,
-        })
+    // This node may be a read replica itself, whose store follows a moment later.
+    let stored = || shared.last_stored().map_or(0, |last| last.index);
+    if next <= applied && stored() < next {
+        sleep(LONG_POLL).await;
     }
+    // Only up to there is this node's own log known to be committed.
+    let entries = match log {
+        Some(mut log) => log.limited_get_log_entries(next, stored() + 1).await?,
+        None => Vec::new(),
+    };
+
+    // The log silently leaves out purged entries, so they show as a gap at the start.
+    let first_index = entries.first().map(|first| first.log_id.index);
+    let is_missing = first_index.map_or(next <= applied, |first| first != next);
+    let needs_download = replica.last.is_none() || is_missing || shared.contradicts(replica);
+
+    let entries = if needs_download {
+        Vec::new()
+    } else {
+        entries.iter().map(encode_entry).collect()
+    };
+    Ok(proto::FetchAnswer {
+        entries,
+        applied,
+        needs_download,
+    })
 }

@@ -2,7 +2,7 @@
 //!
 //! Promises that a node which finds a leader never says that something does not exist before it has
 //! applied all that was committed when it asked. A member that finds no leader for a while answers
-//! with what it has: the quorum may be lost for good. A node that never had the data of its cluster
+//! with what it has, or what it could copy from another member: the quorum may be lost for good. A node that never had the data of its cluster
 //! keeps waiting, whether or not it knows of that cluster.
 
 use std::time::Duration;
@@ -70,11 +70,14 @@ impl Group {
                 return;
             }
 
+            // What another member has is newer, but it is no reason to stop serving again.
+            let is_copying =
+                self.replica.is_copying() && self.diagnosis.facts().data == DataState::CatchingUp;
             let data = if !running.has_cluster_data() {
                 // The timeout is for a member, so it begins when this node has become one.
                 last_leader_contact = Instant::now();
                 DataState::Missing
-            } else if last_leader_contact.elapsed() < self.settings.recovery {
+            } else if last_leader_contact.elapsed() < self.settings.recovery || is_copying {
                 DataState::CatchingUp
             } else {
                 DataState::Stale
@@ -102,8 +105,9 @@ impl Group {
 impl RunningRaft {
     /// Whether this node has applied the entry that made it a member, and so all that its cluster
     /// had committed before. An eviction does not take that away.
-    fn has_cluster_data(&self) -> bool {
-        let applied = self.shared.current().meta.last_membership;
+    pub(super) fn has_cluster_data(&self) -> bool {
+        // A read replica may already show its own removal.
+        let applied = self.shared.stored().meta.last_membership;
         if applied.get_node(&self.identity.id).is_some() || self.own_eviction().is_some() {
             return true;
         }

@@ -82,6 +82,8 @@ pub(crate) struct NodeStatus {
     /// Its applied state, and what its history says of the checkpoint in the request.
     pub(crate) applied: Checkpoint,
     pub(crate) comparison: Comparison,
+    /// Whether that state is ahead of its store.
+    pub(crate) is_ahead_of_store: bool,
     /// The main address that it advertises.
     pub(crate) advertised: String,
     has_quorum: bool,
@@ -95,6 +97,10 @@ pub(crate) struct NodeStatus {
     has_key: bool,
     /// Whether it must stay out of a cluster that encrypts its data.
     pub(crate) lacks_key: bool,
+    /// Its identity, if read replicas may copy its applied state. Raft need not run there.
+    pub(crate) offers_state_as: Option<MemberIdentity>,
+    /// Main address of the leader to which it would pass requests on. Empty if it cannot be a relay.
+    pub(crate) relays_to: String,
 }
 
 impl NodeStatus {
@@ -562,10 +568,9 @@ fn decode_status(
     address: CompactString,
     answer: proto::StatusAnswer,
 ) -> Result<NodeStatus, StatusError> {
-    let identity = answer
-        .identity
-        .map(|identity| MemberIdentity::decode(Some(identity)))
-        .transpose()?;
+    let decode = |identity| MemberIdentity::decode(Some(identity));
+    let identity = answer.identity.map(decode).transpose()?;
+    let offers_state_as = answer.offers_state_as.map(decode).transpose()?;
     let node = answer
         .node
         .ok_or(MessageError::Missing("the id of the node"))?;
@@ -591,6 +596,7 @@ fn decode_status(
             (false, true) => Comparison::Equal,
             (false, false) => Comparison::Unknown,
         },
+        is_ahead_of_store: answer.is_ahead_of_store,
         advertised: answer.address,
         has_quorum: answer.has_quorum,
         has_user_data: answer.has_user_data,
@@ -603,5 +609,7 @@ fn decode_status(
             .collect(),
         has_key: answer.has_key,
         lacks_key: answer.lacks_key,
+        offers_state_as,
+        relays_to: answer.relays_to,
     })
 }

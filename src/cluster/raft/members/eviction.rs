@@ -10,6 +10,7 @@ use roster_model::{EvictedMember, EvictionOperation, Millis, Proposal};
 use tokio::time::Instant;
 
 use crate::raft::{
+    GroupProblem,
     group::{Group, RunningRaft},
     members::{bootstrap::NodeStatus, membership::MemberChangeError},
     types::RaftMember,
@@ -94,14 +95,35 @@ impl RunningRaft {
         self.shared.current().state.evicted_members()
     }
 
-    /// The record of this node's own eviction, if it has applied one.
+    /// The record of this node's own eviction, if it has applied one. As a read replica it may have
+    /// seen an operator erase that record, which its store still has.
     pub(crate) fn own_eviction(&self) -> Option<EvictedMember> {
-        let mut evicted = self.evicted_members().into_iter();
-        evicted.find(|member| member.id == self.identity.id)
+        let mut evicted = self.evicted_members();
+        evicted.extend(self.shared.stored().state.evicted_members());
+        evicted
+            .into_iter()
+            .find(|member| member.id == self.identity.id)
     }
 }
 
 impl Group {
+    /// Returns `Evicted` if this node is evicted, or a node that has lately called it. Such a node
+    /// keeps asking to join, so it is out only because the leader cannot connect to it.
+    pub(crate) fn find_running_evicted(&self, running: &RunningRaft) -> Option<GroupProblem> {
+        let applied = running.shared.current();
+        let mut addresses = Vec::new();
+        for evicted in applied.state.evicted_members() {
+            let mut members = applied.meta.last_membership.nodes();
+            let is_out = members.all(|(_, member)| member.address != evicted.address);
+            let runs = evicted.id == running.identity.id
+                || self.outsiders.lock().has_called(&evicted.address);
+            if is_out && runs {
+                addresses.push(evicted.address);
+            }
+        }
+        (!addresses.is_empty()).then_some(GroupProblem::Evicted(addresses))
+    }
+
     /// If this node leads, evicts the dead non-voters. After a failure the next check tries again.
     pub(crate) async fn evict_dead_non_voters(&self, running: &RunningRaft) {
         let timeout = self.settings.non_voter_timeout;

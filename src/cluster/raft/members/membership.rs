@@ -62,13 +62,13 @@ impl Group {
     pub(crate) async fn change(&self, change: Change) -> Result<u64, GroupError> {
         let deadline = Instant::now() + OPERATION_TIMEOUT;
         loop {
-            let leader = self.leader()?;
+            let leader = self.route()?;
             let result = match &leader {
                 Some(leader) if self.running_as(leader).is_some() => {
                     self.change_as_leader(change.clone(), deadline).await
                 }
                 Some(leader) => {
-                    self.request_change(&leader.address, change.clone(), deadline)
+                    self.request_change(leader.leader(), change.clone(), deadline)
                         .await
                 }
                 None => Err(MemberChangeError::NotLeader),
@@ -86,7 +86,7 @@ impl Group {
                     Some(leader) if self.running_as(&leader).is_some() => {
                         "another member became the leader".into()
                     }
-                    Some(leader) => format!("{} does not lead", leader.address),
+                    Some(leader) => format!("{} does not lead", leader.leader()),
                     None => "there is no leader that a majority follows".into(),
                 }));
             }

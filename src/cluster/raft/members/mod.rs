@@ -4,7 +4,6 @@
 
 pub(super) mod bootstrap;
 pub(super) mod eviction;
-pub(super) mod fast_election;
 pub(super) mod formation;
 pub(super) mod identity;
 pub(super) mod membership;

@@ -68,6 +68,12 @@ impl Outsiders {
         }
     }
 
+    /// Whether the node at `address` has called lately.
+    pub(crate) fn has_called(&self, address: &str) -> bool {
+        let call = self.calls.get(address);
+        call.is_some_and(|call| call.at.elapsed() < RETENTION)
+    }
+
     /// The recent callers that are not in `own_group`, each with whether it invites this node.
     pub(crate) fn callers(&self, own_group: Option<u128>) -> BTreeMap<CompactString, bool> {
         self.calls

@@ -11,7 +11,7 @@ use roster_model::{HealthReport, LeaderContact, RaftRole, StoreState};
 use tokio::time::sleep;
 
 use crate::raft::{
-    GroupProblem, KeyUsage, Status,
+    GroupProblem, KeyUsage, MemberStatus, Status,
     blocking::off_thread,
     error::NotRunning,
     group::{Bootstrap, Group},
@@ -92,9 +92,17 @@ impl Group {
         let status = self.status();
         let applied = self.applied().and_then(|shared| shared.checkpoint().last);
         let fences = self.diagnosis.facts().fences;
+        let route = self.replica.route.borrow().clone();
+        let is_led = status.member.as_ref().is_some_and(MemberStatus::is_led);
         HealthReport {
             store: status.store,
-            leader: leader_contact(&status),
+            leader: match &route {
+                Some(route) => LeaderContact::Follows(route.leader().clone()),
+                None => leader_contact(&status),
+            },
+            is_read_replica: route.is_some_and(|route| {
+                route.is_relayed() || !is_led || self.replica.is_store_behind()
+            }),
             applied: applied.map_or(0, |last| last.index),
             has_joined: self.running().is_ok_and(|running| running.has_joined()),
             is_untrusted: fences.keys().any(|fence| *fence != Fence::Unreadable),
@@ -127,11 +135,8 @@ impl Group {
     }
 }
 
-/// The contact with the leader that a status shows.
+/// The contact that Raft has with the leader.
 fn leader_contact(status: &Status) -> LeaderContact {
-    if let Some(leader) = &status.replica_of {
-        return LeaderContact::Follows(leader.into());
-    }
     // Without a writable store, the role that openraft reports may be outdated.
     let (Some(member), StoreState::Writable) = (&status.member, status.store) else {
         return LeaderContact::None;

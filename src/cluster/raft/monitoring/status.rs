@@ -30,8 +30,6 @@ pub struct Status {
     pub state_bytes: u64,
     /// Whether this node can write to its store.
     pub store: StoreState,
-    /// The main address of the leader whose entries this node fetches as a read replica.
-    pub replica_of: Option<String>,
 }
 
 /// What a member knows.
@@ -119,6 +117,7 @@ impl Group {
                 if !running.other_addresses().is_empty() || self.bootstrap.seeds.len() > 1 {
                     problems.extend(self.find_address_change(&running));
                 }
+                problems.extend(self.find_running_evicted(&running));
                 (
                     RaftPart::Member,
                     String::new(),
@@ -149,11 +148,6 @@ impl Group {
                 .applied()
                 .map_or(0, |applied| applied.current().state.bytes() as u64),
             store: self.store_state(),
-            replica_of: self
-                .replica_source
-                .borrow()
-                .as_ref()
-                .map(|source| source.address.to_string()),
         }
     }
 
@@ -191,6 +185,11 @@ impl RunningRaft {
     /// Whether this node has a working leader: within the last 3 s it has heard from the leader or,
     /// as the leader, from a quorum. Cheaper than building a whole `MemberStatus`.
     pub(crate) fn is_led(&self) -> bool {
+        self.was_led_within(FOLLOWED_MILLIS)
+    }
+
+    /// Like [`Self::is_led`], for another number of milliseconds.
+    pub(crate) fn was_led_within(&self, millis: Millis) -> bool {
         let metrics = self.raft.metrics();
         let metrics = metrics.borrow_watched();
         let ago = if metrics.state.is_leader() {
@@ -198,7 +197,7 @@ impl RunningRaft {
         } else {
             self.leader_ago()
         };
-        metrics.current_leader.is_some() && ago.is_some_and(|ago| ago <= FOLLOWED_MILLIS)
+        metrics.current_leader.is_some() && ago.is_some_and(|ago| ago <= millis)
     }
 
     /// Milliseconds since a quorum last acknowledged this node as the leader. `None` if none has.

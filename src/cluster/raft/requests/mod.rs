@@ -7,3 +7,4 @@ pub(super) mod outbox;
 pub(super) mod proposal_ids;
 pub(super) mod propose;
 pub(super) mod read_batch;
+pub(super) mod route;

@@ -26,8 +26,8 @@ use tokio_stream::StreamExt;
 use tonic::{Code, Request, Status};
 
 use crate::raft::{
-    group::{Group, Leader, RunningRaft},
-    requests::propose::Attempt,
+    group::{Group, RunningRaft},
+    requests::{propose::Attempt, route::Route},
     types::{RaftCommand, TypeConfig},
 };
 
@@ -323,18 +323,29 @@ impl Group {
         commands: Vec<Bytes>,
         deadline: Instant,
     ) -> Result<Vec<Attempt>, Attempt> {
-        let Some(leader) = self.leader()? else {
+        let Some(route) = self.route()? else {
             return Err(Attempt::NotLeader(None));
         };
-        let count = commands.len();
-        tracing::trace!(leader = %leader.address, count, "sending a batch of proposals");
-
         let time_limit = deadline.saturating_duration_since(Instant::now());
+        self.propose_over(&route, commands, time_limit).await
+    }
+
+    /// Proposes commands over `route`, and gives up when another route replaces it.
+    pub(crate) async fn propose_over(
+        &self,
+        route: &Route,
+        commands: Vec<Bytes>,
+        time_limit: Duration,
+    ) -> Result<Vec<Attempt>, Attempt> {
+        let count = commands.len();
+        tracing::trace!(leader = %route.leader(), count, "sending a batch of proposals");
+
         let proposed = async {
-            match self.running_as(&leader) {
-                Some(running) => self.propose_as_leader(&running, commands, time_limit).await,
-                None => self.forward_to_leader(&leader, commands, time_limit).await,
+            if let Some(running) = self.running_as(route) {
+                return self.propose_as_leader(&running, commands, time_limit).await;
             }
+            self.doubt_leader_if_late(self.forward_to_leader(route, commands, time_limit))
+                .await
         };
 
         tokio::select! {
@@ -342,50 +353,51 @@ impl Group {
             attempts = proposed => attempts,
             // The old leader may be dead. The caller asks the new one, which knows whether the
             // proposals were applied.
-            () = self.leader_replaced(Some(&leader)) => {
+            () = self.route_replaced(Some(route)) => {
                 Err(Attempt::Unknown("another member became the leader".into()))
             }
         }
     }
 
-    /// Sends commands to the leader on another node. An error tells whether they were certainly not
+    /// Sends commands to the leader on another node, or to a relay. An error tells whether they were certainly not
     /// proposed, or whether that is unknown.
     async fn forward_to_leader(
         &self,
-        leader: &Leader,
+        route: &Route,
         commands: Vec<Bytes>,
         time_limit: Duration,
     ) -> Result<Vec<Attempt>, Attempt> {
         let mut client = self
             .clients
-            .get(&leader.address)
+            .get(&route.address)
             .map_err(|status| Attempt::Refused(status.message().to_owned()))?;
 
         let count = commands.len();
-        let target = Some(leader.identity.encode());
+        let target = Some(route.identity.encode());
         let mut request = Request::new(proto::ProposeRequest {
             target,
             commands,
             timeout: time_limit.as_millis() as u64,
+            may_relay: route.is_relayed(),
         });
         request.set_timeout(time_limit);
 
         match timeout(time_limit, client.propose(request)).await {
             Ok(Ok(answer)) => decode_answer(answer.into_inner(), count),
-            Ok(Err(status)) => Err(self.handle_failed_request(leader, &status)),
+            Ok(Err(status)) => Err(self.handle_failed_request(route, &status)),
             Err(_) => Err(Attempt::Unknown("the leader did not answer in time".into())),
         }
     }
 
     /// Decides whether a request that failed with `status` may have proposed anything. Drops the
     /// connection to the leader if it may be broken.
-    fn handle_failed_request(&self, leader: &Leader, status: &Status) -> Attempt {
+    fn handle_failed_request(&self, route: &Route, status: &Status) -> Attempt {
         self.peers.connection_failed.notify_one();
 
         // The TCP connection was refused, so the request was never sent. `NotLeader(None)` tells
         // the caller that nothing was proposed, and that no leader is known.
         if is_refused(status) {
-            self.clients.retain(|address| address != leader.address);
+            self.clients.retain(|address| address != route.address);
             return Attempt::NotLeader(None);
         }
 
@@ -397,7 +409,7 @@ impl Group {
             return Attempt::NotLeader(None);
         }
 
-        self.clients.retain(|address| address != leader.address);
+        self.clients.retain(|address| address != route.address);
         Attempt::Unknown(format!(
             "the request to the leader failed: {}",
             status.message()

@@ -35,8 +35,9 @@ use crate::raft::{
     Consensus, GroupError, KeyUsage, MemberChange, Status,
     backups::backup::{Backup, stream_state},
     error::NotRunning,
-    group::{Group, Leader, RunningRaft},
+    group::{Group, RunningRaft},
     monitoring::metrics,
+    requests::route::Route,
     state::{applied::SharedAppliedState, checkpoint::Checkpoint},
 };
 
@@ -389,7 +390,7 @@ impl Group {
 
             tracing::debug!(reason, "retrying a proposal");
             // The end of an election cuts the pause short.
-            let elected = Box::pin(self.leader_replaced(None));
+            let elected = Box::pin(self.route_replaced(None));
             let _ = timeout(pause.mul_f64(self.jitter()), elected).await;
             pause = LONGEST_PAUSE.min(pause * 2);
         }
@@ -418,60 +419,73 @@ impl Group {
     /// Asks the leader for the index of the last committed log entry. A node that has applied it
     /// shows every change that was acknowledged before this call.
     pub(crate) async fn read_index(&self) -> Result<ReadIndex, Attempt> {
-        let Some(leader) = self.leader()? else {
+        let Some(route) = self.route()? else {
             return Err(Attempt::NotLeader(None));
         };
         let Some(shared) = self.applied() else {
             return Err(Attempt::Refused(BEHIND.into()));
         };
 
+        let (index, leader_applied) = self.read_index_over(&route).await?;
+        Ok(ReadIndex {
+            shared,
+            index,
+            leader_applied,
+        })
+    }
+
+    /// Gets the leader's commit index and a checkpoint of its state over `route`, which may lead to
+    /// this node. Gives up when another route replaces it.
+    pub(crate) async fn read_index_over(
+        &self,
+        route: &Route,
+    ) -> Result<(u64, Checkpoint), Attempt> {
         let asked = async {
-            match self.running_as(&leader) {
-                Some(running) => Ok(ReadIndex {
-                    index: running.read_index().await?,
-                    leader_applied: shared.checkpoint(),
-                    shared,
-                }),
-                None => self.request_read_index(shared, &leader).await,
+            if let Some(running) = self.running_as(route) {
+                return running.read_index().await;
             }
+            self.doubt_leader_if_late(self.request_read_index(route))
+                .await
         };
         // A leader that was replaced may never answer.
         tokio::select! {
             biased;
             read = asked => read,
-            () = self.leader_replaced(Some(&leader)) => Err(Attempt::NotLeader(None)),
+            () = self.route_replaced(Some(route)) => Err(Attempt::NotLeader(None)),
         }
     }
 
-    /// Asks the leader on another node for its commit index, and for a checkpoint with which to
-    /// compare the local state.
-    async fn request_read_index(
+    /// Asks another node for the leader's commit index, and for a checkpoint with which to compare
+    /// the local state.
+    pub(crate) async fn request_read_index(
         &self,
-        shared: Arc<SharedAppliedState>,
-        leader: &Leader,
-    ) -> Result<ReadIndex, Attempt> {
+        route: &Route,
+    ) -> Result<(u64, Checkpoint), Attempt> {
         use read_index_answer::Result as Answer;
 
         let request = proto::ReadIndexRequest {
-            target: Some(leader.identity.encode()),
+            target: Some(route.identity.encode()),
+            may_relay: route.is_relayed(),
         };
         let call = self
             .clients
-            .hedged(&leader.address, |mut client| async move {
+            .hedged(&route.address, |mut client| async move {
                 client.read_index(request).await
             });
         let answer = match timeout(self.settings.write_deadline, call).await {
             Ok(Ok(answer)) => answer,
-            Ok(Err(status)) => return Err(Attempt::Refused(status.message().into())),
+            Ok(Err(status)) => {
+                self.peers.connection_failed.notify_one();
+                return Err(Attempt::Refused(status.message().into()));
+            }
             Err(_) => return Err(Attempt::Refused("the leader did not answer in time".into())),
         };
 
         match answer.result {
-            Some(Answer::Index(index)) => Ok(ReadIndex {
-                shared,
-                index,
-                leader_applied: answer.applied.map(Checkpoint::decode).unwrap_or_default(),
-            }),
+            Some(Answer::Index(index)) => {
+                let applied = answer.applied.map(Checkpoint::decode);
+                Ok((index, applied.unwrap_or_default()))
+            }
             Some(Answer::NotLeader(other)) => Err(Attempt::NotLeader(other.leader)),
             Some(Answer::Failed(why)) => Err(Attempt::Refused(why)),
             None => Err(Attempt::Refused(
@@ -483,15 +497,17 @@ impl Group {
 
 impl RunningRaft {
     /// As the leader: the index of the last committed log entry, after a quorum has confirmed that
-    /// this node still leads.
-    pub(crate) async fn read_index(&self) -> Result<u64, Attempt> {
+    /// this node still leads, and a checkpoint of the applied state.
+    pub(crate) async fn read_index(&self) -> Result<(u64, Checkpoint), Attempt> {
+        // Before the index is read, so that the caller has applied this entry when it compares.
+        let applied = self.shared.checkpoint();
         match timeout(
             CONFIRMATION_TIMEOUT,
             self.raft.get_read_log_id(ReadPolicy::ReadIndex),
         )
         .await
         {
-            Ok(Ok((read, _))) => Ok(read.index()),
+            Ok(Ok((read, _))) => Ok((read.index(), applied)),
             Ok(Err(RaftError::APIError(LinearizableReadError::ForwardToLeader(to)))) => {
                 Err(Attempt::NotLeader(to.leader_id))
             }

@@ -5,7 +5,7 @@
 //!   again after a restart.
 //! - If one entry cannot be decoded, none of its batch is applied.
 //! - The registry gets the changes of each entry once and in order, whether the entry comes first
-//!   from this node's log or from the leader (see [`EntrySource`]).
+//!   from this node's log or from another member (see [`EntrySource`]).
 
 use std::{io, sync::Arc};
 
@@ -120,8 +120,8 @@ impl AppliedState {
 pub(crate) enum EntrySource {
     /// This node's store, in which they are durable.
     Store,
-    /// The leader, from which a read replica has fetched them. The store may deliver them later.
-    Leader,
+    /// Another member, from which a read replica has fetched them. The store may deliver them later.
+    Member,
 }
 
 /// The state that readers see, and that of the store if it differs.
@@ -153,7 +153,7 @@ impl AppliedStates {
                 }
                 return false;
             }
-            (EntrySource::Leader, lagging) => {
+            (EntrySource::Member, lagging) => {
                 if entry.log_id.index <= self.newest.index() {
                     return false;
                 }
@@ -265,6 +265,11 @@ impl SharedAppliedState {
         self.current.read().stored().meta.last_log_id
     }
 
+    /// Whether readers see entries that a read replica has fetched, and that the store lacks.
+    pub(crate) fn is_ahead_of_store(&self) -> bool {
+        self.current.read().lagging.is_some()
+    }
+
     async fn writer_permit(&self) -> OwnedSemaphorePermit {
         let permit = self.writer.clone().acquire_owned().await;
         permit.expect("the semaphore is never closed")
@@ -302,7 +307,7 @@ impl SharedAppliedState {
         (effects.pairs, meta, effects.answers)
     }
 
-    /// Replaces the whole state by one that the leader has sent, unless readers see a later state
+    /// Replaces the whole state by one that another member has sent, unless readers see a later state
     /// of the same history. This may take seconds, so it runs on another thread, and goes on if the
     /// caller stops waiting. `show` gets the differences from the old state, and must return once
     /// the registry shows them. Fails if that thread panics.
@@ -338,14 +343,14 @@ impl SharedAppliedState {
             }
             EntrySource::Store => None,
             // The store has caught up during the download.
-            EntrySource::Leader
+            EntrySource::Member
                 if state.meta.last_log_id <= old.meta.last_log_id
                     && !self.contradicts(state.checkpoint()) =>
             {
                 return;
             }
-            EntrySource::Leader if stored.index() < state.index() => Some(stored),
-            EntrySource::Leader => None,
+            EntrySource::Member if stored.index() < state.index() => Some(stored),
+            EntrySource::Member => None,
         };
 
         let changes = old.state.differences(&state.state);

@@ -69,8 +69,17 @@ struct LogInner {
     durable: watch::Sender<DurableRange>,
     grown: Notify,
     sync_latency: SyncLatency,
+    saved_vote: watch::Sender<Option<SavedVote>>,
     /// The number of the witness in the file. An earlier one never replaces it.
     written_sequence: Mutex<u64>,
+}
+
+/// The last vote that Raft has given to the log since its start.
+#[derive(Clone, Copy)]
+pub(crate) struct SavedVote {
+    pub(crate) vote: Vote,
+    /// False while Raft waits for the disk.
+    pub(crate) is_durable: bool,
 }
 
 /// The vote, the bounds of the log, and its newest entries.
@@ -204,6 +213,7 @@ impl LogStore {
             durable,
             grown: Notify::new(),
             sync_latency: SyncLatency::default(),
+            saved_vote: watch::Sender::new(None),
             written_sequence: Mutex::new(0),
         };
         Self {
@@ -235,6 +245,11 @@ impl LogStore {
     /// How long the syncs of the log and the vote take.
     pub(crate) fn sync_latency(&self) -> &SyncLatency {
         &self.inner.sync_latency
+    }
+
+    /// Changes when Raft begins to save a vote, and again when that is durable.
+    pub(crate) fn watch_saved_vote(&self) -> watch::Receiver<Option<SavedVote>> {
+        self.inner.saved_vote.subscribe()
     }
 
     /// The vote and the bounds of the log.
@@ -533,11 +548,28 @@ impl RaftLogStorage<TypeConfig> for LogStore {
         self.clone()
     }
 
-    /// Stores the vote, and returns when it is durable and recorded in the witness file.
+    /// Stores the vote, and returns when it is durable. A vote for another candidate or term is also
+    /// recorded in the witness file.
     async fn save_vote(&mut self, vote: &Vote) -> Result<(), io::Error> {
+        let report = |is_durable| {
+            let vote = *vote;
+            let saved = SavedVote { vote, is_durable };
+            self.inner.saved_vote.send_replace(Some(saved));
+        };
+
+        report(false);
         self.set(VOTE, encode_vote(vote).encode_to_vec().into())?;
-        self.inner.tail.lock().meta.vote = Some(*vote);
-        Ok(self.update_witness().await?)
+        let previous = self.inner.tail.lock().meta.vote.replace(*vote);
+
+        // To learn that a candidate has won is no new promise, and the witness costs two more syncs.
+        if previous.is_some_and(|previous| previous.leader_id == vote.leader_id) {
+            let _pending = self.inner.sync_latency.begin();
+            barrier(&*self.inner.disk).await?;
+        } else {
+            self.update_witness().await?;
+        }
+        report(true);
+        Ok(())
     }
 
     /// Stores the id of the last committed entry, without a sync. A restart applies the log up to

@@ -44,6 +44,7 @@ use std::{path::Path, sync::Arc, time::Duration};
 
 use bytes::Bytes;
 
+pub(crate) use self::sync_latency::SyncLatency;
 pub(super) use self::{
     applied::AppliedStore,
     error::DAMAGE_ADVICE,

@@ -55,6 +55,12 @@ impl SyncLatency {
         }
     }
 
+    /// The wait of the last finished sync, or of an unfinished one if that is longer.
+    pub(crate) fn latest(&self) -> Duration {
+        let finished = self.0.lock().finished.front().map(|(_, waited)| *waited);
+        self.current().max(finished.unwrap_or_default())
+    }
+
     /// The longest wait among the unfinished and the recently finished syncs. Unlike
     /// [`Self::current`], it also shows a slow disk between two of its syncs.
     pub(crate) fn recent_peak(&self) -> Duration {

@@ -11,7 +11,7 @@ use std::{
     collections::BTreeMap,
     future::Future,
     io,
-    sync::{Arc, atomic::Ordering::Relaxed},
+    sync::{Arc, Weak, atomic::Ordering::Relaxed},
     time::Duration,
 };
 
@@ -34,17 +34,21 @@ use roster_wire::{
         raft::{append_answer, snapshot_piece::Piece, transfer_answer},
     },
 };
-use tokio::{sync::mpsc, time::timeout};
+use tokio::{
+    sync::mpsc,
+    time::{Instant, timeout},
+};
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Code, Status, transport::Channel};
 
 use crate::raft::{
     blocking::off_thread,
+    elections::suspicion::LATE,
     error::RaftFailure,
     group::RaftSignals,
     lifecycle::StopReason,
     members::identity::MemberIdentity,
-    store::SnapshotData,
+    store::{SnapshotData, SyncLatency},
     transport::{
         client_pool::ClientPool,
         codec::{
@@ -65,16 +69,26 @@ const PIECES: usize = 4;
 /// for a member whose disk hangs.
 const TRANSFER_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// The highest index that a member has acknowledged, with the vote of this node at that time.
-type AcknowledgedIndex = Arc<Mutex<Option<(Vote, u64)>>>;
+/// A request of this size can fill the queue of a narrow link.
+const LARGE_BYTES: u64 = 32 * 1024;
+
+/// What the connections to one member share.
+#[derive(Default)]
+pub(crate) struct MemberProgress {
+    /// The highest index that the member has acknowledged, with the vote of this node at that time.
+    acknowledged: Mutex<Option<(Vote, u64)>>,
+    /// When the last large request began. It is under way for as long as it holds the `Arc`.
+    large_request: Mutex<Weak<Instant>>,
+}
 
 /// Creates openraft's connections to members.
 pub(crate) struct Network {
     pub(crate) control: Arc<ClientPool>,
     pub(crate) signals: Arc<RaftSignals>,
+    pub(crate) sync_latency: SyncLatency,
     pub(crate) identity: MemberIdentity,
     /// By the id of the member.
-    pub(crate) acknowledged: BTreeMap<u64, AcknowledgedIndex>,
+    pub(crate) progress: BTreeMap<u64, Arc<MemberProgress>>,
 }
 
 impl RaftNetworkFactory<TypeConfig> for Network {
@@ -84,12 +98,13 @@ impl RaftNetworkFactory<TypeConfig> for Network {
         MemberConnection {
             control: self.control.clone(),
             signals: self.signals.clone(),
+            sync_latency: self.sync_latency.clone(),
             target: MemberIdentity {
                 id: target,
                 ..self.identity
             },
             member: member.clone(),
-            acknowledged: self.acknowledged.entry(target).or_default().clone(),
+            progress: self.progress.entry(target).or_default().clone(),
             bulk: None,
             refused: String::new(),
         }
@@ -101,9 +116,10 @@ impl RaftNetworkFactory<TypeConfig> for Network {
 pub(crate) struct MemberConnection {
     control: Arc<ClientPool>,
     signals: Arc<RaftSignals>,
+    sync_latency: SyncLatency,
     target: MemberIdentity,
     member: RaftMember,
-    acknowledged: AcknowledgedIndex,
+    progress: Arc<MemberProgress>,
     /// The client for entries and snapshots.
     bulk: Option<MemberClient>,
     /// Why the member last refused its identity. It is logged only when it changes.
@@ -132,6 +148,11 @@ impl MemberConnection {
             Some(client) => client,
             None => self.control.connect(&self.member.address)?,
         };
+
+        let began = Arc::new(Instant::now());
+        if bytes >= LARGE_BYTES {
+            *self.progress.large_request.lock() = Arc::downgrade(&began);
+        }
 
         let time_limit = TRANSFER_TIMEOUT + Duration::from_millis(bytes);
         let answer = timeout(time_limit, request(client.clone())).await;
@@ -185,7 +206,7 @@ impl MemberConnection {
     /// Records the highest index that the member has acknowledged under this `vote`. Later append
     /// requests carry it, so that the member notices if its disk was rolled back.
     fn acknowledge(&self, vote: Vote, last: Option<LogId>) {
-        let mut known = self.acknowledged.lock();
+        let mut known = self.progress.acknowledged.lock();
         let new = last.map(|last| (vote, last.index));
         if new > *known {
             *known = new;
@@ -217,10 +238,12 @@ impl RaftNetworkV2<TypeConfig> for MemberConnection {
     ) -> Result<AppendResult<TypeConfig>, RPCError<TypeConfig>> {
         // With this index the member notices if it has lost entries. Only what it has acknowledged
         // under the current vote counts.
-        let acknowledged = match *self.acknowledged.lock() {
+        let acknowledged = match *self.progress.acknowledged.lock() {
             Some((vote, index)) if vote == rpc.vote => Some(index),
             _ => None,
         };
+        let large_request = self.progress.large_request.lock().upgrade();
+        let is_link_busy = large_request.is_some_and(|began| began.elapsed() >= LATE);
         let message = proto::AppendRequest {
             target: self.target(),
             vote: Some(encode_vote(&rpc.vote)),
@@ -228,6 +251,8 @@ impl RaftNetworkV2<TypeConfig> for MemberConnection {
             entries: rpc.entries.iter().map(encode_entry).collect(),
             committed: rpc.leader_commit.as_ref().map(encode_log_id),
             acknowledged,
+            sync_wait: self.sync_latency.current().as_millis() as u64,
+            is_link_busy,
         };
 
         let first_index = rpc.entries.first().map(|first| first.log_id.index);

@@ -16,7 +16,10 @@ use roster_wire::{
     peer::{MessageError, decode_node, encode_node},
     proto::{
         raft as proto,
-        raft::{append_answer, read_index_answer, snapshot_piece::Piece, transfer_answer},
+        raft::{
+            append_answer, fetch_request::Source as FetchSource, read_index_answer,
+            snapshot_piece::Piece, transfer_answer,
+        },
     },
 };
 use tokio::time::Instant;
@@ -28,14 +31,16 @@ use crate::{
     raft::{
         backups::backup::stream_state,
         blocking::off_thread,
+        elections::failover::CandidateRank,
         error::NotRunning,
         group::{Group, RunningRaft},
-        integrity::disk_stall::REFUSE_AFTER,
-        members::{
-            fast_election::CandidateRank, identity::MemberIdentity, membership::MemberChangeError,
-        },
+        integrity::{disk_stall::REFUSE_AFTER, read_replica::entries_after},
+        members::{identity::MemberIdentity, membership::MemberChangeError},
         requests::{outbox::encode_answer, propose::Attempt},
-        state::checkpoint::{Checkpoint, Comparison},
+        state::{
+            applied::SharedAppliedState,
+            checkpoint::{Checkpoint, Comparison},
+        },
         store::SnapshotData,
         transport::codec::{
             decode_entry, decode_log_id, decode_meta, decode_vote, encode_log_id, encode_vote,
@@ -71,12 +76,45 @@ impl RaftService {
             return Err(Status::unavailable("the disk of this node hangs"));
         }
         if running.identity != target {
-            return Err(Status::failed_precondition(
-                "this node is another member, or belongs to another group",
-            ));
+            return Err(other_member());
         }
         Ok(running)
     }
+
+    /// The applied state for a read replica that has addressed `target`. Raft need not run.
+    fn state_of(&self, target: Option<proto::Identity>) -> Result<Arc<SharedAppliedState>, Status> {
+        let target = MemberIdentity::decode(target).map_err(invalid_message)?;
+        let (identity, shared) = self.0.offered_state()?;
+        if identity != target {
+            return Err(other_member());
+        }
+        Ok(shared)
+    }
+
+    /// Fails unless this node is the leader or the relay that a read replica takes it for.
+    fn check_source(&self, request: &proto::FetchRequest) -> Result<(), Status> {
+        let is_as_expected = match request.source() {
+            FetchSource::Member => true,
+            FetchSource::Relay => {
+                let running = self.raft_of(request.target)?;
+                self.0.relay_route(&running).is_some()
+            }
+            // A leader whose disk hangs cannot store the vote for its successor.
+            FetchSource::Leader => {
+                let running = self.raft_of(request.target)?;
+                running.raft.is_leader() && running.is_led() && !self.0.is_read_replica()
+            }
+        };
+
+        if !is_as_expected {
+            return Err(Status::unavailable("the leader has changed, or is lost"));
+        }
+        Ok(())
+    }
+}
+
+fn other_member() -> Status {
+    Status::failed_precondition("this node is another member, or belongs to another group")
 }
 
 /// The gRPC status with which this node refuses Raft requests once Raft has been told to stop here.
@@ -92,8 +130,6 @@ fn internal(error: impl std::fmt::Display) -> Status {
 fn describe_member(running: &RunningRaft, answer: &mut proto::StatusAnswer) {
     answer.identity = Some(running.identity.encode());
     answer.has_data = running.has_data();
-    answer.applied = Some(running.shared.checkpoint().encode());
-    answer.version = running.shared.version().0;
 
     answer.is_leaderless = !running.is_led();
     answer.sync_latency = running.log.sync_latency().recent_peak().as_millis() as u64;
@@ -117,6 +153,23 @@ fn describe_member(running: &RunningRaft, answer: &mut proto::StatusAnswer) {
     }
 }
 
+/// Fills in the applied state, and compares it with that of the caller.
+fn describe_state(
+    shared: &SharedAppliedState,
+    request: &proto::StatusRequest,
+    answer: &mut proto::StatusAnswer,
+) {
+    answer.applied = Some(shared.checkpoint().encode());
+    answer.is_ahead_of_store = shared.is_ahead_of_store();
+    answer.version = shared.version().0;
+
+    if let Some(theirs) = request.applied {
+        let comparison = shared.compare(Checkpoint::decode(theirs));
+        answer.contradicts = comparison == Comparison::Different;
+        answer.confirms = comparison == Comparison::Equal;
+    }
+}
+
 /// Records a caller from outside of the group, and fills in the part of a status that decides
 /// between groups.
 fn describe_contacts(
@@ -127,13 +180,16 @@ fn describe_contacts(
     let running = group.running().ok();
     let own_group = running.as_ref().map(|running| running.identity.group);
     let caller_group = request.get_ref().group.map(|id| decode_node(id).0);
-    let is_led = running.is_some_and(|running| running.is_led());
+    let address = &caller(request).address;
+    let is_led = running.as_ref().is_some_and(|running| running.is_led());
+    // An evicted non-voter still has the id of the group.
+    let is_member = running.is_some_and(|running| running.other_addresses().contains(address));
 
     let mut outsiders = group.outsiders.lock();
     if let Some(id) = caller_group
-        && caller_group != own_group
+        && !(caller_group == own_group && is_member)
     {
-        outsiders.record_call(&caller(request).address, id, request.get_ref().invites);
+        outsiders.record_call(address, id, request.get_ref().invites);
     }
     answer.callers = outsiders
         .callers(own_group)
@@ -219,12 +275,20 @@ impl Raft for RaftService {
             }
             Ok(running) => {
                 describe_member(&running, &mut answer);
-                if let Some(theirs) = request.into_inner().applied {
-                    let comparison = running.shared.compare(Checkpoint::decode(theirs));
-                    answer.contradicts = comparison == Comparison::Different;
-                    answer.confirms = comparison == Comparison::Equal;
+                if let Some(route) = group.relay_route(&running) {
+                    answer.relays_to = route.address.into();
                 }
             }
+        }
+
+        let offered = group.offered_state().ok();
+        answer.offers_state_as = offered.as_ref().map(|(identity, _)| identity.encode());
+        let shared = match group.running() {
+            Ok(running) => Some(running.shared.clone()),
+            Err(_) => offered.map(|(_, shared)| shared),
+        };
+        if let Some(shared) = shared {
+            describe_state(&shared, request.get_ref(), &mut answer);
         }
         Ok(Response::new(answer))
     }
@@ -278,10 +342,15 @@ impl Raft for RaftService {
             return Err(stopping());
         }
 
+        let vote = rpc.vote;
         let result = running.raft.append_entries(rpc).await.map_err(internal)?;
         let is_from_former_leader = matches!(result, Err(AppendError::HigherVote(_)));
         if !is_from_former_leader {
-            *running.last_append_at.lock() = Some(Instant::now());
+            let sync_wait = Duration::from_millis(request.sync_wait);
+            self.0.record_append(&running, vote, sync_wait);
+            if request.is_link_busy {
+                running.monitor.record_busy_link();
+            }
         }
 
         let result = match result {
@@ -310,6 +379,16 @@ impl Raft for RaftService {
         let request = request.into_inner();
         let running = self.raft_of(request.target)?;
         let vote = decode_vote(request.vote).map_err(invalid_message)?;
+        if running.monitor.has_deposed(vote.leader_id.node_id) {
+            return Err(Status::unavailable(
+                "the candidate was deposed a moment ago",
+            ));
+        }
+        if request.pre {
+            // The candidate has no leader, so the one that this node follows may have no quorum.
+            self.0.doubt_leader(&running);
+        }
+
         let mut rpc = VoteRequest::<TypeConfig>::new(vote, request.last.map(decode_log_id));
 
         // `transfer` means that a leader hands over to the candidate. During the lease of the
@@ -392,7 +471,7 @@ impl Raft for RaftService {
         Ok(Response::new(proto::TransferAnswer { refusal }))
     }
 
-    /// Tells a candidate whether the leader refuses the connections of this node too.
+    /// Tells a candidate whether this node supports it against the leader.
     async fn probe_leader(
         &self,
         request: Request<proto::ProbeLeaderRequest>,
@@ -405,11 +484,16 @@ impl Raft for RaftService {
             id: request.candidate,
         };
 
-        let answer = self.0.probe_leader_for(&running, vote, candidate).await;
-        Ok(Response::new(answer))
+        if request.has_doubts {
+            self.0.doubt_leader(&running);
+        }
+        Ok(Response::new(proto::ProbeLeaderAnswer {
+            supports: running.supports(vote, candidate),
+            ..proto::ProbeLeaderAnswer::default()
+        }))
     }
 
-    /// As the leader: commits a batch of proposals for another member.
+    /// As the leader or a relay: commits a batch of proposals for another member.
     async fn propose(
         &self,
         request: Request<proto::ProposeRequest>,
@@ -417,24 +501,39 @@ impl Raft for RaftService {
         let request = request.into_inner();
         let running = self.raft_of(request.target)?;
         let time_limit = Duration::from_millis(request.timeout);
-        let attempts = self
-            .0
-            .propose_forwarded(&running, request.commands, time_limit)
-            .await;
+
+        let attempts = match self.0.relay_route(&running) {
+            Some(route) if request.may_relay => {
+                let count = request.commands.len();
+                let relayed = self.0.propose_over(&route, request.commands, time_limit);
+                relayed.await.unwrap_or_else(|failure| vec![failure; count])
+            }
+            _ => {
+                self.0
+                    .propose_forwarded(&running, request.commands, time_limit)
+                    .await
+            }
+        };
         Ok(Response::new(encode_answer(attempts)))
     }
 
-    /// As the leader: tells a member which log index it must apply before a strong read.
+    /// As the leader or a relay: tells a member which log index it must apply before a strong read.
     async fn read_index(
         &self,
         request: Request<proto::ReadIndexRequest>,
     ) -> Result<Response<proto::ReadIndexAnswer>, Status> {
         use read_index_answer::Result as Answer;
-        let running = self.raft_of(request.into_inner().target)?;
-        // Before the index is read, so that the caller has applied this entry when it compares.
-        let applied = Some(running.shared.checkpoint().encode());
-        let result = match running.read_index().await {
-            Ok(index) => Answer::Index(index),
+
+        let request = request.into_inner();
+        let running = self.raft_of(request.target)?;
+        let read = match self.0.relay_route(&running) {
+            Some(route) if request.may_relay => self.0.read_index_over(&route).await,
+            _ => running.read_index().await,
+        };
+
+        let applied = read.as_ref().ok().map(|(_, applied)| applied.encode());
+        let result = match read {
+            Ok((index, _)) => Answer::Index(index),
             Err(Attempt::NotLeader(leader)) => Answer::NotLeader(proto::NotLeader { leader }),
             Err(other) => Answer::Failed(other.to_string()),
         };
@@ -444,24 +543,24 @@ impl Raft for RaftService {
         }))
     }
 
-    /// As the leader: gives a read replica the next committed entries.
+    /// Gives a read replica the next committed entries.
     async fn fetch(
         &self,
         request: Request<proto::FetchRequest>,
     ) -> Result<Response<proto::FetchAnswer>, Status> {
         let request = request.into_inner();
-        let running = self.raft_of(request.target)?;
-        if !running.raft.is_leader() || !running.is_led() || self.0.is_read_replica() {
-            return Err(Status::unavailable("this node does not lead"));
-        }
-        // The replica would take over the state of this node, and then trust it.
-        if !self.0.diagnosis.facts().fences.is_empty() {
-            return Err(Status::unavailable("this node distrusts its data"));
-        }
-        running
-            .entries_after(request.applied.map(Checkpoint::decode).unwrap_or_default())
-            .await
-            .map(Response::new)
+        let shared = self.state_of(request.target)?;
+        self.check_source(&request)?;
+
+        let replica = request.applied.map(Checkpoint::decode).unwrap_or_default();
+        let running = self.raft_of(request.target).ok();
+        let answer =
+            entries_after(&shared, running.map(|running| running.log.clone()), replica).await?;
+
+        // A leader that was deposed meanwhile would send its whole state, where its successor has
+        // a few entries.
+        self.check_source(&request)?;
+        Ok(Response::new(answer))
     }
 
     type DownloadStream = BoxStream<'static, Result<proto::SnapshotPiece, Status>>;
@@ -472,7 +571,7 @@ impl Raft for RaftService {
         request: Request<proto::DownloadRequest>,
     ) -> Result<Response<Self::DownloadStream>, Status> {
         let chunks = stream_state(
-            self.raft_of(request.into_inner().target)?.shared.current(),
+            self.state_of(request.into_inner().target)?.current(),
             KeyRing::default(),
             (),
         );

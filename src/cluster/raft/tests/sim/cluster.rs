@@ -18,13 +18,14 @@ use super::{
     invariants::{Invariants, NodeState},
     machine::{self, EPOCH, Machine, address},
     requests::{Answer, Call, Request},
+    sockets::Block,
     trace::Trace,
 };
 use crate::raft::store::AppliedState;
 
 /// Time passes in ticks. Messages arrive only between ticks, and each tick costs real time.
 pub(super) const FINE_TICK: Duration = Duration::from_millis(1);
-const COARSE_TICK: Duration = Duration::from_millis(20);
+pub(super) const COARSE_TICK: Duration = Duration::from_millis(20);
 /// The time between two checks of the nodes, unless a tick is longer.
 const CHECK_INTERVAL: Duration = Duration::from_millis(5);
 /// Latency of the network without faults.
@@ -277,6 +278,26 @@ impl Cluster {
     /// Drops all messages from the first group to the second.
     pub(super) fn part_one_way(&self, these: &[usize], those: &[usize]) {
         self.each_pair(these, those, |a, b| self.sim.partition_oneway(a, b));
+    }
+
+    /// Blocks the connections that one node opens to another, or with `None` allows them again.
+    pub(super) fn block(&self, from: usize, to: usize, block: Option<Block>) {
+        let to = self.name(to);
+        self.machines[from].lock().firewall.set(to, block);
+    }
+
+    /// Removes the rules of all firewalls.
+    pub(super) fn unblock_all(&self) {
+        for from in 0..self.machines.len() {
+            for to in self.others(from) {
+                self.block(from, to, None);
+            }
+        }
+    }
+
+    /// The highest term of any node.
+    pub(super) fn term(&self) -> u64 {
+        self.seen.iter().map(|seen| seen.term).max().unwrap_or(0)
     }
 
     /// Removes the partition between two groups of nodes.

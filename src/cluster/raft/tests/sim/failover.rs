@@ -5,7 +5,7 @@ use std::time::Duration;
 use roster_engine_test_support::few_or_all;
 
 use super::{
-    cluster::{Cluster, FINE_TICK},
+    cluster::{COARSE_TICK, Cluster, FINE_TICK},
     faults::is_whole,
     machine::address,
     non_voters::{add_non_voter, bootstrapped, started},
@@ -19,7 +19,7 @@ const BOUND: Duration = Duration::from_secs(30);
 const LARGE_WRITE: Request = Request::Publish(1_000_000);
 
 /// Three voters that have each taken a write. Returns them with the leader and a follower.
-fn serving() -> (Cluster, usize, usize) {
+pub(super) fn serving() -> (Cluster, usize, usize) {
     after_first_writes(started())
 }
 
@@ -33,7 +33,7 @@ fn after_first_writes(mut cluster: Cluster) -> (Cluster, usize, usize) {
 }
 
 /// Writes a version through `node`, again until that succeeds. Returns how long it took.
-fn write(cluster: &mut Cluster, node: usize, version: u64) -> Duration {
+pub(super) fn write(cluster: &mut Cluster, node: usize, version: u64) -> Duration {
     let began = cluster.sim.elapsed();
     loop {
         let answer = cluster.ask(node, Request::Put(1, version));
@@ -47,15 +47,7 @@ fn write(cluster: &mut Cluster, node: usize, version: u64) -> Duration {
 
 /// Writes through `node` for 8 s, whatever the answers. Returns the number of new terms.
 fn elections_under_writes(cluster: &mut Cluster, node: usize) -> u64 {
-    let term = |cluster: &Cluster| {
-        cluster
-            .seen
-            .iter()
-            .map(|seen| seen.term)
-            .max()
-            .expect("nodes")
-    };
-    let before = term(cluster);
+    let before = cluster.term();
     let end = cluster.sim.elapsed() + Duration::from_secs(8);
 
     let mut version = 100;
@@ -64,7 +56,7 @@ fn elections_under_writes(cluster: &mut Cluster, node: usize) -> u64 {
         cluster.ask(node, Request::Put(1, version));
         cluster.pass(Duration::from_millis(300));
     }
-    term(cluster) - before
+    cluster.term() - before
 }
 
 fn slow_down(cluster: &Cluster, node: usize, millis: u64) {
@@ -114,7 +106,7 @@ fn a_leader_that_refuses_only_one_follower_stays() {
 }
 
 #[test]
-fn a_leader_whose_disk_hangs_hands_over_and_votes_again_when_it_returns() {
+fn a_leader_whose_disk_hangs_is_deposed_and_votes_again_when_it_returns() {
     let (mut cluster, leader, follower) = serving();
 
     let hang = cluster.machines[leader].lock().disk.hang();
@@ -130,10 +122,14 @@ fn a_leader_whose_disk_hangs_hands_over_and_votes_again_when_it_returns() {
 }
 
 #[test]
-fn a_large_write_blocks_no_others_after_a_stalled_leader_has_handed_over() {
+fn a_large_write_blocks_no_others_after_a_stalled_leader_was_deposed() {
     let (mut cluster, leader, _) = serving();
 
+    // A write is repeated only within its deadline, which is as long as a deposition takes. So the
+    // large one comes when the stall has begun.
     let _hang = cluster.machines[leader].lock().disk.hang();
+    let _first = cluster.send(leader, Request::Make(1)).expect("runs");
+    cluster.pass(Duration::from_secs(1));
     let mut large = cluster.send(leader, LARGE_WRITE).expect("runs");
     let pause = write(&mut cluster, leader, 2);
 
@@ -177,7 +173,7 @@ fn a_large_write_goes_on_when_its_node_becomes_a_read_replica_of_the_same_leader
 }
 
 #[test]
-fn a_stalled_leader_finds_its_successor_without_waiting_for_a_silent_voter() {
+fn a_stalled_leader_is_deposed_without_waiting_for_a_silent_voter() {
     let mut cluster = Cluster::new(1, 5);
     cluster.until("all follow one leader", BOUND, |cluster| {
         is_whole(cluster, &[0, 1, 2, 3, 4])
@@ -196,7 +192,7 @@ fn a_stalled_leader_finds_its_successor_without_waiting_for_a_silent_voter() {
 }
 
 #[test]
-fn an_idle_leader_notices_that_its_disk_hangs() {
+fn an_idle_leader_whose_disk_hangs_is_deposed() {
     let (mut cluster, leader, _) = serving();
     cluster.pass(Duration::from_secs(3));
 
@@ -286,7 +282,7 @@ fn writes_succeed_if_each_commit_takes_longer_than_the_first_retry_timeout() {
 }
 
 #[test]
-fn a_leader_with_the_only_slow_disk_hands_over_once() {
+fn a_leader_with_the_only_slow_disk_is_deposed_once() {
     let (mut cluster, leader, follower) = serving();
 
     slow_down(&cluster, leader, 3_000);
@@ -325,4 +321,72 @@ fn no_change_of_the_members_counts_on_a_stalled_voter() {
         );
     }
     assert_eq!(cluster.ask(leader, Request::Put(1, 3)), Some(Answer::Done));
+}
+
+/// A vote costs three syncs on a real disk, and one here. So the slowest case stands for syncs of a
+/// second.
+#[test]
+fn nodes_with_slow_disks_elect_after_a_stop_and_after_a_kill() {
+    for millis in few_or_all(vec![1_200], vec![10, 100, 400, 750, 1_200, 2_000, 3_000]) {
+        for is_stopped in [true, false] {
+            let cluster = bootstrapped(Cluster::with_tick(millis, 3, COARSE_TICK));
+            let (mut cluster, leader, follower) = after_first_writes(cluster);
+            for node in ALL {
+                slow_down(&cluster, node, millis);
+            }
+            let (term, last) = (cluster.term(), cluster.seen[leader].last);
+
+            if is_stopped {
+                // A node that stops waits so long for its successor.
+                let _transfer =
+                    cluster.send(leader, Request::Members(transfer_to(&cluster, follower)));
+                cluster.pass(Duration::from_secs(2));
+            }
+            cluster.kill(leader);
+            cluster.refuse_connections(leader);
+
+            let what = format!("a new leader commits with syncs of {millis} ms");
+            cluster.until(&what, 2 * BOUND, |cluster| {
+                let leader = cluster.leader();
+                leader.is_some_and(|leader| cluster.seen[leader].applied > last)
+            });
+            assert!(cluster.term() - term <= 4, "{what}: {:#?}", cluster.seen);
+        }
+    }
+}
+
+fn transfer_to(cluster: &Cluster, node: usize) -> MemberChange {
+    MemberChange::Transfer(Some(address(&cluster.name(node)).into()))
+}
+
+/// Lets `nodes` run for only 0.1 s of each 1.3 s, as far as the other nodes can tell.
+fn starve(cluster: &mut Cluster, nodes: &[usize], periods: usize) {
+    for _ in 0..periods {
+        cluster.each_pair(nodes, &ALL, |a, b| cluster.sim.hold(a, b));
+        cluster.pass(Duration::from_millis(1_200));
+        cluster.each_pair(nodes, &ALL, |a, b| cluster.sim.release(a, b));
+        cluster.pass(Duration::from_millis(100));
+    }
+}
+
+#[test]
+fn a_starved_leader_is_deposed_once() {
+    let (mut cluster, leader, _) = serving();
+    let term = cluster.term();
+
+    starve(&mut cluster, &[leader], 6);
+    assert!(cluster.leader().is_some_and(|now| now != leader));
+
+    starve(&mut cluster, &[leader], 12);
+    assert_eq!(cluster.term(), term + 1);
+}
+
+#[test]
+fn the_leader_stays_if_a_follower_or_all_nodes_are_starved() {
+    let (mut cluster, _, follower) = serving();
+    let term = cluster.term();
+
+    starve(&mut cluster, &[follower], 10);
+    starve(&mut cluster, &ALL, 10);
+    assert_eq!(cluster.term(), term);
 }

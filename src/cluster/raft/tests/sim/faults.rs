@@ -10,6 +10,7 @@ use super::{
     machine::address,
     requests::{ANCHOR, Answer, Request},
     run::Run,
+    sockets::Block,
 };
 use crate::{peer::HANDSHAKE_TIMEOUT, raft::MemberChange};
 
@@ -29,7 +30,7 @@ pub(super) const JOINED: Duration = Duration::from_secs(40);
 pub(super) type Fault = fn(&mut Run, usize, usize);
 
 /// All kinds of faults, with their names.
-pub(super) const FAULT_KINDS: [(&str, Fault); 17] = [
+pub(super) const FAULT_KINDS: [(&str, Fault); 18] = [
     ("LeaderKilled", |run, leader, _| run.leader_killed(leader)),
     ("PowerCutOfAll", |run, _, _| run.power_cut_of_all()),
     ("LeaderParted", |run, leader, _| run.parted(leader)),
@@ -47,6 +48,7 @@ pub(super) const FAULT_KINDS: [(&str, Fault); 17] = [
     ("ClocksJump", |run, leader, _| run.clocks_jump(leader)),
     ("LeaderDiskHangs", |run, leader, _| run.disk_hangs(leader)),
     ("DiskHangs", |run, _, any| run.disk_hangs(any)),
+    ("LinksBlocked", |run, _, _| run.links_blocked()),
 ];
 
 impl Run {
@@ -141,6 +143,20 @@ impl Run {
         }
         self.pause(300, 2_500);
         self.cluster.mend(&[node], &others);
+    }
+
+    /// Firewalls block a third of the links, long enough for relays and for a deposition.
+    fn links_blocked(&mut self) {
+        for from in self.members() {
+            for to in self.cluster.others(from) {
+                if self.cluster.chance.percent(33) {
+                    let block = [Block::Drop, Block::Reset][self.cluster.chance.index(2)];
+                    self.cluster.block(from, to, Some(block));
+                }
+            }
+        }
+        self.pause(2_000, 8_000);
+        self.cluster.unblock_all();
     }
 
     fn slow_network(&mut self) {

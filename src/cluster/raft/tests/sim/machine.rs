@@ -28,7 +28,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::{
     requests::{self, Call},
-    sockets::{OFFSET, SimulatedCalls, incoming},
+    sockets::{Firewall, OFFSET, SimulatedCalls, incoming},
 };
 use crate::{
     peer::{self, Peers},
@@ -59,6 +59,7 @@ pub(super) struct Machine {
     pub(super) suffrage: Suffrage,
     pub(super) disk: MemoryDisk,
     data: DataDirectory,
+    pub(super) firewall: Firewall,
     pub(super) incarnations: u64,
     /// Whether the machine runs without the process of its node.
     pub(super) is_vacant: bool,
@@ -158,6 +159,7 @@ impl Machine {
             suffrage: Suffrage::Voter,
             disk: MemoryDisk::default(),
             data: DataDirectory::new(number as u128 + 1),
+            firewall: Firewall::default(),
             incarnations: 0,
             is_vacant: false,
             newest_version: ClusterVersion::NEWEST,
@@ -307,7 +309,10 @@ fn begin(machine: &mut Machine, seed: u64) -> (Arc<Group>, Arc<Peers>) {
         is_initial_member: machine.is_initial_member,
         suffrage: machine.suffrage,
     };
-    let calls = Arc::new(SimulatedCalls(peers.clone()));
+    let calls = Arc::new(SimulatedCalls {
+        peers: peers.clone(),
+        firewall: machine.firewall.clone(),
+    });
     let group = Group::from_parts(
         runtime,
         peers.clone(),

@@ -14,6 +14,7 @@ mod failover;
 mod faults;
 mod fences;
 mod invariants;
+mod links;
 mod machine;
 mod non_voters;
 mod overlaps;
@@ -25,7 +26,7 @@ mod sockets;
 mod trace;
 mod versions;
 
-use std::{env, time::Duration};
+use std::{env, ops::RangeInclusive, time::Duration};
 
 const SEED: &str = "ROSTER_SIM_SEED";
 
@@ -35,6 +36,14 @@ fn requested_seed() -> u64 {
         panic!("name a seed, for example: {}", seeds::replay_command(17));
     };
     seed.parse().expect("a number")
+}
+
+/// The seeds that `ROSTER_SIM_SEEDS` names, both ends included.
+fn requested_seeds() -> Option<RangeInclusive<u64>> {
+    let asked = env::var("ROSTER_SIM_SEEDS").ok()?;
+    let (from, to) = asked.split_once("..").expect("a range such as 100..200");
+    let number = |text: &str| text.trim_start_matches('=').parse().expect("a number");
+    Some(number(from)..=number(to))
 }
 
 /// Runs the seed from the environment, and prints all events.
@@ -54,11 +63,7 @@ fn in_this_process() {
 #[test]
 #[ignore = "run by make verify-all; or as many as are asked for: ROSTER_SIM_SEEDS=100..200"]
 fn many() {
-    let asked = env::var("ROSTER_SIM_SEEDS").unwrap_or_else(|_| "1..6".into());
-    let (from, to) = asked.split_once("..").expect("a range such as 100..200");
-    seeds::hold(
-        from.parse().expect("a number")..=to.trim_start_matches('=').parse().expect("a number"),
-    );
+    seeds::hold(requested_seeds().unwrap_or(1..=6));
 }
 
 #[test]

@@ -125,3 +125,31 @@ fn a_founder_that_loses_power_as_soon_as_it_serves_serves_again_without_a_leader
         start_cut_off(&mut cluster, node);
     }
 }
+
+/// The only node that has the last change in reach has it in memory, because its store has failed.
+#[test]
+fn a_node_that_starts_without_a_leader_first_copies_from_a_member_that_is_ahead() {
+    let mut cluster = with_service();
+    let replica = add_non_voter(&mut cluster);
+    assert_is_non_voter(&mut cluster, replica, 3);
+    cluster.machines[replica].lock().disk.fill();
+
+    let node = (cluster.leader().expect("was elected") + 1) % 3;
+    cluster.kill(node);
+    cluster.until("the store has failed", BOUND, |cluster| {
+        cluster.seen[replica].part == "broken"
+    });
+    let answer = cluster.ask(replica, Request::Make(SERVICE + 1));
+    assert_eq!(answer, Some(Answer::Done));
+    let index = cluster.seen[replica].shown;
+
+    for voter in VOTERS {
+        cluster.kill(voter);
+    }
+    cluster.start(node);
+    cluster.until("it serves", BOUND, |cluster| cluster.seen[node].serves);
+
+    assert!(cluster.seen[node].shown >= index, "{:#?}", cluster.seen);
+    let answer = cluster.ask(node, Request::Count(SERVICE + 1));
+    assert_eq!(answer, Some(Answer::Seen(Some(1))));
+}

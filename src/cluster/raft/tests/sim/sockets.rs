@@ -1,15 +1,23 @@
 //! Connections between simulated nodes: real gRPC over the sockets of the simulated network.
 
 use std::{
+    collections::BTreeMap,
     io,
     net::{Ipv4Addr, SocketAddr},
+    pin::Pin,
     sync::Arc,
+    task::{Context, Poll, Waker, ready},
     time::Duration,
 };
 
 use hyper::Uri;
 use hyper_util::rt::TokioIo;
-use tokio::{sync::mpsc, time::timeout};
+use parking_lot::Mutex;
+use tokio::{
+    io::{AsyncRead, AsyncWrite, ReadBuf},
+    sync::mpsc,
+    time::timeout,
+};
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::transport::Channel;
 use turmoil::net::{TcpListener, TcpStream};
@@ -39,19 +47,129 @@ pub(super) async fn incoming(
     Ok(ReceiverStream::new(receiver))
 }
 
-/// Calls other nodes like the product does, but over the simulated network.
-pub(super) struct SimulatedCalls(pub(super) Arc<Peers>);
+/// What a firewall does with the packets of a connection.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Block {
+    /// It drops them. An open connection goes on if the rule ends in time.
+    Drop,
+    /// It resets open connections, and refuses new ones.
+    Reset,
+}
 
-impl PeerDialer for SimulatedCalls {
-    fn channel(&self, address: &str) -> Result<Channel, AddressError> {
-        self.0.channel_over(tower::service_fn(dial), address)
+/// The rules for the connections that one machine opens. Unlike a partition, they leave those alone
+/// that the other side opens. Clones share the rules.
+#[derive(Clone, Default)]
+pub(super) struct Firewall(Arc<Mutex<FirewallState>>);
+
+#[derive(Default)]
+struct FirewallState {
+    /// By the name of the called machine.
+    rules: BTreeMap<String, Block>,
+    /// The tasks that wait for a dropped packet.
+    waiting: Vec<Waker>,
+}
+
+impl Firewall {
+    /// Blocks the connections to a machine, or with `None` allows them again.
+    pub(super) fn set(&self, to: String, block: Option<Block>) {
+        let mut state = self.0.lock();
+        match block {
+            Some(block) => state.rules.insert(to, block),
+            None => state.rules.remove(&to),
+        };
+        state.waiting.drain(..).for_each(Waker::wake);
+    }
+
+    /// Ready when packets to a machine pass, or with the error `reset` if they are answered by one.
+    fn poll_pass(
+        &self,
+        context: &Context<'_>,
+        to: &str,
+        reset: io::ErrorKind,
+    ) -> Poll<io::Result<()>> {
+        let mut state = self.0.lock();
+        match state.rules.get(to) {
+            None => Poll::Ready(Ok(())),
+            Some(Block::Reset) => Poll::Ready(Err(reset.into())),
+            Some(Block::Drop) => {
+                state.waiting.push(context.waker().clone());
+                Poll::Pending
+            }
+        }
     }
 }
 
-async fn dial(to: Uri) -> io::Result<TokioIo<TcpStream>> {
-    let to = to.authority().map(ToString::to_string).unwrap_or_default();
+/// A connection that this machine has opened through its firewall.
+struct FilteredStream {
+    stream: TcpStream,
+    firewall: Firewall,
+    to: String,
+}
+
+impl FilteredStream {
+    fn poll_pass(&mut self, context: &Context<'_>) -> Poll<io::Result<Pin<&mut TcpStream>>> {
+        let reset = io::ErrorKind::ConnectionReset;
+        ready!(self.firewall.poll_pass(context, &self.to, reset))?;
+        Poll::Ready(Ok(Pin::new(&mut self.stream)))
+    }
+}
+
+impl AsyncRead for FilteredStream {
+    fn poll_read(
+        mut self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+        buffer: &mut ReadBuf<'_>,
+    ) -> Poll<io::Result<()>> {
+        ready!(self.poll_pass(context))?.poll_read(context, buffer)
+    }
+}
+
+impl AsyncWrite for FilteredStream {
+    fn poll_write(
+        mut self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+        bytes: &[u8],
+    ) -> Poll<io::Result<usize>> {
+        ready!(self.poll_pass(context))?.poll_write(context, bytes)
+    }
+
+    fn poll_flush(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.stream).poll_flush(context)
+    }
+
+    fn poll_shutdown(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.stream).poll_shutdown(context)
+    }
+}
+
+/// Calls other nodes like the product does, but over the simulated network.
+pub(super) struct SimulatedCalls {
+    pub(super) peers: Arc<Peers>,
+    pub(super) firewall: Firewall,
+}
+
+impl PeerDialer for SimulatedCalls {
+    fn channel(&self, address: &str) -> Result<Channel, AddressError> {
+        let firewall = self.firewall.clone();
+        let connector = tower::service_fn(move |target| dial(firewall.clone(), target));
+        self.peers.channel_over(connector, address)
+    }
+}
+
+async fn dial(firewall: Firewall, target: Uri) -> io::Result<TokioIo<FilteredStream>> {
+    let to = target.host().unwrap_or_default().to_owned();
+    let connect = async {
+        let refused = io::ErrorKind::ConnectionRefused;
+        std::future::poll_fn(|context| firewall.poll_pass(context, &to, refused)).await?;
+        let authority = target.authority().map(ToString::to_string);
+        TcpStream::connect(authority.unwrap_or_default()).await
+    };
+
     // The connector of the product has the same timeout.
-    Ok(TokioIo::new(
-        timeout(Duration::from_secs(2), TcpStream::connect(to)).await??,
-    ))
+    let stream = timeout(Duration::from_secs(2), connect).await??;
+    Ok(TokioIo::new(FilteredStream {
+        stream,
+        firewall,
+        to,
+    }))
 }

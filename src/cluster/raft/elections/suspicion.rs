@@ -1,0 +1,219 @@
+//! What a follower has measured of its leader and of the other voters, and what follows from that.
+//!
+//! A leader is never judged by a fixed threshold alone. Its answers are compared with those of
+//! another voter and with the follower's own disk. So trouble that all nodes share deposes nobody:
+//! a successor would be no better.
+
+use std::{
+    collections::{BTreeMap, VecDeque},
+    time::Duration,
+};
+
+use tokio::time::Instant;
+
+use crate::raft::integrity::disk_stall::STALLED_AFTER;
+
+/// The probes of so much time are judged together. A new leader is spared for as long.
+pub(super) const WINDOW: Duration = Duration::from_secs(3);
+/// A probe that takes longer has failed, and one that fails counts as if it had taken this long.
+pub(super) const PROBE_TIMEOUT: Duration = Duration::from_secs(1);
+/// An answer of the leader is late after this time. That is enough to replace a dead connection.
+pub(crate) const LATE: Duration = Duration::from_millis(500);
+/// A leader is deposed only in favour of voters that are so many times as fast.
+const SPEED_FACTOR: u32 = 4;
+
+/// How a probe of the leader, or of another voter, has ended.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum ProbeResult {
+    /// It succeeded after this time.
+    Answered(Duration),
+    /// Nothing listens at the address, as after the death of a process.
+    Refused,
+    /// There was no answer in time, or the leader has no quorum.
+    Failed,
+}
+
+impl ProbeResult {
+    fn duration(self) -> Duration {
+        match self {
+            Self::Answered(took) => took,
+            Self::Refused | Self::Failed => PROBE_TIMEOUT,
+        }
+    }
+
+    pub(super) fn is_timely(self) -> bool {
+        self.duration() < LATE
+    }
+}
+
+/// Why a follower wants another leader.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, strum::Display)]
+pub(super) enum LeaderFault {
+    #[strum(to_string = "it refuses connections")]
+    Refuses,
+    #[strum(to_string = "its disk is stalled")]
+    Stalled,
+    #[strum(to_string = "its answers are late or missing")]
+    Unresponsive,
+}
+
+/// How long the disks take.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct SyncWaits {
+    /// How long the oldest unfinished sync of the leader had waited at its last heartbeat.
+    pub(super) leader: Duration,
+    /// The longest recent sync of this node.
+    pub(super) own: Duration,
+}
+
+/// The recent probes of a follower that has a reason to doubt its leader.
+#[derive(Debug)]
+pub(super) struct Suspicion {
+    /// The member id of the leader.
+    leader: u64,
+    began: Instant,
+    /// The results within [`WINDOW`] by member id, the newest last, each with the time of its end.
+    results: BTreeMap<u64, VecDeque<(Instant, ProbeResult)>>,
+}
+
+impl Suspicion {
+    pub(super) fn new(leader: u64, now: Instant) -> Self {
+        Self {
+            leader,
+            began: now,
+            results: BTreeMap::new(),
+        }
+    }
+
+    /// Records how a probe of the leader or of another voter has ended.
+    pub(super) fn record(&mut self, now: Instant, member: u64, result: ProbeResult) {
+        let results = self.results.entry(member).or_default();
+        results.retain(|(ended, _)| now - *ended <= WINDOW);
+        results.push_back((now, result));
+    }
+
+    /// The result of the last probe of the leader. `None` before the first one has ended.
+    pub(super) fn last_of_leader(&self) -> Option<ProbeResult> {
+        self.of(self.leader).next_back()
+    }
+
+    /// Whether the leader cannot be used from this node. An election may still follow within the
+    /// first second, so that does not count.
+    pub(super) fn is_leader_unusable(&self, now: Instant) -> bool {
+        let has_failed = matches!(
+            self.last_of_leader(),
+            Some(ProbeResult::Refused | ProbeResult::Failed)
+        );
+        has_failed && now - self.began >= PROBE_TIMEOUT
+    }
+
+    /// Why this node would rather form a quorum with `voter` than follow its leader. `None` if it
+    /// would not, or if it cannot reach that voter.
+    pub(super) fn fault_compared_with(
+        &self,
+        now: Instant,
+        voter: u64,
+        syncs: SyncWaits,
+    ) -> Option<LeaderFault> {
+        let ProbeResult::Answered(_) = self.of(voter).next_back()? else {
+            return None;
+        };
+
+        if self.last_of_leader() == Some(ProbeResult::Refused) {
+            return Some(LeaderFault::Refuses);
+        }
+        if syncs.leader >= STALLED_AFTER.max(syncs.own * SPEED_FACTOR) {
+            return Some(LeaderFault::Stalled);
+        }
+
+        // With lost packets some probes are fast by luck, so the voter counts with its slowest one.
+        // A quorum confirms its leader only after its own syncs, so the disk counts too.
+        let baseline = self.of(voter).map(ProbeResult::duration).max()?;
+        let threshold = LATE.max(baseline.max(syncs.own) * SPEED_FACTOR);
+        let (slow, fast): (Vec<_>, Vec<_>) = self
+            .of(self.leader)
+            .partition(|result| result.duration() >= threshold);
+
+        let has_watched = now - self.began >= WINDOW;
+        (has_watched && slow.len() > fast.len()).then_some(LeaderFault::Unresponsive)
+    }
+
+    fn of(&self, member: u64) -> impl DoubleEndedIterator<Item = ProbeResult> {
+        let results = self.results.get(&member).into_iter().flatten();
+        results.map(|(_, result)| *result)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{
+        LeaderFault::{Refuses, Stalled, Unresponsive},
+        ProbeResult::{Failed, Refused},
+        *,
+    };
+
+    const LEADER: u64 = 1;
+    const VOTER: u64 = 2;
+
+    fn after(millis: u64) -> ProbeResult {
+        ProbeResult::Answered(Duration::from_millis(millis))
+    }
+
+    /// The verdict after five probes per second, whose results repeat. `syncs` has the milliseconds
+    /// of the leader's disk, and those of this node's.
+    fn verdict(
+        seconds: usize,
+        leader: &[ProbeResult],
+        voter: &[ProbeResult],
+        syncs: [u64; 2],
+    ) -> Option<LeaderFault> {
+        let mut now = Instant::now();
+        let mut suspicion = Suspicion::new(LEADER, now);
+        for round in 0..seconds * 5 {
+            now += Duration::from_millis(200);
+            suspicion.record(now, LEADER, leader[round % leader.len()]);
+            suspicion.record(now, VOTER, voter[round % voter.len()]);
+        }
+
+        let [leader, own] = syncs.map(Duration::from_millis);
+        suspicion.fault_compared_with(now, VOTER, SyncWaits { leader, own })
+    }
+
+    #[test]
+    fn a_leader_is_at_fault_if_another_voter_does_clearly_better() {
+        let fast = [after(2)];
+        let starved = [after(1), after(600), Failed];
+
+        assert_eq!(verdict(1, &[Refused], &fast, [0, 5]), Some(Refuses));
+        assert_eq!(verdict(1, &fast, &fast, [2_000, 500]), Some(Stalled));
+        assert_eq!(verdict(3, &starved, &fast, [0, 5]), Some(Unresponsive));
+        assert_eq!(
+            verdict(3, &[Failed], &[after(240)], [0, 5]),
+            Some(Unresponsive)
+        );
+    }
+
+    #[test]
+    fn a_short_trouble_and_one_that_all_share_are_no_fault() {
+        let fast = [after(2)];
+        let lossy = [after(2), after(2), after(420), after(2), after(2)];
+
+        assert_eq!(verdict(2, &[Failed], &fast, [0, 5]), None, "too short");
+        assert_eq!(verdict(9, &[after(450)], &fast, [0, 5]), None, "only busy");
+        assert_eq!(
+            verdict(9, &[Failed, after(2), after(2)], &fast, [0, 5]),
+            None
+        );
+        assert_eq!(verdict(9, &[Failed], &lossy, [0, 5]), None, "packet loss");
+        assert_eq!(verdict(9, &[Failed], &fast, [3_000, 900]), None, "disks");
+    }
+
+    #[test]
+    fn a_voter_that_cannot_be_reached_is_no_alternative() {
+        for leader in [Refused, Failed] {
+            for voter in [Refused, Failed] {
+                assert_eq!(verdict(9, &[leader], &[voter], [9_000, 5]), None);
+            }
+        }
+    }
+}
