@@ -87,6 +87,8 @@ pub(crate) enum FaultKind {
     HangingDisk,
     /// Let fsync hang at the leader. Another node must take over.
     HangingLeaderDisk,
+    /// Let each fsync of all nodes take 300 ms longer, and restart the leader. Writes must resume.
+    SlowDisks,
     /// Stop a follower, and flip a bit in one of its Raft files. It must have all data or report
     /// the damage.
     DamagedFile,
@@ -96,6 +98,10 @@ pub(crate) enum FaultKind {
     CutOff,
     /// Cut the leader off from all others.
     CutOffLeader,
+    /// Cut the link between the leader and one follower. All nodes must take writes.
+    BrokenLink,
+    /// Let no node connect to the leader, whose own connections work. All nodes must take writes.
+    BlockedPort,
     /// Split the nodes into a larger and a smaller part that cannot reach each other.
     Halves,
     /// Hold back all that one node sends, while it still receives.
@@ -125,7 +131,8 @@ pub(crate) enum FaultKind {
 /// Faults of one group happen one after the other. The groups run at the same time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum FaultGroup {
-    /// Faults of processes, clocks and disks, and the long faults, which nodes cannot wait out.
+    /// Faults of processes, clocks and disks, and those of the network that a dead node would turn
+    /// into another fault.
     Processes,
     /// Faults of the network between nodes.
     Network,
@@ -162,6 +169,9 @@ impl FaultKind {
             | Self::CopiedDirectory
             | Self::HangingDisk
             | Self::HangingLeaderDisk
+            | Self::SlowDisks
+            | Self::BrokenLink
+            | Self::BlockedPort
             | Self::SlowRestart
             | Self::EmptiedDisk
             | Self::ClockJump
@@ -253,6 +263,7 @@ impl FaultKind {
             Self::CopiedDirectory => 42,
             Self::Freeze => 22,
             Self::HangingDisk | Self::HangingLeaderDisk => 18,
+            Self::SlowDisks | Self::BrokenLink | Self::BlockedPort => 15,
             Self::SlowRestart | Self::FullDisk | Self::FailingSync => 14,
             Self::ProxyReset => 10,
             Self::CpuLimit | Self::Flood | Self::SlowSubscriber | Self::RolledBackDisk => 8,
@@ -269,7 +280,7 @@ impl FaultKind {
         matches!(self, Self::DamagedFile | Self::RolledBackDisk)
     }
 
-    /// Whether the fault begins and ends with a healthy verdict.
+    /// Whether the fault begins with a healthy verdict.
     pub(crate) fn checks_verdict(self) -> bool {
         matches!(
             self,
@@ -278,6 +289,9 @@ impl FaultKind {
                 | Self::CopiedDirectory
                 | Self::HangingDisk
                 | Self::HangingLeaderDisk
+                | Self::SlowDisks
+                | Self::BrokenLink
+                | Self::BlockedPort
         )
     }
 
@@ -298,6 +312,7 @@ impl FaultKind {
             Self::ClockJump
                 | Self::FullDisk
                 | Self::FailingSync
+                | Self::SlowDisks
                 | Self::HangingDisk
                 | Self::HangingLeaderDisk
         )

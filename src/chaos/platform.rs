@@ -127,7 +127,11 @@ impl Platform {
             obstacles.push(Obstacle {
                 reason: format!("{error:#}"),
                 prevents: |kind| {
-                    kind.group() == FaultGroup::Network || kind == FaultKind::LongCutOff
+                    kind.group() == FaultGroup::Network
+                        || matches!(
+                            kind,
+                            FaultKind::LongCutOff | FaultKind::BrokenLink | FaultKind::BlockedPort
+                        )
                 },
             });
         }

@@ -47,6 +47,9 @@ const BACKLOG: u32 = 1_024;
 pub struct LinkCondition {
     /// Whether data waits.
     pub cut: bool,
+    /// Whether the connections that the sender opens carry nothing in either direction, as behind a
+    /// firewall that drops their packets. Those that the receiver opens still work.
+    pub blocked: bool,
     /// How long data is delayed.
     pub delay: Duration,
     /// How many of 100 chunks are lost and sent again.
@@ -59,6 +62,7 @@ impl LinkCondition {
     /// 2 Mbit/s, with 100 ms of delay.
     pub const NARROW: Self = Self {
         cut: false,
+        blocked: false,
         delay: Duration::from_millis(100),
         loss: 0,
         rate: Some(250_000),
@@ -258,19 +262,22 @@ impl ProxyLinks {
         let (from_caller, to_caller) = socket.into_split();
         let from_caller = hello.as_slice().chain(from_caller);
         let (from_node, to_node) = upstream.into_split();
+        let dialled = &self.links[from][to];
         tokio::select! {
             () = self.stop.cancelled() => {}
-            () = self.pump(from, to, from_caller, to_node) => {}
-            () = self.pump(to, from, from_node, to_caller) => {}
+            () = self.pump(from, to, dialled, from_caller, to_node) => {}
+            () = self.pump(to, from, dialled, from_node, to_caller) => {}
         }
     }
 
     /// Copies one direction of a connection, and delays or holds back each chunk as the condition
-    /// of the link demands. Returns when the input has ended and is delivered, or a write fails.
+    /// of the link demands. `dialled` is the link over which the connection was opened. Returns when
+    /// the input has ended and is delivered, or a write fails.
     async fn pump(
         &self,
         from: usize,
         to: usize,
+        dialled: &ProxyLink,
         mut read: impl AsyncRead + Unpin,
         mut write: tcp::OwnedWriteHalf,
     ) {
@@ -294,11 +301,16 @@ impl ProxyLinks {
         // The other half waits for that time, and for the end of a cut.
         let deliver = async {
             let mut condition = link.condition.subscribe();
+            let mut firewall = dialled.condition.subscribe();
             while let Some((arrival, chunk)) = queued.recv().await {
                 if let Some(arrival) = arrival {
                     sleep_until(arrival).await;
                 }
-                let is_open = condition.wait_for(|condition| !condition.cut).await.is_ok();
+                let is_open = condition.wait_for(|condition| !condition.cut).await.is_ok()
+                    && firewall
+                        .wait_for(|condition| !condition.blocked)
+                        .await
+                        .is_ok();
                 if !is_open || write.write_all(&chunk).await.is_err() {
                     return;
                 }

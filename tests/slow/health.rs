@@ -18,11 +18,18 @@ async fn wait_for_verdict(node: &Node, verdict: &str) {
 }
 
 /// Waits until `observer` gives `node` this state.
-async fn wait_for_state(observer: &Node, node: &Node, state: &str) {
-    eventually(&format!("{} is {state}", node.address), async || {
+pub async fn wait_for_state(observer: &Node, node: &Node, state: &str) {
+    // Behind the proxy of a linked cluster, a node advertises another address than its own.
+    let mut arguments = node.launch.more.iter();
+    let advertised = arguments
+        .find(|flag| *flag == "--advertise")
+        .and(arguments.next());
+    let address = advertised.unwrap_or(&node.address);
+
+    eventually(&format!("{address} is {state}"), async || {
         let cluster = observer.cluster().await.unwrap_or_default();
         let mut nodes = cluster["health"]["nodes"].as_array().into_iter().flatten();
-        nodes.any(|shown| shown["address"] == node.address && shown["state"] == state)
+        nodes.any(|shown| shown["address"] == *address && shown["state"] == state)
     })
     .await;
 }

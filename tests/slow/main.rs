@@ -38,6 +38,7 @@ mod large_values;
 mod members;
 mod migration;
 mod non_voters;
+mod partial_faults;
 mod paused_node;
 mod persistent;
 mod plans;

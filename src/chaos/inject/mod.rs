@@ -8,6 +8,7 @@ mod disks;
 mod files;
 mod machines;
 mod network;
+mod partial;
 mod processes;
 mod releases;
 pub(crate) mod storm;
@@ -90,11 +91,14 @@ impl Injector {
             FaultKind::KillFollower
             | FaultKind::DamagedFile
             | FaultKind::HangingDisk
+            | FaultKind::BrokenLink
             | FaultKind::RolledBackDisk
             | FaultKind::SlowRestart => self.any_follower().await?,
-            FaultKind::KillLeader | FaultKind::CutOffLeader | FaultKind::HangingLeaderDisk => {
-                self.target.leader().await?
-            }
+            FaultKind::KillLeader
+            | FaultKind::CutOffLeader
+            | FaultKind::HangingLeaderDisk
+            | FaultKind::BlockedPort
+            | FaultKind::SlowDisks => self.target.leader().await?,
             FaultKind::KillMajority
             | FaultKind::KillAll
             | FaultKind::Terminate
@@ -221,6 +225,7 @@ impl Injector {
 
             // Clocks and disks
             FaultKind::HangingDisk | FaultKind::HangingLeaderDisk => self.hang_disk(node).await,
+            FaultKind::SlowDisks => self.slow_down_disks(node).await,
             FaultKind::EmptiedDisk => self.empty(node).await,
             FaultKind::ClockJump => self.jump(node, jump).await,
             FaultKind::FullDisk => self.break_disk(node, ShimFault::Full).await,
@@ -236,6 +241,8 @@ impl Injector {
                 .degrade_around(node, network::SLOW, network::LENGTH)
                 .await),
             FaultKind::LongCutOff => Ok(self.degrade_around(node, network::CUT, LONG_FAULT).await),
+            FaultKind::BrokenLink => self.break_link(node).await,
+            FaultKind::BlockedPort => Ok(self.block_port(node).await),
             FaultKind::Halves => Ok(self.split_in_halves(node).await),
             FaultKind::OneWay => Ok(self.cut_outgoing(node).await),
             FaultKind::BandwidthLimit => Ok(self.degrade_all(LinkCondition::NARROW).await),

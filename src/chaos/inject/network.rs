@@ -13,6 +13,7 @@ pub(super) const LENGTH: Duration = Duration::from_secs(8);
 
 const HEALTHY: LinkCondition = LinkCondition {
     cut: false,
+    blocked: false,
     delay: Duration::ZERO,
     loss: 0,
     rate: None,
@@ -101,7 +102,7 @@ impl Injector {
     /// Gives `condition` to the links that `is_hit` selects by sender and receiver, and repairs
     /// them after `length`. `target` names them in the report. The result has no evidence if no
     /// data was affected.
-    async fn degrade(
+    pub(super) async fn degrade(
         &self,
         target: String,
         is_hit: &(dyn Fn(usize, usize) -> bool + Sync),

@@ -73,7 +73,7 @@ impl Injector {
     }
 
     /// Publishes a config with a new content at the node `main`.
-    async fn write_config(&self, main: &str) -> Result<()> {
+    pub(super) async fn write_config(&self, main: &str) -> Result<()> {
         let content = self.journal.seconds();
         let target = format!("/v1/cs/configs?dataId=quorum&group=chaos&content={content}");
         self.target
