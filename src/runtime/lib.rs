@@ -16,6 +16,7 @@
 //!   idle connections.
 //! - `data_dir.rs`, `journal.rs`, `clock_ceiling.rs`, `node_id.rs`: what a node persists outside of
 //!   Raft.
+//! - `write_queue.rs`, `read_limit.rs`: no request waits without end for a file or for the log.
 //! - `admission/` divides the CPU time of a saturated node among its callers.
 //! - `probe/` runs TCP, HTTP and MySQL health checks.
 //! - `source_limit.rs` limits each source address, and `fair_share.rs` divides resources among
@@ -38,8 +39,10 @@ pub mod metrics;
 mod node_id;
 mod node_lock;
 pub mod probe;
+mod read_limit;
 mod source_limit;
 mod task;
+pub mod write_queue;
 
 use std::{
     future::Future,
@@ -57,6 +60,7 @@ pub use fair_share::{FairQueue, KeyedLock, Party, Quota, Share, Turn};
 pub use log::{Log, LogError, LogFilter, Quoted};
 pub use memory::{MemoryLimit, release_memory};
 pub use node_id::{NodeIdFileError, random_bits};
+pub use read_limit::ReadLimit;
 use roster_engine::{
     membership::Cluster,
     node::{

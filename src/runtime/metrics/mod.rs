@@ -29,6 +29,7 @@ use tokio::time::Instant;
 use crate::{
     memory::MemoryLimit,
     metrics::{http::Exchanges, machine::Machine, text::PrometheusText, timer::Timer},
+    write_queue::QueueKind,
 };
 
 /// Buckets for the push delay, in seconds. A push usually takes milliseconds, and a retried one
@@ -104,6 +105,11 @@ impl Metrics {
             request_timers.insert((kind.name(), NO_ERROR_CODE), Timer::new(Instant::now()));
         }
         requests.push(request_counters("other"));
+
+        // These counters start at zero, or Prometheus would not see their first increase.
+        for &output in QueueKind::VARIANTS {
+            counter!(names::DROPPED_ENTRIES, "output" => output).increment(0);
+        }
 
         Ok(Arc::new(Self {
             prometheus,

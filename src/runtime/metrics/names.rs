@@ -127,6 +127,8 @@ metrics! {
     pub PEER_DROPPED: Counter "roster_peer_messages_dropped_total" ["reason"];
     /// Writes forwarded to the responsible node, by result.
     pub FORWARDS: Counter "roster_forwards_total" ["result"];
+    /// Log lines, audit entries and recorded events that this node could not write, by output.
+    pub(crate) DROPPED_ENTRIES: Counter "roster_dropped_entries_total" ["output"];
     /// When this node started, in seconds since 1970 by the clock of the cluster.
     pub(crate) START_TIME: Gauge "roster_start_time_seconds" [];
     /// 1 for the current phase of this node: loading, serving or leaving.
