@@ -42,6 +42,10 @@ const ALLOCATIONS_PER_COLLECTION: c_long = 1_000;
 /// megabytes of free memory for each.
 const BLOCKING_THREAD_KEEP_ALIVE: Duration = Duration::from_millis(100);
 
+/// How long a node that has stopped waits for its blocking tasks. One of them may hang with the
+/// disk, and would keep the node from reporting why it ends.
+const BLOCKING_TASKS_TIMEOUT: Duration = Duration::from_secs(5);
+
 /// A service registry that speaks the Nacos naming protocol.
 #[derive(Parser)]
 #[command(name = "roster", version, about)]
@@ -83,7 +87,10 @@ fn main() -> ExitCode {
     let version: &str = format!("{} ({commit})", env!("CARGO_PKG_VERSION")).leak();
     let matches = roster_cli::parse_arguments(Cli::command().version(version));
     let cli = Cli::from_arg_matches(&matches).unwrap_or_else(|error| error.exit());
-    run(cli).unwrap_or_else(|error| fail(&error))
+
+    let exit_code = run(cli).unwrap_or_else(|error| fail(&error));
+    roster_runtime::write_queue::flush_write_queues();
+    exit_code
 }
 
 /// Limits the free memory that mimalloc keeps. Call this before any thread is started.
@@ -110,7 +117,11 @@ fn run(cli: Cli) -> anyhow::Result<ExitCode> {
         .enable_all()
         .build()?;
     match cli.command {
-        Subcommands::Server(args) => runtime.block_on(server::run(*args)),
+        Subcommands::Server(args) => {
+            let result = runtime.block_on(server::run(*args));
+            runtime.shutdown_timeout(BLOCKING_TASKS_TIMEOUT);
+            result
+        }
         Subcommands::Operator(command) => runtime.block_on(roster_cli::run(*command)),
         Subcommands::Bench(args) => runtime.block_on(bench::run(*args)),
         #[cfg(unix)]

@@ -15,7 +15,7 @@ use tokio::{
     task::{JoinHandle, block_in_place, spawn_blocking},
 };
 
-use crate::Runtime;
+use crate::{Runtime, write_queue::flush_write_queues};
 
 /// A service with no more instances is encoded and compressed in about a millisecond.
 const SMALL_SERVICE_INSTANCES: usize = 256;
@@ -94,6 +94,7 @@ impl Encoder {
             Ok(result) => self.results.push(result),
             Err(error) if error.is_panic() => {
                 tracing::error!("a panic left a service without pushes; ending the process");
+                flush_write_queues();
                 std::process::abort();
             }
             // The task was cancelled, because the process ends.

@@ -3,23 +3,49 @@
 //! Users send debug logs to maintainers. So events name things, but never have a body, a query, a
 //! header with a login, or the text of a refusal, which may quote any of these. Text that a client
 //! has chosen goes through [`Quoted`].
+//!
+//! Standard error can block, so only the thread of a [`WriteQueue`] writes to it. Messages for the
+//! terminal and panics take the same way as events, which keeps all lines in their order.
 
 use std::{
+    backtrace::{Backtrace, BacktraceStatus},
     fmt,
-    io::{self, IsTerminal},
+    io::{self, IsTerminal, Write},
+    panic::{self, PanicHookInfo},
+    sync::Arc,
+    thread,
+    time::Duration,
 };
 
 use parking_lot::Mutex;
-use roster_platform::systemd::{self, Priority, PriorityWriter};
+use roster_platform::systemd::{self, Priority};
 use tracing::{Level, Metadata};
 use tracing_subscriber::{
     Layer, Registry,
     filter::{LevelFilter, ParseError, Targets},
-    fmt::MakeWriter,
+    fmt::{
+        MakeWriter,
+        format::Writer,
+        time::{FormatTime, SystemTime},
+    },
     layer::SubscriberExt,
     reload,
     util::{SubscriberInitExt, TryInitError},
 };
+
+use crate::write_queue::{
+    QueueKind, QueueLimits, Record, Sink, WriteProgress, WriteQueue, flush_write_queues,
+};
+
+/// The queue holds about 2,000 lines. The timeout is short, because any thread may log, including
+/// that of Raft.
+const QUEUE_LIMITS: QueueLimits = QueueLimits {
+    capacity: 256 * 1024,
+    stall_timeout: Duration::from_secs(1),
+};
+
+/// The message of the line that stands for dropped lines.
+const GAP_MESSAGE: &str = "lines are missing here, because the log could not be written";
 
 /// Names of loggers, with the module that each stands for. Some are names of Nacos, the others are
 /// modules of Roster.
@@ -68,30 +94,132 @@ pub enum LogError {
     /// The process already has a log.
     #[error("cannot install the log: {0}")]
     Install(#[from] TryInitError),
+    /// The thread that writes the log cannot be started.
+    #[error("cannot start the thread of the log: {0}")]
+    Thread(io::Error),
 }
 
 /// The setting `log`, parsed.
 #[derive(Clone, Debug, PartialEq)]
 pub struct LogFilter(Targets);
 
-/// Writes events to standard error, each with the priority of its level.
-struct EventWriter;
+/// A message for standard error, with its newline.
+struct Line {
+    priority: Priority,
+    text: Vec<u8>,
+}
 
-impl MakeWriter<'_> for EventWriter {
-    type Writer = PriorityWriter<io::Stderr>;
-
-    fn make_writer(&self) -> Self::Writer {
-        systemd::stderr(Priority::Info)
+impl Record for Line {
+    fn heap_bytes(&self) -> usize {
+        self.text.capacity()
     }
 
-    fn make_writer_for(&self, event: &Metadata<'_>) -> Self::Writer {
-        systemd::stderr(match *event.level() {
+    fn entries(&self) -> u64 {
+        1
+    }
+}
+
+/// Writes the queued lines to standard error.
+struct StderrSink {
+    is_json: bool,
+}
+
+impl Sink<Line> for StderrSink {
+    fn write(&mut self, line: Line, _: &WriteProgress) -> io::Result<()> {
+        systemd::stderr(line.priority).write_all(&line.text)
+    }
+
+    /// Formats the line like an event. A real event would go to the end of the queue, and the
+    /// filter could hide it.
+    fn write_gap(&mut self, missing: u64, _: &WriteProgress) -> io::Result<()> {
+        let target = module_path!();
+        let mut time = String::new();
+        SystemTime
+            .format_time(&mut Writer::new(&mut time))
+            .map_err(io::Error::other)?;
+
+        let mut stderr = systemd::stderr(Priority::Warning);
+        if self.is_json {
+            let fields = format!(r#"{{"message":"{GAP_MESSAGE}","missing":{missing}}}"#);
+            writeln!(
+                stderr,
+                r#"{{"timestamp":"{time}","level":"WARN","fields":{fields},"target":"{target}"}}"#
+            )
+        } else {
+            writeln!(
+                stderr,
+                "{time}  WARN {target}: {GAP_MESSAGE} missing={missing}"
+            )
+        }
+    }
+}
+
+/// Queues events, each with the priority of its level.
+struct EventQueue(Arc<WriteQueue<Line>>);
+
+impl<'a> MakeWriter<'a> for EventQueue {
+    type Writer = LineWriter<'a>;
+
+    fn make_writer(&'a self) -> Self::Writer {
+        LineWriter {
+            queue: &self.0,
+            priority: Priority::Info,
+        }
+    }
+
+    fn make_writer_for(&'a self, event: &Metadata<'_>) -> Self::Writer {
+        let priority = match *event.level() {
             Level::ERROR => Priority::Error,
             Level::WARN => Priority::Warning,
             Level::INFO => Priority::Info,
             _ => Priority::Debug,
-        })
+        };
+        LineWriter {
+            queue: &self.0,
+            priority,
+        }
     }
+}
+
+/// Queues each write as one [`Line`]. The formatter writes an event in one piece.
+struct LineWriter<'a> {
+    queue: &'a WriteQueue<Line>,
+    priority: Priority,
+}
+
+impl Write for LineWriter<'_> {
+    fn write(&mut self, text: &[u8]) -> io::Result<usize> {
+        let line = Line {
+            priority: self.priority,
+            text: text.to_vec(),
+        };
+        self.queue.push(line).wait_for_room();
+        Ok(text.len())
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
+    }
+}
+
+/// Queues the message of a panic, which Rust would write directly to standard error. Then flushes,
+/// because the process may end now.
+fn report_panic(queue: &WriteQueue<Line>, panic: &PanicHookInfo<'_>) {
+    let thread = thread::current();
+    let name = thread.name().unwrap_or("<unnamed>");
+    let backtrace = Backtrace::capture();
+    let text = if backtrace.status() == BacktraceStatus::Captured {
+        format!("thread '{name}' {panic}\nstack backtrace:\n{backtrace}")
+    } else {
+        format!("thread '{name}' {panic}\n")
+    };
+
+    let line = Line {
+        priority: Priority::Error,
+        text: text.into_bytes(),
+    };
+    queue.push(line).wait_for_room();
+    flush_write_queues();
 }
 
 /// The log with its current levels.
@@ -100,16 +228,21 @@ pub struct Log {
     configured: Mutex<LogFilter>,
     /// The filter in use: the configured one, and the levels that operators have set since.
     handle: reload::Handle<Targets, Registry>,
+    queue: Arc<WriteQueue<Line>>,
 }
 
 impl Log {
     /// Installs the global log of this process, which writes to standard error: plain text, or one
     /// JSON object per line. Fails if the process has a log already.
+    ///
+    /// Lines are written in the background, so call [`flush_write_queues`] before the process ends.
     pub fn install(filter: LogFilter, json: bool) -> Result<Self, LogError> {
+        let queue = start_queue(json).map_err(LogError::Thread)?;
+
         let (parsed, handle) = reload::Layer::new(filter.0.clone());
         let lines = tracing_subscriber::fmt::layer()
             .with_ansi(io::stderr().is_terminal())
-            .with_writer(EventWriter);
+            .with_writer(EventQueue(queue.clone()));
         let lines = if json {
             lines.json().boxed()
         } else {
@@ -119,10 +252,22 @@ impl Log {
             .with(parsed)
             .with(lines)
             .try_init()?;
+
+        let panic_queue = queue.clone();
+        panic::set_hook(Box::new(move |panic| report_panic(&panic_queue, panic)));
+
         Ok(Self {
             configured: Mutex::new(filter),
             handle,
+            queue,
         })
+    }
+
+    /// Queues a line as it is, whatever the filter. It is never dropped and the call never waits,
+    /// so this is only for the few messages about the start and the end of the process.
+    pub fn print(&self, priority: Priority, line: fmt::Arguments<'_>) {
+        let text = format!("{line}\n").into_bytes();
+        self.queue.force_push(Line { priority, text });
     }
 
     /// Uses `filter` if it differs from the configured one. That ends the levels from
@@ -156,6 +301,11 @@ impl Log {
             Err(error) => tracing::warn!(part, %error, "log level not set"),
         }
     }
+}
+
+/// Starts the thread that writes to standard error.
+fn start_queue(is_json: bool) -> io::Result<Arc<WriteQueue<Line>>> {
+    WriteQueue::start(QueueKind::Log, QUEUE_LIMITS, StderrSink { is_json }).map(Arc::new)
 }
 
 impl LogFilter {
@@ -203,7 +353,38 @@ impl LogFilter {
 
 #[cfg(test)]
 mod tests {
+    use std::{env, process};
+
     use super::*;
+
+    /// A process has only one log, so this test runs itself again as a child.
+    #[test]
+    fn a_panic_follows_the_earlier_lines_and_is_written_before_the_process_ends() {
+        const IS_CHILD: &str = "LOG_TEST_IS_CHILD";
+        const LINES: usize = 5_000;
+
+        if env::var_os(IS_CHILD).is_some() {
+            let filter = LogFilter::parse("info").expect("a filter");
+            let log = Log::install(filter, false).expect("the first log");
+            for number in 0..LINES {
+                log.print(Priority::Info, format_args!("{number}"));
+            }
+            let _ = panic::catch_unwind(|| panic!("a bug"));
+            process::exit(1);
+        }
+
+        let thread = thread::current();
+        let output = process::Command::new(env::current_exe().expect("this program"))
+            .args(["--exact", thread.name().expect("the name of this test")])
+            .env(IS_CHILD, "1")
+            .output()
+            .expect("runs");
+
+        let text = String::from_utf8_lossy(&output.stderr);
+        let (before, panic) = text.split_once("thread '").expect("a panic");
+        assert!(before.lines().eq((0..LINES).map(|line| line.to_string())));
+        assert!(panic.contains("a bug"), "{panic}");
+    }
 
     #[test]
     fn a_level_that_was_set_replaces_the_configured_one() {
@@ -213,6 +394,7 @@ mod tests {
             let log = Log {
                 configured: Mutex::new(filter.clone()),
                 handle,
+                queue: start_queue(false).expect("a thread"),
             };
             for (logger, level) in levels {
                 log.set(logger, &level.to_string());

@@ -11,7 +11,7 @@ use parking_lot::{Mutex, MutexGuard};
 use roster_engine::node::Node;
 use roster_model::Tick;
 
-use crate::Clock;
+use crate::{Clock, write_queue::flush_write_queues};
 
 /// The mutex around the engine. It also records for how long it was held.
 pub(super) struct NodeLock {
@@ -129,6 +129,7 @@ impl Drop for Monitor<'_> {
         self.holds.total.fetch_add(held, Ordering::Relaxed);
         if std::thread::panicking() && !self.outer_panic {
             tracing::error!("a panic left the node in a broken state; ending the process");
+            flush_write_queues();
             std::process::abort();
         }
     }

@@ -23,8 +23,8 @@ use roster_platform::{
     process::{HangupSignal, StopSignals, restart},
     systemd::Notification,
 };
-use roster_process::terminal::{note_debug_build, print, report_fatal, say};
-use roster_runtime::{Log, LogError};
+use roster_process::terminal::{note_debug_build, print, redirect_stderr, report_fatal, say};
+use roster_runtime::{Log, LogError, write_queue::flush_write_queues};
 use roster_settings::{LogFormat, RawSettings, ServerSettings, SettingsError};
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
@@ -139,6 +139,8 @@ async fn serve(args: &ServerArgs) -> anyhow::Result<()> {
     let (settings, filter) = loader.load()?;
     let is_json = settings.log_format == LogFormat::Json;
     let log = Arc::new(Log::install(filter, is_json)?);
+    let stderr = log.clone();
+    redirect_stderr(move |priority, line| stderr.print(priority, line));
     nacos_image::check_environment(&settings)?;
 
     // Install the signal handlers before the node opens its ports, so that no signal is missed.
@@ -212,6 +214,7 @@ async fn serve(args: &ServerArgs) -> anyhow::Result<()> {
                 return Ok(());
             }
             // `restart` replaces the process, and returns only if that fails.
+            flush_write_queues();
             Err(restart()).context("cannot restart after a rollback; start the node again")
         }
         Some(StopCause::Group(GroupExit::Removed)) => {

@@ -91,7 +91,10 @@ async fn check_paused_node_is_left_out(asked: &Node, paused: &Node) {
     assert_eq!(v1["count"], 4, "{v1}");
     assert_eq!(native["count"], 4, "{native}");
     assert_eq!(native["silentNodes"], json!([paused.address]));
-    assert!(asked.log().contains("does not respond"), "the log says so");
+    eventually("the log says so", async || {
+        asked.log().contains("does not respond")
+    })
+    .await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
