@@ -3,14 +3,18 @@
 //! The entries are lines of JSON in two files in the data directory. When the newer file is full,
 //! it is merged into the older one. Each pair of user and operation keeps its newest entries, and
 //! whoever has the most loses the most. So nobody can push the entries of others out of the trail.
+//!
+//! Only the thread of a [`WriteQueue`] writes the files. So a disk that hangs delays a request only
+//! briefly, and an entry in the trail later says how many entries were dropped.
 
 use std::{
     collections::{BTreeSet, HashMap},
     fs::{self, File},
     io::{self, BufRead, BufReader, BufWriter, Read, Write},
-    net::IpAddr,
+    net::{IpAddr, Ipv4Addr},
     path::{Path, PathBuf},
     sync::Arc,
+    time::Duration,
 };
 
 use compact_str::CompactString;
@@ -18,9 +22,13 @@ use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
 use roster_model::{Language, Millis, account_label, phrase};
 use roster_platform::files::FileCursor;
+use roster_runtime::{
+    Clock, ReadLimit,
+    write_queue::{QueueKind, QueueLimits, Record, Sink, WriteProgress, WriteQueue},
+};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
-use serde_json::Value;
+use serde_json::{Value, json};
 
 /// A full file has this many bytes. There are two files.
 const FILE_BYTES: u64 = 16 * 1024 * 1024;
@@ -29,6 +37,17 @@ const ENTRY_BYTES: usize = 64 * 1024;
 const NEWER: &str = "audit";
 const MERGED: &str = "audit.new";
 const OLDER: &str = "audit.old";
+
+/// The queue holds about 10,000 ordinary entries. The timeout is long, because the sync at the end
+/// of a merge cannot report its progress.
+const QUEUE_LIMITS: QueueLimits = QueueLimits {
+    capacity: 4 * 1024 * 1024,
+    stall_timeout: Duration::from_secs(5),
+};
+/// The operation of an entry that stands for dropped entries. No request has this operation.
+const GAP_OPERATION: &str = "gap";
+/// The status of such an entry, "Insufficient Storage".
+const GAP_STATUS: u16 = 507;
 
 /// A change, or refused requests of one kind within a minute.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
@@ -65,6 +84,28 @@ pub struct AuditEntry {
 }
 
 impl AuditEntry {
+    /// An entry which says that `count` entries before the time `at` are missing.
+    fn gap(at: Millis, count: u64) -> Self {
+        Self {
+            at,
+            user: None,
+            display_name: None,
+            from: Ipv4Addr::UNSPECIFIED.into(),
+            agent: CompactString::default(),
+            operation: GAP_OPERATION.into(),
+            target: CompactString::default(),
+            request: json!({}),
+            before: Value::Null,
+            after: Value::Null,
+            status: GAP_STATUS,
+            count,
+        }
+    }
+
+    fn is_gap(&self) -> bool {
+        self.operation == GAP_OPERATION
+    }
+
     /// The user with its display name. Empty if nobody had to log in.
     pub fn user_label(&self) -> CompactString {
         let user = self.user.as_deref().unwrap_or_default();
@@ -74,6 +115,11 @@ impl AuditEntry {
     /// Describes the entry in one line: the old and new values if they are known, and otherwise
     /// what was requested and how that ended.
     pub fn summary(&self, language: Language) -> String {
+        if self.is_gap() {
+            let count = self.count;
+            return phrase!(language, "entries-missing", count);
+        }
+
         let is_refused = (400..500).contains(&self.status);
         if is_refused || self.before == self.after {
             self.describe_request(language)
@@ -176,8 +222,15 @@ impl AuditFilter {
 
     /// Whether an entry meets all conditions of the filter. `now` is the wall clock time.
     fn matches(&self, now: Millis, entry: &AuditEntry) -> bool {
-        (self.within == 0 || entry.at >= now.saturating_sub(self.within))
-            && entry.target.contains(self.target.as_str())
+        if self.within > 0 && entry.at < now.saturating_sub(self.within) {
+            return false;
+        }
+        // Any of the missing entries may have matched.
+        if entry.is_gap() {
+            return true;
+        }
+
+        entry.target.contains(self.target.as_str())
             && (self.user.is_empty() || entry.user.as_ref() == Some(&self.user))
             && (self.operation.is_empty() || entry.operation == self.operation)
     }
@@ -185,53 +238,124 @@ impl AuditFilter {
 
 /// The audit trail of a node.
 pub struct AuditTrail {
-    dir: PathBuf,
-    /// A file that has this many bytes is full.
-    file_bytes: u64,
-    /// For one writer at a time.
-    writing: Mutex<()>,
-}
-
-/// Entries that are written when they are dropped. A node that stops drops the blocking tasks that
-/// have not begun.
-struct UnwrittenEntries(Arc<AuditTrail>, Vec<AuditEntry>);
-
-impl Drop for UnwrittenEntries {
-    /// Appends the entries to the audit trail, which blocks on the disk. A failure is only logged.
-    fn drop(&mut self) {
-        if let Err(error) = self.0.append(std::mem::take(&mut self.1)) {
-            tracing::error!(%error, "cannot write the audit trail; changes are missing there");
-        }
-    }
+    files: Arc<AuditFiles>,
+    queue: WriteQueue<EncodedEntries>,
+    reads: ReadLimit,
 }
 
 impl AuditTrail {
-    /// Creates the audit trail whose files are in the data directory `dir`. No file is opened yet.
-    pub(crate) fn new(dir: &Path) -> Arc<Self> {
-        Arc::new(Self {
+    /// Creates the audit trail whose files are in the data directory `dir`, and starts the thread
+    /// that writes them. No file is opened yet. Fails if the system refuses another thread.
+    pub fn start(dir: &Path) -> io::Result<Arc<Self>> {
+        Self::start_with_limits(dir, FILE_BYTES, QUEUE_LIMITS)
+    }
+
+    fn start_with_limits(
+        dir: &Path,
+        file_bytes: u64,
+        limits: QueueLimits,
+    ) -> io::Result<Arc<Self>> {
+        let files = Arc::new(AuditFiles {
             dir: dir.to_owned(),
-            file_bytes: FILE_BYTES,
-            writing: Mutex::new(()),
-        })
+            file_bytes,
+            renaming: Mutex::new(()),
+        });
+        let sink = AuditSink {
+            files: files.clone(),
+            clock: Clock::default(),
+        };
+
+        Ok(Arc::new(Self {
+            files,
+            queue: WriteQueue::start(QueueKind::Audit, limits, sink)?,
+            reads: ReadLimit::default(),
+        }))
     }
 
-    /// Appends entries, and returns when the operating system has them, without waiting for a sync.
-    /// They are written even if the caller stops waiting. A failure is only logged, because the
-    /// changes are already made.
-    pub fn write(self: &Arc<Self>, entries: Vec<AuditEntry>) -> BoxFuture<'_, ()> {
-        Box::pin(async move {
-            let entries = UnwrittenEntries(self.clone(), entries);
-            // An error means that the node stops. The entries are written then, too.
-            let _ = tokio::task::spawn_blocking(move || drop(entries)).await;
-        })
+    /// Queues entries at once, so they are written even if the caller stops waiting. The future
+    /// completes when the operating system has them, without a sync, or when the disk seems to
+    /// hang. A failure is only logged and counted, because the changes are already made.
+    pub fn write(&self, entries: Vec<AuditEntry>) -> BoxFuture<'static, ()> {
+        let ticket = self.queue.push(EncodedEntries::new(entries));
+        Box::pin(ticket.written())
     }
 
-    /// Appends entries to the newer file as lines of JSON, and shortens oversized entries. If the
-    /// file is full, merges it into the older file first. Blocks on the disk.
-    fn append(&self, entries: Vec<AuditEntry>) -> io::Result<()> {
-        let lines = encode_lines(entries)?;
+    /// The newest matching entries, up to the filter's limit, the newest first. `now` is the wall
+    /// clock time. Fails if the disk hangs, because the files then lack the newest entries.
+    pub fn read(
+        self: &Arc<Self>,
+        now: Millis,
+        filter: AuditFilter,
+    ) -> BoxFuture<'_, io::Result<Vec<AuditEntry>>> {
+        let trail = self.clone();
+        Box::pin(self.reads.run(move || {
+            trail.queue.flush()?;
+            trail.files.find(now, &filter)
+        }))
+    }
+}
 
-        let _turn = self.writing.lock();
+/// Entries as lines of JSON.
+struct EncodedEntries {
+    lines: Vec<u8>,
+    count: u64,
+}
+
+impl EncodedEntries {
+    fn new(entries: Vec<AuditEntry>) -> Self {
+        let count = entries.len() as u64;
+        let mut lines = encode_lines(entries).expect("an entry has only strings as keys");
+        lines.shrink_to_fit();
+        Self { lines, count }
+    }
+}
+
+impl Record for EncodedEntries {
+    fn heap_bytes(&self) -> usize {
+        self.lines.capacity()
+    }
+
+    fn entries(&self) -> u64 {
+        self.count
+    }
+}
+
+/// Writes the queued entries to the files.
+struct AuditSink {
+    files: Arc<AuditFiles>,
+    clock: Clock,
+}
+
+impl Sink<EncodedEntries> for AuditSink {
+    fn write(&mut self, entries: EncodedEntries, progress: &WriteProgress) -> io::Result<()> {
+        let appended = self.files.append(&entries.lines, progress);
+        if let Err(error) = &appended {
+            tracing::error!(%error, "cannot write the audit trail; changes are missing there");
+        }
+        appended
+    }
+
+    fn write_gap(&mut self, missing: u64, progress: &WriteProgress) -> io::Result<()> {
+        let gap = AuditEntry::gap(self.clock.now().wall, missing);
+        self.files.append(&encode_lines(vec![gap])?, progress)?;
+        tracing::error!(missing, "entries are missing in the audit trail");
+        Ok(())
+    }
+}
+
+/// The two files of a trail. All methods block on the disk.
+struct AuditFiles {
+    dir: PathBuf,
+    /// A file that has this many bytes is full.
+    file_bytes: u64,
+    /// Held while a merge replaces the files, and while a reader opens them. Otherwise the reader
+    /// could see entries twice, or miss some.
+    renaming: Mutex<()>,
+}
+
+impl AuditFiles {
+    /// Appends lines to the newer file. If that is full, merges it into the older file first.
+    fn append(&self, lines: &[u8], progress: &WriteProgress) -> io::Result<()> {
         let newer = self.dir.join(NEWER);
         let mut file = File::options()
             .create(true)
@@ -241,18 +365,19 @@ impl AuditTrail {
         end_last_line(&mut file)?;
 
         if file.metadata()?.len() >= self.file_bytes {
-            self.merge()?;
+            self.merge(progress)?;
             file = File::options().create(true).append(true).open(&newer)?;
         }
-        file.write_all(&lines)
+        file.write_all(lines)
     }
 
     /// Merges both files into the older file. To make room, the pairs of user and operation with
     /// the most bytes lose their oldest entries.
-    fn merge(&self) -> io::Result<()> {
+    fn merge(&self, progress: &WriteProgress) -> io::Result<()> {
         // The first pass measures, to find how much each user and operation may keep.
         let mut sizes = HashMap::new();
         for parsed in self.lines()? {
+            progress.report();
             let (entry, line) = parsed?;
             *sizes.entry(entry.into_quota_key()).or_default() += line.len() as u64;
         }
@@ -261,6 +386,7 @@ impl AuditTrail {
         // The second pass copies. It skips the oldest entries of whoever is above the quota.
         let mut merged = BufWriter::new(File::create(self.dir.join(MERGED))?);
         for parsed in self.lines()? {
+            progress.report();
             let (entry, line) = parsed?;
             // `size` shrinks with each skipped entry, until the newer entries fit the quota.
             if let Some(size) = sizes.get_mut(&entry.into_quota_key())
@@ -271,8 +397,9 @@ impl AuditTrail {
             }
             merged.write_all(&line)?;
         }
-
         merged.into_inner()?.sync_all()?;
+
+        let _renaming = self.renaming.lock();
         fs::rename(self.dir.join(MERGED), self.dir.join(OLDER))?;
         fs::remove_file(self.dir.join(NEWER))
     }
@@ -295,25 +422,13 @@ impl AuditTrail {
         Ok(lines.filter_map(|line| line.map(parse_line).transpose()))
     }
 
-    /// The newest matching entries, up to the filter's limit, the newest first. `now` is the wall
-    /// clock time.
-    pub fn read(
-        self: &Arc<Self>,
-        now: Millis,
-        filter: AuditFilter,
-    ) -> BoxFuture<'_, io::Result<Vec<AuditEntry>>> {
-        Box::pin(async move {
-            let trail = self.clone();
-            tokio::task::spawn_blocking(move || trail.find(now, &filter)).await?
-        })
-    }
-
-    /// Scans both files for the newest entries that match the filter. Blocks on the disk.
+    /// Scans both files for the newest entries that match the filter.
     fn find(&self, now: Millis, filter: &AuditFilter) -> io::Result<Vec<AuditEntry>> {
-        let mut matches = std::collections::VecDeque::new();
-        let turn = self.writing.lock();
+        let renaming = self.renaming.lock();
         let lines = self.lines()?;
-        drop(turn);
+        drop(renaming);
+
+        let mut matches = std::collections::VecDeque::new();
         for line in lines {
             let (entry, _) = line?;
             if filter.matches(now, &entry) {
@@ -430,8 +545,6 @@ pub fn differences(before: Value, after: Value) -> (Value, Value) {
 
 #[cfg(test)]
 mod tests {
-    use serde_json::json;
-
     use super::*;
 
     fn entry(at: Millis, target: &str) -> AuditEntry {
@@ -454,7 +567,7 @@ mod tests {
     #[tokio::test]
     async fn the_newest_entries_are_found_by_target_time_and_user() {
         let dir = tempfile::tempdir().expect("a directory");
-        let trail = AuditTrail::new(dir.path());
+        let trail = AuditTrail::start(dir.path()).expect("a thread");
         assert_eq!(
             trail.read(4, AuditFilter::default()).await.expect("reads"),
             []
@@ -502,31 +615,63 @@ mod tests {
         );
     }
 
-    #[test]
-    fn an_entry_is_written_while_the_node_stops() {
+    #[tokio::test]
+    async fn an_entry_is_written_although_nobody_waits_for_it() {
         let dir = tempfile::tempdir().expect("a directory");
-        let stopped = tokio::runtime::Builder::new_current_thread()
-            .build()
-            .expect("a runtime")
-            .handle()
-            .clone();
-        stopped.block_on(AuditTrail::new(dir.path()).write(vec![entry(1, "orders")]));
-        assert!(
-            fs::read_to_string(dir.path().join(NEWER))
-                .expect("is written")
-                .contains("orders")
+        let trail = AuditTrail::start(dir.path()).expect("a thread");
+
+        drop(trail.write(vec![entry(1, "orders")]));
+
+        let entries = trail.read(4, AuditFilter::default()).await.expect("reads");
+        assert_eq!(entries, [entry(1, "orders")]);
+    }
+
+    #[tokio::test]
+    async fn entries_that_were_not_written_leave_a_gap_that_passes_each_filter() {
+        let parent = tempfile::tempdir().expect("a directory");
+        let dir = parent.path().join("missing");
+        let trail = AuditTrail::start(&dir).expect("a thread");
+
+        trail.write(vec![entry(1, "orders"); 3]).await;
+        trail.queue.flush().expect("the write has failed");
+        fs::create_dir(&dir).expect("a directory");
+        trail.write(vec![entry(2, "bills")]).await;
+
+        let orders = AuditFilter {
+            target: "orders".into(),
+            user: "ann".into(),
+            ..AuditFilter::default()
+        };
+        let entries = trail.read(4, orders).await.expect("reads");
+        assert_eq!(entries, [AuditEntry::gap(entries[0].at, 3)]);
+        assert_eq!(
+            entries[0].summary(Language::English),
+            "entries that could not be written: 3"
         );
+    }
+
+    #[tokio::test]
+    async fn load_far_above_the_capacity_of_the_queue_drops_nothing() {
+        let dir = tempfile::tempdir().expect("a directory");
+        let limits = QueueLimits {
+            capacity: 1_000,
+            stall_timeout: Duration::from_secs(3_600),
+        };
+        let trail =
+            AuditTrail::start_with_limits(dir.path(), FILE_BYTES, limits).expect("a thread");
+
+        let writes = (0..500).map(|at| trail.write(vec![entry(at, "orders")]));
+        futures_util::future::join_all(writes).await;
+
+        let entries = trail.read(4, AuditFilter::default()).await.expect("reads");
+        assert!(entries.iter().map(|entry| entry.at).eq((0..500).rev()));
     }
 
     const SMALL_FILE_BYTES: u64 = 10 * ENTRY_BYTES as u64;
 
     /// A trail whose files have room for ten entries of the largest size.
     fn small_trail(dir: &Path) -> Arc<AuditTrail> {
-        Arc::new(AuditTrail {
-            dir: dir.to_owned(),
-            file_bytes: SMALL_FILE_BYTES,
-            writing: Mutex::default(),
-        })
+        AuditTrail::start_with_limits(dir, SMALL_FILE_BYTES, QUEUE_LIMITS).expect("a thread")
     }
 
     /// Writes more than a file holds, at each of the times 0 to 3.
@@ -538,6 +683,7 @@ mod tests {
             };
             trail.write(vec![long; 11]).await;
         }
+        trail.queue.flush().expect("writes");
     }
 
     #[tokio::test]

@@ -29,7 +29,6 @@ mod token;
 
 use std::{
     net::{IpAddr, Ipv4Addr},
-    path::Path,
     str::FromStr,
     sync::Arc,
     time::Duration,
@@ -207,13 +206,12 @@ impl Authorizer {
             .collect())
     }
 
-    /// Creates the authorizer of a node. `data` is the data directory, which holds the audit trail.
-    /// Fails if the system has no random numbers.
+    /// Creates the authorizer of a node. Fails if the system has no random numbers.
     pub fn new(
         mode: AuthMode,
         runtime: Arc<Runtime>,
         group: Arc<dyn Consensus>,
-        data: &Path,
+        audit: Arc<AuditTrail>,
     ) -> Result<Self, getrandom::Error> {
         let passwords = Passwords::new(&Self::random_key()?, runtime.admission().clone());
         Ok(Self {
@@ -229,7 +227,7 @@ impl Authorizer {
             udp: UdpSubscriptions::default(),
             proposals: Quota::new(PROPOSALS),
             large_configs: KeyedLock::default(),
-            audit: AuditTrail::new(data),
+            audit,
         })
     }
 

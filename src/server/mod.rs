@@ -51,6 +51,7 @@ use roster_api::{
 };
 use roster_auth::{
     Authorizer,
+    audit::AuditTrail,
     oidc::{OidcProvider, ProviderCache},
 };
 use roster_bridge::Bridges;
@@ -471,12 +472,8 @@ fn create_authorizer(
     runtime: &Arc<Runtime>,
     group: &Arc<Group>,
 ) -> Result<Arc<Authorizer>, StartError> {
-    let authorizer = Authorizer::new(
-        settings.auth,
-        runtime.clone(),
-        group.clone(),
-        &settings.data,
-    )?;
+    let audit = AuditTrail::start(&settings.data).map_err(StartError::Thread)?;
+    let authorizer = Authorizer::new(settings.auth, runtime.clone(), group.clone(), audit)?;
     let cache = ProviderCache::new(&settings.data, settings.encryption_keys.clone());
     let provider = settings
         .oidc

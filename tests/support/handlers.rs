@@ -8,7 +8,7 @@ use roster_api::{
     http::{Api, Process},
     router::{http_router, http_routes},
 };
-use roster_auth::Authorizer;
+use roster_auth::{Authorizer, audit::AuditTrail};
 use roster_bridge::Bridges;
 use roster_cluster::{
     peer::{PeerSettings, Peers},
@@ -45,13 +45,9 @@ impl Handlers {
         let runtime = Runtime::start(settings.node, membership, &directory).expect("a node");
 
         let group = group(&runtime);
-        let authorizer = Authorizer::new(
-            settings.auth,
-            runtime.clone(),
-            group.clone(),
-            &settings.data,
-        )
-        .expect("random numbers");
+        let audit = AuditTrail::start(&settings.data).expect("a thread");
+        let authorizer = Authorizer::new(settings.auth, runtime.clone(), group.clone(), audit)
+            .expect("random numbers");
         let metrics = Metrics::install().expect("metrics");
         let authorizer = Arc::new(authorizer);
         let connections = Connections::new(runtime.clone(), metrics.clone(), settings.connection);

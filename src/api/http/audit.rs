@@ -177,8 +177,8 @@ impl AuditedChange {
         Some(view.is_drained(address))
     }
 
-    /// Reads the state after the change, and returns the future that writes the audit entry with
-    /// the differences and the HTTP `status`. Nothing is written unless that future is run.
+    /// Reads the state after the change, and queues the audit entry with the differences and the
+    /// HTTP `status`. The returned future waits until it is written.
     pub(crate) fn end(
         self,
         context: &Context,
@@ -202,8 +202,7 @@ impl AuditedChange {
             entry.target = subject.into();
         }
 
-        let trail = context.api.authorizer.audit.clone();
-        async move { trail.write(vec![entry]).await }
+        context.api.authorizer.audit.write(vec![entry])
     }
 }
 

@@ -399,7 +399,7 @@ impl Context {
             return self.refusal(why);
         }
         if let Some(change) = self.change.get_mut().take() {
-            Box::pin(change.end(&self, response.status())).await;
+            change.end(&self, response.status()).await;
         }
         response.extensions_mut().insert(self.principal.party());
         response
@@ -410,10 +410,8 @@ impl Drop for Context {
     /// Writes the audit entry of a request that was cut off by a hang-up or a timeout, because its
     /// change may still happen.
     fn drop(&mut self) {
-        if let Some(change) = self.change.get_mut().take()
-            && let Ok(executor) = tokio::runtime::Handle::try_current()
-        {
-            executor.spawn(change.end(self, StatusCode::GATEWAY_TIMEOUT));
+        if let Some(change) = self.change.get_mut().take() {
+            drop(change.end(self, StatusCode::GATEWAY_TIMEOUT));
         }
     }
 }

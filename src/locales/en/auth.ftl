@@ -5,6 +5,7 @@ refused = refused: { $asked }
 failed-or-unknown = failed, or unknown: { $asked }
 no-visible-change = no visible change: { $asked }
 nothing = nothing
+entries-missing = entries that could not be written: { $count }
 
 ## Single sign-on. Nacos clients show the errors about tokens, so these begin like those of Nacos.
 

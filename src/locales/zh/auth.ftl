@@ -5,6 +5,7 @@ refused = 被拒绝：{ $asked }
 failed-or-unknown = 失败或结果未知：{ $asked }
 no-visible-change = 没有可见的变化：{ $asked }
 nothing = 无
+entries-missing = 有 { $count } 条记录未能写入
 
 ## Single sign-on. Nacos clients show the errors about tokens, so these begin like those of Nacos.
 

@@ -3,7 +3,7 @@
 use std::{net::SocketAddr, sync::Arc, time::Duration};
 
 use parking_lot::Mutex;
-use roster_auth::{AuthMode, Authorizer};
+use roster_auth::{AuthMode, Authorizer, audit::AuditTrail};
 use roster_cluster::raft::{Consensus, GroupError};
 use roster_engine::{
     node::{Input, Membership, NodeSettings, Reply},
@@ -88,8 +88,9 @@ impl TestClient {
             caught_up: Mutex::default(),
         });
         let (runtime, own) = (connections.runtime().clone(), group.clone());
+        let audit = AuditTrail::start(directory.path()).expect("a thread");
         let authorizer =
-            Authorizer::new(AuthMode::Off, runtime, own, directory.path()).expect("random numbers");
+            Authorizer::new(AuthMode::Off, runtime, own, audit).expect("random numbers");
         let unary = UnaryService {
             connections: connections.clone(),
             metrics,
