@@ -201,6 +201,8 @@ struct Signals {
 const RESET_SLICES: usize = 10;
 /// How long to wait until the other nodes know that this node leaves.
 const LEAVE_TIMEOUT: Duration = Duration::from_secs(2);
+/// How long a node that stops waits for its journal. The disk may hang.
+const JOURNAL_TIMEOUT: Duration = Duration::from_secs(5);
 
 impl Server {
     /// Starts a node, and returns when its ports are open. It may still refuse clients then;
@@ -391,14 +393,6 @@ impl Server {
         }
     }
 
-    /// Gives these events to the flight recorder, after all that the engine has traced so far. Does
-    /// nothing if the recorder is off.
-    async fn flush_to_recorder(&self, events: Vec<EventKind>) {
-        if let Some(recorder) = &self.parts.recorder {
-            recorder.note(events).await;
-        }
-    }
-
     /// Stops the node. It hands over the Raft leadership, informs the other nodes, closes its ports
     /// and connections, stores what its clients publish, and ends its tasks.
     pub async fn stop(mut self) {
@@ -408,7 +402,9 @@ impl Server {
         // Take no new clients, and wait until the other nodes know that this node leaves.
         let leaving = runtime.handle(Input::Leave);
         debug_assert!(leaving.is_ok(), "the node never refuses `Input::Leave`");
-        self.flush_to_recorder(vec![EventKind::Stopping]).await;
+        if let Some(recorder) = &self.parts.recorder {
+            recorder.note(vec![EventKind::Stopping]).await;
+        }
         self.signals.stop.cancel();
         let left = timeout(LEAVE_TIMEOUT, self.signals.left.cancelled()).await;
         if left.is_err() {
@@ -422,9 +418,16 @@ impl Server {
             .await;
 
         // Save the last events and the publications for the next run.
-        self.flush_to_recorder(Vec::new()).await;
-        if let Err(error) = runtime.store_publications_now(&self.parts.data).await {
-            tracing::warn!(%error, "what clients published is not kept");
+        if let Some(recorder) = &self.parts.recorder
+            && let Err(error) = recorder.flush().await
+        {
+            tracing::warn!(%error, "the last events are not recorded");
+        }
+        let storing = runtime.store_publications_now(&self.parts.data);
+        match timeout(JOURNAL_TIMEOUT, storing).await {
+            Ok(Ok(())) => {}
+            Ok(Err(error)) => tracing::warn!(%error, "what clients published is not kept"),
+            Err(_) => tracing::warn!("the disk hangs, so what clients published may not be kept"),
         }
 
         self.signals.ended.cancel();

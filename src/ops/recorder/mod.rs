@@ -6,10 +6,14 @@
 //! It works only when something happened. A reader has the newest traces written first, and then
 //! searches the files, the newest first. So events are not kept in memory, and there is no index.
 //! Each event also goes to the tracker of losses.
+//!
+//! Only the thread of a [`WriteQueue`] writes the files. So the losses, which many requests read,
+//! stay current while the disk hangs.
 
 mod flapping;
 mod record;
 mod segments;
+mod sink;
 
 use std::{io, sync::Arc, time::Duration};
 
@@ -17,7 +21,10 @@ pub(crate) use flapping::FlappingInstance;
 use parking_lot::Mutex;
 use roster_engine::registry::{TraceEntry, Views};
 use roster_model::{Event, EventKind, HybridTime, Millis, ServiceKey};
-use roster_runtime::{DataDir, Runtime, propagate_panic};
+use roster_runtime::{
+    DataDir, ReadLimit, Runtime, propagate_panic,
+    write_queue::{QueueKind, QueueLimits, WriteQueue},
+};
 
 use crate::{
     OpsError,
@@ -27,6 +34,7 @@ use crate::{
     recorder::{
         record::EventBlock,
         segments::{SegmentSnapshot, Segments},
+        sink::{QueuedBlock, SegmentSink},
     },
 };
 
@@ -36,6 +44,12 @@ const PAUSE: Duration = Duration::from_millis(100);
 const BLOCK_BYTES: usize = 1 << 16;
 /// The most entries for which memory is kept between two writes.
 const TRACE_BUFFER_CAPACITY: usize = 4_096;
+/// The queue holds about 16 full blocks. The timeout is short, because readers of the losses
+/// wait for room in it.
+const QUEUE_LIMITS: QueueLimits = QueueLimits {
+    capacity: 1024 * 1024,
+    stall_timeout: Duration::from_secs(2),
+};
 
 /// The retention of the recorder.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -78,20 +92,15 @@ pub struct FoundEvents {
 /// The flight recorder of a node.
 pub struct FlightRecorder {
     runtime: Arc<Runtime>,
-    writer: Mutex<EventWriter>,
+    /// Receives the engine's trace. Its lock keeps the events in their order.
+    trace_buffer: Mutex<Vec<TraceEntry>>,
+    queue: WriteQueue<QueuedBlock>,
+    /// The files. The thread of the queue holds this lock while it writes.
+    segments: Arc<Mutex<Segments>>,
+    reads: ReadLimit,
     losses: Mutex<LossTracker>,
     /// How long events are kept.
     retention: Millis,
-}
-
-struct EventWriter {
-    segments: Segments,
-    trace_buffer: Vec<TraceEntry>,
-    block: EventBlock,
-    /// Events that could not be kept, and are not yet in a file as [`EventKind::Lost`].
-    dropped_events: u64,
-    /// Whether the last write failed.
-    is_failing: bool,
 }
 
 impl FlightRecorder {
@@ -103,19 +112,17 @@ impl FlightRecorder {
         runtime: Arc<Runtime>,
         data: &DataDir,
     ) -> io::Result<Arc<Self>> {
-        let segments = Segments::open(data.events(), settings)?;
-        let writer = EventWriter {
-            segments,
-            trace_buffer: Vec::new(),
-            block: EventBlock::default(),
-            dropped_events: 0,
-            is_failing: false,
-        };
+        let segments = Arc::new(Mutex::new(Segments::open(data.events(), settings)?));
+        let sink = SegmentSink::new(segments.clone(), runtime.clone());
+        let queue = WriteQueue::start(QueueKind::Events, QUEUE_LIMITS, sink)?;
 
         let retention = settings.age.as_millis() as Millis;
         Ok(Arc::new(Self {
             runtime,
-            writer: Mutex::new(writer),
+            trace_buffer: Mutex::default(),
+            queue,
+            segments,
+            reads: ReadLimit::default(),
             losses: Mutex::default(),
             retention,
         }))
@@ -130,10 +137,16 @@ impl FlightRecorder {
         }
     }
 
-    /// Writes the engine's pending events to disk, followed by `events`, which are about nodes.
+    /// Queues the engine's pending events, followed by `events`, which are about nodes.
     pub async fn note(self: &Arc<Self>, events: Vec<EventKind>) {
         let recorder = self.clone();
-        propagate_panic(run_blocking(move || recorder.write(events)).await);
+        propagate_panic(run_blocking(move || recorder.collect(events)).await);
+    }
+
+    /// Waits until all events so far are in the files. Fails if the disk hangs.
+    pub async fn flush(self: &Arc<Self>) -> io::Result<()> {
+        let recorder = self.clone();
+        run_blocking(move || recorder.write_pending()).await?
     }
 
     /// Returns the recorded events that match the filter, including all that happened before the
@@ -146,8 +159,9 @@ impl FlightRecorder {
     /// a restart. To be called when the node has loaded.
     pub async fn recall_losses(self: &Arc<Self>) {
         let recorder = self.clone();
-        let recalled = self.search(move |files| recorder.replay(&files));
-        if let Err(error) = recalled.await {
+        // Unlike a search, this has no timeout, because no request waits for it.
+        let recalling = run_blocking(move || recorder.replay(&recorder.current_files()?));
+        if let Err(error) = recalling.await.unwrap_or_else(|panic| Err(panic.into())) {
             tracing::warn!(
                 %error,
                 "the flight recorder cannot be read; earlier losses of instances are unknown"
@@ -198,10 +212,10 @@ impl FlightRecorder {
             .map_err(|_| OpsError::Search)
     }
 
-    /// Brings the loss tracker up to date and runs `read` on it. Blocks, because it first writes
+    /// Brings the loss tracker up to date and runs `read` on it. Blocks, because it first queues
     /// the pending events.
     pub(crate) fn read_losses<T>(&self, read: impl FnOnce(&LossTracker, &Views) -> T) -> T {
-        self.write(Vec::new());
+        self.collect(Vec::new());
         let mut losses = self.losses.lock();
         self.recompute_losses(&mut losses);
         read(&losses, tracked_views(&self.runtime))
@@ -217,103 +231,99 @@ impl FlightRecorder {
     }
 
     /// Writes the pending events, and then runs `search` on a snapshot of the files, on a blocking
-    /// thread.
+    /// thread. Fails if the disk hangs.
     async fn search<T: Send + 'static>(
         self: &Arc<Self>,
         search: impl FnOnce(SegmentSnapshot) -> io::Result<T> + Send + 'static,
     ) -> io::Result<T> {
         let recorder = self.clone();
-        run_blocking(move || {
-            recorder.write(Vec::new());
-            let now = recorder.runtime.time();
-            let files = recorder.writer.lock().segments.files(now);
-            search(files)
-        })
-        .await?
+        self.reads
+            .run(move || search(recorder.current_files()?))
+            .await
     }
 
-    /// Takes the engine's pending events, passes them to the loss tracker, and appends them and
-    /// `events` to the newest file. If events were dropped, it records their number, so that
-    /// readers know of the gap. Blocks.
-    fn write(&self, events: Vec<EventKind>) {
-        let mut writer = self.writer.lock();
-        let mut trace_buffer = std::mem::take(&mut writer.trace_buffer);
-        writer.dropped_events += self.runtime.take_trace(&mut trace_buffer);
-
-        // Each event records how far the hybrid clock is ahead, so that readers get its wall time.
+    /// Writes the pending events, and takes a snapshot of the files. Blocks.
+    fn current_files(&self) -> io::Result<SegmentSnapshot> {
+        self.write_pending()?;
         let now = self.runtime.time();
-        let ahead = now.saturating_sub(self.runtime.clock().now().wall);
+        Ok(self.segments.lock().files(now))
+    }
+
+    /// Queues the pending events, and blocks until they are written. Fails if the disk hangs.
+    fn write_pending(&self) -> io::Result<()> {
+        self.collect(Vec::new());
+        Ok(self.queue.flush()?)
+    }
+
+    /// Takes the engine's pending events, passes them to the loss tracker, and queues them and
+    /// `events` for the newest file. Blocks while the queue is full, unless the disk hangs.
+    fn collect(&self, events: Vec<EventKind>) {
+        let mut trace_buffer = self.trace_buffer.lock();
+        let dropped_events = self.runtime.take_trace(&mut trace_buffer);
+        let time = RecordingTime::read(&self.runtime);
 
         // Turn the engine's trace into events, for both the loss tracker and the file.
+        let mut block = EventBlock::default();
         let mut losses = self.losses.lock();
         for entry in trace_buffer.drain(..) {
             entry.describe(|event| {
+                let ahead = time.ahead;
                 let event = Event { ahead, ..event };
                 losses.note(&event);
-                writer.block.add(&event);
+                block.add(&event);
             });
-            // Bound the memory of both: recomputing shrinks the tracker, and appending clears
-            // the block.
+            // Bound the memory of both: recomputing shrinks the tracker, and the queue has a limit.
             if losses.is_full() {
                 self.recompute_losses(&mut losses);
             }
-            if writer.block.bytes() >= BLOCK_BYTES {
-                writer.append(now);
+            if block.bytes() >= BLOCK_BYTES {
+                self.enqueue(std::mem::take(&mut block), time);
             }
         }
         drop(losses);
-
-        // Reuse the buffer for the next write.
         trace_buffer.shrink_to(TRACE_BUFFER_CAPACITY);
-        writer.trace_buffer = trace_buffer;
 
-        writer.finish_write(events, now, ahead);
+        for kind in events {
+            block.add(&time.node_event(kind));
+        }
+        if block.len() > 0 {
+            self.enqueue(block, time);
+        }
+        if dropped_events > 0 {
+            self.queue.push_gap(dropped_events);
+        }
+    }
+
+    fn enqueue(&self, block: EventBlock, time: RecordingTime) {
+        let now = time.now;
+        self.queue.push(QueuedBlock { block, now }).wait_for_room();
     }
 }
 
-impl EventWriter {
-    /// Writes what is left in the block, followed by `events`, which are about nodes, and by an
-    /// event that marks the gap if any were dropped.
-    fn finish_write(&mut self, mut events: Vec<EventKind>, now: Millis, ahead: Millis) {
-        let dropped_events = std::mem::take(&mut self.dropped_events);
-        if dropped_events > 0 {
-            events.push(EventKind::Lost(dropped_events));
-        }
-        for kind in events {
-            self.block.add(&Event {
-                at: HybridTime::at(now),
-                ahead,
-                service: None,
-                address: None,
-                kind,
-            });
-        }
+/// The time at which events are recorded.
+#[derive(Clone, Copy)]
+struct RecordingTime {
+    /// The hybrid time.
+    now: Millis,
+    /// How far the hybrid clock is ahead. Each event records it, so that readers get its wall time.
+    ahead: Millis,
+}
 
-        if self.block.len() > 0 {
-            let is_written = self.append(now);
-            if !is_written {
-                // The record of the gap was dropped too, so the next write must repeat it.
-                self.dropped_events += dropped_events;
-            }
-        }
+impl RecordingTime {
+    fn read(runtime: &Runtime) -> Self {
+        let now = runtime.time();
+        let ahead = now.saturating_sub(runtime.clock().now().wall);
+        Self { now, ahead }
     }
 
-    /// Writes the buffered block of events to disk, and clears it. If that fails, the events are
-    /// dropped and counted as lost, and the result is false.
-    fn append(&mut self, now: Millis) -> bool {
-        let written = self.segments.append(now, &self.block);
-        if let Err(error) = &written {
-            self.dropped_events += self.block.len();
-            if !self.is_failing {
-                tracing::warn!(
-                    %error,
-                    "the flight recorder cannot write; `roster explain` will not know what \
-                     happens now"
-                );
-            }
+    /// An event that is about a node, and happens at this time.
+    fn node_event(self, kind: EventKind) -> Event {
+        Event {
+            at: HybridTime::at(self.now),
+            ahead: self.ahead,
+            service: None,
+            address: None,
+            kind,
         }
-        self.is_failing = written.is_err();
-        self.block.clear();
-        written.is_ok()
     }
 }

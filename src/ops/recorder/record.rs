@@ -68,14 +68,6 @@ impl EventBlock {
         ]
         .concat()
     }
-
-    /// Removes all events. Keeps the memory for the next block, except what an unusually large
-    /// block has added.
-    pub(super) fn clear(&mut self) {
-        self.bytes.clear();
-        self.bytes.shrink_to(2 * super::BLOCK_BYTES);
-        self.events = 0;
-    }
 }
 
 /// Hashes a service name or an IP for the header of a record. Never zero, because zero means
