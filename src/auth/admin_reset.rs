@@ -8,7 +8,6 @@
 //! with its key.
 
 use std::{
-    fs,
     io::Write,
     path::{Path, PathBuf},
     sync::Arc,
@@ -20,6 +19,7 @@ use roster_cluster::{encryption::KeyRing, raft::check_keys};
 use roster_engine::acl::{AccessTarget, Account, OperationId};
 use roster_model::{ADMIN_ROLE, AccessOperation, Proposal, RoleMember, User};
 use roster_runtime::{DataDir, durable};
+use tokio::{fs, task::spawn_blocking};
 
 use crate::{Authorizer, audit::AuditEntry, password::hash_password};
 
@@ -58,7 +58,7 @@ impl Authorizer {
         let file = DataDir::raft_in(&data).join(NAME);
         loop {
             self.wait_for_users().await;
-            if file.exists()
+            if fs::metadata(&file).await.is_ok()
                 && let Err(error) = self.apply_admin_reset(&file, &keys).await
             {
                 tracing::warn!(
@@ -78,7 +78,7 @@ impl Authorizer {
         file: &Path,
         keys: &KeyRing,
     ) -> anyhow::Result<()> {
-        let request = fs::read(file)?;
+        let request = fs::read(file).await?;
         let json = keys.unseal(NAME, &request).context(
             "the request was made without this node's encryption key; remove the file, or run \
              `roster user reset-admin` with --encryption-key-file",
@@ -113,8 +113,9 @@ impl Authorizer {
         self.audit.write(vec![entry]).await;
 
         // A newer request may have replaced this one.
-        if fs::read(file)? == request {
-            durable::remove(file)?;
+        if fs::read(file).await? == request {
+            let file = file.to_owned();
+            spawn_blocking(move || durable::remove(&file)).await??;
         }
         Ok(())
     }

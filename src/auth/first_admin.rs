@@ -1,8 +1,7 @@
 //! Creates the signing key and the first admin of a new cluster, because neither has a default.
 
 use std::{
-    fs, io,
-    io::{IsTerminal, Write},
+    io::{self, IsTerminal, Write},
     path::{Path, PathBuf},
     sync::Arc,
     time::Duration,
@@ -10,6 +9,7 @@ use std::{
 
 use roster_model::{AccessOperation, FIRST_ADMIN, Proposal};
 use roster_platform::files::{PRIVATE, create_with_mode};
+use tokio::{fs, task::spawn_blocking};
 
 use crate::{AuthMode, Authorizer};
 
@@ -70,7 +70,8 @@ impl FirstAdmin {
         // The file comes first, or nobody would know the password if this process ended in between.
         let password = Authorizer::random_password()?;
         let file = self.dir.join(PASSWORD_FILE);
-        write_private(&file, &password)?;
+        let (path, content) = (file.clone(), password.clone());
+        spawn_blocking(move || write_private(&path, &content)).await??;
 
         let has_won = self.propose_admin(&password).await?;
         if has_won {
@@ -82,7 +83,7 @@ impl FirstAdmin {
                 "created the first admin; the file has its password"
             );
         } else {
-            fs::remove_file(&file)?;
+            fs::remove_file(&file).await?;
         }
         Ok(())
     }
