@@ -47,6 +47,7 @@ mod server;
 mod sites;
 mod size;
 mod slips;
+mod stalled_output;
 #[path = "../cluster/support/mod.rs"]
 mod support;
 mod wrong_names;

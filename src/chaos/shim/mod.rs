@@ -32,6 +32,8 @@ pub enum ShimFault {
     Sync,
     /// Syncs block until another fault is set, and then succeed.
     Hang,
+    /// Writes and syncs block until another fault is set, as after `fsfreeze`.
+    Freeze,
     /// Each fsync takes this many milliseconds longer.
     SlowSync(u32),
     /// The clock is wrong by this many seconds.
@@ -128,6 +130,7 @@ impl Shim {
             ShimFault::Clock(seconds) => (3, seconds),
             ShimFault::Hang => (4, 0),
             ShimFault::SlowSync(millis) => (5, millis.into()),
+            ShimFault::Freeze => (6, 0),
         };
         self.file.write_all_at(&how.to_ne_bytes(), 8)?;
         Ok(self.file.write_all_at(&what.to_ne_bytes(), 0)?)

@@ -20,12 +20,15 @@ const SYNC: i64 = 2;
 const CLOCK: i64 = 3;
 const HANG: i64 = 4;
 const SLOW_SYNC: i64 = 5;
+const FREEZE: i64 = 6;
 const EIO: c_int = 5;
 const ENOSPC: c_int = 28;
 const WALL: c_int = 0;
 const PROT_READ_WRITE: c_int = 3;
 const MAP_SHARED: c_int = 1;
 const MAP_FAILED: usize = usize::MAX;
+/// The pause between two checks whether a disk still hangs.
+const HANG_PAUSE: Duration = Duration::from_millis(20);
 
 #[repr(C)]
 struct FaultPage {
@@ -100,9 +103,17 @@ fn fails(what: i64, why: c_int, file: c_int) -> bool {
 
 /// Blocks for as long as the disk of `file` is simulated as hanging.
 fn hang(file: c_int) {
-    while fails(HANG, 0, file) {
-        sleep(Duration::from_millis(20));
+    while fails(HANG, 0, file) || fails(FREEZE, 0, file) {
+        sleep(HANG_PAUSE);
     }
+}
+
+/// Blocks a write to `file` while its disk is simulated as frozen, and returns whether it must fail.
+fn disturb_write(file: c_int) -> bool {
+    while fails(FREEZE, 0, file) {
+        sleep(HANG_PAUSE);
+    }
+    fails(FULL, ENOSPC, file)
 }
 
 /// Delays a sync of `file` as the active fault demands, and returns whether it must fail.
@@ -130,18 +141,18 @@ pub unsafe extern "C" fn clock_gettime(clock: c_int, time: *mut Timespec) -> c_i
     result
 }
 
-/// Replaces the C function, and fails with `ENOSPC` while the node's disk is simulated as full.
+/// Replaces the C function, and blocks or fails with `ENOSPC` while the disk is frozen or full.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn write(file: c_int, bytes: *const c_void, length: usize) -> isize {
     type WriteFn = unsafe extern "C" fn(c_int, *const c_void, usize) -> isize;
-    if fails(FULL, ENOSPC, file) {
+    if disturb_write(file) {
         -1
     } else {
         unsafe { real!(c"write", WriteFn)(file, bytes, length) }
     }
 }
 
-/// Replaces the C function, and fails with `ENOSPC` while the node's disk is simulated as full.
+/// Replaces the C function, and blocks or fails with `ENOSPC` while the disk is frozen or full.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn pwrite64(
     file: c_int,
@@ -150,18 +161,18 @@ pub unsafe extern "C" fn pwrite64(
     at: c_long,
 ) -> isize {
     type Pwrite64Fn = unsafe extern "C" fn(c_int, *const c_void, usize, c_long) -> isize;
-    if fails(FULL, ENOSPC, file) {
+    if disturb_write(file) {
         -1
     } else {
         unsafe { real!(c"pwrite64", Pwrite64Fn)(file, bytes, length, at) }
     }
 }
 
-/// Replaces the C function, and fails with `ENOSPC` while the node's disk is simulated as full.
+/// Replaces the C function, and blocks or fails with `ENOSPC` while the disk is frozen or full.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn ftruncate64(file: c_int, length: c_long) -> c_int {
     type Ftruncate64Fn = unsafe extern "C" fn(c_int, c_long) -> c_int;
-    if fails(FULL, ENOSPC, file) {
+    if disturb_write(file) {
         -1
     } else {
         unsafe { real!(c"ftruncate64", Ftruncate64Fn)(file, length) }

@@ -220,6 +220,15 @@ impl Node {
         self.shim = Some(shim.expect("a page"));
     }
 
+    /// From the next start on, the log is in this folder of the data directory, where faults can
+    /// hit it.
+    pub fn move_log_to(&self, folder: &str) {
+        let link = log_file(&self.launch.data);
+        let file = self.launch.data.join(folder).join("stderr");
+        fs::rename(&link, &file).expect("a log");
+        std::os::unix::fs::symlink(file, link).expect("a link");
+    }
+
     pub fn log(&self) -> String {
         fs::read_to_string(log_file(&self.launch.data)).unwrap_or_default()
     }
