@@ -27,7 +27,10 @@ pub fn probed(world: &mut World, host: usize, port: u16) {
     else {
         return;
     };
-    let excuses = [(Excuse::ProberUnsettled, !nodes_agree(world))];
+    // The times of probes follow the hybrid clock, which jumps when all nodes have restarted.
+    let have_all_restarted = world.oracle.began.iter().all(|began| *began > before);
+    let is_unsettled = have_all_restarted || !nodes_agree(world);
+    let excuses = [(Excuse::ProberUnsettled, is_unsettled)];
     // Nodes count whole milliseconds.
     if now - before + SLACK + MILLI < INTERVAL && !world.try_excuses(&excuses) {
         let pause = (now - before) as f64 / SECOND as f64;
