@@ -359,7 +359,9 @@ impl LogStore {
 
     /// Writes a metadata record such as the vote, without a sync.
     fn set(&self, key: &[u8], value: bytes::Bytes) -> Result<(), StoreError> {
-        record::write(&*self.inner.disk, Tree::Meta, [(key.to_vec(), Some(value))])
+        let change = (key.to_vec(), Some(value));
+        self.sync_latency()
+            .during(|| record::write(&*self.inner.disk, Tree::Meta, [change]))
     }
 
     /// Reads the entries `from..to` from the cache or the disk, up to `max_bytes` but at least one.
@@ -457,7 +459,8 @@ impl LogStore {
             .meta
             .purged
             .map_or(0, |purged| purged.index + 1);
-        runs::purge(&*self.inner.disk, end)
+        self.sync_latency()
+            .during(|| runs::purge(&*self.inner.disk, end))
     }
 }
 
@@ -645,7 +648,8 @@ impl RaftLogStorage<TypeConfig> for LogStore {
         self.update_witness().await?;
         // Delete from `end` on, but not before the first entry. Without entries, delete nothing.
         let first = before.entries.map_or(u64::MAX, |(first, _)| first);
-        runs::truncate(&*self.inner.disk, end.max(first), before.end())?;
+        self.sync_latency()
+            .during(|| runs::truncate(&*self.inner.disk, end.max(first), before.end()))?;
 
         // Barriers that are under way no longer count, so the rest of the log needs a new one.
         self.flush(self.inner.sync_latency.begin(), end, |_| ())

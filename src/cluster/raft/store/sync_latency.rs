@@ -31,6 +31,8 @@ struct SyncTimes {
 pub(super) struct PendingSync {
     latency: SyncLatency,
     number: u64,
+    /// False for a write, whose usual time says nothing about the disk.
+    is_sync: bool,
 }
 
 impl SyncLatency {
@@ -44,7 +46,16 @@ impl SyncLatency {
         PendingSync {
             latency: self.clone(),
             number,
+            is_sync: true,
         }
+    }
+
+    /// Runs a `write` that needs no sync, and counts it like an unfinished one meanwhile. Sled may
+    /// make it wait for a flush. That blocks the thread of Raft, which then requests no more syncs.
+    pub(crate) fn during<T>(&self, write: impl FnOnce() -> T) -> T {
+        let mut pending = self.begin();
+        pending.is_sync = false;
+        write()
     }
 
     /// How long the oldest unfinished sync has waited. Zero if there is none.
@@ -81,9 +92,34 @@ impl Drop for PendingSync {
         let Some(requested) = times.pending.remove(&self.number) else {
             return;
         };
+        if !self.is_sync {
+            return;
+        }
 
         let now = Instant::now();
         times.finished.push_front((now, now - requested));
         times.finished.truncate(RECENT_SYNCS);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::thread;
+
+    use super::*;
+
+    #[test]
+    fn a_write_counts_only_while_it_blocks() {
+        let latency = SyncLatency::default();
+
+        // Any clock advances, however coarse it is.
+        latency.during(|| {
+            let began = Instant::now();
+            while began.elapsed().is_zero() {
+                thread::yield_now();
+            }
+            assert!(!latency.current().is_zero());
+        });
+        assert!(latency.recent_peak().is_zero());
     }
 }
