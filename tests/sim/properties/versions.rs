@@ -66,15 +66,14 @@ impl Versions {
 
         for (host, state) in states.iter().enumerate() {
             let key = (host, world.hosts[host].incarnation, id.clone());
-            // A node without members keeps no tombstones. It may have got members since the last
-            // check.
+            // A node without members keeps no tombstones. Since the last check, it may have removed
+            // the publication, got members, and got their older state.
             let was_alone = world.hosts[host].alone_until > last_check;
+            if was_alone || (state.is_none() && world.hosts[host].is_alone()) {
+                self.newest.remove(&key);
+            }
             let Some(state) = state else {
-                if was_alone || world.hosts[host].is_alone() {
-                    self.newest.remove(&key);
-                } else {
-                    self.record_absence(world.now, key);
-                }
+                self.record_absence(world.now, key);
                 continue;
             };
 
