@@ -134,7 +134,9 @@ fn a_large_write_blocks_no_others_after_a_stalled_leader_was_deposed() {
     let pause = write(&mut cluster, leader, 2);
 
     assert!(pause < Duration::from_secs(10), "{pause:?}");
-    cluster.pass(Duration::from_secs(1));
+    // It may follow the small one, and then needs three transfers: to the new leader, to a follower,
+    // and back to this read replica.
+    cluster.pass(Duration::from_secs(3));
     assert_eq!(large.try_recv(), Ok(Answer::Done));
 }
 
