@@ -29,8 +29,8 @@ use crate::raft::{
 /// replaced within milliseconds, and a lasting doubt costs little.
 const FIRST_PAUSE: Duration = Duration::from_millis(5);
 const LONGEST_PAUSE: Duration = Duration::from_millis(200);
-/// For so long a deposed leader gets no vote. It may have the longest log and may still reach the
-/// voters, so it could win again if the first election fails.
+/// For so long a deposed leader gets no vote. The deposed leader may have the longest log, and may
+/// still reach the voters. So it could win again if the first election fails.
 const VOTE_BAN: Duration = Duration::from_secs(4);
 /// The time between two depositions begins with [`WINDOW`], and doubles up to this.
 const LONGEST_BACKOFF: Duration = Duration::from_secs(48);
@@ -64,8 +64,9 @@ struct MonitorState {
 struct Inquiry {
     vote: Vote,
     suspicion: Suspicion,
-    /// The rank of this node when its last round began. While a leader still appends entries, the
-    /// present rank would be above that in each request of another voter.
+    /// The rank of this node when its last round of probes began. The current rank would not work
+    /// while the leader still appends entries: each voter would find its own log longer than the log
+    /// in a request that was sent a moment ago, and so no voter would support another.
     rank: CandidateRank,
     /// The voters that supported this node in their last answers.
     supporters: BTreeSet<u64>,

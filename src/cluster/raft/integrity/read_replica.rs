@@ -98,7 +98,7 @@ impl Drop for Upstream<'_> {
 /// Why a read replica has left its source without an error.
 #[derive(PartialEq, Eq)]
 enum ReplicationEnd {
-    /// There is a better source, or this one has nothing more.
+    /// The route is outdated, or the source has no further entries.
     SourceReplaced,
     /// The group has removed this node.
     Removed,
@@ -204,8 +204,8 @@ impl Group {
     }
 
     /// Returns when syncs are timely, the leader is in reach, and the store lags behind the read
-    /// replica by less than [`READ_AHEAD_AFTER`]. Under steady writes it would never draw level. A
-    /// fenced node waits only for its disk.
+    /// replica by less than [`READ_AHEAD_AFTER`]. Some lag is allowed, because under steady writes
+    /// the store is always a few entries behind. A fenced node waits only for timely syncs.
     async fn raft_keeps_up(&self, running: &RunningRaft) {
         loop {
             let shown = running.shared.checkpoint().last;
@@ -272,9 +272,11 @@ impl Group {
         }
     }
 
-    /// Returns when another member leads, or the relay of `route` no longer reaches the leader. A
-    /// timeout would not do, because a large answer may take long on a slow link. Nor would a faster
-    /// source, because this node's own transfer slows the one in use.
+    /// Returns when another member leads, or the relay of `route` no longer reaches the leader.
+    ///
+    /// A slow source is not replaced, because a large answer may take long on a slow link. That
+    /// transfer also makes each other source look faster, so the replica would change its source
+    /// again and again, and never finish the transfer.
     async fn wait_until_outdated(&self, route: &Route) {
         loop {
             sleep(SEARCH_INTERVAL).await;

@@ -359,8 +359,8 @@ impl Group {
         }
     }
 
-    /// Sends commands to the leader on another node, or to a relay. An error tells whether they were certainly not
-    /// proposed, or whether that is unknown.
+    /// Sends commands to the leader on another node, or to a relay. An error tells whether the
+    /// commands were certainly not proposed, or whether that is unknown.
     async fn forward_to_leader(
         &self,
         route: &Route,

@@ -564,7 +564,8 @@ impl RaftLogStorage<TypeConfig> for LogStore {
         self.set(VOTE, encode_vote(vote).encode_to_vec().into())?;
         let previous = self.inner.tail.lock().meta.vote.replace(*vote);
 
-        // To learn that a candidate has won is no new promise, and the witness costs two more syncs.
+        // If only `committed` changes, the witness file already names this term and candidate.
+        // Writing the file again would cost two more syncs.
         if previous.is_some_and(|previous| previous.leader_id == vote.leader_id) {
             let _pending = self.inner.sync_latency.begin();
             barrier(&*self.inner.disk).await?;
