@@ -99,8 +99,7 @@ impl StateMachine {
 
         // Queue the changed key-value pairs for the disk. The proposers need not wait for this:
         // after a crash the entries are applied again from the log.
-        let latency = self.log.sync_latency();
-        Ok(latency.during(|| self.applied.add(changed_pairs, meta))?)
+        Ok(self.applied.add(changed_pairs, meta)?)
     }
 }
 

@@ -37,7 +37,7 @@ use crate::raft::{
         log_meta::{COMMITTED, LogMeta, PURGED, VOTE, Witness, encode_entry_id},
         log_sizes::LogSizes,
         record, runs,
-        sync_latency::{PendingSync, SyncLatency},
+        sync_latency::SyncLatency,
     },
     transport::codec::encode_vote,
     types::{Entry, LogId, TypeConfig, Vote},
@@ -191,7 +191,13 @@ impl Tail {
 }
 
 impl LogStore {
-    pub(super) fn new(disk: Arc<dyn Disk>, meta: LogMeta, sizes: LogSizes) -> Self {
+    /// `sync_latency` is where `disk` records its waits.
+    pub(super) fn new(
+        disk: Arc<dyn Disk>,
+        sync_latency: SyncLatency,
+        meta: LogMeta,
+        sizes: LogSizes,
+    ) -> Self {
         let (durable, _) = watch::channel(DurableRange {
             end: meta.end(),
             truncations: 0,
@@ -212,7 +218,7 @@ impl LogStore {
             tail: Mutex::new(tail),
             durable,
             grown: Notify::new(),
-            sync_latency: SyncLatency::default(),
+            sync_latency,
             saved_vote: watch::Sender::new(None),
             written_sequence: Mutex::new(0),
         };
@@ -293,7 +299,6 @@ impl LogStore {
             }
 
             while timeout(PROBE_INTERVAL, flushes.changed()).await.is_err() {
-                let _pending = self.inner.sync_latency.begin();
                 if let Err(error) = barrier(&*self.inner.disk).await {
                     return error;
                 }
@@ -315,7 +320,6 @@ impl LogStore {
         };
 
         let inner = self.inner.clone();
-        let _pending = inner.sync_latency.begin();
         // After a barrier, because the witness must not be newer than what is durable.
         barrier_then(&*self.inner.disk, move || {
             let mut written_sequence = inner.written_sequence.lock();
@@ -331,16 +335,10 @@ impl LogStore {
 
     /// Queues a sync, without waiting for it. When it succeeds, the entries before index `end`
     /// count as durable, unless the log was truncated meanwhile. `done` gets the result.
-    async fn flush(
-        &self,
-        pending: PendingSync,
-        end: u64,
-        done: impl FnOnce(Result<(), StoreError>) + Send + 'static,
-    ) {
+    async fn flush(&self, end: u64, done: impl FnOnce(Result<(), StoreError>) + Send + 'static) {
         let inner = self.inner.clone();
         let truncations = self.inner.tail.lock().truncations;
         let flushed = move |result: Result<(), StoreError>| {
-            drop(pending);
             inner.durable.send_modify(|durable| {
                 if let Err(error) = &result {
                     durable.failed = Some(error.clone());
@@ -359,9 +357,7 @@ impl LogStore {
 
     /// Writes a metadata record such as the vote, without a sync.
     fn set(&self, key: &[u8], value: bytes::Bytes) -> Result<(), StoreError> {
-        let change = (key.to_vec(), Some(value));
-        self.sync_latency()
-            .during(|| record::write(&*self.inner.disk, Tree::Meta, [change]))
+        record::write(&*self.inner.disk, Tree::Meta, [(key.to_vec(), Some(value))])
     }
 
     /// Reads the entries `from..to` from the cache or the disk, up to `max_bytes` but at least one.
@@ -459,8 +455,7 @@ impl LogStore {
             .meta
             .purged
             .map_or(0, |purged| purged.index + 1);
-        self.sync_latency()
-            .during(|| runs::purge(&*self.inner.disk, end))
+        runs::purge(&*self.inner.disk, end)
     }
 }
 
@@ -567,7 +562,6 @@ impl RaftLogStorage<TypeConfig> for LogStore {
         // If only `committed` changes, the witness file already names this term and candidate.
         // Writing the file again would cost two more syncs.
         if previous.is_some_and(|previous| previous.leader_id == vote.leader_id) {
-            let _pending = self.inner.sync_latency.begin();
             barrier(&*self.inner.disk).await?;
         } else {
             self.update_witness().await?;
@@ -601,8 +595,6 @@ impl RaftLogStorage<TypeConfig> for LogStore {
         I: IntoIterator<Item = Entry> + OptionalSend,
         I::IntoIter: OptionalSend,
     {
-        // A frozen file system may already block the write.
-        let pending = self.inner.sync_latency.begin();
         let entries: Vec<_> = entries.into_iter().collect();
         let sizes = runs::append(&*self.inner.disk, &entries)?;
 
@@ -618,7 +610,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
             tail.meta.end()
         };
 
-        self.flush(pending, end, move |result| {
+        self.flush(end, move |result| {
             callback.io_completed(result.map_err(io::Error::from));
         })
         .await;
@@ -649,12 +641,10 @@ impl RaftLogStorage<TypeConfig> for LogStore {
         self.update_witness().await?;
         // Delete from `end` on, but not before the first entry. Without entries, delete nothing.
         let first = before.entries.map_or(u64::MAX, |(first, _)| first);
-        self.sync_latency()
-            .during(|| runs::truncate(&*self.inner.disk, end.max(first), before.end()))?;
+        runs::truncate(&*self.inner.disk, end.max(first), before.end())?;
 
         // Barriers that are under way no longer count, so the rest of the log needs a new one.
-        self.flush(self.inner.sync_latency.begin(), end, |_| ())
-            .await;
+        self.flush(end, |_| ()).await;
         Ok(())
     }
 
@@ -668,8 +658,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
             tail.meta.end()
         };
         // If this fails the store is broken, and the next write reports it.
-        self.flush(self.inner.sync_latency.begin(), end, |_| ())
-            .await;
+        self.flush(end, |_| ()).await;
         tokio::spawn(delete_purged(Arc::downgrade(&self.inner)));
         Ok(())
     }

@@ -70,6 +70,7 @@ use crate::{
         store::{
             disk::{Disk, Tree},
             encrypted_disk::EncryptedDisk,
+            sync_latency::TimedDisk,
         },
     },
 };
@@ -101,16 +102,19 @@ impl Store {
         };
 
         let database = database::Database::open(dir, timeout)?;
-        let disk: Arc<dyn Disk> = match key.clone() {
-            Some(key) => Arc::new(EncryptedDisk {
-                inner: database,
-                key,
-            }),
-            None => Arc::new(database),
+        let snapshots = dir.join(database::SNAPSHOTS_NAME);
+        let loaded = match key {
+            Some(key) => {
+                let disk = EncryptedDisk {
+                    inner: database,
+                    key: key.clone(),
+                };
+                Self::load_from(disk, &snapshots, Some(key))
+            }
+            None => Self::load_from(database, &snapshots, None),
         };
 
-        Self::load_from(disk, &dir.join(database::SNAPSHOTS_NAME), key).map_err(|error| match error
-        {
+        loaded.map_err(|error| match error {
             // A damaged snapshot in the node's own store means that the store is damaged.
             StoreError::Snapshot { from, what } => {
                 StoreError::damaged(dir, format!("the snapshot {from}: {what}"))
@@ -125,23 +129,29 @@ impl Store {
         disk: &memory::MemoryDisk,
         snapshots: &Path,
     ) -> Result<Self, StoreError> {
-        Self::load_from(Arc::new(disk.clone()), snapshots, None)
+        Self::load_from(disk.clone(), snapshots, None)
     }
 
     /// Loads the store from an open disk: checks the log, and rebuilds the applied state from the
     /// newest snapshot, the stored changes and the committed entries.
     fn load_from(
-        disk: Arc<dyn Disk>,
+        disk: impl Disk,
         snapshot_dir: &Path,
         key: Option<EncryptionKey>,
     ) -> Result<Self, StoreError> {
+        let latency = SyncLatency::default();
+        let disk: Arc<dyn Disk> = Arc::new(TimedDisk {
+            inner: disk,
+            latency: latency.clone(),
+        });
+
         let (meta, sizes) = log_meta::load(&*disk)?;
         let (snapshots, mut state) = Snapshots::open(snapshot_dir, key)?;
         let applied_store = AppliedStore::new(disk.clone());
         applied_store.load(&mut state)?;
         log_meta::check_witness(&*disk, &meta, state.meta.last_log_id)?;
 
-        let log = LogStore::new(disk.clone(), meta, sizes);
+        let log = LogStore::new(disk.clone(), latency, meta, sizes);
         // Purged entries are deleted in batches, and the node may have stopped before the last one.
         while log.delete_some_purged()? {}
         replay_committed(&log, &applied_store, &mut state)?;

@@ -3,12 +3,19 @@
 
 use std::{
     collections::{BTreeMap, VecDeque},
+    path::Path,
     sync::Arc,
     time::Duration,
 };
 
+use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
 use tokio::time::Instant;
+
+use crate::raft::store::{
+    StoreError,
+    disk::{BarrierCallback, Disk, DiskWrite, ScanCallback, Tree},
+};
 
 /// How many finished syncs are remembered, and for how long they count as recent.
 const RECENT_SYNCS: usize = 8;
@@ -27,35 +34,33 @@ struct SyncTimes {
     finished: VecDeque<(Instant, Duration)>,
 }
 
-/// Counts one sync as pending until it is dropped.
-pub(super) struct PendingSync {
+/// Counts one wait for the disk as pending until it is dropped.
+struct PendingWait {
     latency: SyncLatency,
     number: u64,
-    /// False for a write, whose usual time says nothing about the disk.
-    is_sync: bool,
+    operation: Operation,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Operation {
+    Sync,
+    /// Counts only while it blocks, because its usual time says nothing about the disk.
+    Write,
 }
 
 impl SyncLatency {
-    /// Records that a sync is requested now.
-    pub(super) fn begin(&self) -> PendingSync {
+    /// Records that a wait for the disk begins now.
+    fn begin(&self, operation: Operation) -> PendingWait {
         let mut times = self.0.lock();
         times.last_number += 1;
         let number = times.last_number;
         times.pending.insert(number, Instant::now());
 
-        PendingSync {
+        PendingWait {
             latency: self.clone(),
             number,
-            is_sync: true,
+            operation,
         }
-    }
-
-    /// Runs a `write` that needs no sync, and counts it like an unfinished one meanwhile. Sled may
-    /// make it wait for a flush. That blocks the thread of Raft, which then requests no more syncs.
-    pub(crate) fn during<T>(&self, write: impl FnOnce() -> T) -> T {
-        let mut pending = self.begin();
-        pending.is_sync = false;
-        write()
     }
 
     /// How long the oldest unfinished sync has waited. Zero if there is none.
@@ -86,13 +91,13 @@ impl SyncLatency {
     }
 }
 
-impl Drop for PendingSync {
+impl Drop for PendingWait {
     fn drop(&mut self) {
         let mut times = self.latency.0.lock();
         let Some(requested) = times.pending.remove(&self.number) else {
             return;
         };
-        if !self.is_sync {
+        if self.operation == Operation::Write {
             return;
         }
 
@@ -102,24 +107,75 @@ impl Drop for PendingSync {
     }
 }
 
+/// A [`Disk`] that records in `latency` how long the writes and barriers of another one take.
+pub(super) struct TimedDisk<D> {
+    pub(super) inner: D,
+    pub(super) latency: SyncLatency,
+}
+
+impl<D: Disk> Disk for TimedDisk<D> {
+    fn dir(&self) -> &Path {
+        self.inner.dir()
+    }
+
+    /// Sled may make a write wait for a flush. That blocks the thread of Raft, which then requests
+    /// no more syncs.
+    fn write(&self, tree: Tree, changes: Vec<DiskWrite>) -> Result<(), StoreError> {
+        let _pending = self.latency.begin(Operation::Write);
+        self.inner.write(tree, changes)
+    }
+
+    fn get(&self, tree: Tree, key: &[u8]) -> Result<Option<Vec<u8>>, StoreError> {
+        self.inner.get(tree, key)
+    }
+
+    fn scan(
+        &self,
+        tree: Tree,
+        from: &[u8],
+        before: Option<&[u8]>,
+        each: ScanCallback<'_>,
+    ) -> Result<(), StoreError> {
+        self.inner.scan(tree, from, before, each)
+    }
+
+    /// The time includes that of `done`, which may write the witness.
+    fn barrier(&self, done: BarrierCallback) -> BoxFuture<'static, ()> {
+        let pending = self.latency.begin(Operation::Sync);
+        self.inner.barrier(Box::new(move |result| {
+            done(result);
+            drop(pending);
+        }))
+    }
+
+    fn write_witness(&self, bytes: &[u8]) -> Result<(), StoreError> {
+        self.inner.write_witness(bytes)
+    }
+
+    fn read_witness(&self) -> Result<Vec<u8>, StoreError> {
+        self.inner.read_witness()
+    }
+}
+
 #[cfg(test)]
 mod tests {
-    use std::thread;
-
     use super::*;
 
-    #[test]
-    fn a_write_counts_only_while_it_blocks() {
-        let latency = SyncLatency::default();
+    #[tokio::test(start_paused = true)]
+    async fn a_write_counts_only_while_it_blocks_and_a_sync_also_afterwards() {
+        let waited = Duration::from_secs(2);
+        for (operation, afterwards) in [
+            (Operation::Write, Duration::ZERO),
+            (Operation::Sync, waited),
+        ] {
+            let latency = SyncLatency::default();
 
-        // Any clock advances, however coarse it is.
-        latency.during(|| {
-            let began = Instant::now();
-            while began.elapsed().is_zero() {
-                thread::yield_now();
-            }
-            assert!(!latency.current().is_zero());
-        });
-        assert!(latency.recent_peak().is_zero());
+            let pending = latency.begin(operation);
+            tokio::time::advance(waited).await;
+            assert_eq!(latency.current(), waited);
+
+            drop(pending);
+            assert_eq!(latency.recent_peak(), afterwards);
+        }
     }
 }
