@@ -272,7 +272,7 @@ impl Group {
         }
     }
 
-    /// Returns when another member leads, or the relay of `route` no longer reaches the leader.
+    /// Returns when another member leads, or `route` no longer reaches the leader.
     ///
     /// A slow source is not replaced, because a large answer may take long on a slow link. That
     /// transfer also makes each other source look faster, so the replica would change its source
@@ -280,7 +280,10 @@ impl Group {
     async fn wait_until_outdated(&self, route: &Route) {
         loop {
             sleep(SEARCH_INTERVAL).await;
-            if route.is_relayed() && self.request_read_index(route).await.is_err() {
+
+            // A route that leads straight to the leader is proven by the fetches, if there are any.
+            let needs_probe = route.is_relayed() || self.gets_entries_through_raft();
+            if needs_probe && self.request_read_index(route).await.is_err() {
                 return;
             }
 
@@ -290,6 +293,10 @@ impl Group {
                 return;
             }
         }
+    }
+
+    fn gets_entries_through_raft(&self) -> bool {
+        self.running().is_ok_and(|running| running.gets_entries())
     }
 
     fn connect_upstream(
@@ -344,11 +351,9 @@ impl Group {
             .unwrap_or_else(|| Arc::new(SharedAppliedState::new(AppliedState::default())));
         let mut members_at = None;
         loop {
-            if self.running().is_ok_and(|running| running.gets_entries()) {
-                // Only the requests of this node need the route. It must end when it stops working.
+            if self.gets_entries_through_raft() {
+                // Only the requests of this node need the route.
                 sleep(LONG_POLL).await;
-                let read = self.request_read_index(route).await;
-                read.map_err(|failure| Status::unavailable(failure.to_string()))?;
                 continue;
             }
 
