@@ -654,7 +654,7 @@ mod tests {
     async fn load_far_above_the_capacity_of_the_queue_drops_nothing() {
         let dir = tempfile::tempdir().expect("a directory");
         let limits = QueueLimits {
-            capacity: 1_000,
+            capacity: 12_000,
             stall_timeout: Duration::from_secs(3_600),
         };
         let trail =

@@ -7,6 +7,9 @@
 //!
 //! A writer that makes no progress for some time is *stalled*. Then nobody waits, and a full queue
 //! drops new records. They are counted, and the writer later marks their place with a gap.
+//!
+//! A request stops waiting when its client hangs up. So a queue also drops new records while it holds
+//! many times its capacity.
 
 use std::{
     collections::VecDeque,
@@ -29,6 +32,8 @@ const REQUEST_STALL_TIMEOUT: Duration = Duration::from_secs(1);
 const FLUSH_STALL_TIMEOUT: Duration = Duration::from_secs(5);
 /// A flush fails after this long, even if the writer makes progress.
 const FLUSH_TIMEOUT: Duration = Duration::from_secs(15);
+/// A queue that holds this many times its capacity drops records, even if its writer is not stalled.
+const OVERFLOW_FACTOR: u64 = 16;
 
 /// The writers of this process, in the order of their start.
 static WRITERS: Mutex<Vec<Weak<WriteProgress>>> = Mutex::new(Vec::new());
@@ -152,7 +157,7 @@ impl<R: Record> WriteQueue<R> {
     /// The caller must wait with the ticket, because that is what bounds the queue.
     pub fn push(&self, record: R) -> Ticket {
         let progress = &self.shared.progress;
-        let position = if progress.is_full_and_stalled(self.limits) {
+        let position = if progress.must_drop(self.limits) {
             self.push_gap(record.entries());
             0
         } else {
@@ -361,10 +366,11 @@ impl WriteProgress {
         self.advanced.notify_all();
     }
 
-    fn is_full_and_stalled(&self, limits: QueueLimits) -> bool {
+    fn must_drop(&self, limits: QueueLimits) -> bool {
         let positions = self.positions.lock();
-        positions.queued - positions.written >= limits.capacity
-            && now() - positions.last_progress >= limits.stall_timeout
+        let backlog = positions.queued - positions.written;
+        let is_stalled = now() - positions.last_progress >= limits.stall_timeout;
+        backlog >= limits.capacity * if is_stalled { 1 } else { OVERFLOW_FACTOR }
     }
 
     /// Blocks until the writer has reached the goal, or the goal times out. Returns whether it was
@@ -519,7 +525,7 @@ mod tests {
             stall_timeout: Duration::ZERO,
         };
         for number in 0..200 {
-            while !progress.is_full_and_stalled(limits) && !producer.is_finished() {
+            while !progress.must_drop(limits) && !producer.is_finished() {
                 thread::yield_now();
             }
             assert_eq!(output.recv(), Ok(Written::Record(number)));
@@ -548,6 +554,21 @@ mod tests {
             Written::Record(100),
         ];
         assert_eq!(Vec::from_iter(output), expected);
+    }
+
+    #[test]
+    fn producers_that_do_not_wait_cannot_fill_the_memory() {
+        let (queue, output) = start(NEVER);
+
+        for number in 0..1_000 {
+            drop(queue.push(number));
+        }
+        assert!(backlog_bytes(&queue) < (OVERFLOW_FACTOR + 1) * CAPACITY);
+        drop(queue);
+
+        let written = Vec::from_iter(output);
+        let records = written.len() as u64 - 1;
+        assert_eq!(written.last(), Some(&Written::Gap(1_000 - records)));
     }
 
     #[test]
