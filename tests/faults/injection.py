@@ -1,12 +1,21 @@
 """The faults. Each one is repaired at the end of its `with` block, even if the test fails."""
 
+import os
+import shutil
 import signal
 import subprocess
 import time
 from contextlib import ExitStack, contextmanager
 
+import pytest
+
 from faults.installation import RECOVERY, START, connections
 from harness.node import GRPC, PEER
+
+changes_firewall = pytest.mark.skipif(
+    "ISOLATED_NETWORK" not in os.environ or not shutil.which("nft"),
+    reason="dropping packets needs nft, and the network namespace of .ci/isolated",
+)
 
 
 @contextmanager
@@ -35,11 +44,12 @@ def frozen(node):
 
 
 @contextmanager
-def unreachable(node, offsets=(0, GRPC)):
-    """Drops all packets from and to these ports of the node."""
+def unreachable(node, offsets=(0, GRPC), percent=100):
+    """Drops this share of the packets from and to these ports of the node."""
     table = f"table ip node{node.port}"
     ports = ", ".join(str(node.port + offset) for offset in offsets)
-    rules = f"tcp dport {{ {ports} }} drop; tcp sport {{ {ports} }} drop;"
+    drop = "drop" if percent == 100 else f"numgen random mod 100 < {percent} drop"
+    rules = f"tcp dport {{ {ports} }} {drop}; tcp sport {{ {ports} }} {drop};"
     chain = f"chain input {{ type filter hook input priority 0; {rules} }};"
 
     subprocess.run(["nft", f"add {table} {{ {chain} }}"], check=True)

@@ -1,8 +1,6 @@
 """No living provider leaves a list while nodes and proxies fail. README.md describes the events."""
 
 import logging
-import os
-import shutil
 import time
 from contextlib import nullcontext
 from functools import partial
@@ -10,6 +8,7 @@ from functools import partial
 import pytest
 
 from faults import injection
+from faults.injection import changes_firewall
 from faults.installation import RECOVERY, Installation, connections
 from faults.observer import Observer
 from harness.sdks import GO, JAVA_1, JAVA_2, JAVA_3, PYTHON, RUST, available
@@ -36,10 +35,6 @@ HAPROXY = pytest.param(
 )
 
 pytestmark = [pytest.mark.needs(*available(SDKS)), pytest.mark.timeout(1200)]
-changes_firewall = pytest.mark.skipif(
-    "ISOLATED_NETWORK" not in os.environ or not shutil.which("nft"),
-    reason="dropping packets needs nft, and the network namespace of .ci/isolated",
-)
 
 log = logging.getLogger(__name__)
 

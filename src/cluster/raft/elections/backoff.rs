@@ -4,12 +4,18 @@
 //! once it is committed. Openraft's election timer runs meanwhile, and its timeout is fixed. So with
 //! slow disks, each election would be interrupted by the next one. Therefore a node whose vote has
 //! changed does not campaign for a while.
+//!
+//! The same holds for a follower that was suspended, as when the host of all nodes sleeps. Its timer
+//! has expired although it could not listen, and would race with the leader's next heartbeat.
 
 use std::time::Duration;
 
 use tokio::time::{Instant, sleep_until};
 
-use crate::raft::group::{Group, RunningRaft};
+use crate::raft::{
+    elections::suspicion::LATE,
+    group::{Group, RunningRaft},
+};
 
 /// The pause lasts as long as this node needs to store so many votes: the two that the other side
 /// stores next, and one to spare.
@@ -27,10 +33,21 @@ fn election_pause(vote_latency: Duration, failed: u32) -> Duration {
     LONGEST_PAUSE.min(first.saturating_mul(2_u32.saturating_pow(failed)))
 }
 
+/// Returns when this thread runs again after it could not for a while.
+async fn resumed_after_suspension() {
+    loop {
+        let deadline = Instant::now() + LATE;
+        sleep_until(deadline).await;
+        if deadline.elapsed() >= LATE {
+            return;
+        }
+    }
+}
+
 impl Group {
-    /// Switches this node's elections off with each change of its vote, and on again after a pause.
-    /// Must run on the thread of Raft, so that it sees a change before the election timer fires.
-    /// Never returns.
+    /// Switches this node's elections off with each change of its vote and after each suspension,
+    /// and on again after a pause. Must run on the thread of Raft, so that it sees both before the
+    /// election timer fires. Never returns.
     pub(crate) async fn back_off_elections(&self, running: &RunningRaft) {
         let switches = running.raft.runtime_config();
         let mut votes = running.log.watch_saved_vote();
@@ -38,13 +55,24 @@ impl Group {
         let mut terms = 0_u32;
         let mut last_term = None;
 
-        // `changed` fails only without a sender, and the log holds it.
-        while votes.changed().await.is_ok() {
+        loop {
+            let own_id = running.identity.id;
+            let is_follower = votes
+                .borrow()
+                .is_none_or(|saved| saved.vote.leader_id.node_id != own_id);
+            tokio::select! {
+                biased;
+                // This fails only without a sender, and the log holds it.
+                _ = votes.changed() => {}
+                () = resumed_after_suspension(), if is_follower => {}
+            }
+
             switches.elect(false);
-            let Some(vote) = votes.borrow_and_update().filter(|saved| saved.is_durable) else {
+            let saved = *votes.borrow_and_update();
+            if saved.is_some_and(|saved| !saved.is_durable) {
                 continue;
-            };
-            let term = Some(vote.vote.leader_id.term);
+            }
+            let term = saved.map(|saved| saved.vote.leader_id.term);
             if std::mem::replace(&mut last_term, term) != term {
                 terms += 1;
             }
@@ -58,7 +86,7 @@ impl Group {
             };
             if has_ended {
                 switches.elect(true);
-                if vote.vote.committed {
+                if saved.is_some_and(|saved| saved.vote.committed) {
                     terms = 0;
                 }
             }

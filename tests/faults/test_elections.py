@@ -1,0 +1,75 @@
+"""Trouble that all nodes share is no reason to replace the leader."""
+
+import json
+import logging
+import time
+
+import pytest
+
+from faults import injection
+from faults.installation import START
+from harness.node import PEER
+from harness.stage import Stage
+from harness.waiting import wait_until
+
+LOSS_SECONDS = 60
+# A follower that doubts its leader has deposed it within this time.
+AFTERMATH_SECONDS = 5
+
+log = logging.getLogger(__name__)
+
+
+@pytest.fixture
+def nodes(roster, tmp_path):
+    with Stage(roster, tmp_path) as stage:
+        nodes = stage.start_cluster(START)
+        wait_until_writable(nodes)
+        yield nodes
+
+
+def publish(node):
+    """Whether the node takes a new content."""
+    path = f"/nacos/v1/cs/configs?group=g&dataId=elections&content={time.time_ns()}"
+    return node.get(path, method="POST") is not None
+
+
+def wait_until_writable(nodes):
+    wait_until(lambda: all(map(publish, nodes)), START, "each node takes a write")
+
+
+def keep_publishing(nodes, seconds):
+    """Writes through the nodes in turn, whatever they answer."""
+    results = []
+    end = time.monotonic() + seconds
+    while time.monotonic() < end:
+        results.append(publish(nodes[len(results) % len(nodes)]))
+        time.sleep(0.05)
+    log.info("%d of %d writes succeeded", sum(results), len(results))
+
+
+def terms(nodes):
+    return [json.loads(node.get("/roster/v1/cluster"))["raft"]["term"] for node in nodes]
+
+
+@injection.changes_firewall
+def test_packet_loss_causes_no_election(nodes):
+    before = terms(nodes)
+
+    lossy = [injection.unreachable(node, [PEER], percent=30) for node in nodes]
+    with injection.together(*lossy):
+        keep_publishing(nodes, LOSS_SECONDS)
+
+    wait_until_writable(nodes)
+    assert terms(nodes) == before
+
+
+def test_a_pause_of_all_nodes_causes_no_election(nodes):
+    before = terms(nodes)
+
+    for seconds in (1, 3, 10):
+        with injection.together(*map(injection.frozen, nodes)):
+            time.sleep(seconds)
+        keep_publishing(nodes, AFTERMATH_SECONDS)
+
+        wait_until_writable(nodes)
+        assert terms(nodes) == before, f"after a pause of {seconds} s"
