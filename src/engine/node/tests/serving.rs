@@ -131,6 +131,30 @@ fn only_a_long_catch_up_moves_clients() {
 }
 
 #[test]
+fn a_node_that_lags_moves_its_clients_unless_it_is_the_only_one_that_serves() {
+    for do_others_serve in [true, false] {
+        let mut nodes = healthy_cluster();
+        nodes.publish(0, "provider", "s", 1);
+        if !do_others_serve {
+            for index in [1, 2] {
+                set_facts(&mut nodes, index, fenced(Fence::Unreadable));
+            }
+            nodes.pass(1_500);
+        }
+
+        let report = HealthReport {
+            is_recovered: true,
+            is_lagging: true,
+            ..HealthReport::default()
+        };
+        nodes.handle(0, Input::Health(report));
+        nodes.pass(10_000);
+
+        assert_eq!(nodes.moves.len(), usize::from(do_others_serve));
+    }
+}
+
+#[test]
 fn a_push_waits_while_the_node_catches_up_and_then_follows_by_itself() {
     let mut nodes = healthy_cluster();
     nodes.publish(1, "first", "s", 1);
