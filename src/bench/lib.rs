@@ -46,6 +46,7 @@ use futures_util::future::LocalBoxFuture;
 pub use persist::TemporaryCluster;
 use report::{BenchReport, RunResult};
 use roster_model::ContextPath;
+use roster_process::this_program;
 use session::{BenchSession, BenchTarget};
 
 /// Put load on a Nacos server and measure it
@@ -116,7 +117,7 @@ enum Workload {
     /// nodes get the push
     Convergence(convergence::ConvergenceWorkload),
     /// Write persistent instances through all nodes of --servers, or of a temporary cluster, and
-    /// compare with the speed of fdatasync
+    /// compare with the speed of fdatasync or with another binary
     Persist(persist::PersistWorkload),
     /// Keep idle connections open, with or without instances, and measure what they cost
     Hold(hold::HoldWorkload),
@@ -185,8 +186,10 @@ async fn execute(mut args: BenchArgs) -> Result<ExitCode> {
 
     // The cluster stops when this function returns.
     let temporary_cluster = match &workload {
-        Workload::Persist(persist) if args.common.servers.is_empty() => {
-            Some(persist.start_nodes(&args.common.context_path)?)
+        Workload::Persist(persist)
+            if args.common.servers.is_empty() && !persist.is_comparison() =>
+        {
+            Some(persist.start_nodes(&this_program()?, &args.common.context_path)?)
         }
         _ => None,
     };
@@ -208,7 +211,7 @@ async fn execute(mut args: BenchArgs) -> Result<ExitCode> {
     let mut report = BenchReport::new(workload.name(), runs);
     match workload {
         // Its runs have different loads, so they cannot be compared.
-        Workload::Persist(_) => report.ratios.clear(),
+        Workload::Persist(persist) if !persist.is_comparison() => report.ratios.clear(),
         Workload::Scale(_) => report.goals = scale::GOALS,
         _ => {}
     }

@@ -45,7 +45,7 @@ pub(crate) struct BenchReport {
 }
 
 /// The results of one run. The names of additional figures contain their unit.
-#[derive(Serialize)]
+#[derive(Default, Serialize)]
 pub struct RunResult {
     pub server: String,
     pub seconds: f64,
@@ -103,6 +103,14 @@ impl Percentiles {
 }
 
 impl RunResult {
+    /// Creates a result that is to have only named figures, such as the medians of several runs.
+    pub(crate) fn empty(server: &str) -> Self {
+        Self {
+            server: server.to_owned(),
+            ..Self::default()
+        }
+    }
+
     /// Creates the result of a run with `ops` operations, with the CPU time and memory from
     /// `usage`, and the failures that `tally` has counted so far. `usage` must cover the same time
     /// as `ops`.
@@ -205,19 +213,23 @@ impl RunResult {
     }
 
     /// Whether any call failed, any answer was wrong, or anything was lost.
-    fn failed(&self) -> bool {
+    pub(crate) fn failed(&self) -> bool {
         self.errors + self.wrong + self.lost > 0
     }
 
     /// All values by name, in the order in which they are printed.
     fn values(&self) -> Vec<(String, f64)> {
-        let mut values = vec![
-            ("seconds".to_owned(), self.seconds),
-            ("ops".to_owned(), self.ops as f64),
-            ("errors".to_owned(), self.errors as f64),
-            ("wrong".to_owned(), self.wrong as f64),
-            ("lost".to_owned(), self.lost as f64),
-        ];
+        let mut values = Vec::new();
+        // A summary of several runs has no duration and no counts of its own.
+        if self.seconds > 0.0 || self.ops > 0 || self.failed() {
+            values.extend([
+                ("seconds".to_owned(), self.seconds),
+                ("ops".to_owned(), self.ops as f64),
+                ("errors".to_owned(), self.errors as f64),
+                ("wrong".to_owned(), self.wrong as f64),
+                ("lost".to_owned(), self.lost as f64),
+            ]);
+        }
         if let Some(rate) = self.ops_per_second {
             values.push(("ops_per_second".to_owned(), rate));
         }

@@ -31,4 +31,6 @@ pub use file_limit::allow_open_files;
 pub use launcher::{ClusterSize, NodeLauncher, this_program};
 pub use login::login_of_commands;
 pub use ports::{free_ports, is_free_port};
-pub use process_stats::{ProcessStats, ResourceMeter, ResourceUsage, open_files, written_bytes};
+pub use process_stats::{
+    ProcessStats, ResourceMeter, ResourceUsage, open_files, output_bytes, written_bytes,
+};

@@ -49,6 +49,11 @@ impl ProcessStats {
         Ok(Some(sum))
     }
 
+    /// CPU time since the start of the process, in steps of a clock tick.
+    pub fn cpu(&self) -> Duration {
+        self.ticks
+    }
+
     /// CPU time between `earlier` and this reading. The sum over the threads is exact, but misses
     /// threads that ended. The ticks miss nothing, but are coarse. So the ticks are used only if
     /// they are clearly higher.
@@ -69,6 +74,12 @@ impl ProcessStats {
 /// Bytes that a process has written to disks. Files in memory do not count.
 pub fn written_bytes(pid: u32) -> Result<u64> {
     system::written_bytes(pid)
+}
+
+/// Bytes that a process has given to the kernel with `write` and its variants, for files and for
+/// sockets. Linux does not count `send`.
+pub fn output_bytes(pid: u32) -> Result<u64> {
+    system::output_bytes(pid)
 }
 
 /// The number of files and sockets that a process has open.
@@ -127,6 +138,10 @@ mod system {
         Ok(open(pid)?.io()?.write_bytes)
     }
 
+    pub(super) fn output_bytes(pid: u32) -> Result<u64> {
+        Ok(open(pid)?.io()?.wchar)
+    }
+
     pub(super) fn open_files(pid: u32) -> Result<usize> {
         Ok(open(pid)?.fd_count()?)
     }
@@ -135,7 +150,8 @@ mod system {
 #[cfg(not(target_os = "linux"))]
 mod system {
     pub(super) use self::{
-        unsupported as open_files, unsupported as stats, unsupported as written_bytes,
+        unsupported as open_files, unsupported as output_bytes, unsupported as stats,
+        unsupported as written_bytes,
     };
 
     pub(super) fn unsupported<T>(pid: u32) -> anyhow::Result<T> {

@@ -229,6 +229,22 @@ async fn persist_starts_its_own_nodes() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn persist_compares_two_binaries() {
+    let runs = with_own_nodes("persist --rounds 1 --percent 1", &["--against", ROSTER]).await;
+    for run in runs {
+        for figure in [
+            "single_writer_at_leader_p50_us",
+            "small_state_cpu_per_write_us",
+            "configs_cpu_per_write_us",
+            "large_state_bytes_per_write",
+            "large_state_restart_us",
+        ] {
+            assert!(run[figure].as_f64().unwrap() > 0.0, "{figure}: {run}");
+        }
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn workloads_use_all_nodes_of_a_cluster() {
     let cluster = start(3);
     for workload in [

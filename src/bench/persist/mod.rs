@@ -4,21 +4,26 @@
 //! Each writer has its own connection and makes one write at a time. Each write changes something.
 //! Before each run the speed of `fdatasync` on the same disk is measured. Snapshots and purges of
 //! the log during a run are counted.
+//!
+//! With `--against` it compares two binaries instead (`compare.rs`).
 
+mod compare;
 mod fdatasync;
 mod load;
 pub(super) mod raft_status;
 mod temporary_cluster;
+mod writers;
 
-use std::time::Duration;
+use std::{path::Path, time::Duration};
 
 use anyhow::{Context, Result, ensure};
+use compare::Comparison;
 use fdatasync::DiskSpeed;
 use load::{PersistLoad, WriteTarget};
 use raft_status::RaftStatus;
 use roster_harness::client::CallError;
 use roster_model::ContextPath;
-use roster_process::{ClusterSize, ProcessStats, this_program};
+use roster_process::{ClusterSize, ProcessStats};
 pub use temporary_cluster::TemporaryCluster;
 use tokio_util::sync::CancellationToken;
 
@@ -44,11 +49,22 @@ pub struct PersistWorkload {
     /// node]
     #[arg(long)]
     snapshot_entries: Option<u64>,
+    #[command(flatten)]
+    comparison: Comparison,
 }
 
 impl PersistWorkload {
+    /// Whether two binaries are compared, each on clusters of its own.
+    pub(crate) fn is_comparison(&self) -> bool {
+        self.comparison.against.is_some()
+    }
+
     /// Starts a temporary cluster. It stops when the returned value is dropped.
-    pub(crate) fn start_nodes(&self, context: &ContextPath) -> Result<TemporaryCluster> {
+    pub(crate) fn start_nodes(
+        &self,
+        binary: &Path,
+        context: &ContextPath,
+    ) -> Result<TemporaryCluster> {
         let mut more = vec![
             "--context-path".to_owned(),
             format!("{}/", context.prefix()),
@@ -56,17 +72,16 @@ impl PersistWorkload {
         if let Some(entries) = self.snapshot_entries {
             more.extend(["--snapshot-entries".to_owned(), entries.to_string()]);
         }
-        TemporaryCluster::start(
-            &this_program()?,
-            ClusterSize::voters(NODES),
-            &self.load.dir(),
-            &more,
-        )
+        TemporaryCluster::start(binary, ClusterSize::voters(NODES), &self.load.dir(), &more)
     }
 }
 
 /// Waits for a leader, and measures persistent writes once for each number in `--writers`.
 pub async fn run(session: &BenchSession, args: &PersistWorkload) -> Result<Vec<RunResult>> {
+    if let Some(baseline) = &args.comparison.against {
+        return compare::run(session, args, baseline).await;
+    }
+
     args.load.check()?;
     raft_status::wait_until_settled(session).await?;
     let mut runs = Vec::new();

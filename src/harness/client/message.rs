@@ -22,7 +22,7 @@ pub struct ClientInstance {
     weight: f64,
     healthy: bool,
     enabled: bool,
-    ephemeral: bool,
+    pub(super) ephemeral: bool,
     cluster_name: &'static str,
     /// The metadata, with the version.
     pub metadata: InstanceMetadata,
@@ -127,6 +127,9 @@ impl ClientAction<'_> {
     /// The types of the request and of its response.
     pub(crate) fn types(self) -> (&'static str, &'static str) {
         match self {
+            ClientAction::Register(instance) if !instance.ephemeral => {
+                ("PersistentInstanceRequest", "InstanceResponse")
+            }
             ClientAction::Register(_) | ClientAction::Deregister(_) => {
                 ("InstanceRequest", "InstanceResponse")
             }

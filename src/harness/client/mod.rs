@@ -172,6 +172,16 @@ impl NacosClient {
             .map(drop)
     }
 
+    /// Registers an instance as persistent, so that it outlasts this client.
+    pub async fn register_persistent(
+        &self,
+        service: &str,
+        mut instance: ClientInstance,
+    ) -> Result<(), CallError> {
+        instance.ephemeral = false;
+        self.register(service, &instance).await
+    }
+
     /// Removes an ephemeral instance of this client.
     pub async fn deregister(
         &self,
@@ -230,6 +240,31 @@ impl NacosClient {
             .send(service, ClientAction::Subscribe(clusters))
             .await?;
         view(reply, service)
+    }
+
+    /// Creates a config, or replaces its content.
+    pub async fn publish_config(
+        &self,
+        group: &str,
+        id: &str,
+        content: &str,
+    ) -> Result<(), CallError> {
+        let request = json!({
+            "headers": {},
+            "dataId": id,
+            "group": group,
+            "tenant": self.namespace,
+            "content": content,
+            "module": "config",
+        });
+        self.calls
+            .call(
+                "ConfigPublishRequest",
+                "ConfigPublishResponse",
+                request.to_string(),
+            )
+            .await
+            .map(drop)
     }
 
     /// Reads the content of a config. Fails if the config does not exist.
