@@ -7,7 +7,7 @@
 
 use bytes::Bytes;
 use roster_model::{CommittedValue, Proposal, ProposalId};
-use serde::{Serialize, de::DeserializeOwned};
+use serde::{Deserialize, Serialize, de::DeserializeOwned};
 use thiserror::Error;
 
 /// Why bytes are not a valid Raft value.
@@ -33,12 +33,15 @@ pub fn append(value: &impl Serialize, to: &mut Vec<u8>) {
 
 /// Decodes a value from MessagePack. Fails for invalid data, and for bytes after the end of the
 /// value.
-pub fn decode<T: DeserializeOwned>(mut bytes: &[u8]) -> Result<T, DecodeError> {
-    let value = rmp_serde::from_read(&mut bytes).map_err(|error| DecodeError(error.to_string()))?;
-    if bytes.is_empty() {
-        Ok(value)
-    } else {
-        Err(DecodeError(format!("{} bytes are left", bytes.len())))
+pub fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, DecodeError> {
+    // Unlike a reader, this deserializer copies no names of fields.
+    let mut input = rmp_serde::Deserializer::from_read_ref(bytes);
+    let value = T::deserialize(&mut input).map_err(|error| DecodeError(error.to_string()))?;
+
+    // It does not tell its position. But only at the end is there no first byte of another value.
+    match u8::deserialize(&mut input) {
+        Err(rmp_serde::decode::Error::InvalidMarkerRead(_)) => Ok(value),
+        Ok(_) | Err(_) => Err(DecodeError("bytes are left".into())),
     }
 }
 
@@ -73,4 +76,17 @@ pub fn encode_command(id: &ProposalId, proposal: &Proposal) -> Bytes {
 /// wrote. Fails for invalid data.
 pub fn decode_command(bytes: &[u8]) -> Result<(ProposalId, Proposal), DecodeError> {
     decode(bytes)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn any_byte_after_a_value_is_refused() {
+        assert_eq!(decode(&[7]), Ok(7_u64));
+        for extra in 0..=u8::MAX {
+            assert!(decode::<u64>(&[7, extra]).is_err(), "{extra:#x}");
+        }
+    }
 }
