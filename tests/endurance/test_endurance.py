@@ -17,7 +17,7 @@ CLEAN_UP = 300  # seconds until all that the clients left behind has expired
 SETTINGS = (
     *("--auth", "on", "--admin-password", PASSWORD),
     # With the defaults, these two would not reach their steady state within an hour.
-    *("--recorder-bytes", str(8 << 20), "--snapshot-entries", "1000"),
+    *("--recorder-bytes", str(8 << 20), "--snapshot-entries", "250"),
     # A busy machine should delay writes, and not have them repeated.
     *("--write-deadline", "20s"),
     # The gateways must keep their connections.

@@ -171,6 +171,37 @@ pub mod raft_client {
                 .insert(GrpcMethod::new("roster.raft.v1.Raft", "Append"));
             self.inner.unary(req, path, codec).await
         }
+        /// Like `Append`, for one request after the other. An error ends the call.
+        pub async fn replicate(
+            &mut self,
+            request: impl tonic::IntoStreamingRequest<
+                Message = ::roster_wire::proto::roster::raft::v1::AppendRequest,
+            >,
+        ) -> std::result::Result<
+            tonic::Response<
+                tonic::codec::Streaming<
+                    ::roster_wire::proto::roster::raft::v1::AppendAnswer,
+                >,
+            >,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/roster.raft.v1.Raft/Replicate",
+            );
+            let mut req = request.into_streaming_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("roster.raft.v1.Raft", "Replicate"));
+            self.inner.streaming(req, path, codec).await
+        }
         pub async fn vote(
             &mut self,
             request: impl tonic::IntoRequest<
@@ -456,6 +487,22 @@ pub mod raft_server {
             tonic::Response<::roster_wire::proto::roster::raft::v1::AppendAnswer>,
             tonic::Status,
         >;
+        /// Server streaming response type for the Replicate method.
+        type ReplicateStream: tonic::codegen::tokio_stream::Stream<
+                Item = std::result::Result<
+                    ::roster_wire::proto::roster::raft::v1::AppendAnswer,
+                    tonic::Status,
+                >,
+            >
+            + std::marker::Send
+            + 'static;
+        /// Like `Append`, for one request after the other. An error ends the call.
+        async fn replicate(
+            &self,
+            request: tonic::Request<
+                tonic::Streaming<::roster_wire::proto::roster::raft::v1::AppendRequest>,
+            >,
+        ) -> std::result::Result<tonic::Response<Self::ReplicateStream>, tonic::Status>;
         async fn vote(
             &self,
             request: tonic::Request<::roster_wire::proto::roster::raft::v1::VoteRequest>,
@@ -764,6 +811,57 @@ pub mod raft_server {
                                 max_encoding_message_size,
                             );
                         let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/roster.raft.v1.Raft/Replicate" => {
+                    #[allow(non_camel_case_types)]
+                    struct ReplicateSvc<T: Raft>(pub Arc<T>);
+                    impl<
+                        T: Raft,
+                    > tonic::server::StreamingService<
+                        ::roster_wire::proto::roster::raft::v1::AppendRequest,
+                    > for ReplicateSvc<T> {
+                        type Response = ::roster_wire::proto::roster::raft::v1::AppendAnswer;
+                        type ResponseStream = T::ReplicateStream;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::ResponseStream>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<
+                                tonic::Streaming<
+                                    ::roster_wire::proto::roster::raft::v1::AppendRequest,
+                                >,
+                            >,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Raft>::replicate(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = ReplicateSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.streaming(method, req).await;
                         Ok(res)
                     };
                     Box::pin(fut)

@@ -56,8 +56,8 @@ use crate::{
 /// The maximum number of proposals of this node's callers under way at the same time. Beyond that
 /// callers get [`GroupError::Busy`](super::GroupError::Busy).
 pub const PROPOSALS: usize = 4_096;
-/// The same for proposals that this node handles as the leader, whichever node they come from.
-const LEADER_PROPOSALS: usize = 16_384;
+/// For so long after its last request, a member counts as waiting for the commit index.
+const COMMIT_AWAITED: Duration = Duration::from_millis(100);
 
 /// Times and sizes of the raft group.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -68,7 +68,8 @@ pub struct RaftSettings {
     pub heartbeat: Duration,
     /// Election timeout. Each follower draws a random one between these two.
     pub election: (Duration, Duration),
-    /// Number of log entries after which a node makes a snapshot.
+    /// Number of log entries after which a node makes a snapshot of a small state
+    /// (`state/compaction.rs`).
     pub snapshot_entries: u64,
     /// Number of entries that stay in the log after a snapshot, so that a follower that was away
     /// briefly needs no snapshot.
@@ -124,6 +125,8 @@ pub(crate) type Raft = openraft::Raft<TypeConfig, StateMachine>;
 /// A running raft, and what belongs to it.
 pub(crate) struct RunningRaft {
     pub(crate) raft: Raft,
+    /// Changes with the role of this node, the leader and the members. Closed when Raft has stopped.
+    pub(crate) role_changes: watch::Receiver<()>,
     pub(crate) identity: MemberIdentity,
     /// The applied state.
     pub(crate) shared: Arc<SharedAppliedState>,
@@ -149,9 +152,22 @@ pub(crate) struct RaftSignals {
     pub(crate) stop_reason: SetOnce<StopReason>,
     /// The log entries before this index are purged, or are about to be.
     pub(crate) first_kept: AtomicU64,
+    /// When another member last sent a proposal or a strong read.
+    member_request_at: Mutex<Option<Instant>>,
 }
 
 impl RaftSignals {
+    /// Records that another member has a caller, which it can only answer once it learns of a commit.
+    pub(crate) fn record_member_request(&self) {
+        *self.member_request_at.lock() = Some(Instant::now());
+    }
+
+    /// Whether a caller at another member probably waits for the commit index.
+    pub(crate) fn is_commit_awaited(&self) -> bool {
+        let asked_at = *self.member_request_at.lock();
+        asked_at.is_some_and(|at| at.elapsed() < COMMIT_AWAITED)
+    }
+
     /// Asks Raft to stop on this node. Only the first reason is kept.
     pub(crate) fn stop(&self, reason: StopReason) {
         // The first reason counts.
@@ -189,8 +205,6 @@ pub struct Group {
     pub(crate) ids: ProposalIds,
     /// One permit for each further proposal that callers of this node may make.
     pub(crate) proposals: Semaphore,
-    /// One permit for each further proposal that this node may handle as the leader.
-    pub(crate) leader_proposals: Semaphore,
     /// The async runtime of the server. All that must go on while the disk hangs runs there,
     /// because the thread of Raft may block in the database.
     pub(crate) workers: Handle,
@@ -271,7 +285,6 @@ impl Group {
             backing_up: Arc::default(),
             ids: ProposalIds::new(run_id),
             proposals: Semaphore::new(PROPOSALS),
-            leader_proposals: Semaphore::new(LEADER_PROPOSALS),
             workers: Handle::current(),
             clients: ClientPool::new(calls.clone(), Some(Handle::current())),
             control: Arc::new(ClientPool::new(calls, None)),
@@ -411,13 +424,21 @@ impl RunningRaft {
     /// Returns when this node learns of a leader whose member id differs from `than`, or from that
     /// of its present leader for `None`.
     pub(crate) async fn wait_for_other_leader(&self, than: Option<u64>) {
-        // Unlike `metrics()`, these do not change with each log entry.
-        let mut changes = self.raft.server_metrics();
-        let than = than.or(changes.borrow_watched().current_leader);
-        let is_other = |leader: Option<u64>| leader.is_some() && leader != than;
-        while !is_other(changes.borrow_watched().current_leader) {
+        let than = than.or_else(|| self.raft.metrics().borrow_watched().current_leader);
+        self.wait_for_role(|metrics| {
+            metrics.current_leader.is_some() && metrics.current_leader != than
+        })
+        .await;
+    }
+
+    /// Returns when `condition` holds, which may depend only on the role of this node, the leader and
+    /// the members. Unlike `Raft::wait`, it does not wake with each log entry. If Raft stops first,
+    /// it never returns.
+    pub(crate) async fn wait_for_role(&self, condition: impl Fn(&RaftMetrics) -> bool) {
+        let metrics = self.raft.metrics();
+        let mut changes = self.role_changes.clone();
+        while !condition(&metrics.borrow_watched()) {
             if changes.changed().await.is_err() {
-                // Raft stopped, so this node learns of no other leader.
                 std::future::pending::<()>().await;
             }
         }

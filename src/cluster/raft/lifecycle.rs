@@ -378,7 +378,7 @@ impl Group {
             identity,
             progress: BTreeMap::new(),
         };
-        let config = openraft_config(&self.settings, identity).validate()?;
+        let config = openraft_config(&self.settings).validate()?;
         let config = Arc::new(config);
 
         let state_machine_dropped = CancellationToken::new();
@@ -395,6 +395,7 @@ impl Group {
             .await?;
 
         let running = Arc::new(RunningRaft {
+            role_changes: watch_role(&raft),
             raft,
             identity,
             shared,
@@ -521,7 +522,7 @@ impl Group {
             () = self.identity_changed.notified() => StopReason::IdentityChanged,
             end = running.signals.stop_reason.wait() => end.clone(),
             end = self.watch_members(running) => end,
-            Err(fatal) = running.compact_log() => stop_reason_of(&fatal),
+            Err(fatal) = running.compact_log(self.settings.snapshot_entries) => stop_reason_of(&fatal),
             error = running.log.maintain_witness() => StopReason::broken(error),
             failure = self.persist_version_raises(running) => StopReason::broken(failure),
             // These never return.
@@ -543,14 +544,14 @@ impl Group {
     /// change. Also turns off openraft's timers while this node leads alone. Returns when this node
     /// is removed or Raft fails.
     async fn watch_members(&self, running: &RunningRaft) -> StopReason {
-        let mut changes = running.raft.metrics();
+        let mut changes = running.role_changes.clone();
         let mut connected = RaftMembership::default();
         // A node that joins first receives older memberships, which do not contain it.
         let mut was_member = false;
         let mut ticks = true;
 
         loop {
-            let metrics = changes.borrow_watched().clone();
+            let metrics = running.metrics();
             if let Err(fatal) = &metrics.running_state {
                 return stop_reason_of(fatal);
             }
@@ -589,14 +590,10 @@ impl Group {
                 connected = members.clone();
             }
 
-            // Wait for the next change that matters here. The metrics change with each log entry,
-            // so they are compared without a clone.
-            while !role_or_members_changed(&metrics, &changes.borrow_watched()) {
-                if changes.changed().await.is_err() {
-                    // Any call now returns why openraft has stopped.
-                    let fatal = running.raft.is_initialized().await.err();
-                    return stop_reason_of(&fatal.unwrap_or(Fatal::Stopped));
-                }
+            if changes.changed().await.is_err() {
+                // Any call now returns why openraft has stopped.
+                let fatal = running.raft.is_initialized().await.err();
+                return stop_reason_of(&fatal.unwrap_or(Fatal::Stopped));
             }
         }
     }
@@ -641,10 +638,31 @@ impl ChangeListener for RegistryListener {
     }
 }
 
-/// Whether Raft has failed, or this node's role or the members differ from `before`.
+/// Spawns a task that reports each change of this node's role, the leader or the members, until Raft
+/// stops. Openraft's metrics change several times for each log entry, and at a follower so do its
+/// server metrics. Only this task wakes for that.
+fn watch_role(raft: &Raft) -> watch::Receiver<()> {
+    let (sender, changes) = watch::channel(());
+    let mut metrics = raft.metrics();
+    let mut known = metrics.borrow_watched().clone();
+
+    tokio::spawn(async move {
+        while metrics.changed().await.is_ok() {
+            let current = metrics.borrow_watched();
+            if role_or_members_changed(&known, &current) {
+                known = current.clone();
+                sender.send_replace(());
+            }
+        }
+    });
+    changes
+}
+
+/// Whether Raft has failed, or this node's role, the leader or the members differ from `before`.
 fn role_or_members_changed(before: &RaftMetrics, now: &RaftMetrics) -> bool {
     now.running_state.is_err()
         || now.state != before.state
+        || now.current_leader != before.current_leader
         || now.membership_config.log_id() != before.membership_config.log_id()
         || now.committed_membership_config.log_id() != before.committed_membership_config.log_id()
 }
@@ -684,13 +702,8 @@ fn feed_node(runtime: &Runtime, input: Input) {
     debug_assert!(answer.is_ok(), "the node refused {answer:?}");
 }
 
-/// Translates Roster's Raft settings into the configuration of openraft for this member.
-fn openraft_config(settings: &RaftSettings, identity: MemberIdentity) -> Config {
-    // Writing a snapshot takes a core for a while, so not all members write theirs at the same log
-    // entry: by its id, a member waits for 0 to 3 eighths more entries.
-    let stagger = settings.snapshot_entries / 8 * (identity.id % 4);
-    let snapshot_entries = settings.snapshot_entries + stagger;
-
+/// Translates Roster's Raft settings into the configuration of openraft.
+fn openraft_config(settings: &RaftSettings) -> Config {
     Config {
         cluster_name: "roster".into(),
         heartbeat_interval: settings.heartbeat.as_millis() as u64,
@@ -700,10 +713,11 @@ fn openraft_config(settings: &RaftSettings, identity: MemberIdentity) -> Config 
         // A restarted node must not assume that it still leads.
         enable_leader_restore: Some(false),
 
-        snapshot_policy: SnapshotPolicy::LogsSinceLast(snapshot_entries),
+        // `state/compaction.rs` triggers the snapshots.
+        snapshot_policy: SnapshotPolicy::Never,
         // With a lower threshold a follower could be sent a snapshot although the log still has all
         // that it lacks.
-        replication_lag_threshold: snapshot_entries + settings.kept_entries,
+        replication_lag_threshold: settings.snapshot_entries + settings.kept_entries,
         max_in_snapshot_log_to_keep: settings.kept_entries,
         purge_batch_size: 1_024,
         max_payload_entries: 512,

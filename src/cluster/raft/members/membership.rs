@@ -172,10 +172,7 @@ impl Group {
     /// and so may not survive the loss of one node.
     pub(crate) async fn leave_joint_configurations(&self, running: &RunningRaft) {
         loop {
-            let wait = running.raft.wait(None);
-            let _ = wait
-                .metrics(leads_joint_configuration, "the configuration is joint")
-                .await;
+            running.wait_for_role(leads_joint_configuration).await;
 
             // Normal changes pass through a joint configuration too. Leave those alone: after this
             // pause they have either ended, or still hold `changing_members`.

@@ -1,7 +1,10 @@
 //! Sends the proposals of this node to the leader, in batches.
 //!
 //! A proposal that arrives while a request is under way waits for the next one (group commit).
-//! Under load the outbox then lingers, so that the callers that were just answered can join.
+//! Under load the outbox then lingers, so that the callers that were just answered can join. The leader
+//! puts the proposals of other members into its own outbox, so that one round of replication serves
+//! the callers of all nodes.
+//!
 //! Promises:
 //!
 //! - A proposal that is withdrawn before it is sent is never applied.
@@ -50,6 +53,8 @@ const WAITING: usize = 8_192;
 /// A leader with more uncommitted bytes takes no proposals. Otherwise callers could fill its disk
 /// faster than a slow link drains it.
 pub const UNCOMMITTED_BYTES: u64 = 8 << 20;
+/// The limit for the time that another member grants, so that no deadline overflows.
+const LONGEST_TIME_LIMIT: Duration = Duration::from_secs(86_400);
 
 /// The shortest wait for the leader's answer, after which a proposal is sent again.
 const MIN_RETRY_TIMEOUT: Duration = Duration::from_secs(1);
@@ -62,7 +67,32 @@ const ROUND_TRIP_LIFETIME: Duration = Duration::from_secs(10);
 #[derive(Default)]
 pub(crate) struct Outbox(Mutex<OutboxState>);
 
+/// What a caller keeps of its queued proposal.
+struct Receipt {
+    number: u64,
+    answer: oneshot::Receiver<Attempt>,
+}
+
 impl Outbox {
+    /// Queues a proposal without sending it. Fails with `Busy` if the queue is full.
+    fn enqueue(&self, command: Bytes, deadline: Instant) -> Result<Receipt, Attempt> {
+        let mut state = self.0.lock();
+        if state.waiting.len() >= WAITING {
+            return Err(Attempt::Busy);
+        }
+
+        let (result, answer) = oneshot::channel();
+        state.last_number += 1;
+        let number = state.last_number;
+        state.waiting.push_back(QueuedProposal {
+            number,
+            command,
+            deadline,
+            result,
+        });
+        Ok(Receipt { number, answer })
+    }
+
     /// How long an attempt waits for the leader. As in TCP, it follows the round-trip time: with
     /// a fixed timeout and slow disks, each attempt would be given up shortly before its commit.
     pub(crate) fn retry_timeout(&self) -> Duration {
@@ -109,28 +139,6 @@ impl OutboxState {
             Some((estimate, at)) if at.elapsed() < ROUND_TRIP_LIFETIME => estimate,
             _ => Duration::ZERO,
         }
-    }
-
-    /// Queues a proposal, and returns its number. `None` if the queue is full.
-    fn push(
-        &mut self,
-        command: Bytes,
-        deadline: Instant,
-        result: oneshot::Sender<Attempt>,
-    ) -> Option<u64> {
-        if self.waiting.len() >= WAITING {
-            return None;
-        }
-
-        self.last_number += 1;
-        let number = self.last_number;
-        self.waiting.push_back(QueuedProposal {
-            number,
-            command,
-            deadline,
-            result,
-        });
-        Some(number)
     }
 
     /// Called when a request with `count` proposals was answered. Under load, delays the next
@@ -207,11 +215,21 @@ impl Group {
     /// retrying. Returns `Busy` if the queue is full. At the deadline it returns `Refused` if the
     /// command was never sent, and otherwise `Unknown`.
     pub(crate) async fn attempt(&self, command: &Bytes, deadline: Instant) -> Attempt {
-        let (result, answer) = oneshot::channel();
-        let Some(number) = self.outbox.0.lock().push(command.clone(), deadline, result) else {
-            return Attempt::Busy;
-        };
+        let receipt = self.outbox.enqueue(command.clone(), deadline);
         self.send_batch();
+        self.wait_for_result(receipt, deadline).await
+    }
+
+    /// Waits for the result of a queued proposal. If it was not queued, that refusal is the result.
+    async fn wait_for_result(
+        &self,
+        receipt: Result<Receipt, Attempt>,
+        deadline: Instant,
+    ) -> Attempt {
+        let Receipt { number, answer } = match receipt {
+            Ok(receipt) => receipt,
+            Err(refusal) => return refusal,
+        };
 
         match timeout_at(deadline, answer).await {
             Ok(Ok(attempt)) => attempt,
@@ -425,31 +443,38 @@ impl Group {
         commands: Vec<Bytes>,
         time_limit: Duration,
     ) -> Vec<Attempt> {
-        let mut accepted = Vec::new();
-        let mut refusals = Vec::new();
-        for (position, command) in commands.into_iter().enumerate() {
-            match decode_command(&command) {
-                Ok(_) => accepted.push(command),
-                Err(error) => refusals.push((position, Attempt::Refused(error.to_string()))),
-            }
+        // The outbox would pass them on, and two members that name each other would do so in a circle.
+        let route = self.route().ok().flatten();
+        if route
+            .as_ref()
+            .is_none_or(|route| route.identity != running.identity)
+        {
+            let leader = route
+                .filter(|route| !route.is_relayed())
+                .map(|route| route.identity.id);
+            return vec![Attempt::NotLeader(leader); commands.len()];
         }
 
-        let count = accepted.len();
-        let mut attempts = match self.propose_as_leader(running, accepted, time_limit).await {
-            Ok(attempts) => attempts,
-            Err(failure) => vec![failure; count],
-        };
+        let deadline = Instant::now() + time_limit.min(LONGEST_TIME_LIMIT);
+        let mut receipts = Vec::with_capacity(commands.len());
+        for command in commands {
+            receipts.push(match decode_command(&command) {
+                Ok(_) => self.outbox.enqueue(command, deadline),
+                Err(error) => Err(Attempt::Refused(error.to_string())),
+            });
+        }
+        self.send_batch();
 
-        // The sender matches the results to its commands by position.
-        for (position, refusal) in refusals {
-            attempts.insert(position, refusal);
+        let mut attempts = Vec::with_capacity(receipts.len());
+        for receipt in receipts {
+            attempts.push(self.wait_for_result(receipt, deadline).await);
         }
         attempts
     }
 
     /// Appends commands to the log, and waits up to `time_limit` until they are committed. Returns
     /// one result for each: `NotLeader` if this node does not lead, and `Unknown` if the time ran
-    /// out. Fails with `Busy`, proposing nothing, if too many proposals or bytes are uncommitted.
+    /// out. Fails with `Busy`, proposing nothing, if too many bytes are uncommitted.
     async fn propose_as_leader(
         &self,
         running: &RunningRaft,
@@ -457,18 +482,10 @@ impl Group {
         time_limit: Duration,
     ) -> Result<Vec<Attempt>, Attempt> {
         let count = commands.len();
-        if count == 0 {
-            return Ok(Vec::new());
-        }
-
         let uncommitted_bytes = running.log.bytes_after(running.log.meta().committed);
         if uncommitted_bytes > UNCOMMITTED_BYTES {
             return Err(Attempt::Busy);
         }
-        // Each proposal holds a permit until this function returns, which limits their number.
-        let Ok(_permits) = self.leader_proposals.try_acquire_many(count as u32) else {
-            return Err(Attempt::Busy);
-        };
 
         // A deliberate bug, with which tests prove that they would notice it.
         #[cfg(feature = "failpoints")]

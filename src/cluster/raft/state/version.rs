@@ -15,7 +15,6 @@ use std::{
 };
 
 use compact_str::CompactString;
-use openraft::ServerState;
 use roster_model::{BinaryTooOld, ClusterVersion, DataTooOld, Proposal};
 use roster_runtime::durable;
 use thiserror::Error;
@@ -137,13 +136,11 @@ impl Group {
     pub(crate) async fn set_first_version(&self, running: &RunningRaft) {
         let mut logged_blockers = Vec::new();
         while !running.shared.version().was_raised() {
-            let wait = running.raft.wait(None);
-            let has_stopped = wait
-                .state(ServerState::Leader, "this node leads")
-                .await
-                .is_err();
+            running
+                .wait_for_role(|metrics| metrics.state.is_leader())
+                .await;
             // Another leader may have raised the version meanwhile.
-            if has_stopped || running.shared.version().was_raised() {
+            if running.shared.version().was_raised() {
                 break;
             }
 

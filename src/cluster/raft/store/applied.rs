@@ -5,6 +5,9 @@
 //! writing. Callers never wait for that: after a crash the missing entries are applied again from
 //! the log. The log is deleted only up to a snapshot, and a snapshot makes the steps before it
 //! unnecessary.
+//!
+//! A step of large values, such as configs, is left out: the same database has these values in the
+//! log, and a start takes them from there.
 
 use std::{ops::ControlFlow, sync::Arc};
 
@@ -20,11 +23,11 @@ use roster_wire::{
 };
 
 use crate::raft::{
-    state::applied::AppliedState,
+    state::applied::{AppliedState, DecodedEntry, Effects},
     store::{
         StoreError,
         disk::{self, Disk, Tree},
-        record,
+        record, runs,
     },
     transport::codec::{decode_log_id, decode_meta, encode_log_id, encode_meta},
     types::{LogId, SnapshotMeta},
@@ -38,6 +41,8 @@ const DELETED_AT_ONCE: usize = 1_024;
 /// A step is written once it has this many changed pairs, or this many bytes.
 const STEP_PAIRS: usize = 1_024;
 const STEP_BYTES: usize = 1 << 18;
+/// A step is left out if its pairs have more bytes than this on average.
+const LARGE_PAIR_BYTES: usize = 256;
 
 pub(crate) struct AppliedStore {
     disk: Arc<dyn Disk>,
@@ -71,15 +76,13 @@ impl AppliedStore {
 
     /// Brings `applied`, the state of the newest snapshot, up to date with the batches of changes
     /// (steps) stored since. Deletes the steps that the snapshot contains. Fails if a step is
-    /// damaged, or one is missing before it.
+    /// damaged, or neither a step nor the log has the entries before it.
     pub(super) fn load(&self, applied: &mut AppliedState) -> Result<(), StoreError> {
         self.delete_up_to(applied.meta.last_log_id)?;
         let disk = &*self.disk;
         let mut failed = None;
         record::for_each(disk, Tree::State, &step_key(0), None, &mut |_, step| {
-            failed = apply_step(applied, &step)
-                .err()
-                .map(|error| error.to_string());
+            failed = apply_step(disk, applied, &step).err();
             if failed.is_some() {
                 ControlFlow::Break(())
             } else {
@@ -87,7 +90,11 @@ impl AppliedStore {
             }
         })?;
         self.unwritten.lock().after = applied.meta.last_log_id;
-        failed.map_or(Ok(()), |what| Err(StoreError::damaged(disk.dir(), what)))
+        match failed {
+            None => Ok(()),
+            Some(StepError::Log(error)) => Err(error),
+            Some(error) => Err(StoreError::damaged(disk.dir(), error)),
+        }
     }
 
     /// Buffers the changed pairs of the log entries up to the one in `meta`. Writes the buffer to
@@ -111,8 +118,8 @@ impl AppliedStore {
         let PendingWrites {
             after,
             changes,
+            bytes,
             meta,
-            ..
         } = std::mem::take(unwritten);
         // Without `meta` or its log id, no entry was applied since the last step.
         let Some(meta) = meta else { return Ok(()) };
@@ -121,6 +128,9 @@ impl AppliedStore {
         };
         // The next step begins where this one ends, so that loading notices a missing step.
         unwritten.after = Some(last);
+        if bytes > changes.len() * LARGE_PAIR_BYTES {
+            return Ok(());
+        }
 
         let step = proto::Step {
             after: after.as_ref().map(encode_log_id),
@@ -174,6 +184,8 @@ enum StepError {
     Metadata(#[from] MessageError),
     #[error(transparent)]
     Change(#[from] DecodeError),
+    #[error(transparent)]
+    Log(#[from] StoreError),
     #[error(
         "the applied state ends with entry {}, but the next stored changes begin after entry {after}",
         last.map_or("nothing".to_owned(), |last| last.to_string())
@@ -182,20 +194,22 @@ enum StepError {
 }
 
 /// Decodes a stored batch of changes, and applies it to `applied`. It may overlap with what is
-/// applied already. Fails if it is damaged, or if there is a gap before it.
-fn apply_step(applied: &mut AppliedState, compressed: &[u8]) -> Result<(), StepError> {
+/// applied already. Fails if it is damaged, or if the log cannot fill a gap before it.
+fn apply_step(
+    disk: &dyn Disk,
+    applied: &mut AppliedState,
+    compressed: &[u8],
+) -> Result<(), StepError> {
     // No limit: the checksum was right, and one batch of entries can make a step of any length.
     let encoded = decompress(compressed, usize::MAX).ok_or(StepError::Compression)?;
     let step = proto::Step::decode(Bytes::from(encoded))?;
     let meta = decode_meta(step.meta)?;
 
-    // The step must not begin beyond the applied state. `None`, the empty state, is less than any
-    // log id.
-    let last = applied.meta.last_log_id;
+    // Earlier steps may have been left out. `None`, the empty state, is less than any log id.
     if let Some(after) = step.after.map(decode_log_id)
-        && Some(after) > last
+        && Some(after) > applied.meta.last_log_id
     {
-        return Err(StepError::Gap { last, after });
+        replay_log(disk, applied, after)?;
     }
 
     for change in step.changes {
@@ -204,5 +218,33 @@ fn apply_step(applied: &mut AppliedState, compressed: &[u8]) -> Result<(), StepE
             .restore(&change.key, change.value.as_deref())?;
     }
     applied.meta = meta;
+    Ok(())
+}
+
+/// Applies the log entries up to and including `after`, for which there is no step.
+fn replay_log(disk: &dyn Disk, applied: &mut AppliedState, after: LogId) -> Result<(), StepError> {
+    let from = applied.meta.last_log_id.map_or(0, |last| last.index + 1);
+    let mut result = Ok(());
+    runs::for_each(
+        disk,
+        from,
+        after.index + 1,
+        &mut |_, entry| match DecodedEntry::decode(entry) {
+            Ok(entry) => {
+                applied.apply(entry, &mut Effects::default());
+                ControlFlow::Continue(())
+            }
+            Err(error) => {
+                result = Err(StoreError::io(disk.dir(), error));
+                ControlFlow::Break(())
+            }
+        },
+    )?;
+    result?;
+
+    let last = applied.meta.last_log_id;
+    if last != Some(after) {
+        return Err(StepError::Gap { last, after });
+    }
     Ok(())
 }

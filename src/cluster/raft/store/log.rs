@@ -91,6 +91,8 @@ struct Tail {
     sizes: LogSizes,
     /// The bytes since `LogInner::grown` was last notified.
     growth: usize,
+    /// It is also notified when the entry with this index is committed.
+    awaited_index: u64,
     /// The number of the last witness that was begun.
     witness_sequence: u64,
     /// Number of truncations so far. If it changes while a reader reads, it reads again.
@@ -207,6 +209,7 @@ impl LogStore {
             meta,
             sizes,
             growth: 0,
+            awaited_index: u64::MAX,
             witness_sequence: 0,
             entries: VecDeque::new(),
             bytes: 0,
@@ -280,10 +283,13 @@ impl LogStore {
         tail.meta.end() - tail.sizes.count_within(bytes)
     }
 
-    /// Waits until the log has grown by a megabyte, so that compaction can check whether a snapshot
-    /// is due. Wakes only one waiting task.
-    pub(crate) async fn grown(&self) {
-        self.inner.grown.notified().await;
+    /// Waits until the log has grown by a megabyte, or until a commit reaches `index`, so that
+    /// compaction can check whether a snapshot is due. Only one task may wait.
+    pub(crate) async fn grown(&self, index: u64) {
+        self.inner.tail.lock().awaited_index = index;
+        if !self.meta().is_committed(index) {
+            self.inner.grown.notified().await;
+        }
     }
 
     /// Updates the witness file shortly after the log has changed, so that the next start notices
@@ -357,7 +363,9 @@ impl LogStore {
 
     /// Writes a metadata record such as the vote, without a sync.
     fn set(&self, key: &[u8], value: bytes::Bytes) -> Result<(), StoreError> {
-        record::write(&*self.inner.disk, Tree::Meta, [(key.to_vec(), Some(value))])
+        // These records have one part, so the new value replaces all of the old one.
+        let records = record::new_records([(key.to_vec(), value)]);
+        self.inner.disk.write(Tree::Meta, records)
     }
 
     /// Reads the entries `from..to` from the cache or the disk, up to `max_bytes` but at least one.
@@ -576,7 +584,12 @@ impl RaftLogStorage<TypeConfig> for LogStore {
         if let Some(id) = committed {
             self.set(COMMITTED, encode_entry_id(&id))?;
         }
-        self.inner.tail.lock().meta.committed = committed;
+
+        let mut tail = self.inner.tail.lock();
+        tail.meta.committed = committed;
+        if tail.meta.is_committed(tail.awaited_index) {
+            self.inner.grown.notify_one();
+        }
         Ok(())
     }
 

@@ -40,6 +40,11 @@ impl LogMeta {
         self.entries.map(|(_, last)| last).or(self.purged)
     }
 
+    /// Whether this node knows that the entry with this index is committed.
+    pub(crate) fn is_committed(&self, index: u64) -> bool {
+        self.committed.is_some_and(|last| last.index >= index)
+    }
+
     /// The index after the last entry.
     pub(super) fn end(&self) -> u64 {
         self.last().map_or(0, |last| last.index + 1)

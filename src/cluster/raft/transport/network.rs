@@ -15,10 +15,11 @@ use std::{
     time::Duration,
 };
 
+use futures_util::{Stream, future::BoxFuture, stream::BoxStream};
 use openraft::{
     AnyError, RaftNetworkFactory, RaftNetworkV2,
     errors::{RPCError, ReplicationClosed, StreamingError, Unreachable},
-    network::RPCOption,
+    network::{RPCOption, stream_append_sequential},
     raft::{
         AppendEntriesRequest, AppendError, AppendResult, SnapshotResponse, TransferLeaderError,
         TransferLeaderRequest, TransferLeaderResponse, VoteRequest, VoteResponse,
@@ -50,6 +51,7 @@ use crate::raft::{
     members::identity::MemberIdentity,
     store::{SnapshotData, SyncLatency},
     transport::{
+        append_stream::{AppendStream, piggyback_commits},
         client_pool::ClientPool,
         codec::{
             decode_log_id, decode_vote, encode_entry, encode_log_id, encode_meta, encode_vote,
@@ -61,6 +63,9 @@ use crate::raft::{
 /// A gRPC client of one member.
 pub(crate) type MemberClient = RaftClient<Channel>;
 
+/// The answers of a member to a stream of append requests.
+type AppendResults<'a> = BoxStream<'a, Result<AppendResult<TypeConfig>, RPCError<TypeConfig>>>;
+
 /// Size of the pieces in which a snapshot is sent.
 const PIECE_BYTES: usize = 256 * 1024;
 /// Pieces that are read from the disk ahead of the network.
@@ -71,6 +76,8 @@ const TRANSFER_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// A request of this size can fill the queue of a narrow link.
 const LARGE_BYTES: u64 = 32 * 1024;
+/// A stream ends after a larger request, because both of its ends would keep a buffer of that size.
+const STREAM_BUFFER_BYTES: u64 = 256 * 1024;
 
 /// What the connections to one member share.
 #[derive(Default)]
@@ -106,6 +113,7 @@ impl RaftNetworkFactory<TypeConfig> for Network {
             member: member.clone(),
             progress: self.progress.entry(target).or_default().clone(),
             bulk: None,
+            stream: None,
             refused: String::new(),
         }
     }
@@ -122,6 +130,8 @@ pub(crate) struct MemberConnection {
     progress: Arc<MemberProgress>,
     /// The client for entries and snapshots.
     bulk: Option<MemberClient>,
+    /// The open call for entries on that client.
+    stream: Option<AppendStream>,
     /// Why the member last refused its identity. It is logged only when it changes.
     refused: String,
 }
@@ -142,7 +152,7 @@ impl MemberConnection {
         request: impl FnOnce(MemberClient) -> F,
     ) -> Result<T, Status>
     where
-        F: Future<Output = Result<tonic::Response<T>, Status>>,
+        F: Future<Output = Result<T, Status>>,
     {
         let client = match self.bulk.take() {
             Some(client) => client,
@@ -159,7 +169,26 @@ impl MemberConnection {
         let answer = answer.map_err(|_| Status::deadline_exceeded("no answer in time"))??;
 
         self.bulk = Some(client);
-        Ok(answer.into_inner())
+        Ok(answer)
+    }
+
+    /// Sends entries, or a new commit index, on the stream of the bulk connection.
+    async fn replicate(
+        &mut self,
+        request: proto::AppendRequest,
+    ) -> Result<proto::AppendAnswer, Status> {
+        let bytes = request.encoded_len() as u64;
+        let previous = self.stream.take();
+        let (stream, answer) = self
+            .send_bulk(bytes, |client| {
+                AppendStream::send(previous, client, request)
+            })
+            .await?;
+
+        if bytes <= STREAM_BUFFER_BYTES {
+            self.stream = Some(stream);
+        }
+        Ok(answer)
     }
 
     /// Converts a gRPC result for openraft. Each error becomes `Unreachable`, so that openraft
@@ -271,10 +300,7 @@ impl RaftNetworkV2<TypeConfig> for MemberConnection {
                 |mut client: MemberClient| async move { client.append(message.clone()).await };
             Box::pin(self.control.hedged(&self.member.address, append)).await
         } else {
-            self.send_bulk(message.encoded_len() as u64, |mut client| async move {
-                client.append(message).await
-            })
-            .await
+            self.replicate(message).await
         };
         let answer = self.handle_answer(answer).await?;
 
@@ -288,6 +314,19 @@ impl RaftNetworkV2<TypeConfig> for MemberConnection {
             self.acknowledge(rpc.vote, last_matched);
         }
         Ok(result)
+    }
+
+    fn stream_append<'s, S>(
+        &'s mut self,
+        requests: S,
+        option: RPCOption,
+    ) -> BoxFuture<'s, Result<AppendResults<'s>, RPCError<TypeConfig>>>
+    where
+        S: Stream<Item = AppendEntriesRequest<TypeConfig>> + Send + Unpin + 'static,
+    {
+        let signals = self.signals.clone();
+        let requests = piggyback_commits(requests, move || signals.is_commit_awaited());
+        stream_append_sequential(self, Box::pin(requests), option)
     }
 
     async fn vote(
@@ -390,7 +429,7 @@ impl MemberConnection {
         let pieces = stream_pieces(head, file.clone());
         let answer = self
             .send_bulk(file.size(), |mut client| async move {
-                client.snapshot(pieces).await
+                Ok(client.snapshot(pieces).await?.into_inner())
             })
             .await;
 

@@ -6,7 +6,7 @@
 
 use std::{sync::Arc, time::Duration};
 
-use futures_util::{TryStreamExt, stream::BoxStream};
+use futures_util::{StreamExt, TryStreamExt, stream::BoxStream};
 use openraft::raft::{
     AppendEntriesRequest, AppendError, TransferLeaderError, TransferLeaderRequest, VoteRequest,
 };
@@ -79,6 +79,56 @@ impl RaftService {
             return Err(other_member());
         }
         Ok(running)
+    }
+
+    /// Handles the leader's `AppendEntries`, unless the request reveals that this node was rolled
+    /// back or has diverged.
+    async fn append_entries(
+        &self,
+        request: proto::AppendRequest,
+    ) -> Result<proto::AppendAnswer, Status> {
+        use append_answer::Result as Answer;
+
+        let running = self.raft_of(request.target)?;
+        let rpc = AppendEntriesRequest::<TypeConfig> {
+            vote: decode_vote(request.vote).map_err(invalid_message)?,
+            prev_log_id: request.previous.map(decode_log_id),
+            entries: request
+                .entries
+                .into_iter()
+                .map(decode_entry)
+                .collect::<Result<_, _>>()
+                .map_err(invalid_message)?,
+            leader_commit: request.committed.map(decode_log_id),
+        };
+
+        // All these ids are from the leader's log, so none may contradict this node's state.
+        let entry_ids = rpc.entries.iter().map(|entry| entry.log_id);
+        let log_ids = entry_ids.chain(rpc.prev_log_id).chain(rpc.leader_commit);
+        if !running.agrees_with_leader_or_stop(rpc.vote, log_ids, request.acknowledged) {
+            return Err(stopping());
+        }
+
+        let vote = rpc.vote;
+        let result = running.raft.append_entries(rpc).await.map_err(internal)?;
+        let is_from_former_leader = matches!(result, Err(AppendError::HigherVote(_)));
+        if !is_from_former_leader {
+            let sync_wait = Duration::from_millis(request.sync_wait);
+            self.0.record_append(&running, vote, sync_wait);
+            if request.is_link_busy {
+                running.monitor.record_busy_link();
+            }
+        }
+
+        let result = match result {
+            // Openraft appends all entries of a request, or none.
+            Ok(_) => Answer::Taken(proto::Taken {}),
+            Err(AppendError::Conflict { .. }) => Answer::Conflict(proto::Conflict {}),
+            Err(AppendError::HigherVote(vote)) => Answer::Higher(encode_vote(&vote)),
+        };
+        Ok(proto::AppendAnswer {
+            result: Some(result),
+        })
     }
 
     /// The applied state for a read replica that has addressed `target`. Raft need not run.
@@ -313,55 +363,32 @@ impl Raft for RaftService {
         Ok(Response::new(proto::AssignAnswer { refused }))
     }
 
-    /// Handles the leader's `AppendEntries`, unless the request reveals that this node was rolled
-    /// back or has diverged.
     async fn append(
         &self,
         request: Request<proto::AppendRequest>,
     ) -> Result<Response<proto::AppendAnswer>, Status> {
-        use append_answer::Result as Answer;
+        let answer = self.append_entries(request.into_inner()).await?;
+        Ok(Response::new(answer))
+    }
 
-        let request = request.into_inner();
-        let running = self.raft_of(request.target)?;
-        let rpc = AppendEntriesRequest::<TypeConfig> {
-            vote: decode_vote(request.vote).map_err(invalid_message)?,
-            prev_log_id: request.previous.map(decode_log_id),
-            entries: request
-                .entries
-                .into_iter()
-                .map(decode_entry)
-                .collect::<Result<_, _>>()
-                .map_err(invalid_message)?,
-            leader_commit: request.committed.map(decode_log_id),
-        };
+    type ReplicateStream = BoxStream<'static, Result<proto::AppendAnswer, Status>>;
 
-        // All these ids are from the leader's log, so none may contradict this node's state.
-        let entry_ids = rpc.entries.iter().map(|entry| entry.log_id);
-        let log_ids = entry_ids.chain(rpc.prev_log_id).chain(rpc.leader_commit);
-        if !running.agrees_with_leader_or_stop(rpc.vote, log_ids, request.acknowledged) {
-            return Err(stopping());
-        }
+    /// Answers one append request after the other. Ends when Raft stops, because an open call would
+    /// delay the stop of the node.
+    async fn replicate(
+        &self,
+        request: Request<Streaming<proto::AppendRequest>>,
+    ) -> Result<Response<Self::ReplicateStream>, Status> {
+        let mut participation = self.0.watch_participation();
+        let stopped = async move { participation.changed().await };
 
-        let vote = rpc.vote;
-        let result = running.raft.append_entries(rpc).await.map_err(internal)?;
-        let is_from_former_leader = matches!(result, Err(AppendError::HigherVote(_)));
-        if !is_from_former_leader {
-            let sync_wait = Duration::from_millis(request.sync_wait);
-            self.0.record_append(&running, vote, sync_wait);
-            if request.is_link_busy {
-                running.monitor.record_busy_link();
-            }
-        }
-
-        let result = match result {
-            // Openraft appends all entries of a request, or none.
-            Ok(_) => Answer::Taken(proto::Taken {}),
-            Err(AppendError::Conflict { .. }) => Answer::Conflict(proto::Conflict {}),
-            Err(AppendError::HigherVote(vote)) => Answer::Higher(encode_vote(&vote)),
-        };
-        Ok(Response::new(proto::AppendAnswer {
-            result: Some(result),
-        }))
+        let group = self.0.clone();
+        let requests = request.into_inner().take_until(stopped);
+        let answers = requests.and_then(move |request| {
+            let service = Self(group.clone());
+            async move { service.append_entries(request).await }
+        });
+        Ok(Response::new(Box::pin(answers)))
     }
 
     /// Handles a candidate's request for this node's vote. A pre-vote only asks whether this node
@@ -501,6 +528,7 @@ impl Raft for RaftService {
         let request = request.into_inner();
         let running = self.raft_of(request.target)?;
         let time_limit = Duration::from_millis(request.timeout);
+        running.signals.record_member_request();
 
         let attempts = match self.0.relay_route(&running) {
             Some(route) if request.may_relay => {
@@ -526,6 +554,8 @@ impl Raft for RaftService {
 
         let request = request.into_inner();
         let running = self.raft_of(request.target)?;
+        running.signals.record_member_request();
+
         let read = match self.0.relay_route(&running) {
             Some(route) if request.may_relay => self.0.read_index_over(&route).await,
             _ => running.read_index().await,

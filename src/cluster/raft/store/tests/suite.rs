@@ -363,6 +363,42 @@ async fn steps_continue_from_the_snapshot_and_a_missing_one_is_noticed() {
 }
 
 #[tokio::test]
+async fn large_values_are_only_in_the_log_and_a_start_takes_them_from_there() {
+    let large = |indexes: Range<u64>| {
+        Vec::from_iter(indexes.map(|index| entry(1, index, long(index, 100_000 + index as usize))))
+    };
+    let batches = [
+        large(0..3),
+        entries(1, 3..515),
+        large(515..518),
+        entries(1, 518..1_030),
+    ];
+
+    // The snapshot ends before, within or after the entries that have no step.
+    for snapshot_at in [None, Some(1), Some(2), Some(100), Some(516)] {
+        let (dir, disk, store) = in_memory();
+        let mut machine = machine(&store);
+        append(&mut store.log(), batches.concat()).await;
+
+        for entry in batches.concat() {
+            let index = entry.log_id.index;
+            apply(&mut machine, vec![entry]).await;
+            if snapshot_at == Some(index) {
+                let mut builder = machine.get_snapshot_builder().await;
+                builder.build_snapshot().await.expect("is written");
+            }
+        }
+
+        let expected = [514, 1_029]
+            .into_iter()
+            .filter(|last| Some(*last) > snapshot_at);
+        assert_eq!(steps(&disk), Vec::from_iter(expected));
+        let reopened = Store::in_memory(&disk, dir.path()).expect("opens");
+        assert_eq!(reopened.shared().checkpoint(), store.shared().checkpoint());
+    }
+}
+
+#[tokio::test]
 async fn purged_entries_are_in_a_snapshot() {
     let (dir, disk, store) = in_memory();
     let (mut log, mut machine) = (store.log(), machine(&store));
