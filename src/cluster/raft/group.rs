@@ -431,6 +431,15 @@ impl RunningRaft {
         .await;
     }
 
+    /// Returns when this node becomes the leader. A term in which it leads already does not count.
+    pub(crate) async fn wait_until_elected(&self) {
+        let led_term =
+            |metrics: &RaftMetrics| metrics.state.is_leader().then_some(metrics.current_term);
+        let before = led_term(&self.raft.metrics().borrow_watched());
+        self.wait_for_role(|metrics| led_term(metrics) > before)
+            .await;
+    }
+
     /// Returns when `condition` holds, which may depend only on the role of this node, the leader and
     /// the members. Unlike `Raft::wait`, it does not wake with each log entry. If Raft stops first,
     /// it never returns.

@@ -715,9 +715,6 @@ fn openraft_config(settings: &RaftSettings) -> Config {
 
         // `state/compaction.rs` triggers the snapshots.
         snapshot_policy: SnapshotPolicy::Never,
-        // With a lower threshold a follower could be sent a snapshot although the log still has all
-        // that it lacks.
-        replication_lag_threshold: settings.snapshot_entries + settings.kept_entries,
         max_in_snapshot_log_to_keep: settings.kept_entries,
         purge_batch_size: 1_024,
         max_payload_entries: 512,

@@ -14,7 +14,11 @@
 use std::{collections::VecDeque, sync::Arc, time::Duration};
 
 use bytes::Bytes;
-use openraft::errors::{ClientWriteError, Fatal};
+use openraft::{
+    ServerState,
+    async_runtime::WatchReceiver,
+    errors::{ClientWriteError, Fatal},
+};
 use parking_lot::Mutex;
 use roster_net::is_refused;
 use roster_wire::{
@@ -158,7 +162,7 @@ impl OutboxState {
     /// Takes the proposals for the next request to the leader, and counts that request as under
     /// way. Discards proposals whose caller is gone. None if nothing waits, or the request should
     /// wait for more proposals or for earlier requests.
-    fn take_batch(&mut self, now: Instant) -> Option<Vec<QueuedProposal>> {
+    fn take_batch(&mut self, now: Instant, state: ServerState) -> Option<Vec<QueuedProposal>> {
         // The linger, a brief wait for more proposals, ends on time or when enough have come.
         if let Some(linger) = &self.linger
             && (now >= linger.until || self.waiting.len() >= linger.proposals)
@@ -168,8 +172,7 @@ impl OutboxState {
 
         // An idle outbox sends at once. A busy one waits until another request is worth its sync.
         let is_idle = self.under_way == 0 && self.linger.is_none();
-        let is_worth_another =
-            self.under_way < MAX_IN_FLIGHT && self.waiting.len() >= WORTHWHILE_BATCH;
+        let is_worth_another = self.under_way < MAX_IN_FLIGHT && self.has_worthwhile_batch(state);
         if !is_idle && !is_worth_another {
             return None;
         }
@@ -181,6 +184,16 @@ impl OutboxState {
 
         self.under_way += 1;
         Some(batch)
+    }
+
+    /// Whether enough waits for a request of its own, at a node in this `state`.
+    ///
+    /// At the leader, large proposals count too: one round for each of them would delay the small
+    /// ones of all members. Other nodes send them one after the other, because their link may be narrow.
+    fn has_worthwhile_batch(&self, state: ServerState) -> bool {
+        let sizes = self.waiting.iter().map(|proposal| proposal.command.len());
+        self.waiting.len() >= WORTHWHILE_BATCH
+            || (state.is_leader() && sizes.sum::<usize>() >= BATCH_BYTES)
     }
 
     /// Removes the oldest proposals from the queue, as many as fit into one request.
@@ -259,7 +272,11 @@ impl Group {
     /// Does nothing if no proposal waits, or if the batch should wait for more proposals or for
     /// earlier requests.
     fn send_batch(&self) {
-        let batch = self.outbox.0.lock().take_batch(Instant::now());
+        let state = match self.running() {
+            Ok(running) => running.raft.metrics().borrow_watched().state,
+            Err(_) => ServerState::Shutdown,
+        };
+        let batch = self.outbox.0.lock().take_batch(Instant::now(), state);
         if let Some(batch) = batch {
             let under_way = InFlightGuard(self.arc());
             self.workers.spawn(self.arc().send(batch, under_way));
@@ -619,7 +636,7 @@ mod tests {
         let first_and_count =
             |batch: Option<Vec<QueuedProposal>>| batch.map(|batch| (batch[0].number, batch.len()));
         let taken: Vec<_> = (0..MAX_IN_FLIGHT + 1)
-            .map(|_| first_and_count(inner.take_batch(Instant::now())))
+            .map(|_| first_and_count(inner.take_batch(Instant::now(), ServerState::Follower)))
             .collect();
         assert_eq!(
             taken,
@@ -634,9 +651,27 @@ mod tests {
         assert_eq!(inner.under_way, MAX_IN_FLIGHT);
         inner.waiting.push_back(proposal(601, 1).0);
         assert!(
-            inner.take_batch(Instant::now()).is_none(),
+            inner
+                .take_batch(Instant::now(), ServerState::Follower)
+                .is_none(),
             "enough requests are under way"
         );
+    }
+
+    #[test]
+    fn only_the_leader_has_several_large_proposals_under_way() {
+        for (state, expected) in [
+            (ServerState::Leader, MAX_IN_FLIGHT),
+            (ServerState::Follower, 1),
+        ] {
+            let mut outbox = OutboxState::default();
+            let (proposals, _callers): (Vec<_>, Vec<_>) =
+                (0..9).map(|number| proposal(number, BATCH_BYTES)).unzip();
+            outbox.waiting.extend(proposals);
+
+            while outbox.take_batch(Instant::now(), state).is_some() {}
+            assert_eq!(outbox.under_way, expected);
+        }
     }
 
     #[tokio::test(start_paused = true)]
@@ -667,7 +702,7 @@ mod tests {
             let (proposals, _callers): (Vec<_>, Vec<_>) =
                 (0..arrived).map(|number| proposal(number, 1)).unzip();
             outbox.waiting.extend(proposals);
-            let batch = outbox.take_batch(start + millis(waited));
+            let batch = outbox.take_batch(start + millis(waited), ServerState::Follower);
             assert_eq!(
                 batch.is_some(),
                 is_sent,

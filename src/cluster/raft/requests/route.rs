@@ -116,8 +116,9 @@ impl Group {
                     let leader = known.as_ref().map(|route| route.identity.id);
                     running.wait_for_other_leader(leader).await;
                 }
-                // The Raft of a read replica may still name a former leader.
-                _ => std::future::pending().await,
+                // The Raft of a read replica may still name a former leader. But it can win an election.
+                Ok(running) => running.wait_until_elected().await,
+                Err(_) => std::future::pending().await,
             }
         };
         tokio::select! {
