@@ -24,6 +24,7 @@ use roster_model::{Language, Millis, account_label, phrase};
 use roster_platform::files::FileCursor;
 use roster_runtime::{
     Clock, ReadLimit,
+    durable::retry_open,
     write_queue::{QueueKind, QueueLimits, Record, Sink, WriteProgress, WriteQueue},
 };
 use schemars::JsonSchema;
@@ -357,16 +358,14 @@ impl AuditFiles {
     /// Appends lines to the newer file. If that is full, merges it into the older file first.
     fn append(&self, lines: &[u8], progress: &WriteProgress) -> io::Result<()> {
         let newer = self.dir.join(NEWER);
-        let mut file = File::options()
-            .create(true)
-            .read(true)
-            .append(true)
-            .open(&newer)?;
+        let mut options = File::options();
+        options.create(true).read(true).append(true);
+        let mut file = retry_open(|| options.open(&newer))?;
         end_last_line(&mut file)?;
 
         if file.metadata()?.len() >= self.file_bytes {
             self.merge(progress)?;
-            file = File::options().create(true).append(true).open(&newer)?;
+            file = retry_open(|| options.open(&newer))?;
         }
         file.write_all(lines)
     }

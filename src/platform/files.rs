@@ -57,6 +57,18 @@ impl Write for FileCursor<'_> {
     }
 }
 
+/// Whether an `open` has failed because the process or the machine has too many open files.
+pub fn is_out_of_files(error: &io::Error) -> bool {
+    let codes = cfg_select! {
+        unix => [rustix::io::Errno::MFILE, rustix::io::Errno::NFILE].map(|code| code.raw_os_error()),
+        // ERROR_TOO_MANY_OPEN_FILES and WSAEMFILE.
+        windows => [4, 10_024],
+    };
+    error
+        .raw_os_error()
+        .is_some_and(|code| codes.contains(&code))
+}
+
 /// Opens a file in order to sync it. Windows does that only for a writer.
 pub fn open_to_sync(path: &Path) -> io::Result<File> {
     File::options().read(true).write(cfg!(windows)).open(path)

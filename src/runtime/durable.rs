@@ -5,12 +5,42 @@ use std::{
     fs::{self, File},
     io,
     path::{Path, PathBuf},
+    thread,
+    time::Duration,
 };
 
-use roster_platform::files::sync;
+use roster_platform::files::{self, is_out_of_files};
+
+/// How often an `open` is tried again while there are too many open files, and the pause before each
+/// try. Together that is a minute, after which probes and unfinished handshakes have ended.
+const OPEN_RETRIES: u32 = 600;
+const OPEN_PAUSE: Duration = Duration::from_millis(100);
 
 /// Suffix of files that are not complete yet.
 pub const UNFINISHED: &str = ".new";
+
+/// Runs `open` until it fails for another reason than too many open files, for up to a minute. Blocks
+/// meanwhile, like a slow disk. Such a failure has changed nothing. Other errors are returned at once:
+/// after a failed sync, nobody knows what is on the disk.
+pub fn retry_open<T>(mut open: impl FnMut() -> io::Result<T>) -> io::Result<T> {
+    for retry in 0..OPEN_RETRIES {
+        match open() {
+            Err(error) if is_out_of_files(&error) => {
+                if retry == 0 {
+                    tracing::warn!(%error, "waiting to open a file; raise the limit for open files");
+                }
+                thread::park_timeout(OPEN_PAUSE);
+            }
+            result => return result,
+        }
+    }
+    open()
+}
+
+/// Syncs a file, or the names in a directory.
+pub fn sync(path: &Path) -> io::Result<()> {
+    retry_open(|| files::sync(path))
+}
 
 /// Returns `path` with the suffix `.new`: the temporary name under which a file or directory is
 /// written before it is renamed to `path`.
@@ -43,7 +73,7 @@ pub fn replace(
     write: impl FnOnce(&mut File) -> io::Result<()>,
 ) -> io::Result<()> {
     let beside = dir.join(format!("{name}{UNFINISHED}"));
-    let mut file = File::create(&beside)?;
+    let mut file = retry_open(|| File::create(&beside))?;
     write(&mut file)?;
     file.sync_all()?;
     fs::rename(&beside, dir.join(name))?;
@@ -62,7 +92,7 @@ pub fn remove(path: &Path) -> io::Result<()> {
 
 /// The content of a file. `None` if it does not exist.
 pub fn read(path: &Path) -> io::Result<Option<Vec<u8>>> {
-    match fs::read(path) {
+    match retry_open(|| fs::read(path)) {
         Ok(bytes) => Ok(Some(bytes)),
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
         Err(error) => Err(error),

@@ -21,33 +21,36 @@ pub enum Party {
 }
 
 /// An amount that parties share. Each may hold three quarters of what the others leave, so there is
-/// room for the next one (dynamic thresholds, Choudhury and Hahne 1998).
+/// room for the next one (dynamic thresholds, Choudhury and Hahne 1998). `P` names a party.
 #[derive(Debug)]
-pub struct Quota {
+pub struct Quota<P = Party> {
     capacity: usize,
-    usage: Mutex<QuotaUsage>,
+    usage: Mutex<QuotaUsage<P>>,
 }
 
-#[derive(Debug, Default)]
-struct QuotaUsage {
+#[derive(Debug)]
+struct QuotaUsage<P> {
     total: usize,
-    by_party: HashMap<Party, usize>,
+    by_party: HashMap<P, usize>,
 }
 
 /// A part of a [`Quota`]. Dropping it gives it back.
 #[derive(Debug)]
-pub struct Share {
-    quota: Arc<Quota>,
-    party: Party,
+pub struct Share<P: Clone + Eq + Hash = Party> {
+    quota: Arc<Quota<P>>,
+    party: P,
     amount: usize,
 }
 
-impl Quota {
+impl<P: Clone + Eq + Hash> Quota<P> {
     /// A quota of which nothing is taken.
     pub fn new(capacity: usize) -> Arc<Self> {
         Arc::new(Self {
             capacity,
-            usage: Mutex::default(),
+            usage: Mutex::new(QuotaUsage {
+                total: 0,
+                by_party: HashMap::new(),
+            }),
         })
     }
 
@@ -60,7 +63,7 @@ impl Quota {
 
     /// Reserves `amount` for a party until the result is dropped. Returns `None` if that would
     /// exceed the party's limit.
-    pub fn take(self: &Arc<Self>, party: Party, amount: usize) -> Option<Share> {
+    pub fn take(self: &Arc<Self>, party: P, amount: usize) -> Option<Share<P>> {
         let mut share = Share {
             quota: self.clone(),
             party,
@@ -70,7 +73,7 @@ impl Quota {
     }
 }
 
-impl Share {
+impl<P: Clone + Eq + Hash> Share<P> {
     /// Sets the amount of this share. Returns false and changes nothing if growing would take the
     /// party, with all its shares together, above its limit. Shrinking always succeeds.
     pub(super) fn resize(&mut self, amount: usize) -> bool {
@@ -91,7 +94,7 @@ impl Share {
     }
 }
 
-impl Drop for Share {
+impl<P: Clone + Eq + Hash> Drop for Share<P> {
     fn drop(&mut self) {
         self.resize(0);
     }

@@ -20,7 +20,7 @@
 //! - `admission/` divides the CPU time of a saturated node among its callers.
 //! - `probe/` runs TCP, HTTP and MySQL health checks.
 //! - `source_limit.rs` limits each source address, and `fair_share.rs` divides resources among
-//!   users.
+//!   users. `open_files.rs` keeps files for the store.
 //! - `metrics/` exports to Prometheus.
 
 pub mod admission;
@@ -38,6 +38,7 @@ mod memory;
 pub mod metrics;
 mod node_id;
 mod node_lock;
+mod open_files;
 pub mod probe;
 mod read_limit;
 mod source_limit;
@@ -60,6 +61,7 @@ pub use fair_share::{FairQueue, KeyedLock, Party, Quota, Share, Turn};
 pub use log::{Log, LogError, LogFilter, Quoted};
 pub use memory::{MemoryLimit, release_memory};
 pub use node_id::{NodeIdFileError, random_bits};
+pub use open_files::OpenFileShares;
 pub use read_limit::ReadLimit;
 use roster_engine::{
     membership::Cluster,

@@ -34,7 +34,7 @@ use roster_api::{
 use roster_bridge::Bridges;
 use roster_model::{CloseReason, Sdk, Tick, limits};
 use roster_runtime::{
-    Party, Quota,
+    OpenFileShares, Party, Quota,
     admission::Admission,
     connection::{Connection, Connections, Reservation},
 };
@@ -57,8 +57,6 @@ const HEADER_BYTES: u32 = 8 * 1024;
 /// Limit for the request line and the headers of an HTTP/1.1 request, in bytes. Some clients write
 /// a whole list of instances into the query.
 const HEAD_BYTES: usize = 64 * 1024;
-/// Open files that clients must leave to the node at least.
-const OWN_FILES: usize = 256;
 /// So many responses to callers without a login may wait on one connection. Short ones are in no
 /// budget.
 const MAX_UNSENT_RESPONSES: usize = 64;
@@ -113,16 +111,6 @@ fn must_not_reuse_connection(headers: &HeaderMap) -> bool {
         && !headers.contains_key("x-forwarded-for")
 }
 
-/// The open files that clients may use. The store, other nodes and health checks need the rest.
-fn socket_quota() -> Arc<Quota> {
-    let files = match roster_platform::process::open_file_limit() {
-        Some(files) => files as usize,
-        None => usize::MAX,
-    };
-    let own_files = (files / 8).max(OWN_FILES).min(files / 2);
-    Quota::new(files - own_files)
-}
-
 /// The settings of hyper for both versions of HTTP.
 fn connection_builder() -> auto::Builder<EagerExecutor> {
     let mut builder = auto::Builder::new(EagerExecutor);
@@ -162,7 +150,7 @@ impl App {
                 idle: settings.http_idle,
             },
             trusted_proxies: settings.trusted_proxies.clone(),
-            sockets: socket_quota(),
+            sockets: Quota::new(OpenFileShares::of_process().clients(settings.dns.is_some())),
             builder: connection_builder(),
         }
     }

@@ -38,6 +38,8 @@ mod large_values;
 mod members;
 mod migration;
 mod non_voters;
+#[cfg(target_os = "linux")]
+mod open_files;
 mod partial_faults;
 mod paused_node;
 mod persistent;

@@ -3,7 +3,7 @@
 use std::{io, net::SocketAddr, sync::Arc, time::Duration};
 
 use fastrand::Rng;
-use roster_runtime::{FairLimit, connection, random_bits};
+use roster_runtime::{FairLimit, OpenFileShares, connection, random_bits};
 use tokio::{
     io::{AsyncReadExt as _, AsyncWriteExt as _, BufReader},
     net::{TcpListener, TcpStream},
@@ -13,8 +13,6 @@ use tokio::{
 
 use crate::dns::{DnsTransport, Responder};
 
-/// Connections at the same time. Each needs up to 128 KiB.
-const CONNECTIONS: usize = 1_000;
 /// A connection without queries is closed after this time. HAProxy asks each second, and keeps its
 /// connection.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(30);
@@ -36,7 +34,7 @@ pub(super) fn listen(address: SocketAddr) -> io::Result<TcpListener> {
 /// Dropping the future ends all these connections.
 pub(super) async fn accept(listener: TcpListener, responder: Arc<Responder>) {
     let mut connections = JoinSet::new();
-    let limit = Arc::new(FairLimit::new(CONNECTIONS));
+    let limit = Arc::new(FairLimit::new(OpenFileShares::of_process().dns));
     loop {
         let accepted = listener.accept().await;
         while connections.try_join_next().is_some() {}

@@ -11,6 +11,7 @@ use std::{
 };
 
 use futures_util::{Stream, StreamExt};
+use roster_runtime::OpenFileShares;
 use roster_runtime::{FairLimit, Source};
 use tokio::{
     io::{AsyncRead, AsyncWrite, ReadBuf},
@@ -21,9 +22,6 @@ use tonic::transport::server::Connected;
 use crate::peer::{
     HANDSHAKE_TIMEOUT, HandshakeError, Peers, handshake::RemoteNode, tls::PeerStream,
 };
-
-/// The maximum number of handshakes at the same time.
-const HANDSHAKES: usize = 1_024;
 
 /// A connection to a node that has passed the handshake.
 pub struct Authenticated<S> {
@@ -41,7 +39,8 @@ pub fn authenticate<S>(
 where
     S: AsyncRead + AsyncWrite + Unpin,
 {
-    let limit = Arc::new(FairLimit::new(HANDSHAKES));
+    let max_handshakes = OpenFileShares::of_process().handshakes;
+    let limit = Arc::new(FairLimit::new(max_handshakes));
     let handshakes = accepted.map(move |accepted| {
         let peers = peers.clone();
         let limit = limit.clone();
@@ -60,7 +59,7 @@ where
 
     // One more than the limit, so that a new handshake can start and evict a running one.
     handshakes
-        .buffer_unordered(HANDSHAKES + 1)
+        .buffer_unordered(max_handshakes + 1)
         .filter_map(ready)
 }
 

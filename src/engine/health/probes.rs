@@ -44,6 +44,8 @@ pub struct ScheduledProbe {
     pub id: ProbeId,
     /// What to do.
     pub probe: Probe,
+    /// The namespace of the instance. Namespaces share the sockets for probes.
+    pub namespace: CompactString,
     /// By how many milliseconds it is late.
     pub late: Millis,
 }
@@ -149,6 +151,7 @@ struct DueProbe {
     instance: ProbeKey,
     /// `None` if this node must not probe the instance.
     probe: Option<Probe>,
+    namespace: CompactString,
     interval: Millis,
     /// By how many milliseconds the probe is behind its slot.
     late: Millis,
@@ -358,6 +361,7 @@ impl ProbeScheduler {
                 let due = DueProbe {
                     instance: key,
                     probe: probe.filter(|probe| may_probe && is_responsible(cluster, probe)),
+                    namespace: registry.service(service).key.namespace.clone(),
                     interval: pace.interval(),
                     late,
                 };
@@ -384,6 +388,7 @@ impl ProbeScheduler {
         let DueProbe {
             instance,
             probe,
+            namespace,
             interval,
             late,
         } = due;
@@ -428,6 +433,7 @@ impl ProbeScheduler {
                 number: self.last_number,
             },
             probe,
+            namespace,
             late,
         })
     }

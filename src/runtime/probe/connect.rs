@@ -9,6 +9,7 @@ use std::{
     sync::Arc,
 };
 
+use roster_platform::files::is_out_of_files;
 use tokio::{
     net::{TcpSocket, TcpStream},
     sync::Semaphore,
@@ -57,11 +58,11 @@ pub(super) async fn resolve(
 }
 
 /// Classifies a failed lookup: an unknown name is the fault of the instance, an unavailable
-/// resolver that of this node. The standard library shows the difference only in the text of the
-/// error.
+/// resolver or a lack of files that of this node. The standard library shows an unavailable resolver
+/// only in the text of the error.
 fn lookup_error(error: &io::Error) -> ProbeError {
     let text = error.to_string();
-    if text.contains("Temporary failure") || text.contains("Try again") {
+    if is_out_of_files(error) || text.contains("Temporary failure") || text.contains("Try again") {
         ProbeError::Inconclusive(text)
     } else {
         ProbeError::soft("lookup: the host name does not exist")

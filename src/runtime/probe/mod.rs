@@ -18,7 +18,7 @@ use std::{
     time::Duration,
 };
 
-use compact_str::format_compact;
+use compact_str::{CompactString, format_compact};
 pub use http::parse_header;
 use metrics::{Histogram, histogram};
 use parking_lot::Mutex;
@@ -34,11 +34,8 @@ use tokio::{
     time::{Instant, timeout_at},
 };
 
-use crate::{Quoted, Runtime, metrics::names, probe::error::ProbeError};
+use crate::{OpenFileShares, Quota, Quoted, Runtime, metrics::names, probe::error::ProbeError};
 
-/// The maximum number of probes at one time. Each has a socket, and clients need file descriptors,
-/// too.
-const MAX_CONCURRENT_PROBES: usize = 16_384;
 /// The maximum number of host names that are looked up at one time. Each lookup blocks a thread.
 const MAX_CONCURRENT_LOOKUPS: usize = 16;
 
@@ -46,6 +43,8 @@ const MAX_CONCURRENT_LOOKUPS: usize = 16;
 pub struct Prober {
     runtime: Arc<Runtime>,
     running: Mutex<JoinSet<()>>,
+    /// Shared by the namespaces, so that the probes that hang in one leave room for the others.
+    sockets: Arc<Quota<CompactString>>,
     lookups: Arc<Semaphore>,
     delay: Histogram,
     targets: ProbeTargets,
@@ -60,26 +59,37 @@ impl Prober {
         Self {
             runtime,
             running,
+            sockets: Quota::new(OpenFileShares::of_process().probes),
             lookups,
             delay: histogram!(names::PROBE_DELAY),
             targets,
         }
     }
 
-    /// Starts a probe in its own task, which reports the result to the engine. If too many probes
-    /// run, the result is unknown. Dropping the prober aborts all probes.
-    pub fn begin(&self, ScheduledProbe { id, probe, late }: ScheduledProbe) {
+    /// Starts a probe in its own task, which reports the result to the engine. If its namespace has
+    /// used up its share of the sockets, the result is unknown. Dropping the prober aborts all probes.
+    pub fn begin(&self, scheduled: ScheduledProbe) {
+        let ScheduledProbe {
+            id,
+            probe,
+            namespace,
+            late,
+        } = scheduled;
         self.delay.record(late as f64 / 1_000.0);
-        let mut running = self.running.lock();
-        while running.try_join_next().is_some() {}
-        if running.len() >= MAX_CONCURRENT_PROBES {
-            drop(running);
+        let Some(socket) = self.sockets.take(namespace, 1) else {
             return report(&self.runtime, id, ProbeResult::Unknown);
-        }
+        };
+
         let runtime = self.runtime.clone();
         let targets = self.targets;
         let lookups = self.lookups.clone();
-        running.spawn(async move { report(&runtime, id, run(&probe, targets, lookups).await) });
+        let mut running = self.running.lock();
+        while running.try_join_next().is_some() {}
+        running.spawn(async move {
+            let result = run(&probe, targets, lookups).await;
+            drop(socket);
+            report(&runtime, id, result);
+        });
     }
 }
 

@@ -19,7 +19,7 @@ pub(super) fn replace(
 
 /// Syncs a file or a directory.
 pub(super) fn sync(path: &Path) -> Result<(), StoreError> {
-    roster_platform::files::sync(path).map_err(|cause| StoreError::io(path, cause))
+    durable::sync(path).map_err(|cause| StoreError::io(path, cause))
 }
 
 /// Syncs a file, or a directory with everything in it.

@@ -68,7 +68,7 @@ impl SnapshotData {
     }
 
     fn open(path: &Path, key: Option<&EncryptionKey>) -> Result<Self, StoreError> {
-        File::open(path)
+        durable::retry_open(|| File::open(path))
             .and_then(|file| Self::new(file, key))
             .map_err(|cause| match cause.kind() {
                 io::ErrorKind::InvalidData => StoreError::Snapshot {
@@ -310,7 +310,7 @@ impl Snapshots {
             fs::remove_file(&path)?;
             FileEncryptor::new(file, self.inner.key.as_ref())
         };
-        let file = open().map_err(|cause| StoreError::io(&path, cause))?;
+        let file = durable::retry_open(open).map_err(|cause| StoreError::io(&path, cause))?;
         Ok(IncomingSnapshot {
             file,
             key: self.inner.key.clone(),
@@ -342,7 +342,7 @@ fn name(last: Option<LogId>) -> String {
 /// The names of all snapshots in a directory, the oldest first.
 pub(super) fn names(dir: &Path) -> io::Result<Vec<String>> {
     let mut names = Vec::new();
-    for entry in fs::read_dir(dir)? {
+    for entry in durable::retry_open(|| fs::read_dir(dir))? {
         let name = entry?.file_name().to_string_lossy().into_owned();
         if name.ends_with(SUFFIX) {
             names.push(name);
