@@ -22,10 +22,11 @@ use roster_platform::systemd::{self, Priority};
 use tracing::{Level, Metadata};
 use tracing_subscriber::{
     Layer, Registry,
+    field::RecordFields,
     filter::{LevelFilter, ParseError, Targets},
     fmt::{
-        MakeWriter,
-        format::Writer,
+        FormatFields, MakeWriter,
+        format::{DefaultFields, Writer},
         time::{FormatTime, SystemTime},
     },
     layer::SubscriberExt,
@@ -79,6 +80,26 @@ impl fmt::Display for Quoted<'_> {
             Some((end, _)) => write!(out, "{:?}...", &text[..end]),
             None => write!(out, "{text:?}"),
         }
+    }
+}
+
+/// Formats the message and the fields of an event as text, with control characters escaped. So an
+/// event is always one line, whatever a client or a probed server has put into it.
+struct EscapedFields;
+
+impl<'a> FormatFields<'a> for EscapedFields {
+    fn format_fields<R: RecordFields>(&self, mut writer: Writer<'a>, fields: R) -> fmt::Result {
+        let mut text = String::new();
+        DefaultFields::new().format_fields(Writer::new(&mut text), fields)?;
+
+        for character in text.chars() {
+            if character.is_control() || matches!(character, '\u{2028}' | '\u{2029}') {
+                write!(writer, "{}", character.escape_default())?;
+            } else {
+                writer.write_char(character)?;
+            }
+        }
+        Ok(())
     }
 }
 
@@ -246,7 +267,7 @@ impl Log {
         let lines = if json {
             lines.json().boxed()
         } else {
-            lines.boxed()
+            lines.fmt_fields(EscapedFields).boxed()
         };
         tracing_subscriber::registry()
             .with(parsed)
@@ -357,10 +378,22 @@ mod tests {
 
     use super::*;
 
-    /// A process has only one log, so this test runs itself again as a child.
+    const IS_CHILD: &str = "LOG_TEST_IS_CHILD";
+
+    /// A process has only one log, so this runs the current test again as a child, with the variable
+    /// `IS_CHILD`. Returns what the child has logged.
+    fn log_of_child() -> String {
+        let thread = thread::current();
+        let output = process::Command::new(env::current_exe().expect("this program"))
+            .args(["--exact", thread.name().expect("the name of this test")])
+            .env(IS_CHILD, "1")
+            .output()
+            .expect("runs");
+        String::from_utf8_lossy(&output.stderr).into_owned()
+    }
+
     #[test]
     fn a_panic_follows_the_earlier_lines_and_is_written_before_the_process_ends() {
-        const IS_CHILD: &str = "LOG_TEST_IS_CHILD";
         const LINES: usize = 5_000;
 
         if env::var_os(IS_CHILD).is_some() {
@@ -373,17 +406,26 @@ mod tests {
             process::exit(1);
         }
 
-        let thread = thread::current();
-        let output = process::Command::new(env::current_exe().expect("this program"))
-            .args(["--exact", thread.name().expect("the name of this test")])
-            .env(IS_CHILD, "1")
-            .output()
-            .expect("runs");
-
-        let text = String::from_utf8_lossy(&output.stderr);
+        let text = log_of_child();
         let (before, panic) = text.split_once("thread '").expect("a panic");
         assert!(before.lines().eq((0..LINES).map(|line| line.to_string())));
         assert!(panic.contains("a bug"), "{panic}");
+    }
+
+    #[test]
+    fn no_message_or_field_can_begin_a_line() {
+        if env::var_os(IS_CHILD).is_some() {
+            let filter = LogFilter::parse("info").expect("a filter");
+            let _log = Log::install(filter, false).expect("the first log");
+            let text = "a\r\nb";
+            let _span = tracing::info_span!("span", %text).entered();
+            tracing::info!(reason = %text, "{text}");
+            return flush_write_queues();
+        }
+
+        let log = log_of_child();
+        assert_eq!(log.lines().count(), 1, "{log}");
+        assert_eq!(log.matches(r"a\r\nb").count(), 3, "{log}");
     }
 
     #[test]

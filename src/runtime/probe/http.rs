@@ -1,6 +1,6 @@
 //! HTTP probes: one GET, of which only the status counts.
 
-use compact_str::format_compact;
+use compact_str::{CompactString, format_compact};
 use http_body_util::Empty;
 use hyper::{
     Request,
@@ -60,6 +60,11 @@ pub(super) fn request(
     Ok(request)
 }
 
+/// Names a request in the reason for a result. Leaves out the query, which may hold a token.
+pub(super) fn describe(request: &Request<Empty<Bytes>>) -> CompactString {
+    format_compact!("GET {}", request.uri().path())
+}
+
 /// Reads a header `name:value`. None if it has another form.
 pub fn parse_header(text: &str) -> Option<(HeaderName, HeaderValue)> {
     let (name, value) = text.split_once(':')?;
@@ -77,7 +82,7 @@ pub(super) async fn exchange(
     request: Request<Empty<Bytes>>,
     expected: u16,
 ) -> Result<(), ProbeError> {
-    let step = format_compact!("GET {}", request.uri());
+    let step = describe(&request);
     match fetch_status(stream, request).await {
         Ok(status) if status == expected => Ok(()),
         // As in Nacos, an instance that is busy or redirects may work the next time.

@@ -138,7 +138,7 @@ async fn attempt(
             expected_response_code,
         } => {
             let request = http::request(probe, path, headers)?;
-            let step = format_compact!("GET {}", request.uri());
+            let step = http::describe(&request);
             let exchange = http::exchange(stream, request, *expected_response_code);
             timeout_at(deadline, exchange)
                 .await

@@ -156,31 +156,28 @@ async fn an_http_check_reads_the_status_only() {
     for (answer, expected) in [
         (
             &b"HTTP/1.1 503 Busy\r\n\r\n"[..],
-            uncertain_failure("GET /up%20now?x=%31: status 503"),
+            uncertain_failure("GET /up%20now: status 503"),
         ),
         (
             b"HTTP/1.1 302 Found\r\nLocation: /\r\n\r\n",
-            uncertain_failure("GET /up%20now?x=%31: status 302"),
+            uncertain_failure("GET /up%20now: status 302"),
         ),
         (
             b"HTTP/1.1 404 No\r\n\r\n",
-            certain_failure("GET /up%20now?x=%31: status 404"),
+            certain_failure("GET /up%20now: status 404"),
         ),
         (
             b"220 mail.example ESMTP\r\n",
-            certain_failure("GET /up%20now?x=%31: no HTTP response"),
+            certain_failure("GET /up%20now: no HTTP response"),
         ),
-        (
-            b"",
-            uncertain_failure("GET /up%20now?x=%31: connection closed"),
-        ),
+        (b"", uncertain_failure("GET /up%20now: connection closed")),
     ] {
         let (port, _served) = server(answer).await;
         assert_eq!(check(port, http("")).await, expected);
     }
     assert_eq!(
         check_silent(http("")).await,
-        uncertain_failure("GET /up%20now?x=%31: timeout after 100ms")
+        uncertain_failure("GET /up%20now: timeout after 100ms")
     );
 }
 
