@@ -314,7 +314,9 @@ impl Reader {
             && let Some((service, view)) = &service_and_view
         {
             self.views.note_query(now.tick, consumer, service, view);
-            selection = self.views.select_for(consumer, view, selection);
+            selection = self
+                .views
+                .select_for(consumer, &service.key.namespace, view, selection);
         }
         Ok(ListSnapshot::new(service_and_view, selection, stamp))
     }

@@ -131,10 +131,12 @@ impl Node {
             .stamp(service, above, |floor| self.clock.lock().stamp(now, floor));
         self.push.record_stamp(service, client, stamp);
         let (service, view) = self.registry.shared(service);
-        let selection =
-            self.registry
-                .views()
-                .select_for(&self.registry.client(client).id, &view, selection);
+        let selection = self.registry.views().select_for(
+            &self.registry.client(client).id,
+            &service.key.namespace,
+            &view,
+            selection,
+        );
         Reply::Snapshot(ListSnapshot::new(Some((service, view)), selection, stamp))
     }
 }

@@ -214,7 +214,12 @@ impl EncodeTask {
                 filter: subscription.subscriber.filter.clone(),
                 ..Selection::default()
             };
-            let selection = views.select_for(&subscription.client.id, &source.view, selection);
+            let selection = views.select_for(
+                &subscription.client.id,
+                &source.service.key.namespace,
+                &source.view,
+                selection,
+            );
             let key = (selection, subscription.subscriber.compression);
             lists.push(source.list_for(now, views, key, &mut previous_task_lists, &mut distinct));
         }

@@ -77,11 +77,13 @@ impl ServiceView {
 
 impl Views {
     /// Sets the labels of `selection` to the consumer's own values of those that the service's
-    /// selector compares. They come from the instances that the consumer publishes; if one is
-    /// missing, no label is required. Without a selector, returns `selection` unchanged.
+    /// selector compares. They come from the instances that the consumer publishes in
+    /// `namespace`, which is that of the service. If a label is missing, none is required. Without a
+    /// selector, returns `selection` unchanged.
     pub(crate) fn select_for(
         &self,
         consumer: &ClientId,
+        namespace: &str,
         service: &ServiceView,
         selection: Selection,
     ) -> Selection {
@@ -90,7 +92,7 @@ impl Views {
             return selection;
         }
 
-        let published = self.publications_of(consumer);
+        let published = self.publications_of(consumer, namespace);
         let instances = published
             .iter()
             .flat_map(|publisher| publisher.instances())
@@ -104,8 +106,9 @@ impl Views {
     }
 
     /// The publications from which a consumer's labels are read: its own, and then those of HTTP
-    /// and persistent clients with its IP. At most [`SEARCHED`].
-    fn publications_of(&self, consumer: &ClientId) -> Vec<SharedPublisher> {
+    /// and persistent clients with its IP. At most [`SEARCHED`]. Only those in `namespace` count,
+    /// because the writers of any namespace can register any IP.
+    fn publications_of(&self, consumer: &ClientId, namespace: &str) -> Vec<SharedPublisher> {
         let index = self.index.read();
         let own = index.clients.get(consumer);
 
@@ -125,6 +128,7 @@ impl Views {
             let services: Vec<ServiceNo> = client.lock().publishes.iter().take(SEARCHED).collect();
             for service_no in services {
                 if let Some(service) = index.service(service_no)
+                    && service.key.namespace == namespace
                     && let Some(publisher) = service.lock().publications.get(&client.number)
                 {
                     publications.push(publisher.clone());

@@ -197,6 +197,23 @@ fn a_client_over_http_has_the_labels_of_the_instances_at_its_ip() {
 }
 
 #[test]
+fn an_instance_in_another_namespace_gives_its_ip_no_labels() {
+    let mut scene = Scene::new();
+    let foreign = Instance {
+        ip: "10.0.0.5".into(),
+        ..instance(80, "b")
+    };
+    scene.handle(Input::write(
+        ClientId::address("10.0.0.5", 80),
+        ServiceKey::new("other", "", "shop").expect("legal"),
+        WriteOperation::RegisterBeating(Box::new(foreign)),
+    ));
+
+    assert_eq!(scene.query("10.0.0.5:0#true"), [1, 2]);
+    assert_eq!(scene.subscribe("1_10.0.0.5_7"), [1, 2]);
+}
+
+#[test]
 fn without_a_healthy_instance_in_its_zone_a_subscriber_gets_all() {
     let mut scene = Scene::new();
     scene.publish(
