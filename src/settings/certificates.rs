@@ -146,11 +146,19 @@ mod tests {
                 "{error}"
             );
             assert!(
-                load("0.0.0.0", peers, join, "hush").is_ok()
+                load("0.0.0.0", peers, join, "sixteen-letters!").is_ok()
                     && load("127.0.0.1", peers, join, "").is_ok()
             );
         }
         assert!(load("0.0.0.0", "", "", "").is_ok(), "a single node");
+
+        // Others can join a single node that has a secret.
+        let error = load("0.0.0.0", "", "", "fifteen-letters").expect_err("too short");
+        assert!(
+            error.to_string().contains("at least 16 characters"),
+            "{error}"
+        );
+        assert!(load("127.0.0.1", "n1:1,n2:1", "", "a").is_ok());
     }
 
     #[test]

@@ -8,6 +8,10 @@ use serde::{Deserialize, Deserializer, de};
 use thiserror::Error;
 use toml::Value;
 
+/// The shortest secret of a node that other machines can reach. Whoever records a handshake can try
+/// guesses offline.
+const MIN_SECRET_CHARS: usize = 16;
+
 /// The cluster that this node belongs to, as it was configured.
 #[derive(Clone, Debug)]
 pub struct ClusterSettings {
@@ -63,18 +67,35 @@ impl ClusterSettings {
         }
     }
 
-    /// Fails, with advice, if strangers could join: other nodes are configured, the listening
-    /// address `host` is not loopback, and there is neither a secret nor a certificate.
-    pub(crate) fn check_protection(&self, host: IpAddr) -> Result<(), String> {
-        let has_others = self.peers.len() > 1 || !self.join.is_empty();
-        if !has_others || host.is_loopback() || self.is_protected() {
+    /// Fails if strangers could join: the listening address `host` is not loopback, and the secret is
+    /// short, or other nodes are configured and there is neither a secret nor a certificate. The
+    /// previous secret may be short, so that it can be replaced. An error names the setting, and says
+    /// what to do.
+    pub(crate) fn check_protection(&self, host: IpAddr) -> Result<(), (&'static str, String)> {
+        if host.is_loopback() {
             return Ok(());
         }
-        Err(format!(
-            "{host} lets other machines connect, so the nodes must recognize each other: give \
-             each node a certificate (`roster cert` creates them, and --certificates names their \
-             directory), or set the same peer_secret on all nodes"
-        ))
+
+        if let Some(secret) = &self.secret
+            && secret.0.chars().count() < MIN_SECRET_CHARS
+        {
+            let problem = format!(
+                "{host} lets other machines connect, so the secret needs at least \
+                 {MIN_SECRET_CHARS} characters; create one with `openssl rand -base64 24`"
+            );
+            return Err(("peer_secret", problem));
+        }
+
+        let has_others = self.peers.len() > 1 || !self.join.is_empty();
+        if has_others && !self.is_protected() {
+            let problem = format!(
+                "{host} lets other machines connect, so the nodes must recognize each other: give \
+                 each node a certificate (`roster cert` creates them, and --certificates names \
+                 their directory), or set the same peer_secret on all nodes"
+            );
+            return Err(("host", problem));
+        }
+        Ok(())
     }
 }
 

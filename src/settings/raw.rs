@@ -613,9 +613,7 @@ impl CompleteSettings {
             routes: std::mem::take(&mut self.peer_route.0),
         };
 
-        cluster
-            .check_protection(self.host)
-            .map_err(|problem| ("host", problem))?;
+        cluster.check_protection(self.host)?;
         cluster.check_transition()?;
         Ok(cluster)
     }

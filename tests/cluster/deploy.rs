@@ -346,7 +346,10 @@ fn a_node_accepts_the_settings_files() {
             200
         );
     }
-    let of_machines = format!("{}peer_secret = 'hush'", text("deploy/systemd/roster.toml"));
+    let of_machines = format!(
+        "{}peer_secret = 'a secret that is long enough'",
+        text("deploy/systemd/roster.toml")
+    );
     assert!(loaded(&of_machines).contains("192.0.2.13"));
 }
 
