@@ -309,7 +309,7 @@ async fn copy_body(response: &mut reqwest::Response, out: &mut NewFile) -> anyho
 pub(super) async fn probe(server: &NodeAddress, probe: &str) -> anyhow::Result<bool> {
     // Nodes serve this path without a context path too, so the command need not know the context
     // path.
-    let request = server.request(Method::GET, &format!("/v2/console/health/{probe}"))?;
+    let request = server.anonymous_request(Method::GET, &format!("/v2/console/health/{probe}"))?;
     let (status, body) = exchange(PROBE_TIMEOUT, server, request).await?;
     if status.is_client_error() {
         Err(refusal_error(status, &body))
@@ -321,7 +321,7 @@ pub(super) async fn probe(server: &NodeAddress, probe: &str) -> anyhow::Result<b
 /// Whether a node is healthy: it has caught up with a leader that has a quorum, so it can write.
 /// This reads the node's metrics, because they need no login.
 pub(super) async fn is_healthy(server: &NodeAddress) -> anyhow::Result<bool> {
-    let request = server.request(Method::GET, "/metrics")?;
+    let request = server.anonymous_request(Method::GET, "/metrics")?;
     let (_, page) = exchange(PROBE_TIMEOUT, server, request).await?;
 
     let sample = format!("{NODE_HEALTH}{{state=\"{}\"}} 1", HealthState::Healthy);

@@ -162,12 +162,12 @@ impl NodeAddress {
 
     /// The URL of a path on this node.
     pub(super) fn url(&self, path: &str) -> String {
-        let scheme = if self.address().contains("://") {
-            ""
+        let address = self.address().trim_end_matches('/');
+        if address.contains("://") {
+            format!("{address}{path}")
         } else {
-            "http://"
-        };
-        format!("{scheme}{}{path}", self.address().trim_end_matches('/'))
+            format!("{}://{address}{path}", self.tls.default_scheme())
+        }
     }
 
     /// The file with the CA of the node's certificate, if it is given.
@@ -175,10 +175,20 @@ impl NodeAddress {
         self.tls.ca.as_deref()
     }
 
+    /// Prepares a request without credentials. Probes use it, because they also go to addresses that
+    /// the command will not use, and where another program may listen.
+    pub(super) fn anonymous_request(
+        &self,
+        method: Method,
+        path: &str,
+    ) -> anyhow::Result<RequestBuilder> {
+        Ok(self.client()?.request(method, self.url(path)))
+    }
+
     /// Prepares a request to a path on this node. The credentials come from the environment or else
     /// from `roster login`, because other users of the machine could see them in a flag.
     pub(super) fn request(&self, method: Method, path: &str) -> anyhow::Result<RequestBuilder> {
-        let request = prefer_strict(self.client()?.request(method, self.url(path)));
+        let request = prefer_strict(self.anonymous_request(method, path)?);
         if let Some(token) = &self.token {
             return Ok(request.header(TOKEN_HEADER, token));
         }
@@ -198,7 +208,7 @@ impl NodeAddress {
     /// Builds an HTTP client that trusts `--ca` or else the CAs of the system, with the client
     /// certificate if there is one.
     fn client(&self) -> anyhow::Result<Client> {
-        let tls = self.tls.config_for(self.address())?;
+        let tls = self.tls.config_for(&self.url(""))?;
         Ok(client_builder(tls).user_agent(COMMAND_LINE_AGENT).build()?)
     }
 }
@@ -219,6 +229,13 @@ mod tests {
         let request = node.request(Method::GET, "/").unwrap().build().unwrap();
         assert_eq!(request.headers()["accesstoken"], "t");
         assert!(!request.headers().contains_key("authorization"));
+    }
+
+    #[test]
+    fn a_probe_sends_no_credentials() {
+        let node = NodeAddress::plain("n1:80").with_token("t".to_owned());
+        let request = node.anonymous_request(Method::GET, "/").unwrap();
+        assert!(request.build().unwrap().headers().is_empty());
     }
 
     #[test]

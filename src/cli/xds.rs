@@ -5,6 +5,7 @@ use std::process::ExitCode;
 use anyhow::Context;
 use clap::Subcommand;
 use roster_model::{GRPC_OFFSET, HostPort};
+use roster_net::tls::TlsError;
 use roster_process::terminal::{print, say};
 use serde_json::{Value, json};
 
@@ -37,8 +38,8 @@ pub(super) fn run(command: &XdsCommand) -> anyhow::Result<ExitCode> {
 
 /// The entry of a bootstrap file for the gRPC port of one node.
 fn xds_server(server: &NodeAddress) -> anyhow::Result<Value> {
-    let url = server.to_string();
-    let (scheme, address) = url.split_once("://").unwrap_or(("http", &url));
+    let url = server.url("");
+    let (scheme, address) = url.split_once("://").expect("a URL has a scheme");
     let main: HostPort = address
         .trim_end_matches('/')
         .parse()
@@ -52,7 +53,8 @@ fn xds_server(server: &NodeAddress) -> anyhow::Result<Value> {
     let credentials = match (scheme, server.ca()) {
         ("https", Some(ca)) => json!({"type": "tls", "config": {"ca_certificate_file": ca}}),
         ("https", None) => json!({"type": "tls"}),
-        _ => json!({"type": "insecure"}),
+        (_, Some(_)) => return Err(TlsError::PlainAddress.into()),
+        (_, None) => json!({"type": "insecure"}),
     };
     Ok(json!({"server_uri": server_uri, "channel_creds": [credentials]}))
 }

@@ -586,6 +586,13 @@ fn check_ca_is_taken_from_a_flag_or_a_variable(node: &RunningNode, ca: &str) {
 
     let variables = [("ROSTER_SERVER", url.as_str()), ("ROSTER_CA", ca)];
     run_command(roster().arg("health").envs(variables)).expect("connects");
+
+    // A CA means TLS, so no password is sent in the clear.
+    run_command(roster().args(["health", "--server", &node.address, "--ca", ca]))
+        .expect("connects");
+    let plain = format!("http://{}", node.address);
+    let error = error_of(roster().args(["health", "--server", &plain, "--ca", ca]));
+    assert!(error.contains("need TLS"), "{error}");
 }
 
 fn check_wrong_ca_is_explained(node: &RunningNode, wrong_ca: &str) {

@@ -29,7 +29,8 @@ const DEFAULT_TOKEN_SECONDS: u64 = 600;
 /// One entry of `--server`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct ServerAddress {
-    scheme: &'static str,
+    /// `None` if the options for TLS decide it.
+    scheme: Option<&'static str>,
     /// An IPv6 address has its brackets.
     host: String,
     port: u16,
@@ -41,10 +42,10 @@ impl FromStr for ServerAddress {
     fn from_str(text: &str) -> Result<Self> {
         const ADVICE: &str = "write HOST:PORT or https://HOST:PORT";
         let (scheme, authority) = match text.trim().split_once("://") {
-            Some(("https", rest)) => ("https", rest),
-            Some(("http", rest)) => ("http", rest),
+            Some(("https", rest)) => (Some("https"), rest),
+            Some(("http", rest)) => (Some("http"), rest),
             Some(_) => bail!(ADVICE),
-            None => ("http", text.trim()),
+            None => (None, text.trim()),
         };
 
         // The host becomes part of a shell command.
@@ -103,7 +104,8 @@ pub(super) async fn connect(args: &ChaosArgs, namespace: &str) -> Result<Target>
 }
 
 fn build_target(args: &ChaosArgs, namespace: &str) -> Result<Target> {
-    let scheme = args.server[0].scheme;
+    let default_scheme = args.tls.default_scheme();
+    let scheme = args.server[0].scheme.unwrap_or(default_scheme);
     let tls = args.tls.config_for(&format!("{scheme}://"))?;
     let timing = if args.ignore_deadlines {
         Timing::Ignored
@@ -124,7 +126,7 @@ fn build_target(args: &ChaosArgs, namespace: &str) -> Result<Target> {
     for (index, address) in args.server.iter().enumerate() {
         let mut node = TargetNode::new(&address.host, address.port);
         ensure!(
-            address.scheme == scheme,
+            address.scheme.unwrap_or(default_scheme) == scheme,
             "write https:// before all addresses of --server, or before none"
         );
         ensure!(
@@ -260,9 +262,9 @@ mod tests {
     #[test]
     fn an_address_has_a_default_port_and_nothing_that_a_shell_would_run() {
         for (text, scheme, host, port) in [
-            ("n1", "http", "n1", 8848),
-            ("https://n1:443/", "https", "n1", 443),
-            ("[::1]:80", "http", "[::1]", 80),
+            ("n1", None, "n1", 8848),
+            ("https://n1:443/", Some("https"), "n1", 443),
+            ("http://[::1]:80", Some("http"), "[::1]", 80),
         ] {
             let host = host.to_owned();
             assert_eq!(

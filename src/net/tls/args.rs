@@ -9,11 +9,11 @@ use super::{RootCertStore, TlsError, TlsFiles, client, roots, system_roots};
 /// The CA that a command trusts, and the certificate that it presents.
 #[derive(clap::Args, Clone, Debug, Default)]
 pub struct ClientTlsArgs {
-    /// With TLS: PEM file with the CA of the node's certificate [default: the CAs that this machine
-    /// trusts]
+    /// PEM file with the CA of the node's certificate; turns on TLS [default: the CAs that this
+    /// machine trusts]
     #[arg(long, env = "ROSTER_CA", value_name = "FILE")]
     pub ca: Option<PathBuf>,
-    /// With TLS: PEM file with a certificate for this command, if the node requires one.
+    /// PEM file with a certificate for this command, if the node requires one; turns on TLS.
     #[arg(
         long,
         env = "ROSTER_CLIENT_CERTIFICATE",
@@ -32,10 +32,23 @@ pub struct ClientTlsArgs {
 }
 
 impl ClientTlsArgs {
+    /// The scheme of an address that names none: `https` if any of these options is given.
+    pub fn default_scheme(&self) -> &'static str {
+        if self.is_given() { "https" } else { "http" }
+    }
+
+    fn is_given(&self) -> bool {
+        self.ca.is_some() || self.client_certificate.is_some()
+    }
+
     /// Builds the TLS configuration for the node at `address`, such as `https://n1:8848`. It trusts
-    /// `--ca`, or else the CAs of the system. Fails if a file cannot be used, or if the address
-    /// needs TLS and there is no CA.
+    /// `--ca`, or else the CAs of the system. Fails if a file cannot be used, if the address
+    /// needs TLS and there is no CA, or if it rules out the TLS that these options ask for.
     pub fn config_for(&self, address: &str) -> Result<ClientConfig, TlsError> {
+        if self.is_given() && address.starts_with("http://") {
+            return Err(TlsError::PlainAddress);
+        }
+
         let roots = match &self.ca {
             Some(file) => roots(file)?,
             None if address.starts_with("https://") => {

@@ -38,6 +38,12 @@ pub enum TlsError {
     /// A command has no CA to check the node's certificate with.
     #[error("this machine trusts no CA; name the CA of the node with --ca")]
     NoTrustedCa,
+    /// A command has options for TLS, but the address of its node rules TLS out.
+    #[error(
+        "--ca and --client-certificate need TLS, but --server begins with http://; write https://, \
+         or leave out these options and their variables"
+    )]
+    PlainAddress,
     /// A file has no certificate.
     #[error(
         "{0} has no certificate; it must be a PEM file with a line -----BEGIN CERTIFICATE-----"
