@@ -3,7 +3,6 @@
 use askama::Template;
 use roster_engine::acl::OperationId;
 use roster_model::{ConfigFormat, ConfigKey, ResourceKind};
-use roster_ops::configs::compare::compare;
 use roster_schema::{
     ConfigContentParams, ConfigDocument, ConfigListenerList, ConfigParams, ConfigReference,
     ConfigVersion, ContentDiff, ErrorCode, HistoricalVersion, QueryNumber, endpoints,
@@ -191,7 +190,9 @@ pub(super) async fn show(visit: &Visit) -> PageResult {
     let compared_revision = visit.param("compare");
     if !compared_revision.is_empty() {
         let compared = read_document(visit, &config, compared_revision).await?;
-        let diff = compare(&page.shown.content, &compared.content);
+        let diff = visit
+            .compare(page.shown.content.clone(), compared.content)
+            .await?;
         page.compared = Some((compared.version.revision, diff));
     }
     Ok(page.render()?)

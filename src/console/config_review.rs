@@ -6,7 +6,6 @@
 
 use askama::Template;
 use compact_str::CompactString;
-use roster_ops::configs::compare::compare;
 use roster_schema::{
     ConfigDocument, ConfigReference, ConfigVersion, ContentDiff, ErrorCode, MergeOutcome,
     PlanAction, PlanRequest, PromoteRequest, RestoreConfigRequest, ValueKind, endpoints,
@@ -73,7 +72,7 @@ async fn concurrent_change(
         Err(error) if error.is(ErrorCode::RevisionNotFound) => ConfigDocument::default(),
         found => found?,
     };
-    let diff = compare(&before.content, &current.content);
+    let diff = visit.compare(before.content, current.content).await?;
     Ok(ConcurrentChange {
         version: Some(current.version).filter(|version| version.revision != 0),
         diff,

@@ -61,7 +61,8 @@ use roster_api::http::{
     BoxHandler, HttpSettings, in_time,
     route::Method::{self, Get, Post},
 };
-use roster_auth::{Authorizer, oidc::CALLBACK_PATH};
+use roster_auth::oidc::CALLBACK_PATH;
+use roster_ops::Ops;
 use tower::ServiceExt;
 
 use crate::visit::{PageResult, Visit};
@@ -80,7 +81,7 @@ const POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; i
 pub(crate) struct Console {
     /// The handlers of the public API.
     api: Router,
-    authorizer: Arc<Authorizer>,
+    ops: Arc<Ops>,
     /// How long a response may take.
     timeout: Duration,
 }
@@ -189,10 +190,10 @@ impl Console {
 
 /// Returns `router`, the public API, with the routes of the console added: pages, login, logout and
 /// assets. Pages get their data from that API. The root and the context path show the overview.
-pub fn router(mut router: Router, authorizer: Arc<Authorizer>, settings: &HttpSettings) -> Router {
+pub fn router(mut router: Router, ops: Arc<Ops>, settings: &HttpSettings) -> Router {
     let console = Arc::new(Console {
         api: router.clone(),
-        authorizer,
+        ops,
         timeout: settings.timeout,
     });
 

@@ -65,7 +65,12 @@ impl<'a> LoginPage<'a> {
 
 /// Where browsers reach the console, if it has single sign-on.
 fn console_url(console: &Console) -> Option<&SecureUrl> {
-    console.authorizer.single_sign_on()?.console_url.as_ref()
+    console
+        .ops
+        .authorizer
+        .single_sign_on()?
+        .console_url
+        .as_ref()
 }
 
 /// The first value of the field `name` in a form or a query.
@@ -132,7 +137,7 @@ pub(super) fn show(console: &Console, request: &Request<Body>) -> Response {
         .iter()
         .find(|(name, _)| name == "to")
         .map_or("", |(_, to)| to.as_str());
-    if console.authorizer.mode() == AuthMode::Off {
+    if console.ops.authorizer.mode() == AuthMode::Off {
         return Redirect::to(inside(to)).into_response();
     }
     render_login(
@@ -153,7 +158,7 @@ pub(super) async fn begin_sign_in(console: Arc<Console>, request: Request<Body>)
         return page.fail(StatusCode::BAD_REQUEST, &error);
     }
 
-    let (provider_page, attempt) = match console.authorizer.begin_sign_in().await {
+    let (provider_page, attempt) = match console.ops.authorizer.begin_sign_in().await {
         Ok(begun) => begun,
         Err(error) => return failed_sign_in(&console, &headers, &to, &error),
     };
@@ -186,7 +191,7 @@ pub(super) async fn finish_sign_in(console: Arc<Console>, request: Request<Body>
         None => (None, ROOT.to_owned()),
     };
 
-    let authorizer = &console.authorizer;
+    let authorizer = &console.ops.authorizer;
     let address = ClientAddress::of(&head.extensions);
     // The visitor has no token yet, so the sender is known only by address and agent.
     let sender = authorizer
@@ -228,6 +233,7 @@ fn start_session(
     is_secure: bool,
 ) -> Response {
     let user = console
+        .ops
         .authorizer
         .authenticate_token(Credentials::Token(token), address);
     let to = if inside(to) == ROOT {

@@ -19,9 +19,11 @@ use roster_api::http::{ClientAddress, agent, cookies, session_token};
 use roster_auth::{AuthError, AuthMode, Credentials, Principal};
 use roster_engine::acl::OperationId;
 use roster_model::{Action, DEFAULT_GROUP, DEFAULT_NAMESPACE, Language, ResourceKind, ServiceKey};
+use roster_ops::configs::compare::compare;
 use roster_schema::{
-    ClusterVerdict, ConfigReference, Endpoint, EndpointInput, EndpointMethod, EndpointRequest,
-    ErrorCode, ErrorResponse, NamespaceEntry, NoInput, ServiceName, SortOrder, endpoints,
+    ClusterVerdict, ConfigReference, ContentDiff, Endpoint, EndpointInput, EndpointMethod,
+    EndpointRequest, ErrorCode, ErrorResponse, NamespaceEntry, NoInput, ServiceName, SortOrder,
+    endpoints,
 };
 use thiserror::Error;
 
@@ -164,12 +166,13 @@ pub(super) fn authenticate(console: &Console, parts: &Parts) -> Result<Principal
     let token = session_token(&parts.headers);
     let credentials = token.map_or(Credentials::None, Credentials::Token);
     let principal = console
+        .ops
         .authorizer
         .authenticate_token(credentials, ClientAddress::of(&parts.extensions))
         .with_agent(agent(&parts.headers));
 
     // A visitor without a token is about to log in. Skip the check, so that no refusal is recorded.
-    if token.is_none() && console.authorizer.mode() == AuthMode::On {
+    if token.is_none() && console.ops.authorizer.mode() == AuthMode::On {
         return Err(AuthError::NoLogin);
     }
     principal.require_login(OperationId::GetCluster)?;
@@ -246,6 +249,18 @@ impl Texts for Visit {
 }
 
 impl Visit {
+    /// The diff of two contents, which takes too long for a worker of the runtime.
+    pub(super) async fn compare(
+        &self,
+        before: String,
+        after: String,
+    ) -> Result<ContentDiff, PageError> {
+        let ops = &self.console.ops;
+        ops.work_on_configs(&self.principal, move || compare(&before, &after))
+            .await
+            .map_err(|error| PageError::Page(error.to_string()))
+    }
+
     /// Authenticates the visitor by the session cookie, and chooses the language. `Err` is the
     /// response to send instead of the page: a redirect to the login, status 503, or a redirect
     /// that stores a choice of the visitor.

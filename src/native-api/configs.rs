@@ -252,7 +252,7 @@ pub(crate) async fn publish(
 
     // Parsing and hashing a content takes too long for a worker of the runtime.
     let config_key = ConfigKey::clone(&key);
-    let preparation = context.api.work_on_configs(&context.principal, move || {
+    let preparation = context.api.check_write(&context.principal, move || {
         if !request.skip_check {
             syntax::check(attributes.format, &request.content)?;
         }

@@ -75,7 +75,7 @@ impl<'a, O: Send + 'a> Prepared<'a, O> {
             let change = self.change.clone();
             let plan = context
                 .api
-                .work_on_configs(&context.principal, move || planner.rehearse(change))
+                .check_write(&context.principal, move || planner.rehearse(change))
                 .await?;
             if plan.fingerprint.as_deref() != Some(expected) {
                 return Err(ApiError::conflict(ErrorCode::PlanOutdated));

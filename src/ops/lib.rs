@@ -107,8 +107,10 @@ pub struct Ops {
     starvation: Mutex<StarvationDetector>,
     /// Allows one scan of all events or all clients at a time.
     scan_queue: FairQueue,
-    /// Allows one search, export or syntax check of configs at a time.
+    /// Allows one search, export, diff or merge of configs at a time.
     config_work: FairQueue,
+    /// Allows one check of a write at a time.
+    write_checks: FairQueue,
     /// Allows one search for similar names at a time.
     name_queue: FairQueue,
 }
@@ -195,6 +197,7 @@ impl Ops {
             starvation: Mutex::default(),
             scan_queue: FairQueue::default(),
             config_work: FairQueue::default(),
+            write_checks: FairQueue::default(),
             name_queue: FairQueue::default(),
         })
     }

@@ -278,7 +278,7 @@ impl Server {
             process,
             settings.http.clone(),
         );
-        let router = console::router(http_router(&api), authorizer.clone(), &settings.http);
+        let router = console::router(http_router(&api), ops.clone(), &settings.http);
         let app = App::new(connections.clone(), bridges.clone(), grpc, router, settings);
         let member_services = add_operator_service(group.routes(), ops.clone());
 

@@ -1,12 +1,16 @@
 //! What tools do with configs beyond the recorded cases: gray releases over gRPC, bad zips, and
 //! permissions of batches.
 
+use axum::{body::Body, http::Request};
 use base64::prelude::{BASE64_STANDARD, Engine};
 use roster_model::ClusterVersion;
+use roster_test_support::{Handlers, InstantConsensus};
 use serde_json::{Value, json};
+use tokio::{sync::oneshot, time::timeout};
+use tower::ServiceExt;
 
 use crate::support::{
-    HttpAnswer, HttpRequest, Node, Session,
+    DEADLINE, HttpAnswer, HttpRequest, Node, Session,
     auth::{ask, call_signed, done, post_json, read, start_as_recorded, user},
     encoded, eventually, parsed, payload,
     zip::{unzipped, upload, zipped},
@@ -62,6 +66,30 @@ async fn a_publication_over_grpc_keeps_the_details_of_a_config() {
     assert_eq!(shown["createUser"], "ann");
     assert_eq!(query(&session, "").await["encryptedDataKey"], "a2V5");
     node.stop().await;
+}
+
+#[tokio::test]
+async fn no_publication_waits_behind_a_diff() {
+    let (handlers, _runtime) = Handlers::start(|runtime| InstantConsensus::new(runtime.clone()));
+    let principal = handlers.ops.authorizer.node();
+    let (finish, finished) = oneshot::channel::<()>();
+    let diff = handlers
+        .ops
+        .work_on_configs(&principal, || finished.blocking_recv());
+
+    let publication = async {
+        let body = json!({"dataId": "a.json", "content": "{}"}).to_string();
+        let request = Request::post("/roster/v1/configs/content")
+            .header("content-type", "application/json")
+            .body(Body::from(body))
+            .expect("valid");
+        let response = timeout(DEADLINE, handlers.router.clone().oneshot(request)).await;
+        drop(finish);
+        response.expect("does not wait").expect("answers").status()
+    };
+
+    let (_, status) = tokio::join!(biased; diff, publication);
+    assert_eq!(status, 200);
 }
 
 #[tokio::test]

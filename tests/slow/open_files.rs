@@ -23,7 +23,7 @@ fn limit_files(node: &Node, files: Option<u64>) {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_store_waits_until_it_can_open_files_again() {
     let dir = tempfile::tempdir().expect("a directory");
-    let settings = [&LONG_WRITE_DEADLINE[..], &["--snapshot-entries", "5"]].concat();
+    let settings = ["--snapshot-entries", "5"];
     let node = Node::start_single(dir.path().join("data"), &settings).await;
     publish_with_retries(&node, "first", "1").await;
     let client = node.connect("Nacos-Java-Client:v2.5.1").await;

@@ -28,6 +28,8 @@ use tempfile::TempDir;
 pub struct Handlers {
     /// All routes of the main port.
     pub router: Router,
+    /// The operations behind the routes.
+    pub ops: Arc<Ops>,
     _data: TempDir,
 }
 
@@ -71,11 +73,12 @@ impl Handlers {
             recorder: None,
         };
         let routes = http_routes(roster_native_api::ROUTES);
-        let api = Api::new(ops, watches, routes, process, settings.http);
+        let api = Api::new(ops.clone(), watches, routes, process, settings.http);
         let router = http_router(&api);
         (
             Self {
                 router,
+                ops,
                 _data: data,
             },
             runtime,

@@ -11,8 +11,7 @@ use std::{
 };
 
 use futures_util::{Stream, StreamExt};
-use roster_runtime::OpenFileShares;
-use roster_runtime::{FairLimit, Source};
+use roster_runtime::{FairLimit, OpenFileShares, Source};
 use tokio::{
     io::{AsyncRead, AsyncWrite, ReadBuf},
     time::timeout,

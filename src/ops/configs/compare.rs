@@ -1,4 +1,8 @@
 //! Compares two contents line by line.
+//!
+//! A diff cannot be cancelled, and its time can grow with the square of the lines. So its work is
+//! estimated before it begins. If that is too much, a coarse diff takes its place: one change, from the
+//! first line that differs to the last.
 
 use std::ops::Range;
 
@@ -7,30 +11,101 @@ use roster_schema::{ContentDiff, DiffHunk, DiffLine};
 
 /// Unchanged lines around each change.
 const CONTEXT_LINES: u32 = 3;
+/// A whole budget is enough for two texts that differ within so many lines each.
+const EXACT_LINES: u64 = 20_000;
+/// A coarse diff shows so many lines of each text.
+const COARSE_LINES: usize = 1_000;
+
+/// The work that the diffs of one request may still do, in lines squared.
+pub(crate) struct DiffBudget(u64);
+
+impl Default for DiffBudget {
+    fn default() -> Self {
+        Self(2 * EXACT_LINES.pow(2))
+    }
+}
+
+impl DiffBudget {
+    /// The changes between the texts of `input`. If they may take more work than is left, fails with
+    /// one change that spans them all.
+    pub(super) fn find_changes(&mut self, input: &InternedInput<&str>) -> Result<Vec<Hunk>, Hunk> {
+        let span = differing_lines(input);
+        let work = (span.before.len() as u64).pow(2) + (span.after.len() as u64).pow(2);
+        self.0 = self.0.checked_sub(work).ok_or(span)?;
+
+        let mut diff = Diff::compute(Algorithm::Myers, input);
+        diff.postprocess_lines(input);
+        Ok(diff.hunks().collect())
+    }
+
+    /// Like [`compare`], but within what is left of this budget.
+    pub(crate) fn compare(&mut self, before: &str, after: &str) -> ContentDiff {
+        let input = InternedInput::new(before, after);
+        let hunks = match self.find_changes(&input) {
+            Ok(changes) => group_into_hunks(&input, &changes),
+            Err(span) => vec![build_coarse_hunk(&input, span)],
+        };
+
+        let mut lines = Vec::new();
+        for hunk in &hunks {
+            lines.push(hunk.header.clone());
+            lines.extend(
+                hunk.lines
+                    .iter()
+                    .map(|line| format!("{} {}", line.sign(), line.text)),
+            );
+        }
+        ContentDiff { hunks, lines }
+    }
+}
 
 /// The line diff of two texts. As in a unified diff, changes whose contexts touch each other are
-/// one hunk.
+/// one hunk. If the changes span more than about 20,000 lines, the diff is coarse and incomplete, and
+/// its header says so.
 pub fn compare(before: &str, after: &str) -> ContentDiff {
-    let input = InternedInput::new(before, after);
-    let mut diff = Diff::compute(Algorithm::Myers, &input);
-    diff.postprocess_lines(&input);
+    DiffBudget::default().compare(before, after)
+}
 
-    // Changes share a hunk if the context after one touches the context before the next.
-    let changes: Vec<Hunk> = diff.hunks().collect();
-    let groups =
-        changes.chunk_by(|change, next| next.before.start - change.before.end <= 2 * CONTEXT_LINES);
-    let hunks: Vec<DiffHunk> = groups.map(|changes| build_hunk(&input, changes)).collect();
+/// The lines of both texts without their common beginning and end.
+fn differing_lines(input: &InternedInput<&str>) -> Hunk {
+    let InternedInput { before, after, .. } = input;
+    let from_start = before.iter().zip(after);
+    let start = from_start.take_while(|(old, new)| old == new).count();
+    let from_end = before[start..]
+        .iter()
+        .rev()
+        .zip(after[start..].iter().rev());
+    let common_end = from_end.take_while(|(old, new)| old == new).count();
+
+    Hunk {
+        before: start as u32..(before.len() - common_end) as u32,
+        after: start as u32..(after.len() - common_end) as u32,
+    }
+}
+
+/// Shows the first lines of `change` as removed and as added.
+fn build_coarse_hunk(input: &InternedInput<&str>, change: Hunk) -> DiffHunk {
+    let header = format!(
+        "@@ -{} +{} @@ too large to compare; at most {COARSE_LINES} lines of each side are shown",
+        span(&change.before),
+        span(&change.after)
+    );
 
     let mut lines = Vec::new();
-    for hunk in &hunks {
-        lines.push(hunk.header.clone());
-        lines.extend(
-            hunk.lines
-                .iter()
-                .map(|line| format!("{} {}", line.sign(), line.text)),
-        );
+    for old in change.before.take(COARSE_LINES) {
+        lines.push(diff_line(input, Some(old), None));
     }
-    ContentDiff { hunks, lines }
+    for new in change.after.take(COARSE_LINES) {
+        lines.push(diff_line(input, None, Some(new)));
+    }
+    DiffHunk { header, lines }
+}
+
+fn group_into_hunks(input: &InternedInput<&str>, changes: &[Hunk]) -> Vec<DiffHunk> {
+    // Changes share a hunk if the context after one touches the context before the next.
+    let groups =
+        changes.chunk_by(|change, next| next.before.start - change.before.end <= 2 * CONTEXT_LINES);
+    groups.map(|changes| build_hunk(input, changes)).collect()
 }
 
 /// Builds the hunk of some neighbouring changes, with the unchanged lines between and around them.
@@ -129,6 +204,42 @@ mod tests {
                 (None, Some(6)),
                 (Some(6), Some(7))
             ]
+        );
+    }
+
+    /// `count` different lines, of which the first and the last begin with `edge`.
+    fn numbered(count: u64, edge: &str) -> String {
+        let middle = String::from_iter((2..count).map(|line| format!("{line}\n")));
+        format!("{edge}1\n{middle}{edge}{count}\n")
+    }
+
+    #[test]
+    fn only_changes_that_span_very_many_lines_get_a_coarse_diff() {
+        let edges = |count| compare(&numbered(count, "a"), &numbered(count, "b")).hunks;
+        assert_eq!(edges(EXACT_LINES).len(), 2);
+
+        let coarse = edges(EXACT_LINES + 1);
+        assert!(
+            coarse[0]
+                .header
+                .starts_with("@@ -1,20001 +1,20001 @@ too large")
+        );
+        assert_eq!(coarse[0].lines.len(), 2 * COARSE_LINES);
+
+        let long = numbered(3 * EXACT_LINES, "");
+        let diff = compare(&long, &long.replace("\n30000\n", "\nx\n"));
+        assert_eq!(diff.lines[4..6], ["- 30000", "+ x"]);
+    }
+
+    #[test]
+    fn the_diffs_of_one_budget_share_it() {
+        let (before, after) = (numbered(15_000, "a"), numbered(15_000, "b"));
+        let mut budget = DiffBudget::default();
+        assert_eq!(budget.compare(&before, &after).hunks.len(), 2);
+        assert_eq!(budget.compare(&before, &after).hunks.len(), 1);
+        assert_eq!(
+            budget.compare("a", "b").lines,
+            ["@@ -1,1 +1,1 @@", "- a", "+ b"]
         );
     }
 

@@ -1,17 +1,21 @@
 //! Combines two edits of the same content with a three-way merge.
 
-use imara_diff::{Algorithm, Diff, InternedInput};
+use imara_diff::InternedInput;
+
+use super::compare::DiffBudget;
 
 /// The limit for the lines of an edit times its changed lines. The time of diffy grows with that.
-const MAX_WORK: u64 = 20_000_000;
+const MAX_WORK: usize = 20_000_000;
+/// The limit for the lines before and after an edit together. The memory of diffy grows with that.
+const MAX_LINES: usize = 100_000;
 
 /// The content with the changes of both `ours` and `theirs` since `base`. `None` if both have
-/// changed the same line, or if one has rewritten thousands of lines.
+/// changed the same line, if one has rewritten thousands of lines, or if the contents are very long.
 pub fn merge(base: &str, ours: &str, theirs: &str) -> Option<String> {
     if theirs == base || theirs == ours {
         return Some(ours.to_owned());
     }
-    if work(base, ours).max(work(base, theirs)) > MAX_WORK {
+    if !is_small_edit(base, ours) || !is_small_edit(base, theirs) {
         return None;
     }
     if let Ok(merged) = diffy::merge(base, ours, theirs) {
@@ -39,11 +43,19 @@ fn spaced(content: &str) -> String {
         .collect()
 }
 
-fn work(base: &str, edited: &str) -> u64 {
+/// Whether diffy can compare these texts within the limits.
+fn is_small_edit(base: &str, edited: &str) -> bool {
     let input = InternedInput::new(base, edited);
-    let diff = Diff::compute(Algorithm::Myers, &input);
-    let changed = u64::from(diff.count_additions() + diff.count_removals());
-    changed * (input.before.len() + input.after.len()) as u64
+    let Ok(changes) = DiffBudget::default().find_changes(&input) else {
+        return false;
+    };
+
+    let lines = input.before.len() + input.after.len();
+    let changed_lines: usize = changes
+        .iter()
+        .map(|change| change.before.len() + change.after.len())
+        .sum();
+    lines <= MAX_LINES && changed_lines * lines <= MAX_WORK
 }
 
 #[cfg(test)]
@@ -98,6 +110,13 @@ mod tests {
                 assert!(!is_doubled, "{ours:?} {theirs:?} {merged:?}");
             }
         }
+    }
+
+    #[test]
+    fn edits_of_a_config_with_very_many_lines_are_not_merged() {
+        let base = String::from_iter((0..MAX_LINES).map(|line| format!("{line}\n")));
+        let edit = |line| base.replacen(line, "x\n", 1);
+        assert_eq!(merge(&base, &edit("1\n"), &edit("7\n")), None);
     }
 
     #[test]

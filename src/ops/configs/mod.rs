@@ -18,6 +18,7 @@ use std::cmp::Reverse;
 use roster_auth::{Authorized, Principal};
 use roster_engine::node::NodeError;
 use roster_model::{ChangedBy, Config, ConfigKey, Recipient, VersionEnd};
+use roster_runtime::FairQueue;
 
 use crate::{Ops, OpsError, blocking::run_blocking};
 
@@ -151,12 +152,30 @@ impl Ops {
         principal: &Principal,
         work: impl FnOnce() -> T + Send + 'static,
     ) -> Result<T, OpsError> {
-        let turn = self.config_work.turn(principal.party()).await;
-        // The turn lasts as long as the work, also if its caller hangs up.
-        let job = run_blocking(move || {
-            let _turn = turn;
-            work()
-        });
-        job.await.map_err(|_| OpsError::Search)
+        run_in_turn(&self.config_work, principal, work).await
     }
+
+    /// Like [`Self::work_on_configs`], for `work` that each write needs, such as a syntax check. It has
+    /// a queue of its own, so that no write waits behind a diff or a search.
+    pub async fn check_write<T: Send + 'static>(
+        &self,
+        principal: &Principal,
+        work: impl FnOnce() -> T + Send + 'static,
+    ) -> Result<T, OpsError> {
+        run_in_turn(&self.write_checks, principal, work).await
+    }
+}
+
+async fn run_in_turn<T: Send + 'static>(
+    queue: &FairQueue,
+    principal: &Principal,
+    work: impl FnOnce() -> T + Send + 'static,
+) -> Result<T, OpsError> {
+    let turn = queue.turn(principal.party()).await;
+    // The turn lasts as long as the work, also if its caller hangs up.
+    let job = run_blocking(move || {
+        let _turn = turn;
+        work()
+    });
+    job.await.map_err(|_| OpsError::Search)
 }

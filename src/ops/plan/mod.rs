@@ -30,7 +30,7 @@ use self::{
 };
 use crate::{
     Ops,
-    configs::{compare::compare, syntax},
+    configs::{compare::DiffBudget, syntax},
 };
 
 /// A plan compares no further contents after so many bytes.
@@ -99,6 +99,7 @@ pub struct Planner {
     written: BTreeSet<(ConfigKey, CompactString)>,
     diff_bytes_left: usize,
     diff_lines_left: usize,
+    diff_budget: DiffBudget,
 }
 
 /// The step that is being added.
@@ -122,6 +123,7 @@ impl Ops {
             written: BTreeSet::new(),
             diff_bytes_left: DIFF_BYTES,
             diff_lines_left: DIFF_LINES,
+            diff_budget: DiffBudget::default(),
         }))
     }
 }
@@ -330,7 +332,7 @@ impl Planner {
             change.syntax_error = syntax::check(after.attributes.format, &new_text).err();
         }
 
-        let diff = compare(&old_text, &new_text);
+        let diff = self.diff_budget.compare(&old_text, &new_text);
         if diff.lines.len() <= self.diff_lines_left {
             self.diff_lines_left -= diff.lines.len();
             change.diff = diff;
