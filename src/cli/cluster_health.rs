@@ -2,7 +2,7 @@
 
 use std::{process::ExitCode, time::Duration};
 
-use anyhow::Context;
+use anyhow::{Context, bail};
 use clap::Args;
 use compact_str::{CompactString, ToCompactString};
 use roster_model::{HostPort, ProblemKind};
@@ -78,9 +78,19 @@ async fn check_once(args: &OkToStopArgs) -> anyhow::Result<CompactString> {
     let reports = args.target.call(endpoints::LIST_NODES, &NoInput).await?;
     let cluster = args.target.call(endpoints::GET_CLUSTER, &NoInput).await?;
 
+    let address = match &args.address {
+        Some(address) => address.to_compact_string(),
+        None => cluster.node.address,
+    };
+
     let mut health = cluster.health;
     let mut confirmed = Vec::new();
     for report in reports {
+        if report.address == address
+            && let Some(error) = report.encryption.and_then(|keys| keys.key_file_error)
+        {
+            bail!("do not stop {address}, because it could not start again: {error}");
+        }
         if let Some(node) = health
             .nodes
             .iter_mut()
@@ -93,10 +103,6 @@ async fn check_once(args: &OkToStopArgs) -> anyhow::Result<CompactString> {
         }
     }
 
-    let address = match &args.address {
-        Some(address) => address.to_compact_string(),
-        None => cluster.node.address,
-    };
     check_stop(&health, &address, &confirmed).with_context(|| format!("do not stop {address}"))?;
     Ok(address)
 }

@@ -11,6 +11,7 @@ use std::{
 
 use compact_str::CompactString;
 use futures_util::future::BoxFuture;
+use roster_cluster::encryption::KeyId;
 use roster_model::limits::OPERATION_TIMEOUT;
 use roster_runtime::metrics::{MachineUsage, resident_bytes};
 use roster_schema::{ClusterHealth, EncryptionReport, HealthState, NodeReport, RebalanceReport};
@@ -22,6 +23,8 @@ use tokio::time::{Instant, sleep, timeout};
 
 use crate::{Ops, scatter_gather::NodeResponses};
 
+/// The report of a node waits so long for its key file.
+const KEY_FILE_TIMEOUT: Duration = Duration::from_secs(1);
 /// Rebalancing stops after so many rounds in a row that did not help.
 const FUTILE_ROUNDS: u32 = 3;
 /// The pause between the rounds of `roster cluster rebalance`. Java registers again within 4 s.
@@ -126,7 +129,7 @@ impl Ops {
         let mut encryption = None;
         if request.detailed {
             instances = self.listed_instances().await;
-            encryption = Some(self.key_usage());
+            encryption = Some(self.key_usage().await);
         }
 
         let MachineUsage { cpu, load, .. } = self.metrics.usage();
@@ -159,7 +162,7 @@ impl Ops {
         });
     }
 
-    fn key_usage(&self) -> KeyUsage {
+    async fn key_usage(&self) -> KeyUsage {
         let usage = self.group.key_usage();
         let old_data = usage.old_data.iter().map(|(dir, key)| {
             (
@@ -170,6 +173,20 @@ impl Ops {
         KeyUsage {
             key: usage.primary.map(|id| id.to_string()),
             old_data: old_data.collect(),
+            key_file_error: self.find_key_file_error(usage.in_use).await,
+        }
+    }
+
+    /// Why this node could not start again with its key file. The file is read anew each time, because
+    /// an operator asks right after replacing it.
+    async fn find_key_file_error(&self, key_in_use: Option<KeyId>) -> Option<String> {
+        let key = key_in_use?;
+        let check = self.key_file_check.get()?.clone();
+
+        let checking = self.key_file_reads.run(move || check(key));
+        match timeout(KEY_FILE_TIMEOUT, checking).await {
+            Ok(result) => result.err().map(|error| error.to_string()),
+            Err(_) => Some("its key file cannot be read in time".to_owned()),
         }
     }
 
@@ -380,6 +397,7 @@ fn decode_key_usage(usage: KeyUsage) -> EncryptionReport {
     EncryptionReport {
         key: usage.key,
         old_data,
+        key_file_error: usage.key_file_error,
     }
 }
 

@@ -59,16 +59,22 @@ pub mod subscribers;
 pub mod trend;
 pub mod watch;
 
-use std::{collections::BTreeMap, sync::Arc};
+use std::{
+    collections::BTreeMap,
+    io,
+    sync::{Arc, OnceLock},
+};
 
 use compact_str::CompactString;
 pub use operator_service::add_operator_service;
 use parking_lot::Mutex;
 use roster_auth::{AuthError, Authorizer};
 use roster_bridge::Bridges;
-use roster_cluster::{peer::Peers, raft::Consensus};
+use roster_cluster::{encryption::KeyId, peer::Peers, raft::Consensus};
 use roster_engine::{membership::Cluster, node::NodeError};
-use roster_runtime::{FairQueue, connection::Connections, metrics::Metrics, probe::ProbeTargets};
+use roster_runtime::{
+    FairQueue, ReadLimit, connection::Connections, metrics::Metrics, probe::ProbeTargets,
+};
 use thiserror::Error;
 
 use crate::{
@@ -79,6 +85,9 @@ use crate::{
 };
 
 roster_model::catalog!("ops");
+
+/// Reads the key file of the node again, and fails if that lacks this key. Blocks on the disk.
+type KeyFileCheck = dyn Fn(KeyId) -> io::Result<()> + Send + Sync;
 
 /// The parts of a running node that operations use.
 pub struct Ops {
@@ -97,6 +106,9 @@ pub struct Ops {
     /// Why renewed certificate files are not used, by who checks the certificate: `clients` or
     /// `nodes`.
     pub refused_certificates: Mutex<BTreeMap<&'static str, String>>,
+    /// Not set if the node has no settings that it could read again.
+    key_file_check: OnceLock<Arc<KeyFileCheck>>,
+    key_file_reads: ReadLimit,
     /// `None` if the flight recorder is off.
     recorder: Option<Arc<FlightRecorder>>,
     probe_targets: ProbeTargets,
@@ -129,7 +141,7 @@ pub enum OpsError {
     RecorderOff,
     /// What could not be read from the disk, and why.
     #[error("cannot read {0}: {1}")]
-    Read(&'static str, std::io::Error),
+    Read(&'static str, io::Error),
     /// The blocking task that did the work panicked.
     #[error("the search failed; see the log of this node")]
     Search,
@@ -189,6 +201,8 @@ impl Ops {
             group,
             authorizer,
             refused_certificates: Mutex::default(),
+            key_file_check: OnceLock::new(),
+            key_file_reads: ReadLimit::default(),
             recorder,
             probe_targets,
             search: SearchCache::default(),
@@ -200,6 +214,15 @@ impl Ops {
             write_checks: FairQueue::default(),
             name_queue: FairQueue::default(),
         })
+    }
+
+    /// Lets the report of this node say whether it could start again with its key file. `check` reads
+    /// that file, and fails if it lacks the given key. Only the first call counts.
+    pub fn set_key_file_check(
+        &self,
+        check: impl Fn(KeyId) -> io::Result<()> + Send + Sync + 'static,
+    ) {
+        self.key_file_check.get_or_init(|| Arc::new(check));
     }
 
     /// This node's current view of the cluster: its own address and phase, and the other members

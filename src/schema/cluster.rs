@@ -261,6 +261,8 @@ pub struct EncryptionReport {
     /// Its directories that have another key, each with the id of that key, or null if it is not
     /// encrypted.
     pub old_data: BTreeMap<String, Option<String>>,
+    /// Why it could not start again with its key file as that is now. Null if it could.
+    pub key_file_error: Option<String>,
 }
 
 /// Names a node.

@@ -122,7 +122,7 @@ fn is_wrong_setting(error: &anyhow::Error) -> bool {
     ) || matches!(error.downcast_ref(), Some(OwnEntryError::NotAPeer(_)))
 }
 
-/// Runs `--check`. It opens neither a port nor the data, so it works beside a running node.
+/// Runs `--check`. It opens no port and does not lock the data, so it works beside a running node.
 fn check(args: &ServerArgs) -> anyhow::Result<()> {
     args.loader().load()?;
     print(format_args!("the settings are valid"))
@@ -160,6 +160,12 @@ async fn serve(args: &ServerArgs) -> anyhow::Result<()> {
     systemd::set_status("starting: reading the data").await;
     let mut server = Server::start_with_log(&settings, Some(log.clone())).await?;
     note_debug_build();
+
+    let key_loader = loader.clone();
+    server
+        .parts
+        .ops
+        .set_key_file_check(move |key| key_loader.check_key_file(key).map_err(io::Error::other));
 
     // Serve until somebody stops the node, or it cannot go on.
     let ready = server.ready();

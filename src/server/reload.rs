@@ -3,8 +3,9 @@
 
 use std::path::PathBuf;
 
+use roster_cluster::{encryption::KeyId, raft::check_keys};
 use roster_platform::process::HangupSignal;
-use roster_runtime::{Log, LogFilter};
+use roster_runtime::{DataDir, Log, LogFilter};
 use roster_settings::{RawSettings, ServerSettings};
 use tokio::sync::watch;
 
@@ -36,7 +37,21 @@ impl SettingsLoader {
         let filter = LogFilter::parse(&settings.log)?;
         find_advertised(&settings.cluster)?;
         check_certificates(&settings)?;
+        check_keys(&DataDir::raft_in(&settings.data), &settings.encryption_keys)?;
         Ok((settings, filter))
+    }
+
+    /// Fails if the key file that the settings name now cannot be read, or lacks `key`. Other mistakes
+    /// pass, because before an upgrade the settings may already be those of the next release.
+    pub(super) fn check_key_file(&self, key: KeyId) -> anyhow::Result<()> {
+        match self.flags.clone().load(self.file.as_deref()) {
+            Ok(settings) => {
+                settings.encryption_keys.only(key, &settings.data)?;
+                Ok(())
+            }
+            Err(error) if error.is_about_key_file() => Err(error.into()),
+            Err(_) => Ok(()),
+        }
     }
 }
 

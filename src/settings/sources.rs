@@ -35,6 +35,11 @@ pub struct SettingsError {
 }
 
 impl SettingsError {
+    /// Whether the file with the keys for encryption cannot be used.
+    pub fn is_about_key_file(&self) -> bool {
+        self.setting == "encryption_key_file"
+    }
+
     /// Whether the error may end without an edit of the settings: the settings file or a file with
     /// keys may still have to be mounted or delivered.
     pub fn may_be_temporary(&self) -> bool {

@@ -11,6 +11,7 @@ use std::{
 
 use flate2::{Compression, bufread::DeflateEncoder};
 use roster_model::md5_of;
+use rustix::process::Signal;
 use serde_json::json;
 
 use crate::support::{
@@ -378,6 +379,56 @@ async fn a_rotation_without_room_keeps_the_old_key_and_the_vote() {
             .await
             .contains("old_key")
     );
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_key_file_without_the_key_in_use_is_refused_while_the_node_runs() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let keys = dir.path().join("keys");
+    let id = add_key(&keys);
+    let flag = ["--encryption-key-file", path(&keys)];
+    let cluster = Cluster::start_with(&flag).await;
+    let [node, other] = [&cluster.nodes[0], &cluster.nodes[1]];
+
+    let data = path(&node.launch.data);
+    let check = || {
+        run_command(
+            roster()
+                .args(["server", "--check", "--data", data])
+                .args(flag),
+        )
+    };
+    let ok_to_stop = |wait| {
+        run_cluster(&[
+            "ok-to-stop",
+            &node.address,
+            "--server",
+            &other.address,
+            "--wait",
+            wait,
+        ])
+    };
+
+    // A rotation keeps the old key.
+    add_key(&keys);
+    check().expect("has the key");
+    ok_to_stop("2m").expect("has the key");
+
+    drop_old_keys(&keys);
+    let refusal = format!("is encrypted with the key {id}");
+    assert!(check().expect_err("lacks the key").contains(&refusal));
+    eventually("ok-to-stop names the key", async || {
+        ok_to_stop("0s")
+            .expect_err("lacks the key")
+            .contains(&refusal)
+    })
+    .await;
+
+    node.signal(Signal::HUP);
+    eventually("the reload is refused", async || {
+        node.log().contains(&refusal)
+    })
+    .await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

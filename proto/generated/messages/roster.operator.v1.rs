@@ -106,6 +106,9 @@ pub struct KeyUsage {
         ::prost::alloc::string::String,
         ::prost::alloc::string::String,
     >,
+    /// Why the node could not start with its key file as that is now. Absent if it could.
+    #[prost(string, optional, tag = "3")]
+    pub key_file_error: ::core::option::Option<::prost::alloc::string::String>,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct IdentitiesRequest {}

@@ -167,8 +167,8 @@ impl KeyRing {
             .find_map(|key| key.decrypt_for(name.as_bytes(), sealed))
     }
 
-    /// A ring with just the key that [`Self::find`] returns.
-    pub(crate) fn only(&self, id: KeyId, path: &Path) -> Result<Self, MissingKey> {
+    /// A ring with just the key `id`. Fails if this ring lacks it; the error names the data in `path`.
+    pub fn only(&self, id: KeyId, path: &Path) -> Result<Self, MissingKey> {
         Ok(Self(Arc::from([self.find(id, path)?.clone()])))
     }
 

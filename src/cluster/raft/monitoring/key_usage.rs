@@ -36,6 +36,8 @@ pub fn check_keys(dir: &Path, keys: &KeyRing) -> Result<KeyRing, KeyCheckError> 
 pub struct KeyUsage {
     /// The primary key. `None` if encryption is off.
     pub primary: Option<KeyId>,
+    /// The key of the node's store, which its next start needs. `None` if that is not encrypted.
+    pub in_use: Option<KeyId>,
     /// The stores with another key or none, including those in quarantine.
     pub old_data: Vec<(PathBuf, Option<KeyId>)>,
 }
@@ -55,6 +57,8 @@ impl KeyUsage {
         let stores = dirs.flat_map(|dir| stored_copies(&dir.join("store")));
         Self {
             primary,
+            // A store that is yet to be created gets the primary key.
+            in_use: stored_key(&dir.join("store")).unwrap_or(primary),
             old_data: stores.filter(|(_, key)| *key != primary).collect(),
         }
     }
