@@ -50,7 +50,7 @@ impl Registry {
                 let number = self.find_or_create(&service);
                 let key = CommittedKey::Cluster(service, cluster.clone());
                 self.edit_settings(number, &key, |_, record| {
-                    record.clusters.insert(cluster, metadata);
+                    record.clusters.insert(cluster, Arc::new(metadata));
                 });
             }
 

@@ -163,7 +163,7 @@ impl ServiceView {
 
     /// What operators set on a cluster of this service. `None` if they set nothing.
     fn cluster(&self, name: &str) -> Option<&ClusterMetadata> {
-        self.record.as_ref()?.clusters.get(name)
+        self.record.as_ref()?.clusters.get(name).map(|set| &**set)
     }
 }
 

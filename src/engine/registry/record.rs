@@ -1,6 +1,6 @@
 //! The metadata that operators set on one service (Nacos `NamingMetadataManager`).
 
-use std::{collections::BTreeMap, sync::Arc};
+use std::sync::Arc;
 
 use compact_str::CompactString;
 use imbl::OrdMap;
@@ -27,7 +27,8 @@ pub(super) struct ServiceRecord {
     /// service expires counting from this time.
     pub(super) idle_since: Tick,
     pub(super) metadata: ServiceMetadata,
-    pub(super) clusters: BTreeMap<CompactString, ClusterMetadata>,
+    /// Shared, because each change copies a record that readers still have.
+    pub(super) clusters: OrdMap<CompactString, Arc<ClusterMetadata>>,
     pub(super) overrides: OrdMap<Address, OverrideEntry>,
     /// The overridden instances that nobody publishes, and since when.
     pub(super) absent: OrdMap<Address, Tick>,
@@ -86,7 +87,9 @@ impl ServiceRecord {
             CommittedKey::Service(_) if self.metadata != ServiceMetadata::default() => {
                 Some(encode(&self.metadata))
             }
-            CommittedKey::Cluster(_, cluster) => self.clusters.get(cluster).map(encode),
+            CommittedKey::Cluster(_, cluster) => {
+                self.clusters.get(cluster).map(|set| encode(&**set))
+            }
             CommittedKey::Override(_, address) => self
                 .overrides
                 .get(address)
