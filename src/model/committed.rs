@@ -2,7 +2,8 @@
 //!
 //! A new kind is a variant of [`CommittedValue`] and of [`CommittedKey`].
 //! `engine/state_machine/apply.rs` says how proposals change it, and `engine/node/committed.rs`
-//! what a change does to the node. The log, the disk and snapshots need no change.
+//! what a change does to the node. `engine/state_machine/storage.rs` counts and limits its bytes.
+//! The log, the disk and snapshots need no change.
 
 use bytes::Bytes;
 use compact_str::CompactString;
@@ -164,6 +165,18 @@ impl CommittedKey {
             | CommittedKey::Drained(service, _)
             | CommittedKey::Instance(service, ..) => Some(service),
             _ => None,
+        }
+    }
+
+    /// The namespace that it belongs to, if any.
+    pub fn namespace(&self) -> Option<&str> {
+        match self {
+            CommittedKey::Namespace(id) => Some(id),
+            CommittedKey::Config(config, _) | CommittedKey::FormerConfig(config, _) => {
+                Some(&config.namespace)
+            }
+            CommittedKey::Copied(key) => key.namespace(),
+            key => Some(&key.service()?.namespace),
         }
     }
 }

@@ -421,12 +421,6 @@ pub enum ConfigError {
     /// Its content is too long.
     #[error("the config has {0} bytes, and may have {1}; split it")]
     TooLong(usize, usize),
-    /// All configs together would be too long.
-    #[error(
-        "all configs together may have {0} bytes, and this would be more; remove some, or raise \
-         the setting `config_total_bytes` of the nodes"
-    )]
-    Full(usize),
     /// An attribute or a gray release is invalid.
     #[error("{0}")]
     Invalid(String),

@@ -51,6 +51,11 @@ impl ConfigContent {
             .map_or(0, |length| u32::from_le_bytes(*length) as usize)
     }
 
+    /// The bytes that it takes in memory, in the log and on disk.
+    pub fn compressed_len(&self) -> usize {
+        self.0.len()
+    }
+
     /// Whether the text is empty.
     pub fn is_empty(&self) -> bool {
         self.len() == 0

@@ -4,7 +4,7 @@ use compact_str::CompactString;
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
-use crate::{AccessError, ClientId, ClusterVersion, ConfigError, ServiceKey, limits};
+use crate::{AccessError, ClientId, ClusterVersion, ConfigError, ServiceKey, StorageError, limits};
 
 /// Why a change was refused. It changed nothing.
 #[derive(Clone, Debug, PartialEq, Eq, Error, Serialize, Deserialize)]
@@ -77,6 +77,9 @@ pub enum RegistryError {
     /// A change of a config is refused.
     #[error(transparent)]
     Config(#[from] ConfigError),
+    /// A value is too large, or there is no room for it.
+    #[error(transparent)]
+    Storage(#[from] StorageError),
     /// The client, or all clients of the node, watch as many patterns for names as they may. Like
     /// the first one, this is never part of an outcome.
     #[serde(skip)]

@@ -14,7 +14,8 @@
 //! - Naming: `instance.rs`, `publication.rs` (a client's instances of one service),
 //!   `service_metadata.rs`, `probe.rs`.
 //! - Raft: `proposal.rs` goes into the log, `committed.rs` comes out of the state machine.
-//!   `cluster_version.rs` says which of them all members understand.
+//!   `cluster_version.rs` says which of them all members understand, and `storage.rs` how many
+//!   bytes they may take.
 //! - Configs and access control: `config.rs`, `config_content.rs`, `acl.rs`.
 //! - `origin.rs`: migrations, linked sites and Kubernetes.
 //! - Clocks: `time.rs` (monotonic and hybrid) and `steady.rs` (orders writes across nodes).
@@ -55,6 +56,7 @@ mod raft_status;
 mod sdk;
 mod service_metadata;
 mod steady;
+mod storage;
 mod suffrage;
 mod switches;
 mod time;
@@ -112,6 +114,7 @@ pub use service_metadata::{
     Selector, ServiceMetadata,
 };
 pub use steady::{SteadyClock, SteadyTime};
+pub use storage::{StorageError, StorageLimits, StorageScope};
 pub use suffrage::Suffrage;
 pub use switches::{SWITCHES, ServerStatus, Switch, SwitchKind, Switches};
 pub use time::{ClockMerge, HybridClock, HybridTime, Millis, Now, SharedClock, Tick, moment};

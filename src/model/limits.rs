@@ -48,11 +48,20 @@ pub(crate) const BETA_ADDRESSES: usize = 4_096;
 pub const GRAY_RELEASES: usize = 10;
 /// Former versions that are kept of each config, and of all its gray releases.
 pub const FORMER_CONFIGS: usize = 30;
-/// Bytes of all former versions of configs. The oldest are removed first.
+/// Bytes of all former versions of configs. The namespace with the most loses its oldest first.
 pub const FORMER_CONFIG_BYTES: usize = 64 * 1024 * 1024;
 /// Longest text that a config can be allowed to have. It is one entry of the log, and the next
 /// entry waits for it.
 pub const CONFIG_BYTES: usize = 1024 * 1024;
+/// Largest encoding of one value in the Raft state: the longest config with all its attributes fits.
+pub const VALUE_BYTES: usize = 2 * CONFIG_BYTES;
+/// The same for kinds of values that have little more than names. A user with [`LOGOUTS`] fits.
+pub const SMALL_VALUE_BYTES: usize = 16 * 1024;
+/// Bytes of the texts of a health check. Each probe copies them under the node's lock. Many HTTP
+/// servers accept no longer headers either.
+pub const HEALTH_CHECK_BYTES: usize = 8 * 1024;
+/// Bytes of the selector of a service, which is evaluated for each subscriber.
+pub const SELECTOR_BYTES: usize = 8 * 1024;
 /// Longest cluster name (Nacos `ParamCheckRule`).
 pub const CLUSTER: usize = 64;
 /// Longest list of clusters in a subscription, in bytes: a hundred of the longest names.

@@ -73,7 +73,7 @@ impl Metadata {
 
     /// The heap bytes of the packed pairs. Unlike [`Self::bytes`], this includes their length
     /// prefixes.
-    pub(super) fn kept_bytes(&self) -> usize {
+    pub fn kept_bytes(&self) -> usize {
         self.0.len()
     }
 

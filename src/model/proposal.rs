@@ -12,7 +12,7 @@ use serde::{Deserialize, Serialize};
 use crate::{
     AccessOperation, Address, Amendment, ClusterMetadata, ClusterVersion, CommittedKey,
     ConfigOperation, EvictionOperation, HybridTime, Instance, Millis, NamespaceOperation,
-    OriginOperation, RegistryError, Requester, ServiceKey, ServiceMetadata, Switch,
+    OriginOperation, RegistryError, Requester, ServiceKey, ServiceMetadata, StorageLimits, Switch,
 };
 
 /// A change that is proposed to the Raft log.
@@ -43,15 +43,38 @@ pub enum Proposal {
     ConfirmBackup(Millis),
     /// Changes the record of evicted non-voters.
     Eviction(EvictionOperation),
+    /// A change that is refused if it stores too large a value, or grows beyond these limits.
+    Limited(StorageLimits, Box<Proposal>),
 }
 
 impl Proposal {
-    /// The change itself, without its requester.
+    /// The change itself, without its requester and its limits.
     pub fn change(&self) -> &Self {
-        if let Self::Requested(_, change) = self {
-            change
-        } else {
-            self
+        match self {
+            Self::Requested(_, change) | Self::Limited(_, change) => change.change(),
+            _ => self,
+        }
+    }
+
+    /// The namespace to whose data it may add, if any.
+    pub fn namespace(&self) -> Option<&str> {
+        match self {
+            Self::Requested(_, change) | Self::Limited(_, change) => change.namespace(),
+            Self::Instance(operation) => Some(&operation.service().namespace),
+            Self::Metadata(operation) => Some(&operation.service().namespace),
+            Self::Config(operation) => Some(&operation.key().namespace),
+            Self::Namespace(
+                NamespaceOperation::Create(namespace) | NamespaceOperation::Update(namespace),
+            ) => Some(&namespace.id),
+            Self::Origin(OriginOperation::Copy(copy)) => copy.key.namespace(),
+            Self::Namespace(NamespaceOperation::Delete(_))
+            | Self::Switch(_)
+            | Self::Forget(_)
+            | Self::Access(_)
+            | Self::Origin(_)
+            | Self::ConfirmBackup(_)
+            | Self::Eviction(_)
+            | Self::RaiseVersion(_) => None,
         }
     }
 
@@ -66,7 +89,7 @@ impl Proposal {
     /// it.
     pub fn since(&self) -> ClusterVersion {
         match self {
-            Self::Requested(_, change) => change.since(),
+            Self::Requested(_, change) | Self::Limited(_, change) => change.since(),
             Self::Instance(_)
             | Self::Metadata(_)
             | Self::Namespace(_)
@@ -104,6 +127,17 @@ pub enum PersistentOperation {
         port: u16,
         healthy: bool,
     },
+}
+
+impl PersistentOperation {
+    /// The service of the instance.
+    pub fn service(&self) -> &ServiceKey {
+        match self {
+            Self::Register { service, .. }
+            | Self::Deregister { service, .. }
+            | Self::Health { service, .. } => service,
+        }
+    }
 }
 
 /// Changes what operators set on a service (Nacos `MetadataOperation`).
@@ -155,6 +189,22 @@ pub enum MetadataOperation {
         address: Address,
         at: Option<HybridTime>,
     },
+}
+
+impl MetadataOperation {
+    /// The service that it changes.
+    pub fn service(&self) -> &ServiceKey {
+        match self {
+            Self::Create { service, .. }
+            | Self::Update { service, .. }
+            | Self::Protect { service, .. }
+            | Self::Remove { service }
+            | Self::UpdateCluster { service, .. }
+            | Self::HealthCheck { service, .. }
+            | Self::Override { service, .. }
+            | Self::Drain { service, .. } => service,
+        }
+    }
 }
 
 /// Settings that are not used any more. They stay if they were changed since they were proposed.

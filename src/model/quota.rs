@@ -5,13 +5,45 @@ use std::{collections::BTreeMap, str::FromStr};
 use compact_str::CompactString;
 use thiserror::Error;
 
+use crate::{Proposal, StorageLimits};
+
 /// The quotas of a node.
-#[derive(Clone, Debug, Default)]
+#[derive(Clone, Debug)]
 pub struct NamespaceQuotas {
     /// For ephemeral and persistent instances together.
     pub instances: QuotaTable,
     /// For configs, without their gray releases and former versions.
     pub configs: QuotaTable,
+    /// For the bytes of persistent data.
+    pub storage: QuotaTable,
+    /// The bytes of persistent data that all namespaces share.
+    pub storage_total: usize,
+}
+
+impl Default for NamespaceQuotas {
+    fn default() -> Self {
+        Self {
+            instances: QuotaTable::default(),
+            configs: QuotaTable::default(),
+            storage: QuotaTable::default(),
+            storage_total: StorageLimits::DEFAULT_TOTAL,
+        }
+    }
+}
+
+impl NamespaceQuotas {
+    /// The limits in bytes for a change in a namespace, or for `None` outside of any.
+    pub fn storage_limits(&self, namespace: Option<&str>) -> StorageLimits {
+        StorageLimits {
+            total: self.storage_total,
+            quota: namespace.and_then(|namespace| self.storage.of(namespace)),
+        }
+    }
+
+    /// Adds the limits in bytes to a proposal, so that the state machine enforces them.
+    pub fn limit(&self, proposal: Box<Proposal>) -> Proposal {
+        Proposal::Limited(self.storage_limits(proposal.namespace()), proposal)
+    }
 }
 
 /// A number for some namespaces, written like `shop=50000,*=10000`. The entry `*` applies to each

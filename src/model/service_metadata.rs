@@ -33,6 +33,20 @@ pub enum Selector {
     },
 }
 
+impl Selector {
+    /// The bytes of its expression and its labels.
+    pub fn bytes(&self) -> usize {
+        /// The memory of an empty label. Not `size_of`, because all builds must count alike.
+        const LABEL: usize = 24;
+
+        let Self::Label { expression, labels } = self else {
+            return 0;
+        };
+        let labels: usize = labels.iter().map(|label| LABEL + label.len()).sum();
+        labels + expression.as_ref().map_or(0, CompactString::len)
+    }
+}
+
 /// Settings of one cluster of a service.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ClusterMetadata {
@@ -82,6 +96,24 @@ pub enum HealthChecker {
     },
     /// The server does not check. Clients set the health.
     None,
+}
+
+impl HealthChecker {
+    /// The bytes of its texts.
+    pub fn bytes(&self) -> usize {
+        match self {
+            Self::Tcp | Self::None => 0,
+            Self::Http { path, headers, .. } => path.len() + headers.len(),
+            Self::Mysql {
+                user,
+                password,
+                command,
+            } => {
+                let texts = [user, password, command].into_iter().flatten();
+                texts.map(CompactString::len).sum()
+            }
+        }
+    }
 }
 
 /// Identifies an instance within its service.

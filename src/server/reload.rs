@@ -14,10 +14,12 @@ use crate::server::{
 };
 
 /// The settings that [`Reloader::reload`] applies. All others need a restart.
-const RELOADABLE: [&str; 5] = [
+const RELOADABLE: [&str; 7] = [
     "log",
     "instance_quota",
     "config_quota",
+    "storage_quota",
+    "storage_bytes",
     "max_connections",
     "max_connections_per_ip",
 ];

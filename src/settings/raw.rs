@@ -28,12 +28,12 @@ use roster_auth::{
 use roster_bridge::KubernetesScope;
 use roster_cluster::{encryption::KeyRing, raft};
 use roster_engine::{
-    configs::ConfigLimits, distro::LeaseSettings, health::SuspicionDetector,
-    membership::MemberSettings, node, push, registry,
+    distro::LeaseSettings, health::SuspicionDetector, membership::MemberSettings, node, push,
+    registry,
 };
 use roster_model::{
     ContextPath, DEFAULT_NAMESPACE, HostPort, Millis, NamespaceQuotas, PEER_OFFSET, QuotaTable,
-    Suffrage, limits,
+    StorageLimits, Suffrage, limits,
 };
 use roster_ops::recorder::RecorderSettings;
 use roster_runtime::{
@@ -66,6 +66,8 @@ pub enum LogFormat {
 
 /// For limits of memory. With 0 everything would be refused.
 const BYTES: RangeInclusive<usize> = 1..=usize::MAX / 4;
+/// For the persistent data. The reserves for drains and logouts are fractions of it.
+const STORAGE_BYTES: RangeInclusive<usize> = 1024 * 1024..=usize::MAX / 4;
 
 /// The placeholder in `--help`, such as `TIME` or `PATH`, for a setting whose Rust type is spelled
 /// `kind`.
@@ -342,14 +344,16 @@ settings! {
     metadata_bytes: usize = 64 * 1024, BYTES;
     /// Limit for the content of one config, in bytes; at most 1048576 [default: 1048576]
     config_bytes: usize = limits::CONFIG_BYTES, 1..=limits::CONFIG_BYTES;
-    /// Limit for all configs together, in bytes; former versions take up to 64 MiB more [default:
-    /// 268435456]
-    config_total_bytes: usize = 256 * 1024 * 1024, BYTES;
+    /// Limit for all persistent data, in bytes; a namespace gets three quarters of what the others
+    /// leave [default: 268435456]
+    storage_bytes: usize = StorageLimits::DEFAULT_TOTAL, STORAGE_BYTES;
     /// Limits for the instances of namespaces, such as shop=50000,*=10000; * is each other
     /// namespace [default: none]
     instance_quota: OptionalSetting<QuotaTable> = OptionalSetting(None);
     /// Limits for the configs of namespaces, in the same form [default: none]
     config_quota: OptionalSetting<QuotaTable> = OptionalSetting(None);
+    /// Limits for the persistent data of namespaces, in bytes and in the same form [default: none]
+    storage_quota: OptionalSetting<QuotaTable> = OptionalSetting(None);
     /// Size of the cache for encoded instance lists, in bytes [default: 67108864]
     encoded_bytes: usize = 64 * 1024 * 1024;
 
@@ -745,10 +749,7 @@ impl CompleteSettings {
                 skew: millis(self.clock_skew_max),
                 sync_window: millis(self.sync_window),
             },
-            configs: ConfigLimits {
-                one: self.config_bytes,
-                all: self.config_total_bytes,
-            },
+            config_bytes: self.config_bytes,
             leases: self.leases(),
             loading_limit: millis(self.loading_limit),
             trace: self.recorder().is_some(),
@@ -835,6 +836,8 @@ impl CompleteSettings {
             quotas: Arc::new(NamespaceQuotas {
                 instances: self.instance_quota.0.unwrap_or_default(),
                 configs: self.config_quota.0.unwrap_or_default(),
+                storage: self.storage_quota.0.unwrap_or_default(),
+                storage_total: self.storage_bytes,
             }),
             rebalance_interval: Some(self.rebalance_interval.0)
                 .filter(|interval| !interval.is_zero()),

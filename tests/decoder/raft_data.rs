@@ -12,8 +12,8 @@ use roster_model::{
     InstanceDiff, InstanceId, Logouts, Metadata, MetadataOperation, Migration, Namespace,
     NamespaceOperation, Origin, OriginOperation, OriginSettings, Outcome, Override, Permission,
     PersistentOperation, Precondition, ProbePace, Proposal, ProposalId, RegistryError, Remote,
-    Requester, Revocation, RoleMember, Selector, ServiceKey, ServiceMetadata, SiteLink, Switch,
-    TokenId, TokenKeys, User, ValueCopy, VersionEnd,
+    Requester, Revocation, RoleMember, Selector, ServiceKey, ServiceMetadata, SiteLink,
+    StorageLimits, Switch, TokenId, TokenKeys, User, ValueCopy, VersionEnd,
 };
 use roster_wire::raft::{decode, decode_command, encode, encode_command};
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
@@ -294,6 +294,12 @@ fn proposals() -> Vec<Proposal> {
     proposals.push(Proposal::Access(AccessOperation::SetRevocation(
         revocation(),
     )));
+    let limits = StorageLimits {
+        total: 1 << 20,
+        quota: Some(9),
+    };
+    let limited = Box::new(Proposal::ConfirmBackup(6));
+    proposals.push(Proposal::Limited(limits, limited));
     proposals
 }
 

@@ -164,7 +164,8 @@ async fn a_listener_is_outdated_until_it_reads_and_is_gone_with_its_connection()
 #[tokio::test]
 async fn a_bad_zip_imports_nothing() {
     let node = Node::start_with(|raw| {
-        (raw.config_bytes, raw.config_total_bytes) = (Some(1_000), Some(5_000));
+        raw.config_bytes = Some(1_000);
+        raw.storage_quota = "*=8000".parse().ok();
     })
     .await;
     let (target, long, fits) = (
@@ -177,7 +178,7 @@ async fn a_bad_zip_imports_nothing() {
         (&[("g/b", &long)], "1001 bytes"),
         (
             &[("g/b", &fits), ("g/c", &fits), ("g/d", &fits)],
-            "all configs together",
+            "storage_quota",
         ),
     ] {
         let answer = upload(&target, &[], &[&[("g/a", "x")], more].concat())

@@ -97,7 +97,8 @@ async fn a_listener_is_told_of_each_change_and_reads_it() {
 #[tokio::test]
 async fn a_refused_publication_changes_nothing() {
     let node = Node::start_with(|raw| {
-        (raw.config_bytes, raw.config_total_bytes) = (Some(1_000), Some(4_000));
+        raw.config_bytes = Some(1_000);
+        raw.storage_quota = "*=8000".parse().ok();
     })
     .await;
     let session = Session::connect(&node).await;

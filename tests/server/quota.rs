@@ -1,8 +1,8 @@
-//! Quotas of instances and configs for namespaces.
+//! Quotas of instances, configs and bytes for namespaces.
 
 use serde_json::json;
 
-use crate::support::{Node, Session, instance, named};
+use crate::support::{Node, Session, encoded, instance, named};
 
 async fn start() -> Node {
     Node::start_with(|settings| {
@@ -87,6 +87,63 @@ async fn a_full_namespace_takes_changes_but_no_new_configs() {
             .await;
         assert_eq!(
             (status, text.contains("config_quota")),
+            (expected, expected == 400),
+            "{text}"
+        );
+    }
+    node.stop().await;
+}
+
+#[tokio::test]
+async fn doctor_warns_before_a_namespace_has_no_bytes_left() {
+    let node = Node::start_with(|settings| {
+        settings.storage_quota = "shop=30000".parse().ok();
+    })
+    .await;
+    let publish = async |namespace: &str, id: usize| {
+        let path = format!("/nacos/v1/cs/configs?tenant={namespace}&group=g&dataId={id}&content=x");
+        node.http("POST", &path).await
+    };
+    let warns = async || {
+        let findings = node.ok("GET", "/roster/v1/doctor").await;
+        findings.contains("storage_low")
+    };
+
+    // Each config counts with about 2.2 kB, so 13 of them fit.
+    for id in 0..12 {
+        assert_eq!(publish("shop", id).await.0, 200);
+        if id == 8 {
+            assert!(!warns().await);
+        }
+    }
+    assert!(warns().await);
+
+    publish("shop", 12).await;
+    let (status, text) = publish("shop", 13).await;
+    assert!(
+        status == 400 && text.contains("storage_quota"),
+        "{status} {text}"
+    );
+    assert_eq!(publish("other", 0).await.0, 200);
+    node.stop().await;
+}
+
+#[tokio::test]
+async fn a_large_health_check_is_refused() {
+    let node = Node::start().await;
+    let register = "/nacos/v1/ns/instance?serviceName=web&ip=127.0.0.1&port=1&ephemeral=false";
+    node.ok("POST", register).await;
+
+    for (length, expected) in [(8_000, 200), (9_000, 400)] {
+        let checker = json!({"type": "HTTP", "path": format!("/{}", "x".repeat(length))});
+        let path = format!(
+            "/nacos/v1/ns/cluster?serviceName=web&clusterName=DEFAULT&checkPort=1&\
+             useInstancePort4Check=true&{}",
+            encoded(&[("healthChecker", &checker.to_string())])
+        );
+        let (status, text) = node.http("PUT", &path).await;
+        assert_eq!(
+            (status, text.contains("the health check has")),
             (expected, expected == 400),
             "{text}"
         );

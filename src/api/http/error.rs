@@ -212,9 +212,7 @@ impl From<ConfigError> for ApiError {
             ConfigError::TooLong(bytes, limit) => Self::invalid(ErrorCode::ConfigTooLarge)
                 .with("bytes", bytes)
                 .with("limit", limit),
-            ConfigError::Full(_) | ConfigError::Quota(..) => {
-                Self::conflict(ErrorCode::LimitReached).because(error)
-            }
+            ConfigError::Quota(..) => Self::conflict(ErrorCode::LimitReached).because(error),
             ConfigError::Invalid(why) => bad_request(why),
         }
     }
@@ -264,6 +262,7 @@ impl From<RegistryError> for ApiError {
             | RegistryError::TooManyLabels(_)
             | RegistryError::TooManyNamespaces(_)
             | RegistryError::TooManyPatterns
+            | RegistryError::Storage(_)
             | RegistryError::InstanceQuota(..) => {
                 Self::conflict(ErrorCode::LimitReached).because(error)
             }

@@ -4,10 +4,7 @@
 use std::fmt;
 
 use compact_str::CompactString;
-use roster_model::{
-    AccessOperation, ConfigKey, MetadataOperation, PersistentOperation, Proposal, ResourceKind,
-    ServiceKey, WatchedName,
-};
+use roster_model::{AccessOperation, ConfigKey, Proposal, ResourceKind, ServiceKey, WatchedName};
 use roster_wire::{ConfigRequest, Request};
 
 /// A value that only those with a permission may read or execute.
@@ -153,27 +150,11 @@ impl Protected for WatchedName {
 
 impl Protected for Proposal {
     fn target(&self) -> AccessTarget {
-        use MetadataOperation::{
-            Create, Drain, HealthCheck, Override, Protect, Remove, Update, UpdateCluster,
-        };
-        use PersistentOperation::{Deregister, Health, Register};
-
         match self {
-            Self::Instance(
-                Register { service, .. } | Deregister { service, .. } | Health { service, .. },
-            )
-            | Self::Metadata(
-                Create { service, .. }
-                | Update { service, .. }
-                | Protect { service, .. }
-                | Remove { service }
-                | UpdateCluster { service, .. }
-                | HealthCheck { service, .. }
-                | Override { service, .. }
-                | Drain { service, .. },
-            ) => service.target(),
+            Self::Instance(operation) => operation.service().target(),
+            Self::Metadata(operation) => operation.service().target(),
             Self::Config(operation) => operation.key().target(),
-            Self::Requested(_, change) => change.target(),
+            Self::Requested(_, change) | Self::Limited(_, change) => change.target(),
             Self::Access(AccessOperation::SetPassword(user)) => {
                 AccessTarget::Account(user.name.clone())
             }

@@ -19,20 +19,12 @@ use crate::namespace_counts::NamespaceCounts;
 /// How many of the newest changes can be found by their time.
 const INDEXED_CHANGES: usize = 10_000;
 
-/// Size limits of configs. Nodes may have different ones.
-#[derive(Clone, Copy, Debug)]
-pub struct ConfigLimits {
-    /// Bytes of one content.
-    pub one: usize,
-    /// Bytes of all configs together, with their names. Former versions do not count.
-    pub all: usize,
-}
-
 /// All configs and their former versions. A copy shares its data.
 #[derive(Clone, Debug)]
 pub struct Configs {
     pub(crate) quotas: Arc<NamespaceQuotas>,
-    limits: ConfigLimits,
+    /// The most bytes of one content. Nodes may have different limits.
+    content_limit: usize,
     current: OrdMap<ConfigKey, Arc<Config>>,
     by_serial: OrdMap<u64, Arc<Config>>,
     /// The number of configs in each namespace that has one.
@@ -62,9 +54,9 @@ pub(crate) enum ConfigChange {
 
 impl Configs {
     /// An empty set of configs, without quotas.
-    pub(crate) fn new(limits: ConfigLimits) -> Self {
+    pub(crate) fn new(content_limit: usize) -> Self {
         Self {
-            limits,
+            content_limit,
             quotas: Arc::default(),
             current: OrdMap::default(),
             by_serial: OrdMap::default(),
@@ -171,6 +163,11 @@ impl Configs {
             (Some(_), None) | (None, Some(_)) if !is_gray => ConfigChange::Existence(key.clone()),
             _ => ConfigChange::Content(key.clone()),
         }
+    }
+
+    /// The quotas of this node.
+    pub fn quotas(&self) -> &NamespaceQuotas {
+        &self.quotas
     }
 
     /// The number of configs, without gray releases and former versions.
@@ -307,10 +304,9 @@ impl Configs {
     }
 
     /// Checks whether all of `new` may be published together. Fails if a config is invalid or too
-    /// long, if a namespace would exceed its quota, or if the total size would grow beyond its
-    /// limit. Reserves nothing.
+    /// long, or if a namespace would have more configs than its quota. Reserves nothing. The state
+    /// machine limits their bytes.
     pub fn check<'a>(&self, new: impl IntoIterator<Item = &'a Config>) -> Result<(), ConfigError> {
-        let mut bytes = self.bytes;
         let mut counts = BTreeMap::new();
         for config in new {
             config.check()?;
@@ -328,19 +324,12 @@ impl Configs {
                 }
             }
 
-            if config.content.len() > self.limits.one {
-                return Err(ConfigError::TooLong(config.content.len(), self.limits.one));
+            let length = config.content.len();
+            if length > self.content_limit {
+                return Err(ConfigError::TooLong(length, self.content_limit));
             }
-            let replaced = self.get(&config.key, &config.audience.gray_name());
-            bytes = (bytes + size(Some(config))).saturating_sub(size(replaced));
         }
-
-        // Above the limit, changes that need no more memory still pass.
-        if bytes > self.bytes.max(self.limits.all) {
-            Err(ConfigError::Full(self.limits.all))
-        } else {
-            Ok(())
-        }
+        Ok(())
     }
 }
 

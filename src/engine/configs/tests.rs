@@ -23,10 +23,7 @@ fn put(configs: &mut Configs, config: Config) -> ConfigChange {
 }
 
 fn empty() -> Configs {
-    Configs::new(ConfigLimits {
-        one: 1_000,
-        all: 5_000,
-    })
+    Configs::new(1_000)
 }
 
 #[test]
@@ -85,26 +82,14 @@ fn listeners_are_notified_only_of_changes_that_they_can_see() {
 }
 
 #[test]
-fn contents_must_fit_into_both_limits() {
-    let (mut configs, sized) = (empty(), |id: usize, bytes| {
-        config("", &id.to_string(), &"x".repeat(bytes))
-    });
+fn a_content_must_fit_into_the_limit() {
+    let configs = empty();
     assert_eq!(
-        configs.check([&sized(0, 1_001)]),
+        configs.check([&config("", "a", &"x".repeat(1_000))]),
+        Ok(())
+    );
+    assert_eq!(
+        configs.check([&config("", "a", &"x".repeat(1_001))]),
         Err(ConfigError::TooLong(1_001, 1_000))
-    );
-    assert_eq!(
-        configs.check(&[0, 1, 2, 3].map(|id| sized(id, 500))),
-        Err(ConfigError::Full(5_000))
-    );
-    (0..5).for_each(|id| drop(put(&mut configs, sized(id, 500))));
-    assert_eq!(
-        configs.check([&sized(9, 500)]),
-        Err(ConfigError::Full(5_000))
-    );
-    assert_eq!(
-        configs.check([&sized(0, 100)]),
-        Ok(()),
-        "who has too much may still shorten"
     );
 }

@@ -121,25 +121,36 @@ impl Node {
     }
 
     /// Checks a proposal against this node's data, limits and cluster version before it goes to
-    /// Raft. Replies with the proposal, completed with generated instance ids and the times of
-    /// overrides, or with `None` if it would change nothing.
+    /// Raft. Replies with the proposal as it enters the log, with this node's limits in bytes, or
+    /// with `None` if it would change nothing.
     pub(super) fn validate(
         &mut self,
         now: Now,
-        mut proposal: Box<Proposal>,
+        proposal: Box<Proposal>,
     ) -> Result<Reply, NodeError> {
-        // Validate the change itself, and then name its requester again.
+        let Some(proposal) = self.check_and_complete(now, proposal)? else {
+            return Ok(Reply::Validated(None));
+        };
+        let limited = self.reader.configs.read().quotas().limit(proposal);
+        Ok(Reply::Validated(Some(Box::new(limited))))
+    }
+
+    /// Checks a proposal, and completes it with generated instance ids and the times of overrides.
+    /// `None` if it would change nothing.
+    fn check_and_complete(
+        &mut self,
+        now: Now,
+        mut proposal: Box<Proposal>,
+    ) -> Result<Option<Box<Proposal>>, NodeError> {
+        // Check the change itself, and then name its requester again.
         if let Proposal::Requested(by, change) = *proposal {
-            let Reply::Validated(Some(change)) = self.validate(now, change)? else {
-                return Ok(Reply::Validated(None));
-            };
-            let requested = Proposal::Requested(by, change);
-            return Ok(Reply::Validated(Some(Box::new(requested))));
+            let change = self.check_and_complete(now, change)?;
+            return Ok(change.map(|change| Box::new(Proposal::Requested(by, change))));
         }
 
         let configs = self.reader.configs();
         if !check_proposal(&proposal, self.cluster_version, &configs, &self.registry)? {
-            return Ok(Reply::Validated(None));
+            return Ok(None);
         }
 
         // Ids and times are chosen before the proposal enters the log, so all nodes get the same.
@@ -156,7 +167,7 @@ impl Node {
             self.registry
                 .stamp_amendments(self.steady_time(now.tick), service, amendments);
         }
-        Ok(Reply::Validated(Some(proposal)))
+        Ok(Some(proposal))
     }
 
     /// The operators' overrides that a deregistration has ended on this node, but whose removal

@@ -70,7 +70,7 @@ impl DryRun {
         if let Some(removal) = self.state.removal_of_old_service(&proposal) {
             self.commit(removal)?;
         }
-        self.commit(proposal)?;
+        self.commit(self.configs.quotas().limit(Box::new(proposal)))?;
         Ok(true)
     }
 

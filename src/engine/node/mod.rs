@@ -49,7 +49,6 @@ use strum::{IntoDiscriminant as _, VariantNames as _};
 
 use self::{address_reuse::AddressReuse, proxy_outage::ProxyOutages};
 use crate::{
-    configs::ConfigLimits,
     distro::{ClientHold, Distro, DistroCounts, LeaseSettings},
     health::{Beats, HealthCounts, ProbeCounts, ProbeScheduler, StatusSync},
     membership::{MemberSettings, Members},
@@ -69,8 +68,8 @@ pub struct NodeSettings {
     pub push: PushSettings,
     /// Times for members.
     pub member: MemberSettings,
-    /// Limits of configs.
-    pub configs: ConfigLimits,
+    /// The most bytes of the content of one config.
+    pub config_bytes: usize,
     /// How long instances stay while their clients reconnect.
     pub leases: LeaseSettings,
     /// The longest time that a starting node waits for the data of the others.
@@ -90,10 +89,7 @@ impl NodeSettings {
         },
         push: PushSettings::DEFAULT,
         member: MemberSettings::DEFAULT,
-        configs: ConfigLimits {
-            one: limits::CONFIG_BYTES,
-            all: 256 << 20,
-        },
+        config_bytes: limits::CONFIG_BYTES,
         leases: LeaseSettings::DEFAULT,
         // A shorter wait would leave out clients that may still come back.
         loading_limit: LeaseSettings::DEFAULT.node.longest(),
@@ -254,7 +250,7 @@ impl Node {
             reader: Arc::new(Reader::new(
                 registry.views().clone(),
                 clock.clone(),
-                settings.configs,
+                settings.config_bytes,
             )),
             registry,
             push: PushEngine::new(settings.push),

@@ -19,7 +19,7 @@ use roster_wire::{Compression, EncodedList};
 
 use crate::{
     acl::AccessRules,
-    configs::{ConfigLimits, Configs},
+    configs::Configs,
     node::{Input, NodeError},
     push::EncodeTask,
     registry::{
@@ -95,7 +95,7 @@ impl ListSnapshot {
 impl Reader {
     /// A reader of the registry's `views`, with default switches and without namespaces, users or
     /// configs. It refuses no reads until `set_policy` is called.
-    pub(super) fn new(views: Arc<Views>, clock: SharedClock, limits: ConfigLimits) -> Self {
+    pub(super) fn new(views: Arc<Views>, clock: SharedClock, config_bytes: usize) -> Self {
         Self {
             views,
             clock,
@@ -103,7 +103,7 @@ impl Reader {
             namespaces: RwLock::default(),
             origins: RwLock::default(),
             access: RwLock::default(),
-            configs: RwLock::new(Configs::new(limits)),
+            configs: RwLock::new(Configs::new(config_bytes)),
             policy: RwLock::default(),
             serves_everything: AtomicBool::new(true),
             watched: Arc::new(()),

@@ -118,7 +118,11 @@ impl Edit<'_> {
         for member in roles {
             self.remove(CommittedKey::RoleMember(member));
         }
-        self.revoke_nacos_tokens(&name);
+
+        // The name is remembered, so an unknown one must not have any length.
+        if name.len() <= limits::ACCOUNT_NAME || self.require_user(&name).is_ok() {
+            self.revoke_nacos_tokens(&name);
+        }
         self.remove(CommittedKey::User(name));
         Ok(())
     }

@@ -1,15 +1,22 @@
 //! Applies proposals.
 
+use bytes::Bytes;
 use compact_str::CompactString;
 use roster_model::{
     Address, Amended, Amendment, ClusterMetadata, CommittedChange, CommittedKey, CommittedValue,
     DEFAULT_NAMESPACE, ExpiredValue, MetadataOperation, NamespaceOperation, Outcome,
-    PersistentOperation, Proposal, ProposalId, RegistryError, ServiceKey, ServiceMetadata, limits,
+    PersistentOperation, Proposal, ProposalId, RegistryError, ServiceKey, ServiceMetadata,
+    StorageError, StorageLimits, limits,
 };
+use roster_wire::raft::encode_value;
 
 use crate::{
     registry::address,
-    state_machine::{State, state::Pair},
+    state_machine::{
+        State,
+        state::Pair,
+        storage::{Account, check_size},
+    },
 };
 
 /// What a proposal did.
@@ -33,12 +40,15 @@ impl State {
             state: self,
             changes: Vec::new(),
             pairs: Vec::new(),
+            limits: None,
+            undo: Vec::new(),
+            refusal: None,
         };
 
         let outcome = match earlier_outcome {
             Some(outcome) => outcome,
             None => {
-                let outcome = edit.apply_proposal(proposal);
+                let outcome = edit.apply_or_revert(proposal);
                 edit.remember_outcome(id, outcome.clone());
                 outcome
             }
@@ -84,9 +94,30 @@ pub(super) struct Edit<'a> {
     pub(super) state: &'a mut State,
     changes: Vec<CommittedChange>,
     pub(super) pairs: Vec<Pair>,
+    /// The limits that the proposal has brought along, if any.
+    limits: Option<StorageLimits>,
+    /// Under limits: each changed key with the encoding of its earlier value, the oldest first.
+    undo: Vec<(CommittedKey, Option<Bytes>)>,
+    /// The limit that a value has exceeded. Then no further values are stored.
+    refusal: Option<StorageError>,
 }
 
 impl Edit<'_> {
+    /// Applies a proposal as a whole, or not at all if one of its values exceeds a limit.
+    fn apply_or_revert(&mut self, proposal: Proposal) -> Outcome {
+        let outcome = self.apply_proposal(proposal);
+        let Some(refusal) = self.refusal.take() else {
+            return outcome;
+        };
+
+        while let Some((key, earlier)) = self.undo.pop() {
+            self.state.revert(&key, earlier);
+        }
+        self.changes.clear();
+        self.pairs.clear();
+        Outcome::Refused(refusal.into())
+    }
+
     /// Applies a proposal of any kind, and returns its outcome. Does not check whether it is a
     /// retry.
     pub(super) fn apply_proposal(&mut self, proposal: Proposal) -> Outcome {
@@ -105,6 +136,10 @@ impl Edit<'_> {
                     self.changes.push(requested);
                 }
                 return outcome;
+            }
+            Proposal::Limited(limits, change) => {
+                self.limits = Some(limits);
+                return self.apply_proposal(*change);
             }
             Proposal::Switch(switch) => self.put(CommittedValue::Switch(switch)),
             Proposal::Forget(values) => {
@@ -385,17 +420,60 @@ impl Edit<'_> {
     }
 
     /// Stores a value. If it differs from the old one, records the change for the registry and the
-    /// disk.
+    /// disk. If it exceeds a limit, the whole proposal is refused in the end.
     pub(super) fn put(&mut self, value: CommittedValue) {
-        if let Some((key, Some(bytes))) = self.state.insert(&value) {
-            self.changes
-                .push(CommittedChange::Put(value.sharing(&bytes)));
-            self.pairs.push((key, Some(bytes)));
+        if self.refusal.is_some() {
+            return;
         }
+
+        let inserted = match self.limits {
+            Some(limits) => self.insert_within(limits, &value),
+            None => Ok(self.state.insert(&value)),
+        };
+        match inserted {
+            Ok(Some((key, Some(bytes)))) => {
+                self.changes
+                    .push(CommittedChange::Put(value.sharing(&bytes)));
+                self.pairs.push((key, Some(bytes)));
+            }
+            Ok(_) => {}
+            Err(refusal) => self.refusal = Some(refusal),
+        }
+    }
+
+    /// Inserts a value so that it can be undone. Fails if the value is too large, or if it has made
+    /// its account grow beyond the limit.
+    fn insert_within(
+        &mut self,
+        limits: StorageLimits,
+        value: &CommittedValue,
+    ) -> Result<Option<Pair>, StorageError> {
+        let bytes = encode_value(value);
+        check_size(value, bytes.len())?;
+
+        let key = value.key();
+        let earlier = self.state.encoded(&key);
+        let usage_before = self.state.usage.sum();
+        let pair = self.state.insert_encoded(value, bytes);
+
+        // Above a limit, a change that needs no more room still passes.
+        let room = if self.state.usage.sum() > usage_before {
+            self.state.usage.check(Account::of(&key), limits)
+        } else {
+            Ok(())
+        };
+        self.undo.push((key, earlier));
+        room.map(|()| pair)
     }
 
     /// Removes a value. If it existed, records the change for the registry and the disk.
     pub(super) fn remove(&mut self, key: CommittedKey) {
+        if self.limits.is_some()
+            && let Some(earlier) = self.state.encoded(&key)
+        {
+            self.undo.push((key.clone(), Some(earlier)));
+        }
+
         if let Some(pair) = self.state.remove(&key) {
             self.changes.push(CommittedChange::Gone(key));
             self.pairs.push(pair);

@@ -1,23 +1,24 @@
 //! Applies changes of configs, and keeps their former versions.
 
 use compact_str::CompactString;
-use imbl::OrdMap;
+use imbl::{OrdMap, OrdSet};
 use roster_model::{
     Audience, ChangedBy, CommittedKey, CommittedValue, Config, ConfigError, ConfigKey,
     ConfigOperation, FormerConfig, Outcome, Precondition, VersionEnd, limits,
 };
 
-use crate::state_machine::apply::Edit;
-
-/// About the memory of a former version beside its encoding. It decides which ones are removed, so
-/// it must be the same in all builds.
-const FORMER_OVERHEAD: usize = 768;
+use crate::{namespace_counts::NamespaceCounts, state_machine::apply::Edit};
 
 /// All former versions of configs. It follows from the pairs of the state.
 #[derive(Clone, Debug, Default)]
 pub(super) struct FormerConfigs {
-    /// By the revision of the change that ended them, so the one that ended first is the first.
-    by_age: OrdMap<u64, FormerEntry>,
+    /// By the revision of the change that ended them.
+    by_revision: OrdMap<u64, FormerEntry>,
+    /// Those revisions in each namespace, so its oldest version is its first.
+    by_namespace: OrdSet<(CompactString, u64)>,
+    namespace_bytes: NamespaceCounts,
+    /// The namespaces by their bytes, so the largest is the last.
+    by_size: OrdSet<(usize, CompactString)>,
     bytes: usize,
 }
 
@@ -29,27 +30,55 @@ struct FormerEntry {
 }
 
 impl FormerConfigs {
-    /// Adds a former version to the index by age and to the byte count. `length` is the size of its
-    /// encoding. Evicts nothing.
-    pub(super) fn insert(&mut self, FormerConfig { end, config }: &FormerConfig, length: usize) {
+    /// Adds a former version that counts with `bytes`. Evicts nothing.
+    pub(super) fn insert(&mut self, FormerConfig { end, config }: &FormerConfig, bytes: usize) {
         self.remove(end.revision);
-        let key = config.key.clone();
-        let is_gray = config.audience != Audience::All;
-        let bytes = length + FORMER_OVERHEAD;
-        self.bytes += bytes;
-        self.by_age.insert(
-            end.revision,
-            FormerEntry {
-                key,
-                is_gray,
-                bytes,
-            },
-        );
+
+        let namespace = &config.key.namespace;
+        self.by_namespace.insert((namespace.clone(), end.revision));
+        self.count(namespace, bytes, 0);
+
+        let entry = FormerEntry {
+            key: config.key.clone(),
+            is_gray: config.audience != Audience::All,
+            bytes,
+        };
+        self.by_revision.insert(end.revision, entry);
     }
 
-    /// Removes the former version that ended at revision `until` from the index and the byte count.
+    /// Removes the former version that ended at revision `until`.
     pub(super) fn remove(&mut self, until: u64) {
-        self.bytes -= self.by_age.remove(&until).map_or(0, |entry| entry.bytes);
+        if let Some(FormerEntry { key, bytes, .. }) = self.by_revision.remove(&until) {
+            self.count(&key.namespace, 0, bytes);
+            self.by_namespace.remove(&(key.namespace, until));
+        }
+    }
+
+    /// Adjusts the bytes of a namespace, and so its place among the others.
+    fn count(&mut self, namespace: &CompactString, added: usize, removed: usize) {
+        let before = self.namespace_bytes.get(namespace);
+        self.by_size.remove(&(before, namespace.clone()));
+
+        self.bytes = self.bytes + added - removed;
+        self.namespace_bytes.update(namespace, added, removed);
+
+        let after = self.namespace_bytes.get(namespace);
+        if after > 0 {
+            self.by_size.insert((after, namespace.clone()));
+        }
+    }
+
+    /// The version that has to go, if the history is above its limit: the oldest of the namespace
+    /// with the most bytes. So no namespace can push out the history of a smaller one.
+    fn next_to_drop(&self) -> Option<CommittedKey> {
+        if self.bytes <= limits::FORMER_CONFIG_BYTES {
+            return None;
+        }
+
+        let (_, largest) = self.by_size.get_max()?;
+        let (_, oldest) = self.by_namespace.range((largest.clone(), 0_u64)..).next()?;
+        let entry = self.by_revision.get(oldest)?;
+        Some(CommittedKey::FormerConfig(entry.key.clone(), *oldest))
     }
 }
 
@@ -229,7 +258,7 @@ impl Edit<'_> {
     }
 
     /// Adds a replaced or removed version to the history. Then drops the oldest versions beyond the
-    /// limit for one config, and those of any config beyond the total size limit.
+    /// limit for one config, and those of the largest namespaces beyond the total size limit.
     fn add_former_version(&mut self, config: Config, by: ChangedBy, is_removal: bool) {
         let key = config.key.clone();
         let end = VersionEnd {
@@ -250,9 +279,9 @@ impl Edit<'_> {
     /// Drops the oldest former version of a config if it has one too many. Gray releases are
     /// counted apart, so that trying them never removes the version to go back to.
     fn trim_history_of(&mut self, key: ConfigKey, is_gray: bool) {
-        let by_age = &self.state.former.by_age;
+        let by_revision = &self.state.former.by_revision;
         let same_kind = self.state.former_configs(&key).filter(|revision| {
-            by_age
+            by_revision
                 .get(revision)
                 .is_some_and(|entry| entry.is_gray == is_gray)
         });
@@ -262,15 +291,10 @@ impl Edit<'_> {
         }
     }
 
-    /// Drops the oldest former versions of any config until all of them fit the size limit.
+    /// Drops former versions until all of them fit the size limit.
     fn trim_total_history(&mut self) {
-        while self.state.former.bytes > limits::FORMER_CONFIG_BYTES {
-            let Some((revision, FormerEntry { key, .. })) =
-                self.state.former.by_age.get_min().cloned()
-            else {
-                return;
-            };
-            self.remove(CommittedKey::FormerConfig(key, revision));
+        while let Some(key) = self.state.former.next_to_drop() {
+            self.remove(key);
         }
     }
 }

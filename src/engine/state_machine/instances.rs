@@ -9,7 +9,7 @@ use triomphe::Arc;
 
 /// An instance with the hash of its pair. Ordered by IP and port.
 #[derive(Clone, Debug)]
-struct StoredInstance(Arc<(Instance, u64)>);
+pub(super) struct StoredInstance(Arc<(Instance, u64)>);
 
 impl StoredInstance {
     /// A placeholder with only IP and port, to look up the stored instance.
@@ -22,6 +22,15 @@ impl StoredInstance {
             },
             0,
         )))
+    }
+
+    pub(super) fn instance(&self) -> &Instance {
+        &self.0.0
+    }
+
+    /// The hash of its pair.
+    pub(super) fn hash(&self) -> u64 {
+        self.0.1
     }
 
     /// A copy of this instance as the committed value of `service`.
@@ -68,6 +77,11 @@ impl PersistentInstances {
         self.services.contains_key(service)
     }
 
+    /// The number of services with persistent instances.
+    pub(super) fn service_count(&self) -> usize {
+        self.services.len()
+    }
+
     /// A copy of the persistent instance of a service at this IP and port, whatever its cluster is.
     pub(super) fn get(&self, service: &ServiceKey, ip: &str, port: u16) -> Option<CommittedValue> {
         Some(
@@ -85,28 +99,33 @@ impl PersistentInstances {
             .flat_map(|(service, all)| all.iter().map(|one| one.value(service)))
     }
 
-    /// Adds or replaces an instance. Returns the hash of the replaced instance, if any.
+    /// Adds or replaces an instance. Returns the replaced instance, if any.
     pub(super) fn insert(
         &mut self,
         service: &ServiceKey,
         instance: Instance,
         hash: u64,
-    ) -> Option<u64> {
+    ) -> Option<StoredInstance> {
         let all = self.services.entry(service.clone()).or_default();
         let replaced = all.insert(StoredInstance(Arc::new((instance, hash))));
         self.count += usize::from(replaced.is_none());
-        replaced.map(|one| one.0.1)
+        replaced
     }
 
-    /// Removes an instance, and its service if that is now empty. Returns the hash of the instance,
-    /// if it existed.
-    pub(super) fn remove(&mut self, service: &ServiceKey, ip: &str, port: u16) -> Option<u64> {
+    /// Removes an instance, and its service if that is now empty. Returns the instance, if it
+    /// existed.
+    pub(super) fn remove(
+        &mut self,
+        service: &ServiceKey,
+        ip: &str,
+        port: u16,
+    ) -> Option<StoredInstance> {
         let all = self.services.get_mut(service)?;
         let removed = all.remove(&StoredInstance::at(ip, port))?;
         if all.is_empty() {
             self.services.remove(service);
         }
         self.count -= 1;
-        Some(removed.0.1)
+        Some(removed)
     }
 }

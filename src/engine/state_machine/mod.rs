@@ -5,6 +5,9 @@
 //! nodes, down to the bytes, so one fingerprint compares them. A proposal that is repeated is
 //! applied once. Ephemeral instances and clocks play no role, because they differ between nodes.
 //!
+//! Each value counts in bytes (`storage.rs`). A proposal brings the limits for them along, because
+//! the settings of nodes may differ too.
+//!
 //! A copy shares its data, so that a snapshot can be written while the log goes on.
 
 mod acl;
@@ -14,8 +17,10 @@ mod deduplication;
 mod instances;
 mod origins;
 mod state;
+mod storage;
 #[cfg(test)]
 mod tests;
 
 pub use apply::ApplyResult;
 pub use state::{Pair, State};
+pub use storage::StorageLevel;

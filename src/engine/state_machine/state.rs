@@ -5,15 +5,18 @@ use std::{mem::discriminant, sync::Arc};
 use bytes::Bytes;
 use imbl::OrdMap;
 use roster_model::{
-    ClusterVersion, CommittedChange, CommittedKey, CommittedValue, ConfigKey, EvictedMember,
-    FIRST_ADMIN, ServiceKey,
+    ClusterVersion, CommittedChange, CommittedKey, CommittedValue, Config, ConfigKey,
+    EvictedMember, FIRST_ADMIN, NamespaceQuotas, ServiceKey, StorageError,
 };
 use roster_wire::raft::{DecodeError, decode, decode_value, encode, encode_value};
 use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
 use crate::state_machine::{
-    configs::FormerConfigs, deduplication::AppliedProposal, instances::PersistentInstances,
+    configs::FormerConfigs,
+    deduplication::AppliedProposal,
+    instances::{PersistentInstances, StoredInstance},
+    storage::{Account, SERVICE_OVERHEAD, Usage, charge, config_charge, instance_charge},
 };
 
 /// An encoded `PairKey` and its value. No value: the pair is removed.
@@ -48,6 +51,33 @@ pub struct State {
     /// Grows with each proposal. It numbers the revisions of configs.
     pub(super) turn: u64,
     pub(super) former: FormerConfigs,
+    /// The bytes that count towards the limits. They follow from the pairs.
+    pub(super) usage: Usage,
+}
+
+/// What a value added to the state, until it was replaced or removed.
+#[derive(Clone, Copy)]
+struct Contribution {
+    hash: u64,
+    charge: usize,
+}
+
+impl Contribution {
+    /// That of an encoded value under the encoded key `name`.
+    fn of_encoded(name: &[u8], bytes: &Bytes) -> Self {
+        Self {
+            hash: pair_hash(name, bytes),
+            charge: charge(&decoded(bytes), name.len(), bytes.len()),
+        }
+    }
+
+    /// That of a persistent instance under the encoded key `name`.
+    fn of_instance(name: &[u8], stored: &StoredInstance) -> Self {
+        Self {
+            hash: stored.hash(),
+            charge: instance_charge(stored.instance(), name.len()),
+        }
+    }
 }
 
 impl State {
@@ -118,6 +148,32 @@ impl State {
     /// Roughly the memory of all committed values, including the former versions of configs.
     pub fn bytes(&self) -> usize {
         self.value_bytes + self.count() * ENTRY_BYTES
+    }
+
+    /// Fails if publishing these different configs one after the other would exceed a limit in
+    /// bytes. Reserves nothing.
+    pub fn check_room_for(
+        &self,
+        configs: &[Config],
+        quotas: &NamespaceQuotas,
+    ) -> Result<(), StorageError> {
+        let mut usage = self.usage.clone();
+        for config in configs {
+            let key = CommittedKey::Config(config.key.clone(), config.audience.gray_name());
+            let key_bytes = value_key(&key).len();
+            let added = config_charge(config, key_bytes);
+            let removed = match self.get(&key) {
+                Some(CommittedValue::Config(stored)) => config_charge(&stored, key_bytes),
+                _ => 0,
+            };
+
+            let account = Account::of(&key);
+            usage.update(account, added, removed);
+            if added > removed {
+                usage.check(account, quotas.storage_limits(key.namespace()))?;
+            }
+        }
+        Ok(())
     }
 
     /// One `Put` for each committed value, sorted by key. A starting node applies them to fill its
@@ -233,46 +289,88 @@ impl State {
         })
     }
 
-    /// Adds or replaces a value, and updates the state hash. Returns the pair to write to the disk,
-    /// or `None` if the same value was there.
-    pub(super) fn insert(&mut self, value: &CommittedValue) -> Option<Pair> {
-        let key = value.key();
-        let bytes = encode_value(value);
-        let name = value_key(&key);
-        let new = pair_hash(&name, &bytes);
-        if let CommittedValue::FormerConfig(former) = value {
-            self.former.insert(former, bytes.len());
+    /// The encoding of the value with this key.
+    pub(super) fn encoded(&self, key: &CommittedKey) -> Option<Bytes> {
+        match key {
+            CommittedKey::Instance(..) => self.get(key).map(|value| encode_value(&value)),
+            key => self.values.get(key).cloned(),
         }
+    }
+
+    /// Undoes the changes of a key since [`Self::encoded`] returned `earlier` for it. The value gets
+    /// the very same bytes again, because readers share them with the state.
+    pub(super) fn revert(&mut self, key: &CommittedKey, earlier: Option<Bytes>) {
+        match earlier {
+            Some(bytes) => self.insert_encoded(&decoded(&bytes), bytes),
+            None => self.remove(key),
+        };
+    }
+
+    /// Adds or replaces a value, and updates the state hash and the usage. Returns the pair to write
+    /// to the disk, or `None` if the same value was there.
+    pub(super) fn insert(&mut self, value: &CommittedValue) -> Option<Pair> {
+        self.insert_encoded(value, encode_value(value))
+    }
+
+    /// Like [`Self::insert`], for a caller that has the encoding of the value.
+    pub(super) fn insert_encoded(&mut self, value: &CommittedValue, bytes: Bytes) -> Option<Pair> {
+        let key = Arc::new(value.key());
+        let name = value_key(&key);
+        let hash = pair_hash(&name, &bytes);
+        let mut added = charge(value, name.len(), bytes.len());
+        if let CommittedValue::FormerConfig(former) = value {
+            self.former.insert(former, added);
+        }
+
         let old = match value {
             CommittedValue::Instance { service, instance } => {
-                self.instances.insert(service, (**instance).clone(), new)
+                let services = self.instances.service_count();
+                let old = self.instances.insert(service, (**instance).clone(), hash);
+                added += SERVICE_OVERHEAD * (self.instances.service_count() - services);
+                old.map(|old| Contribution::of_instance(&name, &old))
             }
             _ => {
-                let old = self.values.insert(Arc::new(key), bytes.clone());
+                let old = self.values.insert(key.clone(), bytes.clone());
                 self.value_bytes += bytes.len();
                 self.value_bytes -= old.as_ref().map_or(0, Bytes::len);
-                old.map(|old| pair_hash(&name, &old))
+                old.map(|old| Contribution::of_encoded(&name, &old))
             }
         };
-        self.replace_hash(old, Some(new))
+
+        let removed = old.map_or(0, |old| old.charge);
+        self.usage.update(Account::of(&key), added, removed);
+        self.replace_hash(old.map(|old| old.hash), Some(hash))
             .then_some((name, Some(bytes)))
     }
 
-    /// Removes a value, and updates the state hash. Returns the deletion to write to the disk, or
-    /// `None` if there was no value.
+    /// Removes a value, and updates the state hash and the usage. Returns the deletion to write to
+    /// the disk, or `None` if there was no value.
     pub(super) fn remove(&mut self, key: &CommittedKey) -> Option<Pair> {
-        let old = match key {
-            CommittedKey::Instance(service, ip, port) => self.instances.remove(service, ip, *port),
+        let (name, old) = match key {
+            CommittedKey::Instance(service, ip, port) => {
+                let stored = self.instances.remove(service, ip, *port)?;
+                let name = value_key(key);
+                let mut old = Contribution::of_instance(&name, &stored);
+                if !self.instances.has_service(service) {
+                    old.charge += SERVICE_OVERHEAD;
+                }
+                (name, old)
+            }
             key => {
-                let old = self.values.remove(key);
-                self.value_bytes -= old.as_ref().map_or(0, Bytes::len);
-                old.map(|old| pair_hash(&value_key(key), &old))
+                let bytes = self.values.remove(key)?;
+                self.value_bytes -= bytes.len();
+                let name = value_key(key);
+                let old = Contribution::of_encoded(&name, &bytes);
+                (name, old)
             }
         };
         if let CommittedKey::FormerConfig(_, until) = key {
             self.former.remove(*until);
         }
-        self.replace_hash(old, None).then(|| (value_key(key), None))
+
+        self.usage.update(Account::of(key), 0, old.charge);
+        self.replace_hash(Some(old.hash), None);
+        Some((name, None))
     }
 
     /// Stores the outcome of the proposal `(origin, number)`, or forgets it for `None`, and updates

@@ -23,7 +23,7 @@ pub struct ArchiveLimits {
 }
 
 impl ArchiveLimits {
-    /// For an upload to a node. The default of `config_total_bytes` fits.
+    /// For an upload to a node. It fits into a namespace with the default of `storage_bytes`.
     pub const UPLOAD: Self = Self {
         files: 20_000,
         bytes: 256 << 20,

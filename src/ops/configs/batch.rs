@@ -191,7 +191,8 @@ impl Ops {
     /// of them.
     fn check_writes(&self, stored: &Configs, writes: &[Config]) -> Result<(), BatchError> {
         let invalid = |error: ConfigError| BatchError::Invalid(error.to_string());
-        let version = self.group.state()?.version();
+        let state = self.group.state()?;
+        let version = state.version();
         for config in writes {
             let releases = stored
                 .get(&config.key, NO_GRAY)
@@ -199,7 +200,11 @@ impl Ops {
                 .chain(stored.gray_releases(&config.key));
             config.check_data_key(releases, version).map_err(invalid)?;
         }
-        stored.check(writes).map_err(invalid)
+
+        stored.check(writes).map_err(invalid)?;
+        state
+            .check_room_for(writes, stored.quotas())
+            .map_err(|error| BatchError::Invalid(error.to_string()))
     }
 
     /// Fails unless the namespace is the default one, or was created.

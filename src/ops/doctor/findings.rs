@@ -11,10 +11,11 @@ use roster_cluster::raft::{GroupProblem, MemberStatus, Status};
 use roster_engine::{
     node::MemberDetail,
     registry::{Service, Views},
+    state_machine::StorageLevel,
 };
 use roster_model::{
     Attributes, DEFAULT_GROUP, DEFAULT_NAMESPACE, Language, Millis, Origin, ProblemKind, RaftPart,
-    Sdk, ServiceKey, limits, phrase,
+    Sdk, ServiceKey, StorageScope, limits, phrase,
 };
 use roster_runtime::{MemoryLimit, Party, admission::OverloadReport, connection::Connection};
 use roster_schema::{ClusterHealth, ClusterVerdict, HealthState, NodeHealth};
@@ -30,6 +31,8 @@ use crate::{
 const EXPIRES_SOON: Duration = Duration::from_secs(14 * 24 * 60 * 60);
 /// Older refusals and changes say little about today's clients.
 const RECENT_MILLIS: Millis = 3_600_000;
+/// Persistent data is reported from this percentage of its limit on.
+const NEARLY_FULL_PERCENT: u64 = 80;
 /// The most findings of one kind.
 const MAX_PER_KIND: usize = 20;
 /// One finding more shows that the list is cut.
@@ -713,6 +716,31 @@ fn check_memory_limit(
     Some(Finding::warning("memory_low", problem, advice))
 }
 
+/// Reports a part of the persistent data that is near its limit in bytes, or above it.
+fn check_storage_level(language: Language, level: &StorageLevel) -> Option<Finding> {
+    let limit = level.limit;
+    let percent = (level.bytes as u64).saturating_mul(100) / limit.max(1) as u64;
+    if percent < NEARLY_FULL_PERCENT {
+        return None;
+    }
+
+    let problem = match &level.scope {
+        StorageScope::Cluster => phrase!(language, "storage-low-cluster", percent, limit),
+        StorageScope::Share(namespace) | StorageScope::Quota(namespace) => {
+            phrase!(language, "storage-low-namespace", namespace, percent, limit)
+        }
+        StorageScope::Drains(namespace) => {
+            phrase!(language, "storage-low-drains", namespace, percent, limit)
+        }
+        StorageScope::Logouts => phrase!(language, "storage-low-logouts", percent, limit),
+    };
+    let advice = match level.scope {
+        StorageScope::Quota(_) => phrase!(language, "raise-storage-quota"),
+        _ => phrase!(language, "raise-storage-bytes"),
+    };
+    Some(Finding::warning("storage_low", problem, advice))
+}
+
 impl Ops {
     /// Runs all diagnostics of this node, and returns the findings, the serious ones first. With
     /// `include_history` it also searches the flight recorder for flapping instances.
@@ -727,6 +755,7 @@ impl Ops {
         findings.extend(self.check_members(language, &health));
         findings.extend(self.check_raft(language, &health));
         findings.extend(self.check_memory(language));
+        findings.extend(self.check_storage(language));
         findings.extend(self.check_origins(language));
         findings.extend(self.check_clients(language));
         findings.extend(self.check_expired_tokens(language));
@@ -798,6 +827,19 @@ impl Ops {
         let memory = self.metrics.memory_limit()?;
         let state_bytes = self.group.status().state_bytes;
         check_memory_limit(language, &self.cluster().address, memory, state_bytes)
+    }
+
+    /// Checks that the persistent data has room to grow under the limits of this node.
+    fn check_storage(&self, language: Language) -> Vec<Finding> {
+        // If this node lacks the data, other findings say why.
+        let (Ok(state), Ok(configs)) = (self.group.state(), self.all_configs()) else {
+            return Vec::new();
+        };
+        state
+            .storage_levels(configs.quotas())
+            .filter_map(|level| check_storage_level(language, &level))
+            .take(SOUGHT_PER_KIND)
+            .collect()
     }
 
     /// Checks the bridges to other registries, and whether callers have failed over to a site.
@@ -933,6 +975,25 @@ mod tests {
             heard: Some(3_000),
             ..MemberDetail::default()
         }
+    }
+
+    #[test]
+    fn storage_is_reported_before_it_is_full() {
+        let problem = |bytes, limit| {
+            let level = StorageLevel {
+                scope: StorageScope::Share("shop".into()),
+                bytes,
+                limit,
+            };
+            check_storage_level(Language::English, &level).map(|finding| finding.problem)
+        };
+
+        assert_eq!(problem(799, 1_000), None);
+        assert_eq!(
+            problem(800, 1_000).expect("nearly full"),
+            "the persistent data of namespace shop takes 80 % of the 1000 bytes that it may have"
+        );
+        assert!(problem(800, 0).is_some());
     }
 
     #[test]

@@ -664,9 +664,9 @@ pub(crate) fn refusal(rejection: &NodeError) -> RequestError {
         }
         // The same request would fail again, and SDKs do not retry an error with the response type
         // of the request.
-        NodeError::Registry(RegistryError::NoRoom(_) | RegistryError::InstanceQuota(..)) => {
-            RequestError::for_caller(rejection.code(), rejection.to_string())
-        }
+        NodeError::Registry(
+            RegistryError::NoRoom(_) | RegistryError::InstanceQuota(..) | RegistryError::Storage(_),
+        ) => RequestError::for_caller(rejection.code(), rejection.to_string()),
         _ => RequestError::thrown(rejection.code(), rejection.to_string()),
     }
 }

@@ -10,7 +10,7 @@ use roster_cluster::raft::GroupError;
 use roster_engine::node::NodeError;
 use roster_model::{
     ConfigError, DEFAULT_NAMESPACE, IdGeneratorError, InstanceError, ParamError, RegistryError,
-    ServiceKey,
+    ServiceKey, StorageError,
 };
 use roster_ops::OpsError;
 
@@ -367,6 +367,7 @@ impl From<NodeError> for NacosError {
             | RegistryError::NoRoom(_)
             | RegistryError::InstanceQuota(..)
             | RegistryError::NeedsUpgrade(..)
+            | RegistryError::Storage(StorageError::TooLarge { .. })
             | RegistryError::LabelsTooLong(..)
             | RegistryError::TooManyLabels(_) => Self::bad_request(node_error.to_string()),
             RegistryError::ClientGone(_) | RegistryError::TooManyPatterns => {
@@ -381,7 +382,8 @@ impl From<NodeError> for NacosError {
             ),
             RegistryError::Config(ConfigError::Invalid(why)) => Self::validation(why),
             RegistryError::Config(ConfigError::TooLong(..)) => bad(5_034, "content is over limit"),
-            RegistryError::Config(ConfigError::Full(_) | ConfigError::Quota(..)) => {
+            RegistryError::Config(ConfigError::Quota(..))
+            | RegistryError::Storage(StorageError::Full { .. }) => {
                 bad(5_031, "cluster quota is over limit")
             }
 

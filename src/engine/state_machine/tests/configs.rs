@@ -34,7 +34,7 @@ impl Scene {
     fn new() -> Self {
         Self {
             machine: StandaloneMachine::default(),
-            configs: Configs::new(NodeSettings::DEFAULT.configs),
+            configs: Configs::new(NodeSettings::DEFAULT.config_bytes),
         }
     }
 
@@ -141,11 +141,11 @@ fn the_oldest_versions_go_first() {
         (versions.len(), versions.last().expect("some").as_str()),
         (1 + limits::FORMER_CONFIGS, "4 ann")
     );
-    // Long versions push out those of all configs, and never a current one.
+    // Long versions push out those of the whole namespace, and never a current one.
     let mut publish_long = |count: usize, letter: &str| {
         for number in 0..count {
             let mut long = config(&format!("long{}", number % 4), &format!("{letter}{number}"));
-            long.attributes.schema = Some(letter.repeat(limits::FORMER_CONFIG_BYTES / 64).into());
+            long.attributes.schema = Some(letter.repeat(limits::FORMER_CONFIG_BYTES / 128).into());
             scene.publish(long);
         }
         scene.versions("a").len()
@@ -154,6 +154,28 @@ fn the_oldest_versions_go_first() {
         [publish_long(60, "x"), publish_long(10, "y")],
         [1 + limits::FORMER_CONFIGS, 1]
     );
+}
+
+#[test]
+fn the_namespace_with_the_largest_history_loses_first() {
+    let mut scene = Scene::new();
+    for content in ["one", "two"] {
+        scene.publish(config("a", content));
+    }
+
+    // Each version counts with 4 MiB, so 15 of them fit.
+    let greedy = ConfigKey::new("greedy", "", "a").expect("legal");
+    for number in 0..20 {
+        let mut long = config("a", &number.to_string());
+        long.key = greedy.clone();
+        long.attributes.schema = Some("x".repeat(limits::FORMER_CONFIG_BYTES / 32).into());
+        scene.publish(long);
+    }
+
+    assert_eq!(scene.versions("a"), ["two -", "one ann"]);
+    let kept = scene.configs.versions(&greedy);
+    let (oldest, _) = kept.last().expect("some");
+    assert_eq!((kept.len(), oldest.content.text().as_str()), (16, "4"));
 }
 
 /// A config that takes 100 kB. Content would be compressed, so the bytes are in an attribute.

@@ -2,3 +2,4 @@
 
 mod apply;
 mod configs;
+mod storage;

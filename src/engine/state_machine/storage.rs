@@ -1,0 +1,312 @@
+//! Counts the bytes of committed values, and checks them against their limits.
+//!
+//! A value counts with about the memory that it takes in the state and in the registry. The counts
+//! follow from the pairs of the state alone, so they are the same after a restart or a snapshot.
+//! They decide the outcome of log entries, so they must be the same in all builds too: nothing here
+//! may depend on `size_of`, and other numbers need a new cluster version.
+
+use roster_model::{
+    CommittedKey, CommittedValue, Config, Instance, InstanceId, NamespaceQuotas, StorageError,
+    StorageLimits, StorageScope, limits,
+};
+use roster_wire::raft::encode;
+
+use crate::{namespace_counts::NamespaceCounts, state_machine::State};
+
+/// The memory of any value beside its texts: its structs, and its place in the indexes.
+const VALUE_OVERHEAD: usize = 768;
+/// What the readers' copy of a config and its indexes take in addition.
+const CONFIG_OVERHEAD: usize = 1_280;
+/// What the registry takes in addition for a service, or for the settings of one.
+pub(super) const SERVICE_OVERHEAD: usize = 3_072;
+/// A key is in the state, in the encoding of its value, and in the registry.
+const KEY_COPIES: usize = 3;
+/// A text is in the state and in the registry.
+const TEXT_COPIES: usize = 2;
+
+/// What a value is charged to.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Account<'a> {
+    /// The data of a namespace. It is a part of the total.
+    Namespace(&'a str),
+    /// Data of no namespace, which is limited by the total alone.
+    Cluster,
+    /// What admins and the cluster itself must always be able to change. It is a part of the total,
+    /// but is limited only in number and by the size of each value.
+    Administration,
+    /// The drains of a namespace, which have a reserve.
+    Drains(&'a str),
+    /// The logouts of external identities, which have a reserve.
+    Logouts,
+    /// The former versions of configs. The history drops old ones instead of refusing new ones.
+    History,
+}
+
+impl<'a> Account<'a> {
+    /// The account of the value with this key.
+    pub(super) fn of(key: &'a CommittedKey) -> Self {
+        match key {
+            CommittedKey::Service(_)
+            | CommittedKey::Cluster(..)
+            | CommittedKey::Override(..)
+            | CommittedKey::Instance(..)
+            | CommittedKey::Namespace(_)
+            | CommittedKey::Config(..)
+            | CommittedKey::Copied(_)
+            | CommittedKey::Origin(_) => key.namespace().map_or(Self::Cluster, Self::Namespace),
+            CommittedKey::Switch(_)
+            | CommittedKey::User(_)
+            | CommittedKey::RoleMember(_)
+            | CommittedKey::Permission(_)
+            | CommittedKey::Revocation(_)
+            | CommittedKey::TokenKeys
+            | CommittedKey::ClusterVersion
+            | CommittedKey::LastBackup
+            | CommittedKey::EvictedMembers => Self::Administration,
+            CommittedKey::Drained(service, _) => Self::Drains(&service.namespace),
+            CommittedKey::ExternalLogouts(_) => Self::Logouts,
+            CommittedKey::FormerConfig(..) => Self::History,
+        }
+    }
+}
+
+/// The bytes that a value counts with. `key_bytes` and `value_bytes` are the lengths of its encoded
+/// pair.
+///
+/// Flags, numbers and times do not count, although their encodings vary in length. So a full
+/// namespace can still change a weight or the health of an instance.
+pub(super) fn charge(value: &CommittedValue, key_bytes: usize, value_bytes: usize) -> usize {
+    let own_bytes = match value {
+        CommittedValue::Instance { instance, .. } => return instance_charge(instance, key_bytes),
+        CommittedValue::Config(config) => return config_charge(config, key_bytes),
+        CommittedValue::Service { metadata, .. } => {
+            let texts = metadata.metadata.kept_bytes() + metadata.selector.bytes();
+            SERVICE_OVERHEAD + TEXT_COPIES * texts
+        }
+        CommittedValue::Cluster { metadata, .. } => {
+            let texts = metadata.metadata.kept_bytes() + metadata.checker.bytes();
+            SERVICE_OVERHEAD + TEXT_COPIES * texts
+        }
+        CommittedValue::Override { value, .. } => TEXT_COPIES * value.metadata.kept_bytes(),
+        CommittedValue::Origin(origin) => {
+            TEXT_COPIES * (encode(&origin.settings).len() + origin.mark.len())
+        }
+        CommittedValue::FormerConfig(former) => {
+            // The content is in memory only once.
+            let content = former.config.content.compressed_len();
+            content + TEXT_COPIES * value_bytes.saturating_sub(content)
+        }
+        CommittedValue::Drained { .. } | CommittedValue::Copied(..) => 0,
+        CommittedValue::Namespace(_)
+        | CommittedValue::Switch(_)
+        | CommittedValue::User(_)
+        | CommittedValue::RoleMember(_)
+        | CommittedValue::Permission(_)
+        | CommittedValue::TokenKeys(_)
+        | CommittedValue::ClusterVersion(_)
+        | CommittedValue::LastBackup(_)
+        | CommittedValue::ExternalLogouts(..)
+        | CommittedValue::EvictedMembers(_)
+        | CommittedValue::Revocation(_) => TEXT_COPIES * value_bytes,
+    };
+    key_charge(key_bytes) + own_bytes
+}
+
+/// What any value counts with, apart from its own data.
+fn key_charge(key_bytes: usize) -> usize {
+    VALUE_OVERHEAD + KEY_COPIES * key_bytes
+}
+
+/// The bytes that a persistent instance counts with, without those of its service.
+pub(super) fn instance_charge(instance: &Instance, key_bytes: usize) -> usize {
+    let id = match &instance.id {
+        InstanceId::Given(id) => id.len(),
+        InstanceId::Derived => 0,
+    };
+    let texts = instance.metadata.kept_bytes() + instance.cluster.len() + id;
+    key_charge(key_bytes) + TEXT_COPIES * texts
+}
+
+/// The bytes that a config or a gray release counts with.
+pub(super) fn config_charge(config: &Config, key_bytes: usize) -> usize {
+    // The content is in memory once, and compressed. But exports and searches unpack it, so a text
+    // that compresses very well must not be free.
+    let content = config
+        .content
+        .compressed_len()
+        .max(config.content.len() / 2);
+
+    let attributes = encode(&(&config.attributes, &config.audience)).len();
+    let texts = attributes + config.changed.author.len() + config.changed.message.len();
+    key_charge(key_bytes) + CONFIG_OVERHEAD + content + TEXT_COPIES * texts
+}
+
+/// Fails if a value, whose encoding has `value_bytes`, is larger than its kind allows.
+pub(super) fn check_size(value: &CommittedValue, value_bytes: usize) -> Result<(), StorageError> {
+    let limit = match value {
+        CommittedValue::Service { metadata, .. } => {
+            let bytes = metadata.selector.bytes();
+            check_length("selector", bytes, limits::SELECTOR_BYTES)?;
+            limits::VALUE_BYTES
+        }
+        CommittedValue::Cluster { metadata, .. } => {
+            let bytes = metadata.checker.bytes();
+            check_length("health check", bytes, limits::HEALTH_CHECK_BYTES)?;
+            limits::VALUE_BYTES
+        }
+        // There is room for the change that ended it, so that each config can be removed.
+        CommittedValue::FormerConfig(_) => limits::VALUE_BYTES + limits::SMALL_VALUE_BYTES,
+        CommittedValue::Override { .. }
+        | CommittedValue::Instance { .. }
+        | CommittedValue::Config(_)
+        | CommittedValue::Origin(_)
+        | CommittedValue::Switch(_)
+        | CommittedValue::TokenKeys(_)
+        | CommittedValue::EvictedMembers(_) => limits::VALUE_BYTES,
+        CommittedValue::Namespace(_)
+        | CommittedValue::User(_)
+        | CommittedValue::RoleMember(_)
+        | CommittedValue::Permission(_)
+        | CommittedValue::Drained { .. }
+        | CommittedValue::ClusterVersion(_)
+        | CommittedValue::Copied(..)
+        | CommittedValue::LastBackup(_)
+        | CommittedValue::ExternalLogouts(..)
+        | CommittedValue::Revocation(_) => limits::SMALL_VALUE_BYTES,
+    };
+    check_length("value", value_bytes, limit)
+}
+
+fn check_length(what: &str, bytes: usize, limit: usize) -> Result<(), StorageError> {
+    if bytes > limit {
+        let what = what.into();
+        return Err(StorageError::TooLarge { what, bytes, limit });
+    }
+    Ok(())
+}
+
+/// How full a part of the persistent data is.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct StorageLevel {
+    /// The part, and the lowest limit that applies to it.
+    pub scope: StorageScope,
+    /// The bytes that it counts with.
+    pub bytes: usize,
+    /// The bytes to which it may grow.
+    pub limit: usize,
+}
+
+/// Bytes that namespaces share.
+#[derive(Clone, Debug, Default)]
+struct Pool {
+    total: usize,
+    by_namespace: NamespaceCounts,
+}
+
+impl Pool {
+    fn update(&mut self, namespace: Option<&str>, added: usize, removed: usize) {
+        self.total = self.total + added - removed;
+        if let Some(namespace) = namespace {
+            self.by_namespace.update(namespace, added, removed);
+        }
+    }
+
+    /// The most that a namespace may hold of `capacity`: three quarters of what all else leaves. So
+    /// there is room for the next one, also after several greedy ones.
+    fn share(&self, namespace: &str, capacity: usize) -> usize {
+        let others = self.total - self.by_namespace.get(namespace);
+        let left = capacity.saturating_sub(others);
+        left - left / 4
+    }
+}
+
+/// The bytes in each account, except for the history, which counts its own. A copy shares its data.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Usage {
+    data: Pool,
+    drains: Pool,
+    logouts: usize,
+}
+
+impl Usage {
+    /// Adjusts an account after a change.
+    pub(super) fn update(&mut self, account: Account<'_>, added: usize, removed: usize) {
+        match account {
+            Account::Namespace(id) => self.data.update(Some(id), added, removed),
+            Account::Cluster | Account::Administration => self.data.update(None, added, removed),
+            Account::Drains(id) => self.drains.update(Some(id), added, removed),
+            Account::Logouts => self.logouts = self.logouts + added - removed,
+            Account::History => {}
+        }
+    }
+
+    /// The bytes of all accounts together. A change of one value makes this grow exactly if its
+    /// account grows.
+    pub(super) fn sum(&self) -> usize {
+        self.data.total + self.drains.total + self.logouts
+    }
+
+    /// Fails if an account is above its limit.
+    pub(super) fn check(
+        &self,
+        account: Account<'_>,
+        limits: StorageLimits,
+    ) -> Result<(), StorageError> {
+        match self.level(account, limits) {
+            Some(StorageLevel {
+                scope,
+                bytes,
+                limit,
+            }) if bytes > limit => Err(StorageError::Full { scope, limit }),
+            _ => Ok(()),
+        }
+    }
+
+    /// How full an account is. `None` for those that refuse nothing.
+    fn level(&self, account: Account<'_>, limits: StorageLimits) -> Option<StorageLevel> {
+        let (scope, bytes, limit) = match account {
+            Account::Namespace(id) => {
+                let bytes = self.data.by_namespace.get(id);
+                let share = self.data.share(id, limits.total);
+                match limits.quota {
+                    Some(quota) if quota <= share => (StorageScope::Quota(id.into()), bytes, quota),
+                    _ => (StorageScope::Share(id.into()), bytes, share),
+                }
+            }
+            Account::Cluster => (StorageScope::Cluster, self.data.total, limits.total),
+            Account::Drains(id) => (
+                StorageScope::Drains(id.into()),
+                self.drains.by_namespace.get(id),
+                self.drains.share(id, limits.drain_reserve()),
+            ),
+            Account::Logouts => (StorageScope::Logouts, self.logouts, limits.logout_reserve()),
+            Account::Administration | Account::History => return None,
+        };
+        Some(StorageLevel {
+            scope,
+            bytes,
+            limit,
+        })
+    }
+}
+
+impl State {
+    /// How full the cluster, its reserves and each namespace with data are, under these `quotas`.
+    pub fn storage_levels<'a>(
+        &'a self,
+        quotas: &'a NamespaceQuotas,
+    ) -> impl Iterator<Item = StorageLevel> + 'a {
+        let usage = &self.usage;
+        let limits = quotas.storage_limits(None);
+
+        let cluster = [Account::Cluster, Account::Logouts]
+            .into_iter()
+            .filter_map(move |account| usage.level(account, limits));
+        let drains = usage.drains.by_namespace.namespaces();
+        let drains = drains.filter_map(move |id| usage.level(Account::Drains(id), limits));
+        let namespaces = usage.data.by_namespace.namespaces().filter_map(move |id| {
+            usage.level(Account::Namespace(id), quotas.storage_limits(Some(id)))
+        });
+        cluster.chain(drains).chain(namespaces)
+    }
+}
