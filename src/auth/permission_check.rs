@@ -163,6 +163,31 @@ impl Principal {
         Ok(())
     }
 
+    /// Like [`Self::require_login`], but also refuses a user whose permissions cannot allow the
+    /// operation, whatever its target is. This comes before the work of decoding a large request.
+    pub fn require_some_permission(&self, operation: OperationId) -> Result<(), AuthError> {
+        self.require_login(operation)?;
+
+        let may_some = |action| {
+            self.may_some(action, ResourceKind::Services, None)
+                || self.may_some(action, ResourceKind::Configs, None)
+        };
+        let is_possible = match operation.need() {
+            Need::Read(_) => may_some(Action::Read),
+            Need::Write(_) => may_some(Action::Write),
+            // The steps of a plan need the permissions of their changes.
+            Need::Login if operation == OperationId::PlanChanges => may_some(Action::Write),
+            Need::Admin => self.is_admin(),
+            Need::Nothing | Need::Login | Need::OwnAccount => true,
+        };
+        if !is_possible && let Some(session) = self.session() {
+            let error = AuthError::Denied(session.user.clone());
+            self.authorizer
+                .refuse_if_enforced(error, operation, &AccessTarget::Server, self)?;
+        }
+        Ok(())
+    }
+
     /// Checks an operation on `value` against the sender's current permissions, without recording a
     /// refusal. It also fails in the mode `observe`; the caller decides whether to enforce that.
     fn decide(&self, operation: OperationId, value: &impl Protected) -> Result<(), AuthError> {

@@ -7,12 +7,12 @@ use std::{
 };
 
 use axum::{
-    extract::Request,
     http::{StatusCode, header},
     response::{IntoResponse, Response},
 };
 use bytes::Bytes;
 use flate2::{Compression, write::GzEncoder};
+use roster_api::http::Request;
 use xxhash_rust::xxh3::xxh3_64;
 
 /// A file for browsers.

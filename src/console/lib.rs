@@ -52,18 +52,16 @@ use std::{future::ready, sync::Arc, time::Duration};
 use axum::{
     Router,
     body::{Bytes, to_bytes},
-    extract::Request,
     http::{HeaderValue, StatusCode, header},
     response::{IntoResponse, Response},
 };
 use futures_util::future::BoxFuture;
 use roster_api::http::{
-    BoxHandler, HttpSettings, in_time,
+    BoxHandler, HttpSettings, Request, forward, in_time,
     route::Method::{self, Get, Post},
 };
 use roster_auth::oidc::CALLBACK_PATH;
 use roster_ops::Ops;
-use tower::ServiceExt;
 
 use crate::visit::{PageResult, Visit};
 
@@ -157,6 +155,14 @@ const SESSION_ROUTES: [(Method, &str, SessionHandler); 5] = [
     }),
 ];
 
+/// The method and the path of each page, preview and step of a session.
+pub fn routes() -> impl Iterator<Item = (Method, &'static str)> {
+    let pages = PAGES.map(|(path, _)| (Get, path));
+    let previews = PREVIEWS.map(|(path, _)| (Post, path));
+    let sessions = SESSION_ROUTES.map(|(method, path, _)| (method, path));
+    pages.into_iter().chain(previews).chain(sessions)
+}
+
 impl Console {
     /// A handler that answers with `respond`, within the timeout and with the security headers.
     fn handler(
@@ -180,7 +186,7 @@ impl Console {
     /// the status and the whole body. The request must carry the visitor's token itself, because
     /// none is added here.
     async fn call(&self, request: Request) -> (StatusCode, Result<Bytes, axum::Error>) {
-        let Ok(response) = self.api.clone().oneshot(request).await;
+        let response = forward(self.api.clone(), request).await;
         (
             response.status(),
             to_bytes(response.into_body(), usize::MAX).await,

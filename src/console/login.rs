@@ -5,11 +5,13 @@ use std::{net::IpAddr, sync::Arc};
 
 use askama::Template;
 use axum::{
-    body::{Body, to_bytes},
-    http::{HeaderMap, Request, StatusCode, header, request::Parts},
+    body::Body,
+    http::{HeaderMap, StatusCode, header, request::Parts},
     response::{AppendHeaders, Html, IntoResponse, Redirect, Response},
 };
-use roster_api::http::{ClientAddress, SESSION_COOKIE, agent, is_from_own_page, session_token};
+use roster_api::http::{
+    ClientAddress, Request, SESSION_COOKIE, agent, is_from_own_page, session_token,
+};
 use roster_auth::{
     AuthError, AuthMode, Credentials, LIFETIME, Principal,
     oidc::{OidcError, SecureUrl, SignInAttempt},
@@ -131,7 +133,7 @@ fn first_page(user: &Principal) -> &'static str {
 
 /// `GET /console/login?to=`: the login form. Redirects to the page `to` at once if authentication
 /// is off.
-pub(super) fn show(console: &Console, request: &Request<Body>) -> Response {
+pub(super) fn show(console: &Console, request: &Request) -> Response {
     let params = params(request.uri());
     let to = params
         .iter()
@@ -148,7 +150,7 @@ pub(super) fn show(console: &Console, request: &Request<Body>) -> Response {
 
 /// `GET /console/login/provider?to=`: sends the browser to the provider, and keeps the secrets of
 /// this attempt in a cookie. So any node can take the callback.
-pub(super) async fn begin_sign_in(console: Arc<Console>, request: Request<Body>) -> Response {
+pub(super) async fn begin_sign_in(console: Arc<Console>, request: Request) -> Response {
     let (Parts { uri, headers, .. }, _) = request.into_parts();
     let query = uri.query().unwrap_or_default();
     let to = form_field(query.as_bytes(), "to").unwrap_or_else(|| ROOT.to_owned());
@@ -183,7 +185,7 @@ fn decode_attempt(headers: &HeaderMap) -> Option<(SignInAttempt, String)> {
 
 /// `GET /console/login/callback?code=&state=`: completes a sign-in, stores the token in the session
 /// cookie, and redirects to the wanted page. Shows the login form with the error if that fails.
-pub(super) async fn finish_sign_in(console: Arc<Console>, request: Request<Body>) -> Response {
+pub(super) async fn finish_sign_in(console: Arc<Console>, request: Request) -> Response {
     let (head, _) = request.into_parts();
     // A cookie has kept the attempt and the wanted page while the browser was at the provider.
     let (attempt, to) = match decode_attempt(&head.headers) {
@@ -249,14 +251,23 @@ fn start_session(
 /// `POST /console/login`: asks the API for a token, stores the token in the session cookie, and
 /// redirects to the wanted page. Shows the form again with an error if the login fails, or if a
 /// page of another site has sent it.
-pub(super) async fn log_in(console: Arc<Console>, request: Request<Body>) -> Response {
+pub(super) async fn log_in(console: Arc<Console>, request: Request) -> Response {
     let (head, body) = request.into_parts();
-    let Ok(form) = to_bytes(body, FORM_BYTES).await else {
-        return StatusCode::PAYLOAD_TOO_LARGE.into_response();
+    let address = ClientAddress::of(&head.extensions);
+    let stranger = console
+        .ops
+        .authorizer
+        .authenticate_token(Credentials::None, address);
+    let form = match body
+        .read(FORM_BYTES, &head.extensions, stranger.party())
+        .await
+    {
+        Ok(form) => form,
+        Err(error) => return error.into_response(),
     };
-    let username = form_field(&form, "username").unwrap_or_default();
-    let password = form_field(&form, "password").unwrap_or_default();
-    let to = form_field(&form, "to").unwrap_or_default();
+    let username = form_field(&form.bytes, "username").unwrap_or_default();
+    let password = form_field(&form.bytes, "password").unwrap_or_default();
+    let to = form_field(&form.bytes, "to").unwrap_or_default();
 
     let mut page = LoginPage::new(&console, &head.headers, &to);
     page.user = &username;
@@ -266,10 +277,7 @@ pub(super) async fn log_in(console: Arc<Console>, request: Request<Body>) -> Res
     }
 
     match request_token(&console, &head, &username, &password).await {
-        Ok(token) => {
-            let address = ClientAddress::of(&head.extensions);
-            start_session(&console, &token, address, &to, came_over_tls(&head.headers))
-        }
+        Ok(token) => start_session(&console, &token, address, &to, came_over_tls(&head.headers)),
         Err(status) if status.is_server_error() => {
             page.fail(status, &language.t("login-unavailable"))
         }
@@ -295,7 +303,9 @@ async fn request_token(
     // A form is encoded like a query.
     let query = url("", [("username", username), ("password", password)]);
     let form = Body::from(query.trim_start_matches('?').to_owned());
-    let request = request.body(form).expect("a request with plain headers");
+    let request = request
+        .body(form.into())
+        .expect("a request with plain headers");
 
     let (status, body) = console.call(request).await;
     match serde_json::from_slice(&body.unwrap_or_default()) {
@@ -307,7 +317,7 @@ async fn request_token(
 /// `POST /console/logout`: revokes the session's token on all nodes, removes the cookie, and leads
 /// to the login page. The cookie is removed even if revoking fails. A request from a page of
 /// another site only gets status 403.
-pub(super) async fn log_out(console: Arc<Console>, request: Request<Body>) -> Response {
+pub(super) async fn log_out(console: Arc<Console>, request: Request) -> Response {
     let (head, _) = request.into_parts();
     let headers = &head.headers;
     if !is_from_own_page(&head.uri, headers) {

@@ -7,7 +7,7 @@ use askama::Template;
 use axum::{
     body::{Body, Bytes},
     http::{
-        Extensions, HeaderMap, HeaderName, HeaderValue, Method, Request, StatusCode, Uri, header,
+        Extensions, HeaderMap, HeaderName, HeaderValue, Method, StatusCode, Uri, header,
         request::Parts,
     },
     response::{Html, IntoResponse, Redirect, Response},
@@ -15,7 +15,7 @@ use axum::{
 use compact_str::CompactString;
 use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
-use roster_api::http::{ClientAddress, agent, cookies, session_token};
+use roster_api::http::{ClientAddress, Request, RequestBody, agent, cookies, session_token};
 use roster_auth::{AuthError, AuthMode, Credentials, Principal};
 use roster_engine::acl::OperationId;
 use roster_model::{Action, DEFAULT_GROUP, DEFAULT_NAMESPACE, Language, ResourceKind, ServiceKey};
@@ -102,7 +102,7 @@ pub(super) struct Visit {
     pub(super) verdict: Option<ClusterVerdict>,
     /// The unread body of a POST, and what the server knows about the connection that it comes
     /// from.
-    body: Mutex<Option<(Body, Extensions)>>,
+    body: Mutex<Option<(RequestBody, Extensions)>>,
     params: Vec<(String, String)>,
     headers: HeaderMap,
     pub(super) principal: Principal,
@@ -210,7 +210,7 @@ fn api_headers(browser: &HeaderMap, language: Language) -> HeaderMap {
 }
 
 /// Converts a request to an endpoint for the router of the API. Fails if its URL is too long.
-pub(super) fn http_request(request: EndpointRequest) -> Result<Request<Body>, PageError> {
+pub(super) fn http_request(request: EndpointRequest) -> Result<Request, PageError> {
     let method = match request.method {
         EndpointMethod::Get => Method::GET,
         EndpointMethod::Post => Method::POST,
@@ -219,7 +219,7 @@ pub(super) fn http_request(request: EndpointRequest) -> Result<Request<Body>, Pa
     Request::builder()
         .method(method)
         .uri(request.target())
-        .body(Body::from(request.body))
+        .body(Body::from(request.body).into())
         .map_err(|error| broken(request.path, &error))
 }
 
@@ -264,7 +264,7 @@ impl Visit {
     /// Authenticates the visitor by the session cookie, and chooses the language. `Err` is the
     /// response to send instead of the page: a redirect to the login, status 503, or a redirect
     /// that stores a choice of the visitor.
-    fn new(console: &Arc<Console>, parts: Parts, body: Body) -> Result<Self, Box<Response>> {
+    fn new(console: &Arc<Console>, parts: Parts, body: RequestBody) -> Result<Self, Box<Response>> {
         let params = params(&parts.uri);
         if let Some(redirect) = redirect_saving_preference(&parts.uri, &params) {
             return Err(redirect.into());
@@ -441,7 +441,7 @@ impl Visit {
 
     /// Sends a request to the API in this process, as the visitor, and returns the body of the
     /// response. A status other than 2xx becomes `PageError::Api`.
-    async fn send(&self, mut request: Request<Body>) -> Result<Bytes, PageError> {
+    async fn send(&self, mut request: Request) -> Result<Bytes, PageError> {
         *request.headers_mut() = self.headers.clone();
         let (status, body) = self.console.call(request).await;
         let body = body.map_err(|error| PageError::Page(error.to_string()))?;
@@ -473,11 +473,7 @@ struct ErrorPage<'a> {
 
 /// Answers a request for a page: authenticates the visitor, calls `render`, and turns its error
 /// into an error page.
-pub(super) async fn serve(
-    console: Arc<Console>,
-    request: Request<Body>,
-    render: Renderer,
-) -> Response {
+pub(super) async fn serve(console: Arc<Console>, request: Request, render: Renderer) -> Response {
     let (parts, body) = request.into_parts();
     let mut visit = match Visit::new(&console, parts, body) {
         Ok(visit) => visit,

@@ -79,6 +79,11 @@ pub const IP: usize = 128;
 
 /// Largest gRPC message that this server accepts, as in Nacos.
 pub const MESSAGE_BYTES: usize = 10 * 1024 * 1024;
+/// Most bytes of the type and the headers in a gRPC message. They have the token, so they are
+/// decoded before the sender is known.
+pub const ENVELOPE_BYTES: usize = 64 * 1024;
+/// Most headers in a gRPC message. SDKs send about ten.
+pub const ENVELOPE_HEADERS: usize = 100;
 /// Largest message on the stream of a gRPC client, which has only setups and acks.
 pub const STREAM_MESSAGE_BYTES: usize = 32 * 1024;
 /// Largest gRPC message that most clients accept: the default of the gRPC libraries.
@@ -273,9 +278,20 @@ pub const IMPORTS: usize = 2_000_000;
 
 const _: () = assert!(CLUSTER < GROUP && GROUP < SERVICE_NAME);
 
+/// The largest body of an HTTP request, unless its route declares another. What fits into a query
+/// also fits into a form.
+pub const SMALL_BODY_BYTES: usize = 64 * 1024;
+/// The largest body of an HTTP request with metadata or certificates, or with a list of thousands
+/// of instances or configs.
+pub const MEDIUM_BODY_BYTES: usize = 1024 * 1024;
 /// The largest body of an HTTP request with a config in a form, where each byte may take three, or
 /// with a zip of configs.
 pub const CONFIG_BODY_BYTES: usize = 16 * 1024 * 1024;
+/// Most memory for the parsed JSON of one HTTP request, without its texts. The longest plan takes
+/// a third of it, but a body with only tiny objects takes a hundred times its length.
+pub const JSON_TREE_BYTES: usize = 64 * 1024 * 1024;
+/// Most memory for all that one HTTP request becomes. The largest import fits.
+pub const REQUEST_MEMORY_BYTES: usize = 384 * 1024 * 1024;
 /// Timeout for an HTTP request with thousands of configs.
 pub const BATCH_TIMEOUT: Duration = Duration::from_secs(300);
 /// The longest that a caller waits for a change of the members or for a backup.

@@ -3,7 +3,8 @@
 use roster_api::http::route::{Method, Param, Route, RouteHandler};
 use roster_engine::acl::OperationId;
 use roster_model::limits::{
-    BATCH_TIMEOUT, CONFIG_BODY_BYTES, OPERATION_REQUEST_TIMEOUT, OPERATION_TIMEOUT,
+    BATCH_TIMEOUT, CONFIG_BODY_BYTES, MEDIUM_BODY_BYTES, OPERATION_REQUEST_TIMEOUT,
+    OPERATION_TIMEOUT,
 };
 use roster_ops::endpoints::*;
 use roster_schema::{
@@ -130,12 +131,15 @@ routes! {
     RESTORE_NAMESPACE => cluster_admin::restore as Prepared, RestoreNamespace,
         body_bytes: CONFIG_BODY_BYTES, timeout: BATCH_TIMEOUT;
     LIST_ORIGINS => origins::list, ListOrigins;
-    CHECK_MIGRATION => origins::check, CheckMigration, timeout: origins::CHECK_TIMEOUT;
-    START_MIGRATION => origins::start, StartMigration, timeout: OPERATION_REQUEST_TIMEOUT;
+    CHECK_MIGRATION => origins::check, CheckMigration,
+        body_bytes: MEDIUM_BODY_BYTES, timeout: origins::CHECK_TIMEOUT;
+    START_MIGRATION => origins::start, StartMigration,
+        body_bytes: MEDIUM_BODY_BYTES, timeout: OPERATION_REQUEST_TIMEOUT;
     SWITCH_CONFIGS => origins::switch_configs, SwitchConfigs, timeout: origins::CHECK_TIMEOUT;
     FINISH_MIGRATION => origins::finish, FinishMigration, timeout: origins::CHECK_TIMEOUT;
     ABORT_MIGRATION => origins::abort, AbortMigration, timeout: origins::CHECK_TIMEOUT;
-    LINK_SITE => origins::link, LinkSite, timeout: OPERATION_REQUEST_TIMEOUT;
+    LINK_SITE => origins::link, LinkSite,
+        body_bytes: MEDIUM_BODY_BYTES, timeout: OPERATION_REQUEST_TIMEOUT;
     UNLINK_SITE => origins::unlink, UnlinkSite;
     SET_SITE_POLICY => origins::set_policy as Prepared, SetSitePolicy;
     DOCTOR => diagnostics::doctor, Examine, while_loading: true;

@@ -383,9 +383,8 @@ impl App {
         // reservation.
         let length = response.body().size_hint().exact().unwrap_or_default();
         let mut reservation = Reservation::default();
-        let reserved = self.connections.reserve_memory(
+        let reserved = connection.reserve_memory(
             &mut reservation,
-            connection,
             || match response.extensions().get::<Party>() {
                 Some(party) => party.clone(),
                 None => Party::Anonymous(from.0.into()),

@@ -169,6 +169,10 @@ impl<'de> Visitor<'de> for MetadataVisitor {
     fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> Result<Self::Value, A::Error> {
         let mut pairs = Vec::with_capacity(map.size_hint().unwrap_or(0).min(64));
         while let Some((key, value)) = map.next_entry::<Cow<'de, str>, Scalar<'de>>()? {
+            // A pair of five bytes takes about a hundred until the metadata is packed.
+            if pairs.len() == limits::BATCH {
+                return Err(de::Error::invalid_length(limits::BATCH + 1, &self));
+            }
             if let Some(value) = value.into_text() {
                 pairs.push((CompactString::from(key), value));
             }
@@ -178,7 +182,8 @@ impl<'de> Visitor<'de> for MetadataVisitor {
 }
 
 /// Reads an object as metadata, converting numbers and booleans to texts. Null is empty, and null
-/// values are dropped. Fails for nested objects and arrays.
+/// values are dropped. Fails for nested objects and arrays, and for more than [`limits::BATCH`]
+/// pairs.
 pub(super) fn text_map<'de, D: Deserializer<'de>>(from: D) -> Result<Metadata, D::Error> {
     from.deserialize_any(MetadataVisitor)
 }

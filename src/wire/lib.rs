@@ -14,7 +14,7 @@
 //! - Nacos gRPC payloads: `request.rs`, `response.rs`, `push.rs`, `config.rs`, `fuzzy_watch.rs`,
 //!   and `error.rs` for refusals.
 //! - `service_info.rs` encodes instance lists, and `udp.rs` wraps them for UDP push. `json.rs` has
-//!   Jackson's coercions.
+//!   Jackson's coercions, and `json_size.rs` tells what parsing will cost.
 //! - `envelope.rs` frames gRPC messages, and `gzip.rs` compresses the lists in them.
 //! - `proto.rs` has the protobuf messages, which are generated from `proto/`.
 //! - `peer/` has the messages between nodes, and `raft.rs` the encoding of Raft entries.
@@ -28,6 +28,7 @@ mod fuzzy_watch;
 mod gzip;
 mod instance;
 mod json;
+mod json_size;
 pub mod peer;
 pub mod proto;
 mod push;
@@ -47,6 +48,7 @@ pub use error::{RequestError, ResponseShape};
 pub use fuzzy_watch::{FuzzyWatchParams, FuzzyWatchRequest, notify_name_changed, notify_names};
 pub use gzip::{CompressedList, Compression};
 pub use instance::decode_listed_instance;
+pub use json_size::JsonSize;
 pub use push::{ack, client_detection, connect_reset, notify_subscriber, setup_ack};
 pub use request::{
     InstanceOperation, PersistentInstanceOperation, Request, decode, may_deregister,

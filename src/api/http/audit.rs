@@ -12,6 +12,7 @@ use roster_model::{
     Address, Audience, ConfigKey, HostPort, MetadataOperation, NamespaceOperation, OriginOperation,
     PersistentOperation, Proposal, ServiceKey, limits,
 };
+use roster_wire::JsonSize;
 use serde_json::{Value, json};
 
 use crate::http::{
@@ -279,6 +280,17 @@ fn current_state(Context { api, operation, .. }: &Context, params: Params) -> Va
     shown
 }
 
+/// Parses a health check that is JSON inside a string. Null if it is malformed, or if it has more
+/// objects and arrays than any check, because no memory is reserved for them.
+fn parse_checker(text: &str) -> Value {
+    const MAX_CONTAINERS: usize = 2;
+
+    if JsonSize::of(text.as_bytes()).containers() > MAX_CONTAINERS {
+        return Value::Null;
+    }
+    serde_json::from_str(text).unwrap_or_default()
+}
+
 /// Removes the members `pwd` and `headers` of health checks, at any depth. A `healthChecker` that
 /// is JSON inside a string, as in Nacos requests, is first replaced by its parsed value, or by null
 /// if it is malformed.
@@ -292,7 +304,7 @@ fn hide_passwords(value: &mut Value) {
                 if name == "healthChecker"
                     && let Some(text) = member.as_str()
                 {
-                    *member = serde_json::from_str(text).unwrap_or_default();
+                    *member = parse_checker(text);
                 }
                 hide_passwords(member);
             }

@@ -7,30 +7,27 @@ use std::sync::{
 };
 
 use axum::{
-    body::{Body, Bytes, HttpBody},
-    extract::Request,
+    body::Bytes,
     http::{HeaderMap, StatusCode, request::Parts},
     response::Response,
 };
-use bytes::BytesMut;
 use compact_str::CompactString;
-use http_body_util::BodyExt;
 use parking_lot::Mutex;
 use roster_auth::{AuthError, AuthMode, Authorized, Credentials, Principal};
 use roster_engine::{
     acl::{AccessTarget, Need, OperationId, Protected},
     node::{Reader, Reply},
 };
-use roster_model::{Language, Proposal};
+use roster_model::{Language, Proposal, limits::SMALL_BODY_BYTES};
 use roster_ops::plan::may_see;
 use roster_runtime::{
     Quoted,
-    connection::{Connection, Reservation},
+    connection::{BudgetError, Connection, RequestMemory},
 };
 use roster_schema::ErrorCode;
 
 use crate::http::{
-    Api, ApiError, ApiVersion,
+    Api, ApiError, ApiVersion, BodyError, ReceivedBody, Request, RequestBody,
     audit::AuditedChange,
     caller::{self, CallerHeaders, ClientAddress, HeaderLogin},
     enveloped, error_object,
@@ -50,14 +47,15 @@ pub struct Context {
     pub params: Params,
     /// The sender.
     pub principal: Principal,
+    /// The memory of the request, which has its parameters so far. A handler adds to it before it
+    /// unpacks or multiplies them.
+    pub memory: RequestMemory,
     pub(crate) operation: OperationId,
     /// Whether the request is for Roster's own API, whose errors have another form.
     is_native: bool,
     /// Whether the handler has asked for a permission.
     is_authorized: AtomicBool,
     change: Mutex<Option<Box<AuditedChange>>>,
-    /// The memory of the body.
-    reservation: Reservation,
     /// Set if the request is only a step of a plan.
     planning: Option<Box<Planning>>,
 }
@@ -128,7 +126,7 @@ impl Context {
             is_native: false,
             is_authorized: AtomicBool::new(false),
             change: Mutex::default(),
-            reservation: Reservation::default(),
+            memory: RequestMemory::default(),
             planning: None,
         }
     }
@@ -148,6 +146,7 @@ impl Context {
             Params::default(),
             self.principal.clone(),
         );
+        step.memory = self.memory.clone();
         step.planning = Some(Box::new(Planning {
             new_namespaces,
             has_unreadable_target: AtomicBool::new(false),
@@ -176,6 +175,7 @@ impl Context {
     ///
     /// Credentials are usually in the head, so most strangers are refused before their body is
     /// read. Nacos clients may also send them in a form, and then the body has to be read first.
+    /// JSON is parsed only when the sender is known, and has memory for the result.
     pub(crate) async fn open(
         api: Arc<Api>,
         route: &Route,
@@ -210,20 +210,23 @@ impl Context {
         context.is_native = route.is_native();
 
         // Refuse what can be refused without reading the body.
-        if !form_may_have_login && let Err(why) = context.principal.require_login(operation) {
+        let announced_bytes = body.announced_bytes();
+        if !form_may_have_login && let Err(why) = context.admit(announced_bytes) {
             return Err(context.refusal(why));
         }
-        if body.size_hint().lower() > route.body_bytes as u64 {
-            let error = ParamsError::TooLong(route.body_bytes);
+        if announced_bytes > route.body_bytes {
+            let error = BodyError::TooLong(route.body_bytes).into();
             return Err(unreadable_response(route, error, context.language()));
         }
 
+        let mut received = ReceivedBody::default();
         if let Some(format) = format
             && (has_form || Self::takes_json(route))
         {
             // Boxed, because most requests have no body, and the future for reading one is large.
             let read = Box::pin(context.read_body(body, format, route.body_bytes)).await;
-            read.map_err(|error| unreadable_response(route, error, context.language()))?;
+            received =
+                read.map_err(|error| unreadable_response(route, error, context.language()))?;
         }
 
         // The head had at most a Basic header. Authenticate again, now also by the form.
@@ -232,10 +235,28 @@ impl Context {
             let principal = context.api.authorizer.authenticate(login, address).await;
             context.principal = principal.with_agent(&context.caller.agent);
         }
+        // A chunked body has not announced its length.
+        context
+            .admit(received.bytes.len())
+            .map_err(|why| context.refusal(why))?;
+
+        context
+            .decode(received, format)
+            .map_err(|error| unreadable_response(route, error.into(), context.language()))?;
         context
             .authorize_without_target()
             .map_err(|why| context.refusal(why))?;
         Ok(context)
+    }
+
+    /// Fails unless the sender has the login that the operation needs. A body that is not small
+    /// also needs a permission. A small one is refused later, so that the refusal names its target.
+    fn admit(&self, body_bytes: usize) -> Result<(), AuthError> {
+        if body_bytes > SMALL_BODY_BYTES {
+            self.principal.require_some_permission(self.operation)
+        } else {
+            self.principal.require_login(self.operation)
+        }
     }
 
     /// Whether a JSON body is read for this route. Anybody can call a route that needs no login,
@@ -256,45 +277,38 @@ impl Context {
         }
     }
 
-    /// Reads a body of at most `limit` bytes into the parameters. Reserves memory for the bytes as
-    /// they arrive, and fails if the budget is used up.
+    /// Reads a body of at most `limit` bytes. If it is a form, adds its fields to the parameters.
     async fn read_body(
         &mut self,
-        mut body: Body,
+        body: RequestBody,
         format: BodyFormat,
         limit: usize,
-    ) -> Result<(), ParamsError> {
-        let mut bytes = BytesMut::new();
-        // A request that is made inside the process has no connection, and so no budget.
-        let connection = self.head.extensions.get::<Arc<Connection>>();
-        let unfinished = connection.map(|connection| (connection, connection.begin_reading()));
-
-        loop {
-            // Reserve memory for what has arrived so far, before waiting for more. The deposit is a
-            // minimum, which is 0 unless the connection has too many unfinished messages.
-            if let Some((connection, read_guard)) = &unfinished {
-                let needed = bytes.len().max(read_guard.deposit());
-                self.api.connections.reserve_memory(
-                    &mut self.reservation,
-                    connection,
-                    || self.principal.party(),
-                    needed,
-                )?;
-            }
-
-            let Some(frame) = body.frame().await else {
-                break;
-            };
-            // A frame of trailers has no data, and adds nothing.
-            bytes.extend_from_slice(&frame?.into_data().unwrap_or_default());
-            if bytes.len() > limit {
-                return Err(ParamsError::TooLong(limit));
-            }
-        }
-
+    ) -> Result<ReceivedBody, ParamsError> {
+        let party = self.principal.party();
+        let received = body.read(limit, &self.head.extensions, party).await?;
         self.params
-            .read_body(Bytes::from(bytes), format, &self.head.headers)
-            .await
+            .read_form(received.bytes.clone(), format, &self.head.headers)
+            .await?;
+        Ok(received)
+    }
+
+    /// Charges the sender for all that the parameters and the body become, and parses a JSON body.
+    fn decode(
+        &mut self,
+        received: ReceivedBody,
+        format: Option<BodyFormat>,
+    ) -> Result<(), BudgetError> {
+        let json = match format {
+            Some(BodyFormat::Json) => received.bytes.clone(),
+            _ => Bytes::new(),
+        };
+        // The new reservation replaces that of the body, for which the strangers may have paid.
+        drop(received);
+
+        if let Some(connection) = self.head.extensions.get::<Arc<Connection>>() {
+            self.memory = RequestMemory::new(connection, self.principal.party());
+        }
+        self.params.decode_within(&self.memory, &json)
     }
 
     /// Name and version of the sender's software.

@@ -163,7 +163,17 @@ pub fn bad_request(fault: impl Display) -> ApiError {
 /// The response with status 503 when a memory limit is reached. The client can try another node or
 /// try again.
 pub fn overloaded(full: BudgetError) -> Response {
-    ApiError::unavailable(full).response(Language::English)
+    ApiError::from(full).response(Language::English)
+}
+
+impl From<BudgetError> for ApiError {
+    fn from(error: BudgetError) -> Self {
+        let code = match error {
+            BudgetError::Request(_) => ErrorCode::InvalidRequest,
+            _ => ErrorCode::Unavailable,
+        };
+        Self::new(error.status(), code).because(error)
+    }
 }
 
 impl From<ParamError> for ApiError {

@@ -2,13 +2,13 @@
 
 use std::sync::Arc;
 
-use axum::{Router, extract::Request, handler::Handler, response::Response, routing::on};
+use axum::{Router, body::Body, handler::Handler, response::Response, routing::on};
 use futures_util::future::BoxFuture;
 
-use crate::http::route::Method;
+use crate::http::{Request, RequestBody, route::Method};
 
 /// The only handler type that axum gets. Its generic machinery would be compiled again for each
-/// other one.
+/// other one. It also makes sure that each route gets its body as a [`RequestBody`].
 #[derive(Clone)]
 pub struct BoxHandler(Arc<dyn Fn(Request) -> BoxFuture<'static, Response> + Send + Sync>);
 
@@ -34,7 +34,7 @@ impl BoxHandler {
 impl Handler<(), ()> for BoxHandler {
     type Future = BoxFuture<'static, Response>;
 
-    fn call(self, request: Request, (): ()) -> Self::Future {
-        self.0(request)
+    fn call(self, request: Request<Body>, (): ()) -> Self::Future {
+        self.0(request.map(RequestBody::from))
     }
 }

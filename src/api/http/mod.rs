@@ -5,6 +5,7 @@
 //! write through `context.rs`, and read through `ops/reads.rs`.
 
 mod audit;
+mod body;
 pub(crate) mod browser;
 pub(crate) mod caller;
 pub(crate) mod catch_up;
@@ -29,6 +30,7 @@ use axum::{
     http::{HeaderValue, StatusCode, header::CONTENT_TYPE},
     response::{IntoResponse, Response},
 };
+pub use body::{BodyError, ReceivedBody, Request, RequestBody, forward};
 pub use browser::{BrowserRules, is_from_own_page};
 pub use caller::{ClientAddress, SESSION_COOKIE, agent, cookies, session_token};
 pub use cors::{WebOrigin, WebOriginError, cors};
@@ -53,9 +55,6 @@ use roster_ops::{Ops, watch::Watches};
 use roster_runtime::{FairQueue, Quoted};
 use route::RouteTable;
 use serde::Serialize;
-
-/// Largest body of an HTTP request, in bytes. A batch of thousands of instances fits.
-pub(crate) const BODY_BYTES: usize = 1024 * 1024;
 
 /// The error while the node is loading, in the words of Nacos.
 pub(super) const STARTING: &str = "server is STARTING now, please try again later!";

@@ -7,21 +7,33 @@ use axum::{
         DefaultBodyLimit, FromRequest, FromRequestParts, Multipart, RawPathParams, Request,
         multipart::{MultipartError, MultipartRejection},
     },
-    http::{HeaderMap, StatusCode, header::CONTENT_TYPE, request::Parts},
+    http::{HeaderMap, header::CONTENT_TYPE, request::Parts},
 };
 use compact_str::CompactString;
-use roster_runtime::connection::BudgetError;
+use roster_model::limits;
+use roster_runtime::connection::{BudgetError, RequestMemory};
+use roster_wire::JsonSize;
 use serde_json::Value;
 use thiserror::Error;
 
 use roster_schema::ErrorCode;
 
-use crate::http::{ApiError, bad_request};
+use crate::http::{ApiError, BodyError, bad_request};
 
 /// Limit for the number of parameters. No operation has more than twenty.
 const MAX_PARAMS: usize = 1_000;
 /// Most requests have at most this many parameters.
 const EXPECTED: usize = 16;
+/// How often the texts of a request are in memory: as parameters, in the input of its handler, and
+/// in its proposal or its audit entry.
+const TEXT_COPIES: usize = 3;
+/// How often its parsed JSON is: in the parameters, and in the input or the audit entry.
+const TREE_COPIES: usize = 2;
+/// A parameter of up to so many bytes cannot become large. Most are that short, and are not
+/// scanned.
+const SHORT_PARAM_BYTES: usize = 1024;
+/// The parameter with the text of a config. That may be JSON, but is stored as it is.
+const CONFIG_TEXT: &str = "content";
 
 /// The parameters of a request. If a name is given twice, the first value counts, in this order:
 /// path, query, body.
@@ -63,8 +75,8 @@ impl BodyFormat {
 /// Why the parameters cannot be read.
 #[derive(Debug, Error)]
 pub(crate) enum ParamsError {
-    #[error("the body is incomplete: {0}")]
-    Body(#[from] axum::Error),
+    #[error(transparent)]
+    Body(#[from] BodyError),
     #[error(transparent)]
     Budget(#[from] BudgetError),
     /// A multipart body has no boundary.
@@ -73,8 +85,6 @@ pub(crate) enum ParamsError {
     /// A part of a multipart body is too long or broken.
     #[error(transparent)]
     Part(#[from] MultipartError),
-    #[error("the body has more than {0} bytes")]
-    TooLong(usize),
     #[error("the request has more than {MAX_PARAMS} parameters")]
     TooMany,
 }
@@ -82,18 +92,15 @@ pub(crate) enum ParamsError {
 impl From<ParamsError> for ApiError {
     fn from(error: ParamsError) -> Self {
         match error {
-            ParamsError::Budget(full) => Self::unavailable(full),
+            ParamsError::Body(error) => error.into(),
+            ParamsError::Budget(error) => error.into(),
             ParamsError::Parts(fault) => {
                 Self::new(fault.status(), ErrorCode::InvalidRequest).because(fault.body_text())
             }
             ParamsError::Part(fault) => {
                 Self::new(fault.status(), ErrorCode::InvalidRequest).because(fault.body_text())
             }
-            ParamsError::TooLong(limit) => {
-                Self::new(StatusCode::PAYLOAD_TOO_LARGE, ErrorCode::BodyTooLarge)
-                    .with("limit", limit)
-            }
-            ParamsError::Body(_) | ParamsError::TooMany => bad_request(error),
+            ParamsError::TooMany => bad_request(error),
         }
     }
 }
@@ -159,7 +166,7 @@ impl Params {
     }
 
     /// Reads the parameters in the path and in the query of a request. Fails if there are too many.
-    /// `read_body` adds those of the body later.
+    /// `read_form` adds those of the body later.
     pub(crate) async fn of_head(head: &mut Parts) -> Result<Self, ParamsError> {
         let mut params = Self {
             pairs: Vec::with_capacity(EXPECTED),
@@ -174,28 +181,52 @@ impl Params {
         Ok(params)
     }
 
-    /// Adds the fields of a form or a multipart body to the parameters, or stores a JSON body.
-    /// Malformed JSON is no error here: [`Self::json`] reports it.
-    pub(crate) async fn read_body(
+    /// Adds the fields of a form or a multipart body to the parameters. The sender need not be
+    /// known yet, because the fields are few and take little more memory than the body.
+    pub(crate) async fn read_form(
         &mut self,
         body: Bytes,
         format: BodyFormat,
         headers: &HeaderMap,
     ) -> Result<(), ParamsError> {
         match format {
-            BodyFormat::Form => self.read_pairs(&body)?,
-            BodyFormat::Json if body.is_empty() => {}
-            BodyFormat::Json => {
-                self.json = Some(serde_json::from_slice(&body).map_err(|error| error.to_string()));
-            }
+            BodyFormat::Form => self.read_pairs(&body),
             BodyFormat::Multipart => {
                 let mut request = Request::new(Body::from(body));
                 request.headers_mut().clone_from(headers);
                 // The body has passed the limit of its route.
                 DefaultBodyLimit::disable().apply(&mut request);
                 self.read_parts(Multipart::from_request(request, &()).await?)
-                    .await?;
+                    .await
             }
+            BodyFormat::Json => Ok(()),
+        }
+    }
+
+    /// Reserves `memory` for all that the parameters and the JSON body become, and then parses that
+    /// body unless it is empty. Malformed JSON is no error here: [`Self::json`] reports it.
+    pub(crate) fn decode_within(
+        &mut self,
+        memory: &RequestMemory,
+        json: &[u8],
+    ) -> Result<(), BudgetError> {
+        let mut text_bytes = json.len() + self.file.as_ref().map_or(0, Bytes::len);
+        let mut tree_bytes = JsonSize::of(json).tree_bytes();
+        for (name, value) in &self.pairs {
+            text_bytes += name.len() + value.len();
+            // Handlers parse parameters as JSON, or split them at commas.
+            if value.len() > SHORT_PARAM_BYTES && name != CONFIG_TEXT {
+                tree_bytes = tree_bytes.saturating_add(JsonSize::of(value.as_bytes()).tree_bytes());
+            }
+        }
+
+        if tree_bytes > limits::JSON_TREE_BYTES {
+            return Err(BudgetError::Request(limits::JSON_TREE_BYTES));
+        }
+        memory.add(TEXT_COPIES * text_bytes + TREE_COPIES * tree_bytes)?;
+
+        if !json.is_empty() {
+            self.json = Some(serde_json::from_slice(json).map_err(|error| error.to_string()));
         }
         Ok(())
     }
@@ -274,6 +305,22 @@ mod tests {
             params.pairs,
             expected.collect::<Vec<(CompactString, CompactString)>>()
         );
+    }
+
+    #[test]
+    fn json_with_too_many_parts_is_refused_in_a_body_and_in_a_parameter_but_not_in_a_config() {
+        let json = format!("[{}0]", r#"{"a":0},"#.repeat(100_000));
+        let decode = |form: &str, body: &str| {
+            let mut params = read(&[form]).expect("few");
+            let result = params.decode_within(&RequestMemory::default(), body.as_bytes());
+            assert!(params.json.is_none(), "nothing was parsed");
+            result
+        };
+
+        let too_large = Err(BudgetError::Request(limits::JSON_TREE_BYTES));
+        assert_eq!(decode("", &json), too_large);
+        assert_eq!(decode(&format!("instances={json}"), ""), too_large);
+        assert_eq!(decode(&format!("content={json}"), ""), Ok(()));
     }
 
     #[test]

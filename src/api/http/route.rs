@@ -7,13 +7,14 @@ use std::{
     time::Duration,
 };
 
-use axum::{body::Bytes, extract::Request, response::Response, routing::MethodFilter};
+use axum::{body::Bytes, response::Response, routing::MethodFilter};
 use futures_util::future::BoxFuture;
-use roster_engine::acl::OperationId;
+use roster_engine::acl::{Need, OperationId, Scope};
+use roster_model::limits::{MEDIUM_BODY_BYTES, SMALL_BODY_BYTES};
 use schemars::{Schema, SchemaGenerator, generate::SchemaSettings};
 use serde_json::Value;
 
-use crate::http::{Api, ApiResult, ApiVersion, BODY_BYTES, context::Context};
+use crate::http::{Api, ApiResult, ApiVersion, Request, context::Context};
 
 /// The routes of all HTTP APIs. [`crate::router::http_routes`] collects them.
 pub struct RouteTable {
@@ -143,7 +144,8 @@ pub enum RouteHandler {
 }
 
 impl Route {
-    /// A route without parameters and with the usual timeout.
+    /// A route without parameters and with the usual timeout. Its body must be small, unless it
+    /// changes a service: then it may have metadata, or a list of instances.
     pub const fn new(
         method: Method,
         path: &'static str,
@@ -160,7 +162,10 @@ impl Route {
             handler,
             // The longer of this and the usual timeout applies.
             timeout: Duration::ZERO,
-            body_bytes: BODY_BYTES,
+            body_bytes: match operation.need() {
+                Need::Write(Scope::Service) => MEDIUM_BODY_BYTES,
+                _ => SMALL_BODY_BYTES,
+            },
             content_type: "application/json",
             while_loading: false,
         }

@@ -2,7 +2,6 @@
 //! servers.
 
 use axum::{
-    extract::Request,
     http::{
         StatusCode,
         header::{CONTENT_TYPE, HOST},
@@ -16,7 +15,7 @@ use roster_schema::ClusterHealth;
 use serde_json::{Value, json};
 
 use crate::http::{
-    Api,
+    Api, Request,
     route::{Method::Get, Route, RouteHandler::Public},
 };
 

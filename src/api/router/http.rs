@@ -5,7 +5,6 @@ use std::sync::Arc;
 
 use axum::{
     Router,
-    extract::Request,
     http::{Method, StatusCode, Uri},
     response::Response,
 };
@@ -18,7 +17,7 @@ use tokio::time::timeout;
 
 use crate::{
     http::{
-        Api, ApiError, ApiResult, ApiVersion, BoxHandler, STARTING, TIMED_OUT,
+        Api, ApiError, ApiResult, ApiVersion, BoxHandler, Request, STARTING, TIMED_OUT,
         catch_up::CatchUp,
         context::{Context, language},
         params::BodyFormat,

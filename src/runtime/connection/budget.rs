@@ -1,8 +1,9 @@
 //! Limits the memory for requests and responses, per connection and for all connections together.
 //!
-//! A request reserves its memory as its bytes arrive, and releases it when it is answered. A
-//! response releases its memory when the transport has taken all of it. Short messages reserve
-//! nothing, unless many on one connection are unfinished.
+//! A request reserves its memory as its bytes arrive, reserves more before it is parsed or
+//! unpacked, and releases all when it is answered. A response releases its memory when the
+//! transport has taken all of it. Short messages reserve nothing, unless many on one connection are
+//! unfinished.
 
 use std::{
     pin::Pin,
@@ -15,12 +16,14 @@ use std::{
 
 use axum::body::{Body, Bytes, HttpBody};
 use hyper::{
-    Response,
+    Response, StatusCode,
     body::{Frame, SizeHint},
 };
+use parking_lot::Mutex;
+use roster_model::limits;
 use thiserror::Error;
 
-use crate::{Party, Quota, Share, metrics::names};
+use crate::{Party, Quota, Share, connection::Connection, metrics::names};
 
 /// Messages up to this length reserve nothing.
 const SHORT_MESSAGE_BYTES: usize = 16 * 1024;
@@ -54,6 +57,19 @@ pub enum BudgetError {
          again later"
     )]
     Backlog,
+    /// The request needs more memory than any request gets, so it is no use to repeat it.
+    #[error("the request would take more than {0} bytes of memory; send it in smaller parts")]
+    Request(usize),
+}
+
+impl BudgetError {
+    /// The HTTP status of the refusal.
+    pub fn status(self) -> StatusCode {
+        match self {
+            Self::Connection(_) | Self::Node(_) | Self::Backlog => StatusCode::SERVICE_UNAVAILABLE,
+            Self::Request(_) => StatusCode::PAYLOAD_TOO_LARGE,
+        }
+    }
 }
 
 /// The limits of a node, in bytes, and who has how much.
@@ -162,6 +178,62 @@ impl Budget {
     }
 }
 
+/// The memory of all that an HTTP request becomes: its parsed body, and what its handler unpacks or
+/// copies. Clones share it, and the last one releases it.
+///
+/// The default counts nothing. It is for work that no client has asked for over a connection.
+#[derive(Clone, Debug, Default)]
+pub struct RequestMemory(Option<Arc<RequestAccount>>);
+
+#[derive(Debug)]
+struct RequestAccount {
+    budget: Arc<Budget>,
+    /// The bytes of all messages of the connection.
+    connection: Arc<AtomicUsize>,
+    party: Party,
+    /// The bytes that were added so far, and their reservation.
+    total: Mutex<(usize, Reservation)>,
+}
+
+impl RequestMemory {
+    /// Begins to count a request that `party` has sent over `connection`.
+    pub fn new(connection: &Connection, party: Party) -> Self {
+        Self::within(
+            connection.budget.clone(),
+            connection.reserved.clone(),
+            party,
+        )
+    }
+
+    fn within(budget: Arc<Budget>, connection: Arc<AtomicUsize>, party: Party) -> Self {
+        Self(Some(Arc::new(RequestAccount {
+            budget,
+            connection,
+            party,
+            total: Mutex::default(),
+        })))
+    }
+
+    /// Reserves `bytes` more. Fails if the connection or the party has no room for them, or if the
+    /// request would exceed [`limits::REQUEST_MEMORY_BYTES`]. The request must end then.
+    pub fn add(&self, bytes: usize) -> Result<(), BudgetError> {
+        let Some(account) = &self.0 else {
+            return Ok(());
+        };
+        let (total, reservation) = &mut *account.total.lock();
+        *total = total.saturating_add(bytes);
+
+        // The budget lets a message of any size pass while it is alone.
+        if *total > limits::REQUEST_MEMORY_BYTES {
+            return Err(BudgetError::Request(limits::REQUEST_MEMORY_BYTES));
+        }
+        let party = || account.party.clone();
+        account
+            .budget
+            .grow(reservation, &account.connection, party, *total)
+    }
+}
+
 /// Counts the messages and streams that are being read from a connection. Each has a clone.
 #[derive(Clone, Debug, Default)]
 pub struct ReadGuard(Arc<()>);
@@ -189,6 +261,11 @@ impl Reservation {
     /// Whether the message is so short that nothing was reserved.
     pub fn is_empty(&self) -> bool {
         self.0.is_none()
+    }
+
+    /// The bytes for which the connection is charged.
+    pub fn bytes(&self) -> usize {
+        self.0.as_ref().map_or(0, |reserved| reserved.bytes)
     }
 
     /// Moves the reservation into the body of `response`, so that its memory counts against the
@@ -304,6 +381,32 @@ mod tests {
         drop(first);
         reserve(&budget, &one, 9 * MIB).expect("a message larger than the budget passes alone");
         assert_eq!((one.load(Relaxed), other.load(Relaxed)), (0, 0));
+    }
+
+    #[test]
+    fn what_a_request_becomes_adds_up_and_is_limited_even_if_it_is_alone() {
+        let budget = Arc::new(Budget::new(4 * MIB, 4 * MIB));
+        let connection = Arc::<AtomicUsize>::default();
+        let begin = || {
+            RequestMemory::within(
+                budget.clone(),
+                connection.clone(),
+                Party::User("ann".into()),
+            )
+        };
+
+        let request = begin();
+        let job = request.clone();
+        assert_eq!((request.add(MIB), job.add(MIB)), (Ok(()), Ok(())));
+        drop(request);
+        assert_eq!(connection.load(Relaxed), 2 * MIB, "its job goes on");
+        assert_eq!(begin().add(2 * MIB), Err(BudgetError::Node(4 * MIB)));
+
+        let limit = limits::REQUEST_MEMORY_BYTES;
+        assert_eq!(job.add(limit - 2 * MIB), Ok(()));
+        assert_eq!(job.add(1), Err(BudgetError::Request(limit)));
+        drop(job);
+        assert_eq!(connection.load(Relaxed), 0);
     }
 
     #[tokio::test]

@@ -33,7 +33,8 @@ use std::{
 };
 
 use activity::ClientActivity;
-pub use budget::{BudgetError, ReadGuard, Reservation};
+use budget::Budget;
+pub use budget::{BudgetError, ReadGuard, RequestMemory, Reservation};
 use compact_str::CompactString;
 use hyper::http::uri::Authority;
 pub use idle_ejector::Liveness;
@@ -50,6 +51,8 @@ use tokio::sync::Notify;
 pub use watches::{KeyWatch, KeyWatches};
 pub use xds_acks::DiscoveryReader;
 pub(crate) use xds_acks::DiscoveryReaders;
+
+use crate::Party;
 
 /// How long an SDK may need to obey a `ConnectResetRequest`. It first connects elsewhere, which may
 /// run into timeouts.
@@ -91,6 +94,8 @@ pub struct Connection {
     changed: Notify,
     login: Mutex<ConnectionLogin>,
     load: Mutex<ConnectionLoad>,
+    /// The limits for requests and responses in progress, which all connections share.
+    budget: Arc<Budget>,
     /// Bytes of requests and responses in progress.
     reserved: Arc<AtomicUsize>,
     reading: ReadGuard,
@@ -287,6 +292,18 @@ impl Connection {
     /// of any budget.
     pub fn begin_reading(&self) -> ReadGuard {
         self.reading.clone()
+    }
+
+    /// Grows the memory reservation of a request or a response to a total of `bytes`. Fails, and
+    /// empties the reservation, if the connection or the `party` would exceed its budget. Short
+    /// messages reserve nothing and always pass.
+    pub fn reserve_memory(
+        &self,
+        reservation: &mut Reservation,
+        party: impl FnOnce() -> Party,
+        bytes: usize,
+    ) -> Result<(), BudgetError> {
+        self.budget.grow(reservation, &self.reserved, party, bytes)
     }
 
     /// Locks the record of this connection's CPU time and backlog, which admission control uses.

@@ -27,10 +27,10 @@ use tokio::sync::Notify;
 use tonic::Status;
 
 use crate::{
-    Party, Quoted, Runtime,
+    Quoted, Runtime,
     connection::{
-        BudgetError, Connection, ConnectionLoad, ConnectionPhase, DiscoveryReaders,
-        FIRST_ACK_MILLIS, KeyWatches, Liveness, Outbound, RESET_MILLIS, Reservation, SWITCH_MILLIS,
+        Connection, ConnectionLoad, ConnectionPhase, DiscoveryReaders, FIRST_ACK_MILLIS,
+        KeyWatches, Liveness, Outbound, RESET_MILLIS, SWITCH_MILLIS,
         acks::AckQueue,
         activity::ClientActivity,
         budget::Budget,
@@ -116,7 +116,7 @@ pub struct Connections {
     /// The request id of the last detection request of all clients, and when it was sent.
     detection_of_all: Mutex<Option<(u64, Tick)>>,
     /// Budget for requests and responses in progress on all connections.
-    budget: Budget,
+    budget: Arc<Budget>,
     config_watches: Arc<KeyWatches<ConfigKey>>,
     service_watches: Arc<KeyWatches<Arc<ServiceKey>>>,
     discovery_readers: Arc<DiscoveryReaders>,
@@ -162,7 +162,10 @@ impl Connections {
         metrics: Arc<Metrics>,
         settings: ConnectionSettings,
     ) -> Arc<Self> {
-        let budget = Budget::new(settings.connection_budget, settings.node_budget);
+        let budget = Arc::new(Budget::new(
+            settings.connection_budget,
+            settings.node_budget,
+        ));
         Arc::new(Self {
             acks: AckQueue::new(runtime.clone(), metrics),
             runtime,
@@ -250,6 +253,7 @@ impl Connections {
             changed: Notify::new(),
             login: Mutex::default(),
             load: Mutex::new(ConnectionLoad::new(now.tick)),
+            budget: self.budget.clone(),
             reserved: Arc::default(),
             reading: Default::default(),
         };
@@ -259,20 +263,6 @@ impl Connections {
             connections: self.clone(),
             connection: Arc::new(connection),
         }
-    }
-
-    /// Grows the memory reservation of a request or a response to a total of `bytes`. Fails, and
-    /// empties the reservation, if the connection or the `party` would exceed its budget. Short
-    /// messages reserve nothing and always pass.
-    pub fn reserve_memory(
-        &self,
-        reservation: &mut Reservation,
-        connection: &Connection,
-        party: impl FnOnce() -> Party,
-        bytes: usize,
-    ) -> Result<(), BudgetError> {
-        self.budget
-            .grow(reservation, &connection.reserved, party, bytes)
     }
 
     /// Handles a client's set-up: adds the connection to the table, tells the engine, and sends

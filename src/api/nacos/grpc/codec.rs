@@ -14,7 +14,7 @@ use hyper::{
     body::Frame,
     header::{CONTENT_TYPE, HeaderName, HeaderValue},
 };
-use prost::Message as _;
+use prost::{DecodeError, Message as _, encoding};
 use roster_model::limits;
 use roster_wire::{
     BodyParts, Compression,
@@ -30,6 +30,9 @@ const ENCODING: HeaderName = HeaderName::from_static("grpc-encoding");
 /// The header that lists the compressions which its sender can decode.
 const ACCEPT_ENCODING: HeaderName = HeaderName::from_static("grpc-accept-encoding");
 const GZIP: HeaderValue = HeaderValue::from_static("gzip");
+
+/// Field number of the metadata in a `Payload`.
+pub(super) const METADATA_FIELD: u32 = 2;
 
 /// The compression that the client of a call can decode, according to the `headers` of its request.
 pub(super) fn accepted_compression(headers: &HeaderMap) -> Compression {
@@ -72,7 +75,40 @@ pub(super) fn decode(headers: &HeaderMap, body: &Bytes) -> Result<Payload, Statu
         1 if is_gzip => decompress(message)?,
         _ => return Err(status::unreadable()),
     };
-    Payload::decode(message).map_err(|_| status::unreadable())
+    decode_payload(message)
+}
+
+/// Decodes the envelope of a message, and leaves the JSON in it as bytes. The sender is not known
+/// yet, so the headers are limited: each takes twenty times the bytes that it may have on the wire.
+fn decode_payload(message: Bytes) -> Result<Payload, Status> {
+    if message.len() > limits::ENVELOPE_BYTES
+        && metadata_bytes(&message).map_err(|_| status::unreadable())? > limits::ENVELOPE_BYTES
+    {
+        return Err(status::headers_too_large());
+    }
+
+    let payload = Payload::decode(message).map_err(|_| status::unreadable())?;
+    if let Some(metadata) = &payload.metadata
+        && metadata.headers.len() > limits::ENVELOPE_HEADERS
+    {
+        return Err(status::headers_too_large());
+    }
+    Ok(payload)
+}
+
+/// The bytes of the metadata in an encoded `Payload`. The field may be repeated, and a decoder
+/// merges all its values.
+fn metadata_bytes(mut message: &[u8]) -> Result<usize, DecodeError> {
+    let mut bytes = 0;
+    while !message.is_empty() {
+        let (field, wire_type) = encoding::decode_key(&mut message)?;
+        let before = message.len();
+        encoding::skip_field(wire_type, field, &mut message, Default::default())?;
+        if field == METADATA_FIELD {
+            bytes += before - message.len();
+        }
+    }
+    Ok(bytes)
 }
 
 /// Decompresses a message. Stops, and fails, as soon as the result exceeds the size limit.
@@ -166,6 +202,29 @@ mod tests {
         }
         assert_eq!(decoded(None, &compressed), Err(Code::Unknown));
         assert_eq!(decoded(Some("zstd"), &plain), Err(Code::Unimplemented));
+    }
+
+    #[test]
+    fn headers_are_limited_however_long_the_body_is() {
+        let with_headers = |count: usize, bytes: usize| {
+            let mut request = payload("InstanceRequest", vec![b' '; 2 * limits::ENVELOPE_BYTES]);
+            let headers = (0..count).map(|number| (number.to_string(), "x".repeat(bytes)));
+            request.metadata.get_or_insert_default().headers = headers.collect();
+            request.encode_to_vec()
+        };
+        let refusal = |message: &[u8]| decoded(None, &framed(0, message)).err();
+        let refused = Some(Code::ResourceExhausted);
+
+        assert_eq!(refusal(&with_headers(limits::ENVELOPE_HEADERS, 500)), None);
+        assert_eq!(
+            refusal(&with_headers(limits::ENVELOPE_HEADERS + 1, 1)),
+            refused
+        );
+        assert_eq!(refusal(&with_headers(1, limits::ENVELOPE_BYTES)), refused);
+
+        let half = with_headers(1, limits::ENVELOPE_BYTES / 2);
+        assert_eq!(refusal(&half), None);
+        assert_eq!(refusal(&half.repeat(2)), refused);
     }
 
     #[test]

@@ -23,13 +23,12 @@ use roster_auth::Authorizer;
 use roster_model::limits;
 use roster_net::grpc::bi_request_stream_server::BiRequestStreamServer;
 use roster_ops::Ops;
-use roster_runtime::connection::{Connection, Connections, Outbound, OutboundBody};
+use roster_runtime::connection::{Connection, Outbound, OutboundBody};
 use tonic::codec::CompressionEncoding;
 use tower::Service;
 
 /// The two gRPC services of Nacos: one for unary requests, and one for the stream of pushes.
 pub(crate) struct NacosGrpc {
-    connections: Arc<Connections>,
     authorizer: Arc<Authorizer>,
     unary: request::UnaryService,
     stream: BiRequestStreamServer<stream::BiStreamService>,
@@ -42,7 +41,6 @@ impl NacosGrpc {
             connections: ops.connections.clone(),
         };
         Self {
-            connections: ops.connections.clone(),
             authorizer: ops.authorizer.clone(),
             unary: request::UnaryService {
                 connections: ops.connections.clone(),
@@ -93,10 +91,9 @@ impl NacosGrpc {
 
         let compression = codec::accepted_compression(&head.headers);
         // If no memory could be reserved for the request, it gets a Nacos error as its answer.
-        let over_budget = request_memory.as_ref().err().copied();
         let answer = self
             .unary
-            .request(&payload, connection, compression, over_budget)
+            .request(&payload, connection, compression, request_memory)
             .await;
         let answer = match answer {
             Ok(answer) => answer,

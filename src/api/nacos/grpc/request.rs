@@ -21,8 +21,8 @@ use roster_runtime::{
 };
 use roster_wire as wire;
 use roster_wire::{
-    Body, BodyParts, Compression, InstanceOperation, PersistentInstanceOperation, RequestError,
-    RequestType, ResponseShape, ServiceInfo, proto::Payload,
+    Body, BodyParts, Compression, InstanceOperation, JsonSize, PersistentInstanceOperation,
+    RequestError, RequestType, ResponseShape, ServiceInfo, proto::Payload,
 };
 use tokio::time::Instant;
 use tonic::Status;
@@ -34,6 +34,9 @@ const APP: &str = "app";
 
 /// The program of a client in the audit trail.
 pub(super) const AGENT: &str = "gRPC";
+
+/// A body of up to so many bytes cannot become large. Most are that short, and are not scanned.
+const SHORT_BODY_BYTES: usize = 1024;
 
 /// The gRPC service `Request`.
 pub(crate) struct UnaryService {
@@ -67,7 +70,7 @@ struct GrpcCaller<'a> {
 impl UnaryService {
     /// Handles one unary Nacos request: authenticates it, performs it unless the node is
     /// overloaded, and reserves memory for the response. `compression` is what the client accepts
-    /// in this call. With `over_budget` there was no memory to read the request, and it is refused.
+    /// in this call. `memory` was reserved for the message. Without it, the request is refused.
     /// Refusals are ordinary responses with an error code. `Err` is only for a `ServerCheckRequest`
     /// that the serving policy refuses, so that the client tries another node.
     pub(super) async fn request(
@@ -75,7 +78,7 @@ impl UnaryService {
         payload: &Payload,
         connection: &Arc<Connection>,
         compression: Compression,
-        over_budget: Option<BudgetError>,
+        memory: Result<Reservation, BudgetError>,
     ) -> Result<UnaryResponse, Status> {
         let since = Instant::now();
         let metadata = payload.metadata.as_ref();
@@ -102,7 +105,8 @@ impl UnaryService {
             app: header_of(payload, APP),
             compression,
         };
-        let mut answer = if let Some(error) = over_budget {
+        let memory = memory.and_then(|arrived| reserve_decoded(arrived, body_of(payload), &caller));
+        let mut answer = if let Err(error) = memory {
             Err(overloaded(kind, connection, error))
         } else if let Some(kind) = kind {
             self.answer(kind, payload, &caller).await
@@ -112,6 +116,9 @@ impl UnaryService {
                 "RequestHandler Not Found",
             ))
         };
+
+        // A large request may hold all memory of its connection, which the response needs now.
+        drop(memory);
 
         // The permission may have ended while the request was in progress.
         if let Some(rules) = rules_at_start {
@@ -133,12 +140,8 @@ impl UnaryService {
         // The response takes memory until the client has read it.
         let mut reservation = Reservation::default();
         let bytes = answer.as_ref().map_or(0, BodyParts::plain_bytes);
-        if let Err(error) = self.connections.reserve_memory(
-            &mut reservation,
-            connection,
-            || principal.party(),
-            bytes,
-        ) {
+        if let Err(error) = connection.reserve_memory(&mut reservation, || principal.party(), bytes)
+        {
             answer = Err(overloaded(kind, connection, error));
         }
 
@@ -590,6 +593,33 @@ impl UnaryService {
             .handle(input)
             .map_err(|rejection| refusal(&rejection))
     }
+}
+
+/// Replaces the reservation for a message that has `arrived` with one that also covers its decoded
+/// `body`. The sender is known by now, and its own share pays for both.
+fn reserve_decoded(
+    arrived: Reservation,
+    body: &[u8],
+    caller: &GrpcCaller<'_>,
+) -> Result<Reservation, BudgetError> {
+    if body.len() <= SHORT_BODY_BYTES {
+        return Ok(arrived);
+    }
+    // A sender without the required login is refused before a long body is decoded.
+    let party = caller.principal.party();
+    if matches!(party, Party::Anonymous(_)) {
+        return Ok(arrived);
+    }
+
+    let message_bytes = arrived.bytes().max(body.len());
+    let decoded_bytes = body.len() + JsonSize::of(body).request_bytes();
+    drop(arrived);
+
+    let mut reservation = Reservation::default();
+    caller
+        .connection
+        .reserve_memory(&mut reservation, || party, message_bytes + decoded_bytes)?;
+    Ok(reservation)
 }
 
 /// The list in the engine's reply to the start or the end of a subscription.

@@ -19,7 +19,7 @@ use roster_wire::{
     proto::{Metadata, Payload},
 };
 
-use crate::nacos::grpc::{NacosGrpc, authorization::credentials};
+use crate::nacos::grpc::{NacosGrpc, authorization::credentials, codec::METADATA_FIELD};
 
 /// A compressed message unfolds to at most so many times its length (the limit of DEFLATE).
 const INFLATION: usize = 1_032;
@@ -84,12 +84,7 @@ impl NacosGrpc {
         message: &[u8],
         bytes: usize,
     ) -> Result<(), BudgetError> {
-        self.connections.reserve_memory(
-            reservation,
-            connection,
-            || self.party(message, connection),
-            bytes,
-        )
+        connection.reserve_memory(reservation, || self.party(message, connection), bytes)
     }
 
     /// The caller whose memory quota pays for the message that starts with these bytes. Without a
@@ -118,20 +113,20 @@ fn is_too_long(begin: &[u8]) -> bool {
 }
 
 /// Decodes the Nacos metadata (request type and headers) from the first bytes of a gRPC message,
-/// before the rest has arrived. Empty if it is incomplete, or is not the first field, where all
-/// clients write it.
+/// before the rest has arrived. Empty if it is incomplete or too long, or is not the first field,
+/// where all clients write it.
 fn peek_metadata(begin: &[u8]) -> Metadata {
     let read = || {
         let mut rest = begin.get(PREFIX_BYTES..)?;
         let (field, _) = encoding::decode_key(&mut rest).ok()?;
         let length = encoding::decode_varint(&mut rest).ok()? as usize;
-        (field == METADATA_FIELD).then(|| Metadata::decode(rest.get(..length)?).ok())?
+        if field != METADATA_FIELD || length > limits::ENVELOPE_BYTES {
+            return None;
+        }
+        Metadata::decode(rest.get(..length)?).ok()
     };
     read().unwrap_or_default()
 }
-
-/// Field number of the metadata in a `Payload`.
-const METADATA_FIELD: u32 = 2;
 
 /// Encodes a gRPC message with the Nacos request type `kind` and no body. It replaces a request for
 /// which there is no memory, so that the refusal can still have the response type that the client

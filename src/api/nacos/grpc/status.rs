@@ -36,6 +36,16 @@ pub(crate) fn too_large(bytes: Option<usize>) -> Status {
     ))
 }
 
+/// The `RESOURCE_EXHAUSTED` status for a message with too many or too long headers. Nacos has no
+/// such limit.
+pub(crate) fn headers_too_large() -> Status {
+    Status::resource_exhausted(format!(
+        "a message may have {} headers with {} bytes together",
+        limits::ENVELOPE_HEADERS,
+        limits::ENVELOPE_BYTES
+    ))
+}
+
 /// The `UNIMPLEMENTED` status for a request whose `grpc-encoding` is `name`. As gRPC requires, it
 /// says what is supported.
 pub(crate) fn unknown_compression(name: &[u8]) -> Status {

@@ -114,7 +114,12 @@ impl TestClient {
         headers.insert("app".to_owned(), "shop".to_owned());
         let answer = self
             .unary
-            .request(&asked, self.transport.connection(), Compression::None, None)
+            .request(
+                &asked,
+                self.transport.connection(),
+                Compression::None,
+                Ok(Default::default()),
+            )
             .await
             .expect("an answer");
         let body: Value = serde_json::from_slice(&answer.body.concat()).expect("JSON");
@@ -256,7 +261,7 @@ async fn a_node_that_is_catching_up_refuses_as_one_that_starts() {
             &server_check,
             client.transport.connection(),
             Compression::None,
-            None,
+            Ok(Default::default()),
         )
     };
     assert!(check().await.is_err(), "new clients try another node");

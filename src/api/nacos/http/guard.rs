@@ -3,7 +3,6 @@
 //! server to down, and for unknown methods.
 
 use axum::{
-    extract::Request,
     http::{Method, StatusCode, Uri},
     response::{IntoResponse, Response},
 };
@@ -12,7 +11,7 @@ use roster_model::{ServerStatus, Switches};
 use roster_runtime::metrics::UNKNOWN;
 
 use crate::{
-    http::{Api, caller},
+    http::{Api, Request, caller},
     nacos::http::{self, ApiVersion, NacosError, prometheus},
 };
 
@@ -111,14 +110,14 @@ fn limited(switches: &Switches, uri: &Uri) -> Option<StatusCode> {
 
 #[cfg(test)]
 mod tests {
-    use axum::body::{Body, to_bytes};
+    use axum::body::to_bytes;
 
     use super::*;
 
     fn request(path: &str, agent: &str) -> Request {
         Request::get(path)
             .header("user-agent", agent)
-            .body(Body::empty())
+            .body(Default::default())
             .expect("legal")
     }
 

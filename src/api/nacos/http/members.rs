@@ -3,7 +3,7 @@
 use compact_str::CompactString;
 use roster_cluster::raft::Status;
 use roster_engine::node::MemberDetail;
-use roster_model::Millis;
+use roster_model::{Millis, limits::MEDIUM_BODY_BYTES};
 use roster_schema::{ClusterHealth, HealthState, NodeHealth};
 use serde_json::{Map, Value, json};
 
@@ -19,13 +19,19 @@ pub(super) const ROUTES: &[Route] = &[
     Route::nacos(Get, "/v2/core/cluster/node/self", V2, &SELF),
     Route::nacos(Get, "/v2/core/cluster/node/self/health", V2, &HEALTH),
     Route::nacos(Get, "/v2/core/cluster/node/list", V2, &LIST),
-    Route::nacos(Put, "/v2/core/cluster/node/list", V2, &UPDATE),
+    Route {
+        body_bytes: MEDIUM_BODY_BYTES,
+        ..Route::nacos(Put, "/v2/core/cluster/node/list", V2, &UPDATE)
+    },
     Route::nacos(Put, "/v2/core/cluster/lookup", V2, &LOOKUP),
     Route::nacos(Delete, "/v2/core/cluster/nodes", V2, &LEAVE),
     Route::nacos(Get, "/v3/admin/core/cluster/node/self", V3, &SELF),
     Route::nacos(Get, "/v3/admin/core/cluster/node/self/health", V3, &HEALTH),
     Route::nacos(Get, "/v3/admin/core/cluster/node/list", V3, &LIST),
-    Route::nacos(Put, "/v3/admin/core/cluster/node/list", V3, &UPDATE),
+    Route {
+        body_bytes: MEDIUM_BODY_BYTES,
+        ..Route::nacos(Put, "/v3/admin/core/cluster/node/list", V3, &UPDATE)
+    },
     Route::nacos(Put, "/v3/admin/core/cluster/lookup", V3, &LOOKUP),
     Route::nacos(Get, "/v3/console/core/cluster/nodes", V3, &SEARCH),
 ];

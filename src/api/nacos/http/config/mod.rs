@@ -17,7 +17,7 @@ use std::time::Duration;
 use roster_auth::Authorized;
 use roster_model::{
     ChangedBy, ConfigKey, Recipient,
-    limits::{BATCH_TIMEOUT, CONFIG_BODY_BYTES},
+    limits::{BATCH_TIMEOUT, CONFIG_BODY_BYTES, MEDIUM_BODY_BYTES},
 };
 
 use super::prelude::*;
@@ -45,6 +45,7 @@ pub(super) const ROUTES: &[Route] = &[
     Route::nacos(Get, "/v1/cs/configs/catalog", V1, &read::CATALOG),
     Route {
         timeout: listen::LONGEST_POLL.saturating_add(Duration::from_secs(5)),
+        body_bytes: MEDIUM_BODY_BYTES,
         ..Route::nacos(Post, "/v1/cs/configs/listener", V1, &listen::POLL)
     },
     Route::nacos(Get, "/v1/cs/configs/listener", V1, &listen::OF_CONFIG),

@@ -1,0 +1,132 @@
+//! The body of a request, as routes get it. It can only be read with a limit and within the memory
+//! budget, so no route can forget either.
+
+use std::sync::Arc;
+
+use axum::{
+    Router,
+    body::{Body, Bytes, HttpBody},
+    http::{Extensions, StatusCode},
+    response::{IntoResponse, Response},
+};
+use bytes::BytesMut;
+use http_body_util::BodyExt;
+use roster_model::Language;
+use roster_runtime::{
+    Party,
+    connection::{BudgetError, Connection, Reservation},
+};
+use roster_schema::ErrorCode;
+use thiserror::Error;
+use tower::ServiceExt;
+
+use crate::http::{ApiError, bad_request};
+
+/// A request as routes get it.
+pub type Request<B = RequestBody> = axum::http::Request<B>;
+
+/// A body that has not been read. On purpose it is no [`HttpBody`].
+#[derive(Debug, Default)]
+pub struct RequestBody(Body);
+
+/// A whole body.
+#[derive(Debug, Default)]
+pub struct ReceivedBody {
+    /// Its content.
+    pub bytes: Bytes,
+    _reservation: Reservation,
+}
+
+/// Why a body cannot be read.
+#[derive(Debug, Error)]
+pub enum BodyError {
+    /// The client has not sent all of it.
+    #[error("the body is incomplete: {0}")]
+    Incomplete(#[from] axum::Error),
+    /// There is no memory for it.
+    #[error(transparent)]
+    Budget(#[from] BudgetError),
+    /// It exceeds the limit of its route.
+    #[error("the body has more than {0} bytes")]
+    TooLong(usize),
+}
+
+impl From<BodyError> for ApiError {
+    fn from(error: BodyError) -> Self {
+        match error {
+            BodyError::Incomplete(_) => bad_request(error),
+            BodyError::Budget(error) => error.into(),
+            BodyError::TooLong(limit) => {
+                Self::new(StatusCode::PAYLOAD_TOO_LARGE, ErrorCode::BodyTooLarge)
+                    .with("limit", limit)
+            }
+        }
+    }
+}
+
+impl IntoResponse for BodyError {
+    fn into_response(self) -> Response {
+        ApiError::from(self).response(Language::English)
+    }
+}
+
+impl From<Body> for RequestBody {
+    fn from(body: Body) -> Self {
+        Self(body)
+    }
+}
+
+impl RequestBody {
+    /// The length that the client has announced, or else 0.
+    pub(crate) fn announced_bytes(&self) -> usize {
+        usize::try_from(self.0.size_hint().lower()).unwrap_or(usize::MAX)
+    }
+
+    /// Reads a body of at most `limit` bytes. Reserves memory from the share of `party` for the
+    /// bytes as they arrive. `extensions` are those of the request, and name its connection.
+    pub async fn read(
+        mut self,
+        limit: usize,
+        extensions: &Extensions,
+        party: Party,
+    ) -> Result<ReceivedBody, BodyError> {
+        if self.announced_bytes() > limit {
+            return Err(BodyError::TooLong(limit));
+        }
+
+        // A request that is made inside the process has no connection, and so no budget.
+        let connection = extensions.get::<Arc<Connection>>();
+        let unfinished = connection.map(|connection| (connection, connection.begin_reading()));
+        let mut reservation = Reservation::default();
+        let mut bytes = BytesMut::new();
+        loop {
+            // Reserve memory for what has arrived so far, before waiting for more. The deposit is a
+            // minimum, which is 0 unless the connection has too many unfinished messages.
+            if let Some((connection, read_guard)) = &unfinished {
+                let needed = bytes.len().max(read_guard.deposit());
+                connection.reserve_memory(&mut reservation, || party.clone(), needed)?;
+            }
+
+            let Some(frame) = self.0.frame().await else {
+                break;
+            };
+            // Copy the data, because even a frame of one byte keeps a whole read buffer alive. A
+            // frame of trailers adds nothing.
+            bytes.extend_from_slice(&frame?.into_data().unwrap_or_default());
+            if bytes.len() > limit {
+                return Err(BodyError::TooLong(limit));
+            }
+        }
+
+        Ok(ReceivedBody {
+            bytes: bytes.freeze(),
+            _reservation: reservation,
+        })
+    }
+}
+
+/// Passes a request with its unread body to another router in this process.
+pub async fn forward(router: Router, request: Request) -> Response {
+    let Ok(response) = router.oneshot(request.map(|body| body.0)).await;
+    response
+}
