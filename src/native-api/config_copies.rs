@@ -4,7 +4,7 @@ use base64::prelude::{BASE64_STANDARD, Engine};
 use roster_api::http::{ApiError, ApiResult, bad_request, context::Context};
 use roster_model::ChangedBy;
 use roster_ops::configs::{
-    archive::{self, ArchiveLimits, ConfigArchive},
+    archive::{self, ArchiveError, ArchiveLimits, ConfigArchive},
     batch::{BatchSender, ConflictPolicy, ImportReport},
 };
 use roster_schema::{
@@ -28,6 +28,7 @@ pub(crate) fn batch_sender(context: &Context, message: &str) -> BatchSender {
         principal: context.defer_authorization(),
         agent: context.agent().into(),
         by,
+        memory: context.memory.clone(),
     }
 }
 
@@ -98,14 +99,20 @@ async fn unpack(
     request: ImportRequest,
 ) -> ApiResult<ConfigArchive> {
     let namespace = resolve::namespace(context, &request.namespace).await?;
+    sender.require_write_access(&namespace)?;
 
     // Unpacking takes too long for a worker of the runtime.
-    let author = sender.by.clone();
+    let BatchSender { by, memory, .. } = sender.clone();
     let unpacking = context.api.work_on_configs(&sender.principal, move || {
         let zip = BASE64_STANDARD
             .decode(request.content)
             .map_err(bad_request)?;
-        archive::read(&zip, &namespace, &author, ArchiveLimits::UPLOAD).map_err(bad_request)
+        archive::read(&zip, &namespace, &by, ArchiveLimits::UPLOAD, &memory).map_err(|error| {
+            match error {
+                ArchiveError::Budget(error) => error.into(),
+                error => bad_request(error),
+            }
+        })
     });
     let archive = unpacking.await??;
 

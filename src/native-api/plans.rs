@@ -24,6 +24,8 @@ use crate::{EncodedJson, ROUTES, check_declared, routes::PREPARERS};
 
 /// The most values in one plan.
 const MAX_VALUES: usize = 200_000;
+/// The memory for the description of a step or a value in a plan, without its undo.
+const VALUE_BYTES: usize = 1024;
 
 /// Decodes the input of a step, and runs the handler of its route.
 pub(crate) type Preparer =
@@ -139,6 +141,7 @@ pub(crate) async fn plan(
     let mut values = 0;
     let mut undo_bytes = 0;
     for step in request.steps {
+        context.memory.add(VALUE_BYTES)?;
         let change = match prepare(context, &step, &new_namespaces).await {
             Some(Ok(change)) => change,
             Some(Err(error)) => {
@@ -155,12 +158,18 @@ pub(crate) async fn plan(
             api.group.catch_up().await?;
             has_quorum = true;
         }
-        values += change.proposals.len() + change.skipped.len() + change.ignored.len();
+        let step_values = change.proposals.len() + change.skipped.len() + change.ignored.len();
         // A short step can have a long undo, with all metadata of its instance.
-        undo_bytes += EncodedJson::of(&change.undo).0.len();
+        let step_undo_bytes = EncodedJson::of(&change.undo).0.len();
+        values += step_values;
+        undo_bytes += step_undo_bytes;
         if values > MAX_VALUES || undo_bytes > CONFIG_BODY_BYTES {
             return Err(bad_request("the plan is too large; send fewer steps"));
         }
+        context
+            .memory
+            .add(step_values * VALUE_BYTES + step_undo_bytes)?;
+
         if let [Proposal::Namespace(NamespaceOperation::Create(namespace))] = &change.proposals[..]
         {
             new_namespaces.push(namespace.id.clone());

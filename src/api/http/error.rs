@@ -372,6 +372,7 @@ impl From<BatchError> for ApiError {
         match error {
             BatchError::Auth(error) => error.into(),
             BatchError::Group(error) => error.into(),
+            BatchError::Budget(error) => error.into(),
             BatchError::NoNamespace(id) => {
                 Self::not_found(ErrorCode::NamespaceNotFound).with("namespace", id)
             }

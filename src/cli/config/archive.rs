@@ -11,6 +11,7 @@ use roster_model::{
 };
 use roster_ops::configs::archive::{self, ArchiveError, ArchiveLimits, IndexFormat};
 use roster_process::terminal::{say, warn};
+use roster_runtime::connection::RequestMemory;
 use roster_schema::{
     ConfigListParams, CreateNamespaceRequest, EndpointRequest, ImportRequest, ImportResponse,
     NamespaceEntry, NoInput, SkippedConfig, endpoints,
@@ -131,6 +132,7 @@ fn read_zip(bytes: &[u8], namespace: &str) -> anyhow::Result<ImportContent> {
         namespace,
         &ChangedBy::default(),
         ArchiveLimits::LOCAL,
+        &RequestMemory::default(),
     )
     .map_err(|error| match error {
         // This message includes its source, which would be printed a second time.

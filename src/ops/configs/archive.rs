@@ -8,10 +8,18 @@ use std::{
 };
 
 use compact_str::CompactString;
-use roster_model::{ChangedBy, Config, ConfigAttributes, ConfigFormat, ConfigKey};
+use roster_model::{
+    ChangedBy, Config, ConfigAttributes, ConfigFormat, ConfigKey, limits::CONFIG_BYTES,
+};
+use roster_runtime::connection::{BudgetError, RequestMemory};
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
 use zip::{ZipArchive, ZipWriter, result::ZipError, write::SimpleFileOptions};
+
+use crate::configs::batch::bytes_in_batch;
+
+/// An index may have so many bytes for each file: enough for the longest names and attributes.
+const INDEX_ENTRY_BYTES: usize = 2 * 1024;
 
 /// How large an archive may be.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -20,6 +28,8 @@ pub struct ArchiveLimits {
     pub files: usize,
     /// The most bytes of all files together, unpacked.
     pub bytes: usize,
+    /// The most bytes of one config.
+    pub config_bytes: usize,
 }
 
 impl ArchiveLimits {
@@ -27,11 +37,13 @@ impl ArchiveLimits {
     pub const UPLOAD: Self = Self {
         files: 20_000,
         bytes: 256 << 20,
+        config_bytes: CONFIG_BYTES,
     };
     /// For a file that a command reads on the machine of its user.
     pub const LOCAL: Self = Self {
         files: usize::MAX,
         bytes: usize::MAX / 2,
+        config_bytes: usize::MAX,
     };
 }
 
@@ -76,6 +88,9 @@ pub enum ArchiveError {
     /// The name of a file, and what is wrong with it.
     #[error("the file {0:?} in the zip is invalid: {1}")]
     File(String, String),
+    /// The request has no memory for the configs.
+    #[error(transparent)]
+    Budget(#[from] BudgetError),
 }
 
 /// The content of an archive.
@@ -133,16 +148,20 @@ struct ArchiveIndex {
 impl ArchiveIndex {
     /// Removes the index files from `files`, and parses them.
     fn take_from(
-        files: &mut Vec<(String, Vec<u8>)>,
-        limits: ArchiveLimits,
+        zip: &mut Unpacker<'_>,
+        files: &mut Vec<PackedFile>,
     ) -> Result<Self, ArchiveError> {
-        let lines = take_text_file(files, IndexFormat::Lines.file_name())?;
-        let yaml = take_text_file(files, IndexFormat::Yaml.file_name())?;
+        let limits = zip.limits;
+        let lines = take_index_file(zip, files, IndexFormat::Lines)?;
+        let yaml = take_index_file(zip, files, IndexFormat::Yaml)?;
 
         let mut index = Self::default();
         for line in lines.unwrap_or_default().lines() {
             if let Some((key, app)) = line.split_once('=') {
                 index.apps.insert(key.to_owned(), app.to_owned());
+            }
+            if index.apps.len() > limits.files {
+                return Err(ArchiveError::TooLarge(limits));
             }
         }
         if let Some(yaml) = yaml {
@@ -188,17 +207,20 @@ impl ArchiveIndex {
     }
 }
 
-/// Removes the file `name` from `files`, and returns its text. Fails if that is not UTF-8.
-fn take_text_file(
-    files: &mut Vec<(String, Vec<u8>)>,
-    name: &str,
+/// Removes the index of this format from `files`, and returns its text.
+fn take_index_file(
+    zip: &mut Unpacker<'_>,
+    files: &mut Vec<PackedFile>,
+    format: IndexFormat,
 ) -> Result<Option<String>, ArchiveError> {
-    let Some(position) = files.iter().position(|(file_name, _)| file_name == name) else {
+    let Some(position) = files
+        .iter()
+        .position(|file| file.name == format.file_name())
+    else {
         return Ok(None);
     };
-    let (_, bytes) = files.remove(position);
-    let text = String::from_utf8(bytes).map_err(|error| invalid(name, error))?;
-    Ok(Some(text))
+    let max_bytes = zip.limits.files.saturating_mul(INDEX_ENTRY_BYTES);
+    zip.unpack(&files.remove(position), max_bytes).map(Some)
 }
 
 /// The key of a config in an index of the format [`IndexFormat::Lines`], such as
@@ -251,44 +273,80 @@ fn invalid(name: &str, why: impl Display) -> ArchiveError {
     ArchiveError::File(name.to_owned(), format!("{why}"))
 }
 
-/// Returns the name and content of each file in a zip, in their order. The limit applies to the
-/// bytes that are really unpacked, because a zip bomb may lie about its sizes. Also refuses
-/// duplicate names, and paths that lead out of the zip.
-fn unpack(bytes: &[u8], limits: ArchiveLimits) -> Result<Vec<(String, Vec<u8>)>, ArchiveError> {
-    let mut zip = ZipArchive::new(Cursor::new(bytes))?;
-    if zip.len() > limits.files {
-        return Err(ArchiveError::TooLarge(limits));
-    }
+/// A file in a zip.
+struct PackedFile {
+    /// Its position in the directory.
+    number: usize,
+    name: String,
+}
 
-    // The reader silently skips a repeated name, and all records after the number that the zip
-    // states. A count of the raw records reveals both.
-    if count_directory_records(bytes, zip.central_directory_start() as usize) != zip.len() {
-        return Err(ArchiveError::Directory);
-    }
+/// Unpacks the files of a zip within limits.
+struct Unpacker<'a> {
+    zip: ZipArchive<Cursor<&'a [u8]>>,
+    limits: ArchiveLimits,
+    /// The bytes that may still be unpacked.
+    room: usize,
+}
 
-    let mut files = Vec::new();
-    let mut room = limits.bytes;
-    for index in 0..zip.len() {
-        let file = zip.by_index(index)?;
-        let name = file.name()?.into_owned();
-        if name.starts_with('/') || name.split(['/', '\\']).any(|part| part == "..") {
-            return Err(invalid(&name, "its name leads out of the zip"));
-        }
-        if file.is_dir() {
-            continue;
+impl<'a> Unpacker<'a> {
+    /// Reads the directory of a zip. Refuses too many files, and duplicate names.
+    fn open(bytes: &'a [u8], limits: ArchiveLimits) -> Result<Self, ArchiveError> {
+        // This comes first, because the reader takes several times the bytes of a record.
+        if count_directory_records(bytes, 0) > limits.files {
+            return Err(ArchiveError::TooLarge(limits));
         }
 
-        // Read one byte more than fits, to notice that the limit is exceeded.
+        // The reader silently skips a repeated name, and all records after the number that the zip
+        // states. A count of the raw records reveals both.
+        let zip = ZipArchive::new(Cursor::new(bytes))?;
+        if count_directory_records(bytes, zip.central_directory_start() as usize) != zip.len() {
+            return Err(ArchiveError::Directory);
+        }
+        Ok(Self {
+            zip,
+            limits,
+            room: limits.bytes,
+        })
+    }
+
+    /// The files in their order, without folders. Refuses paths that lead out of the zip.
+    fn list_files(&mut self) -> Result<Vec<PackedFile>, ArchiveError> {
+        let mut files = Vec::new();
+        for number in 0..self.zip.len() {
+            let file = self.zip.by_index_raw(number)?;
+            let name = file.name()?.into_owned();
+            if name.starts_with('/') || name.split(['/', '\\']).any(|part| part == "..") {
+                return Err(invalid(&name, "its name leads out of the zip"));
+            }
+            if !file.is_dir() {
+                files.push(PackedFile { number, name });
+            }
+        }
+        Ok(files)
+    }
+
+    /// The text of a file with at most `max_bytes`. The limits apply to the bytes that are really
+    /// unpacked, because a zip bomb may lie about its sizes.
+    fn unpack(&mut self, file: &PackedFile, max_bytes: usize) -> Result<String, ArchiveError> {
+        let PackedFile { number, name } = file;
+
+        // Read one byte more than fits, to notice that a limit is exceeded.
         let mut content = Vec::new();
-        file.take(room as u64 + 1)
+        self.zip
+            .by_index(*number)?
+            .take(self.room.min(max_bytes) as u64 + 1)
             .read_to_end(&mut content)
-            .map_err(|error| invalid(&name, error))?;
-        room = room
+            .map_err(|error| invalid(name, error))?;
+        if content.len() > max_bytes {
+            return Err(invalid(name, format!("it has more than {max_bytes} bytes")));
+        }
+        self.room = self
+            .room
             .checked_sub(content.len())
-            .ok_or(ArchiveError::TooLarge(limits))?;
-        files.push((name, content));
+            .ok_or(ArchiveError::TooLarge(self.limits))?;
+
+        String::from_utf8(content).map_err(|_| invalid(name, "it is no text in UTF-8"))
     }
-    Ok(files)
 }
 
 /// Counts the records in the central directory of a zip, which begins at the offset `start`.
@@ -306,19 +364,24 @@ fn count_directory_records(zip: &[u8], start: usize) -> usize {
 /// `namespace` and the author `by`. Files that are empty, misplaced or missing from a YAML index
 /// are reported as unrecognized. An illegal name, or a content that is not UTF-8, fails the whole
 /// archive.
+///
+/// Only one file is unpacked at a time. The configs are compressed again, and added to `memory`.
 pub fn read(
     bytes: &[u8],
     namespace: &str,
     by: &ChangedBy,
     limits: ArchiveLimits,
+    memory: &RequestMemory,
 ) -> Result<ConfigArchive, ArchiveError> {
-    let mut files = unpack(bytes, limits)?;
-    let mut index = ArchiveIndex::take_from(&mut files, limits)?;
+    let mut zip = Unpacker::open(bytes, limits)?;
+    let mut files = zip.list_files()?;
+    let mut index = ArchiveIndex::take_from(&mut zip, &mut files)?;
 
     let mut archive = ConfigArchive::default();
-    for (name, bytes) in files {
-        let Some((group, id)) = index.split_config_name(&name) else {
-            archive.unrecognized.push(name);
+    for file in &files {
+        let name = file.name.as_str();
+        let Some((group, id)) = index.split_config_name(name) else {
+            archive.unrecognized.push(name.to_owned());
             continue;
         };
 
@@ -327,30 +390,29 @@ pub fn read(
         let is_index = id == IndexFormat::Lines.file_name() || id == IndexFormat::Yaml.file_name();
         if is_index && !index.has_yaml {
             return Err(invalid(
-                &name,
+                name,
                 "the index must be at the top; zip the content of the folder, not the folder",
             ));
         }
 
-        let entry = index.entries.remove(&name);
+        let entry = index.entries.remove(name);
         if index.has_yaml && entry.is_none() {
             archive
                 .unrecognized
                 .push(format!("Item not found in metadata: {name}"));
             continue;
         }
-        if bytes.is_empty() {
+        let text = zip.unpack(file, limits.config_bytes)?;
+        if text.is_empty() {
             archive.unrecognized.push(format!("Item is empty: {name}"));
             continue;
         }
 
-        let key = ConfigKey::new(namespace, group, id).map_err(|error| invalid(&name, error))?;
+        let key = ConfigKey::new(namespace, group, id).map_err(|error| invalid(name, error))?;
         let attributes = index.attributes(&key, id, entry);
-        let text =
-            String::from_utf8(bytes).map_err(|_| invalid(&name, "it is no text in UTF-8"))?;
-        archive
-            .configs
-            .push(Config::new(key, &text, attributes, by.clone()));
+        let config = Config::new(key, &text, attributes, by.clone());
+        memory.add(bytes_in_batch(&config))?;
+        archive.configs.push(config);
     }
 
     // Each file has taken its entry out of the index, so the remaining entries have no file.

@@ -7,11 +7,16 @@ use compact_str::CompactString;
 use futures_util::{StreamExt, future::BoxFuture, stream};
 use roster_auth::{AuthError, Principal};
 use roster_cluster::raft::GroupError;
-use roster_engine::{acl::OperationId, configs::Configs, node::NodeError};
-use roster_model::{
-    ChangedBy, Config, ConfigAttributes, ConfigError, ConfigKey, ConfigOperation,
-    DEFAULT_NAMESPACE, Precondition, Proposal, RegistryError,
+use roster_engine::{
+    acl::{AccessTarget, OperationId, ResourcePath},
+    configs::Configs,
+    node::NodeError,
 };
+use roster_model::{
+    Action, ChangedBy, Config, ConfigAttributes, ConfigError, ConfigKey, ConfigOperation,
+    DEFAULT_NAMESPACE, Precondition, Proposal, RegistryError, ResourceKind,
+};
+use roster_runtime::connection::{BudgetError, RequestMemory};
 use thiserror::Error;
 
 use crate::{Ops, plan::Change};
@@ -54,6 +59,9 @@ pub enum BatchError {
     /// The Raft group could not do a read or a write.
     #[error(transparent)]
     Group(#[from] GroupError),
+    /// The request has no memory for its configs.
+    #[error(transparent)]
+    Budget(#[from] BudgetError),
     /// The target namespace does not exist.
     #[error("the namespace {0} does not exist; create it first")]
     NoNamespace(CompactString),
@@ -81,6 +89,31 @@ pub struct BatchSender {
     pub agent: CompactString,
     /// The author that the history of each changed config records.
     pub by: ChangedBy,
+    /// The memory of its request, which pays for the configs of the batch.
+    pub memory: RequestMemory,
+}
+
+impl BatchSender {
+    /// Fails unless the sender may publish some configs in `namespace`. This comes before the work
+    /// of unpacking them, and does not replace the check for each.
+    pub fn require_write_access(&self, namespace: &str) -> Result<(), AuthError> {
+        let principal = &self.principal;
+        if !principal.may_some(Action::Write, ResourceKind::Configs, Some(namespace)) {
+            let all_configs = AccessTarget::Configs(ResourcePath {
+                namespace: namespace.into(),
+                group: "*".into(),
+                name: "*".into(),
+            });
+            principal.authorize(OperationId::PublishConfig, all_configs)?;
+        }
+        Ok(())
+    }
+}
+
+/// The memory that a config takes while it is part of a batch: its compressed content and its
+/// attributes, and its place in the lists of configs and of proposals.
+pub(crate) fn bytes_in_batch(config: &Config) -> usize {
+    roster_wire::raft::encode(config).len() + size_of::<Config>() + size_of::<Proposal>()
 }
 
 impl Ops {
@@ -269,12 +302,14 @@ impl Ops {
                 tags: None,
                 ..source.attributes.clone()
             };
-            copies.push(Config {
+            let copy = Config {
                 key,
                 attributes,
                 changed: sender.by.clone(),
                 ..source.clone()
-            });
+            };
+            sender.memory.add(bytes_in_batch(&copy))?;
+            copies.push(copy);
         }
         Ok(copies)
     }

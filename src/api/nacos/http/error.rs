@@ -13,6 +13,7 @@ use roster_model::{
     ServiceKey, StorageError,
 };
 use roster_ops::OpsError;
+use roster_runtime::connection::BudgetError;
 
 use crate::http::{ApiVersion, STARTING, enveloped, json_response};
 
@@ -326,6 +327,12 @@ impl From<GroupError> for NacosError {
                 failure.to_string(),
             ),
         }
+    }
+}
+
+impl From<BudgetError> for NacosError {
+    fn from(error: BudgetError) -> Self {
+        Self::Refused(error.status(), 30_000, "server error", error.to_string())
     }
 }
 

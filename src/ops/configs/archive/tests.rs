@@ -8,7 +8,13 @@ const LIMITS: ArchiveLimits = ArchiveLimits {
 };
 
 fn parse(bytes: &[u8]) -> Result<ConfigArchive, ArchiveError> {
-    read(bytes, "dev", &ChangedBy::default(), LIMITS)
+    read(
+        bytes,
+        "dev",
+        &ChangedBy::default(),
+        LIMITS,
+        &RequestMemory::default(),
+    )
 }
 
 fn zipped(files: &[(&str, &[u8])]) -> Vec<u8> {
@@ -153,6 +159,37 @@ fn a_zip_that_unpacks_to_too_much_is_refused() {
         parse(&zip.finish().expect("written").into_inner()),
         Err(ArchiveError::TooLarge(_))
     ));
+}
+
+#[test]
+fn a_config_the_index_and_the_number_of_files_are_limited() {
+    let limits = ArchiveLimits {
+        files: 2,
+        config_bytes: 3,
+        ..LIMITS
+    };
+    let refusal = |files: &[(&str, &[u8])]| {
+        let memory = RequestMemory::default();
+        let archive = read(
+            &zipped(files),
+            "dev",
+            &ChangedBy::default(),
+            limits,
+            &memory,
+        );
+        archive
+            .err()
+            .map(|error| error.to_string())
+            .unwrap_or_default()
+    };
+
+    assert_eq!(refusal(&[("g/a", b"123"), (".meta.yml", b"a=\nb=")]), "");
+    assert_eq!(refusal(&[("g/a", b"123"), ("no config", b"1234")]), "");
+    assert!(refusal(&[("g/a", b"1234")]).contains("more than 3 bytes"));
+    assert!(refusal(&[("g/a", b"1"), ("g/b", b"1"), ("g/c", b"1")]).contains("more than 2 files"));
+    assert!(refusal(&[(".meta.yml", b"a=\nb=\nc=")]).contains("more than 2 files"));
+    let long_index = [b' '; 2 * INDEX_ENTRY_BYTES + 1];
+    assert!(refusal(&[(".meta.yml", &long_index)]).contains("more than 4096 bytes"));
 }
 
 #[test]

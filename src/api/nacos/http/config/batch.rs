@@ -107,6 +107,7 @@ impl From<BatchError> for NacosError {
         match error {
             BatchError::Auth(error) => error.into(),
             BatchError::Group(error) => error.into(),
+            BatchError::Budget(error) => error.into(),
             BatchError::NoNamespace(_) | BatchError::Invalid(_) => Self::validation(error),
             BatchError::Interrupted(.., ref why) => {
                 Self::Refused(why.status(), 30_000, "server error", error.to_string())
@@ -164,10 +165,15 @@ impl NacosCall<'_> {
     /// `import`. Fails if the request has another such parameter.
     fn batch_sender(&self, mode: &str) -> Result<BatchSender, NacosError> {
         self.refuse_other_modes(&[mode])?;
+
+        // Each config of the batch gets a copy of the author.
+        let by = self.author()?;
+        by.check().map_err(NacosError::validation)?;
         Ok(BatchSender {
             principal: self.context.defer_authorization(),
             agent: self.context.caller.agent.clone(),
-            by: self.author()?,
+            by,
+            memory: self.context.memory.clone(),
         })
     }
 }
@@ -240,15 +246,17 @@ pub(super) fn import(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
         return Ok(nothing_written(NO_DATA, "the parameter 'file' is missing or empty").into());
     };
 
+    sender.require_write_access(&namespace)?;
+
     let api = call.context.api.clone();
     let version = call.version;
     Ok(NextStep::wait(async move {
         // Unpacking is slow, so another thread does it.
         let target = namespace.clone();
-        let author = sender.by.clone();
+        let BatchSender { by, memory, .. } = sender.clone();
         let archive = api
             .work_on_configs(&sender.principal, move || {
-                archive::read(&zip, &target, &author, archive::ArchiveLimits::UPLOAD)
+                archive::read(&zip, &target, &by, archive::ArchiveLimits::UPLOAD, &memory)
             })
             .await?;
         let archive = match archive {
@@ -257,6 +265,7 @@ pub(super) fn import(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
                 let why = format!("{error}; nothing was imported");
                 return match error {
                     ArchiveError::Index(_) => Ok(nothing_written(INVALID_INDEX, &why)),
+                    ArchiveError::Budget(error) => Err(error.into()),
                     _ => Err(NacosError::validation(why)),
                 };
             }

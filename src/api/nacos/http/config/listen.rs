@@ -20,6 +20,9 @@ use super::{super::prelude::*, NAMESPACE, TENANT, json, with_key};
 /// The longest wait for a change. Clients wait for 30 s.
 pub(super) const LONGEST_POLL: Duration = Duration::from_millis(29_500);
 
+/// The memory of one config of a long poll in the table of listeners.
+const LISTENER_BYTES: usize = 256;
+
 const LISTENING: Param = Param::text(
     "Listening-Configs",
     "orders.yaml\u{2}DEFAULT_GROUP\u{2}\u{1}",
@@ -145,6 +148,9 @@ fn read_listening(text: &str, principal: &Principal) -> impl Iterator<Item = Pol
 /// listener.
 fn poll(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
     let listening = listening_param(call)?;
+    let config_count = listening.matches('\u{1}').count();
+    call.context.memory.add(config_count * LISTENER_BYTES)?;
+
     let caller = &call.context.caller;
     let requested_timeout = caller.poll.unwrap_or_default();
     let until = Instant::now() + requested_timeout.min(LONGEST_POLL);
