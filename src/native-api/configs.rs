@@ -8,7 +8,7 @@ use roster_auth::Authorized;
 use roster_engine::acl::OperationId;
 use roster_model::{
     Audience, ChangedBy, Config, ConfigAttributes, ConfigError, ConfigFormat, ConfigKey,
-    ConfigOperation, Precondition, Proposal,
+    ConfigOperation, Precondition, Proposal, RegistryError, limits,
 };
 use roster_ops::{
     configs::{compare::compare, merge::merge, search::ConfigFilter, syntax},
@@ -180,6 +180,16 @@ fn chosen_format(name: &str, known: ConfigFormat, key: &ConfigKey) -> ApiResult<
     })
 }
 
+/// Refuses a draft that no config can hold, as the registry would. This comes before the draft is
+/// parsed, compared or merged, because each of these takes many times its bytes.
+fn check_draft_size(content: &str) -> ApiResult<()> {
+    if content.len() > limits::CONFIG_BYTES {
+        let error = ConfigError::TooLong(content.len(), limits::CONFIG_BYTES);
+        return Err(RegistryError::Config(error).into());
+    }
+    Ok(())
+}
+
 /// The sender as the author of a change, with `message` as the reason for the history.
 fn changed_by(context: &Context, message: CompactString) -> ChangedBy {
     ChangedBy {
@@ -242,6 +252,7 @@ pub(crate) async fn publish(
     mut request: PublishRequest,
 ) -> ApiResult<Prepared<'_, PublishResponse>> {
     let key = resolve::new_config(context, &request.config).await?;
+    check_draft_size(&request.content)?;
     let author = changed_by(context, request.message.clone());
     let audience = parse_audience(&request.beta_ips, &request.tag)?;
     let attributes = published_attributes(&context.api, &key, &request)?;
@@ -323,6 +334,7 @@ pub(crate) async fn compare_draft(
     draft: CompareRequest,
 ) -> ApiResult<EncodedJson<DraftComparison>> {
     let key = resolve::new_config(context, &draft.config).await?;
+    check_draft_size(&draft.content)?;
     let current = context.api.config(&key, NO_GRAY)?;
     let stored_format = match &current {
         Some(config) => config.attributes.format,

@@ -1,11 +1,13 @@
 //! Changes weight, state and metadata of instances for operators, without changing what the clients
 //! publish.
 
+use std::collections::BTreeSet;
+
 use compact_str::CompactString;
-use roster_engine::registry::address;
+use roster_engine::{node::NodeError, registry::address};
 use roster_model::{
     Address, Amended, AmendedMetadata, Amendment, DEFAULT_CLUSTER, Metadata, MetadataOperation,
-    Proposal, ServiceKey,
+    Proposal, RegistryError, ServiceKey, limits,
 };
 use serde_json::{Value, json};
 
@@ -208,13 +210,10 @@ fn batch(
 ) -> Result<NextStep, NacosError> {
     let service = call.service()?;
     call.required("metadata", "String")?;
-    let amendment = Amendment {
-        metadata: merge_or_remove(call.metadata()?),
-        ..Amendment::default()
-    };
+    let labels = call.metadata()?;
     let wanted = parse_addresses(call.params.text("instances"))?;
 
-    let mut amendments = Vec::new();
+    let mut addresses = Vec::new();
     let mut updated = Vec::new();
     for published in call.publishers(&service)?.unwrap_or_default() {
         let address = address(&published.instance);
@@ -231,8 +230,22 @@ fn batch(
         };
         // In this format of Nacos, the third part is the site of the instance, always `unknown`.
         updated.push(format!("{ip}:{port}:unknown:{cluster}:{kind}"));
-        amendments.push((address, amendment.clone()));
+        addresses.push(address);
     }
+
+    // Each instance gets a copy of the labels. So check their total now, as the registry would.
+    let label_bytes = labels.bytes().saturating_mul(addresses.len());
+    if label_bytes > limits::LABELS_TOGETHER {
+        return Err(NodeError::Registry(RegistryError::TooManyLabels(label_bytes)).into());
+    }
+    let amendment = Amendment {
+        metadata: merge_or_remove(labels),
+        ..Amendment::default()
+    };
+    let amendments = addresses
+        .into_iter()
+        .map(|address| (address, amendment.clone()))
+        .collect();
 
     let proposal = Proposal::Metadata(MetadataOperation::Override {
         service,
@@ -247,18 +260,18 @@ fn batch(
 /// Parses the parameter `instances`, a JSON array with the addresses of the instances to change. An
 /// empty result means all instances. The port may be a number or a string. Fails if any entry is
 /// malformed.
-fn parse_addresses(json: &str) -> Result<Vec<Address>, NacosError> {
+fn parse_addresses(json: &str) -> Result<BTreeSet<Address>, NacosError> {
     const MALFORMED: &str = "instances is not a JSON array of objects with ip and port";
     if json.trim().is_empty() {
-        return Ok(Vec::new());
+        return Ok(BTreeSet::new());
     }
 
     // `null` is like an empty array.
     let entries: Option<Vec<Value>> =
         serde_json::from_str(json).map_err(|_| NacosError::validation(MALFORMED))?;
-    let mut addresses = Vec::new();
+    let mut addresses = BTreeSet::new();
     for entry in entries.unwrap_or_default() {
-        addresses.push(parse_address(&entry).ok_or_else(|| NacosError::validation(MALFORMED))?);
+        addresses.insert(parse_address(&entry).ok_or_else(|| NacosError::validation(MALFORMED))?);
     }
     Ok(addresses)
 }
