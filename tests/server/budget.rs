@@ -246,3 +246,46 @@ async fn unread_responses_count_for_the_memory_limit() {
     answered_with(&session.client, "ServiceQueryRequest", &query, 200).await;
     node.stop().await;
 }
+
+#[tokio::test]
+async fn a_short_body_counts_with_the_memory_of_its_parsed_json() {
+    let node = start(MIB, MIB).await;
+    let (holder, other) = (Session::connect(&node).await, Session::connect(&node).await);
+    let stuck = block(&holder.client, &other.client, &registration("s", MIB / 2)).await;
+
+    // The two have about the same length, and are no valid plans.
+    let text = json!({"steps": "x".repeat(4_000)});
+    let objects = json!({"steps": vec![json!({"a": 0}); 550]});
+    let status = async |body: &Value| auth::post_json(&node, "/roster/v1/plans", "", body).await;
+    assert_eq!((status(&text).await, status(&objects).await), (400, 503));
+
+    let batch = json!({"instances": vec![json!({}); 4_000]}).to_string();
+    let error_code = async || {
+        let answer = other.client.call("BatchInstanceRequest", &batch).await;
+        answer.expect("an answer").body["errorCode"].clone()
+    };
+    assert_eq!(error_code().await, 503);
+
+    drop((stuck, holder));
+    eventually(async || (status(&objects).await == 400).then_some(())).await;
+    assert_ne!(error_code().await, 503);
+    node.stop().await;
+}
+
+#[tokio::test]
+async fn a_body_that_is_not_small_needs_a_permission() {
+    let node = Node::start_with(auth::auth_on).await;
+    let admin = auth::log_in(&node, "nacos", auth::ADMIN).await;
+    let reader = auth::user(&node, &admin, "reader", "public:*:*", "r").await;
+    let writer = auth::user(&node, &admin, "writer", "public:*:*", "rw").await;
+    let plan = async |token: &str, bytes: usize| {
+        let input = json!({"dataId": "a", "content": "x".repeat(bytes)});
+        let step = json!({"method": "POST", "path": "/roster/v1/configs/content", "input": input});
+        auth::post_json(&node, "/roster/v1/plans", token, &json!({"steps": [step]})).await
+    };
+
+    assert_eq!(plan(&reader, 1_000).await, 200, "the plan has the refusal");
+    assert_eq!(plan(&reader, 100_000).await, 403);
+    assert_eq!(plan(&writer, 100_000).await, 200);
+    node.stop().await;
+}

@@ -587,3 +587,47 @@ async fn a_route_that_is_not_served_names_its_alternative() {
     }
     node.stop().await;
 }
+
+#[tokio::test]
+async fn a_zip_is_not_opened_for_a_user_who_may_not_write_in_its_namespace() {
+    let (node, admin) = start_as_recorded("an admin").await;
+    let reader = user(&node, &admin, "reader", "public:*:*", "r").await;
+    let writer = user(&node, &admin, "writer", "public:g:config/a", "w").await;
+
+    // Only who gets as far as the zip hears that it is invalid.
+    let files = [("../a", "x")];
+    let native = json!({"content": BASE64_STANDARD.encode(zipped(&files))});
+    for (token, status) in [(&reader, 403), (&writer, 400)] {
+        let request = upload(&format!("{ADMIN}/import?accessToken={token}"), &[], &files);
+        assert_eq!(request.to(&node).await.status, status);
+        assert_eq!(
+            post_json(&node, "/roster/v1/configs/import", token, &native).await,
+            status
+        );
+    }
+    node.stop().await;
+}
+
+#[tokio::test]
+async fn a_draft_that_no_config_can_hold_is_not_compared() {
+    let node = Node::start().await;
+    let compare = async |bytes: usize| {
+        let draft = json!({"dataId": "a", "content": "x".repeat(bytes)});
+        ask(
+            &node,
+            "POST",
+            "/roster/v1/configs/compare",
+            "",
+            Some(&draft),
+        )
+        .await
+    };
+
+    assert_eq!(compare(1 << 20).await.0, 200);
+    let (status, body) = compare((1 << 20) + 1).await;
+    assert_eq!(
+        (status, &parsed(&body)["reason"]),
+        (409, &json!("config-too-large"))
+    );
+    node.stop().await;
+}

@@ -100,6 +100,21 @@ async fn bodies_of_more_than_a_mebibyte_are_refused() {
 }
 
 #[tokio::test]
+async fn a_route_that_declares_no_size_takes_64_kib() {
+    let node = Node::start().await;
+    let status = async |bytes: usize| {
+        let target = "/nacos/v1/ns/instance/list?serviceName=bounded";
+        let request = HttpRequest::new("GET", target).form(&"x".repeat(bytes));
+        request.to(&node).await.status
+    };
+    assert_eq!(
+        (status(64 * 1024).await, status(64 * 1024 + 1).await),
+        (200, 413)
+    );
+    node.stop().await;
+}
+
+#[tokio::test]
 async fn chunked_bodies_have_the_same_limit() {
     let node = Node::start().await;
     let mut socket = open(&node, "").await;
