@@ -13,6 +13,7 @@ use roster_model::{
     Requester, ResourceKind, ServiceKey, limits,
 };
 use roster_runtime::{Party, Share};
+use roster_wire::raft::encode;
 use serde_json::json;
 use tokio::task::JoinHandle;
 
@@ -328,10 +329,10 @@ impl Principal {
     }
 
     /// Reserves slots in the quota for proposals in progress, until the result is dropped. Fails
-    /// with `Busy` if the sender's party has too many. A large config takes several slots, so that
+    /// with `Busy` if the sender's party has too many. A large one takes several slots, so that
     /// one party cannot use up the bytes that the leader accepts.
     pub fn reserve_proposal_slots(&self, proposal: &Proposal) -> Result<Share, GroupError> {
-        let slots = (config_bytes(proposal) / (UNCOMMITTED_BYTES as usize / PROPOSALS))
+        let slots = (proposal_bytes(proposal) / (UNCOMMITTED_BYTES as usize / PROPOSALS))
             .clamp(1, PROPOSALS / 4);
         self.authorizer
             .proposals
@@ -353,7 +354,7 @@ impl Principal {
         // Each party (a user or an address) has a quota of slots for proposals in progress, and a
         // large config takes several. So large configs wait for each other. Otherwise an import of
         // many configs could exhaust the quota.
-        let _turn = if config_bytes(&proposal) > LARGE_CONFIG_BYTES {
+        let _turn = if proposal_bytes(&proposal) > LARGE_PROPOSAL_BYTES {
             Some(self.authorizer.large_configs.lock(self.party()).await)
         } else {
             None
@@ -473,15 +474,14 @@ impl Principal {
 /// How often a stream compares the end of its token with the wall clock, which may jump.
 const CLOCK_CHECK_INTERVAL: Duration = Duration::from_secs(30);
 
-/// Configs above this size gain nothing from sharing a write to the disk.
-const LARGE_CONFIG_BYTES: usize = 128 << 10;
+/// Proposals above this size gain nothing from sharing a write to the disk.
+const LARGE_PROPOSAL_BYTES: usize = 128 << 10;
 
-/// The size of the config content that a proposal publishes. 0 for all other proposals. It decides
-/// how many slots of the sender's quota the proposal takes, and whether it waits for the sender's
-/// other large configs.
-fn config_bytes(proposal: &Proposal) -> usize {
+/// The size of a proposal, or of the text of the config that it publishes. It decides how many slots
+/// of the sender's quota the proposal takes, and whether it waits for the sender's other large ones.
+fn proposal_bytes(proposal: &Proposal) -> usize {
     match proposal {
         Proposal::Config(ConfigOperation::Publish { config, .. }) => config.content.len(),
-        _ => 0,
+        _ => encode(proposal).len(),
     }
 }

@@ -12,6 +12,7 @@ use crate::{
     configs::{ConfigChange, Configs},
     node::{Node, NodeError, Output, Reply},
     registry::Registry,
+    state_machine::check_parts,
 };
 
 /// Checks a proposal against the cluster version, and against a node's data and limits. Returns
@@ -30,7 +31,7 @@ pub(super) fn check_proposal(
     match proposal {
         Proposal::Config(ConfigOperation::Publish { config, .. }) => configs.check([&**config])?,
         Proposal::Config(ConfigOperation::Remove { by, .. }) => by.check()?,
-        _ => {}
+        _ => check_parts(proposal)?,
     }
     registry.validate(proposal)
 }

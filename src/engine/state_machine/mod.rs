@@ -24,3 +24,4 @@ mod tests;
 pub use apply::ApplyResult;
 pub use state::{Pair, State};
 pub use storage::StorageLevel;
+pub(crate) use storage::check_parts;

@@ -6,8 +6,9 @@
 //! may depend on `size_of`, and other numbers need a new cluster version.
 
 use roster_model::{
-    CommittedKey, CommittedValue, Config, Instance, InstanceId, NamespaceQuotas, StorageError,
-    StorageLimits, StorageScope, limits,
+    ClusterMetadata, CommittedKey, CommittedValue, Config, Instance, InstanceId, MetadataOperation,
+    NamespaceQuotas, PersistentOperation, Proposal, ServiceMetadata, StorageError, StorageLimits,
+    StorageScope, limits,
 };
 use roster_wire::raft::encode;
 
@@ -119,12 +120,16 @@ fn key_charge(key_bytes: usize) -> usize {
 
 /// The bytes that a persistent instance counts with, without those of its service.
 pub(super) fn instance_charge(instance: &Instance, key_bytes: usize) -> usize {
+    key_charge(key_bytes) + TEXT_COPIES * text_bytes(instance)
+}
+
+/// The bytes of the texts of an instance that are not in its key.
+fn text_bytes(instance: &Instance) -> usize {
     let id = match &instance.id {
         InstanceId::Given(id) => id.len(),
         InstanceId::Derived => 0,
     };
-    let texts = instance.metadata.kept_bytes() + instance.cluster.len() + id;
-    key_charge(key_bytes) + TEXT_COPIES * texts
+    instance.metadata.kept_bytes() + instance.cluster.len() + id
 }
 
 /// The bytes that a config or a gray release counts with.
@@ -141,17 +146,49 @@ pub(super) fn config_charge(config: &Config, key_bytes: usize) -> usize {
     key_charge(key_bytes) + CONFIG_OVERHEAD + content + TEXT_COPIES * texts
 }
 
+/// Fails if a proposal has a part that is too large for any value. The state machine would refuse it
+/// too, but only after all nodes have written it to their logs.
+pub(crate) fn check_parts(proposal: &Proposal) -> Result<(), StorageError> {
+    match proposal {
+        Proposal::Metadata(
+            MetadataOperation::Create { metadata, .. } | MetadataOperation::Update { metadata, .. },
+        ) => check_selector(metadata),
+        Proposal::Metadata(
+            MetadataOperation::UpdateCluster { metadata, .. }
+            | MetadataOperation::HealthCheck { metadata, .. },
+        ) => check_checker(metadata),
+        Proposal::Instance(PersistentOperation::Register { instance, .. }) => {
+            check_length("instance", text_bytes(instance), limits::VALUE_BYTES)
+        }
+        _ => Ok(()),
+    }
+}
+
+fn check_selector(metadata: &ServiceMetadata) -> Result<(), StorageError> {
+    check_length(
+        "selector",
+        metadata.selector.bytes(),
+        limits::SELECTOR_BYTES,
+    )
+}
+
+fn check_checker(metadata: &ClusterMetadata) -> Result<(), StorageError> {
+    check_length(
+        "health check",
+        metadata.checker.bytes(),
+        limits::HEALTH_CHECK_BYTES,
+    )
+}
+
 /// Fails if a value, whose encoding has `value_bytes`, is larger than its kind allows.
 pub(super) fn check_size(value: &CommittedValue, value_bytes: usize) -> Result<(), StorageError> {
     let limit = match value {
         CommittedValue::Service { metadata, .. } => {
-            let bytes = metadata.selector.bytes();
-            check_length("selector", bytes, limits::SELECTOR_BYTES)?;
+            check_selector(metadata)?;
             limits::VALUE_BYTES
         }
         CommittedValue::Cluster { metadata, .. } => {
-            let bytes = metadata.checker.bytes();
-            check_length("health check", bytes, limits::HEALTH_CHECK_BYTES)?;
+            check_checker(metadata)?;
             limits::VALUE_BYTES
         }
         // There is room for the change that ended it, so that each config can be removed.
