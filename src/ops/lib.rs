@@ -73,7 +73,8 @@ use roster_bridge::Bridges;
 use roster_cluster::{encryption::KeyId, peer::Peers, raft::Consensus};
 use roster_engine::{membership::Cluster, node::NodeError};
 use roster_runtime::{
-    FairQueue, ReadLimit, connection::Connections, metrics::Metrics, probe::ProbeTargets,
+    FairQueue, KeyedLock, Party, ReadLimit, connection::Connections, metrics::Metrics,
+    probe::ProbeTargets,
 };
 use thiserror::Error;
 
@@ -123,6 +124,8 @@ pub struct Ops {
     config_work: FairQueue,
     /// Allows one check of a write at a time.
     write_checks: FairQueue,
+    /// Allows each party one plan at a time, because a plan copies the data that it touches.
+    pub planning: KeyedLock<Party>,
     /// Allows one search for similar names at a time.
     name_queue: FairQueue,
 }
@@ -212,6 +215,7 @@ impl Ops {
             scan_queue: FairQueue::default(),
             config_work: FairQueue::default(),
             write_checks: FairQueue::default(),
+            planning: KeyedLock::default(),
             name_queue: FairQueue::default(),
         })
     }

@@ -12,7 +12,7 @@ use std::{
 use roster_platform::files::{self, is_out_of_files};
 
 /// How often an `open` is tried again while there are too many open files, and the pause before each
-/// try. Together that is a minute, after which probes and unfinished handshakes have ended.
+/// try. Together that is a minute.
 const OPEN_RETRIES: u32 = 600;
 const OPEN_PAUSE: Duration = Duration::from_millis(100);
 

@@ -34,7 +34,8 @@ MIB = 1 << 20
 MEMORY_LIMIT = 1024 * MIB
 OPEN_FILES = 4096
 PASSWORD = "a long password"
-GREEDY = "greedy"  # a user, and the only namespace that it may use
+GREEDY = "greedy"  # a user, and its first namespace
+GREEDY_NAMESPACES = (GREEDY, "greedy-2", "greedy-3")
 # Seconds until a push has arrived. The test shares its machine with all nodes.
 PUSHED = 30
 
@@ -164,11 +165,12 @@ def create_users(admin):
     auth = "/nacos/v3/auth"
     for user in ("shop", GREEDY, "nobody"):
         admin.must("POST", f"{auth}/user", username=user, password=PASSWORD)
-    for user, namespace in (("shop", "public"), (GREEDY, GREEDY)):
+    for user, namespaces in (("shop", ["public"]), (GREEDY, GREEDY_NAMESPACES)):
         admin.must("POST", f"{auth}/role", role=user, username=user)
-        everything = f"{namespace}:*:*"
-        admin.must("POST", f"{auth}/permission", role=user, resource=everything, action="rw")
-    admin.must("POST", "/nacos/v3/admin/core/namespace", namespaceId=GREEDY, namespaceName=GREEDY)
+        for name in namespaces:
+            admin.must("POST", f"{auth}/permission", role=user, resource=f"{name}:*:*", action="rw")
+    for name in GREEDY_NAMESPACES:
+        admin.must("POST", "/nacos/v3/admin/core/namespace", namespaceId=name, namespaceName=name)
 
 
 class Inputs:
@@ -192,8 +194,8 @@ class Inputs:
             healthChecker=json.dumps({"type": "HTTP", **options}),
         )
 
-    def publish(self, name, content):
-        fields = {"tenant": GREEDY, "group": "DEFAULT_GROUP", "dataId": name, "content": content}
+    def publish(self, name, content, namespace=GREEDY):
+        fields = {"tenant": namespace, "group": "DEFAULT_GROUP", "dataId": name, "content": content}
         return self.tenant.form("POST", "/nacos/v1/cs/configs", **fields)
 
     def compare(self, name, draft):
@@ -247,6 +249,22 @@ class Inputs:
         counts = numbered(279, lambda n: self.publish(f"large-{n}", random_text(MIB)), threads=1)
         assert counts[200] > 150, "one namespace gets most of the room"
         assert "storage_bytes" in self.publish("one-more", random_text(MIB))[1]
+
+        for namespace in GREEDY_NAMESPACES[1:]:
+            for number in itertools.count():
+                if self.publish(f"large-{number}", random_text(MIB), namespace)[0] != 200:
+                    break
+
+    def many_plans(self):
+        def plan(steps):
+            return self.tenant.send("POST", "/roster/v1/plans", json.dumps({"steps": steps}))
+
+        def removal(number):
+            config = {"namespace": GREEDY, "dataId": f"large-{number}"}
+            return {"method": "DELETE", "path": "/roster/v1/configs/content", "input": config}
+
+        steps = [removal(number) for number in range(150)]
+        assert repeated(18, lambda: plan(steps)) == {200: 18}
 
     def unfinished_logins(self):
         head = (
@@ -313,6 +331,7 @@ def test_no_caller_takes_the_nodes_down(stage):
         inputs.large_configs,
         inputs.unfinished_logins,
         inputs.large_plans,
+        inputs.many_plans,
         inputs.large_zips,
         inputs.large_drafts,
     ):

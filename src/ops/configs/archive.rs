@@ -146,14 +146,20 @@ struct ArchiveIndex {
 }
 
 impl ArchiveIndex {
-    /// Removes the index files from `files`, and parses them.
+    /// Removes the index files from `files`, and parses them within `memory`.
     fn take_from(
         zip: &mut Unpacker<'_>,
         files: &mut Vec<PackedFile>,
+        memory: &RequestMemory,
     ) -> Result<Self, ArchiveError> {
         let limits = zip.limits;
         let lines = take_index_file(zip, files, IndexFormat::Lines)?;
         let yaml = take_index_file(zip, files, IndexFormat::Yaml)?;
+
+        // An index is in memory as text, as entries, and in the names that the report lists.
+        for text in lines.iter().chain(&yaml) {
+            memory.add(3 * text.len())?;
+        }
 
         let mut index = Self::default();
         for line in lines.unwrap_or_default().lines() {
@@ -375,7 +381,7 @@ pub fn read(
 ) -> Result<ConfigArchive, ArchiveError> {
     let mut zip = Unpacker::open(bytes, limits)?;
     let mut files = zip.list_files()?;
-    let mut index = ArchiveIndex::take_from(&mut zip, &mut files)?;
+    let mut index = ArchiveIndex::take_from(&mut zip, &mut files, memory)?;
 
     let mut archive = ConfigArchive::default();
     for file in &files {

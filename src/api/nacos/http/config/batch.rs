@@ -201,6 +201,7 @@ pub(super) fn export(call: &NacosCall<'_>, format: IndexFormat) -> Result<NextSt
 
     let api = call.context.api.clone();
     let principal = call.context.defer_authorization();
+    let memory = call.context.memory.clone();
     Ok(NextStep::wait(async move {
         let scope = read::scope(&filter);
         let expected_count = filter.serials.len().max(1);
@@ -220,6 +221,10 @@ pub(super) fn export(call: &NacosCall<'_>, format: IndexFormat) -> Result<NextSt
                 "a zip has one namespace, but these ids are of several",
             ));
         }
+
+        // The zip has about the size of the stored contents, which are compressed too.
+        let sizes = configs.iter().map(|config| config.content.compressed_len());
+        memory.add(sizes.sum())?;
 
         let zip = api
             .work_on_configs(&principal, move || archive::write(&configs, format))
