@@ -177,6 +177,9 @@ pub mod entry {
 pub struct Run {
     #[prost(message, repeated, tag = "1")]
     pub entries: ::prost::alloc::vec::Vec<Entry>,
+    /// If not empty: a run with further entries, compressed with LZ4.
+    #[prost(bytes = "bytes", tag = "2")]
+    pub compressed: ::prost::bytes::Bytes,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct Membership {

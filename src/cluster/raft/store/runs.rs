@@ -4,12 +4,17 @@
 //! Writing a record costs the database about the same whatever its length, so a run is much cheaper
 //! than its entries one by one. The key of a run is the index of its first entry. After a crash a
 //! run is there completely or not at all.
+//!
+//! The entries of a run repeat the names of their fields and services, so a run is compressed.
 
 use std::ops::ControlFlow;
 
 use bytes::Bytes;
 use prost::Message;
-use roster_wire::proto::raft as proto;
+use roster_wire::{
+    compress::{compress, decompress},
+    proto::raft as proto,
+};
 
 use crate::raft::{
     store::{
@@ -29,6 +34,9 @@ const DELETED_AT_ONCE: usize = 64;
 /// The maximum number of bytes that an entry takes in a run besides itself, for its tag and its
 /// length.
 const OVERHEAD: usize = 4;
+
+/// The key of a stored run, and its entries.
+type KeyedRun = (Vec<u8>, Vec<proto::Entry>);
 
 /// A run that is being filled.
 struct EntryRun {
@@ -55,15 +63,41 @@ impl EntryRun {
 
     /// The database writes that store this run as one record.
     fn changes(self) -> Vec<DiskWrite> {
-        record::new_records([(
-            key(self.first),
-            proto::Run {
-                entries: self.entries,
-            }
-            .encode_to_vec()
-            .into(),
-        )])
+        record::new_records([(key(self.first), encode_entries(self.entries))])
     }
+}
+
+/// The record of a run. It is never longer than without compression, so several entries stay within
+/// one part. The first entry is not compressed, because `salvage.rs` recognizes a run by it.
+fn encode_entries(mut entries: Vec<proto::Entry>) -> Bytes {
+    let mut rest = proto::Run {
+        entries: entries.split_off(1),
+        compressed: Bytes::new(),
+    };
+    let mut run = proto::Run {
+        entries,
+        compressed: Bytes::new(),
+    };
+
+    if !rest.entries.is_empty() {
+        let compressed = compress(&rest.encode_to_vec());
+        if compressed.len() + OVERHEAD < rest.encoded_len() {
+            run.compressed = compressed.into();
+        } else {
+            run.entries.append(&mut rest.entries);
+        }
+    }
+    run.encode_to_vec().into()
+}
+
+/// Reverses [`encode_entries`]. `None` if the record is no run.
+pub(super) fn decode_entries(record: Bytes) -> Option<Vec<proto::Entry>> {
+    let mut run = proto::Run::decode(record).ok()?;
+    if !run.compressed.is_empty() {
+        let rest = Bytes::from(decompress(&run.compressed, record::PART)?);
+        run.entries.extend(proto::Run::decode(rest).ok()?.entries);
+    }
+    Some(run.entries)
 }
 
 /// The key of the run whose first entry has this log index. It is big endian, so that keys sort by
@@ -161,16 +195,11 @@ pub(super) fn truncate(disk: &dyn Disk, from: u64, known: u64) -> Result<(), Sto
         record::remove(disk, Tree::Log, &key(some), Some(&key(to)), usize::MAX)?;
         to = some;
     }
-    let Some((run_key, mut run)) = run_containing(disk, from)? else {
+    let Some((run_key, mut entries)) = run_containing(disk, from)? else {
         return Ok(());
     };
-    run.entries
-        .truncate(usize::try_from(from - index_of(disk, &run_key)?).expect("runs are short"));
-    record::write(
-        disk,
-        Tree::Log,
-        [(run_key, Some(run.encode_to_vec().into()))],
-    )
+    entries.truncate(usize::try_from(from - index_of(disk, &run_key)?).expect("runs are short"));
+    record::write(disk, Tree::Log, [(run_key, Some(encode_entries(entries)))])
 }
 
 /// Deletes up to about [`DELETED_AT_ONCE`] records whose entries are all below index `before`.
@@ -182,10 +211,7 @@ pub(super) fn purge(disk: &dyn Disk, before: u64) -> Result<bool, StoreError> {
 
 /// The run that contains the entry with this index, if it begins before that entry. Does not read
 /// purged runs, because some of their parts may be deleted already.
-fn run_containing(
-    disk: &dyn Disk,
-    index: u64,
-) -> Result<Option<(Vec<u8>, proto::Run)>, StoreError> {
+fn run_containing(disk: &dyn Disk, index: u64) -> Result<Option<KeyedRun>, StoreError> {
     let Some(before) = index.checked_sub(1) else {
         return Ok(None);
     };
@@ -197,9 +223,10 @@ fn run_containing(
     let Some(value) = record::read_short(disk, Tree::Log, &run_key)? else {
         return Ok(None);
     };
-    let run = proto::Run::decode(value).map_err(|error| StoreError::damaged(disk.dir(), error))?;
-    let end = index_of(disk, &run_key)? + run.entries.len() as u64;
-    Ok((index < end).then_some((run_key, run)))
+    let entries = decode_entries(value)
+        .ok_or_else(|| StoreError::damaged(disk.dir(), "a record of the log is no run"))?;
+    let end = index_of(disk, &run_key)? + entries.len() as u64;
+    Ok((index < end).then_some((run_key, entries)))
 }
 
 /// Decodes the record with the key `run_key` into its log entries, each with its size in bytes.
@@ -212,10 +239,10 @@ fn decode_run(
     let first = index_of(disk, run_key)?;
     let damaged =
         |what: String| StoreError::damaged(disk.dir(), format!("entry {first} of the log: {what}"));
-    let run = proto::Run::decode(value).map_err(|error| damaged(error.to_string()))?;
+    let run = decode_entries(value).ok_or_else(|| damaged("its record is no run".into()))?;
 
-    let mut entries = Vec::with_capacity(run.entries.len());
-    for (offset, entry) in run.entries.into_iter().enumerate() {
+    let mut entries = Vec::with_capacity(run.len());
+    for (offset, entry) in run.into_iter().enumerate() {
         let bytes = entry.encoded_len() + OVERHEAD;
         let entry = decode_entry(entry).map_err(|error| damaged(error.to_string()))?;
         let index = entry.log_id.index;

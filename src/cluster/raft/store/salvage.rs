@@ -28,6 +28,7 @@ use crate::raft::{
         log_meta::Witness,
         record::{FORMAT, checksum, part_key},
         rewrite::stored_key,
+        runs::decode_entries,
         snapshot_key, snapshots,
     },
     transport::codec::decode_entry,
@@ -372,13 +373,13 @@ fn find_entries(values: &mut dyn Iterator<Item = &[u8]>) -> Vec<Entry> {
     first_parts
         .iter()
         .filter_map(|first| assemble_run(first, &later_parts))
-        .flat_map(|run| run.entries)
+        .flatten()
         .filter_map(|entry| decode_entry(entry).ok())
         .collect()
 }
 
 /// Joins and decodes the run that begins with `first`. `None` if a part is missing or ambiguous.
-fn assemble_run(first: &FirstPart<'_>, later_parts: &LaterParts<'_>) -> Option<proto::Run> {
+fn assemble_run(first: &FirstPart<'_>, later_parts: &LaterParts<'_>) -> Option<Vec<proto::Entry>> {
     let mut run = first.content.to_vec();
     for number in 1..first.parts {
         // A run of several parts has a single entry, so the length of each part is known.
@@ -393,5 +394,5 @@ fn assemble_run(first: &FirstPart<'_>, later_parts: &LaterParts<'_>) -> Option<p
         }
         run.extend_from_slice(contents.first()?);
     }
-    proto::Run::decode(bytes::Bytes::from(run)).ok()
+    decode_entries(run.into())
 }

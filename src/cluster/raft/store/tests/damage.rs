@@ -16,7 +16,11 @@ async fn used() -> (tempfile::TempDir, std::path::PathBuf) {
     let store_dir = dir.path().join("raft");
     let store = Store::open(&store_dir, &KeyRing::default()).expect("is made");
     let mut log = store.log();
-    append(&mut log, entries(1, 0..200)).await;
+    // Entries that come alone are stored as they are, and a batch is compressed.
+    for index in 0..100 {
+        append(&mut log, entries(1, index..index + 1)).await;
+    }
+    append(&mut log, entries(1, 100..200)).await;
     super::suite::vote(&mut log, 2).await;
     let mut machine = machine(&store);
     super::suite::apply(&mut machine, entries(1, 0..200)).await;

@@ -40,6 +40,20 @@ fn entries_that_are_appended_together_share_records() {
 }
 
 #[test]
+fn similar_entries_take_less_than_half_of_their_bytes() {
+    let disk = MemoryDisk::default();
+    let sizes = runs::append(&disk, &entries(1, 0..1_000)).expect("appends");
+
+    let mut stored = 0;
+    let visited = record::for_each(&disk, Tree::Log, &[0; 8], None, &mut |_, run| {
+        stored += run.len();
+        ControlFlow::Continue(())
+    });
+    visited.expect("reads");
+    assert!(stored < sizes.iter().sum::<usize>() / 2, "{stored}");
+}
+
+#[test]
 fn a_missing_entry_and_one_under_a_wrong_index_are_noticed() {
     let disk = MemoryDisk::default();
     for first in [0, 40, 80] {
@@ -55,6 +69,7 @@ fn a_missing_entry_and_one_under_a_wrong_index_are_noticed() {
     );
     let wrong = proto::raft::Run {
         entries: entries(1, 21..22).iter().map(encode_entry).collect(),
+        ..Default::default()
     };
     let key = 20_u64.to_be_bytes().to_vec();
     disk.write(
@@ -78,6 +93,7 @@ fn entries_that_are_being_deleted_are_not_read() {
         runs::append(&disk, &all).expect("appends");
         let run = proto::raft::Run {
             entries: vec![encode_entry(&all[1])],
+            ..Default::default()
         };
         let parts =
             record::new_records([(1_u64.to_be_bytes().to_vec(), run.encode_to_vec().into())]);
