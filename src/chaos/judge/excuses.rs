@@ -279,7 +279,21 @@ fn cut_outlasts_lease(history: &FaultHistory, cut: &Outage, absence: &Absence, l
         Some(_) => CUT_OFF_HOLD,
         None => lease,
     };
-    cut.node == absence.sighting.node && silence >= hold
+
+    // If another node was down for it when the cut began, the leases of that node's providers were
+    // running already, and it cannot learn that they are back.
+    let lease_has_ended = history.outages.iter().any(|other| {
+        other.node != cut.node
+            && adjoins(other, so_far.from)
+            && so_far.until - other.period.from + GHOST_MARGIN >= lease
+    });
+    cut.node == absence.sighting.node && (silence >= hold || lease_has_ended)
+}
+
+/// Whether an outage began before `start`, and nodes could not reconnect and hear a heartbeat
+/// between its end and `start`.
+fn adjoins(outage: &Outage, start: f64) -> bool {
+    outage.period.from < start && outage.period.until + RECONNECT + GHOST_MARGIN > start
 }
 
 /// When the series of cuts began that ends with `cut`. For their node, two cuts are one if it could
@@ -287,9 +301,7 @@ fn cut_outlasts_lease(history: &FaultHistory, cut: &Outage, absence: &Absence, l
 fn start_of_cuts(history: &FaultHistory, cut: &Outage) -> f64 {
     let start = cut.period.from;
     let previous = history.outages.iter().find(|other| {
-        (other.node, other.effect) == (cut.node, Effect::CutOff)
-            && other.period.from < start
-            && other.period.until + RECONNECT + GHOST_MARGIN > start
+        (other.node, other.effect) == (cut.node, Effect::CutOff) && adjoins(other, start)
     });
     previous.map_or(start, |previous| start_of_cuts(history, previous))
 }

@@ -248,6 +248,20 @@ fn a_long_cut_excuses_gaps_only_in_the_lists_of_the_cut_off_node() {
 }
 
 #[test]
+fn a_cut_does_not_stop_the_leases_that_ran_before_it() {
+    let after_outage_until = |until| {
+        history(&[
+            (1, Effect::CutOff, 80.0, until),
+            (0, Effect::CutOff, 100.0, 500.0),
+        ])
+    };
+    let adjoining = after_outage_until(99.0);
+    assert_broken(&adjoining, absence(103.0), Promise::Callable);
+    assert_excused(&adjoining, absence(135.0), Excuse::LeaseRanOut);
+    assert_broken(&after_outage_until(90.0), absence(135.0), Promise::Callable);
+}
+
+#[test]
 fn another_registry_may_lack_a_provider_after_a_cut_has_outlasted_its_lease() {
     let mut cut = history(&[(1, Effect::CutOff, 100.0, 175.0)]);
     cut.is_roster = false;
