@@ -258,7 +258,7 @@ settings! {
     /// Raft election timeout; each node adds up to half as much at random [default: 650ms]
     raft_election: DurationSetting = DurationSetting(Duration::from_millis(650)), SHORT_POSITIVE;
     /// Write a Raft snapshot after this many log entries, and proportionally more if the persistent
-    /// data exceeds 16 MiB [default: 20000]
+    /// data exceeds 24 MiB [default: 20000]
     snapshot_entries: u64 = 20_000, 1..=1_000_000_000;
     /// How long a restarted node looks for a leader before it serves its stored data, which may be
     /// outdated [default: 5s]

@@ -16,7 +16,7 @@ use crate::raft::{
 /// snapshot. The second condition keeps the cost of snapshots in proportion to the changes.
 const SNAPSHOT_BYTES: u64 = 16 << 20;
 /// Up to this size of the state in memory, a snapshot is due after `snapshot_entries` entries.
-const SMALL_STATE_BYTES: u64 = 16 << 20;
+const SMALL_STATE_BYTES: u64 = 24 << 20;
 /// So many bytes of the newest entries are not purged, so that a follower that was away briefly
 /// needs no snapshot.
 const KEPT_BYTES: u64 = 8 << 20;
@@ -105,7 +105,7 @@ mod tests {
         assert_eq!(snapshot_interval(20_000, 0, 4), 20_000);
         for mebibytes in [1, 16, 40, 300, 4_096] {
             let bytes = mebibytes << 20;
-            assert!(bytes / snapshot_interval(20_000, bytes, 4) < 1_000);
+            assert!(bytes / snapshot_interval(20_000, bytes, 4) < 1_300);
         }
     }
 
