@@ -333,8 +333,8 @@ settings! {
     /// Limit for requests and responses in progress on one connection, in bytes; more are refused
     /// [default: 67108864]
     request_connection_bytes: usize = 64 * 1024 * 1024, BYTES;
-    /// Limit for requests and responses in progress on all connections, in bytes; more are refused
-    /// [default: 536870912]
+    /// Limit for requests and responses in progress and xDS streams on all connections, in bytes;
+    /// more are refused [default: 536870912]
     request_bytes: usize = 512 * 1024 * 1024, BYTES;
     /// Limit for the instances and subscriptions of one gRPC client, in bytes; more are refused
     /// [default: 67108864]

@@ -6,10 +6,10 @@ use roster_wire::proto::xds::{
 };
 use tokio::sync::mpsc::{Sender, channel};
 use tokio_stream::wrappers::ReceiverStream;
-use tonic::{Streaming, metadata::MetadataValue};
+use tonic::{Code, Streaming, metadata::MetadataValue};
 
 use crate::support::{
-    DEADLINE, ENDPOINTS, Node,
+    DEADLINE, ENDPOINTS, Node, eventually,
     xds::{CLUSTER, LISTENER, connect, ports},
 };
 
@@ -71,7 +71,7 @@ impl Stream {
     }
 
     /// Waits until the node ends the stream.
-    pub async fn end(&mut self) -> tonic::Code {
+    pub async fn end(&mut self) -> Code {
         tokio::time::timeout(DEADLINE, self.responses.message())
             .await
             .expect("in time")
@@ -251,5 +251,45 @@ async fn envoy_gets_all_services_and_then_only_changes() {
         changes(&mut responses).await,
         (ENDPOINTS.into(), vec![(ORDERS.into(), vec![80, 81])])
     );
+    node.stop().await;
+}
+
+/// Opens a stream with `request`, and returns it with the code of its first response.
+async fn try_stream(node: &Node, request: &DiscoveryRequest) -> (Stream, Code) {
+    let mut stream = Stream::open(node, None).await.expect("open");
+    stream.requests.try_send(request.clone()).expect("open");
+    let first = tokio::time::timeout(DEADLINE, stream.responses.message()).await;
+    let code = first
+        .expect("in time")
+        .map_or_else(|refusal| refusal.code(), |_| Code::Ok);
+    (stream, code)
+}
+
+#[tokio::test]
+async fn the_streams_of_a_caller_share_its_memory_budget() {
+    let node = Node::start_with(|settings| settings.request_bytes = Some(1 << 20)).await;
+    let asking = |type_url: &str, names: usize| DiscoveryRequest {
+        type_url: type_url.into(),
+        resource_names: (0..names).map(|number| number.to_string()).collect(),
+        ..DiscoveryRequest::default()
+    };
+    let long_message = DiscoveryRequest {
+        version_info: "x".repeat(500_000),
+        ..asking(ENDPOINTS, 1)
+    };
+    // These names alone would fit twice.
+    let long_response = asking(LISTENER, 1_200);
+
+    for large in [long_message, asking(ENDPOINTS, 2_000), long_response] {
+        // The streams of the round before may not have ended yet.
+        let first = eventually(async || {
+            let (stream, code) = try_stream(&node, &large).await;
+            (code == Code::Ok).then_some(stream)
+        })
+        .await;
+        assert_eq!(try_stream(&node, &large).await.1, Code::ResourceExhausted);
+        assert_eq!(try_stream(&node, &asking(ENDPOINTS, 1)).await.1, Code::Ok);
+        drop(first);
+    }
     node.stop().await;
 }

@@ -75,7 +75,7 @@ impl Grpc {
     async fn open_stream(&self, mut request: Request<Incoming>) -> Response<Body> {
         if let Some(path) = xds::served_path(request.uri().path()) {
             *request.uri_mut() = Uri::from_static(path);
-            let Ok(response) = self.discovery.clone().call(request).await;
+            let Ok(response) = self.discovery.clone().call(xds::with_budget(request)).await;
             return response.map(Body::new);
         }
         if request.uri().path().starts_with(WATCH_SERVICE) {

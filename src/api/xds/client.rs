@@ -17,10 +17,13 @@ use tokio::{
     sync::watch::Receiver,
     time::{Instant, sleep_until},
 };
+use tonic::Status;
 use xxhash_rust::xxh3::xxh3_64;
 
 use crate::xds::{
-    ResourceSource, name,
+    ResourceSource,
+    memory::{StreamMemory, StreamPart},
+    name,
     resource::{self, ResourceType},
     subscription::{NameChange, TooManyNamesError, XdsSubscription},
 };
@@ -45,6 +48,7 @@ pub(super) struct VersionedResource {
 pub(super) struct XdsClient {
     source: Arc<ResourceSource>,
     pub(super) principal: Principal,
+    memory: StreamMemory,
     watch: KeyWatch<Arc<ServiceKey>>,
     policy: Receiver<Arc<ServingPolicy>>,
     /// The names of the endpoints that were due, but that the serving policy did not allow.
@@ -68,6 +72,7 @@ impl XdsClient {
         source: Arc<ResourceSource>,
         principal: Principal,
         reader: DiscoveryReader,
+        memory: StreamMemory,
     ) -> Self {
         let watch = source.connections.service_watches().begin();
         let policy = source.connections.runtime().policy_changes();
@@ -76,6 +81,7 @@ impl XdsClient {
         Self {
             source,
             principal,
+            memory,
             watch,
             policy,
             withheld: BTreeSet::new(),
@@ -86,6 +92,14 @@ impl XdsClient {
             last_nonce: 0,
             quiet_until: Instant::now(),
         }
+    }
+
+    /// Charges the caller for the names that the stream has now, and for a response of
+    /// `response_bytes`. Fails if its budget has no room for them.
+    pub(super) fn charge(&self, response_bytes: usize) -> Result<(), Status> {
+        let names = self.subscriptions.iter().map(XdsSubscription::memory_bytes);
+        self.memory.grow(StreamPart::Names, names.sum())?;
+        self.memory.grow(StreamPart::Response, response_bytes)
     }
 
     /// The client's subscription to resources of this type.

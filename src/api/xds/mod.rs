@@ -8,10 +8,12 @@
 //! - `resource.rs`: what is sent.
 //! - `subscription.rs`: the subscribed names, and when a response is due.
 //! - `stream.rs`: the loop of a stream.
+//! - `memory.rs`: what a stream is charged.
 //! - `sotw.rs` and `delta.rs`: the two variants of the protocol.
 
 mod client;
 mod delta;
+mod memory;
 mod name;
 mod resource;
 mod sotw;
@@ -20,7 +22,9 @@ mod subscription;
 
 use std::{collections::BTreeMap, sync::Arc};
 
+use axum::body::Body;
 use bytes::Bytes;
+use hyper::body::Incoming;
 use parking_lot::Mutex;
 pub use resource::{ResourceType, assignment, cluster, listener};
 use roster_auth::Authorizer;
@@ -47,6 +51,7 @@ use crate::{
     xds::{
         client::XdsClient,
         delta::DeltaState,
+        memory::StreamMemory,
         sotw::SotwState,
         stream::{ResponseStream, respond},
     },
@@ -73,6 +78,13 @@ pub(crate) fn served_path(path: &str) -> Option<&'static str> {
         }
         _ => None,
     }
+}
+
+/// Prepares a call for [`Xds::service`], so that its requests count against the memory budget.
+pub(crate) fn with_budget(mut request: hyper::Request<Incoming>) -> hyper::Request<Body> {
+    let memory = StreamMemory::default();
+    request.extensions_mut().insert(memory.clone());
+    request.map(|body| memory.count_requests(body))
 }
 
 /// The services as all streams see them.
@@ -153,10 +165,13 @@ impl Xds {
     /// the client, and counts the stream against its quota until the guard is dropped. After a
     /// refusal, clients go on with the endpoints that they have, and try again.
     async fn authorize<T>(&self, request: &Request<T>) -> Result<(XdsClient, StreamGuard), Status> {
-        let connection = request
-            .extensions()
-            .get::<Arc<Connection>>()
-            .ok_or_else(|| Status::internal("no connection"))?;
+        let extensions = request.extensions();
+        let (Some(connection), Some(memory)) = (
+            extensions.get::<Arc<Connection>>(),
+            extensions.get::<StreamMemory>(),
+        ) else {
+            return Err(Status::internal("no connection"));
+        };
 
         let runtime = self.source.connections.runtime();
         runtime.wait_for_data().await;
@@ -175,6 +190,7 @@ impl Xds {
         let permit = permit.ok_or_else(|| {
             Status::resource_exhausted("this caller has too many streams for xDS")
         })?;
+        memory.charge_to(connection, principal.party())?;
         let guard = StreamGuard::new(names::XDS_STREAMS, permit, runtime);
 
         // An xDS client sends no Nacos set-up. This keeps its connection from being closed for it.
@@ -188,7 +204,7 @@ impl Xds {
             .connections
             .discovery_readers()
             .begin(connection.id().as_str());
-        let client = XdsClient::new(self.source.clone(), principal, reader);
+        let client = XdsClient::new(self.source.clone(), principal, reader, memory.clone());
         Ok((client, guard))
     }
 }

@@ -4,6 +4,7 @@
 use std::pin::Pin;
 
 use futures_util::{Stream, stream};
+use prost::Message;
 use roster_ops::watch::StreamGuard;
 use tonic::{Status, Streaming};
 use tracing::{Instrument, Span};
@@ -15,7 +16,7 @@ pub(super) trait XdsVariant: Send + 'static {
     /// What the client sends.
     type Request: Send + 'static;
     /// What it gets.
-    type Response: Send + 'static;
+    type Response: Message + 'static;
 
     /// The state of the stream that both variants share: the client's principal, subscriptions and
     /// watches.
@@ -32,8 +33,8 @@ pub(super) trait XdsVariant: Send + 'static {
 pub(super) type ResponseStream<T> = Pin<Box<dyn Stream<Item = Result<T, Status>> + Send>>;
 
 /// Turns an xDS client's requests into the stream of responses, which also carries later changes of
-/// its services. Yields an error status if the client's login ends or it subscribes to too many
-/// names. `open` counts the stream against its quota until the stream is dropped.
+/// its services. Yields an error status if the client's login ends, it subscribes to too many names,
+/// or its memory budget is used up. `open` counts the stream against its quota until the stream is dropped.
 pub(super) fn respond<F: XdsVariant>(
     variant: F,
     requests: Streaming<F::Request>,
@@ -68,23 +69,30 @@ async fn next_while_logged_in<F: XdsVariant>(
     }
 }
 
-/// Handles requests and changes of services until a response is due. `None` when the client ends or
-/// breaks the stream.
+/// Handles requests and changes of services until a response is due. `None` when the client ends
+/// the stream.
 async fn next<F: XdsVariant>(
     variant: &mut F,
     requests: &mut Streaming<F::Request>,
 ) -> Option<Result<F::Response, Status>> {
     loop {
-        if let Some(response) = variant.response() {
+        let response = variant.response();
+        let response_bytes = response.as_ref().map_or(0, Message::encoded_len);
+        if let Err(refusal) = variant.client().charge(response_bytes) {
+            return Some(Err(refusal));
+        }
+        if let Some(response) = response {
             return Some(Ok(response));
         }
+
         tokio::select! {
             biased;
             request = requests.message() => match request {
                 Ok(Some(request)) => if let Err(error) = variant.handle_request(request) {
                     return Some(Err(Status::resource_exhausted(error.to_string())));
                 },
-                Ok(None) | Err(_) => return None,
+                Ok(None) => return None,
+                Err(status) => return Some(Err(status)),
             },
             () = variant.client().changed() => {}
         }

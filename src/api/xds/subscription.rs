@@ -8,6 +8,11 @@ use roster_model::limits;
 
 use crate::xds::resource::ResourceType;
 
+/// The memory of a name beside its text: its entries in the maps of the stream and of its watches.
+const NAME_OVERHEAD: usize = 256;
+/// So many of these entries have a copy of the text.
+const NAME_COPIES: usize = 4;
+
 /// The subscription to resources of one type.
 #[derive(Debug, Default)]
 pub struct XdsSubscription {
@@ -167,6 +172,11 @@ impl XdsSubscription {
     /// Clears the due names, because the caller sends a response with all resources.
     pub(super) fn answer_all(&mut self) {
         self.due.clear();
+    }
+
+    /// About the memory that the names take in the node.
+    pub(super) fn memory_bytes(&self) -> usize {
+        self.names.len() * NAME_OVERHEAD + self.name_bytes * NAME_COPIES
     }
 
     /// Whether the client subscribes to this name.
