@@ -80,6 +80,7 @@ pub(crate) async fn instances(
     let consumer = None;
     let list = api.query(&service, consumer, selection)?;
     api.check_list(list.count)?;
+    context.memory.add(list.hosts.len())?;
     let encoded = ServiceInfo {
         service: &service,
         clusters,
@@ -91,6 +92,8 @@ pub(crate) async fn instances(
     if let Some((_, view)) = api.service(&service)? {
         let not_checked = api.not_checked(&view);
         if view.has_statuses() || !not_checked.is_empty() {
+            // The list is decoded, and encoded again.
+            context.memory.add(2 * encoded.len())?;
             return Ok(add_health_statuses(&encoded, &view, &not_checked));
         }
     }

@@ -6,9 +6,9 @@
 //! may depend on `size_of`, and other numbers need a new cluster version.
 
 use roster_model::{
-    ClusterMetadata, CommittedKey, CommittedValue, Config, Instance, InstanceId, MetadataOperation,
-    NamespaceQuotas, PersistentOperation, Proposal, ServiceMetadata, StorageError, StorageLimits,
-    StorageScope, limits,
+    ClusterMetadata, CommittedKey, CommittedValue, Config, Instance, InstanceId, Metadata,
+    MetadataOperation, NamespaceQuotas, PersistentOperation, Proposal, ServiceMetadata,
+    StorageError, StorageLimits, StorageScope, limits,
 };
 use roster_wire::raft::encode;
 
@@ -24,6 +24,8 @@ pub(super) const SERVICE_OVERHEAD: usize = 3_072;
 const KEY_COPIES: usize = 3;
 /// A text is in the state and in the registry.
 const TEXT_COPIES: usize = 2;
+/// A control character takes so many more bytes in JSON.
+const ESCAPE_BYTES: usize = r"\u0000".len() - 1;
 
 /// What a value is charged to.
 #[derive(Clone, Copy, Debug)]
@@ -88,7 +90,7 @@ pub(super) fn charge(value: &CommittedValue, key_bytes: usize, value_bytes: usiz
             let texts = metadata.metadata.kept_bytes() + metadata.checker.bytes();
             SERVICE_OVERHEAD + TEXT_COPIES * texts
         }
-        CommittedValue::Override { value, .. } => TEXT_COPIES * value.metadata.kept_bytes(),
+        CommittedValue::Override { value, .. } => TEXT_COPIES * listed_bytes(&value.metadata),
         CommittedValue::Origin(origin) => {
             TEXT_COPIES * (encode(&origin.settings).len() + origin.mark.len())
         }
@@ -126,10 +128,23 @@ pub(super) fn instance_charge(instance: &Instance, key_bytes: usize) -> usize {
 /// The bytes of the texts of an instance that are not in its key.
 fn text_bytes(instance: &Instance) -> usize {
     let id = match &instance.id {
-        InstanceId::Given(id) => id.len(),
+        InstanceId::Given(id) => id.len() + escape_bytes(id),
         InstanceId::Derived => 0,
     };
-    instance.metadata.kept_bytes() + instance.cluster.len() + id
+    listed_bytes(&instance.metadata) + instance.cluster.len() + id
+}
+
+/// The bytes of metadata that lists of instances show. A list is built before it is counted, so it
+/// must not be much larger than what its instances are charged.
+fn listed_bytes(metadata: &Metadata) -> usize {
+    let escapes = metadata
+        .iter()
+        .map(|(key, value)| escape_bytes(key) + escape_bytes(value));
+    metadata.kept_bytes() + escapes.sum::<usize>()
+}
+
+fn escape_bytes(text: &str) -> usize {
+    ESCAPE_BYTES * text.bytes().filter(|byte| *byte < b' ').count()
 }
 
 /// The bytes that a config or a gray release counts with.

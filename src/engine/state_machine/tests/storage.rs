@@ -684,6 +684,18 @@ fn a_service_counts_as_long_as_it_has_persistent_instances() {
 }
 
 #[test]
+fn metadata_counts_with_the_length_that_it_has_in_a_list() {
+    let cost = |text: &str| {
+        let mut scene = Scene::new(TOTAL);
+        scene.accept(register("orders", 80, text));
+        let instance = scene.state.usage.sum();
+        scene.accept(amend([80], &labelling(text)));
+        (instance, scene.state.usage.sum() - instance)
+    };
+    assert_eq!(cost(&"\u{1}".repeat(10)), cost(&"x".repeat(60)));
+}
+
+#[test]
 fn the_largest_import_fits_into_a_namespace_once() {
     const FILES: u16 = 20_000;
     let sample = config(TENANT, 0, &"x".repeat((256 << 20) / usize::from(FILES)));
