@@ -423,6 +423,11 @@ async fn a_key_file_without_the_key_in_use_is_refused_while_the_node_runs() {
             .contains(&refusal)
     })
     .await;
+    eventually("doctor names the key", async || {
+        let report = run_command(roster().args(["doctor", "--server", &other.address]));
+        report.is_err_and(|printed| printed.contains("could not start again"))
+    })
+    .await;
 
     node.signal(Signal::HUP);
     eventually("the reload is refused", async || {

@@ -95,6 +95,8 @@ raise-storage-bytes = At the limit, changes that need more room are refused. Rem
 raise-storage-quota = At the limit, changes that need more room are refused. Remove what is not used, or raise storage_quota on all nodes; see docs/concepts/overload.md.
 shared-audience = Single sign-on accepts the audience `account`. Keycloak puts it into the tokens for all applications, so each of them can act in Roster as its users.
 add-audience-mapper = Give the clients of Roster an audience mapper, and remove `account` from oidc_audiences; see docs/guides/single-sign-on.md.
+key-file-unusable = { $address } could not start again with its key file: { $error }
+put-key-back = Put the key that the node uses back into its key file before the node stops; see docs/guides/encryption.md.
 give-key-file = Give all nodes the key file; see docs/guides/encryption.md.
 give-all-nodes-same = Give all nodes the same value. One node without `auth = on` lets everybody change the whole cluster.
 roster-migrate-status-names = `roster migrate status` names the cases.

@@ -95,6 +95,8 @@ raise-storage-bytes = 达到上限后，需要更多空间的变更会被拒绝�
 raise-storage-quota = 达到上限后，需要更多空间的变更会被拒绝。请删除不再使用的数据，或在所有节点上提高 storage_quota；参见 docs/concepts/overload.md。
 shared-audience = 单点登录接受受众 `account`。Keycloak 会把它写入所有应用的令牌，因此任何应用都能以其用户的身份操作 Roster。
 add-audience-mapper = 请为 Roster 的客户端添加受众映射器，并从 oidc_audiences 中删除 `account`；参见 docs/guides/single-sign-on.md。
+key-file-unusable = { $address } 无法用当前的密钥文件再次启动：{ $error }
+put-key-back = 在节点停止之前，把它正在使用的密钥放回密钥文件；参见 docs/guides/encryption.md。
 give-key-file = 请为所有节点提供密钥文件；参见 docs/guides/encryption.md。
 give-all-nodes-same = 请为所有节点设置相同的值。只要有一个节点没有 `auth = on`，任何人都能修改整个集群。
 roster-migrate-status-names = `roster migrate status` 会列出具体内容。

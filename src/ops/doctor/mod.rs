@@ -96,7 +96,7 @@ impl Ops {
         let request = proto::ExamineRequest {
             language: language.code().to_owned(),
         };
-        let (own_findings, answers, divergence, blockers, unencrypted) = tokio::join!(
+        let (own_findings, answers, divergence, blockers, encryption) = tokio::join!(
             self.local_findings(language, include_history),
             others.gather(request),
             check_convergence(language, self, &others),
@@ -111,7 +111,7 @@ impl Ops {
         }
         cluster_findings.extend(divergence);
         cluster_findings.extend(blockers);
-        cluster_findings.extend(unencrypted);
+        cluster_findings.extend(encryption);
         cluster_findings.extend(check_auth_modes(language, self, &answers));
 
         // What each node found itself.
@@ -160,28 +160,36 @@ fn check_auth_modes(
     Some(Finding::serious("auth_differs", problem, advice))
 }
 
-/// Reports the nodes that store their data in the clear, if others encrypt it.
-async fn check_encryption(language: Language, ops: &Arc<Ops>) -> Option<Finding> {
+/// Reports the nodes that could not start again with their key files, and those that store their
+/// data in the clear although others encrypt it.
+async fn check_encryption(language: Language, ops: &Arc<Ops>) -> Vec<Finding> {
+    let mut findings = Vec::new();
     let mut any_encrypts = false;
     let mut unencrypted = Vec::new();
     for report in ops.node_reports().await {
         let Some(encryption) = report.encryption else {
             continue;
         };
+        let address = report.address;
+        if let Some(error) = encryption.key_file_error {
+            let problem = phrase!(language, "key-file-unusable", address, error);
+            let advice = phrase!(language, "put-key-back");
+            findings.push(Finding::serious("key-file", problem, advice));
+        }
         if encryption.key.is_some() {
             any_encrypts = true;
         } else {
-            unencrypted.push(report.address);
+            unencrypted.push(address);
         }
     }
-    if !any_encrypts || unencrypted.is_empty() {
-        return None;
-    }
 
-    let nodes = unencrypted.join(", ");
-    let problem = phrase!(language, "nodes-unencrypted", nodes);
-    let advice = phrase!(language, "give-key-file");
-    Some(Finding::serious("unencrypted", problem, advice))
+    if any_encrypts && !unencrypted.is_empty() {
+        let nodes = unencrypted.join(", ");
+        let problem = phrase!(language, "nodes-unencrypted", nodes);
+        let advice = phrase!(language, "give-key-file");
+        findings.push(Finding::serious("unencrypted", problem, advice));
+    }
+    findings
 }
 
 /// Reports each blocker that would make a next step of the migration from Nacos refuse.
