@@ -221,6 +221,11 @@ impl fmt::Display for NodeAddress {
 
 #[cfg(test)]
 mod tests {
+    use std::{
+        io::{BufRead, BufReader, Write},
+        net::TcpListener,
+    };
+
     use super::*;
 
     #[test]
@@ -231,11 +236,24 @@ mod tests {
         assert!(!request.headers().contains_key("authorization"));
     }
 
-    #[test]
-    fn a_probe_sends_no_credentials() {
-        let node = NodeAddress::plain("n1:80").with_token("t".to_owned());
-        let request = node.anonymous_request(Method::GET, "/").unwrap();
-        assert!(request.build().unwrap().headers().is_empty());
+    #[tokio::test]
+    async fn a_probe_sends_no_credentials() {
+        let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+        let address = listener.local_addr().unwrap().to_string();
+        let server = std::thread::spawn(move || {
+            let (socket, _) = listener.accept().unwrap();
+            let lines = BufReader::new(&socket).lines().map(Result::unwrap);
+            let head: String = lines.take_while(|line| !line.is_empty()).collect();
+            (&socket)
+                .write_all(b"HTTP/1.1 200 OK\r\nContent-Length: 0\r\n\r\n")
+                .unwrap();
+            head
+        });
+
+        let node = NodeAddress::plain(&address).with_token("the-token".to_owned());
+        assert!(crate::client::probe(&node, "readiness").await.unwrap());
+        let head = server.join().unwrap();
+        assert!(!head.contains("the-token"), "{head}");
     }
 
     #[test]

@@ -39,7 +39,7 @@ use zip::{ZipWriter, write::SimpleFileOptions};
 
 use crate::{
     server::support::{RawClient, SETUP, Session, auth::signed, parsed},
-    support::{self, DEADLINE, Launch, MACHINE, Node, until},
+    support::{self, DEADLINE, Launch, MACHINE, Node, path, roster, run_command, until},
 };
 
 const JSON: &str = "application/json";
@@ -59,7 +59,7 @@ struct Scene {
     /// The name and the token of a stranger, a user without permissions, and a tenant.
     callers: Vec<(&'static str, String)>,
     memory_at_start: u64,
-    _data: TempDir,
+    data: TempDir,
 }
 
 /// An HTTP route, or the call for the Nacos requests over gRPC.
@@ -105,7 +105,7 @@ impl Scene {
             node,
             admin,
             callers,
-            _data: data,
+            data,
         }
     }
 
@@ -182,6 +182,16 @@ impl Scene {
         let client = RawClient::open(self.node.launch.port + 1_000).await;
         let stream = client.stream().await;
         Session { client, stream }.set_up(SETUP).await
+    }
+
+    /// Runs a command as the admin. It must succeed.
+    fn run(&self, arguments: &[&str]) {
+        let mut command = roster();
+        command
+            .args(arguments)
+            .args(["--server", &self.node.address])
+            .env("ROSTER_LOGIN", format!("nacos:{PASSWORD}"));
+        run_command(&mut command).expect("succeeds");
     }
 
     /// Posts JSON as the admin. The request must succeed.
@@ -392,7 +402,7 @@ fn largest_zip() -> Vec<u8> {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "slow in a debug build; run by make verify-all"]
-async fn the_largest_plan_import_and_batch_work() {
+async fn the_largest_plan_import_restore_and_batch_work() {
     let _shared = MACHINE.read().await;
     let scene = Scene::new().await;
 
@@ -412,6 +422,21 @@ async fn the_largest_plan_import_and_batch_work() {
     let import = json!({"content": BASE64_STANDARD.encode(largest_zip())});
     let report = scene.post("/roster/v1/configs/import", &import).await;
     assert_eq!(report["imported"], ArchiveLimits::UPLOAD.files);
+
+    // All these configs and the largest one go through a backup into another cluster.
+    let config = json!({"dataId": "a", "content": "x".repeat(limits::CONFIG_BYTES)});
+    scene.post("/roster/v1/configs/content", &config).await;
+    let backup = scene.data.path().join("backup");
+    scene.run(&["cluster", "backup", path(&backup)]);
+    let empty = Scene::new().await;
+    let restore = ["cluster", "restore-namespace", path(&backup), "public"];
+    empty.run(&[&restore[..], &["--apply", "--yes"]].concat());
+    let target = format!("/roster/v1/configs?accessToken={}", empty.admin);
+    let listed = empty.node.ok("GET", &target, "").await;
+    assert_eq!(
+        listed.matches(r#""dataId""#).count(),
+        ArchiveLimits::UPLOAD.files + 1
+    );
 
     let instance = |number: usize| json!({"ip": format!("10.0.0.{}", number / 1_000), "port": 1 + number % 1_000});
     let instances: Vec<_> = (0..limits::BATCH).map(instance).collect();
