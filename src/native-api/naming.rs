@@ -9,7 +9,7 @@ use roster_api::http::{ApiError, ApiResult, bad_request, context::Context};
 use roster_auth::Authorized;
 use roster_engine::{
     node::{Input, Reply, Write, WriteOperation},
-    registry::{Selection, ServiceView, address},
+    registry::{Audience, Selection, ServiceView, address},
 };
 use roster_model::{
     Address, ClientId, ClusterFilter, HostPort, Instance, InstanceId, Metadata, MetadataOperation,
@@ -52,8 +52,8 @@ pub(crate) async fn services(
 }
 
 /// `GET /roster/v1/instances?service=&group=&namespace=&clusters=&healthyOnly=&consistency=`: lists
-/// the instances of a service, as clients see them. An instance with a health status from probes
-/// also has `healthReason` and `healthSince`.
+/// the instances of a service, as clients see them, and the suspected ones. An instance with a
+/// health status from probes also has `healthReason` and `healthSince`.
 pub(crate) async fn instances(
     context: &Context,
     params: InstanceListParams,
@@ -74,6 +74,7 @@ pub(crate) async fn instances(
     let selection = Selection {
         filter: ClusterFilter::parse(clusters),
         healthy_only,
+        audience: Audience::Operators,
         ..Selection::default()
     };
     // Without a consumer, the service's selector does not filter the list.
@@ -87,7 +88,7 @@ pub(crate) async fn instances(
     }
     .to_json();
 
-    // `encoded` is what Nacos clients get. It lacks only the health statuses from probes, if any.
+    // `encoded` has the format of Nacos. It lacks only the health statuses from probes, if any.
     if let Some((_, view)) = api.service(&service)? {
         let not_checked = api.not_checked(&view);
         if view.has_statuses() || !not_checked.is_empty() {

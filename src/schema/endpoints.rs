@@ -54,7 +54,7 @@ pub static CREATE_NAMESPACE: Endpoint<CreateNamespaceRequest, ChangeResponse> =
 pub static DELETE_NAMESPACE: Endpoint<DeleteNamespaceParams, ChangeResponse> =
     Endpoint::delete("/roster/v1/namespaces");
 
-/// Lists the instances of a service as clients see them.
+/// Lists the instances of a service as clients see them, and the suspected ones.
 pub static LIST_INSTANCES: Endpoint<InstanceListParams, InstanceList> =
     Endpoint::get("/roster/v1/instances");
 

@@ -1,10 +1,25 @@
-//! A gRPC provider freezes: it becomes unhealthy on all nodes, and healthy with its first answer.
+//! A gRPC provider freezes: on all nodes Nacos clients no longer get it, and operators see it as
+//! unhealthy. It is back with its first answer.
+
+use serde_json::json;
 
 use crate::support::{
-    Cluster, DEADLINE, FreezableClient, Node, SUSPICION_SETTINGS, metric, until, wait_for_healthy,
+    Cluster, DEADLINE, FreezableClient, Node, Ports, RawClient, SUSPICION_SETTINGS, eventually,
+    metric, shown, until, wait_for_healthy,
 };
 
 const JAVA: &str = "Nacos-Java-Client:v2.5.1";
+const CLIENT_READS: [&str; 4] = [
+    "/nacos/v1/ns/instance/list?serviceName=orders",
+    "/nacos/v1/ns/instance/list?serviceName=orders&clusters=DEFAULT",
+    "/nacos/v2/ns/instance/list?serviceName=orders",
+    "/nacos/v3/client/ns/instance/list?serviceName=orders",
+];
+const OPERATOR_READS: [&str; 3] = [
+    "/roster/v1/instances?service=orders",
+    "/nacos/v1/ns/catalog/instances?serviceName=orders&clusterName=DEFAULT&pageNo=1&pageSize=9",
+    "/nacos/v3/admin/ns/instance/list?serviceName=orders&clusterName=DEFAULT",
+];
 
 async fn suspicions(node: &Node) -> f64 {
     metric(&node.metrics().await, "roster_suspicions_total", "")
@@ -19,8 +34,46 @@ async fn wait_for_explanation(node: &Node, service: &str, words: &str) {
     .await;
 }
 
+/// Waits until each of these reads over HTTP has exactly these instances of `orders`.
+async fn wait_for_lists(node: &Node, targets: &[&str], ports: impl Into<Ports>) {
+    let ports = ports.into();
+    for target in targets {
+        until(&format!("{target} has {ports:?}"), DEADLINE, async || {
+            (shown(&node.get(target).await?) == ports).then_some(())
+        })
+        .await;
+    }
+}
+
+async fn wait_for_push(subscriber: &RawClient, ports: Ports) {
+    eventually(&format!("{ports:?} are pushed"), async || {
+        subscriber.lists().last() == Some(&ports)
+    })
+    .await;
+}
+
+/// Waits until each way in which a new Nacos client can read `orders` gives these instances.
+async fn wait_for_client_lists(node: &Node, ports: Ports) {
+    let client = node.connect(JAVA).await;
+    let query = json!({"namespace": "", "groupName": "DEFAULT_GROUP", "serviceName": "orders",
+        "cluster": "", "healthyOnly": false});
+    until("a query over gRPC has the list", DEADLINE, async || {
+        let answer = client
+            .call("ServiceQueryRequest", query.clone())
+            .await
+            .ok()?;
+        (shown(&answer) == ports).then_some(())
+    })
+    .await;
+    eventually("a subscription has the list", async || {
+        client.subscribe("orders").await == ports
+    })
+    .await;
+    wait_for_lists(node, &CLIENT_READS, ports).await;
+}
+
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_frozen_provider_is_unhealthy_on_all_nodes_until_it_answers() {
+async fn a_frozen_provider_is_left_out_on_all_nodes_until_it_answers() {
     let cluster = Cluster::start_with(&SUSPICION_SETTINGS).await;
     let owner = &cluster.nodes[0];
     let frozen = FreezableClient::connect(owner, JAVA).await;
@@ -35,6 +88,8 @@ async fn a_frozen_provider_is_unhealthy_on_all_nodes_until_it_answers() {
     living[1].register("orders", 4).await;
     let subscriber = FreezableClient::connect(&cluster.nodes[1], JAVA).await;
     subscriber.client.subscribe("other").await;
+    let caller = cluster.nodes[2].connect(JAVA).await;
+    caller.subscribe("orders").await;
 
     for client in [&subscriber, &unknown_sdk, &frozen] {
         client.freeze();
@@ -43,12 +98,16 @@ async fn a_frozen_provider_is_unhealthy_on_all_nodes_until_it_answers() {
         wait_for_healthy(node, [2, 3, 4]).await;
         wait_for_explanation(node, "orders", "its client stopped answering").await;
         wait_for_explanation(node, "alone", "counts as healthy although").await;
+        wait_for_client_lists(node, [2, 3, 4].into()).await;
+        wait_for_lists(node, &OPERATOR_READS, [1, 2, 3, 4]).await;
     }
+    wait_for_push(&caller, [2, 3, 4].into()).await;
 
     frozen.thaw();
     for node in &cluster.nodes {
         wait_for_healthy(node, [1, 2, 3, 4]).await;
     }
+    wait_for_push(&caller, [1, 2, 3, 4].into()).await;
     assert!(suspicions(owner).await > 0.0);
     assert_eq!(
         suspicions(&cluster.nodes[1]).await,

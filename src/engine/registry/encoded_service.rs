@@ -8,13 +8,13 @@ use std::{hash::BuildHasher as _, ops::Range, sync::Arc};
 
 use bytes::Bytes;
 use foldhash::quality::FixedState;
-use roster_model::{Address, ClientId, Instance, Millis, ServiceKey};
+use roster_model::{Address, ClientId, ClusterFilter, Instance, Millis, ServiceKey};
 use roster_wire::{CompressedList, Compression, EncodedList, append_as_healthy, encode_host};
 use thiserror::Error;
 
 use crate::registry::{
-    RequiredLabels, Selection, Service, ServiceView, Views, address, history::ServiceDelta,
-    view::is_protected,
+    Audience, RequiredLabels, Selection, Service, ServiceView, Views, address,
+    history::ServiceDelta, view::is_protected,
 };
 
 /// The encoded hosts of one service for one selection.
@@ -83,22 +83,98 @@ pub struct ListTooLongError {
     pub bytes: usize,
 }
 
+/// The health of a host, and why it is unhealthy.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum HostHealth {
+    Healthy,
+    /// Unhealthy only because its client is suspected.
+    Ejected,
+    /// Unhealthy for another reason than a suspicion.
+    Failed,
+}
+
 /// What is known of one instance in a list.
 #[derive(Debug, PartialEq)]
 struct EncodedHost {
     address: Address,
     hash: u64,
-    healthy: bool,
-    /// Whether it is unhealthy for another reason than a suspicion.
-    has_failed: bool,
+    health: HostHealth,
+    is_callable: bool,
     /// Its values of the labels that the selector of the service compares.
     labels: RequiredLabels,
 }
 
 impl EncodedHost {
-    /// Whether the host has a cluster and a health that the selection asks for.
-    fn matches(&self, selection: &Selection) -> bool {
-        selection.filter.matches(&self.address.cluster) && (self.healthy || !selection.healthy_only)
+    /// Whether the host is in one of these clusters and, unless `labels` is `None`, has them.
+    fn matches(&self, clusters: &ClusterFilter, labels: Option<&RequiredLabels>) -> bool {
+        clusters.matches(&self.address.cluster)
+            && labels.is_none_or(|labels| self.labels == *labels)
+    }
+}
+
+/// How many of some hosts have each health.
+#[derive(Debug, Default)]
+struct HealthCounts {
+    healthy: usize,
+    /// The healthy hosts with a positive weight.
+    callable: usize,
+    ejected: usize,
+    failed: usize,
+}
+
+impl HealthCounts {
+    /// Whether suspicion has taken the last host that could be called.
+    fn are_all_ejected(&self) -> bool {
+        self.ejected > 0 && self.callable == 0
+    }
+
+    /// Whether a list of these hosts reaches the protection threshold. Ejected hosts count as
+    /// healthy.
+    fn is_protected(&self, threshold: Option<f64>, selection: &Selection) -> bool {
+        if selection.healthy_only {
+            return is_protected(threshold, self.healthy, self.healthy);
+        }
+        let healthy = self.healthy + self.ejected;
+        is_protected(threshold, healthy, healthy + self.failed)
+    }
+}
+
+/// How a host appears in one list.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Appearance {
+    AsEncoded,
+    AsHealthy,
+    LeftOut,
+}
+
+/// Which hosts belong in the list of one selection, and how they appear there.
+struct ListRules<'a> {
+    selection: &'a Selection,
+    /// The labels that hosts must have. `None` if the selector does not apply.
+    labels: Option<&'a RequiredLabels>,
+    /// Whether the list reaches the protection threshold.
+    protected: bool,
+    /// Whether ejected hosts count as healthy, because the list has no other host to call.
+    needs_ejected: bool,
+}
+
+impl ListRules<'_> {
+    fn appearance(&self, host: &EncodedHost) -> Appearance {
+        let selection = self.selection;
+        if !host.matches(&selection.filter, self.labels) {
+            return Appearance::LeftOut;
+        }
+
+        match host.health {
+            HostHealth::Healthy => Appearance::AsEncoded,
+            HostHealth::Ejected if self.needs_ejected => Appearance::AsHealthy,
+            _ if selection.healthy_only => Appearance::LeftOut,
+            _ if self.protected => Appearance::AsHealthy,
+            HostHealth::Ejected if selection.audience == Audience::NacosClients => {
+                Appearance::LeftOut
+            }
+            HostHealth::Ejected | HostHealth::Failed => Appearance::AsEncoded,
+        }
     }
 }
 
@@ -110,6 +186,7 @@ type HostEntry = (usize, Box<EncodedHost>);
 #[derive(Debug, Default, PartialEq)]
 struct HostTotals {
     hash: u64,
+    ejected: usize,
     failed: usize,
     /// The memory that their entries take.
     bytes: usize,
@@ -121,7 +198,8 @@ impl HostTotals {
     /// Adds the hash, the health and the memory of a host that enters the list to the totals.
     fn add(&mut self, (_, host): &HostEntry) {
         self.hash = self.hash.wrapping_add(host.hash);
-        self.failed += usize::from(host.has_failed);
+        self.ejected += usize::from(host.health == HostHealth::Ejected);
+        self.failed += usize::from(host.health == HostHealth::Failed);
         self.bytes += Self::ENTRY_BYTES + host.labels.bytes();
     }
 
@@ -129,7 +207,8 @@ impl HostTotals {
     /// totals.
     fn subtract(&mut self, (_, host): &HostEntry) {
         self.hash = self.hash.wrapping_sub(host.hash);
-        self.failed -= usize::from(host.has_failed);
+        self.ejected -= usize::from(host.health == HostHealth::Ejected);
+        self.failed -= usize::from(host.health == HostHealth::Failed);
         self.bytes -= Self::ENTRY_BYTES + host.labels.bytes();
     }
 }
@@ -173,11 +252,18 @@ impl ListWriter {
             !client.is_persistent(),
         );
 
+        let health = if instance.healthy {
+            HostHealth::Healthy
+        } else if view.is_ejected(instance) {
+            HostHealth::Ejected
+        } else {
+            HostHealth::Failed
+        };
         let host = EncodedHost {
             address: address(instance),
             hash: FixedState::default().hash_one(&json[start..]),
-            healthy: instance.healthy,
-            has_failed: !instance.healthy && !view.is_ejected(instance),
+            health,
+            is_callable: instance.is_callable(),
             labels: RequiredLabels::new(view.common_labels(), [instance]),
         };
         Some((json.len() - start, Box::new(host)))
@@ -328,14 +414,15 @@ impl EncodedService {
         self.json = list.finish();
     }
 
-    /// Selects hosts by cluster and health, and then by labels, without copying their JSON. The
-    /// labels are ignored if no healthy host has them. If the result reaches the protection
-    /// threshold, its unhealthy hosts are shown as healthy, as in Nacos.
+    /// Selects the hosts of a list, without copying their JSON. [`Self::rules`] says which.
     pub(super) fn select(&self, selection: &Selection) -> SelectedHosts<'_> {
         let count = self.hosts.len();
         let healthy = count - self.totals.failed;
-        if *selection != Selection::default() || is_protected(self.threshold, healthy, count) {
-            return self.filter_hosts(selection);
+        if *selection != Selection::default()
+            || self.totals.ejected > 0
+            || is_protected(self.threshold, healthy, count)
+        {
+            return self.filter_hosts(&self.rules(selection));
         }
 
         // Most readers get the full list as it is.
@@ -350,47 +437,78 @@ impl EncodedService {
         }
     }
 
-    /// Does the work of [`Self::select`] for a list that may differ from the full one.
-    fn filter_hosts(&self, selection: &Selection) -> SelectedHosts<'_> {
-        // The labels count only if a healthy host has them.
-        let uses_labels = !selection.labels.is_empty()
-            && self.hosts.iter().any(|(_, host)| {
-                host.healthy && host.labels == selection.labels && host.matches(selection)
-            });
+    /// Decides which hosts a selection gets. Its labels are ignored if no healthy host has them. If
+    /// the result reaches the protection threshold, its unhealthy hosts are shown as healthy, as in
+    /// Nacos. Suspicion never takes the last callable host from a Nacos client.
+    fn rules<'a>(&self, selection: &'a Selection) -> ListRules<'a> {
+        // Callers whose own hosts are all ejected get those with other labels.
+        let mut labels = None;
+        let mut is_widened_by_suspicion = false;
+        if !selection.labels.is_empty() {
+            let with_labels = self.count(&selection.filter, Some(&selection.labels));
+            is_widened_by_suspicion = with_labels.are_all_ejected();
+            if with_labels.healthy > 0 && !is_widened_by_suspicion {
+                labels = Some(&selection.labels);
+            }
+        }
 
+        let counts = self.count(&selection.filter, labels);
+        ListRules {
+            selection,
+            labels,
+            protected: !is_widened_by_suspicion && counts.is_protected(self.threshold, selection),
+            // The limit on ejections leaves a callable instance in each cluster, but a failover to
+            // a linked site may hide that instance.
+            needs_ejected: selection.audience == Audience::NacosClients && counts.are_all_ejected(),
+        }
+    }
+
+    /// Counts the hosts that are in these clusters and, unless `labels` is `None`, have them.
+    fn count(&self, clusters: &ClusterFilter, labels: Option<&RequiredLabels>) -> HealthCounts {
+        let mut counts = HealthCounts::default();
+        for (_, host) in &self.hosts {
+            if !host.matches(clusters, labels) {
+                continue;
+            }
+            counts.callable += usize::from(host.is_callable);
+            match host.health {
+                HostHealth::Healthy => counts.healthy += 1,
+                HostHealth::Ejected => counts.ejected += 1,
+                HostHealth::Failed => counts.failed += 1,
+            }
+        }
+        counts
+    }
+
+    /// Does the work of [`Self::select`] for a list that may differ from the full one.
+    fn filter_hosts(&self, rules: &ListRules<'_>) -> SelectedHosts<'_> {
         // Find the bytes of the selected hosts. Neighbours form one run, which is copied at once.
         let mut runs = Vec::<Range<usize>>::new();
-        let mut unhealthy = Vec::new();
+        let mut shown_as_healthy = Vec::new();
         let mut count = 0;
-        let mut failed = 0;
         let mut end = 0;
         let mut hash = 0_u64;
         for (bytes, host) in &self.hosts {
             // A bracket or a comma comes before each host.
             let range = end + 1..end + 1 + bytes;
             end = range.end;
-            if !host.matches(selection) || (uses_labels && host.labels != selection.labels) {
-                continue;
+            match rules.appearance(host) {
+                Appearance::AsEncoded => {}
+                Appearance::AsHealthy => shown_as_healthy.push(range.clone()),
+                Appearance::LeftOut => continue,
             }
 
             count += 1;
-            failed += usize::from(host.has_failed);
             hash = hash.wrapping_add(host.hash);
-            if !host.healthy {
-                unhealthy.push(range.clone());
-            }
             match runs.last_mut() {
                 Some(run) if run.end + 1 == range.start => run.end = range.end,
                 _ => runs.push(range),
             }
         }
 
-        // If too few hosts are healthy, the protection shows the others as healthy too.
-        let is_widened_by_suspicion = !uses_labels && self.has_ejected_with_labels(selection);
-        let protected =
-            !is_widened_by_suspicion && is_protected(self.threshold, count - failed, count);
-        let shown_as_healthy = if protected { unhealthy } else { Vec::new() };
-
+        // The hashes are those of the hosts as they were encoded, so each rule that rewrites their
+        // health must change the fingerprint too.
+        let rewrites = u64::from(rules.protected) + 2 * u64::from(rules.needs_ejected);
         let bytes = Self::joined_len(&runs, shown_as_healthy.len());
 
         SelectedHosts {
@@ -398,19 +516,10 @@ impl EncodedService {
             runs,
             shown_as_healthy,
             count,
-            protected,
+            protected: rules.protected,
             bytes,
-            fingerprint: hash ^ u64::from(protected),
+            fingerprint: hash ^ rewrites,
         }
-    }
-
-    /// Whether an ejected host has the labels of a selection, which would count without suspicion.
-    fn has_ejected_with_labels(&self, selection: &Selection) -> bool {
-        !selection.labels.is_empty()
-            && self.hosts.iter().any(|(_, host)| {
-                let is_ejected = !host.healthy && !host.has_failed;
-                is_ejected && host.labels == selection.labels && host.matches(selection)
-            })
     }
 
     /// The length of the JSON array that joins `runs`, once `"healthy":false` has become
@@ -460,7 +569,7 @@ pub(super) struct SelectedHosts<'a> {
     /// The byte ranges of the selected hosts in `json`, with adjacent hosts merged. May be empty if
     /// all hosts are selected.
     runs: Vec<Range<usize>>,
-    /// The byte ranges of the unhealthy hosts that the protection threshold shows as healthy.
+    /// The byte ranges of the unhealthy hosts that the list shows as healthy.
     shown_as_healthy: Vec<Range<usize>>,
     count: usize,
     protected: bool,
@@ -489,7 +598,7 @@ impl SelectedHosts<'_> {
         }
     }
 
-    /// Copies the selected hosts into a new JSON array, rewriting protected hosts as healthy.
+    /// Copies the selected hosts into a new JSON array, and rewrites those shown as healthy.
     fn copy(&self) -> Bytes {
         let mut list = ListWriter::with_capacity(self.bytes);
         let mut shown_as_healthy = self.shown_as_healthy.iter().peekable();

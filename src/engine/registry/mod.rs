@@ -79,7 +79,7 @@ pub use service::{
     Publisher, Service, ServiceNo, ServiceView, SharedPublisher, Subscriber, Subscription,
 };
 pub use trace::TraceEntry;
-pub use view::{Selection, ServiceDetail, ServiceSummary};
+pub use view::{Audience, Selection, ServiceDetail, ServiceSummary};
 pub use views::{ClientDetail, Views};
 pub use watch::{NamePart, WatchEvent, WatchScope, WatchUpdate, Watcher};
 

@@ -253,7 +253,7 @@ pub struct ServiceView {
     pub(super) statuses: OrdMap<(ClientNo, Address), HashedStatus>,
     /// How many publications are suspected.
     pub(super) suspected_publications: u32,
-    /// The suspected instances that lists show as unhealthy.
+    /// The suspected instances that get no calls.
     pub(super) ejected: OrdSet<Address>,
     /// What operators set on it.
     pub(super) record: Option<Arc<ServiceRecord>>,

@@ -1,4 +1,4 @@
-//! Decides which suspected instances lists show as unhealthy (`docs/design/liveness.md`).
+//! Decides which suspected instances get no calls (`docs/design/liveness.md`).
 //!
 //! A suspicion may be wrong. So at most half of the callable instances of each cluster are
 //! *ejected*, the oldest suspicions first. The choice depends only on replicated data, so all nodes
@@ -212,7 +212,8 @@ impl ServiceCommit<'_> {
 }
 
 impl ServiceView {
-    /// Whether a visible instance is unhealthy only because its client is suspected.
+    /// Whether a visible instance is unhealthy only because its client is suspected. The lists of
+    /// Nacos clients leave such an instance out.
     pub fn is_ejected(&self, instance: &Instance) -> bool {
         !self.ejected.is_empty() && self.ejected.contains(&address(instance))
     }

@@ -23,6 +23,18 @@ use crate::{
 /// IP, port and cluster.
 pub(super) type InstanceAddress<'a> = (&'a str, u16, &'a str);
 
+/// Whom a list is for. That decides whether it has the [ejected](ServiceView::is_ejected)
+/// instances.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub enum Audience {
+    /// Nacos clients get no ejected instances, because frameworks such as Dubbo call unhealthy
+    /// ones too.
+    #[default]
+    NacosClients,
+    /// Operators see ejected instances as unhealthy.
+    Operators,
+}
+
 /// Selects instances for a reader.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Selection {
@@ -32,6 +44,8 @@ pub struct Selection {
     pub healthy_only: bool,
     /// What the selector of the service asks for.
     pub labels: RequiredLabels,
+    /// Whom the list is for.
+    pub audience: Audience,
 }
 
 impl Selection {

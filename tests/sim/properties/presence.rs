@@ -13,7 +13,7 @@ use crate::{
     excuse::Excuse,
     host::{DUTY_PERIOD, Entry},
     oracle::RECOVERY,
-    properties::{Expiry, Views, last_news, settles},
+    properties::{Expiry, Views, last_news, settles, suspected},
     publication,
     world::World,
 };
@@ -344,7 +344,8 @@ fn is_known_by_another(
 /// The lease starts when the node leaves. The client loses its connection a little later.
 pub const SLACK: Micros = 2 * SECOND;
 
-/// During a rolling restart, no subscriber loses an instance whose client registers again in time.
+/// During a rolling restart, no subscriber loses an instance whose client answers, and registers
+/// again in time.
 pub fn kept_by_subscriber(
     world: &mut World,
     (subscriber, host): (usize, usize),
@@ -377,7 +378,9 @@ pub fn kept_by_subscriber(
                 there(&before.entries, address) && !there(&now_there, address)
             };
             let address = content.addresses(client.number).find(lost)?;
-            if world.try_excuses(&[(Excuse::LeaseRanOut, has_missed_lease(world, client))]) {
+            if may_be_suspected(world, client, list.service, content)
+                || world.try_excuses(&[(Excuse::LeaseRanOut, has_missed_lease(world, client))])
+            {
                 return None;
             }
             Some((client.number, address))
@@ -390,6 +393,16 @@ pub fn kept_by_subscriber(
         );
         world.fail("presence", format!("{what} of client {client}"));
     }
+}
+
+/// Whether a list may lack this `content` of a client because of a suspicion. Any provider of the
+/// service may have the newest registration of a shared address.
+fn may_be_suspected(world: &World, client: &Client, service: u8, content: &Content) -> bool {
+    world.oracle.connections.values().any(|connection| {
+        (connection.client == client.number || content.shared)
+            && connection.services.contains(&service)
+            && suspected::may_be_left_out(world, connection)
+    })
 }
 
 /// Whether a client has lost its node, and has not registered again within its lease.

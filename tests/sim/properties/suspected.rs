@@ -1,40 +1,78 @@
 //! The two duties towards gRPC providers: one that answers is healthy, and one that has frozen is
-//! unhealthy within seconds. Suspicion never takes out more than half of a list.
+//! unhealthy within seconds, and then left out of the lists of clients. Suspicion never takes out
+//! more than half of a list.
 //!
 //! The times are those of `docs/concepts/guarantees.md`, and are not read from the nodes.
 
+use roster_engine::registry::Selection;
+
 use crate::{
-    client::Kind,
+    client::{Kind, entries},
     event::{Micros, SECOND},
     excuse::Excuse,
     host::Entry,
     oracle::{Connection, HARMLESS_PAUSE},
     properties::{Views, settles},
+    service,
     world::World,
 };
 
 const UNHEALTHY_WITHIN: Micros = 12 * SECOND;
 const HEALTHY_WITHIN: Micros = SECOND;
+/// How long after the end of a silence a list without the provider may arrive. Its subscriber may
+/// be frozen for 18 s.
+const LIST_DELAY: Micros = 20 * SECOND;
 
 pub fn check(world: &mut World, views: &Views) {
     for (host, views) in views.serving() {
-        for (service, view) in views.iter().enumerate() {
-            if let Some(what) = check_list(world, host, view) {
-                world.fail(
-                    "suspected",
-                    format!("host {host}, service {service}: {what}"),
-                );
+        for (of, view) in (0..).zip(views) {
+            let wrong =
+                check_list(world, host, view).or_else(|| check_client_list(world, host, of, view));
+            if let Some(what) = wrong {
+                world.fail("suspected", format!("host {host}, service {of}: {what}"));
             }
         }
     }
 }
 
+/// Providers over gRPC become unhealthy in no other way than by suspicion.
+fn is_ejected(entry: &Entry) -> bool {
+    !entry.healthy && !entry.client.is_address()
+}
+
+/// Checks that the list for clients lacks the ejected instances, and no others.
+fn check_client_list(world: &World, host: usize, of: u8, view: &[Entry]) -> Option<String> {
+    if !view.iter().any(is_ejected) {
+        return None;
+    }
+    let now = world.hosts[host].now(world.now);
+    let reader = world.hosts[host].reader()?;
+    let list = reader.query(now, &service(of), Selection::default(), usize::MAX);
+    let listed = entries(&list.ok()?.hosts);
+
+    let actual = listed.iter().map(|(ip, port, _)| (ip.as_str(), *port));
+    let expected = view
+        .iter()
+        .filter(|entry| !is_ejected(entry))
+        .map(|entry| (entry.address.0.as_str(), entry.address.1));
+    (!actual.eq(expected)).then(|| format!("clients get {listed:?} of {view:?}"))
+}
+
+/// Whether a list that arrives now may lack the instances of a connection because of its silence.
+/// The suspicion of a connection that has ended lasts through its lease.
+pub fn may_be_left_out(world: &World, connection: &Connection) -> bool {
+    let is_silent = connection
+        .silent_since
+        .is_some_and(|since| connection.last_silent - since > HARMLESS_PAUSE);
+    let has_just_recovered = connection
+        .recovered
+        .is_some_and(|at| world.now <= at + settles(world) + LIST_DELAY);
+    is_silent || has_just_recovered
+}
+
 fn check_list(world: &World, host: usize, view: &[Entry]) -> Option<String> {
     let healthy = view.iter().filter(|entry| entry.healthy).count();
-    let ejected = view
-        .iter()
-        .filter(|entry| !entry.healthy && !entry.client.is_address())
-        .count();
+    let ejected = view.iter().filter(|entry| is_ejected(entry)).count();
     let limit = (healthy + ejected) / 2;
     if ejected > limit {
         return Some(format!("more than half are taken out: {view:?}"));

@@ -229,6 +229,29 @@ fn subscribers_are_unaware_until_they_acknowledge_a_list_without_the_instance() 
 }
 
 #[test]
+fn the_drain_of_a_suspected_instance_needs_no_push_and_outlasts_the_suspicion() {
+    let mut scene = Scene::new();
+    scene.register(&"frozen".into(), 1);
+    scene.register(&"living".into(), 2);
+    scene.subscribe("a");
+    scene.pushes().iter().for_each(|push| scene.ack(push));
+
+    scene.handle(Input::Suspect("frozen".into()));
+    let pushes = scene.pushes();
+    assert_eq!(pushes.len(), 1);
+    assert_eq!(pushes[0].info().expect("a list").list.count, 1);
+    scene.ack(&pushes[0]);
+
+    // The subscriber has acknowledged a list without the instance already.
+    scene.drain(1);
+    assert!(scene.pushes().is_empty());
+    assert_eq!(scene.unaware(1), [""; 0]);
+
+    scene.handle(Input::ClearSuspicion("frozen".into()));
+    assert_eq!(scene.shown(), [2]);
+}
+
+#[test]
 fn a_drain_expires_a_minute_after_its_instance_is_gone() {
     let mut scene = Scene::new();
     scene.register(&"publisher".into(), 1);

@@ -1,7 +1,8 @@
-//! The limit on ejections, and what a suspicion must not trigger.
+//! The limit on ejections, who sees an ejected instance, and what a suspicion must not trigger.
 
 use roster_model::{
-    Amended, Amendment, CommittedValue, Publication, Selector, ServiceMetadata, SuspicionTime,
+    Amended, Amendment, CommittedValue, Origin, OriginSettings, Publication, Selector,
+    ServiceMetadata, SiteLink, SitePolicy, SuspicionTime,
 };
 use roster_wire::Compression;
 
@@ -49,6 +50,86 @@ fn list(checked: &Checked, selection: &Selection) -> EncodedHosts {
     list.expect("there is no limit")
 }
 
+/// The ports in a list. Those of unhealthy hosts have a `!`.
+fn hosts(checked: &Checked, selection: &Selection) -> String {
+    let list = list(checked, selection);
+    let hosts: Vec<serde_json::Value> = serde_json::from_slice(&list.hosts).expect("JSON");
+    assert_eq!(hosts.len(), list.count);
+
+    let mut words = Vec::new();
+    for host in hosts {
+        let suffix = if host["healthy"] == true { "" } else { "!" };
+        words.push(format!("{}{suffix}", host["port"]));
+    }
+    words.join(" ")
+}
+
+fn of_clusters(names: &str) -> Selection {
+    Selection {
+        filter: ClusterFilter::parse(names),
+        ..Selection::default()
+    }
+}
+
+fn only_healthy(selection: Selection) -> Selection {
+    Selection {
+        healthy_only: true,
+        ..selection
+    }
+}
+
+fn for_operators(selection: Selection) -> Selection {
+    Selection {
+        audience: Audience::Operators,
+        ..selection
+    }
+}
+
+fn in_zone(port: u16, zone: &str) -> Instance {
+    Instance {
+        metadata: [("zone".into(), zone.into())].into_iter().collect(),
+        ..instance(port)
+    }
+}
+
+/// The selection of a caller in this zone.
+fn of_zone(zone: &str) -> Selection {
+    Selection {
+        labels: RequiredLabels::new(&["zone".into()], [&in_zone(0, zone)]),
+        ..Selection::default()
+    }
+}
+
+fn zone_selector() -> ServiceMetadata {
+    ServiceMetadata {
+        selector: Selector::Label {
+            expression: None,
+            labels: vec!["zone".into()],
+        },
+        ..ServiceMetadata::default()
+    }
+}
+
+/// An empty registry whose cache keeps the lists of all selections.
+fn with_large_cache() -> Checked {
+    let mut checked = Checked::new();
+    checked.registry = Registry::new(RegistryLimits {
+        encodings: 1 << 20,
+        ..LIMITS
+    });
+    checked
+}
+
+/// Publishes each instance by a client of its own. The first client is suspected.
+fn with_first_suspected(instances: impl IntoIterator<Item = Instance>) -> Checked {
+    let mut checked = with_large_cache();
+    for (client, instance) in (0..).zip(instances) {
+        let second = (client == 0).then_some(1);
+        checked.change(|registry| publish(registry, client, Published::One(instance), second));
+    }
+    checked
+}
+
 fn set_enabled(checked: &mut Checked, port: u16, enabled: bool) {
     let amendment = Amendment {
         enabled: Amended::Set(enabled),
@@ -76,6 +157,91 @@ fn at_most_half_of_the_instances_are_ejected() {
 }
 
 #[test]
+fn only_operators_see_an_ejected_instance_and_all_see_a_failed_one() {
+    let failed = Instance {
+        healthy: false,
+        ..instance(2)
+    };
+    let mut checked = with_first_suspected([instance(0), instance(1), failed]);
+    for clusters in ["", "DEFAULT"] {
+        let all = || of_clusters(clusters);
+        assert_eq!(hosts(&checked, &all()), "1 2!");
+        assert_eq!(hosts(&checked, &for_operators(all())), "0! 1 2!");
+        assert_eq!(hosts(&checked, &only_healthy(all())), "1");
+        assert_eq!(hosts(&checked, &only_healthy(for_operators(all()))), "1");
+    }
+
+    checked.change(|registry| publish(registry, 0, one(0), None));
+    assert_eq!(hosts(&checked, &Selection::default()), "0 1 2!");
+}
+
+#[test]
+fn the_removal_of_an_ejected_instance_needs_no_push() {
+    let mut checked = with_first_suspected([instance(0), instance(1)]);
+    let ejected = list(&checked, &Selection::default());
+
+    set_enabled(&mut checked, 0, false);
+    let removed = list(&checked, &Selection::default());
+    assert_eq!(removed.hosts, ejected.hosts);
+    assert_eq!(removed.fingerprint, ejected.fingerprint);
+}
+
+#[test]
+fn a_selector_falls_back_to_other_zones_only_if_its_last_callable_instance_is_ejected() {
+    for (weight, expected) in [(1.0, "1"), (0.0, "1 2")] {
+        let neighbour = Instance {
+            weight,
+            ..in_zone(1, "a")
+        };
+        let mut checked = with_first_suspected([in_zone(0, "a"), neighbour, in_zone(2, "b")]);
+        configure(&mut checked, zone_selector());
+
+        assert_eq!(hosts(&checked, &of_zone("a")), expected);
+        assert_eq!(hosts(&checked, &only_healthy(of_zone("a"))), expected);
+        assert_eq!(hosts(&checked, &of_zone("b")), "2");
+    }
+}
+
+#[test]
+fn an_ejected_instance_returns_if_a_failover_hides_the_rest_of_its_cluster() {
+    let mut checked = with_first_suspected([instance(0), instance(1)]);
+    let west = Origin {
+        name: "west".into(),
+        settings: Some(OriginSettings::Site(SiteLink::default())),
+        ..Origin::default()
+    };
+    checked.change(|registry| registry.set_origins(Tick(0), [&west].into_iter()));
+    let policy = ServiceMetadata {
+        metadata: [(SitePolicy::LABEL.into(), "reserve:3".into())]
+            .into_iter()
+            .collect(),
+        ..ServiceMetadata::default()
+    };
+    configure(&mut checked, policy);
+
+    // The other site has enough instances. One of them has the address of the ejected instance.
+    let far = |port| Instance {
+        cluster: "far".into(),
+        ..instance(port)
+    };
+    for imported in [instance(0), far(5), far(6)] {
+        let client = ClientId::imported("west", &address(&imported));
+        let publication = newest_publication(Published::One(imported));
+        checked.change(|registry| {
+            registry.replicate(&client, &key("s"), publication);
+        });
+    }
+    assert_eq!(view(&checked).standby_site(), Some("west"));
+
+    // The two lists with the same host must not share their bytes in the cache.
+    let near = || of_clusters("DEFAULT");
+    assert_eq!(hosts(&checked, &for_operators(near())), "0!");
+    assert_eq!(hosts(&checked, &near()), "0");
+    assert_eq!(hosts(&checked, &only_healthy(near())), "0");
+    assert_eq!(hosts(&checked, &Selection::default()), "5 6");
+}
+
+#[test]
 fn a_suspect_returns_when_it_is_the_last_callable_instance_of_its_cluster() {
     let mut checked = service_with(2, 1);
     let elsewhere = Instance {
@@ -87,6 +253,7 @@ fn a_suspect_returns_when_it_is_the_last_callable_instance_of_its_cluster() {
 
     set_enabled(&mut checked, 1, false);
     assert!(!view(&checked).is_ejected(&instance(0)));
+    assert_eq!(hosts(&checked, &of_clusters("DEFAULT")), "0");
 }
 
 #[test]
@@ -97,12 +264,10 @@ fn suspicion_does_not_reach_the_protection_threshold() {
         ..ServiceMetadata::default()
     };
     configure(&mut checked, metadata);
-    let of_cluster = Selection {
-        filter: ClusterFilter::parse("DEFAULT"),
-        ..Selection::default()
-    };
-    assert!(!list(&checked, &Selection::default()).protected);
-    assert!(!list(&checked, &of_cluster).protected);
+    for clusters in ["", "DEFAULT"] {
+        assert!(!list(&checked, &of_clusters(clusters)).protected);
+        assert_eq!(hosts(&checked, &of_clusters(clusters)), "2 3");
+    }
     assert_eq!(view(&checked).callable().len(), 2);
 
     // A real failure still reaches it.
@@ -112,39 +277,24 @@ fn suspicion_does_not_reach_the_protection_threshold() {
     };
     checked.change(|registry| publish(registry, 3, Published::One(failed), None));
     assert!(list(&checked, &Selection::default()).protected);
+    assert_eq!(hosts(&checked, &Selection::default()), "0 1 2 3");
     assert_eq!(view(&checked).callable().len(), 4);
 }
 
 #[test]
 fn callers_whose_zone_is_ejected_get_the_other_zones_without_protection() {
-    let in_zone = |port: u16| Instance {
-        metadata: [("zone".into(), port.min(1).to_string().into())]
-            .into_iter()
-            .collect(),
+    let mut checked = with_first_suspected((0..5).map(|port| Instance {
         healthy: port < 2,
-        ..instance(port)
-    };
-    let mut checked = Checked::new();
-    for port in 0..5 {
-        let second = (port == 0).then_some(1);
-        checked.change(|registry| publish(registry, port, Published::One(in_zone(port)), second));
-    }
+        ..in_zone(port, if port == 0 { "a" } else { "b" })
+    }));
     let metadata = ServiceMetadata {
         protect_threshold: Some(0.5),
-        selector: Selector::Label {
-            expression: None,
-            labels: vec!["zone".into()],
-        },
-        ..ServiceMetadata::default()
+        ..zone_selector()
     };
     configure(&mut checked, metadata);
 
-    let selection = Selection {
-        labels: RequiredLabels::new(&["zone".into()], [&in_zone(0)]),
-        ..Selection::default()
-    };
-    let widened = list(&checked, &selection);
-    assert_eq!((widened.count, widened.protected), (5, false));
+    assert!(!list(&checked, &of_zone("a")).protected);
+    assert_eq!(hosts(&checked, &of_zone("a")), "1 2! 3! 4!");
 }
 
 #[test]
@@ -173,6 +323,28 @@ fn the_cost_of_a_suspicion_does_not_grow_with_the_service() {
     }
 }
 
+/// Compares the lists of Nacos clients with the instances that operators see.
+fn assert_only_ejected_are_left_out(checked: &Checked) {
+    let view = view(checked);
+    for clusters in ["", "DEFAULT", "east"] {
+        let selection = of_clusters(clusters);
+        let mut enabled: Vec<_> = view.visible().map(|(_, instance)| instance).collect();
+        enabled.retain(|instance| instance.enabled && selection.filter.matches(&instance.cluster));
+
+        let mut expected = Vec::new();
+        for instance in enabled.iter().filter(|instance| !view.is_ejected(instance)) {
+            let suffix = if instance.healthy { "" } else { "!" };
+            expected.push(format!("{}{suffix}", instance.port));
+        }
+        assert_eq!(hosts(checked, &selection), expected.join(" "));
+        assert_eq!(expected.is_empty(), enabled.is_empty());
+        assert_eq!(
+            list(checked, &for_operators(selection)).count,
+            enabled.len()
+        );
+    }
+}
+
 proptest! {
     /// The invariants compare the ejections and the encoded list with a computation from scratch.
     #[test]
@@ -182,8 +354,7 @@ proptest! {
             1..80,
         )
     ) {
-        let mut checked = Checked::new();
-        checked.registry = Registry::new(RegistryLimits { encodings: 1 << 20, ..LIMITS });
+        let mut checked = with_large_cache();
         checked.change(|registry| publish(registry, 0, one(0), Some(1)));
 
         for (kind, client, ports, second) in changes {
@@ -200,7 +371,7 @@ proptest! {
                     checked.change(|registry| publish(registry, client, batch, second));
                 }
             }
-            list(&checked, &Selection::default());
+            assert_only_ejected_are_left_out(&checked);
             checked.registry.assert_invariants();
         }
     }
