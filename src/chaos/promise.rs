@@ -118,7 +118,7 @@ pub(crate) enum Deadline {
     HeartbeatsStopped,
     /// A frozen provider is gone.
     Frozen,
-    /// A frozen provider is unhealthy.
+    /// A frozen provider is not offered.
     Suspected,
     /// A resumed provider is healthy.
     Resumed,
@@ -159,7 +159,7 @@ impl Deadline {
         }
     }
 
-    /// Whether only a registry that marks silent providers as unhealthy can meet the deadline.
+    /// Whether only a registry that suspects silent providers can meet the deadline.
     pub(crate) fn needs_suspicion(self) -> bool {
         matches!(self, Self::Suspected | Self::Resumed)
     }

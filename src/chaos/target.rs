@@ -4,10 +4,11 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, bail, ensure};
 use reqwest::Method;
-use roster_harness::client::{ListedService, ServerEndpoint};
+use roster_harness::client::{ListedInstance, ListedService, ServerEndpoint};
 use roster_model::{GRPC_OFFSET, RaftRole};
 use roster_schema::{
-    ClusterHealth, ClusterStatus, ClusterVerdict, HealthState, NoInput, RaftMemberStatus, endpoints,
+    ClusterHealth, ClusterStatus, ClusterVerdict, HealthState, InstanceListParams, NoInput,
+    RaftMemberStatus, ServiceReference, endpoints,
 };
 
 use crate::{
@@ -202,6 +203,36 @@ impl Target {
         let target = format!("/v1/ns/instance/list?serviceName={service}");
         let list = self.http.get(&self.nodes[node].main, &target).await?;
         serde_json::from_value(list).context("cannot parse the list")
+    }
+
+    /// Reads the instances of a service as operators see them at one node, without their versions.
+    /// Unlike the lists of clients, this has the suspected ones. `None` if the request fails.
+    pub(crate) async fn operator_list(&self, node: usize, service: &str) -> Option<ListedService> {
+        let params = InstanceListParams {
+            service: ServiceReference {
+                namespace: self.http.namespace.as_deref().unwrap_or_default().into(),
+                service: service.into(),
+                ..ServiceReference::default()
+            },
+            ..InstanceListParams::default()
+        };
+        let main = &self.nodes[node].main;
+        let list = self
+            .http
+            .ask(main, endpoints::LIST_INSTANCES, &params)
+            .await?;
+
+        let hosts = list.hosts.into_iter().map(|listed| ListedInstance {
+            ip: listed.host.ip,
+            port: listed.host.port,
+            healthy: listed.host.healthy,
+            ..ListedInstance::default()
+        });
+        Some(ListedService {
+            name: service.into(),
+            hosts: hosts.collect(),
+            ..ListedService::default()
+        })
     }
 
     /// Creates a service for persistent instances to which no node will connect.

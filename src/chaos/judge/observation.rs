@@ -45,7 +45,7 @@ impl Death {
     }
 }
 
-/// A subscriber holds a list in which a dead provider is healthy, or a frozen one is not removed.
+/// A subscriber holds a list with a dead provider, or operators still see a frozen one.
 pub(crate) struct Ghost {
     pub death: Death,
     pub at: f64,

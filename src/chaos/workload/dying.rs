@@ -42,6 +42,12 @@ struct DyingProvider {
     end: Deadline,
 }
 
+/// The service of these providers. It has living ones too, so that no protection threshold hides
+/// their health.
+pub(super) fn service() -> String {
+    steady_service(0)
+}
+
 /// Starts one provider after the other. Never completes.
 pub(super) async fn run(target: Arc<Target>, checker: Arc<PushChecker>) {
     let mut providers = JoinSet::new();
@@ -62,14 +68,8 @@ pub(super) async fn run(target: Arc<Target>, checker: Arc<PushChecker>) {
 }
 
 impl DyingProvider {
-    /// The instances join a service with living ones, so that no protection threshold hides their
-    /// health.
     fn address(&self) -> ServiceAndAddress {
-        (
-            steady_service(0).into(),
-            self.instance.ip.clone(),
-            DYING_PORT,
-        )
+        (service().into(), self.instance.ip.clone(), DYING_PORT)
     }
 
     async fn run(self) -> Result<()> {
@@ -120,7 +120,7 @@ impl DyingProvider {
         };
         let endpoint = relay.as_ref().map_or(direct, |relay| &relay.endpoint);
 
-        let service = steady_service(0);
+        let service = service();
         let client =
             NacosClient::connect_as(JAVA_AGENT, endpoint, Arc::default(), ignore_pushes()).await?;
         client.register(&service, &self.instance).await?;

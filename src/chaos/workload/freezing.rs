@@ -1,8 +1,9 @@
 //! Providers that freeze with their connections open, and resume before their nodes give them up.
 //!
 //! Each round has three new providers of one service. One or two of them freeze. A frozen provider
-//! must become unhealthy unless half of the service already is, and healthy again when it resumes.
-//! The others only pause briefly, as for garbage collection, and must stay healthy.
+//! must leave the lists of subscribers unless half of the service already has, and return when it
+//! resumes. The others only pause briefly, as for garbage collection, and must stay healthy. The
+//! lists of operators show which instances are suspected, and how many the service has.
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
@@ -70,7 +71,7 @@ pub(super) async fn run(target: Arc<Target>, checker: Arc<PushChecker>) {
         };
         tokio::select! {
             _ = faults => {}
-            () = watch_for_wrong_suspicion(&checker, living) => {}
+            () = watch_for_wrong_suspicion(&checker, target.nodes.len(), living) => {}
         }
 
         for provider in providers {
@@ -83,11 +84,16 @@ pub(super) async fn run(target: Arc<Target>, checker: Arc<PushChecker>) {
     }
 }
 
-/// Reports each list in which a `living` provider is unhealthy, or more than half of all are. Never
-/// completes.
-async fn watch_for_wrong_suspicion(checker: &PushChecker, living: &[FreezingProvider]) {
+/// Reports each list of an operator in which a `living` provider is unhealthy, or more than half of
+/// all are. Never completes.
+async fn watch_for_wrong_suspicion(
+    checker: &PushChecker,
+    nodes: usize,
+    living: &[FreezingProvider],
+) {
     loop {
-        for (node, list) in checker.held_lists(FREEZING) {
+        for node in 0..nodes {
+            let list = checker.operator_list(node, FREEZING);
             let unhealthy = count_unhealthy(&list);
             if unhealthy > list.hosts.len() / 2 {
                 let what = format!(
@@ -164,7 +170,7 @@ impl FreezingProvider {
         let mut end = began + CONFIRMATION;
         loop {
             for (node, list) in self.checker.held_lists(FREEZING) {
-                if self.is_wrong(&list, deadline) {
+                if self.is_wrong(node, &list, deadline) {
                     wrong_until.insert(node, now);
                     end = latest_end.min(now + CONFIRMATION);
                 }
@@ -177,7 +183,7 @@ impl FreezingProvider {
         }
 
         let change = match deadline {
-            Deadline::Suspected => "marking the frozen",
+            Deadline::Suspected => "leaving out the frozen",
             _ => "restoring the resumed",
         };
         let mut delays = Vec::new();
@@ -198,14 +204,23 @@ impl FreezingProvider {
         delays
     }
 
-    /// Whether a list does not yet show what `deadline` demands of this provider.
-    fn is_wrong(&self, list: &ListedService, deadline: Deadline) -> bool {
-        let is_offered = find(list, &self.address()).is_some_and(|host| host.healthy);
+    /// Whether the list of a subscriber at `node` does not yet show what `deadline` demands of this
+    /// provider.
+    fn is_wrong(&self, node: usize, list: &ListedService, deadline: Deadline) -> bool {
+        let host = find(list, &self.address());
         match deadline {
-            Deadline::Suspected => is_offered && count_unhealthy(list) < list.hosts.len() / 2,
+            Deadline::Suspected => host.is_some() && !self.is_spared(node),
             // A subscriber that has just connected has no list yet.
-            _ => !is_offered && !list.name.is_empty(),
+            _ => host.is_none_or(|host| !host.healthy) && !list.name.is_empty(),
         }
+    }
+
+    /// Whether this provider may stay listed at a node, because half of the service is unhealthy
+    /// without it. Also true while the node does not answer operators.
+    fn is_spared(&self, node: usize) -> bool {
+        let list = self.checker.operator_list(node, FREEZING);
+        let is_unhealthy = find(&list, &self.address()).is_some_and(|host| !host.healthy);
+        !is_unhealthy && count_unhealthy(&list) >= list.hosts.len() / 2
     }
 
     fn report_if_unhealthy(&self, node: usize, list: &ListedService) {

@@ -73,6 +73,8 @@ const CALLERS: u64 = 5;
 const APPENDERS: u64 = 3;
 /// Mean pause between two actions of a client.
 const PAUSE: Duration = Duration::from_millis(800);
+/// The pause between two reads of an operator. A wrong suspicion may last less than a second.
+const OPERATOR_PAUSE: Duration = Duration::from_millis(250);
 /// How long the clients may take to register at the beginning.
 const BEGINNING: Duration = Duration::from_secs(30);
 
@@ -137,6 +139,9 @@ impl ChaosWorkload {
         };
 
         load.spawn_subscribers(seed);
+        if target.is_roster() {
+            load.spawn_operators();
+        }
         load.spawn_providers(seed).await?;
         load.spawn_beating();
         load.spawn_writers();
@@ -242,6 +247,16 @@ impl ChaosWorkload {
                 sdk.holds.watched.push(WATCHED.to_owned());
             }
             self.client_tasks.spawn(run_subscriber(sdk).boxed());
+        }
+    }
+
+    /// Starts to read the services with frozen providers at each node, as operators do.
+    fn spawn_operators(&mut self) {
+        for node in 0..self.target.nodes.len() {
+            for service in [dying::service(), FREEZING.to_owned()] {
+                let task = run_operator(self.target.clone(), self.checker.clone(), node, service);
+                self.client_tasks.spawn(task.boxed());
+            }
         }
     }
 
@@ -515,6 +530,21 @@ async fn run_churning_client(
                 sdk.holds.published.clear();
             }
         }
+    }
+}
+
+/// Passes the list that operators see of a service at one node to the checker. Never completes.
+async fn run_operator(
+    target: Arc<Target>,
+    checker: Arc<PushChecker>,
+    node: usize,
+    service: String,
+) {
+    loop {
+        let asked_at = checker.journal.seconds();
+        let list = target.operator_list(node, &service).await;
+        checker.receive_operator_list(node, &service, asked_at, list);
+        target.pause(OPERATOR_PAUSE).await;
     }
 }
 

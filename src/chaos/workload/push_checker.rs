@@ -3,6 +3,9 @@
 //! Each living provider must be healthy in each list, each dead one must leave, and each change
 //! must arrive. What differs goes to the judge, who knows the faults. Only an older version after a
 //! newer one has no excuse, and is recorded as a violation here.
+//!
+//! Subscribers cannot tell a suspected provider from a removed one. So for services with frozen
+//! providers, the checker also gets the lists that operators see.
 
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -48,6 +51,8 @@ struct CheckerState {
     /// By a number that each connection gets.
     subscriptions: BTreeMap<u64, Subscription>,
     next_number: u64,
+    /// The latest list that operators got, by node and service.
+    operator_lists: BTreeMap<(usize, CompactString), ListedService>,
 }
 
 /// The checker that all providers and subscribers of a run report to.
@@ -163,7 +168,7 @@ impl PushChecker {
         })
     }
 
-    /// Whether a provider that died before this time is still offered to a subscriber.
+    /// Whether a provider that died before this time is still listed.
     pub(crate) fn has_ghost_from_before(&self, at: f64) -> bool {
         let state = self.state.lock();
         state
@@ -198,6 +203,52 @@ impl PushChecker {
             lists.push((subscription.node, list.unwrap_or_default()));
         }
         lists
+    }
+
+    /// Stores the list of `service` that an operator has got at `node`, or forgets the previous one
+    /// if the request has failed. Records the frozen providers that the list still has. `asked_at`
+    /// is when the request began.
+    pub(super) fn receive_operator_list(
+        &self,
+        node: usize,
+        service: &str,
+        asked_at: f64,
+        list: Option<ListedService>,
+    ) {
+        let mut state = self.state.lock();
+        let key = (node, CompactString::from(service));
+        // The deadlines hold only at nodes that serve subscribers. A removed node may still answer.
+        let is_serving = state.subscriptions.values().any(|subscription| {
+            subscription.node == node && subscription.lists.contains_key(service)
+        });
+        let Some(list) = list.filter(|_| is_serving) else {
+            state.operator_lists.remove(&key);
+            return;
+        };
+
+        for host in &list.hosts {
+            let instance = (list.name.clone(), host.ip.clone(), host.port);
+            if let Some(&death) = state.dead.get(&instance)
+                && death.deadline == Deadline::Frozen
+                && death.at < asked_at
+            {
+                self.journal.observe(Observation::Ghost(Ghost {
+                    death,
+                    at: asked_at,
+                    sighting: Sighting { node, instance },
+                }));
+            }
+        }
+        state.operator_lists.insert(key, list);
+    }
+
+    /// The latest list of `service` that operators got at a node. Empty if there is none.
+    pub(super) fn operator_list(&self, node: usize, service: &str) -> ListedService {
+        let state = self.state.lock();
+        let list = state
+            .operator_lists
+            .get(&(node, CompactString::from(service)));
+        list.cloned().unwrap_or_default()
     }
 
     /// The age in seconds of the oldest change that a connected subscriber does not have.
@@ -344,8 +395,16 @@ impl PushChecker {
 
 impl CheckerState {
     /// Whether some subscriber holds a list of a dead instance's service, and none has its ghost.
+    /// A frozen provider must have left the lists of operators too.
     fn has_left(&self, instance: &ServiceAndAddress) -> bool {
         let (service, ..) = instance;
+        let mut operator_lists = self.operator_lists.values();
+        if self.dead[instance].deadline == Deadline::Frozen
+            && operator_lists.any(|list| list.name == *service && find(list, instance).is_some())
+        {
+            return false;
+        }
+
         let subscriptions = self.subscriptions.values();
         subscriptions
             .clone()
@@ -452,4 +511,43 @@ pub(super) fn find<'a>(
 /// none.
 fn version(host: &ListedInstance) -> u64 {
     host.metadata.version.parse().unwrap_or(0)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_frozen_provider_has_not_left_while_operators_see_it() {
+        let instance: ServiceAndAddress = ("orders".into(), "10.0.0.1".into(), 80);
+        let list_of = |hosts| ListedService {
+            name: "orders".into(),
+            hosts,
+            ..ListedService::default()
+        };
+        let death = Death {
+            deadline: Deadline::Frozen,
+            at: 0.0,
+            owner: Some(0),
+        };
+        let subscription = Subscription {
+            node: 0,
+            lists: BTreeMap::from([("orders".into(), list_of(Vec::new()))]),
+            pending: BTreeMap::new(),
+        };
+        let mut state = CheckerState::default();
+        state.dead.insert(instance.clone(), death);
+        state.subscriptions.insert(0, subscription);
+
+        let suspected = ListedInstance {
+            ip: "10.0.0.1".into(),
+            port: 80,
+            ..ListedInstance::default()
+        };
+        for (hosts, has_left) in [(vec![suspected], false), (Vec::new(), true)] {
+            let key = (0, "orders".into());
+            state.operator_lists.insert(key, list_of(hosts));
+            assert_eq!(state.has_left(&instance), has_left);
+        }
+    }
 }
