@@ -1,6 +1,6 @@
 # Common commands. Every change must pass `make verify`.
 
-.PHONY: run verify verify-all test fix book manifests origins-measure liveness-measure bench bench-baseline fuzz sim chaos release audit
+.PHONY: run verify verify-all test fix book manifests origins-measure liveness-measure frameworks-measure bench bench-baseline fuzz sim chaos release audit
 
 run: ## start three nodes on this machine
 	cargo run -- dev
@@ -35,6 +35,10 @@ origins-measure: ## measure a migration and a link; BASELINE names the binary of
 liveness-measure: ## measure how soon frozen providers stop getting calls; BASELINE names an older binary
 	cargo build --release --features load
 	tests/run pytest tests/liveness/test_table.py $(if $(BASELINE),--baseline=$(BASELINE))
+
+frameworks-measure: ## compare the failed calls of frameworks when a provider freezes; BASELINE names an older binary
+	cargo build --release
+	tests/run pytest tests/frameworks/measure.py --log-cli-level=INFO $(if $(BASELINE),--baseline=$(BASELINE))
 
 bench: ## compare this server with minimal servers
 	cargo bench --features load --bench floor

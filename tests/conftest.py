@@ -111,6 +111,14 @@ def roster(pytestconfig):
     return binary
 
 
+@pytest.fixture
+def baseline(pytestconfig):
+    """The path of the older binary. Without one, the test is skipped."""
+    if not pytestconfig.option.baseline:
+        pytest.skip("needs --baseline")
+    return pytestconfig.option.baseline.resolve()
+
+
 @pytest.fixture(scope="session")
 def select_sdks(pytestconfig):
     """A function that keeps the SDKs that are available, and that `--sdk` allows."""
@@ -140,3 +148,24 @@ def node(stage):
     yield node
     # A test may stop or kill the node, but the node must not crash.
     assert node.process.child.poll() in (None, 0, -signal.SIGKILL)
+
+
+@pytest.fixture
+def add_row(record_property):
+    """A function that adds a row to the table at the end of the run."""
+
+    def add(name, before, now, required="measured only"):
+        ratio = f"{now / before:.2f}" if before else "-"
+        before = "-" if before is None else f"{before:.4g}"
+        record_property("row", f"| {name} | {before} | {now:.4g} | {ratio} | {required} |")
+
+    return add
+
+
+def pytest_terminal_summary(terminalreporter):
+    reports = terminalreporter.getreports("passed") + terminalreporter.getreports("failed")
+    reports.sort(key=lambda report: report.location)
+    rows = [text for report in reports for key, text in report.user_properties if key == "row"]
+    if rows:
+        head = ["| | Baseline | This binary | Ratio | Required |", "|---|---|---|---|---|"]
+        terminalreporter.write_line("\n".join(head + rows))

@@ -63,6 +63,12 @@ class Site:
             hosts = read(node, f"/v1/ns/instance/list?serviceName={service}")["hosts"]
             yield from (host["healthy"] for host in hosts if host["port"] == int(port))
 
+    def is_registered(self, service, port):
+        """Whether any node has an instance. Unlike in `health`, a suspected one counts."""
+        path = f"/v2/ns/client/service/publisher/list?serviceName={service}"
+        rows = [row for node in self.nodes for row in read(node, path)["data"]]
+        return any(row["port"] == int(port) for row in rows)
+
     def time_until_not_offered(self, service):
         began = time.monotonic()
         assert any(self.health(service, VICTIM))
@@ -83,13 +89,6 @@ class Site:
             shop.consumer = shop.start_consumer()
             shop.consumer.until_providers(Tally(), shop.providers)
         return shop
-
-
-@pytest.fixture
-def baseline(pytestconfig):
-    if not pytestconfig.option.baseline:
-        pytest.skip("needs --baseline")
-    return pytestconfig.option.baseline.resolve()
 
 
 @pytest.fixture
@@ -178,7 +177,7 @@ def test_spring_calls(side_by_side, add_row):
         [port] = shop.providers
 
         def wait_for_removal():
-            wait_until(lambda: not list(site.health("orders", port)), RECOVERY, "the removal", 1)
+            wait_until(lambda: not site.is_registered("orders", port), RECOVERY, "the removal", 1)
             time.sleep(CALL_TIMEOUT)
 
         return sum(count_failed_calls(shop, port, wait_for_removal) for _ in range(2))
@@ -244,25 +243,6 @@ def test_cpu_at_rest(baseline, roster, pytestconfig, add_row):
     before, now = (run["rest_server_cpu_seconds"] for run in report["runs"])
     add_row("CPU seconds of the fleet at rest", before, now, "1.15")
     assert now <= 1.15 * before
-
-
-@pytest.mark.needs(GO, catalog.DUBBO)
-def test_dubbo_pauses(side_by_side, add_row):
-    pauses = (2, 5, 10)
-
-    def measure(site):
-        shop = site.start_shop("dubbo-all", providers=2)
-        # The longest pause hits another provider, which no earlier suspicion can have damped.
-        first, second = shop.providers
-        return [
-            count_failed_calls(shop, port, partial(time.sleep, seconds))
-            for port, seconds in zip((first, first, second), pauses, strict=True)
-        ]
-
-    before, now = side_by_side(measure)
-    for seconds, *failed in zip(pauses, before, now, strict=True):
-        add_row(f"failed calls of Dubbo, one of two providers pauses for {seconds} s", *failed)
-    assert now[0] == 0
 
 
 @pytest.mark.needs(GO, PYTHON)
