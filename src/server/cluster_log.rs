@@ -78,6 +78,9 @@ struct ClusterLog {
     /// Members that were up at least once, by configured address. Before that, changes of a member
     /// are not logged, because nodes that start do not know each other for a moment.
     seen_up: BTreeSet<CompactString>,
+    /// Whether the node has caught up since its start. Until then its list of members goes from
+    /// that of its settings through those in its Raft log, and these changes happened long ago.
+    has_caught_up: bool,
 }
 
 impl ClusterLog {
@@ -90,12 +93,17 @@ impl ClusterLog {
             .filter(is_up)
             .map(|peer| peer.listed_address.clone())
             .collect();
-        Self { cluster, seen_up }
+        Self {
+            cluster,
+            seen_up,
+            has_caught_up: false,
+        }
     }
 
     /// Compares the members with their previous state, remembers the new state, and returns the
     /// differences as events. Restarts and changes of state count only for a member that has been
-    /// up before, so that a cluster's start is quiet.
+    /// up before, so that a cluster's start is quiet. Added and removed members count only after
+    /// this node has caught up.
     ///
     /// A member is identified by its `listed_address`, which never changes. Events show the
     /// `address` that it reports itself.
@@ -104,7 +112,9 @@ impl ClusterLog {
         for before in &self.cluster.peers {
             if find_peer(&cluster, before).is_none() {
                 self.seen_up.remove(&before.listed_address);
-                events.push(ClusterEvent::Removed(before.address.clone()));
+                if self.has_caught_up {
+                    events.push(ClusterEvent::Removed(before.address.clone()));
+                }
             }
         }
 
@@ -115,7 +125,9 @@ impl ClusterLog {
             }
 
             let Some(before) = find_peer(&self.cluster, peer) else {
-                events.push(ClusterEvent::Added(peer.address.clone()));
+                if self.has_caught_up {
+                    events.push(ClusterEvent::Added(peer.address.clone()));
+                }
                 continue;
             };
             if has_been_up {
@@ -160,19 +172,30 @@ fn state_change(before: &Peer, now: &Peer) -> Option<ClusterEvent> {
 /// Logs changes of the members, and gives them to the flight recorder. Never completes.
 pub(super) async fn log_changes(runtime: Arc<Runtime>, recorder: Option<Arc<FlightRecorder>>) {
     let mut changes = runtime.cluster_changes();
+    let mut policies = runtime.policy_changes();
     let mut last_seen = ClusterLog::new(changes.borrow_and_update().clone());
 
-    // This task holds the runtime, so the sender still exists and the loop never ends.
-    while changes.changed().await.is_ok() {
+    loop {
+        // The policy is read first, so that the members have all changes from before it.
+        let has_caught_up = policies.borrow_and_update().persistent.is_served();
         let cluster = changes.borrow_and_update().clone();
         let events = last_seen.update_members(cluster);
+        last_seen.has_caught_up |= has_caught_up;
 
         for event in &events {
             event.log();
         }
-        if let Some(recorder) = &recorder {
+        if !events.is_empty()
+            && let Some(recorder) = &recorder
+        {
             let recorded = events.iter().filter_map(ClusterEvent::recorded).collect();
             recorder.note(recorded).await;
+        }
+
+        // This task holds the runtime, so the senders still exist and neither call fails.
+        tokio::select! {
+            _ = changes.changed() => {}
+            _ = policies.changed(), if !last_seen.has_caught_up => {}
         }
     }
 }
@@ -252,6 +275,19 @@ mod tests {
     }
 
     #[test]
+    fn a_starting_node_does_not_repeat_old_changes_of_the_members() {
+        let from_settings = cluster(None, MemberState::Down);
+        let mut from_raft = from_settings.clone();
+        Arc::make_mut(&mut from_raft).peers = vec![Peer::unheard("n4:1".into())];
+
+        let mut log = ClusterLog::new(from_settings.clone());
+        assert_eq!(log.update_members(from_raft), []);
+
+        log.has_caught_up = true;
+        assert_eq!(log.update_members(from_settings).len(), 2);
+    }
+
+    #[test]
     fn added_and_removed_members_are_logged() {
         let with = |peers: &[(&str, MemberState)]| {
             let mut cluster = (*cluster(None, MemberState::Down)).clone();
@@ -266,6 +302,7 @@ mod tests {
             ("n2:1", MemberState::Up),
             ("n3:1", MemberState::Suspect),
         ]));
+        log.has_caught_up = true;
         let events = log.update_members(with(&[
             ("n3:1", MemberState::Suspect),
             ("n4:1", MemberState::Down),

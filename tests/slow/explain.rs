@@ -10,7 +10,10 @@ use tokio::{
     task::JoinHandle,
 };
 
-use crate::support::{Cluster, DEADLINE, Node, Ports, RawClient, TIMEOUT_FACTOR, all_show, until};
+use crate::{
+    non_voters::{start_non_voter, wait_for_role},
+    support::{Cluster, DEADLINE, Node, Ports, RawClient, TIMEOUT_FACTOR, all_show, until},
+};
 
 const JAVA: &str = "Nacos-Java-Client:v2.5.1";
 /// The SDK whose instances stay for the shortest time after their node is down.
@@ -144,4 +147,52 @@ async fn check_cut_off_node_is_blamed(cluster: &Cluster, links: &ProxyLinks) {
 
     links.set(&links_of_last_node, LinkCondition::default());
     all_show(&nodes, "orphaned", &Ports::from([80]), DEADLINE).await;
+}
+
+/// The events that say that a node has joined or was removed, once all nodes answer, and `node` and
+/// two others have recorded that `newest` has joined.
+async fn membership_events(node: &Node, newest: &Node) -> Vec<Value> {
+    let joined = format!("The node {} joined the cluster.", newest.address);
+    until(&joined, DEADLINE, async || {
+        let story = node.get("/roster/v1/explain").await?;
+        let mut events = story["events"].as_array()?.clone();
+        events.retain(|event| {
+            let text = event["text"].as_str().unwrap_or_default();
+            text.ends_with("joined the cluster.") || text.ends_with("removed from the cluster.")
+        });
+
+        let event = events.iter().find(|event| event["text"] == joined)?;
+        let recorders = event["nodes"].as_array()?;
+        let is_complete = story["silentNodes"] == json!([])
+            && story["downNodes"] == json!([])
+            && recorders.len() >= 3
+            && recorders.contains(&json!(node.address));
+        is_complete.then_some(events)
+    })
+    .await
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_restarted_node_does_not_record_old_changes_of_the_members_again() {
+    let mut cluster = Cluster::start().await;
+    let data = tempfile::tempdir().expect("a directory");
+    for node in &cluster.nodes {
+        node.wait_until_ready().await;
+    }
+    let first = start_non_voter(&cluster, data.path());
+    wait_for_role(&first, "non-voter").await;
+    let before = membership_events(&cluster.nodes[0], &first).await;
+    assert_eq!(before.len(), 1, "{before:?}");
+
+    // The settings of the node do not name the non-voter, so it learns of it again from its log.
+    cluster.nodes[0].kill();
+    cluster.nodes[0].start_again();
+    cluster.nodes[0].wait_until_ready().await;
+
+    // The restarted node still records what really happens.
+    let second = start_non_voter(&cluster, data.path());
+    wait_for_role(&second, "non-voter").await;
+    let after = membership_events(&cluster.nodes[0], &second).await;
+    assert_eq!(after.len(), 2, "{after:?}");
+    assert_eq!(after[0]["at"], before[0]["at"]);
 }
