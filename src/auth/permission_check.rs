@@ -118,6 +118,25 @@ impl Principal {
         self.may_some(Action::Read, kind, namespace)
     }
 
+    /// Whether permissions may hide some services or configs (`kind`) of `namespace` from the
+    /// sender, or of any namespace for `None`. An answer that leaves these out must say so, or
+    /// "hidden" reads as "none". This does not depend on what exists, so it reveals nothing.
+    pub fn has_filtered_view(&self, kind: ResourceKind, namespace: Option<&str>) -> bool {
+        let namespace = namespace.unwrap_or("*");
+        let covers_all = |permission: &Permission| {
+            permission.action.includes(Action::Read)
+                && permission.resource.contains(kind, namespace, "*", "*")
+        };
+        let sees_all = self.is_admin()
+            || self.session().is_some_and(|session| {
+                self.authorizer
+                    .rules()
+                    .permissions_of(&session.user)
+                    .any(covers_all)
+            });
+        !sees_all
+    }
+
     /// Checks that the sender may perform an operation on `value`, and wraps the value as proof. A
     /// missing permission is recorded for operators. In the mode `observe` it is only recorded, and
     /// the result is `Ok`.

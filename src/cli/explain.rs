@@ -7,7 +7,10 @@ use clap::Args;
 use roster_model::{DEFAULT_NAMESPACE, HostPort};
 use roster_schema::{ExplainParams, ExplainResponse, RecordedEvent, endpoints};
 
-use crate::{ApiArgs, ServiceGroup, address, millis, printable, success_if, warn_of_missing_nodes};
+use crate::{
+    ApiArgs, ServiceGroup, address, millis, printable, success_if, warn_if_filtered,
+    warn_of_missing_nodes,
+};
 
 /// Tell why an instance is missing or unhealthy, since when, and what happened to it before. Asks
 /// all nodes. The exit code is 1 if they know nothing of the service or the address.
@@ -96,6 +99,7 @@ pub(super) async fn run(args: ExplainArgs) -> anyhow::Result<ExitCode> {
     }
     let story = args.target.call(endpoints::EXPLAIN, &params).await?;
 
+    warn_if_filtered(story.filtered_by_permissions);
     warn_of_missing_nodes(&story.silent_nodes, &story.down_nodes);
     args.target.report(&story, &describe(&story, &subject))?;
 
@@ -117,6 +121,8 @@ fn describe(story: &ExplainResponse, subject: &ExplainSubject<'_>) -> String {
     let is_about_everything = subject.service.is_none() && subject.host.is_empty();
     if !story.events.is_empty() {
         lines.push("\nWhat happened (times are UTC):".into());
+    } else if is_about_everything && story.filtered_by_permissions {
+        lines.push("Nothing happened to what you may read.".into());
     } else if is_about_everything {
         lines.push("Nothing happened.".into());
     }

@@ -10,7 +10,9 @@ use roster_schema::{
     SuspectedChange, endpoints,
 };
 
-use crate::{ApiArgs, ServiceGroup, printable, row, table, warn_of_missing_nodes};
+use crate::{
+    ApiArgs, ServiceGroup, printable, row, table, warn_if_filtered, warn_of_missing_nodes,
+};
 
 /// The name of a service, with its group and its namespace if they are not the defaults.
 fn service_name(service: &ServiceName) -> String {
@@ -70,6 +72,9 @@ pub(super) async fn losses(namespace: &str, target: &ApiArgs) -> anyhow::Result<
     let mut lines = Vec::new();
     for incident in &answer.incidents {
         lines.push(printable(&incident.text));
+        if let Some(message) = &incident.cause_message {
+            lines.push(format!("  {}", printable(message)));
+        }
         lines.extend(incident.services.iter().map(describe_loss));
         for change in &incident.config_changes {
             lines.push(format!("  {}", printable(&change.text)));
@@ -78,7 +83,11 @@ pub(super) async fn losses(namespace: &str, target: &ApiArgs) -> anyhow::Result<
             }
         }
     }
-    if lines.is_empty() {
+    if !lines.is_empty() {
+        warn_if_filtered(answer.filtered_by_permissions);
+    } else if answer.filtered_by_permissions {
+        lines.push("No service that you may read has lost instances.".into());
+    } else {
         lines.push("No service has lost instances.".into());
     }
     if answer.in_other_namespaces > 0 {
@@ -128,6 +137,7 @@ pub(super) async fn dependencies(
             "Only those with the most connections are listed."
         ));
     }
+    warn_if_filtered(answer.filtered_by_permissions);
     warn_of_missing_nodes(&answer.silent_nodes, &answer.down_nodes);
     target.report(
         &answer,

@@ -256,6 +256,14 @@ fn warn_of_missing_nodes(silent: &[CompactString], down: &[CompactString]) {
     }
 }
 
+/// Warns on standard error if the user's permissions may have shortened a response, so that nobody
+/// takes "hidden" for "none".
+fn warn_if_filtered(filtered_by_permissions: bool) {
+    if filtered_by_permissions {
+        say(format_args!("What you may not read is left out."));
+    }
+}
+
 /// The name that a variant of an enum has in the API, such as `up`.
 fn variant_name(variant: &impl Serialize) -> String {
     serde_json::to_value(variant)

@@ -14,7 +14,7 @@ use crate::{
     ApiArgs, ServiceGroup, grammar, insight,
     plan::PlanArgs,
     probe::{self, CheckArgs},
-    row, table, warn_of_missing_nodes,
+    row, table, warn_if_filtered, warn_of_missing_nodes,
 };
 
 #[derive(Subcommand)]
@@ -189,14 +189,18 @@ pub(super) async fn find(
 ) -> anyhow::Result<CollectedServices> {
     let mut services = Vec::new();
     let mut has_more = true;
+    let mut is_filtered = false;
     while has_more && services.len() < limit {
         params.size = (limit - services.len()).min(limits::FOUND).into();
         let page = target.call(endpoints::SEARCH_SERVICES, &params).await?;
 
         services.extend(page.services);
         has_more = page.next.is_some();
+        is_filtered |= page.filtered_by_permissions;
         params.after = page.next.into();
     }
+
+    warn_if_filtered(is_filtered);
     Ok(CollectedServices { services, has_more })
 }
 

@@ -67,6 +67,7 @@ struct ChangesPage<'a> {
     chosen: Vec<InstanceDetail>,
     readers: SubscriberList,
     callers: Vec<DependencyEntry>,
+    has_hidden_dependencies: bool,
 }
 
 /// Reads the instances that the URL names.
@@ -112,6 +113,7 @@ pub(super) async fn show(visit: &Visit) -> PageResult {
     );
     let chosen = chosen?;
     let subscribers = subscribers?;
+    let dependencies = dependencies?;
 
     let page = ChangesPage {
         frame: visit.frame(Section::Services, change.title(visit)),
@@ -119,7 +121,8 @@ pub(super) async fn show(visit: &Visit) -> PageResult {
         change,
         chosen: chosen.instances,
         readers: subscribers,
-        callers: dependencies?.callers,
+        callers: dependencies.callers,
+        has_hidden_dependencies: dependencies.filtered_by_permissions,
     };
     Ok(page.render()?)
 }

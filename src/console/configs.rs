@@ -22,6 +22,8 @@ struct ConfigsPage<'a> {
     /// is sent like that, because their ids may not fit into a URL.
     selection: [(&'a str, &'a str); 6],
     total: usize,
+    /// Whether the visitor's permissions may hide some configs of this namespace.
+    may_hide_configs: bool,
     /// Whether the visitor may write some configs in this namespace, and in any namespace.
     may_write: bool,
     may_clone: bool,
@@ -116,6 +118,9 @@ pub(super) async fn list(visit: &Visit) -> PageResult {
             ("appName", params.app.as_str()),
             ("configTags", params.tags.as_str()),
         ],
+        may_hide_configs: visit
+            .principal
+            .has_filtered_view(ResourceKind::Configs, Some(frame.namespace)),
         may_write: visit.may_write_in(ResourceKind::Configs, frame.namespace),
         // The target of a clone may be any namespace, hence `None`.
         may_clone: visit

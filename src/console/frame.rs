@@ -249,7 +249,7 @@ impl Frame<'_> {
 
     /// Whether the page is about all namespaces.
     pub(super) fn is_about_all_namespaces(&self) -> bool {
-        self.visit.param("namespace") == "*"
+        self.visit.namespace() == "*"
     }
 
     /// Whether the namespace of the page is missing in the switch, because nothing exists in it

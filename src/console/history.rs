@@ -36,6 +36,8 @@ pub(super) struct EventTable {
     pub(super) may_get_acks: bool,
     /// The nodes whose events are missing.
     pub(super) missing_nodes: Vec<CompactString>,
+    /// Whether the visitor's permissions may hide some events.
+    pub(super) is_filtered: bool,
 }
 
 /// An event with its links.
@@ -181,6 +183,7 @@ impl EventTable {
                 .first()
                 .is_some_and(|row| now.saturating_sub(row.event.at) < ACK_WINDOW_MILLIS),
             missing_nodes: [&history.silent_nodes[..], &history.down_nodes[..]].concat(),
+            is_filtered: history.filtered_by_permissions,
             rows,
         }
     }

@@ -69,6 +69,8 @@ roster_model::catalog!("console");
 
 /// Where the pages are.
 const ROOT: &str = "/console/";
+/// The other paths of the overview: the root, and the address where Nacos has its console.
+const INDEX_PATHS: [&str; 2] = ["/", "/index.html"];
 /// Pages load nothing from other hosts, run only the script of the console, and cannot be shown
 /// inside other pages.
 const POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; \
@@ -136,8 +138,8 @@ const PREVIEWS: [(&str, Renderer); 3] = [
 /// Answers a request that needs no session.
 type SessionHandler = fn(Arc<Console>, Request) -> PendingResponse;
 
-/// The routes that begin and end a session.
-const SESSION_ROUTES: [(Method, &str, SessionHandler); 5] = [
+/// The routes that begin, check and end a session.
+const SESSION_ROUTES: [(Method, &str, SessionHandler); 6] = [
     (Get, "/console/login", |console, request| {
         Box::pin(ready(login::show(&console, &request)))
     }),
@@ -149,6 +151,9 @@ const SESSION_ROUTES: [(Method, &str, SessionHandler); 5] = [
     }),
     (Get, CALLBACK_PATH, |console, request| {
         Box::pin(login::finish_sign_in(console, request))
+    }),
+    (Get, "/console/session", |console, request| {
+        Box::pin(ready(visit::check_session(&console, request)))
     }),
     (Post, "/console/logout", |console, request| {
         Box::pin(login::log_out(console, request))
@@ -216,8 +221,7 @@ pub fn router(mut router: Router, ops: Arc<Ops>, settings: &HttpSettings) -> Rou
     let assets = BoxHandler::new(|request| Box::pin(ready(assets::serve(&request))));
     routes.push((Get, "/console/assets/{name}", assets));
 
-    // People also open the root, and the address where Nacos has its console.
-    for path in ["/", "/index.html"] {
+    for path in INDEX_PATHS {
         routes.push((Get, path, console.handler(serve_index)));
     }
     // Without the final slash, the context path and `/console` redirect to the path with it.

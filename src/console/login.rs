@@ -16,7 +16,7 @@ use roster_auth::{
     AuthError, AuthMode, Credentials, LIFETIME, Principal,
     oidc::{OidcError, SecureUrl, SignInAttempt},
 };
-use roster_model::{DEFAULT_NAMESPACE, Language, ResourceKind};
+use roster_model::{Language, ResourceKind};
 use roster_schema::{NoInput, endpoints};
 use serde::Deserialize;
 
@@ -117,14 +117,10 @@ fn inside(to: &str) -> &str {
     if is_inside { to } else { ROOT }
 }
 
-/// The page after a login: the overview, unless the user may not read services in the default
-/// namespace. Then it is the list of services or of configs, whichever the user may read.
+/// The page after a login: the overview, unless the user may read only configs.
 fn first_page(user: &Principal) -> &'static str {
-    if user.may_read_some(ResourceKind::Services, Some(DEFAULT_NAMESPACE)) {
-        ROOT
-    } else if user.may_read_some(ResourceKind::Services, None) {
-        "/console/services"
-    } else if user.may_read_some(ResourceKind::Configs, None) {
+    let may_read_services = user.may_read_some(ResourceKind::Services, None);
+    if !may_read_services && user.may_read_some(ResourceKind::Configs, None) {
         "/console/configs"
     } else {
         ROOT

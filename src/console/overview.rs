@@ -5,8 +5,8 @@ use std::collections::BTreeSet;
 use askama::Template;
 use roster_model::ResourceKind;
 use roster_schema::{
-    ConfigReference, ConfigRollback, DoctorFinding, DoctorParams, IncidentList, LossIncident,
-    LossSeverity, ServiceName, ServiceSearchParams, ServiceSearchResult, endpoints,
+    ClusterVerdict, ConfigReference, ConfigRollback, DoctorFinding, DoctorParams, IncidentList,
+    LossIncident, LossSeverity, ServiceName, ServiceSearchParams, ServiceSearchResult, endpoints,
 };
 
 use crate::{
@@ -20,7 +20,7 @@ use crate::{
     links,
     services::{found_state, has_no_service, key_figures, matched_text},
     visit::{PageError, PageResult, Visit},
-    widgets::{KeyFigure, Texts},
+    widgets::{Badge, KeyFigure, Texts},
 };
 
 /// The most incidents on the page, and the most services that each one names.
@@ -37,6 +37,8 @@ struct OverviewPage<'a> {
     namespace: &'a str,
     harmless: BTreeSet<ServiceName>,
     losses: Option<IncidentList>,
+    /// What the page begins with if there is no incident.
+    no_losses: Badge,
     charts: Option<Charts>,
     /// Whether there is no service, and the visitor can register the first instance.
     shows_first_steps: bool,
@@ -84,8 +86,40 @@ impl OverviewPage<'_> {
     }
 }
 
-/// `GET /console/?namespace=`: the losses, failing services and recent events of a namespace, the
-/// nodes and graphs of the cluster, and for admins the problems of this node.
+/// The line for a page without incidents. It is green only if nothing that the visitor may read is
+/// known to fail, in any namespace.
+fn no_losses(visit: &Visit, losses: Option<&IncidentList>, failing: &ServiceSearchResult) -> Badge {
+    let has_losses_elsewhere = losses.is_some_and(|losses| losses.in_other_namespaces > 0);
+    let covers_all =
+        visit.namespace() == "*" || (visit.namespaces.len() <= 1 && !has_losses_elsewhere);
+    if !covers_all {
+        return Badge::idle(if failing.filtered_by_permissions {
+            visit.t("no-readable-losses-in-namespace")
+        } else {
+            visit.t("no-losses-in-namespace")
+        });
+    }
+
+    let label = if visit
+        .principal
+        .has_filtered_view(ResourceKind::Services, None)
+    {
+        visit.t("no-readable-losses")
+    } else {
+        visit.t("no-losses")
+    };
+
+    // A service can fail without a loss. A node without a quorum may miss the news of the others.
+    let may_be_cut_off = visit.verdict.is_none_or(ClusterVerdict::is_read_only);
+    if failing.services.is_empty() && !may_be_cut_off {
+        Badge::good(label)
+    } else {
+        Badge::idle(label)
+    }
+}
+
+/// `GET /console/?namespace=`: the losses, failing services and recent events of a namespace or of
+/// all, the nodes and graphs of the cluster, and for admins the problems of this node.
 pub(super) async fn show(visit: &Visit) -> PageResult {
     let namespace = visit.namespace();
     let failing_params = ServiceSearchParams {
@@ -114,6 +148,7 @@ pub(super) async fn show(visit: &Visit) -> PageResult {
         frame,
         shows_first_steps: has_no_service(&search) && may_register,
         cluster: cluster?,
+        no_losses: no_losses(visit, losses.as_ref(), &search),
         losses,
         visit,
         namespace,

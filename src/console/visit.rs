@@ -28,7 +28,7 @@ use roster_schema::{
 use thiserror::Error;
 
 use crate::{
-    Console, Renderer,
+    Console, INDEX_PATHS, ROOT, Renderer,
     frame::{Frame, Section},
     links::url,
     widgets::Texts,
@@ -138,6 +138,10 @@ pub(super) fn language_of(headers: &HeaderMap) -> Language {
     )
 }
 
+fn is_overview(uri: &Uri) -> bool {
+    uri.path() == ROOT || INDEX_PATHS.contains(&uri.path())
+}
+
 /// If the URL has a choice of the visitor, the parameter `language` or `switch`, returns a redirect
 /// that moves it into a cookie. So the choice stays, and URLs can be shared without it.
 fn redirect_saving_preference(uri: &Uri, params: &[(String, String)]) -> Option<Response> {
@@ -157,7 +161,10 @@ fn redirect_saving_preference(uri: &Uri, params: &[(String, String)]) -> Option<
         .iter()
         .filter(|(other, _)| other != name)
         .map(|(name, value)| (name.as_str(), value.as_str()));
-    let redirect = Redirect::to(&url(uri.path(), other_params));
+    // The overview ignores the cookie, so its URL must name the namespace.
+    let namespace =
+        (name == "switch" && is_overview(uri)).then_some(("namespace", chosen.as_str()));
+    let redirect = Redirect::to(&url(uri.path(), other_params.chain(namespace)));
     Some(([(header::SET_COOKIE, cookie)], redirect).into_response())
 }
 
@@ -179,15 +186,34 @@ pub(super) fn authenticate(console: &Console, parts: &Parts) -> Result<Principal
     Ok(principal)
 }
 
+/// Whether a login can help a visitor who is not let in.
+fn needs_login(why: &AuthError) -> bool {
+    matches!(
+        why,
+        AuthError::NoLogin | AuthError::Token(_) | AuthError::Denied(_) | AuthError::Oidc(_)
+    )
+}
+
 /// The response for a visitor who is not let in: the way to the login, if that can help.
 fn refusal_response(uri: &Uri, why: &AuthError) -> Response {
-    match why {
-        AuthError::NoLogin | AuthError::Token(_) | AuthError::Denied(_) | AuthError::Oidc(_) => {
-            let wanted = uri.path_and_query().map_or("", |wanted| wanted.as_str());
-            Redirect::to(&url("/console/login", [("to", wanted)])).into_response()
-        }
-        _ => (StatusCode::SERVICE_UNAVAILABLE, why.to_string()).into_response(),
+    if !needs_login(why) {
+        return (StatusCode::SERVICE_UNAVAILABLE, why.to_string()).into_response();
     }
+    let wanted = uri.path_and_query().map_or("", |wanted| wanted.as_str());
+    Redirect::to(&url("/console/login", [("to", wanted)])).into_response()
+}
+
+/// `GET /console/session`: status 204 while this node is live and the visitor is logged in, and 403
+/// after the login has ended. Each open page polls this. It waits for no other node, so a timeout
+/// means that this node does not answer.
+pub(super) fn check_session(console: &Console, request: Request) -> Response {
+    let (parts, _) = request.into_parts();
+    let status = match authenticate(console, &parts) {
+        Ok(_) if console.ops.connections.runtime().is_live() => StatusCode::NO_CONTENT,
+        Err(why) if needs_login(&why) => StatusCode::FORBIDDEN,
+        _ => StatusCode::SERVICE_UNAVAILABLE,
+    };
+    status.into_response()
 }
 
 /// The headers for calls of the API in the name of the visitor, from those of the `browser`.
@@ -307,11 +333,14 @@ impl Visit {
             .map(|(_, value)| value.as_str())
     }
 
-    /// The parameter `namespace`, or the visitor's home namespace if it is missing.
+    /// The parameter `namespace`. Without it, the overview is about all namespaces (`*`), so that
+    /// nobody arrives at a page that hides an outage. Other pages are about the home namespace.
     pub(super) fn namespace(&self) -> &str {
-        Some(self.param("namespace"))
-            .filter(|given| !given.is_empty())
-            .unwrap_or(&self.home)
+        match self.param("namespace") {
+            "" if is_overview(&self.uri) && self.namespaces.len() > 1 => "*",
+            "" => &self.home,
+            named => named,
+        }
     }
 
     /// The address of this node, as the browser knows it.

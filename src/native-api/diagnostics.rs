@@ -3,7 +3,7 @@
 
 use roster_api::http::{ApiResult, bad_request, context::Context};
 use roster_engine::timeline::{Timeline, TimelineEvent};
-use roster_model::{ClientId, EventKind, Language, Millis};
+use roster_model::{ClientId, EventKind, Language, Millis, ResourceKind};
 use roster_ops::{
     clients::MAX_CLIENTS,
     configs::changes::ConfigChange,
@@ -111,6 +111,7 @@ pub(crate) async fn explain(
         begins: explanation.begins,
         now: explanation.now,
         cut: explanation.is_cut,
+        filtered_by_permissions: explanation.is_filtered,
         silent_nodes: explanation.silent,
         down_nodes: explanation.down,
     })
@@ -211,6 +212,9 @@ pub(crate) async fn clients(
     }
 
     Ok(ClientSearchResult {
+        filtered_by_permissions: context
+            .principal
+            .has_filtered_view(ResourceKind::Services, None),
         cut: clients.len() >= MAX_CLIENTS,
         clients,
         silent_nodes: matches.silent,

@@ -41,6 +41,7 @@ pub(crate) async fn dependencies(
         subscribers: dependencies.subscribers,
         callers: dependencies.callers,
         callees: dependencies.callees,
+        filtered_by_permissions: dependencies.is_filtered,
         cut: dependencies.is_cut,
         silent_nodes: missing.silent,
         down_nodes: missing.down,

@@ -734,6 +734,11 @@ pub(crate) async fn config_filter(
         .any(|config| config.key.id == id && (group.is_empty() || config.key.group == group));
     if is_name(id) && !exists {
         let key = ConfigKey::new(namespace, group, id)?;
+        // A config that the sender may not read may well exist.
+        if let Err(error) = context.principal.authorize(OperationId::GetConfig, &key) {
+            let suggestion = nearest_name(context, config_name(&key)).await;
+            return Err(ApiError::from(error).suggesting(suggestion));
+        }
         return Err(config_not_found(context, &key).await);
     }
     Ok(())

@@ -30,6 +30,9 @@ pub(crate) async fn search(
     let namespace = resolve::namespace_or_all(context, &params.namespace).await?;
     let mut query = parse_query(&params, namespace)?;
     let has_words = !query.text.trim().is_empty();
+    let filtered_by_permissions = context
+        .principal
+        .has_filtered_view(ResourceKind::Services, query.namespace.as_deref());
     let order = params
         .sort
         .parse_order(&["name", "state", "healthy", "instances"])?;
@@ -54,6 +57,7 @@ pub(crate) async fn search(
                 services,
                 next,
                 totals,
+                filtered_by_permissions,
             })
         });
     search

@@ -39,6 +39,8 @@ pub struct Dependencies {
     pub callees: Vec<DependencyEntry>,
     /// Whether there are more callers or callees.
     pub is_cut: bool,
+    /// Whether there are callers or callees whose services the principal may not read.
+    pub is_filtered: bool,
     /// The number of subscribers that do not register the service themselves, as each provider of
     /// Dubbo does.
     pub consumers: u64,
@@ -54,6 +56,8 @@ struct DependencyCounts {
     counts: BTreeMap<(Option<Arc<ServiceKey>>, CompactString), u64>,
     /// For each namespace and application, the service under which all of its services count.
     representatives: BTreeMap<(CompactString, CompactString), Arc<ServiceKey>>,
+    /// Whether a service was left out because the principal may not read it.
+    is_filtered: bool,
 }
 
 impl DependencyCounts {
@@ -80,6 +84,8 @@ impl DependencyCounts {
                 && principal.may_read(&service)
             {
                 self.add(Some(Arc::new(service)), &dependency.app, dependency.clients);
+            } else {
+                self.is_filtered = true;
             }
         }
     }
@@ -159,6 +165,7 @@ fn merge_answers(
 
     Dependencies {
         is_cut: merged.is_cut || callers.is_cut() || callees.is_cut(),
+        is_filtered: callers.is_filtered || callees.is_filtered,
         callers: callers.into_entries(),
         callees: callees.into_entries(),
         ..merged

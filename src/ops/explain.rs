@@ -16,7 +16,8 @@ use roster_engine::{
     timeline::{ExplainScope, InstanceKey, InstanceState, NodeEvents, Timeline, answer},
 };
 use roster_model::{
-    Address, EventKind, HybridTime, Language, Millis, NodeId, Origin, PublicationId, ServiceKey,
+    Address, EventKind, HybridTime, Language, Millis, NodeId, Origin, PublicationId, ResourceKind,
+    ServiceKey,
 };
 use roster_wire::{
     peer::{decode_node, encode_service},
@@ -70,6 +71,8 @@ pub struct ExplainReport {
     pub now: Millis,
     /// Whether a node has more events than the limit.
     pub is_cut: bool,
+    /// Whether the question covers services or configs that the principal may not read.
+    pub is_filtered: bool,
     /// The main addresses of the nodes that did not answer.
     pub silent: Vec<CompactString>,
     /// The main addresses of the nodes that are down.
@@ -129,6 +132,14 @@ impl Ops {
                 since: hybrid_now.saturating_sub(query.within),
                 limit: query.limit.min(MAX_EVENTS),
             };
+            // The principal has proved that it may read the service that it names.
+            let may_hide = |kind| {
+                filter.service.is_none()
+                    && principal.has_filtered_view(kind, filter.namespace.as_deref())
+            };
+            let hides_services = may_hide(ResourceKind::Services);
+            let is_filtered = hides_services || may_hide(ResourceKind::Configs);
+
             let others = self.other_nodes();
             let responses = self.gather_events(&others, principal, &filter).await?;
             let silent = others.missing_from(&responses);
@@ -154,6 +165,7 @@ impl Ops {
                     service: filter.service,
                     ip: filter.ip.map(Into::into),
                     port: filter.port,
+                    is_filtered: hides_services,
                     begins,
                 };
                 summary = answer(&scope, &timeline, &instances);
@@ -173,6 +185,7 @@ impl Ops {
                 begins,
                 now,
                 is_cut,
+                is_filtered,
                 config_changes,
                 silent,
                 down: others.down(),

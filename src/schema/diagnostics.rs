@@ -52,6 +52,9 @@ pub struct ExplainResponse {
     pub now: Millis,
     /// Whether there are older events that match.
     pub cut: bool,
+    /// Whether the user may not read all services and configs that the question covers.
+    #[serde(default)]
+    pub filtered_by_permissions: bool,
     /// The nodes that are not down but did not answer, so that their part is missing.
     pub silent_nodes: Vec<CompactString>,
     /// The nodes that are down.
@@ -161,6 +164,9 @@ pub struct ClientSearchResult {
     pub clients: Vec<FoundClient>,
     /// Whether there may be more.
     pub cut: bool,
+    /// Whether the user may not read all services, so that their clients may be missing.
+    #[serde(default)]
+    pub filtered_by_permissions: bool,
     /// The nodes that are not down but did not answer, so that their part is missing.
     pub silent_nodes: Vec<CompactString>,
     /// The nodes that are down. A node that is only cut off may still have clients.
@@ -192,6 +198,9 @@ pub struct FoundClient {
 pub struct IncidentList {
     /// Losses with a common cause are one incident.
     pub incidents: Vec<LossIncident>,
+    /// Whether the user may not read all services that were asked for.
+    #[serde(default)]
+    pub filtered_by_permissions: bool,
     /// The nodes that are not down but did not answer, so that their part is missing.
     pub silent_nodes: Vec<CompactString>,
     /// The nodes that are down. A node that is only cut off may still have clients.
@@ -222,6 +231,8 @@ pub struct LossIncident {
     pub text: String,
     /// Where the lost instances were, if they have that in common. Null for a single loss.
     pub cause: Option<IncidentCause>,
+    /// Why the lost instances ended, in words. Null unless all ended for the same reason.
+    pub cause_message: Option<String>,
     /// The IP address, if the cause is a host.
     pub host: Option<CompactString>,
     /// The services that have lost instances.
@@ -319,6 +330,9 @@ pub struct DependencyList {
     pub callers: Vec<DependencyEntry>,
     /// The callees with the most connections.
     pub callees: Vec<DependencyEntry>,
+    /// Whether there are callers or callees whose services the user may not read.
+    #[serde(default)]
+    pub filtered_by_permissions: bool,
     /// The nodes that are not down but did not answer, so that their part is missing.
     pub silent_nodes: Vec<CompactString>,
     /// The nodes that are down. A node that is only cut off may still have clients.

@@ -91,6 +91,9 @@ pub struct ServiceSearchResult {
     pub next: Option<String>,
     /// Numbers of all services in the searched namespaces. Null if the user may not list them.
     pub totals: Option<ServiceTotals>,
+    /// Whether the user may not read all services in the searched namespaces.
+    #[serde(default)]
+    pub filtered_by_permissions: bool,
 }
 
 /// A service that a search has found.

@@ -136,7 +136,7 @@ async function harmlessDeregistration(page, node, pictures) {
 }
 
 async function badConfig(page, node, providers, pictures) {
-  await page.goto(`${node.url}/console/`);
+  await page.goto(`${node.url}/console/?namespace=public`);
   await publish(node, "orders.yaml", GOOD.replace("200", "0"));
   // This one is newer, and its listener runs on the same host, but lives on.
   await publish(node, "cart.yaml", GOOD.replace("200", "300"));
@@ -158,7 +158,7 @@ async function badConfig(page, node, providers, pictures) {
 }
 
 async function namespaceMenu(page, node) {
-  await page.goto(`${node.url}/console/`);
+  await page.goto(`${node.url}/console/?namespace=public`);
   await page.getByRole("link", { name: "Instances: 31" }).waitFor();
   await page.getByRole("combobox", { name: "Namespace" }).selectOption("staging");
   await losses(page).getByText("batch-1").waitFor();
@@ -166,7 +166,7 @@ async function namespaceMenu(page, node) {
   await page.getByRole("link", { name: "Services with losses in other namespaces: 6" }).click();
   await losses(page).first().getByText("orders-app lost").waitFor();
   await page.getByRole("combobox", { name: "Namespace" }).selectOption("public");
-  await page.waitForURL(/console\/$/);
+  await page.waitForURL(/console\/\?namespace=public$/);
 }
 
 async function readOnlyUser(page, node) {

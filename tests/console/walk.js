@@ -13,6 +13,7 @@ import { previewChanges } from "./plans.js";
 import { useThroughProxy } from "./proxy.js";
 import { signOn, signOnThroughProxy } from "./sign-on.js";
 import { compareSpeed } from "./speed.js";
+import { checkStatus } from "./status.js";
 import { accessible, DESKTOP, finish, inspect, logInAs, must, openPage, PHONE, scriptErrors, step, TABLET } from "./steps.js";
 import { typeWrongNames } from "./wrong-names.js";
 
@@ -195,6 +196,7 @@ const PARTS = {
   })),
   "wrong-names": () => withNode((node) => typeWrongNames(browser, node, pictures)),
   cluster: () => watchCluster(browser, program, pictures),
+  status: () => checkStatus(browser, program, pictures),
   plans: () => previewChanges(browser, program, pictures),
   origins: () => migrate(browser, program, pictures),
   "sign-on": () => signOn(browser, program, pictures),

@@ -41,6 +41,7 @@ mod sdk_configs;
 mod search;
 mod sessions;
 mod single_sign_on;
+mod status;
 mod support;
 mod tls;
 mod udp;

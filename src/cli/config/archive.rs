@@ -88,7 +88,7 @@ impl ExportArgs {
         let configs = self.target.call(endpoints::LIST_CONFIGS, &params).await?;
         ensure!(
             !configs.is_empty(),
-            "there are no configs to export; check the namespace and the group"
+            "there are no configs to export; check the namespace, the group and your permissions"
         );
 
         let query = [

@@ -303,7 +303,7 @@ impl DirectoryArgs {
         let versions = self.target.call(endpoints::LIST_CONFIGS, &params).await?;
         if versions.is_empty() {
             say(format_args!(
-                "the namespace {} has no configs yet; check its name",
+                "the namespace {} has no configs yet, or none that you may read; check its name",
                 self.namespace
             ));
         }

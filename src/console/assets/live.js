@@ -1,9 +1,21 @@
 // Live updates. Pages are rendered by the server. After each change this script loads the page again and replaces what differs, so
 // nothing is rendered twice. It sends the event `refreshed` afterwards, and other scripts ask for a refresh with the event `changed`.
+//
+// A page that the node no longer confirms is stale: it shows a notice that says why, and loses its green.
 
 const main = document.querySelector("main");
 const language = document.documentElement.lang;
-const offline = document.querySelector("#offline");
+const texts = document.body.dataset;
+const stale = document.querySelector("#stale");
+/** Whether the page updates by itself. Others, such as the editor, must keep what the visitor has opened. */
+const isLive = Boolean(main.dataset.watch || main.dataset.every);
+let isLoggedOut = false;
+
+function markStale(reason) {
+  // A screen reader would repeat the notice each time that its text is set.
+  if (stale.textContent !== reason) stale.textContent = reason;
+  stale.hidden = false;
+}
 
 /** Shows times in the time zone of the visitor, and the address that the visitor has used. A proxy may have told the node another one. */
 function localize(root) {
@@ -102,6 +114,7 @@ function update(old, next) {
 }
 
 const PAUSE = 1000; // milliseconds between two refreshes
+const LOAD_TIMEOUT = 30_000;
 let last = 0;
 let waiting;
 let took = 0; // milliseconds of the last refresh
@@ -116,19 +129,21 @@ async function load() {
   if (!main.isConnected) return;
   const begin = Date.now();
   try {
-    const response = await fetch(location.href);
-    if (!response.ok && response.status !== 404) return;
-    offline.hidden = true;
+    const response = await fetch(location.href, { signal: AbortSignal.timeout(LOAD_TIMEOUT) });
+    if (!response.ok && response.status !== 404) throw new Error(`status ${response.status}`);
     const page = new DOMParser().parseFromString(await response.text(), "text/html");
     if (response.redirected || page.body.matches(".login")) return location.reload();
     localize(page);
     prepareTables(page);
     update(main, page.querySelector("main"));
+    stale.hidden = true;
+    isLoggedOut = false;
     document.dispatchEvent(new Event("refreshed"));
     if ("again" in main.dataset) setTimeout(refresh, PAUSE);
   } catch {
-    // The next event or the next connection refreshes the page.
-    offline.hidden = false;
+    // The next check of the session tries again, or finds a better reason.
+    if (stale.hidden) markStale(texts.notUpdated);
+    took = 0;
   } finally {
     // A page that costs the nodes much is loaded less often. One slow answer, as when a node dies, does not count.
     last = Date.now() + 9 * Math.min(took, Date.now() - begin);
@@ -188,7 +203,40 @@ async function follow() {
   retry = setTimeout(follow, 5 * PAUSE);
 }
 
+const CHECK_INTERVAL = 3000;
+const CHECK_TIMEOUT = 5000;
+let isChecking = false;
+
+/** Asks whether the node answers and the login lasts. A frozen node keeps its connections open, so only a timeout reveals it. */
+async function checkSession() {
+  if (isChecking || document.hidden || !main.isConnected) return;
+  isChecking = true;
+  const answer = fetch(texts.sessionUrl, { signal: AbortSignal.timeout(CHECK_TIMEOUT) });
+  const status = await answer.then((response) => response.status, () => undefined);
+  isChecking = false;
+  isLoggedOut = status === 403;
+
+  if (isLoggedOut) {
+    markStale(texts.loggedOut);
+    // This leads to the login form.
+    if (isLive) refresh();
+  } else if (status !== 204) {
+    markStale(texts.offline);
+  } else if (!isLive) {
+    stale.hidden = true;
+  } else if (!stale.hidden) {
+    // Only a new page ends the notice. The connection of the watch may have died without a word.
+    markStale(texts.notUpdated);
+    if (main.dataset.watch) follow();
+    refresh();
+  }
+}
+
 document.addEventListener("changed", load);
+// The node records each refusal. So after the end of a login the page asks only when the visitor comes back, perhaps with a new one.
+setInterval(() => isLoggedOut || checkSession(), CHECK_INTERVAL);
+document.addEventListener("visibilitychange", checkSession);
+window.addEventListener("focus", checkSession);
 
 localize(document);
 prepareTables(document);

@@ -24,6 +24,8 @@ pub struct ExplainScope {
     pub ip: Option<CompactString>,
     /// The port. None for all.
     pub port: Option<u16>,
+    /// Whether the services that the user may not read are left out.
+    pub is_filtered: bool,
     /// From which time on the nodes have events.
     pub begins: Millis,
 }
@@ -264,10 +266,11 @@ impl InstanceCondition {
 /// The sentence for a question that matches no instance, neither now nor in the recorded events.
 fn unknown(language: Language, asked: &ExplainScope) -> String {
     let since = time(asked.begins);
-    let name = asked.service.as_ref().map(|service| &service.name);
-    let of = name
-        .map(|name| phrase!(language, "of-service", name))
-        .unwrap_or_default();
+    let of = match &asked.service {
+        Some(ServiceKey { name, .. }) => phrase!(language, "of-service", name),
+        None if asked.is_filtered => phrase!(language, "of-readable-service"),
+        None => String::new(),
+    };
     match (&asked.ip, asked.port) {
         (Some(ip), Some(port)) => {
             let address = HostPort {

@@ -19,6 +19,7 @@ registered-and-healthy-since = { $name } is registered and healthy. It was regis
 registered-healthy = { $name } is registered and healthy.
 registered-not-checked = { $name } is registered, but not checked: clients get it as healthy even if it is dead. Its health check is off or has no port, or the setting probe_targets excludes its address.
 of-service = {" "}of { $name }
+of-readable-service = {" "}of a service that you may read
 no-instance-at-address = No instance { $address }{ $of } is registered, and none was since { $since }.
 no-instance-on-host = No instance on { $ip }{ $of } is registered, and none was since { $since }.
 no-instance = No instance{ $of } is registered, and none was since { $since }.

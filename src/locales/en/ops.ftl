@@ -115,6 +115,7 @@ lost-only-instance-ago = { $name } lost its only instance { $ago } ago
 lost-instances-ago = { $name } lost { $lost } of { $had } instances { $ago } ago
 loss-and-effect = { $what }; { $hurt }
 loss-with-failover = { $what }; { $hurt }; failover to the site { $sites }
+each-ended-alike = Each instance ended for the same reason: { $why }
 it = it
 them = them
 nobody-subscribes = nobody subscribes to { $it }

@@ -19,6 +19,7 @@ registered-and-healthy-since = { $name } 已注册且健康，注册于 { $since
 registered-healthy = { $name } 已注册且健康。
 registered-not-checked = { $name } 已注册，但未检查：即使它已停止，客户端仍会将其视为健康。它的健康检查已关闭或没有端口，或者设置 probe_targets 排除了它的地址。
 of-service = 服务 { $name } 的
+of-readable-service = 你有权读取的服务的
 no-instance-at-address = { $of }实例 { $address } 未注册，自 { $since } 以来也没有注册过。
 no-instance-on-host = { $ip } 上没有注册{ $of }实例，自 { $since } 以来也没有。
 no-instance = 没有注册{ $of }实例，自 { $since } 以来也没有。

@@ -115,6 +115,7 @@ lost-only-instance-ago = { $name } 于 { $ago }前丢失了唯一的实例
 lost-instances-ago = { $name } 于 { $ago }前丢失了 { $had } 个实例中的 { $lost } 个
 loss-and-effect = { $what }；{ $hurt }
 loss-with-failover = { $what }；{ $hurt }；已故障转移到站点 { $sites }
+each-ended-alike = 每个实例都因同一原因结束：{ $why }
 it = 它
 them = 它们
 nobody-subscribes = 没有客户端订阅{ $it }

@@ -1,6 +1,7 @@
 //! Losses of instances: which services they hit, whom that hurts, and what they have in common.
 //! `tracker.rs` defines a loss, and `report.rs` describes an incident.
 
+mod reasons;
 mod report;
 #[cfg(test)]
 mod tests;
@@ -13,15 +14,17 @@ use futures_util::future::BoxFuture;
 use metrics::gauge;
 use roster_auth::{Authorized, Principal};
 use roster_engine::{registry::Views, timeline::Timeline};
-use roster_model::{Cause, Language, Millis, NodeId, ServiceKey};
+use roster_model::{Cause, Language, Millis, NodeId, ResourceKind, ServiceKey};
 use roster_runtime::metrics::names;
 use roster_schema::{IncidentList, LossSeverity};
 pub use tracker::Departure;
 pub(crate) use tracker::{Absence, Loss, LossTracker, MISSING_MILLIS};
 
 use crate::{
-    Ops, OpsError, blocking::run_blocking, dependencies::Dependencies,
-    losses::report::IncidentReporter,
+    Ops, OpsError,
+    blocking::run_blocking,
+    dependencies::Dependencies,
+    losses::{reasons::EndReason, report::IncidentReporter},
 };
 
 /// The most services whose callers are looked up for a report.
@@ -36,10 +39,14 @@ const SAME_INCIDENT: Millis = 60_000;
 enum CommonCause {
     /// Their clients were connected to this node, and did not come to another one.
     Node(NodeId),
+    /// Something outside their applications ended them, such as a change of permissions.
+    Trigger(EndReason),
     /// They ran in this zone, and the services have no healthy instance left there.
     Zone(CompactString),
     /// They had this IP address.
     Host(CompactString),
+    /// They ended in a way in which an application also ends on its own, such as by a crash.
+    Symptom(EndReason),
     /// They belonged to the application with this namespace and name.
     Application(CompactString, CompactString),
 }
@@ -161,11 +168,12 @@ fn severity(services: &[ServiceLoss]) -> IncidentSeverity {
     severity
 }
 
-/// Finds the node, zone and host that the lost instances of a service share, each with the number
-/// of instances that it explains.
+/// Finds the node, reason, zone and host that the lost instances of a service share, each with the
+/// number of instances that it explains.
 fn causes(tracker: &LossTracker, loss: &Loss) -> Vec<(CommonCause, usize)> {
     let mut causes = Vec::new();
     causes.extend(shared_cause(tracker, loss, failed_node));
+    causes.extend(shared_cause(tracker, loss, reasons::end_reason));
     if let Some(zone) = tracker.dead_zone(&loss.service) {
         causes.push((CommonCause::Zone(zone.clone()), loss.lost));
     }
@@ -235,7 +243,7 @@ struct IncidentCandidate {
 }
 
 /// For each cause, the losses that it may explain, the oldest first. A loss can be a candidate for
-/// its node, its zone, its host and its application at once.
+/// its node, its reason, its zone, its host and its application at once.
 fn candidates_by_cause(losses: &[ServiceLoss]) -> BTreeMap<CommonCause, Vec<IncidentCandidate>> {
     let mut by_cause = BTreeMap::<CommonCause, Vec<IncidentCandidate>>::new();
     for (index, service) in losses.iter().enumerate() {
@@ -258,12 +266,16 @@ fn incidents(losses: Vec<ServiceLoss>) -> Vec<LossGroup> {
     let by_cause = candidates_by_cause(&losses);
 
     // Each loss joins one group only, and leaves `None` in its place in `ungrouped`. The widest
-    // causes choose first: nodes, then zones, then hosts, then applications.
+    // causes choose first, in the order of `CommonCause`.
     let mut ungrouped: Vec<_> = losses.into_iter().map(Some).collect();
     let mut incidents = Vec::new();
     for (cause, mut candidates) in by_cause {
         candidates.retain(|candidate| ungrouped[candidate.index].is_some());
-        for close_in_time in candidates.chunk_by(|one, next| next.at - one.at <= SAME_INCIDENT) {
+        let longest_gap = match cause {
+            CommonCause::Symptom(_) => reasons::SAME_SYMPTOM,
+            _ => SAME_INCIDENT,
+        };
+        for close_in_time in candidates.chunk_by(|one, next| next.at - one.at <= longest_gap) {
             incidents.extend(take_group(&cause, close_in_time, &mut ungrouped));
         }
     }
@@ -295,6 +307,10 @@ fn take_group(
         .collect();
     let is_explained = match cause {
         CommonCause::Node(_) | CommonCause::Host(_) => true,
+        CommonCause::Trigger(_) => reasons::count_applications(&services) > 1,
+        CommonCause::Symptom(_) => {
+            reasons::count_applications(&services) >= reasons::MIN_APPLICATIONS_WITH_SYMPTOM
+        }
         // Unrelated losses often share a zone, so a zone needs more evidence than a node or a host.
         CommonCause::Zone(_) => is_zone_failure(&services),
         // Services of different groups may have the same name by chance.
@@ -428,11 +444,13 @@ impl Ops {
                 names: self.node_names(language),
                 evidence,
             };
+            let is_filtered = principal.has_filtered_view(ResourceKind::Services, namespace);
             let report = run_blocking(move || IncidentList {
                 incidents: incidents(losses)
                     .iter()
                     .map(|group| reporter.report(group))
                     .collect(),
+                filtered_by_permissions: is_filtered,
                 silent_nodes: missing.silent,
                 down_nodes: missing.down,
                 in_other_namespaces,

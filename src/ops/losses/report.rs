@@ -14,7 +14,7 @@ use roster_schema::{
 
 use crate::{
     configs::changes::{ChangeEvidence, Suspect},
-    losses::{CommonCause, LossGroup, ServiceLoss},
+    losses::{CommonCause, LossGroup, ServiceLoss, reasons::end_reason},
 };
 
 /// What the descriptions of all incidents of one report need.
@@ -36,6 +36,7 @@ impl IncidentReporter {
         };
         let (cause, host) = match &group.cause {
             None | Some(CommonCause::Application(..)) => (None, None),
+            Some(CommonCause::Trigger(_) | CommonCause::Symptom(_)) => (None, None),
             Some(CommonCause::Node(_)) => (Some(IncidentCause::Node), None),
             Some(CommonCause::Zone(_)) => (Some(IncidentCause::Zone), None),
             Some(CommonCause::Host(host)) => (Some(IncidentCause::Host), Some(host.clone())),
@@ -51,6 +52,7 @@ impl IncidentReporter {
         LossIncident {
             text: self.describe(group, &applications, &callers),
             cause,
+            cause_message: self.describe_end(group),
             host,
             application,
             severity: services
@@ -92,6 +94,32 @@ impl IncidentReporter {
         phrase!(language, "loss-with-failover", what, hurt, sites)
     }
 
+    /// Says why the lost instances ended. `None` unless all ended for the same reason.
+    fn describe_end(&self, group: &LossGroup) -> Option<String> {
+        let worst = group.services.first()?;
+        let last = worst
+            .departures
+            .iter()
+            .max_by_key(|departure| departure.at)?;
+        let reason = end_reason(last);
+
+        // An incident that was grouped by this reason does not count the earlier departures.
+        let mut departures = group
+            .services
+            .iter()
+            .flat_map(|service| &service.departures);
+        if group.cause != reason && departures.any(|departure| end_reason(departure) != reason) {
+            return None;
+        }
+
+        let why = self.names.describe_end(last.cause.as_ref()?);
+        if group.services.len() == 1 && worst.loss.lost == 1 {
+            return Some(why);
+        }
+        let language = self.names.language;
+        Some(phrase!(language, "each-ended-alike", why))
+    }
+
     /// A phrase that says how many instances the applications lost, when and where.
     fn describe_loss(&self, group: &LossGroup, applications: &[&ServiceLoss]) -> String {
         let language = self.names.language;
@@ -107,6 +135,7 @@ impl IncidentReporter {
                 phrase!(language, "node", node)
             }
             None | Some(CommonCause::Application(..)) => String::new(),
+            Some(CommonCause::Trigger(_) | CommonCause::Symptom(_)) => String::new(),
         };
 
         let mut lost = 0;
@@ -117,7 +146,7 @@ impl IncidentReporter {
         }
         let [only] = applications else {
             let count = applications.len();
-            return phrase!(
+            let what = phrase!(
                 language,
                 "applications-lost-instances-ago",
                 count,
@@ -125,6 +154,8 @@ impl IncidentReporter {
                 ago,
                 place
             );
+            // The place may be empty.
+            return what.trim_end().to_owned();
         };
 
         // The loss of a single interface says nothing about the rest of its application.
@@ -195,11 +226,13 @@ fn describe_callers(
     let mut subscribers = 0;
     let mut has_other_readers = false;
     let mut is_complete = true;
+    let mut is_filtered = false;
     for ServiceLoss { dependencies, .. } in services {
         subscriptions += dependencies.consumers;
         subscribers = dependencies.consumers.max(subscribers);
         has_other_readers |= dependencies.has_other_readers;
         is_complete &= dependencies.is_complete && !dependencies.is_cut;
+        is_filtered |= dependencies.is_filtered;
     }
 
     // A caller that is known only by its address may or may not be another application.
@@ -220,7 +253,7 @@ fn describe_callers(
     let is_exact = if count == 0 {
         subscribers == subscriptions
     } else {
-        count == callers.len()
+        count == callers.len() && !is_filtered
     };
     if is_exact && is_complete {
         effect

@@ -457,3 +457,68 @@ fn the_interfaces_of_an_application_are_one_incident() {
     let shop = CommonCause::Application("public".into(), "shop".into());
     assert_eq!(fleet.incidents(), [(Some(shop), 3), (None, 1)]);
 }
+
+/// The number of services in each incident, after services on hosts of their own have lost all
+/// instances. Their causes take turns, and `gap` lies between two services.
+fn incident_sizes(services: u8, causes: &[Cause], gap: Millis) -> Vec<usize> {
+    let mut fleet = Fleet::of(&[], &[]);
+    let hosts = |number: u8| [number, 100 + number];
+    for number in 0..services {
+        for host in hosts(number) {
+            fleet.start(&format!("s{number}"), host);
+        }
+    }
+    fleet.wait(MISSING_MILLIS);
+
+    for (number, cause) in (0..services).zip(causes.iter().cycle()) {
+        for host in hosts(number) {
+            fleet.stop(&format!("s{number}"), host, cause.clone());
+        }
+        fleet.wait(gap);
+    }
+    let incidents = fleet.incidents();
+    incidents.into_iter().map(|(_, size)| size).collect()
+}
+
+#[test]
+fn losses_that_something_else_has_triggered_are_one_incident() {
+    let revoked = Cause::Closed(CloseReason::PermissionsChanged);
+    let at_all_nodes = [
+        Cause::Reported(NodeId(7), Some(Box::new(revoked.clone()))),
+        Cause::ReconnectLeaseOver(CloseReason::Reauthorization),
+        revoked,
+    ];
+    assert_eq!(incident_sizes(15, &at_all_nodes, 0), [15]);
+    assert_eq!(incident_sizes(2, &at_all_nodes, 30_000), [2]);
+    assert_eq!(incident_sizes(2, &at_all_nodes, 2 * MINUTE), [1, 1]);
+
+    let proxy = Cause::ReconnectLeaseOver(CloseReason::ProxyOutage);
+    let two_events = [Cause::Closed(CloseReason::PermissionsChanged), proxy];
+    assert_eq!(incident_sizes(6, &two_events, 0), [3, 3]);
+}
+
+#[test]
+fn a_trigger_counts_more_than_a_shared_host() {
+    let mut fleet = Fleet::of(&["a", "b"], &[1]);
+    for service in ["a", "b"] {
+        fleet.stop(
+            service,
+            1,
+            Cause::ReconnectLeaseOver(CloseReason::ProxyOutage),
+        );
+    }
+
+    let incidents = fleet.incidents();
+    assert!(
+        matches!(incidents[..], [(Some(CommonCause::Trigger(_)), 2)]),
+        "{incidents:?}"
+    );
+}
+
+#[test]
+fn crashes_are_one_incident_only_if_many_come_at_once() {
+    assert_eq!(incident_sizes(15, &[KILLED], 1_000), [15]);
+    assert_eq!(incident_sizes(4, &[KILLED], 0), [1; 4]);
+    assert_eq!(incident_sizes(15, &[KILLED], 20_000), [1; 15]);
+    assert_eq!(incident_sizes(8, &[KILLED, Cause::Client], 0), [1; 8]);
+}
