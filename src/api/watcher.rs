@@ -8,6 +8,8 @@ use roster_engine::acl::{AccessTarget, OperationId};
 use roster_runtime::connection::Connection;
 use tonic::Status;
 
+use crate::http::caller::has_login_header;
+
 /// Authenticates the sender of a watch or an xDS stream by the token in the gRPC metadata, and
 /// checks that it may watch.
 pub(crate) async fn authorize(
@@ -18,10 +20,7 @@ pub(crate) async fn authorize(
     let connection = extensions
         .get::<Arc<Connection>>()
         .ok_or_else(|| Status::internal("no connection"))?;
-    let credentials = match token(metadata) {
-        Some(token) => Credentials::Token(token),
-        None => Credentials::None,
-    };
+    let credentials = credentials(metadata).of_application();
     let principal = authorizer
         .authenticate(credentials, connection.peer().ip())
         .await;
@@ -42,10 +41,20 @@ fn is_outage(error: &AuthError) -> bool {
     )
 }
 
+/// What the metadata of a call says about its sender. Streams take only tokens.
+fn credentials(metadata: &HeaderMap) -> Credentials<'_> {
+    match token(metadata) {
+        Some(token) => Credentials::Token(token),
+        None if has_login_header(metadata) => Credentials::Unusable,
+        None => Credentials::None,
+    }
+}
+
 /// The token in the metadata of a call: in `accesstoken`, or else as a bearer token.
 fn token(metadata: &HeaderMap) -> Option<&str> {
     if let Some(value) = metadata.get("accesstoken")
         && let Ok(token) = value.to_str()
+        && !token.is_empty()
     {
         return Some(token);
     }

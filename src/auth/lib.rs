@@ -12,10 +12,12 @@
 //!   user, and `admin_reset.rs` replaces a lost password.
 //! - `oidc/`: single sign-on, which gives external identities in place of users. `identities.rs`
 //!   remembers which of them were seen.
+//! - `anonymous.rs`: applications without a login, in the namespaces that the settings open.
 //! - `revocation.rs` applies changed permissions to connected clients.
 //! - `audit.rs` records changes, and `refusals.rs` refused requests.
 
 mod admin_reset;
+mod anonymous;
 pub mod audit;
 mod first_admin;
 mod identities;
@@ -43,12 +45,12 @@ pub use refusals::Refusal;
 use refusals::Refusals;
 use roster_cluster::raft::{Consensus, GroupError, PROPOSALS};
 use roster_engine::{
-    acl::{AccessRules, AccessTarget, Account, OperationId, Session},
+    acl::{AccessRules, AccessTarget, Account, AnonymousAccess, OperationId, Session},
     node::NodeError,
     serving::Unavailability,
 };
 use roster_model::{
-    AccessOperation, Millis, Permission, Proposal, TokenId, TokenKeys, User, limits,
+    ANONYMOUS_ROLE, AccessOperation, Millis, Permission, Proposal, TokenId, TokenKeys, User, limits,
 };
 use roster_runtime::{KeyedLock, Party, Quota, Runtime};
 use thiserror::Error;
@@ -102,6 +104,11 @@ impl FromStr for AuthMode {
 pub enum Credentials<'a> {
     /// Nothing.
     None,
+    /// Nothing, in a request that applications may send without a login. See
+    /// [`Credentials::of_application`].
+    Anonymous,
+    /// A part of a login, or one that cannot be read or does not count in this request.
+    Unusable,
     /// A token from a login, or one of the provider of single sign-on.
     Token(&'a str),
     /// The name and the password of a user. The password may be a token of the provider; then the
@@ -125,7 +132,11 @@ pub enum AuthError {
     #[error(transparent)]
     Oidc(#[from] OidcError),
     /// The user has no permission.
-    #[error("authorization failed! User '{}' has no permission for this.", .0.label())]
+    #[error(
+        "authorization failed! User '{}' has no permission for this.{}",
+        .0.label(),
+        anonymous::advice(.0)
+    )]
     Denied(Account),
     /// The password cannot be checked now.
     #[error(transparent)]
@@ -167,6 +178,8 @@ pub struct Authorizer {
     passwords: Passwords,
     tokens: VerifiedTokens<TokenKeys>,
     oidc: Option<OidcProvider>,
+    /// `None` if all callers need a login.
+    anonymous: Option<AnonymousAccess>,
     refusals: Refusals,
     identities: SeenIdentities,
     /// Tells streams that users or permissions changed.
@@ -221,6 +234,7 @@ impl Authorizer {
             passwords,
             tokens: VerifiedTokens::default(),
             oidc: None,
+            anonymous: None,
             refusals: Refusals::default(),
             identities: SeenIdentities::default(),
             changes: watch::Sender::new(()),
@@ -255,17 +269,25 @@ impl Authorizer {
     }
 
     /// Builds the operation that adds a permission. Its role must have a user, unless single
-    /// sign-on gives that role.
+    /// sign-on gives that role, or it is that of callers without a login.
     pub fn add_permission(&self, permission: Permission) -> AccessOperation {
-        if self.single_sign_on().is_some_and(|oidc| {
-            oidc.roles
-                .iter()
-                .any(|mapping| mapping.role == permission.role)
-        }) {
+        if self.configured_roles().any(|role| permission.role == role) {
             AccessOperation::AddExternalPermission(permission)
         } else {
             AccessOperation::AddPermission(permission)
         }
+    }
+
+    /// The roles that exist without a user, because the settings of this node give them.
+    pub fn configured_roles(&self) -> impl Iterator<Item = &str> {
+        let mappings = self
+            .single_sign_on()
+            .into_iter()
+            .flat_map(|oidc| &oidc.roles);
+        let anonymous = self.anonymous.as_ref().map(|_| ANONYMOUS_ROLE);
+        mappings
+            .map(|mapping| mapping.role.as_str())
+            .chain(anonymous)
     }
 
     /// Builds the operation that ends the token of a session. `None` if it has logged in with a
@@ -273,6 +295,7 @@ impl Authorizer {
     pub fn log_out(&self, session: &Session) -> Option<AccessOperation> {
         let (token, _) = session.token?;
         Some(match &session.user {
+            Account::Anonymous(_) => return None,
             Account::Local(name) => AccessOperation::LogOut(name.clone(), token),
             Account::External(identity) => AccessOperation::LogOutExternal {
                 name: identity.name.clone(),
@@ -310,7 +333,7 @@ impl Authorizer {
     }
 
     /// Checks the token or the password of a request from `address`, and returns its sender. Never
-    /// fails: missing or wrong credentials give an anonymous principal, and the reason is reported
+    /// fails: missing or wrong credentials give a principal without a session, and the reason is reported
     /// when an operation is refused. While authentication is off, nothing is checked and every
     /// sender is trusted.
     pub async fn authenticate(
@@ -338,7 +361,7 @@ impl Authorizer {
     }
 
     /// Checks the token of a request from `address` without waiting, and returns its sender. A
-    /// missing, invalid or revoked token gives an anonymous principal, and so do a password and a
+    /// missing, invalid or revoked token gives a principal without a session, and so do a password and a
     /// token with a new key of the provider. While authentication is off, every sender is trusted.
     pub fn authenticate_token(
         self: &Arc<Self>,
@@ -347,7 +370,10 @@ impl Authorizer {
     ) -> Principal {
         self.principal(address, || match credentials {
             Credentials::Token(token) => self.verify_token(token),
-            Credentials::None | Credentials::Password { .. } => Err(AuthError::NoLogin),
+            Credentials::Anonymous => self.anonymous_session(address),
+            Credentials::None | Credentials::Unusable | Credentials::Password { .. } => {
+                Err(AuthError::NoLogin)
+            }
         })
     }
 
@@ -475,7 +501,7 @@ impl Authorizer {
         let identity = match self.mode {
             AuthMode::Off => PrincipalKind::Trusted,
             _ => session().map_or_else(
-                |why| PrincipalKind::Anonymous(Box::new(why)),
+                |why| PrincipalKind::Unauthenticated(Box::new(why)),
                 PrincipalKind::User,
             ),
         };

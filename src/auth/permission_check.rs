@@ -67,7 +67,8 @@ impl<T: fmt::Display> fmt::Display for Authorized<T> {
 #[derive(Clone)]
 pub(super) enum PrincipalKind {
     /// The request has no valid login, for this reason.
-    Anonymous(Box<AuthError>),
+    Unauthenticated(Box<AuthError>),
+    /// A user, an external identity, or a caller that is admitted without a login.
     User(Session),
     /// A node of the cluster, or anybody while `auth` is off.
     Trusted,
@@ -197,7 +198,7 @@ impl Principal {
             _ if operation.need() == Need::Nothing && value.target() == AccessTarget::Server => {
                 return Ok(());
             }
-            PrincipalKind::Anonymous(why) => return Err(AuthError::clone(why)),
+            PrincipalKind::Unauthenticated(why) => return Err(AuthError::clone(why)),
             PrincipalKind::User(session) => session,
         };
         let rules = self.authorizer.rules();
@@ -213,7 +214,7 @@ impl Principal {
     /// Whether the sender's token may be valid with keys of the provider that this node does not
     /// have yet.
     pub(super) fn needs_keys(&self) -> bool {
-        let PrincipalKind::Anonymous(why) = &self.identity else {
+        let PrincipalKind::Unauthenticated(why) = &self.identity else {
             return false;
         };
         matches!(&**why, AuthError::Oidc(error) if error.needs_keys())
@@ -276,16 +277,22 @@ impl Principal {
         }
     }
 
-    /// The session of a logged-in user. `None` both for anonymous and for trusted senders, so do
-    /// not derive permissions from it.
+    /// Whether the sender is admitted without a login, to the namespaces that the settings open.
+    pub fn is_anonymous(&self) -> bool {
+        self.session()
+            .is_some_and(|session| session.user.is_anonymous())
+    }
+
+    /// The session of a logged-in user, or of a caller that is admitted without a login. `None`
+    /// both for unauthenticated and for trusted senders, so do not derive permissions from it.
     pub fn session(&self) -> Option<&Session> {
         match &self.identity {
             PrincipalKind::User(session) => Some(session),
-            PrincipalKind::Anonymous(_) | PrincipalKind::Trusted => None,
+            PrincipalKind::Unauthenticated(_) | PrincipalKind::Trusted => None,
         }
     }
 
-    /// The name of the logged-in user or external identity, for records. `None` for anonymous
+    /// The name of the sender's account, for records. `None` for unauthenticated
     /// senders, for cluster nodes, and while authentication is off.
     pub fn user(&self) -> Option<CompactString> {
         self.session().map(|session| session.user.name().clone())
@@ -323,7 +330,7 @@ impl Principal {
     pub fn party(&self) -> Party {
         match self.visibility() {
             Visibility::Nothing => Party::Anonymous(self.address.into()),
-            Visibility::User(user) => Party::User(user.name().clone()),
+            Visibility::User(user) => Party::of(&user, self.address),
             Visibility::Everything => Party::Address(self.address.into()),
         }
     }

@@ -159,7 +159,9 @@ impl Authorizer {
             PrincipalKind::User(session) if session.user.is_external() => {
                 self.review_roles(connections, connection, session);
             }
-            PrincipalKind::Anonymous(why) => review_refused_token(connections, connection, why),
+            PrincipalKind::Unauthenticated(why) => {
+                review_refused_token(connections, connection, why)
+            }
             PrincipalKind::User(_) | PrincipalKind::Trusted => {}
         }
     }

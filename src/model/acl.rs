@@ -10,6 +10,10 @@ use crate::{DEFAULT_NAMESPACE, Millis, limits};
 
 /// The role whose users may do everything.
 pub const ADMIN_ROLE: &str = "ROLE_ADMIN";
+/// The role of callers without a login, on nodes that admit them.
+pub const ANONYMOUS_ROLE: &str = "ROLE_ANONYMOUS";
+/// What records call a caller without a login. The name of a user cannot have a colon.
+pub const ANONYMOUS_USER: &str = "system:anonymous";
 /// Name of the first admin. Nacos has the same.
 pub const FIRST_ADMIN: &str = "nacos";
 
@@ -361,8 +365,8 @@ pub enum AccessOperation {
         /// When the tokens of all earlier keys end at the latest.
         until: Millis,
     },
-    /// Adds a permission to a role that single sign-on gives, and that therefore needs no local
-    /// user.
+    /// Adds a permission to a role that needs no local user, because single sign-on gives it, or
+    /// because it is [`ANONYMOUS_ROLE`].
     AddExternalPermission(Permission),
     /// Ends a token of an external identity, and forgets the logouts of all tokens that have
     /// expired.

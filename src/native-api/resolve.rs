@@ -762,7 +762,7 @@ pub(crate) fn new_user(context: &Context, name: &str) -> ApiResult<()> {
     check_new_among(context, name, &users)
 }
 
-/// The roles that have a user or a permission, or that single sign-on gives.
+/// The roles that have a user or a permission, or that the settings give.
 async fn roles(context: &Context) -> ApiResult<BTreeSet<CompactString>> {
     let rules = current_rules(context).await?;
     let mut roles = BTreeSet::from([CompactString::from(ADMIN_ROLE)]);
@@ -772,9 +772,8 @@ async fn roles(context: &Context) -> ApiResult<BTreeSet<CompactString>> {
             .permissions()
             .map(|permission| permission.role.clone()),
     );
-    if let Some(oidc) = context.api.authorizer.single_sign_on() {
-        roles.extend(oidc.roles.iter().map(|mapping| mapping.role.clone()));
-    }
+    let configured = context.api.authorizer.configured_roles();
+    roles.extend(configured.map(CompactString::from));
     Ok(roles)
 }
 

@@ -340,7 +340,7 @@ impl Operator for OperatorService {
             .map_err(unavailable)?;
         Ok(Response::new(proto::ExamineAnswer {
             findings: findings.into_iter().map(encode_finding).collect(),
-            auth: self.0.authorizer.mode().to_string(),
+            auth: self.0.auth_settings(),
         }))
     }
 

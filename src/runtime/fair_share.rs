@@ -1,10 +1,11 @@
 //! Fair shares for users and addresses: [`Quota`] divides an amount such as memory, and
 //! [`FairQueue`] serves them in turn.
 
-use std::{collections::HashMap, hash::Hash, sync::Arc};
+use std::{collections::HashMap, hash::Hash, net::IpAddr, sync::Arc};
 
 use compact_str::CompactString;
 use parking_lot::Mutex;
+use roster_engine::acl::Account;
 use tokio::sync::{Mutex as AsyncMutex, OwnedMutexGuard};
 
 use crate::Source;
@@ -18,6 +19,18 @@ pub enum Party {
     Address(Source),
     /// A user, at any address.
     User(CompactString),
+}
+
+impl Party {
+    /// Who is charged for a request of `account` from `address`. Callers without a login all have
+    /// the same name, so their addresses count.
+    pub fn of(account: &Account, address: IpAddr) -> Self {
+        if account.is_anonymous() {
+            Self::Address(address.into())
+        } else {
+            Self::User(account.name().clone())
+        }
+    }
 }
 
 /// An amount that parties share. Each may hold three quarters of what the others leave, so there is

@@ -18,12 +18,19 @@ use tokio_util::sync::{CancellationToken, DropGuard};
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Source(Option<IpAddr>);
 
-impl From<IpAddr> for Source {
-    fn from(ip: IpAddr) -> Self {
-        Self(Some(match ip.to_canonical() {
+impl Source {
+    /// The address that stands for all addresses with the same source as `ip`.
+    pub fn network_of(ip: IpAddr) -> IpAddr {
+        match ip.to_canonical() {
             IpAddr::V6(ip) => Ipv6Addr::from_bits(ip.to_bits() >> 64 << 64).into(),
             ip => ip,
-        }))
+        }
+    }
+}
+
+impl From<IpAddr> for Source {
+    fn from(ip: IpAddr) -> Self {
+        Self(Some(Self::network_of(ip)))
     }
 }
 

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use compact_str::CompactString;
-use roster_model::Millis;
+use roster_model::{ANONYMOUS_ROLE, ANONYMOUS_USER, Millis};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -60,7 +60,9 @@ impl AccountList {
             .filter(|one| one.role == role)
             .map(|one| one.username.to_string());
         let external = self.external_roles.iter().filter(|one| one.role == role);
+        let anonymous = (role == ANONYMOUS_ROLE).then(|| ANONYMOUS_USER.to_owned());
         users
+            .chain(anonymous)
             .chain(external.map(|one| format!("{}={}", one.claim, one.value)))
             .collect::<Vec<_>>()
             .join(", ")

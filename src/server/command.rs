@@ -299,5 +299,11 @@ fn announce([main, grpc]: [SocketAddr; 2], settings: &ServerSettings) {
             "everybody who reaches this node can change everything, because it was started \
              without `auth = on`"
         );
+    } else if let Some(anonymous) = &settings.anonymous {
+        tracing::warn!(
+            "everybody who reaches this node can register instances and read all configs in the \
+             namespaces of `anonymous_namespaces`: {}",
+            anonymous.namespaces().join(", ")
+        );
     }
 }

@@ -476,7 +476,8 @@ fn create_authorizer(
     group: &Arc<Group>,
 ) -> Result<Arc<Authorizer>, StartError> {
     let audit = AuditTrail::start(&settings.data).map_err(StartError::Thread)?;
-    let authorizer = Authorizer::new(settings.auth, runtime.clone(), group.clone(), audit)?;
+    let authorizer = Authorizer::new(settings.auth, runtime.clone(), group.clone(), audit)?
+        .with_anonymous_access(settings.anonymous.clone());
     let cache = ProviderCache::new(&settings.data, settings.encryption_keys.clone());
     let provider = settings
         .oidc

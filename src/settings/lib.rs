@@ -27,7 +27,7 @@ use roster_api::{dns::DnsSettings, http};
 use roster_auth as auth;
 use roster_bridge::KubernetesScope;
 use roster_cluster::{encryption::KeyRing, raft};
-use roster_engine::node;
+use roster_engine::{acl::AnonymousAccess, node};
 use roster_model::NamespaceQuotas;
 use roster_ops::recorder::RecorderSettings;
 use roster_runtime::{connection, probe::ProbeTargets};
@@ -67,6 +67,8 @@ pub struct ServerSettings {
     pub raft: raft::RaftSettings,
     /// Whether requests need permissions.
     pub auth: auth::AuthMode,
+    /// What applications may do without a login. `None` if they need one everywhere.
+    pub anonymous: Option<AnonymousAccess>,
     /// Single sign-on, if it is on.
     pub oidc: Option<auth::oidc::OidcSettings>,
     /// The password of the first admin. Without one it is random.

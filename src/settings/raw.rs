@@ -28,12 +28,12 @@ use roster_auth::{
 use roster_bridge::KubernetesScope;
 use roster_cluster::{encryption::KeyRing, raft};
 use roster_engine::{
-    distro::LeaseSettings, health::SuspicionDetector, membership::MemberSettings, node, push,
-    registry,
+    acl::AnonymousAccess, distro::LeaseSettings, health::SuspicionDetector,
+    membership::MemberSettings, node, push, registry,
 };
 use roster_model::{
-    ContextPath, DEFAULT_NAMESPACE, HostPort, Millis, NamespaceQuotas, PEER_OFFSET, QuotaTable,
-    StorageLimits, Suffrage, limits,
+    ContextPath, DEFAULT_NAMESPACE, HostPort, Millis, NamespaceQuotas, PEER_OFFSET, ParamName,
+    QuotaTable, StorageLimits, Suffrage, check_param, limits,
 };
 use roster_ops::recorder::RecorderSettings;
 use roster_runtime::{
@@ -163,6 +163,9 @@ settings! {
     /// Password of the first admin, `nacos`, of a new cluster; use ROSTER_ADMIN_PASSWORD or the
     /// file [default: a random one]
     admin_password: OptionalSetting<SecretSetting> = OptionalSetting(None);
+    /// Namespaces in which applications may register, discover and read configs without a login,
+    /// separated by commas [default: none]
+    anonymous_namespaces: ListSetting<CompactString> = ListSetting::default();
     /// Shared secret of the cluster nodes; use ROSTER_PEER_SECRET or the file, because other users
     /// of this machine can see flags
     peer_secret: OptionalSetting<SecretSetting> = OptionalSetting(None);
@@ -448,7 +451,9 @@ impl CompleteSettings {
         let dns = self.dns()?;
         let encryption_keys = self.encryption_keys()?;
         let oidc = self.oidc()?;
+        let anonymous = self.anonymous()?;
         Ok(ServerSettings {
+            anonymous,
             dns,
             encryption_keys,
             oidc,
@@ -643,6 +648,35 @@ impl CompleteSettings {
         })
     }
 
+    /// What applications may do without a login. `None` if they need one everywhere. An error names
+    /// the setting and its problem.
+    fn anonymous(&self) -> Result<Option<AnonymousAccess>, (&'static str, String)> {
+        const NAME: &str = "anonymous_namespaces";
+        let namespaces = &self.anonymous_namespaces.0;
+        if namespaces.is_empty() {
+            return Ok(None);
+        }
+
+        refuse_if(
+            self.auth() == AuthMode::Off,
+            NAME,
+            "has no effect while auth is off, because everything is open then; set auth to on",
+        )?;
+        for namespace in namespaces {
+            refuse_if(
+                namespace.trim().is_empty() || namespace.contains('*'),
+                NAME,
+                "must name each namespace by its id, such as public",
+            )?;
+            check_param(ParamName::Namespace, namespace)
+                .map_err(|problem| (NAME, problem.to_string()))?;
+        }
+
+        AnonymousAccess::new(namespaces.clone())
+            .map(Some)
+            .map_err(|problem| (NAME, problem.to_string()))
+    }
+
     /// The settings of single sign-on. `None` if it is off. An error names the setting and its
     /// problem.
     fn oidc(&self) -> Result<Option<OidcSettings>, (&'static str, String)> {
@@ -828,7 +862,8 @@ impl CompleteSettings {
             },
             trusted_proxies: self.trusted_proxies.0,
             http_idle: self.http_idle.0,
-            // Placeholders: `validate` sets these three.
+            // Placeholders: `validate` sets these.
+            anonymous: None,
             dns: None,
             oidc: None,
             encryption_keys: KeyRing::default(),

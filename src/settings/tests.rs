@@ -104,6 +104,17 @@ fn incomplete_credentials_of_a_node_are_refused() {
 }
 
 #[test]
+fn no_namespace_is_open_unless_it_is_named() {
+    let settings = loaded(RawSettings::default(), "auth = 'on'").expect("legal");
+    assert!(settings.anonymous.is_none());
+
+    assert_refused("anonymous_namespaces = 'dev'", "while auth is off");
+    assert_refused("anonymous_namespaces = '*'\nauth = 'on'", "by its id");
+    assert_refused("anonymous_namespaces = ['']\nauth = 'on'", "by its id");
+    assert_refused("anonymous_namespaces = 'a:b'\nauth = 'on'", "namespace");
+}
+
+#[test]
 fn a_secret_without_quotes_is_refused_and_not_printed() {
     let message = assert_refused("peer_secret = 4711", "double quotes");
 

@@ -6,6 +6,7 @@
 
 #![allow(clippy::print_stdout, reason = "it prints reports for developers")]
 
+mod anonymous;
 mod auth;
 mod budget;
 mod compression;

@@ -1,4 +1,4 @@
-//! Protects a node without authentication against cross-site requests (CSRF) and DNS rebinding.
+//! Protects what needs no login against cross-site requests (CSRF) and DNS rebinding.
 //!
 //! A browser sends requests of any page to any address that the user can reach, also to 127.0.0.1.
 //! Such a page cannot read the response, but the request is performed. So the node refuses changes

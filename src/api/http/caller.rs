@@ -135,11 +135,21 @@ pub fn session_token(headers: &HeaderMap) -> Option<&str> {
         .map(|(_, token)| token)
 }
 
+/// Whether any header for a login has a value, even one that cannot be read.
+pub(crate) fn has_login_header(headers: &HeaderMap) -> bool {
+    [ACCESS_TOKEN, AUTHORIZATION, USER, PASSWORD]
+        .into_iter()
+        .flat_map(|name| headers.get_all(name))
+        .any(|value| !value.is_empty())
+}
+
 /// The login in the headers of a request.
 #[derive(Clone, Default)]
 pub(crate) enum HeaderLogin {
     #[default]
     None,
+    /// A part of a login, or one that cannot be read or does not count in this request.
+    Unusable,
     Token(String),
     /// The headers `username` and `password`.
     Password {
@@ -176,6 +186,7 @@ impl HeaderLogin {
         }
         Self::read_password(headers)
             .or_else(|| authorizations().find_map(Self::read_basic))
+            .or_else(|| has_login_header(headers).then_some(Self::Unusable))
             .unwrap_or_default()
     }
 
@@ -212,6 +223,7 @@ impl HeaderLogin {
     pub(crate) fn credentials(&self) -> Credentials<'_> {
         match self {
             Self::None => Credentials::None,
+            Self::Unusable => Credentials::Unusable,
             Self::Token(token) => Credentials::Token(token),
             Self::Password { user, password } | Self::Basic { user, password } => {
                 Credentials::Password { user, password }
@@ -300,7 +312,7 @@ mod tests {
         for other in ["t", "bearer t", "Basic !", "Basic YW5u"] {
             assert_eq!(
                 login("authorization", other).credentials(),
-                Credentials::None,
+                Credentials::Unusable,
                 "{other}"
             );
         }

@@ -41,9 +41,6 @@ impl CatchUp {
             SetPassword, UpdateInstance, WatchServices,
         };
 
-        let is_for_tools = route.is_native()
-            || route.path.starts_with("/v3/admin/")
-            || route.path.starts_with("/v3/console/");
         match route.operation {
             SetPassword => Some(Self::Administrative),
             // Probes and logins, and what shows or repairs a cluster that does not work.
@@ -51,7 +48,7 @@ impl CatchUp {
             GetNode | GetNodeState | ListNodes | CommandRaft => None,
             // These callers get later changes anyway.
             WatchServices | ListenToConfigs | ListTargets | ListTargetsOfNamespace => None,
-            _ if is_for_tools => Some(Self::Administrative),
+            _ if route.is_for_tools() => Some(Self::Administrative),
 
             // The requests of applications.
             GetConfig => Some(Self::ConfigRead),

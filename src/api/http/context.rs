@@ -86,12 +86,9 @@ fn unreadable_response(route: &Route, error: ParamsError, language: Language) ->
     )
 }
 
-/// The refusal of a request from a page of another site. Such pages must be kept away while
-/// authentication is not enforced. `None` if the request may pass.
+/// The refusal of a request from a page of another site. Such pages must be kept away from all that
+/// works without a login. `None` if the request may pass.
 fn refuse_cross_site(api: &Api, route: &Route, head: &Parts) -> Option<Response> {
-    if api.authorizer.mode() == AuthMode::On {
-        return None;
-    }
     let rules = &api.settings.browsers;
     let Err(why) = rules.check(route.operation.need(), &head.uri, &head.headers) else {
         return None;
@@ -184,7 +181,9 @@ impl Context {
     ) -> Result<Self, Response> {
         let (mut head, body) = request.into_parts();
         let operation = route.operation;
-        if let Some(refusal) = refuse_cross_site(&api, route, &head) {
+        if api.authorizer.mode() != AuthMode::On
+            && let Some(refusal) = refuse_cross_site(&api, route, &head)
+        {
             return Err(refusal);
         }
 
@@ -234,6 +233,11 @@ impl Context {
             let login = credentials(&context.caller, &context.params, route);
             let principal = context.api.authorizer.authenticate(login, address).await;
             context.principal = principal.with_agent(&context.caller.agent);
+        }
+        if context.principal.is_anonymous()
+            && let Some(refusal) = refuse_cross_site(&context.api, route, &context.head)
+        {
+            return Err(refusal);
         }
         // A chunked body has not announced its length.
         context
@@ -441,7 +445,7 @@ fn read_caller(api: &Api, head: &Parts) -> CallerHeaders {
     let mut caller = CallerHeaders::read(&head.uri, &head.headers);
     let browsers = &api.settings.browsers;
     if caller.login.is_basic() && browsers.is_from_foreign_page(&head.uri, &head.headers) {
-        caller.login = HeaderLogin::None;
+        caller.login = HeaderLogin::Unusable;
     }
     caller
 }
@@ -456,7 +460,20 @@ fn credentials<'a>(
     if route.operation.need() == Need::Nothing {
         return Credentials::None;
     }
-    preferred_login(caller, params, route).unwrap_or_else(|| caller.login.credentials())
+    let login =
+        preferred_login(caller, params, route).unwrap_or_else(|| caller.login.credentials());
+
+    // A name without a password is a failed login, and so is a password without a name.
+    if route.is_for_applications() && !has_login_params(params) {
+        login.of_application()
+    } else {
+        login
+    }
+}
+
+/// Whether the parameter `username` or `password` has a value.
+pub(crate) fn has_login_params(params: &Params) -> bool {
+    !params.text("username").is_empty() || !params.text("password").is_empty()
 }
 
 /// The credentials other than a Basic header: a token, or else a password, which the Node SDK sends

@@ -176,6 +176,21 @@ impl Route {
         matches!(self.handler, RouteHandler::Native(_))
     }
 
+    /// Whether the route is in an API for the console and for administration, although its
+    /// operation may be one that applications use too.
+    pub(crate) fn is_for_tools(&self) -> bool {
+        self.is_native()
+            || self.path.starts_with("/v3/admin/")
+            || self.path.starts_with("/v3/console/")
+    }
+
+    /// Whether applications use this route, so that the settings can open it to callers without a
+    /// login. Of Roster's own API they use only the watch.
+    pub(crate) fn is_for_applications(&self) -> bool {
+        self.operation.is_for_applications()
+            && (!self.is_for_tools() || self.operation == OperationId::WatchServices)
+    }
+
     /// The schema of the JSON body as one object, without references to other schemas. `None` if
     /// there is no body.
     pub fn request_schema(&self) -> Option<Schema> {

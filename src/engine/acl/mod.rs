@@ -1,9 +1,11 @@
 //! Access control: the permission that each operation needs, and the users with their permissions.
 
+mod anonymous;
 mod operation;
 mod rules;
 mod target;
 
+pub use anonymous::{AnonymousAccess, AnonymousCaller};
 pub use operation::{Need, OperationId, Scope};
 pub use rules::{AccessRules, Account, ExternalIdentity, Session, Visibility};
 pub use target::{AccessTarget, Protected, ResourcePath};

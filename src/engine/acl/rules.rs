@@ -5,14 +5,14 @@ use std::{cmp::Ordering, fmt, sync::Arc};
 use compact_str::CompactString;
 use imbl::{OrdMap, OrdSet};
 use roster_model::{
-    ADMIN_ROLE, Action, CommittedChange, CommittedKey, CommittedValue, Fingerprint, Logouts,
-    Millis, Permission, ResourceKind, Revocation, RoleMember, TokenId, TokenKeys, User,
+    ADMIN_ROLE, ANONYMOUS_USER, Action, CommittedChange, CommittedKey, CommittedValue, Fingerprint,
+    Logouts, Millis, Permission, ResourceKind, Revocation, RoleMember, TokenId, TokenKeys, User,
     account_label,
 };
 use roster_wire::raft::encode;
 use xxhash_rust::xxh3::xxh3_64;
 
-use crate::acl::{AccessTarget, Need, OperationId, Protected, ResourcePath};
+use crate::acl::{AccessTarget, AnonymousCaller, Need, OperationId, Protected, ResourcePath};
 
 /// Whom permissions are checked for. A local user and an external identity are never the same,
 /// whatever their names.
@@ -22,7 +22,12 @@ pub enum Account {
     Local(CompactString),
     /// Somebody whom the provider of single sign-on vouches for.
     External(Arc<ExternalIdentity>),
+    /// A caller without a login.
+    Anonymous(Arc<AnonymousCaller>),
 }
+
+/// The name of each [`Account::Anonymous`].
+static ANONYMOUS_NAME: CompactString = CompactString::const_new(ANONYMOUS_USER);
 
 /// A person or a program that has no user in Roster.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -79,6 +84,7 @@ impl Account {
         match self {
             Self::Local(name) => name,
             Self::External(identity) => &identity.name,
+            Self::Anonymous(_) => &ANONYMOUS_NAME,
         }
     }
 
@@ -94,7 +100,7 @@ impl Account {
     /// see it only next to [`Self::name`].
     pub fn display_name(&self) -> Option<CompactString> {
         match self {
-            Self::Local(_) => None,
+            Self::Local(_) | Self::Anonymous(_) => None,
             Self::External(identity) => identity.display_name.0.clone(),
         }
     }
@@ -109,6 +115,19 @@ impl Account {
         matches!(self, Self::External(_))
     }
 
+    /// Whether this is a caller without a login.
+    pub fn is_anonymous(&self) -> bool {
+        matches!(self, Self::Anonymous(_))
+    }
+
+    /// The permissions that come from the settings of the node, and not from a role.
+    fn configured_permissions(&self) -> &[Permission] {
+        match self {
+            Self::Local(_) | Self::External(_) => &[],
+            Self::Anonymous(caller) => &caller.permissions,
+        }
+    }
+
     /// Whether both are the same user, or the same external identity with whatever roles.
     pub fn is_same_subject(&self, other: &Self) -> bool {
         self.is_external() == other.is_external() && self.name() == other.name()
@@ -117,7 +136,7 @@ impl Account {
     /// The roles of an external identity, of which it has at least one. Empty for a local user.
     pub fn external_roles(&self) -> Vec<CompactString> {
         match self {
-            Self::Local(_) => Vec::new(),
+            Self::Local(_) | Self::Anonymous(_) => Vec::new(),
             Self::External(identity) => identity.roles.iter().cloned().collect(),
         }
     }
@@ -277,6 +296,7 @@ impl AccessRules {
     /// the key of its token is dropped, it is logged out, or its external identity is revoked.
     pub fn is_valid(&self, session: &Session) -> bool {
         match &session.user {
+            Account::Anonymous(_) => true,
             Account::External(identity) => {
                 !self.is_identity_revoked(session)
                     && self.accepts_token(session, self.external_logouts.get(&identity.name))
@@ -344,6 +364,7 @@ impl AccessRules {
         match user {
             Account::Local(name) => self.roles.get(name),
             Account::External(identity) => Some(&identity.roles),
+            Account::Anonymous(caller) => Some(&caller.roles),
         }
     }
 
@@ -396,6 +417,9 @@ impl AccessRules {
                 hash.bytes(&encode(permission));
             }
         }
+        for permission in user.configured_permissions() {
+            hash.bytes(&encode(permission));
+        }
         hash.finish()
     }
 
@@ -414,11 +438,15 @@ impl AccessRules {
     /// that needs at most a login still needs read permission if the target is services or configs.
     /// Does not authenticate the user.
     pub fn allows(&self, user: &Account, operation: OperationId, target: &AccessTarget) -> bool {
+        if user.is_anonymous() && !operation.is_for_applications() {
+            return false;
+        }
+
         let is_allowed = match operation.need() {
             Need::Nothing | Need::Login => match target {
                 AccessTarget::Server => match user {
                     Account::Local(name) => self.users.contains_key(name),
-                    Account::External(_) => true,
+                    Account::External(_) | Account::Anonymous(_) => true,
                 },
                 _ => self.permits_target(user, Action::Read, target),
             },
@@ -464,13 +492,14 @@ impl AccessRules {
         self.permissions_of(user).any(permits)
     }
 
-    /// The permissions of all roles of a user.
+    /// The permissions of all roles of a user, and those that the settings give it.
     pub fn permissions_of<'a>(&'a self, user: &'a Account) -> impl Iterator<Item = &'a Permission> {
         self.roles_of(user)
             .into_iter()
             .flatten()
             .filter_map(|role| self.permissions.get(role))
             .flatten()
+            .chain(user.configured_permissions())
     }
 }
 

@@ -74,6 +74,15 @@ impl Ops {
         }
     }
 
+    /// The settings that decide who needs a login, as a text that nodes compare with each other.
+    pub(crate) fn auth_settings(&self) -> String {
+        let mode = self.authorizer.mode();
+        match self.authorizer.anonymous_namespaces() {
+            [] => mode.to_string(),
+            open => format!("{mode} (anonymous_namespaces: {})", open.join(", ")),
+        }
+    }
+
     /// Runs the diagnostics on this node alone.
     async fn diagnose_node(
         self: &Arc<Self>,
@@ -134,13 +143,13 @@ fn decode_finding(message: proto::Finding) -> Finding {
     }
 }
 
-/// Reports that nodes differ in the setting `auth`, or `None` if they agree.
+/// Reports that nodes differ in `auth` or `anonymous_namespaces`, or `None` if they agree.
 fn check_auth_modes(
     language: Language,
     ops: &Ops,
     answers: &NodeResponses<proto::ExamineAnswer>,
 ) -> Option<Finding> {
-    let own_mode = ops.authorizer.mode().to_string();
+    let own_mode = ops.auth_settings();
     let mut mode_by_node = BTreeMap::new();
     mode_by_node.insert(ops.cluster().address.clone(), &own_mode);
     for (node, answer) in answers {

@@ -38,9 +38,9 @@ struct Scene {
     admin: String,
     /// Tokens of callers without a permission for any of the data.
     strangers: [String; 4],
-    /// Tokens of callers who may use their own data: a local user, and an external identity with
-    /// the same role.
-    owners: [String; 2],
+    /// Tokens of callers who may use their own data: a local user, an external identity with the
+    /// same role, and a caller without a login that has the same permissions.
+    owners: [String; 3],
     _issuer: Issuer,
 }
 
@@ -49,6 +49,7 @@ impl Scene {
         let issuer = Issuer::start().await;
         let node = Node::start_with(|raw| {
             auth_on(raw);
+            raw.anonymous_namespaces = "other".parse().ok();
             issuer.configure(raw, "owners=of-owner,strangers=of-stranger");
         })
         .await;
@@ -77,13 +78,23 @@ impl Scene {
             )
             .await;
         }
+        for resource in [
+            "team:shop:naming/mine",
+            "team:shop:config/mine",
+            "team:spare:*",
+        ] {
+            let grant =
+                format!("/v3/auth/permission?role=ROLE_ANONYMOUS&resource={resource}&action=rw");
+            done(&node, "POST", &grant, &admin).await;
+        }
         // The external identities have the name of the local admin.
         let owners = [
             owner,
             log_in(&node, "nacos", &issuer.token("nacos", "owners")).await,
+            String::new(),
         ];
         let strangers = [
-            String::new(),
+            "no token".to_owned(),
             stranger,
             issuer.token("nacos", "strangers"),
             issuer.token("nacos", "guests"),

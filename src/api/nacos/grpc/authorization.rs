@@ -90,8 +90,22 @@ fn operation(kind: RequestType) -> OperationId {
     }
 }
 
+/// The credentials of a request of this `kind`. Health checks have no token, whoever sends them. So
+/// only the requests of applications can be anonymous, or each connection would be so.
+pub(crate) fn credentials(
+    kind: Option<RequestType>,
+    headers: Option<&HashMap<String, String>>,
+) -> Credentials<'_> {
+    let login = login_in(headers);
+    if kind.is_some_and(|kind| operation(kind).is_for_applications()) {
+        login.of_application()
+    } else {
+        login
+    }
+}
+
 /// The token, or else the user and password, in the headers of a Nacos payload.
-pub(crate) fn credentials(headers: Option<&HashMap<String, String>>) -> Credentials<'_> {
+fn login_in(headers: Option<&HashMap<String, String>>) -> Credentials<'_> {
     let header = |name| {
         headers
             .and_then(|headers| headers.get(name))
@@ -105,6 +119,9 @@ pub(crate) fn credentials(headers: Option<&HashMap<String, String>>) -> Credenti
             user,
             password: header("password").unwrap_or_default(),
         },
+        (None, None) if header("Authorization").or(header("password")).is_some() => {
+            Credentials::Unusable
+        }
         (None, None) => Credentials::None,
     }
 }
@@ -179,7 +196,7 @@ mod tests {
                 .iter()
                 .map(|(name, value)| ((*name).into(), (*value).into()))
                 .collect();
-            format!("{:?}", credentials(Some(&headers)))
+            format!("{:?}", login_in(Some(&headers)))
         };
         assert_eq!(login(&[("accessToken", "t")]), r#"Token("t")"#);
         assert_eq!(
@@ -191,5 +208,16 @@ mod tests {
             r#"Password { user: "ann", password: "p" }"#
         );
         assert_eq!(login(&[("ACCESSTOKEN", "t")]), "None");
+        assert_eq!(login(&[("Authorization", "t")]), "Unusable");
+        assert_eq!(login(&[("password", "p")]), "Unusable");
+    }
+
+    #[test]
+    fn the_health_checks_of_a_user_are_not_anonymous() {
+        for kind in RequestType::SERVED {
+            let is_public = [RequestType::HealthCheck, RequestType::ServerCheck].contains(&kind);
+            let is_anonymous = credentials(Some(kind), None) == Credentials::Anonymous;
+            assert_eq!(is_anonymous, !is_public, "{kind:?}");
+        }
     }
 }

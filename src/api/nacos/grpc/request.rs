@@ -91,7 +91,8 @@ impl UnaryService {
                 .map_err(|error| status::not_serving(&error))?;
         }
 
-        let credentials = authorization::credentials(metadata.map(|metadata| &metadata.headers));
+        let headers = metadata.map(|metadata| &metadata.headers);
+        let credentials = authorization::credentials(kind, headers);
         let principal = self
             .authorizer
             .authenticate(credentials, connection.peer().ip())

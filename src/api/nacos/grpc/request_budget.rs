@@ -15,6 +15,7 @@ use roster_runtime::{
     connection::{BudgetError, Connection, Reservation},
 };
 use roster_wire::{
+    RequestType,
     envelope::PREFIX_BYTES,
     proto::{Metadata, Payload},
 };
@@ -90,13 +91,12 @@ impl NacosGrpc {
     /// The caller whose memory quota pays for the message that starts with these bytes. Without a
     /// valid token in them, that is the user of the connection's last session, if any.
     fn party(&self, begin: &[u8], connection: &Connection) -> Party {
-        let headers = peek_metadata(begin).headers;
-        let party = self
-            .authorizer
-            .authenticate_token(credentials(Some(&headers)), connection.peer().ip())
-            .party();
+        let metadata = peek_metadata(begin);
+        let login = credentials(RequestType::of(&metadata.r#type), Some(&metadata.headers));
+        let address = connection.peer().ip();
+        let party = self.authorizer.authenticate_token(login, address).party();
         match (party, connection.login().sessions.last()) {
-            (Party::Anonymous(_), Some(session)) => Party::User(session.user.name().clone()),
+            (Party::Anonymous(_), Some(session)) => Party::of(&session.user, address),
             (party, _) => party,
         }
     }

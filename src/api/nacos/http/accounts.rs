@@ -3,7 +3,9 @@
 use std::sync::Arc;
 
 use axum::response::Response;
-use roster_auth::{ANNOUNCED_LIFETIME, AuthError, Authorizer, PasswordError, oidc::OidcError};
+use roster_auth::{
+    ANNOUNCED_LIFETIME, AuthError, Authorizer, IssuedToken, PasswordError, oidc::OidcError,
+};
 use roster_cluster::raft::GroupError;
 use roster_engine::{
     acl::{AccessRules, AccessTarget},
@@ -17,7 +19,7 @@ use roster_wire::MASK;
 use serde_json::{Value, json};
 
 use super::{page::PagedList, prelude::*};
-use crate::http::{Api, route::RouteHandler};
+use crate::http::{Api, context::has_login_params, route::RouteHandler};
 
 pub(super) const ROUTES: &[Route] = &[
     Route::nacos(Post, "/v1/auth/login", V1, &LOGIN),
@@ -191,20 +193,31 @@ fn propose(call: &NacosCall<'_>, operation: AccessOperation, text: &str) -> Next
 
 /// Checks a user's password, and answers with an access token. While authentication is not
 /// enforced, a failed login gets a placeholder token instead of an error, so that the client still
-/// works.
+/// works. So does a client without any credentials, if namespaces are open to it.
 fn login(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
+    if !has_login_params(&call.context.params)
+        && let Some(login) = call.api.authorizer.log_in_anonymously()
+    {
+        return Ok(login_answer(&login, &login.user).into());
+    }
+
     let user = call.single("username", "String")?.to_owned();
     let password = call.single("password", "String")?.to_owned();
     let authorizer = call.api.authorizer.clone();
     let sender = call.principal.clone();
     Ok(NextStep::wait(async move {
         let login = authorizer.log_in_client(&user, &password, &sender).await?;
-        Ok(NacosAnswer::bare(&json!({
-            "accessToken": login.token,
-            "tokenTtl": login.lifetime.clamp(1, ANNOUNCED_LIFETIME),
-            "globalAdmin": login.is_admin,
-            "username": user,
-        })))
+        Ok(login_answer(&login, &user))
+    }))
+}
+
+/// The response to a successful login of a client that calls itself `user`.
+fn login_answer(login: &IssuedToken, user: &str) -> NacosAnswer {
+    NacosAnswer::bare(&json!({
+        "accessToken": login.token,
+        "tokenTtl": login.lifetime.clamp(1, ANNOUNCED_LIFETIME),
+        "globalAdmin": login.is_admin,
+        "username": user,
     }))
 }
 
