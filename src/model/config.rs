@@ -249,6 +249,20 @@ impl Config {
             == (&other.content, &other.attributes, &other.audience)
     }
 
+    /// Refuses a content of only white space, as Nacos does. It usually comes from a variable that
+    /// is not set, and clients take it for a config without any values. This is no part of
+    /// [`Config::check`], so that such a config can still be imported, copied and restored.
+    pub fn check_new_content(content: &str) -> Result<(), ConfigError> {
+        if content.trim().is_empty() {
+            return Err(ConfigError::Invalid(
+                "the content is empty, or has only white space; if that is intended, remove the \
+                 config instead"
+                    .into(),
+            ));
+        }
+        Ok(())
+    }
+
     /// Fails for an empty content, for attributes that Nacos refuses, and for too long an author or
     /// message. Does not check the size of the content.
     pub fn check(&self) -> Result<(), ConfigError> {

@@ -253,6 +253,7 @@ pub(crate) async fn publish(
 ) -> ApiResult<Prepared<'_, PublishResponse>> {
     let key = resolve::new_config(context, &request.config).await?;
     check_draft_size(&request.content)?;
+    Config::check_new_content(&request.content)?;
     let author = changed_by(context, request.message.clone());
     let audience = parse_audience(&request.beta_ips, &request.tag)?;
     let attributes = published_attributes(&context.api, &key, &request)?;

@@ -126,10 +126,8 @@ pub(super) fn decode(request: RequestType, body: &[u8]) -> Result<ConfigRequest,
         RequestType::ConfigPublish => {
             let key = form.key()?;
             let addition = form.addition_map.0.unwrap_or_default();
-            let content = form.content.filter(|content| !content.is_empty());
-            let content = content.ok_or_else(|| {
-                RequestError::param("Param 'content' is illegal, it must not be empty.")
-            })?;
+            let content = form.content.unwrap_or_default();
+            Config::check_new_content(&content).map_err(RequestError::param)?;
 
             let publish = ConfigOperation::publish(addition.into_config(key, &content)?);
             ConfigRequest::Change(publish.expecting(Precondition::of_nacos(&form.cas_md5)))
@@ -376,6 +374,7 @@ mod tests {
                 400,
             ),
             (r#""content":"""#, 400),
+            (r#""content":" \n""#, 400),
             (r#""tenant":"a b","content":"x""#, 400),
         ] {
             let refusal = publish(more).expect_err("refused");

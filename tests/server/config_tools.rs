@@ -68,6 +68,42 @@ async fn a_publication_over_grpc_keeps_the_details_of_a_config() {
     node.stop().await;
 }
 
+/// `echo "$UNSET"` writes one line end, and Sentinel 1.8.10 then drops all its rules. Nacos refuses
+/// such a content with status 400.
+#[tokio::test]
+async fn a_blank_content_is_refused_everywhere_but_can_be_imported() {
+    let node = Node::start().await;
+    let session = Session::connect(&node).await;
+    publish(&session, " rules\n", json!({})).await;
+
+    for content in ["\n", " \t\r\n"] {
+        let params = encoded(&[
+            ("dataId", "a"),
+            ("group", "DEFAULT_GROUP"),
+            ("groupName", "DEFAULT_GROUP"),
+            ("content", content),
+        ]);
+        for path in [V1, "/nacos/v2/cs/config", ADMIN, CONSOLE] {
+            let (status, body) = node.http("POST", &format!("{path}?{params}")).await;
+            assert!(status == 400 && body.contains("content"), "{path}: {body}");
+        }
+
+        let request = json!({"dataId": "a", "content": content});
+        let status = post_json(&node, "/roster/v1/configs/content", "", &request).await;
+        assert_eq!(status, 400);
+        let answer = call(&session, "ConfigPublishRequest", request).await;
+        assert_eq!(answer["errorCode"], 400);
+    }
+    assert_eq!(query(&session, "").await["content"], " rules\n");
+
+    let archive = json!({"content": BASE64_STANDARD.encode(zipped(&[("g/blank", "\n")]))});
+    let status = post_json(&node, "/roster/v1/configs/import", "", &archive).await;
+    assert_eq!(status, 200);
+    let imported = node.ok("GET", &format!("{V1}?group=g&dataId=blank")).await;
+    assert_eq!(imported, "\n");
+    node.stop().await;
+}
+
 #[tokio::test]
 async fn no_publication_waits_behind_a_diff() {
     let (handlers, _runtime) = Handlers::start(|runtime| InstantConsensus::new(runtime.clone()));

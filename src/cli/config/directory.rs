@@ -184,7 +184,7 @@ impl FileChange {
         })
     }
 
-    /// Refuses a file that is empty or too large, that would replace an encrypted config, or that
+    /// Refuses a file that is blank or too large, that would replace an encrypted config, or that
     /// has invalid syntax unless `skip_syntax`. A removal always passes.
     fn check(&self, skip_syntax: bool) -> anyhow::Result<()> {
         let Some(content) = &self.content else {
@@ -200,6 +200,7 @@ impl FileChange {
             "a config has 1 to {} bytes",
             sizes.end()
         );
+        roster_model::Config::check_new_content(content)?;
         if skip_syntax {
             Ok(())
         } else {

@@ -160,7 +160,7 @@ fn publish(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
     let allowed_modes = [TAG.name, BETA.name];
     let key = call.config_key(&allowed_modes)?.into_inner();
     let text = call.params.text(TEXT.name);
-    if text.is_empty() {
+    if Config::check_new_content(text).is_err() {
         return Err(NacosError::Missing {
             name: TEXT.name,
             kind: "String",
