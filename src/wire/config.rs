@@ -243,8 +243,8 @@ pub fn config(config: Option<&Config>) -> Result<Body, RequestError> {
         beta: bool,
         #[serde(skip_serializing_if = "Option::is_none")]
         tag: Option<&'a str>,
-        #[serde(skip_serializing_if = "Option::is_none")]
-        encrypted_data_key: Option<&'a str>,
+        /// Empty if the config has none, because Hyperf throws without this member.
+        encrypted_data_key: &'a str,
     }
 
     let config = config.ok_or_else(absent)?;
@@ -263,7 +263,7 @@ pub fn config(config: Option<&Config>) -> Result<Body, RequestError> {
         last_modified: config.changed.at,
         beta: matches!(config.audience, Audience::Beta(_)),
         tag,
-        encrypted_data_key: config.attributes.data_key.as_deref(),
+        encrypted_data_key: config.attributes.data_key.as_deref().unwrap_or_default(),
     }))
 }
 

@@ -21,6 +21,7 @@ mod drain;
 mod explain;
 mod http;
 mod http_limits;
+mod hyperf;
 mod identities;
 mod incidents;
 mod large_lists;

@@ -46,6 +46,7 @@ impl Node {
         };
         let healthy = registered.healthy;
         let interval = self.beat_interval(registered);
+        let has_metadata = !registered.metadata.is_empty();
 
         let expects_heartbeats = self.beats.beat(now.tick, service_no, client_no);
         if !healthy {
@@ -60,13 +61,15 @@ impl Node {
         }
 
         if self.beats.may_be_stale(service_no, client_no) {
-            // Only the client knows what it registered last.
+            // Only the client knows what it registered last. A heartbeat that lacks the metadata
+            // does not say that, so the client is told to register again.
+            let instance = instance.filter(|beat| !has_metadata || !beat.metadata.is_empty());
             return self.register_from_beat(now, client, service, instance);
         }
         Ok(Reply::Beat(Beat::Alive { interval }))
     }
 
-    /// Handles the heartbeat of an instance that the registry lacks.
+    /// Handles a heartbeat for a service that this client does not publish.
     fn beat_of_unregistered(
         &mut self,
         now: Now,
@@ -81,7 +84,47 @@ impl Node {
             let interval = self.beat_interval(instance);
             return Ok(Reply::Beat(Beat::Alive { interval }));
         }
+
+        // Hyperf registers over gRPC, and then beats over HTTP with only its address. A second
+        // publication would hide the first one, and outlive the connection.
+        let has_metadata = instance
+            .as_ref()
+            .is_some_and(|beat| !beat.metadata.is_empty());
+        if !has_metadata
+            && let Some(interval) = self.interval_of_connected(client, service, instance.as_deref())
+        {
+            return Ok(Reply::Beat(Beat::Alive { interval }));
+        }
         self.register_from_beat(now, client, service, instance)
+    }
+
+    /// The interval between heartbeats of the instance that a gRPC client publishes at the address
+    /// of a heartbeat. `None` if there is no such instance. A light heartbeat has no `described`
+    /// instance, and stands for the default cluster.
+    fn interval_of_connected(
+        &self,
+        client: &ClientId,
+        service: &ServiceKey,
+        described: Option<&Instance>,
+    ) -> Option<Millis> {
+        let service = self.registry.find(service)?;
+        let (ip, port) = client.host_port();
+        let in_default_cluster = Instance {
+            ip: ip.into(),
+            port,
+            ..Instance::default()
+        };
+        let beating = described.unwrap_or(&in_default_cluster);
+
+        let publishers = self
+            .registry
+            .overlapping(service, client, std::slice::from_ref(beating));
+        let registered = publishers
+            .iter()
+            .filter(|publisher| !publisher.client.id.is_address())
+            .flat_map(|publisher| publisher.instances())
+            .find(|instance| instance.address() == beating.address())?;
+        Some(self.beat_interval(registered))
     }
 
     /// Whether the client deregistered from the service within the last [`LATE`] milliseconds.

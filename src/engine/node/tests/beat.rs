@@ -404,6 +404,51 @@ fn heartbeats_count_per_service_and_a_client_is_removed_with_its_last_instance()
     assert_eq!((stats.size.clients, stats.health.beating), (1, 0));
 }
 
+/// The instance at this port, with the metadata `version`.
+fn of_version(port: u16, version: u64) -> Instance {
+    timed(port, &[("version", version)])
+}
+
+/// The instances of service `s`, without their publishers.
+fn listed(scene: &mut Scene) -> Vec<Instance> {
+    let all = scene.instances("s").into_iter().flatten();
+    all.map(|(_, instance)| instance).collect()
+}
+
+#[test]
+fn a_heartbeat_without_metadata_leaves_an_instance_to_its_connection() {
+    let mut scene = Scene::new();
+    scene.handle(Input::Connect("provider".into(), Attributes::default()));
+    let registration = WriteOperation::Register(Published::One(of_version(80, 1)));
+    scene.handle(Input::write("provider".into(), key("s"), registration));
+
+    for described in [Some(instance(80)), None] {
+        assert_ne!(scene.beat(80, described), Beat::Unknown);
+        assert_eq!(listed(&mut scene), [of_version(80, 1)]);
+        assert_eq!(scene.node.stats().health.beating, 0);
+    }
+
+    // Another address is unknown, and a heartbeat with metadata may come from the next process.
+    assert_eq!(scene.beat(81, None), Beat::Unknown);
+    scene.beat(80, Some(of_version(80, 2)));
+    assert_eq!(listed(&mut scene), [of_version(80, 2)]);
+}
+
+#[test]
+fn a_heartbeat_without_metadata_does_not_replace_an_instance_that_may_be_stale() {
+    let mut scene = Scene::new();
+    scene.register(of_version(80, 1));
+    scene.register(instance(81));
+    scene.node.beats.mark_all_stale();
+
+    assert_eq!(scene.beat(80, Some(instance(80))), Beat::Unknown);
+    assert_ne!(scene.beat(81, Some(instance(81))), Beat::Unknown);
+    assert_eq!(listed(&mut scene), [of_version(80, 1), instance(81)]);
+
+    assert_ne!(scene.beat(80, Some(of_version(80, 2))), Beat::Unknown);
+    assert_eq!(listed(&mut scene), [of_version(80, 2), instance(81)]);
+}
+
 #[test]
 fn a_connection_that_is_gone_cannot_register_by_beating() {
     let mut scene = Scene::new();
