@@ -37,11 +37,14 @@ pub enum RequestType {
     ClusterOnly(&'static str),
 }
 
+/// The only type for locks. All other types that are not implemented belong to the AI registries.
+const LOCK_REQUEST: &str = "LockOperationRequest";
+
 /// Types of clients that expect more than naming, each with the response class its SDK waits for.
 /// These are the classes of Java 3.3.0. After an `ErrorResponse` it would treat its connection as
 /// unhealthy.
 const NOT_IMPLEMENTED: [(&str, &str); 16] = [
-    ("LockOperationRequest", "LockOperationResponse"),
+    (LOCK_REQUEST, "LockOperationResponse"),
     ("QueryMcpServerRequest", "QueryMcpServerResponse"),
     ("ReleaseMcpServerRequest", "ReleaseMcpServerResponse"),
     ("McpServerEndpointRequest", "McpServerEndpointResponse"),
@@ -114,6 +117,11 @@ impl RequestType {
             self,
             Self::ConfigQuery | Self::ConfigPublish | Self::ConfigRemove | Self::ConfigBatchListen
         )
+    }
+
+    /// Whether the request is for a distributed lock.
+    pub fn is_about_locks(self) -> bool {
+        self.name() == LOCK_REQUEST
     }
 
     /// The class name of the request.

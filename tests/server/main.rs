@@ -46,5 +46,6 @@ mod single_sign_on;
 mod support;
 mod tls;
 mod udp;
+mod unserved;
 mod watch;
 mod xds;

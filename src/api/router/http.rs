@@ -3,11 +3,7 @@
 
 use std::sync::Arc;
 
-use axum::{
-    Router,
-    http::{Method, StatusCode, Uri},
-    response::Response,
-};
+use axum::{Router, http::StatusCode, response::Response};
 use roster_engine::{acl::Need, serving::Clients};
 use roster_model::{ContextPath, Language};
 use roster_runtime::metrics::UNKNOWN;
@@ -191,13 +187,13 @@ fn refuse_while_loading(api: &Api, route: &Route) -> ApiResult<()> {
 
 /// The handler for requests with an unknown path or method. It answers with `respond` unless the
 /// guard of the Nacos API refuses first, and counts the request.
-fn fallback(api: &Arc<Api>, respond: fn(&Api, &Method, &Uri) -> Response) -> BoxHandler {
+fn fallback(api: &Arc<Api>, respond: fn(&Api, &Request) -> Response) -> BoxHandler {
     let counter = api.metrics.http("unknown", NO_API_VERSION, UNKNOWN);
     let api = api.clone();
     BoxHandler::new(move |request| {
         let response = nacos::refusal(&api, &request).unwrap_or_else(|| {
             let counting = counter.begin(request.method().as_str());
-            let response = respond(&api, request.method(), request.uri());
+            let response = respond(&api, &request);
             counting.answered(response.status().as_u16());
             response
         });

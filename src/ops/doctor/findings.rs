@@ -3,7 +3,7 @@
 //! Start at [`Ops::local_findings`]. A `check_` function decides whether something is wrong. A
 //! `report_` function puts into words what its caller has found to be wrong.
 
-use std::{collections::BTreeSet, sync::Arc, time::Duration};
+use std::{collections::BTreeSet, net::IpAddr, sync::Arc, time::Duration};
 
 use roster_auth::Refusal;
 use roster_bridge::task::{BridgeReport, Direction};
@@ -17,7 +17,11 @@ use roster_model::{
     Attributes, DEFAULT_GROUP, DEFAULT_NAMESPACE, Language, Millis, Origin, ProblemKind, RaftPart,
     Sdk, ServiceKey, StorageScope, limits, phrase,
 };
-use roster_runtime::{MemoryLimit, Party, admission::OverloadReport, connection::Connection};
+use roster_runtime::{
+    MemoryLimit, Party,
+    admission::OverloadReport,
+    connection::{Connection, UnservedClient, UnservedFeature},
+};
 use roster_schema::{ClusterHealth, ClusterVerdict, HealthState, NodeHealth};
 
 use crate::{
@@ -527,9 +531,15 @@ fn check_long_name(language: Language, service: &Service) -> Option<Finding> {
 /// The host of a client, and its application and SDK as one text. Prefers the host that the client
 /// reports, because the address of its connection may be that of a proxy.
 fn host_and_program(connection: &Connection) -> (String, String) {
-    let Attributes { agent, app, host } = connection.attributes().unwrap_or_default();
+    let attributes = connection.attributes().unwrap_or_default();
+    describe_client(&attributes, connection.peer().ip())
+}
+
+/// Like [`host_and_program`], for a client that has come from `address`.
+fn describe_client(attributes: &Attributes, address: IpAddr) -> (String, String) {
+    let Attributes { agent, app, host } = attributes;
     let host = if host.is_empty() {
-        connection.peer().ip().to_string()
+        address.to_string()
     } else {
         host.to_string()
     };
@@ -610,6 +620,17 @@ fn report_ignored_pushes(language: Language, connection: &Connection) -> Finding
         _ => phrase!(language, "look-errors-log-sdk"),
     };
     Finding::serious("pushes_ignored", problem, advice)
+}
+
+/// Reports a client that wants a feature of Nacos that Roster does not have.
+fn report_unserved(language: Language, client: &UnservedClient) -> Finding {
+    let (host, program) = describe_client(&client.attributes, client.address);
+    let problem = match client.feature {
+        UnservedFeature::Locks => phrase!(language, "client-uses-locks", host, program),
+        UnservedFeature::AiRegistries => phrase!(language, "client-uses-ai", host, program),
+    };
+    let advice = phrase!(language, "keep-nacos-for-feature");
+    Finding::warning("not_served", problem, advice)
 }
 
 /// Reports an instance that disappears and returns again and again.
@@ -758,6 +779,7 @@ impl Ops {
         findings.extend(self.check_storage(language));
         findings.extend(self.check_origins(language));
         findings.extend(self.check_clients(language));
+        findings.extend(self.check_unserved_clients(language));
         findings.extend(self.check_expired_tokens(language));
         findings.extend(self.check_refusals(language));
         findings.extend(self.check_certificates(language));
@@ -883,6 +905,23 @@ impl Ops {
         }
         findings.extend(ignored_pushes.into_iter().take(SOUGHT_PER_KIND));
         findings
+    }
+
+    /// Checks for clients that have asked lately for a feature that Roster does not have, or that
+    /// keep a connection for it.
+    fn check_unserved_clients(&self, language: Language) -> Vec<Finding> {
+        let now = self.connections.runtime().clock().tick();
+
+        // Behind proxies, one program may come from several addresses. The set reports it once.
+        let mut findings = BTreeSet::new();
+        for client in self.connections.unserved().all() {
+            let connection = client.connection.as_ref();
+            let is_connected = connection.is_some_and(|id| self.connections.contains(id));
+            if is_connected || now.since(client.asked_at) < RECENT_MILLIS {
+                findings.insert(report_unserved(language, &client));
+            }
+        }
+        findings.into_iter().take(SOUGHT_PER_KIND).collect()
     }
 
     /// Checks for clients that would be refused after a reconnect, because their token has expired.

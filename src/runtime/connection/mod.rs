@@ -20,6 +20,7 @@ mod push_log;
 mod request_id;
 mod route;
 mod table;
+mod unserved;
 mod watches;
 mod xds_acks;
 
@@ -48,6 +49,7 @@ use roster_model::{Attributes, ClientId, CloseReason, Millis, Recipient, SdkProf
 use roster_wire::Compression;
 pub use table::{ConnectionSettings, Connections, Limits, SetupError, TransportGuard};
 use tokio::sync::Notify;
+pub use unserved::{UnservedClient, UnservedClients, UnservedFeature};
 pub use watches::{KeyWatch, KeyWatches};
 pub use xds_acks::DiscoveryReader;
 pub(crate) use xds_acks::DiscoveryReaders;

@@ -30,7 +30,8 @@ use crate::{
     Quoted, Runtime,
     connection::{
         Connection, ConnectionLoad, ConnectionPhase, DiscoveryReaders, FIRST_ACK_MILLIS,
-        KeyWatches, Liveness, Outbound, RESET_MILLIS, SWITCH_MILLIS,
+        KeyWatches, Liveness, Outbound, RESET_MILLIS, SWITCH_MILLIS, UnservedClient,
+        UnservedClients, UnservedFeature,
         acks::AckQueue,
         activity::ClientActivity,
         budget::Budget,
@@ -120,6 +121,7 @@ pub struct Connections {
     config_watches: Arc<KeyWatches<ConfigKey>>,
     service_watches: Arc<KeyWatches<Arc<ServiceKey>>>,
     discovery_readers: Arc<DiscoveryReaders>,
+    unserved: UnservedClients,
 }
 
 #[derive(Default)]
@@ -182,6 +184,7 @@ impl Connections {
             config_watches: Arc::default(),
             service_watches: Arc::default(),
             discovery_readers: Arc::default(),
+            unserved: UnservedClients::default(),
         })
     }
 
@@ -219,6 +222,27 @@ impl Connections {
     /// The tasks that wait for changes of configs, such as long polls.
     pub fn config_watches(&self) -> &Arc<KeyWatches<ConfigKey>> {
         &self.config_watches
+    }
+
+    /// The clients that have asked for a feature that Roster does not have.
+    pub fn unserved(&self) -> &UnservedClients {
+        &self.unserved
+    }
+
+    /// Remembers that the client of a gRPC connection has asked for such a feature.
+    pub fn record_unserved(&self, connection: &Connection, feature: UnservedFeature) {
+        self.unserved.record(UnservedClient {
+            feature,
+            address: connection.peer.ip(),
+            attributes: connection.attributes().unwrap_or_default(),
+            connection: Some(connection.id.clone()),
+            asked_at: self.runtime.clock().tick(),
+        });
+    }
+
+    /// Whether the connection with this id is set up, and still open.
+    pub fn contains(&self, id: &ClientId) -> bool {
+        self.table.read().connections.contains_key(id)
     }
 
     /// The number of connections that are set up.
@@ -315,6 +339,11 @@ impl Connections {
         };
         drop(phase);
         connection.changed.notify_waiters();
+
+        // The SDK will see that the ability is missing, and fail without any request.
+        if let Some(feature) = label.and_then(UnservedFeature::of_module) {
+            self.record_unserved(connection, feature);
+        }
         Ok(())
     }
 

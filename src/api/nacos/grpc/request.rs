@@ -16,7 +16,7 @@ use roster_model::{
 };
 use roster_runtime::{
     Party, Runtime,
-    connection::{BudgetError, Connection, Connections, Reservation},
+    connection::{BudgetError, Connection, Connections, Reservation, UnservedFeature},
     metrics::{Metrics, RequestResult, names},
 };
 use roster_wire as wire;
@@ -412,6 +412,13 @@ impl UnaryService {
                 Box::pin(self.fuzzy_watch(request, connection, principal)).await?
             }
             wire::Request::NotImplemented(kind) => {
+                let feature = if kind.is_about_locks() {
+                    UnservedFeature::Locks
+                } else {
+                    UnservedFeature::AiRegistries
+                };
+                self.connections.record_unserved(connection, feature);
+
                 let text = format!("{} is not supported by this server", kind.name());
                 return Err(RequestError::for_caller(501, text));
             }

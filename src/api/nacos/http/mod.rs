@@ -35,6 +35,7 @@ mod service_cluster;
 mod subscribers;
 mod switches;
 mod udp_subscription;
+mod unserved;
 
 pub(crate) use accounts::refuse_second_admin;
 use answer::NacosAnswer;
@@ -52,7 +53,7 @@ use roster_engine::acl::OperationId;
 use roster_model::{CONSISTENCY, ContextPath};
 
 use crate::http::{
-    Api, ApiVersion, HttpSettings,
+    Api, ApiVersion, HttpSettings, Request,
     context::Context,
     error_object,
     route::{Route, VersionedHandler, param},
@@ -182,10 +183,14 @@ async fn perform(call: NacosCall<'_>, operation: &Operation) -> Result<NacosAnsw
     }
 }
 
-/// The response for an unknown path: status 501 in the v1 naming API, and 404 elsewhere.
-pub(crate) fn unknown(api: &Api, method: &Method, uri: &Uri) -> Response {
+/// The response for an unknown path: status 501 in the v1 naming API and for the AI registries,
+/// and 404 elsewhere.
+pub(crate) fn unknown(api: &Api, request: &Request) -> Response {
+    let uri = request.uri();
     if is_v1(api, uri) {
-        no_such_api(method, uri)
+        no_such_api(request.method(), uri)
+    } else if let Some(refusal) = unserved::refusal(api, request) {
+        refusal
     } else {
         let message = config::alternative_to(uri.path()).unwrap_or("No message available");
         error_object(StatusCode::NOT_FOUND, uri, message)
@@ -205,7 +210,8 @@ const KNOWN: [Method; 7] = [
 
 /// The response for a known path with a wrong method. The v1 naming API answers the usual methods
 /// with status 501. Otherwise the status is 405, or 200 for `OPTIONS`.
-pub(crate) fn unknown_method(api: &Api, method: &Method, uri: &Uri) -> Response {
+pub(crate) fn unknown_method(api: &Api, request: &Request) -> Response {
+    let (method, uri) = (request.method(), request.uri());
     if is_v1(api, uri) && KNOWN.contains(method) {
         return no_such_api(method, uri);
     }

@@ -1,0 +1,88 @@
+//! Clients of the features that Roster does not have: locks, and the AI registries of Nacos 3.
+
+use crate::support::{HttpRequest, Node, SETUP, Session, parsed};
+
+/// The problems that `roster doctor` reports about such clients.
+async fn problems(node: &Node) -> Vec<String> {
+    let report = node.get("/roster/v1/doctor").await;
+    let findings = report["findings"].as_array().expect("findings");
+    findings
+        .iter()
+        .filter(|finding| finding["kind"] == "not_served")
+        .map(|finding| finding["problem"].as_str().expect("a text").to_owned())
+        .collect()
+}
+
+/// Whether one of the problems names both a client and a feature.
+fn names(problems: &[String], client: &str, feature: &str) -> bool {
+    problems
+        .iter()
+        .any(|problem| problem.contains(client) && problem.contains(feature))
+}
+
+/// nacos-mcp-router 0.2.2 begins with the first path. To it, a 404 means an unknown MCP server.
+#[tokio::test]
+async fn the_http_apis_for_ai_say_that_they_are_not_served() {
+    let node = Node::start().await;
+    assert_eq!(node.http("GET", "/nacos/v3/admin/aim").await.0, 404);
+    assert!(problems(&node).await.is_empty());
+
+    for (method, path) in [
+        ("GET", "/nacos/v3/admin/ai/mcp/list?pageNo=1"),
+        ("POST", "/nacos/v3/admin/ai/a2a"),
+        ("GET", "/nacos/v3/client/ai/skills?name=a"),
+        ("DELETE", "/v3/console/ai/mcp"),
+    ] {
+        let request = HttpRequest::new(method, path).headers(&[("User-Agent", "router/0.2.2")]);
+        let answer = request.to(&node).await;
+        let body = parsed(&answer.text());
+        assert_eq!(answer.status, 501, "{path}");
+        assert_eq!(body["code"], 501, "{path}");
+        let message = body["message"].as_str().expect("a text");
+        assert!(message.contains("does not serve"), "{message}");
+    }
+
+    let problems = problems(&node).await;
+    assert_eq!(problems.len(), 1, "{problems:?}");
+    assert!(names(&problems, "127.0.0.1 (router/0.2.2)", "MCP"));
+    node.stop().await;
+}
+
+/// Java 3.3.0 opens a connection for the feature, finds that the server lacks the ability, and
+/// throws without a request. The application may end with that.
+#[tokio::test]
+async fn doctor_names_a_client_that_only_connects_for_such_a_feature() {
+    let node = Node::start().await;
+    let _naming = Session::connect(&node).await;
+    assert!(problems(&node).await.is_empty());
+
+    for (module, feature) in [("lock", "locks"), ("ai", "MCP")] {
+        let agent = format!("for-{module}:v1");
+        let setup = SETUP
+            .replace("naming", module)
+            .replace("Raw-Client:v1", &agent);
+        drop(Session::connect_as(&node, &setup).await);
+        node.until(|node| node.server().connections().len() == 1)
+            .await;
+
+        assert!(names(&problems(&node).await, &agent, feature), "{module}");
+    }
+    node.stop().await;
+}
+
+#[tokio::test]
+async fn doctor_names_a_client_that_sends_such_a_request() {
+    let node = Node::start().await;
+    let session = Session::connect(&node).await;
+
+    for (kind, feature) in [
+        ("LockOperationRequest", "locks"),
+        ("QueryMcpServerRequest", "MCP"),
+    ] {
+        assert!(!names(&problems(&node).await, "Raw-Client:v1", feature));
+        let answer = session.client.call(kind, "{}").await.expect("answered");
+        assert_eq!(answer.body["errorCode"], 501);
+        assert!(names(&problems(&node).await, "Raw-Client:v1", feature));
+    }
+    node.stop().await;
+}
