@@ -1,4 +1,4 @@
-//! A node with the environment variables of Nacos' container image.
+//! A node with the environment variables of the container images of Nacos and r-nacos.
 
 use std::{fs, path::Path};
 
@@ -8,6 +8,8 @@ use crate::support::{DEADLINE, roster, until};
 
 const CLUSTER: (&str, &str) = ("MODE", "cluster");
 const SERVERS: (&str, &str) = ("NACOS_SERVERS", "nacos1:8848 nacos2:8848 nacos3:8848");
+/// With this, a node of r-nacos 0.8.8 joins a cluster.
+const JOIN: (&str, &str) = ("RNACOS_RAFT_JOIN_ADDR", "nacos1:9848");
 
 /// Runs a node until it is ready, or has ended with an error. Returns its log.
 async fn run(data: &Path, port: u16, variables: &[(&str, &str)]) -> Result<String, String> {
@@ -38,6 +40,8 @@ async fn an_empty_node_refuses_to_become_a_separate_registry() {
         &[CLUSTER],
         &[SERVERS],
         &[("NACOS_REPLICAS", "3")],
+        &[JOIN],
+        &[JOIN, ("MODE", "standalone")],
     ] {
         let log = run(data.path(), 0, variables).await.expect_err("refused");
         assert!(
@@ -55,9 +59,13 @@ async fn a_node_that_is_single_or_has_data_or_peers_only_warns() {
         SERVERS,
         ("NACOS_AUTH_TOKEN", "mellon"),
         ("NACOS_SERVICE_HOST", "127.0.0.1"),
+        (JOIN.0, ""),
+        ("RNACOS_RAFT_NODE_ID", "1"),
+        ("RNACOS_SERVICE_HOST", "127.0.0.1"),
     ];
     let log = run(data.path(), 0, &variables).await.expect("ready");
     assert!(log.contains("ignoring NACOS_AUTH_TOKEN"), "{log}");
+    assert!(log.contains("ignoring RNACOS_RAFT_NODE_ID"), "{log}");
     assert!(
         !log.contains("mellon") && !log.contains("SERVICE_HOST"),
         "{log}"
@@ -69,6 +77,6 @@ async fn a_node_that_is_single_or_has_data_or_peers_only_warns() {
     let empty = tempfile::tempdir().expect("a directory");
     let port = free_ports(1).expect("a free port")[0];
     let peers = format!("127.0.0.1:{port}");
-    let variables = [CLUSTER, SERVERS, ("ROSTER_PEERS", peers.as_str())];
+    let variables = [CLUSTER, SERVERS, JOIN, ("ROSTER_PEERS", peers.as_str())];
     run(empty.path(), port, &variables).await.expect("ready");
 }
