@@ -188,6 +188,10 @@ spec:
           valueFrom:
             fieldRef:
               fieldPath: metadata.name
+        - name: POD_IP
+          valueFrom:
+            fieldRef:
+              fieldPath: status.podIP
         - name: HEADLESS
           value: roster-headless
         - name: PEERS
@@ -228,13 +232,17 @@ spec:
             *",$own,"*) with=--peers ;;
             *) with=--join ;;
           esac
+          case $POD_IP in
+            *:*) host=:: ;;
+            *) host=0.0.0.0 ;;
+          esac
           if [ -e /etc/roster-certificates/ca.pem ]; then
             set -- --certificates /etc/roster-certificates
           fi
           if [ "$with" = --join ] && [ "${POD_NAME##*-}" -ge "$MAX_VOTERS" ]; then
             set -- "$@" --non-voter
           fi
-          exec roster server --config /etc/roster/roster.toml --host 0.0.0.0 --data /var/lib/roster/data \
+          exec roster server --config /etc/roster/roster.toml --host "$host" --data /var/lib/roster/data \
             --advertise "$own" "$with" "$PEERS" "$@"
         ports:
         - {name: http, containerPort: 8848}

@@ -1,8 +1,9 @@
 //! The nodes that a command talks to, with or without TLS.
 
 use std::{
-    fmt,
-    net::Ipv6Addr,
+    env, fmt,
+    net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr},
+    num::NonZeroU16,
     path::Path,
     sync::atomic::{AtomicUsize, Ordering},
 };
@@ -25,11 +26,12 @@ const TOKEN_HEADER: &str = "accesstoken";
 #[derive(Args, Debug)]
 pub(super) struct NodeAddress {
     /// Main addresses of nodes of one cluster, separated by commas. The first that is ready is
-    /// used. The default port is 8848; https://HOST:PORT uses TLS.
+    /// used. The default port is 8848; https://HOST:PORT uses TLS. Without this, commands
+    /// follow ROSTER_HOST and ROSTER_PORT, as a node does.
     #[arg(
         long,
         env = "ROSTER_SERVER",
-        default_value = "127.0.0.1:8848",
+        default_value_t = ServerList::from_environment(),
         value_name = "HOST[:PORT],...",
         value_parser = parse_list
     )]
@@ -47,6 +49,33 @@ pub(super) struct NodeAddress {
 /// At least one `HOST:PORT` or URL.
 #[derive(Clone, Debug)]
 struct ServerList(Vec<String>);
+
+impl ServerList {
+    /// The node that a `roster server` with the environment of this process is. So the health check
+    /// and all other commands in a container find its node.
+    fn from_environment() -> Self {
+        let host = env::var("ROSTER_HOST").unwrap_or_default();
+        let port = env::var("ROSTER_PORT").unwrap_or_default();
+        Self(vec![local_address(&host, &port).to_string()])
+    }
+}
+
+impl fmt::Display for ServerList {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        out.write_str(&self.0.join(","))
+    }
+}
+
+/// Where this machine reaches a node with the settings `host` and `port`. Values that name no
+/// address count as missing: Kubernetes sets `ROSTER_PORT=tcp://…` in the pods of applications.
+fn local_address(host: &str, port: &str) -> SocketAddr {
+    let host = host
+        .parse::<IpAddr>()
+        .ok()
+        .filter(|host| !host.is_unspecified());
+    let port = port.parse().map_or(DEFAULT_PORT, NonZeroU16::get);
+    SocketAddr::new(host.unwrap_or(Ipv4Addr::LOCALHOST.into()), port)
+}
 
 /// Parses `--server`.
 fn parse_list(text: &str) -> Result<ServerList, String> {
@@ -256,6 +285,20 @@ mod tests {
             "https://n1,n2",
         ] {
             assert!(parse_list(text).is_err(), "{text}");
+        }
+    }
+
+    #[test]
+    fn the_default_node_follows_the_settings_in_the_environment() {
+        for (host, port, address) in [
+            ("", "", "127.0.0.1:8848"),
+            ("0.0.0.0", "9000", "127.0.0.1:9000"),
+            ("::", "9000", "127.0.0.1:9000"),
+            ("::1", "", "[::1]:8848"),
+            ("10.0.0.1", "0", "10.0.0.1:8848"),
+            ("registry", "tcp://10.96.0.7:8848", "127.0.0.1:8848"),
+        ] {
+            assert_eq!(local_address(host, port).to_string(), address);
         }
     }
 

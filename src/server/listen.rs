@@ -36,6 +36,7 @@ pub(super) async fn accept(listener: TcpListener, app: Arc<App>, tls: Option<Arc
         loop {
             match listener.accept().await {
                 Ok((stream, peer)) => {
+                    let peer = canonical(peer);
                     let span = tracing::debug_span!(parent: None, "connection", %peer);
                     tokio::spawn(serve(app.clone(), tls.clone(), stream, peer).instrument(span));
                 }
@@ -52,10 +53,16 @@ pub(super) async fn accept(listener: TcpListener, app: Arc<App>, tls: Option<Arc
         .await;
 }
 
+/// The usual form of an address. A listener on `::` reports IPv4 addresses as `::ffff:a.b.c.d`,
+/// which would match neither the address of an instance nor that of a gray release.
+fn canonical(address: SocketAddr) -> SocketAddr {
+    SocketAddr::new(address.ip().to_canonical(), address.port())
+}
+
 /// Serves one accepted socket until it closes, after the TLS handshake if there is one. Drops the
 /// socket at once if its address has used up its quota of open files.
 async fn serve(app: Arc<App>, tls: Option<Arc<ClientTls>>, stream: TcpStream, peer: SocketAddr) {
-    let Ok(local) = stream.local_addr() else {
+    let Ok(local) = stream.local_addr().map(canonical) else {
         return;
     };
     let Some(_socket) = app.sockets.take(Party::Address(peer.ip().into()), 1) else {

@@ -15,7 +15,7 @@ use roster_runtime::metrics::names;
 use roster_settings::RawSettings;
 use serde_json::Value;
 
-use crate::support::{RunningNode, roster};
+use crate::support::{RunningNode, roster, run_command};
 
 fn root() -> &'static Path {
     Path::new(env!("CARGO_MANIFEST_DIR"))
@@ -430,6 +430,39 @@ fn a_node_serves_every_path_that_the_files_use() {
     for path in paths {
         assert_eq!(node.ask("GET", &path).0, 200, "{path}");
     }
+}
+
+/// Runs the command of the image's `HEALTHCHECK` in an environment with these variables.
+fn image_health_check(variables: &[(&str, &str)]) -> Result<String, String> {
+    let dockerfile = text("deploy/Dockerfile");
+    let check = dockerfile
+        .lines()
+        .find(|line| line.starts_with("HEALTHCHECK"))
+        .and_then(|line| line.split_once(" CMD "));
+    let (_, command) = check.expect("a health check");
+    let words: Vec<String> = serde_json::from_str(command).expect("the exec form");
+
+    let mut command = roster();
+    command.args(&words[1..]).envs(variables.iter().copied());
+    run_command(&mut command)
+}
+
+#[test]
+fn the_health_check_of_the_image_finds_a_node_at_another_port() {
+    let data = tempfile::tempdir().expect("a directory");
+    let node = RunningNode::start(data.path(), &[]);
+    let (_, port) = node.address.rsplit_once(':').expect("a port");
+
+    for host in ["0.0.0.0", "::", "127.0.0.1"] {
+        let printed = image_health_check(&[("ROSTER_HOST", host), ("ROSTER_PORT", port)]);
+        assert!(printed.expect(host).contains(&node.address));
+    }
+
+    let elsewhere = [
+        ("ROSTER_PORT", "1"),
+        ("ROSTER_SERVER", node.address.as_str()),
+    ];
+    image_health_check(&elsewhere).expect("ROSTER_SERVER has priority");
 }
 
 /// For a service with the name `roster`, Kubernetes would set ROSTER_PORT and other variables,

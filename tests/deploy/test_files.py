@@ -136,10 +136,27 @@ def test_validator_notices_a_planted_fault(good, bad):
         validate_objects(MANIFESTS.read_text().replace(good, bad), KUBERNETES_VERSIONS[:1])
 
 
-def test_start_script_of_the_pods():
+@pytest.mark.parametrize(
+    ("pod_ip", "host"), [("10.244.0.7", "0.0.0.0"), ("fd00:10:244::7", "::")], ids=["ipv4", "ipv6"]
+)
+def test_pods_listen_in_the_family_of_their_address(pod_ip, host):
+    """Runs the start script as a kubelet would, with a `roster` that prints its arguments."""
     objects = {item["kind"]: item for item in yaml.safe_load_all(MANIFESTS.read_text())}
     container = objects["StatefulSet"]["spec"]["template"]["spec"]["containers"][0]
-    run("sh", "-n", input=container["args"][0])
+    stand_in = scratch_file("roster", '#!/bin/sh\necho "$@"\n')
+    stand_in.chmod(0o755)
+
+    fields = {"metadata.name": "roster-0", "metadata.namespace": "a", "status.podIP": pod_ip}
+    environment = {"PATH": str(stand_in.parent)}
+    for variable in container["env"]:
+        if "value" in variable:
+            environment[variable["name"]] = variable["value"]
+        elif reference := variable["valueFrom"].get("fieldRef"):
+            environment[variable["name"]] = fields[reference["fieldPath"]]
+
+    arguments = run(*container["command"], *container["args"], env=environment).split()
+    assert arguments[arguments.index("--host") + 1] == host
+    assert "--peers" in arguments
 
 
 @pytest.mark.needs(HELM)

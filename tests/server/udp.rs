@@ -195,6 +195,29 @@ async fn a_list_that_is_too_large_for_a_datagram_does_not_delay_others() {
 }
 
 #[tokio::test]
+async fn a_node_on_all_ipv6_addresses_serves_both_families() {
+    if tokio::net::UdpSocket::bind("[::1]:0").await.is_err() {
+        writeln!(stderr(), "\nskipped: this machine has no IPv6").ok();
+        return;
+    }
+    let node = Node::start_with(|settings| {
+        settings.host = "::".parse().ok();
+        crate::support::auth::auth_on(settings);
+    })
+    .await;
+
+    for port in [node.http_port(), node.grpc_port(), node.grpc_port() + 1] {
+        let connecting = tokio::net::TcpStream::connect(("::1", port));
+        connecting.await.expect("listens");
+    }
+
+    // Gray releases and selectors compare this address with others.
+    let session = crate::support::Session::connect(&node).await;
+    assert_eq!(session.client.id().await.host_port().0, "127.0.0.1");
+    node.stop().await;
+}
+
+#[tokio::test]
 async fn one_socket_reaches_ipv4_and_ipv6_clients() {
     if tokio::net::UdpSocket::bind("[::1]:0").await.is_err() {
         // Unlike `eprintln!`, this is not captured, so `.ci/run` sees it.

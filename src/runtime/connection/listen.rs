@@ -14,6 +14,10 @@ pub fn listen(address: SocketAddr, backlog: i32) -> io::Result<TcpListener> {
         Some(Protocol::TCP),
     )?;
     roster_platform::sockets::allow_rebinding(&socket)?;
+    // Systems differ in whether `::` includes IPv4, and local commands connect to 127.0.0.1.
+    if address.is_ipv6() && address.ip().is_unspecified() {
+        socket.set_only_v6(false)?;
+    }
     socket.set_nonblocking(true)?;
     socket.bind(&address.into())?;
     socket.listen(backlog)?;

@@ -111,6 +111,10 @@ spec:
           valueFrom:
             fieldRef:
               fieldPath: metadata.name
+        - name: POD_IP
+          valueFrom:
+            fieldRef:
+              fieldPath: status.podIP
         - name: HEADLESS
           value: {{ include "roster.name" . }}-headless
         - name: PEERS
@@ -162,7 +166,8 @@ spec:
           value: /etc/roster-certificates/ca.pem
         {{- end }}
         # The first pods bootstrap the cluster together, and later ones join it, beyond MAX_VOTERS as non-voters. The address
-        # of a node is the name of its pod, which never changes, although the IP address does.
+        # of a node is the name of its pod, which never changes, although the IP address does. Names and probes lead to
+        # the first address of the pod. If that is IPv6, the node listens on ::, which includes IPv4.
         command: [/bin/sh, -ec]
         args:
         - |
@@ -171,13 +176,17 @@ spec:
             *",$own,"*) with=--peers ;;
             *) with=--join ;;
           esac
+          case $POD_IP in
+            *:*) host=:: ;;
+            *) host=0.0.0.0 ;;
+          esac
           if [ -e /etc/roster-certificates/ca.pem ]; then
             set -- --certificates /etc/roster-certificates
           fi
           if [ "$with" = --join ] && [ "${POD_NAME##*-}" -ge "$MAX_VOTERS" ]; then
             set -- "$@" --non-voter
           fi
-          exec roster server --config /etc/roster/roster.toml --host 0.0.0.0 --data /var/lib/roster/data \
+          exec roster server --config /etc/roster/roster.toml --host "$host" --data /var/lib/roster/data \
             --advertise "$own" "$with" "$PEERS" "$@"
         ports:
         - {name: http, containerPort: 8848}
