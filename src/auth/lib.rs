@@ -333,9 +333,9 @@ impl Authorizer {
     }
 
     /// Checks the token or the password of a request from `address`, and returns its sender. Never
-    /// fails: missing or wrong credentials give a principal without a session, and the reason is reported
-    /// when an operation is refused. While authentication is off, nothing is checked and every
-    /// sender is trusted.
+    /// fails: missing or wrong credentials give a principal without a session, and the reason is
+    /// reported when an operation is refused. While authentication is off, nothing is checked and
+    /// every sender is trusted.
     pub async fn authenticate(
         self: &Arc<Self>,
         credentials: Credentials<'_>,
@@ -361,8 +361,9 @@ impl Authorizer {
     }
 
     /// Checks the token of a request from `address` without waiting, and returns its sender. A
-    /// missing, invalid or revoked token gives a principal without a session, and so do a password and a
-    /// token with a new key of the provider. While authentication is off, every sender is trusted.
+    /// missing, invalid or revoked token gives a principal without a session, and so do a password
+    /// and a token with a new key of the provider. While authentication is off, every sender is
+    /// trusted.
     pub fn authenticate_token(
         self: &Arc<Self>,
         credentials: Credentials<'_>,

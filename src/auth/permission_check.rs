@@ -292,8 +292,8 @@ impl Principal {
         }
     }
 
-    /// The name of the sender's account, for records. `None` for unauthenticated
-    /// senders, for cluster nodes, and while authentication is off.
+    /// The name of the sender's account, for records. `None` for unauthenticated senders, for
+    /// cluster nodes, and while authentication is off.
     pub fn user(&self) -> Option<CompactString> {
         self.session().map(|session| session.user.name().clone())
     }

@@ -26,8 +26,8 @@ const TOKEN_HEADER: &str = "accesstoken";
 #[derive(Args, Debug)]
 pub(super) struct NodeAddress {
     /// Main addresses of nodes of one cluster, separated by commas. The first that is ready is
-    /// used. The default port is 8848; https://HOST:PORT uses TLS. Without this, commands
-    /// follow ROSTER_HOST and ROSTER_PORT, as a node does.
+    /// used. The default port is 8848; https://HOST:PORT uses TLS. Without this, commands follow
+    /// ROSTER_HOST and ROSTER_PORT, as a node does.
     #[arg(
         long,
         env = "ROSTER_SERVER",
