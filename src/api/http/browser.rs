@@ -34,7 +34,7 @@ pub(crate) enum CrossSiteError {
     /// The name may belong to another site.
     #[error(
         "this node is only for this machine, and '{0}' is no name of this machine. Use 127.0.0.1, \
-         or set cors_origins or auth = on."
+         add the site to cors_origins, or log in at a node with auth = on."
     )]
     OtherHost(String),
 }

@@ -86,7 +86,7 @@ renew-files-node-loads = Renew its files. The node loads them without a restart.
 
 ## `roster doctor`: what a comparison of nodes finds
 
-nodes-differ-setting-auth = nodes differ in the setting `auth`: { $modes }
+nodes-differ-setting-auth = nodes differ in the setting `auth` or `anonymous_namespaces`: { $modes }
 nodes-unencrypted = Some nodes encrypt their data, but these store it in the clear: { $nodes }
 memory-low = { $address } may run out of memory: { $used } MiB of its limit of { $limit } MiB are in use, and a peak can need { $required } MiB
 raise-memory-limit = Raise the memory limit of its container or unit to { $advised } MiB or more. All nodes hold the same data, so raise theirs too; see docs/guides/monitor.md.

@@ -86,7 +86,7 @@ renew-files-node-loads = 请更新证书文件。节点无需重启即可加载�
 
 ## `roster doctor`: what a comparison of nodes finds
 
-nodes-differ-setting-auth = 节点的 `auth` 设置不一致：{ $modes }
+nodes-differ-setting-auth = 节点的 `auth` 或 `anonymous_namespaces` 设置不一致：{ $modes }
 nodes-unencrypted = 部分节点加密了数据，但这些节点以明文存储：{ $nodes }
 memory-low = { $address } 可能会耗尽内存：上限为 { $limit } MiB，已使用 { $used } MiB，峰值可能需要 { $required } MiB
 raise-memory-limit = 请将其容器或 systemd 单元的内存上限提高到 { $advised } MiB 或以上。所有节点保存相同的数据，因此也请提高其他节点的上限；参见 docs/guides/monitor.md。
