@@ -6,6 +6,7 @@
 
 #![allow(clippy::print_stdout, reason = "it prints reports for developers")]
 
+mod anonymous;
 mod auth;
 mod budget;
 mod compression;
@@ -20,6 +21,7 @@ mod drain;
 mod explain;
 mod http;
 mod http_limits;
+mod hyperf;
 mod identities;
 mod incidents;
 mod large_lists;
@@ -45,5 +47,6 @@ mod status;
 mod support;
 mod tls;
 mod udp;
+mod unserved;
 mod watch;
 mod xds;

@@ -70,6 +70,9 @@ caller-share = { $caller } with { $percent } %
 node-overloaded-busy-connections = this node is overloaded, and busy connections wait { $millis } ms. Its heaviest callers: { $callers }
 look-loop-requests-callers = Look for a loop of requests in these callers. If their load is normal, give the node more CPU (docs/concepts/overload.md).
 client-never-acknowledged-push = the client at { $host } ({ $program }) has never acknowledged a push, so it keeps old lists
+client-uses-locks = the client at { $host } ({ $program }) uses the distributed locks of Nacos, which Roster does not serve
+client-uses-ai = the client at { $host } ({ $program }) uses the AI registries of Nacos (MCP servers, agents, prompts or skills), which Roster does not serve
+keep-nacos-for-feature = Point this part of the application at a Nacos, or switch it off (docs/reference/differences.md).
 client-token-expired = the client at { $host } ({ $program }) has an expired token of { $identity }, so it loses its instances and subscriptions when it reconnects
 restart-with-new-token = Restart it with a new token before you restart its node. Let it renew its tokens, or give it a local user. Rebalancing does not move it.
 upgrade-nacos-sdk-go = Upgrade nacos-sdk-go to 2.3.5 or later. Version 2.2.9 drops all pushes, and calls itself v2.2.7.
@@ -83,7 +86,7 @@ renew-files-node-loads = Renew its files. The node loads them without a restart.
 
 ## `roster doctor`: what a comparison of nodes finds
 
-nodes-differ-setting-auth = nodes differ in the setting `auth`: { $modes }
+nodes-differ-setting-auth = nodes differ in the setting `auth` or `anonymous_namespaces`: { $modes }
 nodes-unencrypted = Some nodes encrypt their data, but these store it in the clear: { $nodes }
 memory-low = { $address } may run out of memory: { $used } MiB of its limit of { $limit } MiB are in use, and a peak can need { $required } MiB
 raise-memory-limit = Raise the memory limit of its container or unit to { $advised } MiB or more. All nodes hold the same data, so raise theirs too; see docs/guides/monitor.md.

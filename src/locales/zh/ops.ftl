@@ -70,6 +70,9 @@ caller-share = { $caller } 占 { $percent } %
 node-overloaded-busy-connections = 此节点过载，繁忙的连接需等待 { $millis } 毫秒。负载最高的调用方：{ $callers }
 look-loop-requests-callers = 请检查这些调用方是否在循环发送请求。如果负载正常，请为节点增加 CPU（docs/concepts/overload.md）。
 client-never-acknowledged-push = 位于 { $host } 的客户端（{ $program }）从未确认推送，因此仍在使用旧列表
+client-uses-locks = 位于 { $host } 的客户端（{ $program }）使用了 Nacos 的分布式锁，Roster 不提供此功能
+client-uses-ai = 位于 { $host } 的客户端（{ $program }）使用了 Nacos 的 AI 注册中心（MCP 服务、智能体、提示词或技能），Roster 不提供此功能
+keep-nacos-for-feature = 请让应用的这部分功能连接 Nacos，或将其关闭（docs/reference/differences.md）。
 client-token-expired = 位于 { $host } 的客户端（{ $program }）所持 { $identity } 的令牌已过期，重连后将失去其实例和订阅
 restart-with-new-token = 请在重启其节点之前，用新令牌重启该客户端。让它自行续期令牌，或改用本地用户。重新均衡不会迁移它。
 upgrade-nacos-sdk-go = 请将 nacos-sdk-go 升级到 2.3.5 或更高版本。2.2.9 会丢弃所有推送，且自称 v2.2.7。
@@ -83,7 +86,7 @@ renew-files-node-loads = 请更新证书文件。节点无需重启即可加载�
 
 ## `roster doctor`: what a comparison of nodes finds
 
-nodes-differ-setting-auth = 节点的 `auth` 设置不一致：{ $modes }
+nodes-differ-setting-auth = 节点的 `auth` 或 `anonymous_namespaces` 设置不一致：{ $modes }
 nodes-unencrypted = 部分节点加密了数据，但这些节点以明文存储：{ $nodes }
 memory-low = { $address } 可能会耗尽内存：上限为 { $limit } MiB，已使用 { $used } MiB，峰值可能需要 { $required } MiB
 raise-memory-limit = 请将其容器或 systemd 单元的内存上限提高到 { $advised } MiB 或以上。所有节点保存相同的数据，因此也请提高其他节点的上限；参见 docs/guides/monitor.md。
