@@ -56,6 +56,8 @@ struct ReviewDialog<'a> {
     is_conflict: bool,
     /// Who has started the running gray release that a new one would replace.
     gray_author: Option<&'a str>,
+    /// Whose change of the config a promotion would undo.
+    undone_author: Option<&'a str>,
 }
 
 /// Reads what has happened to a config since the revision `base`, which is 0 if the config did not
@@ -111,6 +113,7 @@ pub(super) async fn review_draft(visit: &Visit) -> PageResult {
         concurrent,
         is_conflict: step.merge == MergeOutcome::Overwritten,
         gray_author,
+        undone_author: None,
     };
     Ok(dialog.render()?)
 }
@@ -139,6 +142,8 @@ pub(super) async fn review_version(visit: &Visit) -> PageResult {
         request = endpoints::PROMOTE_GRAY_RELEASE.request(&PromoteRequest {
             config: config.clone(),
             gray,
+            // If the promotion needs this, the dialog has a box that the visitor must tick.
+            force_conflicts: true,
             ..Default::default()
         });
     }
@@ -147,6 +152,15 @@ pub(super) async fn review_version(visit: &Visit) -> PageResult {
         steps: vec![request.into()],
     };
     let plan = unless_refused(visit.ask(endpoints::PLAN_CHANGES, &request).await?)?;
+
+    let mut undone_author = None;
+    if let Some(step) = plan.steps.first()
+        && step.merge == MergeOutcome::Overwritten
+        && let Some(replacement) = step.changes.first()
+    {
+        undone_author = replacement.previous_author.as_deref();
+    }
+
     let dialog = ReviewDialog {
         frame: visit.frame(Section::Configs, title),
         config: &config,
@@ -156,6 +170,7 @@ pub(super) async fn review_version(visit: &Visit) -> PageResult {
         concurrent: None,
         is_conflict: false,
         gray_author: None,
+        undone_author,
     };
     Ok(dialog.render()?)
 }

@@ -10,9 +10,9 @@ use compact_str::CompactString;
 use serde::{Deserialize, Serialize};
 
 use crate::{
-    Address, ClusterMetadata, ClusterVersion, Config, ConfigKey, EvictedMember, FormerConfig,
-    HybridTime, Instance, Logouts, Millis, Namespace, Origin, Override, Permission, Requester,
-    Revocation, RoleMember, ServiceKey, ServiceMetadata, Switch, TokenKeys, User,
+    Address, AppliedConfig, ClusterMetadata, ClusterVersion, Config, ConfigKey, EvictedMember,
+    FormerConfig, HybridTime, Instance, Logouts, Millis, Namespace, Origin, Override, Permission,
+    Requester, Revocation, RoleMember, ServiceKey, ServiceMetadata, Switch, TokenKeys, User,
 };
 
 /// A value in the Raft state machine.
@@ -58,6 +58,8 @@ pub enum CommittedValue {
     Config(Box<Config>),
     /// A config as it was before a change.
     FormerConfig(Box<FormerConfig>),
+    /// What the last apply wrote to a config.
+    AppliedConfig(Box<AppliedConfig>),
     /// An instance that is about to stop. Lists do not show what was registered before `at`.
     Drained {
         service: ServiceKey,
@@ -108,6 +110,8 @@ pub enum CommittedKey {
     Config(ConfigKey, CompactString),
     /// A config as it was before the change with this revision.
     FormerConfig(ConfigKey, u64),
+    /// What the last apply wrote to a config.
+    AppliedConfig(ConfigKey),
     /// An instance that is about to stop.
     Drained(ServiceKey, Address),
     /// The cluster version.
@@ -172,9 +176,9 @@ impl CommittedKey {
     pub fn namespace(&self) -> Option<&str> {
         match self {
             CommittedKey::Namespace(id) => Some(id),
-            CommittedKey::Config(config, _) | CommittedKey::FormerConfig(config, _) => {
-                Some(&config.namespace)
-            }
+            CommittedKey::Config(config, _)
+            | CommittedKey::FormerConfig(config, _)
+            | CommittedKey::AppliedConfig(config) => Some(&config.namespace),
             CommittedKey::Copied(key) => key.namespace(),
             key => Some(&key.service()?.namespace),
         }
@@ -219,11 +223,15 @@ impl CommittedValue {
             CommittedValue::FormerConfig(former) => {
                 CommittedKey::FormerConfig(former.config.key.clone(), former.end.revision)
             }
+            CommittedValue::AppliedConfig(applied) => {
+                CommittedKey::AppliedConfig(applied.key.clone())
+            }
         }
     }
 
     /// The namespace that this value belongs to, for the backup and restore of one namespace.
     /// `None` for values of the whole cluster, for former versions of configs, and for drains.
+    /// Also for what was last applied: a restore is an update, which the next apply must not undo.
     pub fn namespace(&self) -> Option<&str> {
         match self {
             CommittedValue::Service { service, .. }

@@ -8,7 +8,8 @@ use thiserror::Error;
 
 use crate::{
     ClusterVersion, ConfigAttributes, ConfigContent, DEFAULT_GROUP, DEFAULT_NAMESPACE, Millis,
-    ParamError, ParamName, check_param, config_content::md5_of, limits, name::or_default,
+    ParamError, ParamName, WriteMode, check_param, config_content::md5_of, limits,
+    name::or_default,
 };
 
 /// Names a config.
@@ -109,6 +110,16 @@ impl ChangedBy {
             .into_iter()
             .find(|name| !name.is_empty())
             .map(CompactString::as_str)
+    }
+
+    /// Who has sent the change: the user, or the address if nobody was logged in. Unlike
+    /// [`ChangedBy::name`], a request cannot choose it.
+    pub fn sender(&self) -> &str {
+        if self.user.is_empty() {
+            &self.address
+        } else {
+            &self.user
+        }
     }
 
     /// Fails if the author or the message is too long.
@@ -365,6 +376,8 @@ pub enum ConfigOperation {
     Publish {
         config: Box<Config>,
         expected: Precondition,
+        #[serde(default, skip_serializing_if = "WriteMode::is_update")]
+        mode: WriteMode,
     },
     /// Removes a config with its gray releases, or stops one gray release. Former versions stay.
     Remove {
@@ -373,6 +386,8 @@ pub enum ConfigOperation {
         gray: CompactString,
         by: Box<ChangedBy>,
         expected: Precondition,
+        #[serde(default, skip_serializing_if = "WriteMode::is_update")]
+        mode: WriteMode,
     },
 }
 
@@ -382,6 +397,7 @@ impl ConfigOperation {
         Self::Publish {
             config: Box::new(config),
             expected: Precondition::None,
+            mode: WriteMode::Update,
         }
     }
 
@@ -393,6 +409,7 @@ impl ConfigOperation {
             gray: gray.into(),
             by: Box::new(by),
             expected: Precondition::None,
+            mode: WriteMode::Update,
         }
     }
 
@@ -400,6 +417,13 @@ impl ConfigOperation {
     pub fn expecting(mut self, precondition: Precondition) -> Self {
         let (Self::Publish { expected, .. } | Self::Remove { expected, .. }) = &mut self;
         *expected = precondition;
+        self
+    }
+
+    /// The same change in another mode. A gray release can only be updated.
+    pub fn with_mode(mut self, new_mode: WriteMode) -> Self {
+        let (Self::Publish { mode, .. } | Self::Remove { mode, .. }) = &mut self;
+        *mode = new_mode;
         self
     }
 
@@ -418,6 +442,9 @@ pub enum ConfigError {
     /// The precondition does not hold.
     #[error("somebody else has changed {0}; read it again, and repeat your change")]
     Changed(ConfigKey),
+    /// An apply would undo an update of the config by this author.
+    #[error("{1} has changed {0} outside of apply; put that change into its file, or force it")]
+    ApplyConflict(Box<ConfigKey>, CompactString),
     /// Its content is too long.
     #[error("the config has {0} bytes, and may have {1}; split it")]
     TooLong(usize, usize),

@@ -29,6 +29,7 @@ mod cluster_filter;
 mod cluster_version;
 mod committed;
 mod config;
+mod config_apply;
 mod config_content;
 mod consistency;
 mod context_path;
@@ -76,6 +77,7 @@ pub use config::{
     Audience, ChangedBy, Config, ConfigError, ConfigKey, ConfigOperation, FormerConfig,
     Precondition, Recipient, VersionEnd,
 };
+pub use config_apply::{AppliedConfig, RemovalRecord, WriteMode, is_apply_conflict};
 pub use config_content::{ConfigAttributes, ConfigContent, ConfigFormat, md5_of};
 pub use consistency::{CONSISTENCY, Consistency, ConsistencyError};
 pub use context_path::{ContextPath, ContextPathError};

@@ -8,17 +8,18 @@ use roster_auth::Authorized;
 use roster_engine::acl::OperationId;
 use roster_model::{
     Audience, ChangedBy, Config, ConfigAttributes, ConfigError, ConfigFormat, ConfigKey,
-    ConfigOperation, Precondition, Proposal, RegistryError, limits,
+    ConfigOperation, Precondition, Proposal, RegistryError, WriteMode, limits,
 };
 use roster_ops::{
     configs::{compare::compare, merge::merge, search::ConfigFilter, syntax},
     plan::Change,
 };
 use roster_schema::{
-    CompareRequest, ConfigContentParams, ConfigDocument, ConfigListParams, ConfigListenerList,
-    ConfigParams, ConfigRemoval, ConfigVersion, DraftComparison, ErrorCode, HistoricalVersion,
-    MergeOutcome, PromoteRequest, PublishRequest, PublishResponse, RemoveConfigParams,
-    RemoveConfigResponse, RestoreConfigRequest, RestoreConfigResponse, SyntaxError,
+    AppliedConfigList, AppliedConfigParams, CompareRequest, ConfigContentParams, ConfigDocument,
+    ConfigListParams, ConfigListenerList, ConfigParams, ConfigRemoval, ConfigVersion,
+    DraftComparison, ErrorCode, HistoricalVersion, MergeOutcome, PromoteRequest, PublishRequest,
+    PublishResponse, RemoveConfigParams, RemoveConfigResponse, RestoreConfigRequest,
+    RestoreConfigResponse, SyntaxError,
 };
 
 use crate::{EncodedJson, not_blank, plans::Prepared, resolve};
@@ -84,9 +85,23 @@ pub(crate) async fn list(
     }
 
     // The list may be too long to encode on a worker of the runtime.
-    let encoding = api.work_on_configs(&principal, move || {
-        EncodedJson::of(&configs.iter().map(ConfigVersion::from).collect())
-    });
+    let versions = api.describe_found(&principal, configs).await?;
+    let encoding = api.work_on_configs(&principal, move || EncodedJson::of(&versions));
+    Ok(encoding.await?)
+}
+
+/// `GET /roster/v1/configs/applied`: lists what declarative writes last wrote to the configs of a
+/// namespace that the user may read.
+pub(crate) async fn applied(
+    context: &Context,
+    params: AppliedConfigParams,
+) -> ApiResult<EncodedJson<AppliedConfigList>> {
+    let api = &context.api;
+    let namespace = resolve::namespace(context, &params.namespace).await?;
+    let principal = context.defer_authorization();
+
+    let list = api.applied_configs(&principal, namespace).await?;
+    let encoding = api.work_on_configs(&principal, move || EncodedJson::of(&list));
     Ok(encoding.await?)
 }
 
@@ -164,6 +179,17 @@ pub(crate) async fn listeners(
 /// The compare-and-set condition for `expectedMd5`. Without an MD5 the change is unconditional.
 fn precondition(md5: Option<impl Into<CompactString>>) -> Precondition {
     md5.map_or(Precondition::None, |md5| Precondition::Md5(md5.into()))
+}
+
+/// The mode that the flags of a request ask for. `gray` is the gray release that it writes, if any.
+fn write_mode(declarative: bool, force_conflicts: bool, gray: &str) -> ApiResult<WriteMode> {
+    match (declarative, force_conflicts) {
+        (false, false) => Ok(WriteMode::Update),
+        (false, true) => Err(bad_request("forceConflicts needs declarative")),
+        (true, _) if !gray.is_empty() => Err(bad_request("a gray release cannot be declarative")),
+        (true, false) => Ok(WriteMode::Apply),
+        (true, true) => Ok(WriteMode::ForcedApply),
+    }
 }
 
 /// The format of a new content of a config: the one called `name`. For an empty name it is the
@@ -255,6 +281,11 @@ pub(crate) async fn publish(
     check_draft_size(&request.content)?;
     let author = changed_by(context, request.message.clone());
     let audience = parse_audience(&request.beta_ips, &request.tag)?;
+    let mode = write_mode(
+        request.declarative,
+        request.force_conflicts,
+        &audience.gray_name(),
+    )?;
     let attributes = published_attributes(&context.api, &key, &request)?;
     let merge = match request.base_revision {
         Some(base) => merge_draft(context, &key, base, &mut request).await?,
@@ -280,7 +311,9 @@ pub(crate) async fn publish(
         gray: config.audience.gray_name(),
         md5: config.md5.clone(),
     };
-    let operation = ConfigOperation::publish(config).expecting(precondition(request.expected_md5));
+    let operation = ConfigOperation::publish(config)
+        .expecting(precondition(request.expected_md5))
+        .with_mode(mode);
     let change = Change {
         proposals: vec![Proposal::Config(operation)],
         merge,
@@ -316,10 +349,14 @@ fn published_attributes(
         None => ConfigAttributes::default(),
     };
 
-    let description = request.description.clone().or(stored.description);
+    let description = match &request.description {
+        Some(text) if text.is_empty() => None,
+        Some(text) => Some(text.clone()),
+        None => stored.description,
+    };
     Ok(ConfigAttributes {
         format: chosen_format(&request.format, stored.format, key)?,
-        description: description.filter(|text| !text.is_empty()),
+        description,
         app: request.app.clone(),
         tags: request.tags.clone(),
         data_key: None,
@@ -390,7 +427,7 @@ pub(crate) async fn restore(
 
 /// `POST /roster/v1/configs/promote`: makes a gray release the content for all clients. It first
 /// publishes and then stops the gray release, so the clients of that release never get the old
-/// content.
+/// content. Unless it is forced, it is refused if it would undo a change of the config.
 pub(crate) async fn promote(
     context: &Context,
     request: PromoteRequest,
@@ -406,13 +443,20 @@ pub(crate) async fn promote(
         return Err(ConfigError::Changed(key.into_inner()).into());
     }
 
-    // Publish the content of the gray release to all clients.
-    config.audience = Audience::All;
-    config.changed = author.clone();
+    let mut merge = MergeOutcome::NotNeeded;
+    let mut checked_md5 = CompactString::default();
     if let Some(replaced) = context.api.config(&key, NO_GRAY)? {
+        merge = check_promotion(context, &key, &replaced, &config, request.force_conflicts).await?;
+        checked_md5 = replaced.md5;
         config.attributes = promoted_attributes(config.attributes, replaced.attributes);
     }
-    let publish = ConfigOperation::publish(config).expecting(precondition(request.replaced_md5));
+
+    // Publish the content of the gray release to all clients, unless the config has changed since
+    // the check.
+    config.audience = Audience::All;
+    config.changed = author.clone();
+    let expected = Precondition::Md5(request.replaced_md5.unwrap_or(checked_md5));
+    let publish = ConfigOperation::publish(config).expecting(expected);
 
     // Stop the gray release, unless somebody has given it another content meanwhile.
     let stop = ConfigOperation::remove(ConfigKey::clone(&key), &request.gray, author)
@@ -423,8 +467,37 @@ pub(crate) async fn promote(
         gray: CompactString::default(),
         md5,
     };
-    let proposals = vec![Proposal::Config(publish), Proposal::Config(stop)];
-    Ok(Prepared::proposing(context, proposals, response))
+    let change = Change {
+        proposals: vec![Proposal::Config(publish), Proposal::Config(stop)],
+        merge,
+        ..Change::default()
+    };
+    Ok(Prepared::proposing(context, change, response))
+}
+
+/// Fails if promoting `gray` would undo the change that made the version `replaced`, unless the
+/// promotion `is_forced`.
+async fn check_promotion(
+    context: &Context,
+    key: &Authorized<ConfigKey>,
+    replaced: &Config,
+    gray: &Config,
+    is_forced: bool,
+) -> ApiResult<MergeOutcome> {
+    let Context { api, principal, .. } = context;
+    if !api
+        .is_undone_by_promotion(principal, key, replaced, gray)
+        .await?
+    {
+        return Ok(MergeOutcome::NotNeeded);
+    }
+    if is_forced {
+        return Ok(MergeOutcome::Overwritten);
+    }
+    Err(ApiError::conflict(ErrorCode::PromoteConflict)
+        .with("config", key)
+        .with("gray", gray.audience.gray_name())
+        .with("author", replaced.changed.sender()))
 }
 
 /// The attributes of a promoted gray release. What it lacks comes from the version it replaces.
@@ -448,18 +521,22 @@ pub(crate) async fn remove(
     let key = resolve::config(context, &params.config).await?;
     let gray = params.gray.as_str();
     let author = changed_by(context, params.message.as_str().into());
+    let declarative = params.declarative.parse_or(false)?;
+    let mode = write_mode(declarative, params.force_conflicts.parse_or(false)?, gray)?;
 
     context.api.group.catch_up().await?;
     let existed = context.api.versions(&key)?.iter().any(|(config, end)| {
         let is_current = end.is_none();
         is_current && (gray.is_empty() || config.audience.gray_name() == gray)
     });
-    if !existed {
+    // If the config is gone already, a declarative removal still forgets what was applied to it.
+    if !existed && !declarative {
         return Err(missing_release(&key, gray));
     }
 
     let operation = ConfigOperation::remove(ConfigKey::clone(&key), gray, author)
-        .expecting(precondition(params.expected_md5.optional()));
+        .expecting(precondition(params.expected_md5.optional()))
+        .with_mode(mode);
     let response = RemoveConfigResponse { removed: true };
     let proposals = vec![Proposal::Config(operation)];
     Ok(Prepared::proposing(context, proposals, response))

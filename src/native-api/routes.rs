@@ -92,6 +92,7 @@ routes! {
     FIND_CLIENTS => diagnostics::clients, FindClients;
 
     LIST_CONFIGS => configs::list, ListConfigs;
+    LIST_APPLIED_CONFIGS => configs::applied, ListAppliedConfigs;
     GET_CONFIG => configs::get, GetConfig;
     PUBLISH_CONFIG => configs::publish as Prepared, PublishConfig, body_bytes: CONFIG_BODY_BYTES;
     REMOVE_CONFIG => configs::remove as Prepared, RemoveConfig;

@@ -1,7 +1,7 @@
 //! Configs: their versions, changes, comparisons and listeners.
 
 use compact_str::CompactString;
-use roster_model::{Audience, ChangedBy, Config, Millis};
+use roster_model::{Audience, ChangedBy, Config, ConfigKey, Millis};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -33,6 +33,16 @@ impl ConfigReference {
     }
 }
 
+impl From<&ConfigKey> for ConfigReference {
+    fn from(key: &ConfigKey) -> Self {
+        Self {
+            namespace: key.namespace.clone(),
+            group: key.group.clone(),
+            data_id: key.id.clone(),
+        }
+    }
+}
+
 /// One version of a config or of a gray release, without its content.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
@@ -48,6 +58,9 @@ pub struct ConfigVersion {
     pub gray: CompactString,
     /// The addresses or the tag of the clients of the gray release.
     pub gray_clients: CompactString,
+    /// Only in a list of configs: the names of the gray releases that are running.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub gray_releases: Vec<CompactString>,
     /// The format of the content, such as `yaml`.
     pub format: CompactString,
     /// What the config is for.
@@ -82,14 +95,11 @@ impl From<&Config> for ConfigVersion {
         };
 
         Self {
-            config: ConfigReference {
-                namespace: config.key.namespace.clone(),
-                group: config.key.group.clone(),
-                data_id: config.key.id.clone(),
-            },
+            config: ConfigReference::from(&config.key),
             id: config.serial,
             gray: config.audience.gray_name(),
             gray_clients,
+            gray_releases: Vec::new(),
             format: attributes.format.name().into(),
             description: attributes.description.clone().unwrap_or_default(),
             app: attributes.app.clone().unwrap_or_default(),
@@ -183,6 +193,29 @@ pub struct ConfigRemoval {
     pub by: ChangeAuthor,
 }
 
+/// What declarative writes, such as those of `roster config apply`, last wrote in a namespace.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct AppliedConfigList {
+    /// One entry for each config, in the order of their names.
+    pub configs: Vec<AppliedConfigEntry>,
+}
+
+/// The content that the last declarative write gave a config.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct AppliedConfigEntry {
+    /// The names of the config.
+    #[serde(flatten)]
+    pub config: ConfigReference,
+    /// The MD5 of that content. If the config has another one now, somebody has changed it.
+    pub md5: CompactString,
+    /// When the config was removed, in milliseconds since 1970. Null if it exists.
+    pub removed_at: Option<Millis>,
+    /// The user who removed it, or the address of the client. Null if it exists.
+    pub removed_by: Option<CompactString>,
+}
+
 /// The clients on all nodes that listen to a config.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
@@ -267,6 +300,13 @@ pub struct PublishRequest {
     /// Publishes the content as it is if it cannot be merged with the changes since `baseRevision`.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub overwrite: bool,
+    /// Writes as `roster config apply` does. The cluster remembers the content, and refuses the
+    /// request if it would undo a change that was not declarative. Not for gray releases.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub declarative: bool,
+    /// With `declarative`: undoes such a change.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub force_conflicts: bool,
     /// The reason for the change.
     #[serde(default)]
     #[schemars(example = &"More time for the bank")]
@@ -305,6 +345,9 @@ pub struct PromoteRequest {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(extend("writeOnly" = true))]
     pub replaced_md5: Option<CompactString>,
+    /// Promotes it even if that undoes a change of the config during the gray release.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub force_conflicts: bool,
     /// The reason for the change.
     #[serde(default)]
     pub message: CompactString,

@@ -88,6 +88,10 @@ pub static FIND_CLIENTS: Endpoint<ClientSearchParams, ClientSearchResult> =
 pub static LIST_CONFIGS: Endpoint<ConfigListParams, Vec<ConfigVersion>> =
     Endpoint::get("/roster/v1/configs");
 
+/// Lists what declarative writes last wrote to the configs of a namespace.
+pub static LIST_APPLIED_CONFIGS: Endpoint<AppliedConfigParams, AppliedConfigList> =
+    Endpoint::get("/roster/v1/configs/applied");
+
 /// Returns a config, a gray release or a former version.
 pub static GET_CONFIG: Endpoint<ConfigContentParams, ConfigDocument> =
     Endpoint::get("/roster/v1/configs/content");

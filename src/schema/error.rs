@@ -160,6 +160,10 @@ pub enum ErrorCode {
     ConfigChanged,
     /// A draft cannot be merged with what has happened to the `config` since its `revision`.
     MergeConflict,
+    /// A declarative write would undo what the `author` has done to the `config`.
+    ApplyConflict,
+    /// The `author` has changed the `config` during its gray release `gray`, which lacks that.
+    PromoteConflict,
     /// The request would no longer do what its plan has shown. Nothing was changed.
     PlanOutdated,
     /// The content has more `bytes` than the `limit`.

@@ -98,7 +98,8 @@ pub struct StepPlan {
     pub refusal: Option<ErrorResponse>,
     /// What would happen to each value.
     pub changes: Vec<PlannedChange>,
-    /// For a draft: how it was combined with the changes since its `baseRevision`.
+    /// For a draft: how it was combined with the changes since its `baseRevision`. For a forced
+    /// promotion: `overwritten` if it undoes a change.
     pub merge: MergeOutcome,
     /// For an import: the files that are no configs.
     pub ignored: Vec<String>,
@@ -135,12 +136,15 @@ pub struct PlannedChange {
     pub fields: Vec<FieldChange>,
     /// How the content of a config would change.
     pub diff: ContentDiff,
-    /// Whether `diff` is left out, because the plan would be too large.
+    /// Whether `diff` is left out, as when the plan would be too large.
     pub diff_omitted: bool,
     /// The first mistake in the syntax of the new content.
     pub syntax_error: Option<SyntaxError>,
     /// Who wrote the version of a config that would end.
     pub previous_author: Option<String>,
+    /// The gray releases of a config that keep running, so that their clients miss the change.
+    #[serde(default)]
+    pub gray_releases: Vec<CompactString>,
     /// The listeners that would get another content. Null if they were not counted.
     pub listeners: Option<AffectedClients>,
 }
@@ -222,7 +226,7 @@ pub struct ServiceImpact {
 #[serde(rename_all = "camelCase")]
 pub struct PlanWarning {
     /// For programs: `no-instance-left`, `removes-used-config`, `overwrites-used-config`,
-    /// `clients-unknown` or `unreadable`. Later releases may add kinds.
+    /// `replaces-many-configs`, `clients-unknown` or `unreadable`. Later releases may add kinds.
     pub kind: String,
     /// For people, in the language of `Accept-Language`.
     pub message: String,

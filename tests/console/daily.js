@@ -201,7 +201,8 @@ async function resolveGrayConflicts(session) {
   await session.publish("orders.yaml", lines("hotfix: 1"));
   await press(page, "Publish");
   await dialog.getByText("- hotfix: 1").waitFor();
-  await session.pressAndLoad("Publish");
+  await dialog.getByLabel("Discard their change").check();
+  await session.pressAndLoad("Publish mine anyway");
   must((await session.content("orders.yaml")) === lines("mine: 1"), "it was promoted after the second review");
 }
 

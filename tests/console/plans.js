@@ -72,6 +72,49 @@ async function keepConflictingLine(session) {
   await session.pressAndLoad("Publish mine anyway");
 }
 
+async function changeDuringGrayRelease(session) {
+  const { page, dialog } = session;
+  const name = NAMES[2];
+  await session.publish(name, settings("dev", 40), { tag: "blue" });
+  await session.open("configs");
+  await page.getByRole("row", { name }).getByText("Gray release: tag_blue").waitFor();
+  must((await page.getByText("Gray release:").count()) === 1, "the other configs have none");
+
+  await session.open("config", { dataId: name });
+  await session.type(settings("moved"));
+  await session.review();
+  await dialog.getByText("their clients do not get this change: tag_blue").waitFor();
+  await session.pressAndLoad("Publish");
+
+  await press(page, "Promote to all clients");
+  await dialog.getByRole("alert").getByText("nacos has changed this configuration during the gray release").waitFor();
+  await dialog.getByText("- url: jdbc:mysql://moved/shop").waitFor();
+  await press(page, "Publish mine anyway");
+  await dialog.locator("[name=forceConflicts]:focus:invalid").waitFor();
+  await session.picture("plan-promote");
+  must((await session.content(name)) === settings("moved"), "the change stays");
+  await dialog.getByLabel("Discard their change").check();
+  await session.pressAndLoad("Publish mine anyway");
+  must((await session.content(name)) === settings("dev", 40), "it was promoted");
+}
+
+async function rollBackPipeline(session) {
+  const { page, dialog } = session;
+  const name = "pipeline.yaml";
+  const apply = (pool) => session.publish(name, settings("prod", pool), { declarative: true });
+  await apply(20);
+  await apply(0);
+
+  await session.open("config", { dataId: name });
+  await press(page, "Restore");
+  await dialog.getByText("+ pool: 20").waitFor();
+  await session.pressAndLoad("Publish");
+
+  const refusal = await apply(0).then(() => "accepted", (error) => error.message);
+  must(refusal.includes(`nacos has changed public:DEFAULT_GROUP:${name} outside of apply`), refusal);
+  must((await session.content(name)) === settings("prod", 20), "the rollback stays");
+}
+
 async function weighToZero(session, others) {
   const { page, node } = session;
   for (const ip of ["10.0.0.5", "10.0.0.6"]) await node.register(INTERFACE, ip, 20880);
@@ -119,6 +162,8 @@ export async function previewChanges(browser, program, pictures) {
     await step("sees diffs and listeners before a clone replaces configs, and takes it back", () => cloneOverProduction(session, others));
     await step("Enter keeps a colleague's change of another line", () => mergeEdits(session));
     await step("Enter does not discard a colleague's change of the same line", () => keepConflictingLine(session));
+    await step("sees a running gray release, whose promotion undoes no change unasked", () => changeDuringGrayRelease(session));
+    await step("rolls a config back, and the next apply leaves it so", () => rollBackPipeline(session));
     await step("is warned of weights that leave no instance", () => weighToZero(session, others));
     await step("is asked before a setting leaves no instance", () => endProtection(session));
   } finally {

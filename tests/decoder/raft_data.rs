@@ -5,15 +5,15 @@ use std::{fmt::Debug, sync::Arc};
 
 use proptest::prelude::*;
 use roster_model::{
-    AccessOperation, Action, Address, Amended, AmendedMetadata, Amendment, Audience, Cause,
-    ChangedBy, ClusterMetadata, ClusterVersion, CommittedKey, CommittedValue, Config,
+    AccessOperation, Action, Address, Amended, AmendedMetadata, Amendment, AppliedConfig, Audience,
+    Cause, ChangedBy, ClusterMetadata, ClusterVersion, CommittedKey, CommittedValue, Config,
     ConfigAttributes, ConfigFormat, ConfigKey, ConfigOperation, Event, EventKind, EvictedMember,
     EvictionOperation, ExpiredValue, FormerConfig, HealthChecker, HybridTime, Instance,
     InstanceDiff, InstanceId, Logouts, Metadata, MetadataOperation, Migration, Namespace,
     NamespaceOperation, Origin, OriginOperation, OriginSettings, Outcome, Override, Permission,
     PersistentOperation, Precondition, ProbePace, Proposal, ProposalId, RegistryError, Remote,
     Requester, Revocation, RoleMember, Selector, ServiceKey, ServiceMetadata, SiteLink,
-    StorageLimits, Switch, TokenId, TokenKeys, User, ValueCopy, VersionEnd,
+    StorageLimits, Switch, TokenId, TokenKeys, User, ValueCopy, VersionEnd, WriteMode,
 };
 use roster_wire::raft::{decode, decode_command, encode, encode_command};
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
@@ -300,6 +300,10 @@ fn proposals() -> Vec<Proposal> {
     };
     let limited = Box::new(Proposal::ConfirmBackup(6));
     proposals.push(Proposal::Limited(limits, limited));
+    for mode in [WriteMode::Apply, WriteMode::ForcedApply] {
+        let operations = config_operations().map(|operation| operation.with_mode(mode));
+        proposals.extend(operations.map(Proposal::Config));
+    }
     proposals
 }
 
@@ -416,6 +420,11 @@ fn things() -> Vec<CommittedValue> {
     ];
     things.push(CommittedValue::FormerConfig(former()));
     things.push(CommittedValue::Config(Box::new(config())));
+    things.push(CommittedValue::AppliedConfig(Box::new(AppliedConfig {
+        key: config().key,
+        md5: config().md5,
+        removal: Some((&config().changed).into()),
+    })));
     let of = |checker| CommittedValue::Cluster {
         service: service(),
         cluster: "c".into(),

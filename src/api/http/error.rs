@@ -219,6 +219,9 @@ impl From<ConfigError> for ApiError {
             ConfigError::Changed(key) => {
                 Self::conflict(ErrorCode::ConfigChanged).with("config", key)
             }
+            ConfigError::ApplyConflict(key, author) => Self::conflict(ErrorCode::ApplyConflict)
+                .with("config", key)
+                .with("author", author),
             ConfigError::TooLong(bytes, limit) => Self::invalid(ErrorCode::ConfigTooLarge)
                 .with("bytes", bytes)
                 .with("limit", limit),

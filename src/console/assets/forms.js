@@ -166,7 +166,7 @@ async function submit(form) {
   try {
     answer = await send(step, plan && plannedSteps(plan)[0].fingerprint);
   } catch (error) {
-    if (!["plan-outdated", "config-changed", "merge-conflict"].includes(error.reason) || !review.contains(form)) throw error;
+    if (!["plan-outdated", "config-changed", "merge-conflict", "promote-conflict"].includes(error.reason) || !review.contains(form)) throw error;
     // The plan in the dialog is out of date.
     const message = form.elements.message?.value;
     await openReview(review.source);

@@ -357,6 +357,8 @@ operations! {
     ListenToConfigs "listenToConfigs" Login;
     /// Finds configs by name, attributes and content.
     ListConfigs "listConfigs" Read(Configs);
+    /// Lists what `roster config apply` last wrote to the configs of a namespace.
+    ListAppliedConfigs "listAppliedConfigs" Read(Configs);
     /// Lists the versions of a config, the newest first. A removed config has them, too.
     ListConfigVersions "listConfigVersions" Read(Config);
     /// Gives a config the text of a former version.

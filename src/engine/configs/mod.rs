@@ -10,8 +10,8 @@ use std::{cmp::Reverse, collections::BTreeMap, mem::size_of, sync::Arc};
 use compact_str::CompactString;
 use imbl::OrdMap;
 use roster_model::{
-    Audience, CommittedChange, CommittedKey, CommittedValue, Config, ConfigError, ConfigKey,
-    FormerConfig, Millis, NamespaceQuotas, Recipient, VersionEnd,
+    AppliedConfig, Audience, CommittedChange, CommittedKey, CommittedValue, Config, ConfigError,
+    ConfigKey, FormerConfig, Millis, NamespaceQuotas, Recipient, VersionEnd,
 };
 
 use crate::namespace_counts::NamespaceCounts;
@@ -35,6 +35,8 @@ pub struct Configs {
     gray: OrdMap<(ConfigKey, CompactString), Arc<Config>>,
     /// By the revision of the change that ended them.
     former: OrdMap<(ConfigKey, u64), Arc<FormerConfig>>,
+    /// What the last apply wrote to each config.
+    applied: OrdMap<ConfigKey, Arc<AppliedConfig>>,
     /// The configs of the newest changes, by the wall time and the revision of the change.
     by_change_time: OrdMap<(Millis, u64), ConfigKey>,
     /// Bytes of all configs and gray releases.
@@ -44,7 +46,7 @@ pub struct Configs {
 /// What a change means for clients.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum ConfigChange {
-    /// Nothing: it is about attributes or former versions.
+    /// Nothing: it is about attributes, former versions, or what was applied.
     Unnoticed,
     /// Some clients get another content.
     Content(ConfigKey),
@@ -64,6 +66,7 @@ impl Configs {
             quota_usage: NamespaceCounts::default(),
             gray: OrdMap::default(),
             former: OrdMap::default(),
+            applied: OrdMap::default(),
             by_change_time: OrdMap::default(),
             bytes: 0,
         }
@@ -94,6 +97,16 @@ impl Configs {
             }
             CommittedChange::Gone(CommittedKey::FormerConfig(key, until)) => {
                 self.former.remove(&(key.clone(), *until));
+                Some(ConfigChange::Unnoticed)
+            }
+
+            CommittedChange::Put(CommittedValue::AppliedConfig(applied)) => {
+                let stored = Arc::new(AppliedConfig::clone(applied));
+                self.applied.insert(applied.key.clone(), stored);
+                Some(ConfigChange::Unnoticed)
+            }
+            CommittedChange::Gone(CommittedKey::AppliedConfig(key)) => {
+                self.applied.remove(key);
                 Some(ConfigChange::Unnoticed)
             }
             _ => None,
@@ -224,6 +237,13 @@ impl Configs {
         all.take_while(move |config| config.key == key)
     }
 
+    /// The names of the gray releases of a config.
+    pub fn gray_names(&self, key: &ConfigKey) -> Vec<CompactString> {
+        self.gray_releases(key)
+            .map(|config| config.audience.gray_name())
+            .collect()
+    }
+
     /// The version of a config that a client gets: the first gray release whose audience includes
     /// the client, or else the normal config. `None` if neither exists.
     pub fn served(&self, key: &ConfigKey, client: &Recipient) -> Option<&Config> {
@@ -295,6 +315,36 @@ impl Configs {
             .collect();
         all.sort_by_key(|(config, _)| Reverse(config.revision));
         all
+    }
+
+    /// The last version of each config that was removed, as far as the history has it.
+    pub fn removed(&self) -> BTreeMap<&ConfigKey, &FormerConfig> {
+        let mut removed = BTreeMap::new();
+        for former in self.former.values() {
+            let FormerConfig { config, end } = &**former;
+            if end.is_removal
+                && config.audience == Audience::All
+                && !self.current.contains_key(&config.key)
+            {
+                // The versions of a config are in their order, so the last one stays.
+                removed.insert(&config.key, &**former);
+            }
+        }
+        removed
+    }
+
+    /// What the last apply wrote to a config, which may have been removed since.
+    pub fn last_applied(&self, key: &ConfigKey) -> Option<&AppliedConfig> {
+        self.applied.get(key).map(Arc::as_ref)
+    }
+
+    /// The same for all configs of a namespace, in the order of their names.
+    pub fn applied_in<'a>(&'a self, namespace: &'a str) -> impl Iterator<Item = &'a AppliedConfig> {
+        let all = self
+            .applied
+            .range(ConfigKey::first(namespace)..)
+            .map(|(_, applied)| &**applied);
+        all.take_while(move |applied| applied.key.namespace == namespace)
     }
 
     /// Whether a config counts against the quota of its namespace. It also does if it has nothing

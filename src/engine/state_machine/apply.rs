@@ -406,6 +406,7 @@ impl Edit<'_> {
                 }
             }
             NamespaceOperation::Delete(id) => {
+                self.forget_removed_configs(&id);
                 self.remove(CommittedKey::Namespace(id));
             }
         }

@@ -1,10 +1,11 @@
-//! Applies changes of configs, and keeps their former versions.
+//! Applies changes of configs, and keeps their former versions and what was last applied to them.
 
 use compact_str::CompactString;
 use imbl::{OrdMap, OrdSet};
 use roster_model::{
-    Audience, ChangedBy, CommittedKey, CommittedValue, Config, ConfigError, ConfigKey,
-    ConfigOperation, FormerConfig, Outcome, Precondition, VersionEnd, limits,
+    AppliedConfig, Audience, ChangedBy, CommittedKey, CommittedValue, Config, ConfigError,
+    ConfigKey, ConfigOperation, FormerConfig, Outcome, Precondition, VersionEnd, WriteMode,
+    is_apply_conflict, limits,
 };
 
 use crate::{namespace_counts::NamespaceCounts, state_machine::apply::Edit};
@@ -86,13 +87,24 @@ impl Edit<'_> {
     /// Publishes or removes a config. An error becomes a refusal.
     pub(super) fn apply_config(&mut self, operation: ConfigOperation) -> Outcome {
         let changed = match operation {
-            ConfigOperation::Publish { config, expected } => self.publish(config, &expected),
+            ConfigOperation::Publish {
+                config,
+                expected,
+                mode,
+            } => match mode {
+                WriteMode::Update => self.publish(config, &expected),
+                _ => self.publish_applied(config, &expected, mode),
+            },
             ConfigOperation::Remove {
                 key,
                 gray,
                 by,
                 expected,
-            } => self.remove_config(&key, &gray, &by, &expected),
+                mode,
+            } => match mode {
+                WriteMode::Update => self.remove_config(&key, &gray, &by, &expected),
+                _ => self.prune(&key, &by, &expected, mode),
+            },
         };
         changed.map_or_else(
             |refusal| Outcome::Refused(refusal.into()),
@@ -140,6 +152,96 @@ impl Edit<'_> {
         Ok(())
     }
 
+    /// Publishes a config for an apply, and remembers its content, also if the config had that
+    /// already.
+    fn publish_applied(
+        &mut self,
+        config: Box<Config>,
+        expected: &Precondition,
+        mode: WriteMode,
+    ) -> Result<(), ConfigError> {
+        self.check_apply(&config.key, &config.md5, mode)?;
+
+        let applied = AppliedConfig {
+            key: config.key.clone(),
+            md5: config.md5.clone(),
+            removal: None,
+        };
+        self.publish(config, expected)?;
+        self.put(CommittedValue::AppliedConfig(Box::new(applied)));
+        Ok(())
+    }
+
+    /// Removes a config for an apply, and forgets what was applied to it.
+    fn prune(
+        &mut self,
+        key: &ConfigKey,
+        by: &ChangedBy,
+        expected: &Precondition,
+        mode: WriteMode,
+    ) -> Result<(), ConfigError> {
+        self.check_apply(key, "", mode)?;
+
+        // If the config is gone already, its gray releases were started afterwards. They stay.
+        if self.check_precondition(key, "", expected)?.is_some() {
+            self.remove_config(key, "", by, expected)?;
+        }
+        self.remove(CommittedKey::AppliedConfig(key.clone()));
+        Ok(())
+    }
+
+    /// Fails if an apply that is not forced would undo an update. `wanted` is the MD5 of its
+    /// content, or empty for a removal.
+    fn check_apply(
+        &self,
+        key: &ConfigKey,
+        wanted: &str,
+        mode: WriteMode,
+    ) -> Result<(), ConfigError> {
+        let stored = self.stored_config(key, "");
+        let applied = self.applied_config(key);
+        let stored_md5 = stored.as_ref().map_or("", |config| config.md5.as_str());
+        let applied_md5 = applied.as_ref().map_or("", |applied| applied.md5.as_str());
+        if mode == WriteMode::ForcedApply || !is_apply_conflict(applied_md5, stored_md5, wanted) {
+            return Ok(());
+        }
+
+        let author = match (stored, applied.and_then(|applied| applied.removal)) {
+            (Some(config), _) => CompactString::from(config.changed.sender()),
+            (None, removal) => removal.map(|removal| removal.author).unwrap_or_default(),
+        };
+        Err(ConfigError::ApplyConflict(Box::new(key.clone()), author))
+    }
+
+    /// What the last apply wrote to a config.
+    fn applied_config(&self, key: &ConfigKey) -> Option<AppliedConfig> {
+        match self.state.get(&CommittedKey::AppliedConfig(key.clone())) {
+            Some(CommittedValue::AppliedConfig(applied)) => Some(*applied),
+            _ => None,
+        }
+    }
+
+    /// Forgets what was applied to the configs of a namespace that do not exist any more. Once the
+    /// namespace is deleted, no apply could prune them.
+    pub(super) fn forget_removed_configs(&mut self, namespace: &str) {
+        let first = CommittedKey::AppliedConfig(ConfigKey::first(namespace));
+        let mut removed = Vec::new();
+        for key in self.state.keys_of_kind_from(first) {
+            match key {
+                CommittedKey::AppliedConfig(config) if config.namespace == namespace => {
+                    if self.stored_config(config, "").is_none() {
+                        removed.push(key.clone());
+                    }
+                }
+                _ => break,
+            }
+        }
+
+        for key in removed {
+            self.remove(key);
+        }
+    }
+
     /// Gives a new version of a config its revision, and what it inherits from the previous one.
     fn complete_version(&self, config: &mut Config, previous: Option<&Config>) {
         config.revision = self.next_revision();
@@ -168,6 +270,15 @@ impl Edit<'_> {
         expected: &Precondition,
     ) -> Result<(), ConfigError> {
         let target = self.check_precondition(key, gray, expected)?;
+
+        // The next apply must be able to say whose removal it would undo.
+        if gray.is_empty()
+            && target.is_some()
+            && let Some(mut applied) = self.applied_config(key)
+        {
+            applied.removal = Some(by.into());
+            self.put(CommittedValue::AppliedConfig(Box::new(applied)));
+        }
 
         // A config takes its gray releases with it.
         let mut removed = Vec::new();

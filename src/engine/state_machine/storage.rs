@@ -7,8 +7,8 @@
 
 use roster_model::{
     ClusterMetadata, CommittedKey, CommittedValue, Config, Instance, InstanceId, MetadataOperation,
-    NamespaceQuotas, PersistentOperation, Proposal, ServiceMetadata, StorageError, StorageLimits,
-    StorageScope, limits,
+    NamespaceQuotas, PersistentOperation, Proposal, RemovalRecord, ServiceMetadata, StorageError,
+    StorageLimits, StorageScope, limits,
 };
 use roster_wire::raft::encode;
 
@@ -24,6 +24,8 @@ pub(super) const SERVICE_OVERHEAD: usize = 3_072;
 const KEY_COPIES: usize = 3;
 /// A text is in the state and in the registry.
 const TEXT_COPIES: usize = 2;
+/// The digits of an MD5.
+const MD5_BYTES: usize = 32;
 
 /// What a value is charged to.
 #[derive(Clone, Copy, Debug)]
@@ -53,6 +55,7 @@ impl<'a> Account<'a> {
             | CommittedKey::Instance(..)
             | CommittedKey::Namespace(_)
             | CommittedKey::Config(..)
+            | CommittedKey::AppliedConfig(_)
             | CommittedKey::Copied(_)
             | CommittedKey::Origin(_) => key.namespace().map_or(Self::Cluster, Self::Namespace),
             CommittedKey::Switch(_)
@@ -97,6 +100,7 @@ pub(super) fn charge(value: &CommittedValue, key_bytes: usize, value_bytes: usiz
             let content = former.config.content.compressed_len();
             content + TEXT_COPIES * value_bytes.saturating_sub(content)
         }
+        CommittedValue::AppliedConfig(_) => TEXT_COPIES * (MD5_BYTES + RemovalRecord::AUTHOR_BYTES),
         CommittedValue::Drained { .. } | CommittedValue::Copied(..) => 0,
         CommittedValue::Namespace(_)
         | CommittedValue::Switch(_)
@@ -207,6 +211,7 @@ pub(super) fn check_size(value: &CommittedValue, value_bytes: usize) -> Result<(
         | CommittedValue::Drained { .. }
         | CommittedValue::ClusterVersion(_)
         | CommittedValue::Copied(..)
+        | CommittedValue::AppliedConfig(_)
         | CommittedValue::LastBackup(_)
         | CommittedValue::ExternalLogouts(..)
         | CommittedValue::Revocation(_) => limits::SMALL_VALUE_BYTES,

@@ -10,6 +10,7 @@ plan-none-left = No instance of { $service } will be left that clients can call.
 plan-none-left-in = No instance of { $service } will be left for the clients that ask for the clusters { $clusters }.
 plan-removes = Clients that still listen: { $listeners }. A Spring application keeps the values that it has, and fails only at its next start.
 plan-overwrites = Configs in use that are overwritten: { $configs }. Listeners that get the new content at once: { $listeners }.
+plan-replaces-many = Configs whose content is replaced: { $configs }. Listeners that get the new content at once: { $listeners }. Make sure that these contents are meant for this namespace.
 plan-clients-unknown = Not all clients could be counted, so more of them may be affected.
 plan-unreadable = The preview leaves out changes of what you may not read.
 
@@ -55,6 +56,8 @@ finish-upgrade = When all members run the new release and you need no rollback, 
 clients-such-subscribe-group = clients such as { $example } subscribe to { $name } in group { $group } of namespace { $namespace }, but nobody registers it
 start-service-or-correct = Start the service, or correct its name in the clients.
 there-service-group-namespace = There is a service { $name } in group { $group } of namespace { $namespace }. Set these in the clients or in the service.
+removed-config-in-use = { $who } removed the config { $config }, but clients still listen to it
+restore-removed-config = An application that needs it fails at its next start. To bring it back, run `{ $command }`. Otherwise take it out of the settings of these clients.
 group-namespace-lost-all = { $name } in group { $group } of namespace { $namespace } lost all its instances
 clients-call-no-instance = clients call no instance of { $name } in group { $group } of namespace { $namespace }, because all are unhealthy, disabled or without a weight (instances: { $count })
 tells-why = `{ $command }` tells why.

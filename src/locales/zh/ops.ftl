@@ -10,6 +10,7 @@ plan-none-left = { $service } 将没有任何实例可供客户端调用。
 plan-none-left-in = 对于只订阅集群 { $clusters } 的客户端，{ $service } 将没有任何实例可供调用。
 plan-removes = 仍在监听的客户端：{ $listeners }。Spring 应用会保留已有的值，直到下次启动时才会失败。
 plan-overwrites = 将被覆盖且正在使用的配置：{ $configs }。将立即收到新内容的监听者：{ $listeners }。
+plan-replaces-many = 内容将被替换的配置：{ $configs }。将立即收到新内容的监听者：{ $listeners }。请确认这些内容是为此命名空间准备的。
 plan-clients-unknown = 未能统计全部客户端，受影响的客户端可能更多。
 plan-unreadable = 预览不包含你无权读取的内容的修改。
 
@@ -55,6 +56,8 @@ finish-upgrade = 所有成员都运行新版本且不再需要回滚后，请运
 clients-such-subscribe-group = { $example } 等客户端订阅了命名空间 { $namespace } 分组 { $group } 中的 { $name }，但没有人注册它
 start-service-or-correct = 启动该服务，或在客户端中更正它的名称。
 there-service-group-namespace = 命名空间 { $namespace } 的分组 { $group } 中有服务 { $name }。请在客户端或服务中改为一致的设置。
+removed-config-in-use = { $who } 删除了配置 { $config }，但仍有客户端在监听它
+restore-removed-config = 依赖它的应用会在下次启动时失败。如需恢复，请运行 `{ $command }`；否则请从这些客户端的设置中去掉它。
 group-namespace-lost-all = 命名空间 { $namespace } 分组 { $group } 中的 { $name } 丢失了所有实例
 clients-call-no-instance = 命名空间 { $namespace } 分组 { $group } 中 { $name } 的 { $count } 个实例都不可调用：不健康、已禁用或权重为 0
 tells-why = `{ $command }` 可说明原因。

@@ -58,7 +58,7 @@ pub enum IndexFormat {
 
 impl IndexFormat {
     /// The name of the index file at the top of the zip.
-    fn file_name(self) -> &'static str {
+    pub fn file_name(self) -> &'static str {
         match self {
             Self::Lines => ".meta.yml",
             Self::Yaml => ".metadata.yml",
@@ -132,6 +132,17 @@ impl YamlIndexEntry {
             format: Some(attributes.format.name().to_owned()),
         }
     }
+
+    /// What the entry says about its config. Without a known type, the extension decides.
+    fn into_attributes(self) -> ConfigAttributes {
+        let format = self.format.as_deref().and_then(ConfigFormat::named);
+        ConfigAttributes {
+            format: format.unwrap_or_else(|| ConfigFormat::of_file(&self.data_id)),
+            app: self.app_name.map(Into::into),
+            description: self.desc.map(Into::into),
+            ..ConfigAttributes::default()
+        }
+    }
 }
 
 /// What the index files of an archive say about its configs.
@@ -196,20 +207,14 @@ impl ArchiveIndex {
         id: &str,
         entry: Option<YamlIndexEntry>,
     ) -> ConfigAttributes {
-        let mut attributes = ConfigAttributes {
-            format: ConfigFormat::of_file(id),
-            app: self.apps.get(&line_key(key)).map(CompactString::from),
-            ..ConfigAttributes::default()
-        };
-
-        if let Some(entry) = entry {
-            attributes.app = entry.app_name.map(Into::into);
-            attributes.description = entry.desc.map(Into::into);
-            if let Some(format) = entry.format.as_deref().and_then(ConfigFormat::named) {
-                attributes.format = format;
-            }
+        match entry {
+            Some(entry) => entry.into_attributes(),
+            None => ConfigAttributes {
+                format: ConfigFormat::of_file(id),
+                app: self.apps.get(&line_key(key)).map(CompactString::from),
+                ..ConfigAttributes::default()
+            },
         }
-        attributes
     }
 }
 
@@ -428,6 +433,16 @@ pub fn read(
             .push(format!("Item not found in file: {name}"));
     }
     Ok(archive)
+}
+
+/// Reads the YAML index of an unpacked archive. Returns the attributes of its configs by file name
+/// (`GROUP/dataId`).
+pub fn read_index(text: &str) -> Result<BTreeMap<String, ConfigAttributes>, ArchiveError> {
+    let entries = parse_yaml_index(text, ArchiveLimits::LOCAL)?;
+    Ok(entries
+        .into_iter()
+        .map(|(name, entry)| (name, entry.into_attributes()))
+        .collect())
 }
 
 /// Parses a YAML index into its entries, by file name (`GROUP/dataId`). The YAML parser's size

@@ -3,6 +3,7 @@
 //! `search.rs` finds configs, `batch.rs` imports, copies and removes several, `listeners.rs` asks
 //! all nodes who has which content, `compare.rs` shows how two contents differ, and `merge.rs`
 //! combines two edits. `changes.rs` finds changes by their time, and those before a failure.
+//! `promotion.rs` tells whether a gray release lacks a change of its config.
 
 pub mod archive;
 pub mod batch;
@@ -10,6 +11,7 @@ pub mod changes;
 pub mod compare;
 pub(crate) mod listeners;
 pub mod merge;
+mod promotion;
 pub mod search;
 pub mod syntax;
 
@@ -80,10 +82,13 @@ impl Ops {
         self.reader(key).is_config_outdated(key, client, md5)
     }
 
-    /// Whether a config exists, has a gray release, or has former versions.
+    /// Whether a config exists, has a gray release, or has former versions. What was last applied
+    /// to it counts as one, because that outlasts the history.
     pub fn has_versions(&self, key: &Authorized<ConfigKey>) -> Result<bool, NodeError> {
         let configs = self.all_configs()?;
-        Ok(configs.get(key, "").is_some() || !configs.versions(key).is_empty())
+        Ok(configs.get(key, "").is_some()
+            || configs.last_applied(key).is_some()
+            || !configs.versions(key).is_empty())
     }
 
     /// How many configs a namespace has.

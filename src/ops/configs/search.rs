@@ -6,6 +6,7 @@ use compact_str::CompactString;
 use roster_auth::Principal;
 use roster_engine::{acl::OperationId, configs::Configs};
 use roster_model::{Config, ConfigKey, ParamError, matches_pattern};
+use roster_schema::{AppliedConfigEntry, AppliedConfigList, ConfigReference, ConfigVersion};
 
 use crate::{Ops, OpsError};
 
@@ -121,6 +122,61 @@ impl Ops {
             let total = matches.len();
             let on_page = matches.into_iter().take(page.end).skip(page.start);
             (total, on_page.cloned().collect())
+        })
+        .await
+    }
+
+    /// Describes configs for a list, each with the names of its running gray releases. The
+    /// principal must have got them from [`Ops::find_configs`].
+    pub async fn describe_found(
+        &self,
+        principal: &Principal,
+        found: Vec<Config>,
+    ) -> Result<Vec<ConfigVersion>, OpsError> {
+        let configs = self.all_configs()?;
+        self.work_on_configs(principal, move || {
+            found
+                .iter()
+                .map(|config| ConfigVersion {
+                    gray_releases: configs.gray_names(&config.key),
+                    ..ConfigVersion::from(config)
+                })
+                .collect()
+        })
+        .await
+    }
+
+    /// What was last applied to the configs of a namespace that the principal may read.
+    pub async fn applied_configs(
+        &self,
+        principal: &Principal,
+        namespace: CompactString,
+    ) -> Result<AppliedConfigList, OpsError> {
+        let configs = self.all_configs()?;
+        let reader = principal.clone();
+        self.work_on_configs(principal, move || {
+            let mut list = AppliedConfigList::default();
+            for applied in configs.applied_in(&namespace) {
+                if reader
+                    .filter(OperationId::GetConfig, &applied.key)
+                    .is_none()
+                {
+                    continue;
+                }
+
+                // Somebody may have created the config again after its removal.
+                let removal = match configs.get(&applied.key, "") {
+                    Some(_) => None,
+                    None => applied.removal.as_ref(),
+                };
+                list.configs.push(AppliedConfigEntry {
+                    config: ConfigReference::from(&applied.key),
+                    md5: applied.md5.clone(),
+                    removed_at: removal.map(|removal| removal.at),
+                    removed_by: removal.map(|removal| removal.author.clone()),
+                });
+            }
+            list
         })
         .await
     }

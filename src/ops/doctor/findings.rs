@@ -36,7 +36,7 @@ const NEARLY_FULL_PERCENT: u64 = 80;
 /// The most findings of one kind.
 const MAX_PER_KIND: usize = 20;
 /// One finding more shows that the list is cut.
-const SOUGHT_PER_KIND: usize = MAX_PER_KIND + 1;
+pub(super) const SOUGHT_PER_KIND: usize = MAX_PER_KIND + 1;
 
 /// Something that is wrong.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -756,6 +756,7 @@ impl Ops {
         findings.extend(self.check_raft(language, &health));
         findings.extend(self.check_memory(language));
         findings.extend(self.check_storage(language));
+        findings.extend(self.check_removed_configs(language));
         findings.extend(self.check_origins(language));
         findings.extend(self.check_clients(language));
         findings.extend(self.check_expired_tokens(language));

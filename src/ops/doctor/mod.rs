@@ -1,8 +1,9 @@
 //! `roster doctor`: what is wrong with the cluster and its clients, and what to do.
 //!
-//! Each node runs the diagnostics in `findings.rs`. This file merges their results, and adds what
-//! only a comparison of nodes shows.
+//! Each node runs the diagnostics in `findings.rs` and `configs.rs`. This file merges their
+//! results, and adds what only a comparison of nodes shows.
 
+mod configs;
 mod findings;
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};

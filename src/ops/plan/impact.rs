@@ -20,6 +20,8 @@ use crate::{Ops, OpsError, dependencies::app_or_ip, subscribers::PushStatus};
 const MAX_COUNTED: usize = 1_000;
 /// New configs hurt nobody, so they leave most of [`MAX_COUNTED`] to the others.
 const MAX_COUNTED_NEW: usize = 200;
+/// An ordinary release edits a few configs. So many suggest the files of another environment.
+const MANY_CONFIGS: usize = 5;
 /// For how many configs the other nodes are asked at the same time.
 const AT_ONCE: usize = 16;
 /// The most applications that are named for one config or service.
@@ -71,6 +73,13 @@ impl ContentChange {
         self.action == PlanAction::Replace && self.is_copy
     }
 
+    /// Whether the sender gives an existing config another content for all clients.
+    fn edits(&self) -> bool {
+        let before = self.before.get(&self.key, "").map(|config| &config.md5);
+        let after = self.after.get(&self.key, "").map(|config| &config.md5);
+        self.action == PlanAction::Replace && !self.is_copy && before != after
+    }
+
     /// Whether the listener gets another content because of this change.
     fn reaches(&self, listener: &ConfigListenerEntry) -> bool {
         let recipient = Recipient {
@@ -94,11 +103,14 @@ pub(super) struct ContentChanges {
     counted: Vec<ContentChange>,
     /// The number of changes that hurt their listeners, including those beyond the limit.
     harmful: usize,
+    /// The number of edited configs, including those beyond the limit.
+    edited: usize,
 }
 
 impl ContentChanges {
     pub(super) fn add(&mut self, change: ContentChange) {
         self.harmful += usize::from(change.removes() || change.overwrites());
+        self.edited += usize::from(change.edits());
         let limit = match change.action {
             PlanAction::Create => MAX_COUNTED_NEW,
             _ => MAX_COUNTED,
@@ -166,6 +178,7 @@ impl Assessment<'_> {
         // The number of listeners of each config that is removed, or overwritten.
         let mut removed = Vec::new();
         let mut overwritten = Vec::new();
+        let mut listeners_of_edited = 0;
         for batch in contents.counted.chunks(AT_ONCE) {
             let mut questions = Vec::new();
             for change in batch {
@@ -184,6 +197,8 @@ impl Assessment<'_> {
                     removed.push(count);
                 } else if change.overwrites() {
                     overwritten.push(count);
+                } else if change.edits() {
+                    listeners_of_edited += count;
                 }
 
                 let names = list
@@ -212,6 +227,14 @@ impl Assessment<'_> {
             let configs = overwritten.iter().filter(|count| **count > 0).count();
             let message = phrase!(self.language, "plan-overwrites", configs, listeners);
             self.warn("overwrites-used-config", message);
+        }
+
+        // Applications may read a config only at their start, so this warning needs no listener.
+        if contents.edited >= MANY_CONFIGS {
+            let configs = contents.edited;
+            let listeners: u64 = listeners_of_edited;
+            let message = phrase!(self.language, "plan-replaces-many", configs, listeners);
+            self.warn("replaces-many-configs", message);
         }
         Ok(())
     }

@@ -108,6 +108,8 @@ struct OpenStep {
     plan: StepPlan,
     fingerprint: Fingerprint,
     is_copy: bool,
+    /// The configs that it changes, each with the index of its change.
+    configs: Vec<(usize, ConfigKey)>,
 }
 
 impl Ops {
@@ -173,6 +175,11 @@ impl Planner {
             step.plan.changes.push(self.describe_skipped(config));
         }
 
+        // This comes last, because a promotion stops its gray release after it has published.
+        for (index, key) in &step.configs {
+            step.plan.changes[*index].gray_releases = self.run.configs().gray_names(key);
+        }
+
         step.plan.undo.extend(change.undo);
         self.steps.push(StepPlan {
             fingerprint: Some(format!("{:016x}", step.fingerprint.finish())),
@@ -194,7 +201,9 @@ impl Planner {
     pub fn add_preconditions(&self, proposals: &mut [Proposal]) {
         for proposal in proposals {
             let (stored, expected) = match proposal {
-                Proposal::Config(ConfigOperation::Publish { config, expected }) => {
+                Proposal::Config(ConfigOperation::Publish {
+                    config, expected, ..
+                }) => {
                     let gray = config.audience.gray_name();
                     (self.run.configs().get(&config.key, &gray), expected)
                 }
@@ -313,6 +322,7 @@ impl Planner {
         }
         if gray.is_empty() {
             step.plan.undo.extend(undo_of_config(before, after));
+            step.configs.push((content.position.1, key.clone()));
         }
 
         if self.diff_bytes_left == 0 {

@@ -185,7 +185,7 @@ async fn plant(node: &Node, admin: &str, [namespace, group, service]: Names, mar
     }
     post(
         "configs/content",
-        json!({"dataId": service, "content": mark}),
+        json!({"dataId": service, "content": mark, "declarative": true}),
     )
     .await;
 }

@@ -381,12 +381,14 @@ impl From<NodeError> for NacosError {
                 Self::server_error(node_error.to_string())
             }
 
-            RegistryError::Config(ConfigError::Changed(..)) => Self::Refused(
-                StatusCode::INTERNAL_SERVER_ERROR,
-                20_005,
-                "resource conflict",
-                ConfigError::CHANGED_IN_NACOS.into(),
-            ),
+            RegistryError::Config(ConfigError::Changed(..) | ConfigError::ApplyConflict(..)) => {
+                Self::Refused(
+                    StatusCode::INTERNAL_SERVER_ERROR,
+                    20_005,
+                    "resource conflict",
+                    ConfigError::CHANGED_IN_NACOS.into(),
+                )
+            }
             RegistryError::Config(ConfigError::Invalid(why)) => Self::validation(why),
             RegistryError::Config(ConfigError::TooLong(..)) => bad(5_034, "content is over limit"),
             RegistryError::Config(ConfigError::Quota(..))

@@ -1,8 +1,9 @@
 //! Changes of configs, and which former versions are kept.
 
 use roster_model::{
-    Audience, ChangedBy, ClusterVersion, Config, ConfigAttributes, ConfigError, ConfigKey,
-    ConfigOperation, Outcome, Precondition, Proposal, ProposalId, limits, md5_of,
+    Audience, ChangedBy, ClusterVersion, CommittedKey, Config, ConfigAttributes, ConfigError,
+    ConfigKey, ConfigOperation, NamespaceOperation, Outcome, Precondition, Proposal, ProposalId,
+    WriteMode, limits, md5_of,
 };
 
 use crate::{
@@ -53,6 +54,18 @@ impl Scene {
         self.change(ConfigOperation::publish(config))
     }
 
+    /// Lets `user` publish a content of the config `a`, or remove that for `None`.
+    fn write(&mut self, user: &str, content: Option<&str>, mode: WriteMode) -> Outcome {
+        let operation = match content {
+            Some(content) => ConfigOperation::publish(Config {
+                changed: by(user),
+                ..config("a", content)
+            }),
+            None => ConfigOperation::remove(key("a"), "", by(user)),
+        };
+        self.change(operation.with_mode(mode))
+    }
+
     /// Each content, with the user who ended it.
     fn versions(&self, id: &str) -> Vec<String> {
         let all = self.configs.versions(&key(id)).into_iter();
@@ -94,6 +107,72 @@ fn a_config_is_changed_only_if_its_precondition_holds() {
         (scene.change(remove), scene.versions("a")),
         (refused, vec!["two -".into(), "one ann".into()])
     );
+}
+
+fn conflict_with(user: &str) -> Outcome {
+    Outcome::Refused(ConfigError::ApplyConflict(Box::new(key("a")), user.into()).into())
+}
+
+#[test]
+fn an_apply_undoes_an_update_only_if_it_is_forced() {
+    let contents = [None, Some("one"), Some("two"), Some("three")];
+    for applied in contents {
+        for updated in contents {
+            for wanted in contents {
+                let case = format!("{applied:?}, then {updated:?}, then {wanted:?}");
+                let mut scene = Scene::new();
+                scene.write("ci", applied, WriteMode::Apply);
+                scene.write("bob", updated, WriteMode::Update);
+
+                let outcome = scene.write("ci", wanted, WriteMode::Apply);
+                if updated == applied || updated == wanted {
+                    assert_eq!(outcome, Outcome::Done, "{case}");
+                } else {
+                    assert_eq!(outcome, conflict_with("bob"), "{case}");
+                    scene.write("ci", wanted, WriteMode::ForcedApply);
+                }
+
+                let stored = scene
+                    .configs
+                    .get(&key("a"), "")
+                    .map(|config| config.md5.clone());
+                let recorded = scene
+                    .configs
+                    .last_applied(&key("a"))
+                    .map(|last| last.md5.clone());
+                assert_eq!(stored, wanted.map(md5_of), "{case}");
+                assert_eq!(recorded, stored, "{case}");
+            }
+        }
+    }
+}
+
+#[test]
+fn a_removal_stays_a_conflict_without_its_history_until_the_namespace_is_deleted() {
+    let mut scene = Scene::new();
+    scene.write("ci", Some("one"), WriteMode::Apply);
+    scene.write("bob", None, WriteMode::Update);
+    scene.change(ConfigOperation::publish(config("b", "kept")).with_mode(WriteMode::Apply));
+
+    let history: Vec<_> = scene
+        .machine
+        .state
+        .former_configs(&key("a"))
+        .map(|until| CommittedKey::FormerConfig(key("a"), until))
+        .collect();
+    assert_eq!(scene.machine.forget(history).len(), 1);
+    assert_eq!(
+        scene.write("ci", Some("one"), WriteMode::Apply),
+        conflict_with("bob")
+    );
+
+    let deletion = NamespaceOperation::Delete(key("a").namespace);
+    scene.machine.propose(Proposal::Namespace(deletion));
+    let is_recorded = |id: &str| {
+        let record = CommittedKey::AppliedConfig(key(id));
+        scene.machine.state.get(&record).is_some()
+    };
+    assert_eq!(["a", "b"].map(is_recorded), [false, true]);
 }
 
 #[test]

@@ -9,7 +9,7 @@ use roster_model::{
     NamespaceOperation, NamespaceQuotas, NodeId, Origin, OriginOperation, OriginSettings, Outcome,
     Permission, PersistentOperation, Proposal, RegistryError, Revocation, RoleMember, Selector,
     ServiceKey, ServiceMetadata, StorageError, StorageScope, Switch, TokenId, User, ValueCopy,
-    VersionEnd, limits,
+    VersionEnd, WriteMode, limits,
 };
 use roster_wire::raft::encode_value;
 use strum::IntoEnumIterator;
@@ -242,6 +242,7 @@ enum Kind {
     TokenKeys,
     Config,
     FormerConfig,
+    AppliedConfig,
     Drained,
     ClusterVersion,
     Origin,
@@ -277,6 +278,7 @@ impl Kind {
             CommittedValue::TokenKeys(_) => Self::TokenKeys,
             CommittedValue::Config(_) => Self::Config,
             CommittedValue::FormerConfig(_) => Self::FormerConfig,
+            CommittedValue::AppliedConfig(_) => Self::AppliedConfig,
             CommittedValue::Drained { .. } => Self::Drained,
             CommittedValue::ClusterVersion(_) => Self::ClusterVersion,
             CommittedValue::Origin(_) => Self::Origin,
@@ -297,6 +299,7 @@ impl Kind {
             | Self::Instance
             | Self::Namespace
             | Self::Config
+            | Self::AppliedConfig
             | Self::Drained
             | Self::Origin
             | Self::Copied
@@ -348,6 +351,10 @@ impl Kind {
                 until: 1,
             }),
             Self::Config => publish(config_with_schema(number, text)),
+            Self::AppliedConfig => {
+                let operation = ConfigOperation::publish(config_with_schema(number, text));
+                Proposal::Config(operation.with_mode(WriteMode::Apply))
+            }
             Self::FormerConfig => {
                 let end = VersionEnd {
                     revision: 0,
@@ -464,6 +471,20 @@ fn no_kind_of_value_can_have_any_size() {
         scene.propose(kind.proposal(1, &text));
         assert!(scene.encoded_bytes(kind) < 1_000, "{kind:?}");
     }
+}
+
+#[test]
+fn an_applied_config_can_be_removed_above_the_limit() {
+    let mut scene = Scene::new(TOTAL);
+    scene.fill(|number| Kind::AppliedConfig.proposal(number, "text"));
+    scene.quotas.storage_total = TOTAL / 2;
+
+    let by = ChangedBy {
+        user: "名".repeat(100).into(),
+        ..ChangedBy::default()
+    };
+    let key = config(TENANT, 1, "content").key;
+    scene.accept(Proposal::Config(ConfigOperation::remove(key, "", by)));
 }
 
 #[test]

@@ -1,0 +1,46 @@
+//! The diagnostics of configs that one node runs.
+
+use roster_model::{ConfigKey, FormerConfig, Language, phrase};
+
+use super::findings::{Finding, SOUGHT_PER_KIND};
+use crate::Ops;
+
+impl Ops {
+    /// Checks for configs that were removed, although clients of this node listen to them. A config
+    /// that never existed is not reported, because applications also listen to optional ones.
+    pub(super) fn check_removed_configs(&self, language: Language) -> Vec<Finding> {
+        // If this node lacks the data, other findings say why.
+        let Ok(configs) = self.all_configs() else {
+            return Vec::new();
+        };
+        let listeners = self.connections.listeners();
+        let now = self.connections.runtime().clock().tick();
+
+        configs
+            .removed()
+            .into_values()
+            .filter(|former| !listeners.of_config(now, &former.config.key).is_empty())
+            .take(SOUGHT_PER_KIND)
+            .map(|former| report_removed_config(language, former))
+            .collect()
+    }
+}
+
+/// Reports a removed config that has listeners. `former` is its last version.
+fn report_removed_config(language: Language, former: &FormerConfig) -> Finding {
+    let config = &former.config.key;
+    let who = former.end.by.sender();
+    let problem = phrase!(language, "removed-config-in-use", who, config);
+
+    let ConfigKey {
+        namespace,
+        group,
+        id,
+    } = config;
+    let revision = former.config.revision;
+    let command = format!(
+        "roster config restore {id} --group {group} --namespace {namespace} --revision {revision}"
+    );
+    let advice = phrase!(language, "restore-removed-config", command);
+    Finding::warning("removed-config-in-use", problem, advice)
+}
