@@ -166,6 +166,9 @@ pub(super) fn refused(refusal: ErrorResponse) -> anyhow::Error {
             format!("{message}: set ROSTER_LOGIN to user:password for this command")
         }
         ErrorCode::SimilarName => format!("{message} If not, add --create"),
+        ErrorCode::ApplyConflict | ErrorCode::PromoteConflict => {
+            format!("{message} with --force-conflicts")
+        }
         ErrorCode::NamespaceNotFound => {
             format!("{message} (see `roster namespace list` and `roster namespace add`)")
         }

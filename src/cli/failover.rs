@@ -38,7 +38,7 @@ impl RequestEffect {
 }
 
 /// Whether a request was not sent, because there was no connection.
-fn is_unreachable(error: &anyhow::Error) -> bool {
+pub(super) fn is_unreachable(error: &anyhow::Error) -> bool {
     error.downcast_ref().is_some_and(reqwest::Error::is_connect)
 }
 

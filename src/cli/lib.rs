@@ -14,7 +14,7 @@
 //! - `service.rs`, `instance.rs`, `config/`, `cluster.rs`, `users.rs` and most others call the
 //!   native API of a running node through `client.rs`, and print the response as a table or as
 //!   JSON.
-//! - `plan.rs` has `--dry-run`, and the question before a change that would hurt clients.
+//! - `plan.rs` has `--dry-run`, and the warnings before a change that would hurt clients.
 //! - `cert.rs` and `xds.rs` need no node.
 //!
 //! Start at [`OperatorCommand`]. Its doc comments, and those of the arguments, are the help texts.

@@ -1,26 +1,36 @@
-//! `--dry-run`, and the question before a change that would hurt clients. The node makes the plan.
+//! `--dry-run`, and the warnings and the question before a change that would hurt clients. The node
+//! makes the plan.
 
-use std::io::{self, IsTerminal, Write};
+use std::{
+    io::{self, IsTerminal, Write},
+    time::Duration,
+};
 
 use anyhow::{Context, bail, ensure};
 use clap::Args;
+use compact_str::CompactString;
 use roster_model::limits::{BATCH_TIMEOUT, CONFIG_BODY_BYTES};
-use roster_process::terminal::say;
+use roster_process::terminal::{say, warn};
 use roster_schema::{
     AffectedClients, ChangePlan, EXPECTED_PLAN, Endpoint, EndpointInput, EndpointRequest,
-    MAX_PLAN_STEPS, MergeOutcome, PlanAction, PlanRequest, PlanStep, PlannedChange, endpoints,
+    ErrorCode, MAX_PLAN_STEPS, MergeOutcome, PlanAction, PlanRequest, PlanStep, PlannedChange,
+    endpoints,
 };
+use tokio::time::timeout;
 
 use crate::{
     ApiArgs,
-    client::{CHANGE_TIMEOUT, refused},
+    client::{CHANGE_TIMEOUT, is_tls_failure, reason_of, refused},
     config::format_diff,
-    failover::RequestEffect,
+    failover::{RequestEffect, is_unreachable},
     joined, printable, variant_name,
 };
 
 /// The steps of one request for a plan have at most so many bytes, beside new namespaces.
 const PART_BYTES: usize = CONFIG_BODY_BYTES / 8 * 7;
+/// How long a plan that only warns may delay its change, and how much longer for each MiB of it.
+/// A hook that drains an instance has little time.
+const WARNING_TIMEOUT: Duration = Duration::from_secs(10);
 
 // The options of all commands whose changes have a plan.
 #[derive(Args)]
@@ -28,9 +38,12 @@ pub(super) struct PlanArgs {
     /// Show what would change and who would be affected, and change nothing.
     #[arg(long)]
     pub(super) dry_run: bool,
-    /// Do not ask before a change that would hurt clients. Without a terminal, nothing asks.
+    /// Only print the warnings about a change, and do not ask. Without a terminal, nothing asks.
     #[arg(long, short)]
     yes: bool,
+    /// Change nothing and fail if there is a warning about the change.
+    #[arg(long)]
+    fail_on_warnings: bool,
 }
 
 impl PlanArgs {
@@ -63,30 +76,43 @@ impl PlanArgs {
         Ok(reviewed.and_then(|mut requests| requests.pop()))
     }
 
-    /// Returns the requests to send, or `None` after a dry run. On a terminal they are tied to
-    /// their plan, so that the node refuses those that would do something else. Fails if the plan
-    /// refuses one of them, or if the operator does not agree.
+    /// Shows the warnings of the plan, and returns the requests to send, or `None` after a dry run.
+    /// On a terminal and with `--fail-on-warnings` they are tied to their plan, so that the node
+    /// refuses those that would do something else. Then this fails if the plan refuses one of them,
+    /// if it has a fatal warning, or if the operator does not agree.
     pub(super) async fn review(
         &self,
         target: &ApiArgs,
         mut requests: Vec<EndpointRequest>,
     ) -> anyhow::Result<Option<Vec<EndpointRequest>>> {
         let may_ask = !self.yes && io::stdin().is_terminal() && io::stderr().is_terminal();
-        if !self.dry_run && !may_ask {
+        if !self.dry_run && !self.fail_on_warnings && !may_ask {
+            warn_of_effects(target, &requests).await;
             return Ok(Some(requests));
         }
 
         let plan = fetch_plan(target, &requests).await?;
         if self.dry_run {
-            return report_dry_run(target, &plan).map(|()| None);
+            report_dry_run(target, &plan)?;
+        } else {
+            check_steps(&plan)?;
         }
-        check_steps(&plan)?;
+        if self.fail_on_warnings && !plan.warnings.is_empty() {
+            // The report of a dry run has the warnings already.
+            if !self.dry_run {
+                print_warnings(&plan);
+            }
+            bail!("nothing was changed, because --fail-on-warnings is set");
+        }
+        if self.dry_run {
+            return Ok(None);
+        }
 
         let is_merged = plan
             .steps
             .iter()
             .any(|step| step.merge == MergeOutcome::Merged);
-        if is_merged || !plan.warnings.is_empty() {
+        if may_ask && (is_merged || !plan.warnings.is_empty()) {
             confirm(&describe(&plan))?;
             // The operator may have taken long. Check all steps before the first is made.
             ensure!(
@@ -101,6 +127,37 @@ impl PlanArgs {
             }
         }
         Ok(Some(requests))
+    }
+}
+
+/// Prints the warnings about requests that are sent in any case. So a plan that fails or takes too
+/// long does not stop them.
+async fn warn_of_effects(target: &ApiArgs, requests: &[EndpointRequest]) {
+    let bytes: usize = requests.iter().map(|request| request.body.len()).sum();
+    let longest = WARNING_TIMEOUT * (1 + (bytes >> 20) as u32);
+
+    let why = match timeout(longest, fetch_plan(target, requests)).await {
+        Ok(Ok(plan)) => return print_warnings(&plan),
+        Ok(Err(error)) if stops_any_request(&error) => return,
+        Ok(Err(error)) => format!("{error:#}"),
+        Err(_elapsed) => format!("the node made no plan within {longest:?}"),
+    };
+    warn(format_args!("cannot tell whom this change affects: {why}"));
+}
+
+/// Whether the change is going to fail like its plan, and so will report the error itself.
+fn stops_any_request(error: &anyhow::Error) -> bool {
+    match reason_of(error) {
+        Some(ErrorCode::NotLoggedIn | ErrorCode::TokenInvalid | ErrorCode::TokenExpired) => true,
+        Some(_) => false,
+        None => is_unreachable(error) || is_tls_failure(error),
+    }
+}
+
+/// Prints the warnings of a plan to standard error. Unlike its diffs, they have no secrets.
+fn print_warnings(plan: &ChangePlan) {
+    for warning in &plan.warnings {
+        warn(format_args!("{}", printable(&warning.message)));
     }
 }
 
@@ -204,6 +261,9 @@ fn describe(plan: &ChangePlan) -> String {
         if step.merge == MergeOutcome::Merged {
             lines.push("Somebody else has changed other lines. Those changes are kept.".into());
         }
+        if step.merge == MergeOutcome::Overwritten {
+            lines.push("This undoes a change by somebody else.".into());
+        }
         for change in &step.changes {
             describe_change(change, is_single, &mut lines);
         }
@@ -253,6 +313,12 @@ fn describe_change(change: &PlannedChange, is_single: bool, lines: &mut Vec<Stri
         let listeners = describe_clients(change.listeners.as_ref());
         lines.push(format!("  listeners: {listeners}"));
     }
+    if !change.gray_releases.is_empty() {
+        lines.push(format!(
+            "  {}",
+            describe_gray_releases(&change.gray_releases)
+        ));
+    }
     if let Some(mistake) = &change.syntax_error {
         lines.push(printable(&format!("  {mistake}")));
     }
@@ -275,6 +341,14 @@ fn describe_change(change: &PlannedChange, is_single: bool, lines: &mut Vec<Stri
     } else if !change.diff.hunks.is_empty() {
         lines.push(format_diff(&change.diff));
     }
+}
+
+/// Says that the clients of these gray releases miss a change of their config.
+pub(super) fn describe_gray_releases(names: &[CompactString]) -> String {
+    format!(
+        "running gray releases, whose clients do not get this change: {}",
+        joined(names)
+    )
 }
 
 fn describe_clients(clients: Option<&AffectedClients>) -> String {

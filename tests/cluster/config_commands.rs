@@ -268,21 +268,25 @@ async fn applies_a_directory(node: &Node, dir: &Path) {
     )
     .await;
     fs::remove_file(dir.join("repo/SHOP/a.txt")).expect("removed");
-    run("apply repo --prune", false, &["SHOP/b.json is not as"]).await;
+    run(
+        "apply repo --prune",
+        false,
+        &["SHOP/b.json: 127.0.0.1 changed it"],
+    )
+    .await;
     run(
         "diff repo",
         false,
-        &["change SHOP/b.json\n@@ -1,1 +1,1 @@\n1   - 2\n  1 + 1"],
+        &[
+            "change SHOP/b.json\n  conflict",
+            "\n@@ -1,1 +1,1 @@\n1   - 2\n  1 + 1",
+        ],
     )
     .await;
+    write("b.json", "2");
     run("apply repo --prune", false, &["SHOP/a.txt is not as"]).await;
     run("diff repo --prune", false, &["remove SHOP/a.txt"]).await;
-    run(
-        "apply repo --prune",
-        true,
-        &["removed SHOP/a.txt", "changed SHOP/b.json"],
-    )
-    .await;
+    run("apply repo --prune", true, &["removed SHOP/a.txt"]).await;
     run("list", true, &["a.yaml", "b.json"]).await;
     node.ok(
         "POST",

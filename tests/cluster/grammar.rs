@@ -39,8 +39,8 @@ fn start(settings: &[&str]) -> (TempDir, RunningNode) {
     (data, node)
 }
 
-/// Starts a server that passes for ready, but refuses each other request with `reason`, or closes
-/// the connection without one. Returns its address.
+/// Starts a server that passes for ready and makes empty plans, but refuses each other request with
+/// `reason`, or closes the connection without one. Returns its address.
 fn failing_node(reason: Option<&'static str>) -> String {
     let listener = TcpListener::bind("127.0.0.1:0").expect("a port");
     let address = listener.local_addr().expect("bound").to_string();
@@ -50,6 +50,9 @@ fn failing_node(reason: Option<&'static str>) -> String {
             let _ = BufReader::new(&stream).read_line(&mut line);
             let (status, body) = match reason {
                 _ if line.contains("/readiness") => (200, String::new()),
+                _ if line.contains("/plans") => {
+                    (200, json!(roster_schema::ChangePlan::default()).to_string())
+                }
                 Some(reason) => (
                     503,
                     json!({"reason": reason, "message": reason}).to_string(),

@@ -14,6 +14,7 @@ mod any_node;
 mod backup;
 mod certificates;
 mod config_commands;
+mod config_conflicts;
 mod deploy;
 mod dev;
 mod doctor;

@@ -327,6 +327,9 @@ fn pipe_without_reader() -> io::PipeWriter {
 fn commands_succeed_without_a_reader_of_their_output() {
     let data = data();
     let node = start(data.path());
+    // With this instance, the removal of the other one gets no warning.
+    node.cli_text(&["health", "--ready", "--wait", "30s"]);
+    node.cli_text(&["instance", "register", "orders", "10.0.0.2:8080"]);
     let instance = ["orders", "10.0.0.1:8080"];
     for args in [
         &["service", "list"][..],
@@ -417,6 +420,7 @@ async fn cluster_status_shows_the_node() {
 fn commands_print_the_errors_of_the_node() {
     let data = data();
     let node = start(data.path());
+    node.cli_text(&["health", "--ready", "--wait", "30s"]);
     let long_address = format!("{}:1", "a".repeat(200));
     for (args, words) in [
         (

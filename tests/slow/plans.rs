@@ -217,7 +217,10 @@ async fn asks_about_configs(cluster: &Cluster, operator: &Operator<'_>) {
         .await;
     assert_eq!(config(node, "used").await.0, 404);
     publish_with_retries(node, "used", "again").await;
-    assert_eq!(operator.run(remove), Ok("removed used\n".into()));
+    let printed = operator
+        .run(remove)
+        .expect("nothing asks without a terminal");
+    assert_has(&printed, &["removed used", warning[0]]);
 }
 
 async fn asks_about_instances(cluster: &Cluster, operator: &Operator<'_>) {
@@ -313,7 +316,7 @@ async fn check_plans_of_files_and_namespaces(operator: &Operator<'_>) {
     operator.write("dump.sql", dump);
 
     let commands = [
-        ("config apply repo", "+ applied"),
+        ("config apply repo --force-conflicts", "+ applied"),
         ("config remove a --group g", "- applied"),
         ("config import dump.sql", "2 to create"),
         ("namespace add staging", "create   namespace staging"),

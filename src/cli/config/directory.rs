@@ -1,37 +1,53 @@
 //! Compares a directory with the configs, and applies it. Each config is a file `GROUP/dataId`, as
 //! in an unpacked export.
 //!
-//! Both commands note in `.roster/` which MD5 each config had. `apply` replaces only that content.
-//! So it does not overwrite a change by somebody else that no `diff` has shown.
+//! The cluster remembers what `apply` last wrote to each config, and refuses an `apply` that would
+//! undo another kind of change. The commands find these conflicts too, to name all of them before
+//! the first write.
+//!
+//! That does not cover an `apply` from another checkout. So both commands also note in `.roster/`
+//! which MD5 each config had, and `apply` replaces only that content.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
-    fs,
+    fs, io,
     path::{Path, PathBuf},
     process::ExitCode,
 };
 
-use anyhow::{Context, ensure};
+use anyhow::{Context, anyhow, ensure};
 use clap::Args;
-use roster_model::{ConfigFormat, ConfigKey, DEFAULT_NAMESPACE, md5_of};
-use roster_ops::configs::{compare::compare, syntax};
-use roster_process::terminal::say;
+use compact_str::CompactString;
+use roster_model::{
+    ConfigAttributes, ConfigFormat, ConfigKey, DEFAULT_NAMESPACE, is_apply_conflict, md5_of,
+};
+use roster_ops::configs::{
+    archive::{self, ArchiveError, IndexFormat},
+    compare::compare,
+    syntax,
+};
+use roster_process::terminal::{say, warn};
 use roster_schema::{
-    ConfigContentParams, ConfigListParams, ConfigReference, ConfigVersion, EndpointRequest,
-    NoInput, PlanAction, PlannedChange, PublishRequest, RemoveConfigParams, endpoints,
+    AppliedConfigEntry, AppliedConfigParams, ConfigContentParams, ConfigListParams,
+    ConfigReference, ConfigVersion, EndpointRequest, NoInput, PlanAction, PlannedChange,
+    PublishRequest, RemoveConfigParams, endpoints,
 };
 use serde_json::json;
 
-use super::{ChangeOptions, NO_QUORUM, format_diff, read};
+use super::{ChangeOptions, NO_QUORUM, format_diff, listeners::AwaitedConfig, read};
 use crate::{
-    ApiArgs, cluster_health::lacks_quorum, grammar, plan::check_all, success_if,
+    ApiArgs,
+    cluster_health::lacks_quorum,
+    grammar, joined, moment,
+    plan::{check_all, describe_gray_releases},
+    printable, success_if,
     wrong_names::CreateFlag,
 };
 
 #[derive(Args)]
 pub(crate) struct DirectoryArgs {
-    /// Directory with the files GROUP/dataId. Hidden files, and files outside of a group, are
-    /// ignored.
+    /// Directory with the files GROUP/dataId. The file .metadata.yml of an export has the types of
+    /// new configs. Other hidden files, and files outside of a group, are ignored.
     dir: PathBuf,
     /// Namespace of the configs.
     #[arg(long, short, default_value = DEFAULT_NAMESPACE)]
@@ -42,6 +58,17 @@ pub(crate) struct DirectoryArgs {
     prune: bool,
     #[command(flatten)]
     target: ApiArgs,
+}
+
+// The checks of `apply` that an operator can turn off.
+#[derive(Args, Clone, Copy)]
+pub(crate) struct ApplyChecks {
+    /// Save the contents even if their syntax is invalid.
+    #[arg(long)]
+    skip_check: bool,
+    /// Also replace or remove the configs that somebody else has changed.
+    #[arg(long)]
+    force_conflicts: bool,
 }
 
 /// The MD5 of each config by `GROUP/dataId`. Empty if there was none.
@@ -72,42 +99,75 @@ impl DirectoryContents {
 #[derive(Default)]
 struct DirectoryPlan {
     changes: Vec<FileChange>,
-    /// The configs that are equal to their files.
-    unchanged: Vec<ConfigReference>,
+    /// The configs that are as the directory asks for.
+    unchanged: Vec<FileChange>,
     /// What the cluster has now, also for the configs that do not differ.
     stored_md5s: Md5ByPath,
 }
 
-/// A config that differs from its file.
+/// What the directory asks for one config, and what the cluster has.
 struct FileChange {
     key: ConfigKey,
     /// The content of the file. None if there is none.
     content: Option<String>,
     /// The MD5 of the config in the cluster. Empty if the config does not exist.
     stored_md5: String,
-    format: ConfigFormat,
+    /// The MD5 of the content that was last applied. Empty if there is none.
+    applied_md5: CompactString,
+    /// The attributes to publish. Those that are `None` stay as they are.
+    attributes: ConfigAttributes,
     /// Whether a plug-in of the clients has encrypted the config in the cluster.
     is_encrypted: bool,
+    /// The names of its running gray releases.
+    gray_releases: Vec<CompactString>,
+    /// The change by somebody else that this one would undo, safe to print.
+    conflict: Option<String>,
 }
 
 impl FileChange {
-    /// The change from the version `stored` in the cluster to `content`.
-    fn new(key: ConfigKey, content: Option<String>, stored: Option<&ConfigVersion>) -> Self {
+    /// The change from the version `stored` in the cluster to `content`. A new config gets the
+    /// attributes that the index of an export has `listed`, and an existing one keeps its own.
+    fn new(
+        key: ConfigKey,
+        content: Option<String>,
+        listed: Option<&ConfigAttributes>,
+        stored: Option<&ConfigVersion>,
+        applied: Option<&AppliedConfigEntry>,
+    ) -> Self {
         let mut change = Self {
-            format: ConfigFormat::of_file(&key.id),
             key,
             content,
             stored_md5: String::new(),
+            applied_md5: applied.map(|entry| entry.md5.clone()).unwrap_or_default(),
+            attributes: ConfigAttributes::default(),
             is_encrypted: false,
+            gray_releases: Vec::new(),
+            conflict: None,
         };
 
-        if let Some(stored) = stored {
-            let stored_format = ConfigFormat::named(&stored.format).unwrap_or_default();
-            change.format = stored_format.or(change.format);
-            change.stored_md5 = stored.md5.to_string();
-            change.is_encrypted = change.key.is_cipher() && stored.has_data_key;
+        match (stored, listed) {
+            (Some(stored), _) => {
+                change.attributes.format = ConfigFormat::named(&stored.format).unwrap_or_default();
+                change.stored_md5 = stored.md5.to_string();
+                change.is_encrypted = change.key.is_cipher() && stored.has_data_key;
+                change.gray_releases.clone_from(&stored.gray_releases);
+            }
+            (None, Some(listed)) => change.attributes.clone_from(listed),
+            (None, None) => change.attributes.format = ConfigFormat::of_file(&change.key.id),
+        }
+
+        if is_apply_conflict(&change.applied_md5, &change.stored_md5, &change.new_md5()) {
+            change.conflict = Some(printable(&describe_conflict(stored, applied)));
         }
         change
+    }
+
+    /// Whether the cluster must be told that a config is as the directory asks for. Otherwise a
+    /// change that has been put into the directory would still count as somebody else's.
+    fn is_unrecorded(&self) -> bool {
+        // A content that `apply` cannot publish has come from elsewhere, and stays like that.
+        let skip_syntax = true;
+        self.applied_md5 != self.stored_md5 && self.check(skip_syntax).is_ok()
     }
 
     /// The MD5 of the config after the change. Empty for a removal.
@@ -125,16 +185,7 @@ impl FileChange {
     }
 
     fn reference(&self) -> ConfigReference {
-        let ConfigKey {
-            namespace,
-            group,
-            id,
-        } = self.key.clone();
-        ConfigReference {
-            namespace,
-            group,
-            data_id: id,
-        }
+        ConfigReference::from(&self.key)
     }
 
     fn action(&self) -> PlanAction {
@@ -156,19 +207,40 @@ impl FileChange {
 
     /// The change as the native API describes one, without its diff.
     fn summary(&self) -> PlannedChange {
-        PlannedChange {
+        let mut summary = PlannedChange {
             name: self.key.to_string(),
             action: self.action(),
             ..PlannedChange::default()
+        };
+        // A config takes its gray releases with it.
+        if self.content.is_some() {
+            summary.gray_releases.clone_from(&self.gray_releases);
         }
+        summary
+    }
+
+    /// What the change means for the running gray releases, if there are any.
+    fn gray_note(&self) -> Option<String> {
+        if self.gray_releases.is_empty() {
+            return None;
+        }
+        Some(match self.content {
+            Some(_) => describe_gray_releases(&self.gray_releases),
+            None => format!(
+                "gray releases that end with it: {}",
+                joined(&self.gray_releases)
+            ),
+        })
     }
 
     /// The request that publishes or removes the config, if that still has the MD5 that was seen.
-    fn request(&self, message: &str) -> EndpointRequest {
+    fn request(&self, message: &str, force_conflicts: bool) -> EndpointRequest {
         let Some(content) = &self.content else {
             return endpoints::REMOVE_CONFIG.request(&RemoveConfigParams {
                 config: self.reference(),
                 expected_md5: self.stored_md5.as_str().into(),
+                declarative: true.into(),
+                force_conflicts: force_conflicts.into(),
                 message: message.into(),
                 ..Default::default()
             });
@@ -176,7 +248,12 @@ impl FileChange {
         endpoints::PUBLISH_CONFIG.request(&PublishRequest {
             config: self.reference(),
             content: content.clone(),
+            format: self.attributes.format.name().into(),
+            description: self.attributes.description.clone(),
+            app: self.attributes.app.clone(),
             expected_md5: Some(self.stored_md5.as_str().into()),
+            declarative: true,
+            force_conflicts,
             message: message.into(),
             // `check_changes` has checked the syntax, unless the operator opted out.
             skip_check: true,
@@ -201,11 +278,42 @@ impl FileChange {
             sizes.end()
         );
         if skip_syntax {
-            Ok(())
-        } else {
-            Ok(syntax::check(self.format, content)?)
+            return Ok(());
         }
+        let format = self
+            .attributes
+            .format
+            .or(ConfigFormat::of_file(&self.key.id));
+        Ok(syntax::check(format, content)?)
     }
+}
+
+/// Says who has made a config differ from what was last `applied`. Without a `stored` version, it
+/// was removed.
+fn describe_conflict(
+    stored: Option<&ConfigVersion>,
+    applied: Option<&AppliedConfigEntry>,
+) -> String {
+    let Some(stored) = stored else {
+        let author = applied.and_then(|entry| entry.removed_by.as_deref());
+        let at = applied.and_then(|entry| entry.removed_at);
+        return format!(
+            "{} removed it at {}, after the last apply",
+            author.unwrap_or("somebody"),
+            moment(at.unwrap_or_default())
+        );
+    };
+
+    let author = stored.by.name();
+    let at = moment(stored.changed_at);
+    let mut text = match applied {
+        Some(_) => format!("{author} changed it at {at}, after the last apply"),
+        None => format!("{author} wrote it at {at}, and it was never applied"),
+    };
+    if !stored.by.message.is_empty() {
+        text += &format!(" (\"{}\")", stored.by.message);
+    }
+    text
 }
 
 /// The names and paths in a directory, without hidden ones.
@@ -231,27 +339,47 @@ fn load_seen(file: &Path) -> anyhow::Result<Option<Md5ByPath>> {
     Ok(Some(seen))
 }
 
-/// Fails if a file is invalid, or if a config that would change is not as it was last `seen`.
+/// Fails if a file is invalid. Unless the apply is forced, also fails if it would undo a change by
+/// somebody else, or if a config that would change is not as it was last `seen`.
 fn check_changes(
     changes: &[FileChange],
     seen: Option<&Md5ByPath>,
-    skip_syntax: bool,
+    checks: ApplyChecks,
 ) -> anyhow::Result<()> {
     for change in changes {
-        let path = change.path();
         change
-            .check(skip_syntax)
-            .with_context(|| format!("nothing was changed: {path}"))?;
+            .check(checks.skip_check)
+            .with_context(|| format!("nothing was changed: {}", change.path()))?;
+    }
+    if checks.force_conflicts {
+        return Ok(());
+    }
 
-        if let Some(seen) = seen {
-            // An empty MD5 means "does not exist", so a config that was never seen must be new.
-            let seen_md5 = seen.get(&path).map(String::as_str).unwrap_or_default();
-            ensure!(
-                seen_md5 == change.stored_md5,
-                "nothing was changed: {path} is not as the last diff or apply here saw it; run \
-                 `roster config diff`"
-            );
+    let mut conflicts = Vec::new();
+    for change in changes {
+        if let Some(conflict) = &change.conflict {
+            conflicts.push(format!("  {}: {conflict}", change.path()));
         }
+    }
+    ensure!(
+        conflicts.is_empty(),
+        "nothing was changed, because of these conflicts:\n{}\nPut these changes into the \
+         directory, or undo them with --force-conflicts",
+        conflicts.join("\n")
+    );
+
+    let Some(seen) = seen else {
+        return Ok(());
+    };
+    for change in changes {
+        // An empty MD5 means "does not exist", so a config that was never seen must be new.
+        let path = change.path();
+        let seen_md5 = seen.get(&path).map(String::as_str).unwrap_or_default();
+        ensure!(
+            seen_md5 == change.stored_md5,
+            "nothing was changed: {path} is not as the last diff or apply here saw it; run \
+             `roster config diff`"
+        );
     }
     Ok(())
 }
@@ -294,6 +422,40 @@ impl DirectoryArgs {
         Ok(contents)
     }
 
+    /// Reads the index of an unpacked export: the attributes of its configs by `GROUP/dataId`.
+    /// Empty if the directory has none.
+    fn read_index(&self) -> anyhow::Result<BTreeMap<String, ConfigAttributes>> {
+        let file = self.dir.join(IndexFormat::Yaml.file_name());
+        let text = match fs::read_to_string(&file) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(BTreeMap::new()),
+            result => result.with_context(|| format!("cannot read {}", file.display()))?,
+        };
+
+        archive::read_index(&text).map_err(|error| match error {
+            // Its own message speaks of a zip.
+            ArchiveError::Index(why) => anyhow!("{} is invalid: {why}", file.display()),
+            error => error.into(),
+        })
+    }
+
+    /// Asks the cluster what was last applied to each config in the namespace.
+    async fn last_applied(&self) -> anyhow::Result<BTreeMap<ConfigKey, AppliedConfigEntry>> {
+        let params = AppliedConfigParams {
+            namespace: self.namespace.as_str().into(),
+        };
+        let list = self
+            .target
+            .call(endpoints::LIST_APPLIED_CONFIGS, &params)
+            .await?;
+
+        let mut by_key = BTreeMap::new();
+        for entry in list.configs {
+            let key = ConfigKey::new(&self.namespace, &entry.config.group, &entry.config.data_id)?;
+            by_key.insert(key, entry);
+        }
+        Ok(by_key)
+    }
+
     /// Asks the cluster for the current version of each config in the namespace.
     async fn stored_versions(&self) -> anyhow::Result<BTreeMap<ConfigKey, ConfigVersion>> {
         let params = ConfigListParams {
@@ -322,24 +484,42 @@ impl DirectoryArgs {
     /// Compares the files with the configs in the cluster.
     async fn plan(&self) -> anyhow::Result<DirectoryPlan> {
         let mut wanted = self.read_files()?;
+        let index = self.read_index()?;
         let stored = self.stored_versions().await?;
+        let applied = self.last_applied().await?;
 
+        // Pruning also makes the cluster forget the configs that somebody has removed already.
         if self.prune {
-            for key in stored.keys() {
+            for key in stored.keys().chain(applied.keys()) {
                 wanted.mark_for_removal_if_no_file(key);
             }
         }
 
         let mut plan = DirectoryPlan::default();
         for (key, content) in wanted.configs {
+            let path = format!("{}/{}", key.group, key.id);
+            let listed = index.get(&path);
             let version = stored.get(&key);
-            let change = FileChange::new(key, content, version);
-            plan.stored_md5s
-                .insert(change.path(), change.stored_md5.clone());
+            let last_applied = applied.get(&key);
+            let change = FileChange::new(key, content, listed, version, last_applied);
+
+            if let Some(listed) = listed
+                && change.content.is_some()
+                && listed.format != change.attributes.format
+            {
+                warn(format_args!(
+                    "{path} keeps its type {}, although the index says {}; `roster config set \
+                     --format` changes it",
+                    change.attributes.format.name(),
+                    listed.format.name()
+                ));
+            }
+
+            plan.stored_md5s.insert(path, change.stored_md5.clone());
             if change.new_md5() != change.stored_md5 {
                 plan.changes.push(change);
             } else {
-                plan.unchanged.push(change.reference());
+                plan.unchanged.push(change);
             }
         }
         Ok(plan)
@@ -378,47 +558,59 @@ impl DirectoryArgs {
     }
 
     /// Runs `roster config diff`: prints what `apply` would change, and saves the MD5s that it saw.
-    /// The exit code is 1 if anything differs.
-    pub(super) async fn diff(&self) -> anyhow::Result<ExitCode> {
+    /// With `name_only` it reads and prints no stored contents. The exit code is 1 if anything
+    /// differs.
+    pub(super) async fn diff(&self, name_only: bool) -> anyhow::Result<ExitCode> {
         let plan = self.plan().await?;
 
         let mut sections = Vec::new();
         let mut json = Vec::new();
         for change in &plan.changes {
-            let before = self.stored_content(change).await?;
-            let diff = compare(&before, change.content.as_deref().unwrap_or_default());
             let skip_syntax = false;
             let problem = change
                 .check(skip_syntax)
                 .err()
                 .map(|error| error.to_string());
 
-            let mut heading = format!("{} {}", change.verb(), change.path());
+            let mut section = format!("{} {}", change.verb(), change.path());
             if let Some(problem) = &problem {
-                heading += &format!(" ({problem})");
+                section += &format!(" ({problem})");
             }
-            sections.push(format!("{heading}\n{}", format_diff(&diff)));
-            json.push(PlannedChange {
-                refusal: problem,
-                diff,
+            if let Some(conflict) = &change.conflict {
+                section += &format!("\n  conflict: {conflict}");
+            }
+            if let Some(note) = change.gray_note() {
+                section += &format!("\n  {note}");
+            }
+
+            let mut summary = PlannedChange {
+                refusal: problem.or_else(|| change.conflict.clone()),
+                diff_omitted: name_only,
                 ..change.summary()
-            });
+            };
+            if !name_only {
+                let before = self.stored_content(change).await?;
+                summary.diff = compare(&before, change.content.as_deref().unwrap_or_default());
+                section += &format!("\n{}", format_diff(&summary.diff));
+            }
+            sections.push(section);
+            json.push(summary);
         }
         if sections.is_empty() {
             sections.push("no differences".into());
         }
 
         save_seen(&self.seen_file().await?, &plan.stored_md5s);
-        self.target.report(&json, &sections.join("\n\n"))?;
+        let separator = if name_only { "\n" } else { "\n\n" };
+        self.target.report(&json, &sections.join(separator))?;
         Ok(success_if(plan.changes.is_empty()))
     }
 
     /// Runs `roster config apply`: makes the configs equal to the files, one by one. Changes
-    /// nothing if a file is invalid, or if an affected config was changed since the last `diff` or
-    /// `apply`.
+    /// nothing unless all files pass [`check_changes`].
     pub(super) async fn apply(
         &self,
-        skip_check: bool,
+        checks: ApplyChecks,
         options: &ChangeOptions,
     ) -> anyhow::Result<ExitCode> {
         let DirectoryPlan {
@@ -427,11 +619,14 @@ impl DirectoryArgs {
             mut stored_md5s,
         } = self.plan().await?;
         let seen_file = self.seen_file().await?;
-        check_changes(&changes, load_seen(&seen_file)?.as_ref(), skip_check)?;
+        check_changes(&changes, load_seen(&seen_file)?.as_ref(), checks)?;
 
-        let requests: Vec<_> = changes
+        // An unrecorded config is published as it is, which adds nothing to its history.
+        let unrecorded = unchanged.iter().filter(|file| file.is_unrecorded());
+        let writes: Vec<&FileChange> = unrecorded.chain(&changes).collect();
+        let requests: Vec<_> = writes
             .iter()
-            .map(|change| change.request(&options.message))
+            .map(|write| write.request(&options.message, checks.force_conflicts))
             .collect();
         // New names are checked before the first change, and not again. Otherwise a slip would
         // leave half a release, and one new file could be taken for a slip for another.
@@ -445,42 +640,61 @@ impl DirectoryArgs {
             return Ok(ExitCode::SUCCESS);
         };
 
-        let mut done = Vec::new();
-        for (change, request) in changes.iter().zip(requests) {
+        // A run without changes may repeat one whose wait has failed.
+        let awaited = if changes.is_empty() {
+            let files = unchanged.iter().filter(|file| file.content.is_some());
+            files
+                .map(|file| AwaitedConfig::unchanged(file.reference()))
+                .collect()
+        } else {
+            let configs = changes.iter().map(FileChange::reference).collect();
+            options.wait.prepare(&self.target, configs).await?
+        };
+
+        let mut made = 0;
+        for (write, request) in writes.into_iter().zip(requests) {
             let sending = CreateFlag::GIVEN.around(self.target.send_change(request));
             if let Err(error) = sending.await {
                 // The next `apply` must not take the changes so far for somebody else's.
                 save_seen(&seen_file, &stored_md5s);
                 return Err(error.context(format!(
-                    "{} of {} changes were made, but not {}",
-                    done.len(),
+                    "{made} of {} changes were made, but not {}",
                     changes.len(),
-                    change.path()
+                    write.path()
                 )));
             }
-            stored_md5s.insert(change.path(), change.new_md5());
-            // The `d` makes the past tense: created, changed, removed.
-            done.push(format!("{}d {}", change.verb(), change.path()));
+
+            let md5 = write.new_md5();
+            made += usize::from(md5 != write.stored_md5);
+            stored_md5s.insert(write.path(), md5);
         }
         save_seen(&seen_file, &stored_md5s);
 
-        let text = if done.is_empty() {
-            "nothing to do".into()
-        } else {
-            done.join("\n")
-        };
         let json: Vec<_> = changes.iter().map(FileChange::summary).collect();
-        self.target.report(&json, &text)?;
-
-        // A run without changes may repeat one whose wait has failed.
-        let configs = if changes.is_empty() {
-            unchanged
-        } else {
-            changes.iter().map(FileChange::reference).collect()
-        };
+        self.target.report(&json, &describe_applied(&changes))?;
         options
             .wait
-            .until_delivered(&self.target, &configs, None)
+            .until_delivered(&self.target, awaited, None)
             .await
     }
+}
+
+/// The report of an `apply` that has made these changes.
+fn describe_applied(changes: &[FileChange]) -> String {
+    if changes.is_empty() {
+        return "nothing to do".into();
+    }
+
+    let mut lines = Vec::new();
+    for change in changes {
+        // The `d` makes the past tense: created, changed, removed.
+        lines.push(format!("{}d {}", change.verb(), change.path()));
+        if let Some(conflict) = &change.conflict {
+            lines.push(format!("  undone: {conflict}"));
+        }
+        if let Some(note) = change.gray_note() {
+            lines.push(format!("  {note}"));
+        }
+    }
+    lines.join("\n")
 }

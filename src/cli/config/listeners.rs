@@ -5,20 +5,22 @@ use std::{collections::BTreeMap, process::ExitCode, time::Duration};
 use clap::Args;
 use roster_process::terminal::{say, warn};
 use roster_schema::{
-    ConfigListenerEntry, ConfigListenerList, ConfigParams, ConfigReference, endpoints,
+    ConfigListenerEntry, ConfigListenerList, ConfigParams, ConfigReference, ErrorCode, endpoints,
 };
 use tokio::time::{Instant, sleep};
 
 use super::ConfigArgs;
-use crate::{ApiArgs, row, table, warn_of_missing_nodes};
+use crate::{ApiArgs, client::reason_of, row, success_if, table, warn_of_missing_nodes};
 
 /// Pause between two questions to the node.
 const PAUSE: Duration = Duration::from_millis(100);
+/// How long a wait goes on after the delivery, because a client fetches a content before it dies.
+const OBSERVATION: Duration = Duration::from_secs(2);
 
 #[derive(Args)]
 pub(super) struct WaitOption {
-    /// Return when all listeners have the new content. Otherwise name those that do not, with exit
-    /// code 1.
+    /// Return when all listeners have the new content. The exit code is 1 if some do not, or if a
+    /// config has lost all its listeners.
     #[arg(long)]
     wait: bool,
     /// How long --wait waits.
@@ -79,7 +81,98 @@ impl PollingClients {
     }
 }
 
+/// A config whose delivery is awaited, with the last answer about its listeners.
+#[derive(Default)]
+pub(super) struct AwaitedConfig {
+    config: ConfigReference,
+    /// The number of its listeners before the change.
+    listeners_before: usize,
+    polling: PollingClients,
+    list: ConfigListenerList,
+    /// The clients that were notified, and have not polled again.
+    vanished: Vec<ConfigListenerEntry>,
+    is_delivered: bool,
+}
+
+impl AwaitedConfig {
+    /// A config that the command does not change, so that it cannot lose listeners by that.
+    pub(super) fn unchanged(config: ConfigReference) -> Self {
+        Self {
+            config,
+            ..Self::default()
+        }
+    }
+
+    fn has_lost_listeners(&self) -> bool {
+        self.listeners_before > 0 && self.list.listeners.is_empty()
+    }
+
+    /// Asks for the listeners again, unless the answer cannot matter any more.
+    async fn refresh(&mut self, target: &ApiArgs) -> anyhow::Result<()> {
+        if self.is_delivered && self.listeners_before == 0 {
+            return Ok(());
+        }
+
+        self.list = fetch_listeners(target, self.config.clone()).await?;
+        self.vanished = self.polling.track_vanished(&self.list.listeners);
+        self.is_delivered = self.list.listeners.iter().all(|listener| listener.current)
+            && self.vanished.is_empty()
+            && self.list.silent_nodes.is_empty()
+            && !self.has_lost_listeners();
+
+        // All notified clients have polled again, so one that leaves now has got the content.
+        if self.is_delivered {
+            self.polling = PollingClients::default();
+        }
+        Ok(())
+    }
+
+    /// Says how the wait has ended for this config.
+    fn report(&self, published_md5: Option<&str>) {
+        let name = &self.config.data_id;
+        if self.is_delivered {
+            say_delivered(&self.config, &self.list, published_md5);
+        } else if self.has_lost_listeners() {
+            say(format_args!(
+                "{name}: none of its {} listeners is left; check whether the change has stopped \
+                 their applications",
+                self.listeners_before
+            ));
+            warn_of_missing_nodes(&self.list.silent_nodes, &self.list.down_nodes);
+        } else {
+            say_undelivered(name, &self.list, &self.vanished);
+        }
+    }
+}
+
 impl WaitOption {
+    /// With `--wait`, counts the listeners of the configs that are about to change. The result is
+    /// for [`WaitOption::until_delivered`].
+    pub(super) async fn prepare(
+        &self,
+        target: &ApiArgs,
+        configs: Vec<ConfigReference>,
+    ) -> anyhow::Result<Vec<AwaitedConfig>> {
+        if !self.wait {
+            return Ok(Vec::new());
+        }
+
+        let mut awaited = Vec::new();
+        for config in configs {
+            let listeners_before = match fetch_listeners(target, config.clone()).await {
+                Ok(list) => list.listeners.len(),
+                Err(error) if reason_of(&error) == Some(ErrorCode::ConfigNotFound) => 0,
+                Err(error) => return Err(error),
+            };
+            awaited.push(AwaitedConfig {
+                config,
+                listeners_before,
+                ..AwaitedConfig::default()
+            });
+        }
+        Ok(awaited)
+    }
+
     /// With `--wait`, fails if the gray release `gray` reaches nobody. The wait for it succeeds
     /// at once, although its tag or its addresses are probably wrong.
     pub(super) async fn require_audience(
@@ -100,13 +193,13 @@ impl WaitOption {
     }
 
     /// With `--wait`, polls until all nodes that are not down report that the listeners of these
-    /// configs have their content. After `--timeout` it names those that do not, and the exit code
-    /// is a failure. With `published_md5`, the MD5 of a new content, it also says if only some
-    /// listeners get that content.
+    /// configs have their content, and that no config has lost all its listeners. After `--timeout`
+    /// it says what is missing, and the exit code is a failure. With `published_md5`, the MD5 of a
+    /// new content, it also says if only some listeners get that content.
     pub(super) async fn until_delivered(
         &self,
         target: &ApiArgs,
-        configs: &[ConfigReference],
+        mut configs: Vec<AwaitedConfig>,
         published_md5: Option<&str>,
     ) -> anyhow::Result<ExitCode> {
         if !self.wait {
@@ -114,35 +207,31 @@ impl WaitOption {
         }
 
         let deadline = Instant::now() + self.timeout;
-        let mut code = ExitCode::SUCCESS;
-        let mut pending: Vec<_> = configs
-            .iter()
-            .map(|config| (config, PollingClients::default()))
-            .collect();
-
-        while !pending.is_empty() {
-            let mut still_pending = Vec::new();
-            for (config, mut polling) in pending {
-                let list = fetch_listeners(target, config.clone()).await?;
-                let vanished = polling.track_vanished(&list.listeners);
-                let is_delivered = list.listeners.iter().all(|listener| listener.current)
-                    && vanished.is_empty()
-                    && list.silent_nodes.is_empty();
-
-                if is_delivered {
-                    say_delivered(config, &list, published_md5);
-                } else if Instant::now() < deadline {
-                    still_pending.push((config, polling));
-                } else {
-                    say_undelivered(&config.data_id, &list, &vanished);
-                    code = ExitCode::FAILURE;
-                }
+        let had_listeners = configs.iter().any(|config| config.listeners_before > 0);
+        let mut first_delivery = None;
+        let is_delivered = loop {
+            for config in &mut configs {
+                config.refresh(target).await?;
             }
 
-            pending = still_pending;
+            let now = Instant::now();
+            let is_delivered = configs.iter().all(|config| config.is_delivered);
+            if is_delivered {
+                let since = *first_delivery.get_or_insert(now);
+                if !had_listeners || now >= since + OBSERVATION {
+                    break true;
+                }
+            }
+            if now >= deadline {
+                break is_delivered;
+            }
             sleep(PAUSE).await;
+        };
+
+        for config in &configs {
+            config.report(published_md5);
         }
-        Ok(code)
+        Ok(success_if(is_delivered))
     }
 }
 
@@ -164,6 +253,14 @@ fn say_delivered(config: &ConfigReference, list: &ConfigListenerList, published_
         warn(format_args!(
             "found no listener of {name} in the namespace {} and the group {}",
             config.namespace, config.group
+        ));
+    } else if list
+        .listeners
+        .iter()
+        .all(|listener| listener.md5.is_empty())
+    {
+        warn(format_args!(
+            "{name}: {total} listeners are left without a content"
         ));
     } else {
         say(format_args!(

@@ -15,7 +15,7 @@ use std::{
 use anyhow::Context;
 use clap::{Args, Subcommand};
 use compact_str::CompactString;
-use listeners::WaitOption;
+use listeners::{AwaitedConfig, WaitOption};
 use roster_model::{Audience, DEFAULT_GROUP, DEFAULT_NAMESPACE};
 use roster_ops::configs::compare::compare;
 use roster_process::terminal::{say, warn};
@@ -28,7 +28,7 @@ use roster_schema::{
 use crate::{
     ApiArgs,
     cluster_health::lacks_quorum,
-    grammar, moment,
+    grammar, joined, moment,
     plan::PlanArgs,
     printable, row, table,
     wrong_names::{CreateFlag, IgnoreNotFound},
@@ -54,7 +54,13 @@ pub(super) enum ConfigCommand {
         create: CreateFlag,
     },
     /// Give the content of a gray release to all clients, and stop it.
-    Promote(GrayReleaseArgs),
+    Promote {
+        #[command(flatten)]
+        args: GrayReleaseArgs,
+        /// Promote it even if that undoes a change of the config during the gray release.
+        #[arg(long)]
+        force_conflicts: bool,
+    },
     /// Stop a gray release. Its clients get the content of the config again.
     Stop {
         #[command(flatten)]
@@ -99,15 +105,20 @@ pub(super) enum ConfigCommand {
     Listeners(ConfigArgs),
     /// Show how the files DIR/GROUP/dataId differ from the configs. The exit code is 1 if they do,
     /// and 2 after an error.
-    Diff(directory::DirectoryArgs),
-    /// Make the configs equal to the files DIR/GROUP/dataId, unless somebody changed one since the
-    /// last diff or apply there.
+    Diff {
+        #[command(flatten)]
+        directory: directory::DirectoryArgs,
+        /// Name the configs that differ, but print no contents, which may have passwords.
+        #[arg(long)]
+        name_only: bool,
+    },
+    /// Make the configs equal to the files DIR/GROUP/dataId, unless that would undo a change by
+    /// somebody else.
     Apply {
         #[command(flatten)]
         directory: directory::DirectoryArgs,
-        /// Save the contents even if their syntax is invalid.
-        #[arg(long)]
-        skip_check: bool,
+        #[command(flatten)]
+        checks: directory::ApplyChecks,
         #[command(flatten)]
         change: ChangeOptions,
         #[command(flatten)]
@@ -246,18 +257,27 @@ impl ConfigArgs {
         self.target.call(endpoints::GET_CONFIG, &params).await
     }
 
+    /// With `--wait`, counts the listeners of this config before it changes.
+    async fn prepare_wait(&self, change: &ChangeOptions) -> anyhow::Result<Vec<AwaitedConfig>> {
+        change
+            .wait
+            .prepare(&self.target, vec![self.reference()])
+            .await
+    }
+
     /// Prints `done` for a new content of this config, and with `--wait` waits until the listeners
     /// have it.
     async fn report_published(
         &self,
         answer: &PublishResponse,
         change: &ChangeOptions,
+        awaited: Vec<AwaitedConfig>,
         done: &str,
     ) -> anyhow::Result<ExitCode> {
         self.target.report(answer, done)?;
         let code = change
             .wait
-            .until_delivered(&self.target, &[self.reference()], Some(&answer.md5))
+            .until_delivered(&self.target, awaited, Some(&answer.md5))
             .await?;
         change
             .wait
@@ -275,6 +295,7 @@ impl ConfigArgs {
             message: change.message.as_str().into(),
             ..Default::default()
         };
+        let awaited = self.prepare_wait(change).await?;
         let call = change
             .plan
             .call(&self.target, endpoints::REMOVE_CONFIG, &params);
@@ -291,7 +312,7 @@ impl ConfigArgs {
 
         change
             .wait
-            .until_delivered(&self.target, &[params.config], None)
+            .until_delivered(&self.target, awaited, None)
             .await
     }
 }
@@ -311,7 +332,10 @@ pub(super) async fn run(command: ConfigCommand) -> anyhow::Result<ExitCode> {
     match command {
         ConfigCommand::Get { config, revision } => get(&config, revision).await,
         ConfigCommand::Set { args, create } => create.around(set(*args)).await,
-        ConfigCommand::Promote(args) => promote(&args).await,
+        ConfigCommand::Promote {
+            args,
+            force_conflicts,
+        } => promote(&args, force_conflicts).await,
         ConfigCommand::Stop { args, missing } => missing.excuse(
             &[ErrorCode::ConfigNotFound, ErrorCode::GrayReleaseNotFound],
             args.config.remove(&args.name(), &args.change).await,
@@ -336,17 +360,20 @@ pub(super) async fn run(command: ConfigCommand) -> anyhow::Result<ExitCode> {
             change,
         } => restore(&config, revision, &change).await,
         ConfigCommand::Listeners(config) => listeners::show(&config).await,
-        ConfigCommand::Diff(directory) => Ok(directory.diff().await.unwrap_or_else(|error| {
+        ConfigCommand::Diff {
+            directory,
+            name_only,
+        } => Ok(directory.diff(name_only).await.unwrap_or_else(|error| {
             // As with diff(1), scripts must be able to tell an error from a difference.
             say(format_args!("roster: {error:#}"));
             ExitCode::from(2)
         })),
         ConfigCommand::Apply {
             directory,
-            skip_check,
+            checks,
             change,
             create,
-        } => create.around(directory.apply(skip_check, &change)).await,
+        } => create.around(directory.apply(checks, &change)).await,
         ConfigCommand::Export(args) => args.run().await,
         ConfigCommand::Import(args) => args.create_flag().around(args.run()).await,
     }
@@ -382,14 +409,16 @@ async fn get(config: &ConfigArgs, revision: Option<u64>) -> anyhow::Result<ExitC
 }
 
 /// Runs `roster config promote`: gives the content of a gray release to all clients.
-async fn promote(args: &GrayReleaseArgs) -> anyhow::Result<ExitCode> {
+async fn promote(args: &GrayReleaseArgs, force_conflicts: bool) -> anyhow::Result<ExitCode> {
     let GrayReleaseArgs { config, change, .. } = args;
     let request = PromoteRequest {
         config: config.reference(),
         gray: args.name().into(),
+        force_conflicts,
         message: change.message.as_str().into(),
         ..Default::default()
     };
+    let awaited = config.prepare_wait(change).await?;
     let call = change
         .plan
         .call(&config.target, endpoints::PROMOTE_GRAY_RELEASE, &request);
@@ -398,7 +427,9 @@ async fn promote(args: &GrayReleaseArgs) -> anyhow::Result<ExitCode> {
     };
 
     let done = format!("promoted the gray release {}", request.gray);
-    config.report_published(&answer, change, &done).await
+    config
+        .report_published(&answer, change, awaited, &done)
+        .await
 }
 
 /// Runs `roster config compare`: prints the changes between two revisions.
@@ -431,6 +462,7 @@ async fn restore(
         expected_md5: None,
         message: change.message.as_str().into(),
     };
+    let awaited = config.prepare_wait(change).await?;
     let call = change
         .plan
         .call(target, endpoints::RESTORE_CONFIG, &request);
@@ -440,10 +472,7 @@ async fn restore(
 
     let done = format!("{} has the content of revision {revision}", config.data_id);
     target.report(&answer, &done)?;
-    change
-        .wait
-        .until_delivered(target, &[request.config], None)
-        .await
+    change.wait.until_delivered(target, awaited, None).await
 }
 
 /// Runs `roster config set`: publishes a file as the content of a config or of a gray release.
@@ -467,8 +496,11 @@ async fn set(args: SetConfigArgs) -> anyhow::Result<ExitCode> {
         expected_md5: args.expected,
         base_revision: args.base_revision,
         overwrite: false,
+        declarative: false,
+        force_conflicts: false,
         message: args.change.message.as_str().into(),
     };
+    let awaited = config.prepare_wait(&args.change).await?;
     let call = args
         .change
         .plan
@@ -477,7 +509,9 @@ async fn set(args: SetConfigArgs) -> anyhow::Result<ExitCode> {
         return Ok(ExitCode::SUCCESS);
     };
 
-    config.report_published(&answer, &args.change, &done).await
+    config
+        .report_published(&answer, &args.change, awaited, &done)
+        .await
 }
 
 /// Runs `roster config list`: prints the configs of a namespace that match all filters.
@@ -498,6 +532,10 @@ async fn list(args: ListConfigsArgs) -> anyhow::Result<ExitCode> {
     let mut columns = VERSION_COLUMNS.to_vec();
     columns.extend(has_all_namespaces.then_some("NAMESPACE"));
     columns.extend(["GROUP", "DATA ID", "APP"]);
+    let has_gray_releases = versions
+        .iter()
+        .any(|version| !version.gray_releases.is_empty());
+    columns.extend(has_gray_releases.then_some("GRAY RELEASES"));
 
     let mut table = table(&columns);
     for version in &versions {
@@ -507,6 +545,9 @@ async fn list(args: ListConfigsArgs) -> anyhow::Result<ExitCode> {
             cells.extend(row(&[&names.namespace]));
         }
         cells.extend(row(&[&names.group, &names.data_id, &version.app]));
+        if has_gray_releases {
+            cells.push(joined(&version.gray_releases));
+        }
         table.add_row(cells);
     }
     args.target.report(&versions, &table.to_string())

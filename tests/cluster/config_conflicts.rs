@@ -1,0 +1,494 @@
+//! No change of a config silently undoes another: pipelines, gray releases, and warnings in scripts.
+
+use std::{fs, path::PathBuf};
+
+use roster_process::free_ports;
+use serde_json::{Value, json};
+use tempfile::TempDir;
+
+use crate::support::{
+    Launch, Node, RawClient, config, doctor, eventually, leader, path, publish_with_retries,
+    roster, run_cluster,
+};
+
+const CONTENT: &str = "/roster/v1/configs/content";
+
+/// A node, and a directory `repo` with the files of its group `g`.
+struct Shop {
+    node: Node,
+    dir: TempDir,
+}
+
+impl Shop {
+    async fn open() -> Self {
+        let dir = tempfile::tempdir().expect("a directory");
+        fs::create_dir_all(dir.path().join("repo/g")).expect("created");
+        let node = Node::start_single(dir.path().join("data"), &[]).await;
+        Self { node, dir }
+    }
+
+    fn file(&self, name: &str) -> PathBuf {
+        self.dir.path().join("repo/g").join(name)
+    }
+
+    fn commit(&self, name: &str, content: &str) {
+        fs::write(self.file(name), content).expect("written");
+    }
+
+    /// Runs a command without a terminal, and in a fresh clone. Checks its exit code, and that it
+    /// prints these texts. Returns all that it printed.
+    async fn run(&self, words: &str, code: i32, texts: &[&str]) -> String {
+        let notes = self.dir.path().join("repo/.roster");
+        if notes.exists() {
+            fs::remove_dir_all(notes).expect("removed");
+        }
+
+        let mut command = tokio::process::Command::from(roster());
+        command
+            .args(words.split(' '))
+            .args(["--server", &self.node.address])
+            .current_dir(self.dir.path());
+        let output = command.output().await.expect("starts");
+
+        let printed = String::from_utf8([output.stdout, output.stderr].concat()).expect("UTF-8");
+        assert_eq!(output.status.code(), Some(code), "{words}:\n{printed}");
+        for text in texts {
+            assert!(printed.contains(text), "no `{text}` in:\n{printed}");
+        }
+        printed
+    }
+
+    /// Publishes a content with `roster config set`.
+    async fn set(&self, name: &str, content: &str, flags: &str) {
+        fs::write(self.dir.path().join("draft"), content).expect("written");
+        let words = format!("config set {name} draft --group g {flags}");
+        self.run(words.trim_end(), 0, &[]).await;
+    }
+
+    async fn content(&self, name: &str) -> String {
+        config(&self.node, name).await.1
+    }
+
+    /// The current version of a config. Further parameters may follow its name.
+    async fn version(&self, name: &str) -> Value {
+        let target = format!("{CONTENT}?group=g&dataId={name}");
+        self.node.get(&target).await.expect("it exists")
+    }
+
+    async fn listen(&self, name: &str) -> RawClient {
+        let client = self.node.connect("Nacos-Java-Client:v2.5.1").await;
+        let configs = json!({"configListenContexts": [{"group": "g", "dataId": name, "md5": ""}]});
+        client
+            .call("ConfigBatchListenRequest", configs)
+            .await
+            .expect("it listens");
+        client
+    }
+
+    async fn restart(&mut self) {
+        self.node.stop().await;
+        self.node.start_again();
+        self.wait_for_leader().await;
+    }
+
+    /// Replaces the node by a new cluster from its backup.
+    async fn restore_from_backup(&mut self) {
+        self.run("cluster backup saved", 0, &[]).await;
+        self.node.stop().await;
+
+        let saved = self.dir.path().join("saved");
+        let data = self.dir.path().join("restored");
+        let port = free_ports(1).expect("a free port")[0];
+        let advertise = format!("--advertise=127.0.0.1:{port}");
+        run_cluster(&["restore", path(&saved), "--data", path(&data), &advertise])
+            .expect("restores");
+
+        self.node = Node::start(Launch {
+            port,
+            data,
+            more: self.node.launch.more.clone(),
+            ..Launch::default()
+        });
+        self.wait_for_leader().await;
+    }
+
+    async fn wait_for_leader(&self) {
+        self.node.wait_until_ready().await;
+        leader(std::slice::from_ref(&self.node)).await;
+    }
+
+    /// The findings of `roster doctor` about removed configs, as JSON texts.
+    async fn removed_in_use(&self) -> Vec<String> {
+        let (_, findings) = doctor(&self.node).await;
+        let findings = findings.as_array().expect("findings").iter();
+        findings
+            .filter(|finding| finding["kind"] == "removed-config-in-use")
+            .map(ToString::to_string)
+            .collect()
+    }
+}
+
+/// Lets a listener read a config until it has got this content.
+async fn receive(client: &RawClient, name: &str, content: &str) {
+    eventually("the listener gets the content", async || {
+        let query = json!({"group": "g", "dataId": name});
+        let answer = client.call("ConfigQueryRequest", query).await;
+        answer.expect("answered")["content"] == content
+    })
+    .await;
+}
+
+#[tokio::test]
+async fn a_pipeline_does_not_undo_a_rollback() {
+    let mut shop = Shop::open().await;
+    shop.commit("orders.yaml", "pool: 8");
+    shop.commit("billing.yaml", "currency: EUR");
+    shop.run("config apply repo", 0, &[]).await;
+    let good = shop.version("orders.yaml").await["revision"].take();
+
+    shop.commit("orders.yaml", "pool: 0");
+    shop.run("config apply repo", 0, &[]).await;
+    let rollback = format!("config restore orders.yaml --group g --revision {good} -m outage");
+    shop.run(&rollback, 0, &[]).await;
+
+    // An unrelated commit changes nothing, not even its own config.
+    shop.commit("billing.yaml", "currency: CNY");
+    let diff = ["change g/orders.yaml\n  conflict: 127.0.0.1 changed it"];
+    shop.run("config diff repo --name-only", 1, &diff).await;
+    let conflict = ["g/orders.yaml: 127.0.0.1 changed it", "outage"];
+    shop.run("config apply repo --wait", 1, &conflict).await;
+    shop.run("config apply repo --dry-run", 1, &conflict).await;
+
+    shop.restart().await;
+    shop.run("config apply repo", 1, &conflict).await;
+    shop.restore_from_backup().await;
+    let printed = shop.run("config apply repo", 1, &conflict).await;
+    assert!(!printed.contains("billing"), "{printed}");
+    assert_eq!(shop.content("orders.yaml").await, "pool: 8");
+    assert_eq!(shop.content("billing.yaml").await, "currency: EUR");
+
+    // Once the rollback has been in the directory, later commits may change the config.
+    shop.commit("orders.yaml", "pool: 8");
+    shop.run("config apply repo", 0, &["changed g/billing.yaml"])
+        .await;
+    shop.commit("orders.yaml", "pool: 9");
+    shop.run("config apply repo", 0, &["changed g/orders.yaml"])
+        .await;
+
+    shop.run(&rollback, 0, &[]).await;
+    let undone = ["undone: 127.0.0.1 changed it"];
+    shop.run("config apply repo --force-conflicts", 0, &undone)
+        .await;
+    assert_eq!(shop.content("orders.yaml").await, "pool: 9");
+}
+
+#[tokio::test]
+async fn a_config_that_was_created_or_removed_by_hand_is_a_conflict() {
+    let shop = Shop::open().await;
+    let never_applied = ["g/orders.yaml: 127.0.0.1 wrote it", "never applied"];
+    publish_with_retries(&shop.node, "orders.yaml", "manual").await;
+    shop.run("config apply repo --prune", 1, &never_applied)
+        .await;
+    shop.commit("orders.yaml", "other");
+    shop.run("config apply repo", 1, &never_applied).await;
+
+    // An equal file takes the config over, without a new version.
+    let version = shop.version("orders.yaml").await;
+    shop.commit("orders.yaml", "manual");
+    shop.run("config apply repo", 0, &["nothing to do"]).await;
+    assert_eq!(shop.version("orders.yaml").await, version);
+
+    shop.run("config remove orders.yaml --group g", 0, &[])
+        .await;
+    shop.run(
+        "config apply repo",
+        1,
+        &["g/orders.yaml: 127.0.0.1 removed it"],
+    )
+    .await;
+    assert_eq!(config(&shop.node, "orders.yaml").await.0, 404);
+
+    // After the file was pruned too, it can come back, and be pruned again.
+    fs::remove_file(shop.file("orders.yaml")).expect("removed");
+    shop.run("config apply repo --prune", 0, &["nothing to do"])
+        .await;
+    shop.commit("orders.yaml", "new");
+    shop.run("config apply repo", 0, &["created g/orders.yaml"])
+        .await;
+    fs::remove_file(shop.file("orders.yaml")).expect("removed");
+    shop.run("config apply repo --prune", 0, &["removed g/orders.yaml"])
+        .await;
+
+    let applied = shop.node.get("/roster/v1/configs/applied").await;
+    assert_eq!(applied, Some(json!({"configs": []})));
+}
+
+#[tokio::test]
+async fn the_node_refuses_a_conflict_that_the_command_has_not_seen() {
+    let shop = Shop::open().await;
+    shop.commit("orders.yaml", "applied");
+    shop.run("config apply repo", 0, &[]).await;
+    publish_with_retries(&shop.node, "orders.yaml", "hotfix").await;
+
+    let mut request = json!({
+        "group": "g", "dataId": "orders.yaml", "content": "next", "declarative": true,
+    });
+    let prune = format!("{CONTENT}?group=g&dataId=orders.yaml&declarative=true");
+    for (status, body) in [
+        shop.node.call("POST", CONTENT, &request.to_string()).await,
+        shop.node.call("DELETE", &prune, "").await,
+    ] {
+        let refusal: Value = serde_json::from_str(&body).expect("JSON");
+        assert_eq!(status, 409, "{body}");
+        assert_eq!(refusal["reason"], "apply-conflict");
+        assert_eq!(refusal["details"]["author"], "127.0.0.1");
+    }
+
+    request["tag"] = "blue".into();
+    let (status, body) = shop.node.call("POST", CONTENT, &request.to_string()).await;
+    assert_eq!(status, 400, "{body}");
+    assert_eq!(shop.content("orders.yaml").await, "hotfix");
+}
+
+#[tokio::test]
+async fn a_wait_fails_if_the_new_content_costs_all_listeners() {
+    let shop = Shop::open().await;
+    shop.commit("orders.yaml", "pool: 8");
+    shop.run("config apply repo --wait", 0, &["found no listener"])
+        .await;
+    let client = shop.listen("orders.yaml").await;
+
+    shop.commit("orders.yaml", "pool: 9");
+    tokio::join!(
+        shop.run("config apply repo --wait", 0, &["1 of 1 listeners have"]),
+        receive(&client, "orders.yaml", "pool: 9"),
+    );
+
+    shop.commit("orders.yaml", "pool: 0");
+    let lost = ["orders.yaml: none of its 1 listeners is left"];
+    let dies = async move {
+        receive(&client, "orders.yaml", "pool: 0").await;
+        drop(client);
+    };
+    tokio::join!(
+        shop.run("config apply repo --wait --timeout 4s", 1, &lost),
+        dies
+    );
+}
+
+#[tokio::test]
+async fn a_promotion_does_not_bring_an_old_password_back() {
+    let shop = Shop::open().await;
+    let db = |password: &str, pool: u8| {
+        format!("password: {password}\nhost: db\nport: 1\npool: {pool}\n")
+    };
+    let promote = "config promote db --group g --tag blue";
+    let refusal = [
+        "127.0.0.1 has changed public:g:db during the gray release tag_blue",
+        "--force-conflicts",
+    ];
+
+    shop.set("db", &db("first", 1), "").await;
+    shop.set("db", &db("first", 2), "--tag blue").await;
+    shop.set("db", &db("second", 1), "").await;
+    shop.run(promote, 1, &refusal).await;
+
+    // An edit of the gray release helps only if it has the new password.
+    shop.set("db", &db("first", 3), "--tag blue").await;
+    shop.run(promote, 1, &refusal).await;
+    assert_eq!(shop.content("db").await, db("second", 1));
+    shop.set("db", &db("second", 3), "--tag blue").await;
+    shop.run(promote, 0, &[]).await;
+    assert_eq!(shop.content("db").await, db("second", 3));
+
+    // The config is rolled back after the gray release has taken over its change.
+    shop.set("db", &db("second", 4), "--tag blue").await;
+    shop.set("db", &db("third", 3), "").await;
+    shop.set("db", &db("third", 4), "--tag blue").await;
+    shop.set("db", &db("second", 3), "").await;
+    shop.run(promote, 1, &refusal).await;
+    shop.run(&format!("{promote} --force-conflicts"), 0, &[])
+        .await;
+    assert_eq!(shop.content("db").await, db("third", 4));
+
+    // A new description is no conflict.
+    shop.set("db", &db("third", 5), "--tag blue").await;
+    shop.set("db", &db("third", 4), "--description database")
+        .await;
+    shop.run(promote, 0, &[]).await;
+}
+
+#[tokio::test]
+async fn lists_diffs_and_plans_show_a_running_gray_release() {
+    let shop = Shop::open().await;
+    shop.commit("db", "one");
+    shop.run("config apply repo", 0, &[]).await;
+    shop.commit("db", "two");
+    let commands = [
+        ("config list", 0),
+        ("config diff repo", 1),
+        ("config apply repo --dry-run", 0),
+    ];
+
+    shop.set("db", "gray", "--tag blue").await;
+    for (words, code) in commands {
+        shop.run(words, code, &["tag_blue"]).await;
+    }
+    let promotion = shop
+        .run("config promote db --group g --tag blue --dry-run", 0, &[])
+        .await;
+    assert!(!promotion.contains("running gray"), "{promotion}");
+
+    shop.run("config stop db --group g --tag blue", 0, &[])
+        .await;
+    for (words, code) in commands {
+        let printed = shop.run(words, code, &[]).await;
+        assert!(!printed.to_lowercase().contains("gray"), "{printed}");
+    }
+}
+
+#[tokio::test]
+async fn the_files_of_another_environment_get_a_warning() {
+    let shop = Shop::open().await;
+    let commit_some = |count: usize, content: &str| {
+        for number in 0..count {
+            shop.commit(&format!("service-{number}"), content);
+        }
+    };
+    let strict = "config apply repo --fail-on-warnings";
+
+    // New configs and an ordinary release are no reason for a warning.
+    commit_some(5, "prod");
+    shop.run(strict, 0, &[]).await;
+    let _listener = shop.listen("service-0").await;
+    commit_some(4, "release");
+    shop.run(strict, 0, &[]).await;
+
+    commit_some(5, "dev");
+    let warning = [
+        "warning: Configs whose content is replaced: 5.",
+        "at once: 1.",
+    ];
+    shop.run(strict, 1, &warning).await;
+    shop.run(&format!("{strict} --dry-run"), 1, &warning).await;
+    assert_eq!(shop.content("service-0").await, "release");
+
+    shop.run("config apply repo", 0, &warning).await;
+    assert_eq!(shop.content("service-0").await, "dev");
+}
+
+#[tokio::test]
+async fn any_command_prints_its_warnings_and_can_fail_on_them() {
+    let shop = Shop::open().await;
+    shop.run(
+        "instance register cart 127.0.0.9:1 --fail-on-warnings",
+        0,
+        &[],
+    )
+    .await;
+
+    let warning = ["warning: No instance of public:DEFAULT_GROUP:cart"];
+    for verb in ["disable", "drain", "deregister"] {
+        let words = format!("instance {verb} cart 127.0.0.9:1 --yes --fail-on-warnings");
+        shop.run(&words, 1, &warning).await;
+    }
+    shop.run("instance disable cart 127.0.0.9:1", 0, &warning)
+        .await;
+
+    let printed = shop.run("instance enable cart 127.0.0.9:1", 0, &[]).await;
+    assert!(!printed.contains("warning"), "{printed}");
+}
+
+#[tokio::test]
+async fn the_removal_of_a_config_in_use_is_named_before_and_afterwards() {
+    let shop = Shop::open().await;
+    for name in ["orders.yaml", "unused.yaml"] {
+        shop.commit(name, "pool: 8");
+    }
+    shop.run("config apply repo", 0, &[]).await;
+    let revision = shop.version("orders.yaml").await["revision"].take();
+    let _listeners = [
+        shop.listen("orders.yaml").await,
+        shop.listen("optional.yaml").await,
+    ];
+
+    let strict = "config apply repo --prune --fail-on-warnings";
+    fs::remove_file(shop.file("unused.yaml")).expect("removed");
+    shop.run(strict, 0, &["removed g/unused.yaml"]).await;
+    assert!(shop.removed_in_use().await.is_empty());
+
+    let warning = "warning: Clients that still listen: 1.";
+    fs::remove_file(shop.file("orders.yaml")).expect("removed");
+    shop.run(strict, 1, &[warning]).await;
+    assert_eq!(shop.content("orders.yaml").await, "pool: 8");
+    let outcome = "orders.yaml: 1 listeners are left without a content";
+    shop.run("config apply repo --prune --wait", 0, &[warning, outcome])
+        .await;
+
+    let findings = shop.removed_in_use().await;
+    let advice =
+        format!("config restore orders.yaml --group g --namespace public --revision {revision}");
+    assert_eq!(findings.len(), 1, "{findings:?}");
+    assert!(findings[0].contains("127.0.0.1 removed the config public:g:orders.yaml"));
+    assert!(findings[0].contains(&advice), "{findings:?}");
+
+    shop.run(&advice, 0, &[]).await;
+    assert!(shop.removed_in_use().await.is_empty());
+}
+
+#[tokio::test]
+async fn the_documented_pipeline_prints_no_content() {
+    let shop = Shop::open().await;
+    shop.commit("db.yaml", "password: old-secret");
+    shop.run("config apply repo", 0, &[]).await;
+    shop.commit("db.yaml", "password: new-secret");
+    shop.run("config diff repo", 1, &["old-secret", "new-secret"])
+        .await;
+
+    for (words, code) in [
+        ("config diff repo --name-only", 1),
+        ("config diff repo --name-only --json", 1),
+        ("config apply repo --fail-on-warnings --wait", 0),
+    ] {
+        let printed = shop.run(words, code, &["db.yaml"]).await;
+        assert!(!printed.contains("secret"), "{printed}");
+    }
+}
+
+#[tokio::test]
+async fn an_unpacked_export_keeps_its_types() {
+    let shop = Shop::open().await;
+    for name in ["rules&type=json&desc=limits", "notes.yaml&type=text&desc="] {
+        publish_with_retries(&shop.node, name, "1").await;
+    }
+    shop.run("config export all.zip", 0, &[]).await;
+    let zip = fs::File::open(shop.dir.path().join("all.zip")).expect("exported");
+    let mut zip = zip::ZipArchive::new(zip).expect("a zip");
+    zip.extract(shop.dir.path().join("repo")).expect("unpacked");
+
+    shop.run("namespace add copy", 0, &[]).await;
+    shop.run("config apply repo -n copy --create", 0, &[]).await;
+    let rules = shop.version("rules&namespace=copy").await;
+    assert_eq!(rules["format"], "json");
+    assert_eq!(rules["description"], "limits");
+    assert_eq!(
+        shop.version("notes.yaml&namespace=copy").await["format"],
+        "text"
+    );
+
+    // The originals stay as they are, and keep their types when their files change.
+    let original = shop.version("notes.yaml").await;
+    shop.run("config apply repo", 0, &["nothing to do"]).await;
+    assert_eq!(shop.version("notes.yaml").await, original);
+    shop.commit("notes.yaml", "2");
+    shop.run("config apply repo", 0, &["changed g/notes.yaml"])
+        .await;
+    assert_eq!(shop.version("notes.yaml").await["format"], "text");
+
+    shop.set("rules", "1", "--format yaml").await;
+    shop.run("config apply repo", 0, &["g/rules keeps its type yaml"])
+        .await;
+    shop.commit("rules", "{");
+    shop.run("config diff repo -n copy --name-only", 1, &["invalid json"])
+        .await;
+}
