@@ -10,9 +10,9 @@ use compact_str::CompactString;
 use serde::{Deserialize, Serialize};
 
 use crate::{
-    Address, ClusterMetadata, ClusterVersion, Config, ConfigKey, EvictedMember, FormerConfig,
-    HybridTime, Instance, Logouts, Millis, Namespace, Origin, Override, Permission, Requester,
-    Revocation, RoleMember, ServiceKey, ServiceMetadata, Switch, TokenKeys, User,
+    Address, AuditRecord, ClusterMetadata, ClusterVersion, Config, ConfigKey, EvictedMember,
+    FormerConfig, HybridTime, Instance, Logouts, Millis, Namespace, Origin, Override, Permission,
+    Requester, Revocation, RoleMember, ServiceKey, ServiceMetadata, Switch, TokenKeys, User,
 };
 
 /// A value in the Raft state machine.
@@ -73,6 +73,10 @@ pub enum CommittedValue {
     Copied(Box<CommittedKey>, u64),
     /// When the last scheduled backup was complete, in milliseconds since 1970.
     LastBackup(Millis),
+    /// Who made an accepted change.
+    AuditRecord(Box<AuditRecord>),
+    /// Up to this time, in milliseconds since 1970, audit records were dropped without a trace.
+    AuditHorizon(Millis),
     /// The logouts of an external identity, by its name.
     ExternalLogouts(CompactString, Logouts),
     /// The non-voters that may join again after their eviction, the newest first.
@@ -118,6 +122,10 @@ pub enum CommittedKey {
     Copied(Box<CommittedKey>),
     /// The time of the last scheduled backup.
     LastBackup,
+    /// An audit record, by its number.
+    AuditRecord(u64),
+    /// The time up to which audit records were dropped without a trace.
+    AuditHorizon,
     /// The logouts of an external identity, by its name.
     ExternalLogouts(CompactString),
     /// The evicted non-voters.
@@ -206,6 +214,8 @@ impl CommittedValue {
             CommittedValue::TokenKeys(_) => CommittedKey::TokenKeys,
             CommittedValue::ClusterVersion(_) => CommittedKey::ClusterVersion,
             CommittedValue::LastBackup(_) => CommittedKey::LastBackup,
+            CommittedValue::AuditRecord(record) => CommittedKey::AuditRecord(record.number),
+            CommittedValue::AuditHorizon(_) => CommittedKey::AuditHorizon,
             CommittedValue::EvictedMembers(_) => CommittedKey::EvictedMembers,
             CommittedValue::ExternalLogouts(name, _) => CommittedKey::ExternalLogouts(name.clone()),
             CommittedValue::Revocation(revocation) => {

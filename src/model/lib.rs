@@ -16,13 +16,15 @@
 //! - Raft: `proposal.rs` goes into the log, `committed.rs` comes out of the state machine.
 //!   `cluster_version.rs` says which of them all members understand, and `storage.rs` how many
 //!   bytes they may take.
-//! - Configs and access control: `config.rs`, `config_content.rs`, `acl.rs`.
+//! - Configs and access control: `config.rs`, `config_content.rs`, `acl.rs`. `audit.rs` has the
+//!   records of who changed them.
 //! - `origin.rs`: migrations, linked sites and Kubernetes.
 //! - Clocks: `time.rs` (monotonic and hybrid) and `steady.rs` (orders writes across nodes).
 //! - `limits.rs` has all fixed limits, `switches.rs` the Nacos switches.
 
 mod acl;
 mod attributes;
+mod audit;
 mod cause;
 mod client_id;
 mod cluster_filter;
@@ -67,6 +69,7 @@ pub use acl::{
     User, account_label, check_account_name, matches_pattern,
 };
 pub use attributes::Attributes;
+pub use audit::{AuditRecord, AuditedRequest};
 pub use cause::{Cause, CloseReason, Requester};
 pub use client_id::ClientId;
 pub use cluster_filter::ClusterFilter;

@@ -50,6 +50,12 @@ pub const GRAY_RELEASES: usize = 10;
 pub const FORMER_CONFIGS: usize = 30;
 /// Bytes of all former versions of configs. The namespace with the most loses its oldest first.
 pub const FORMER_CONFIG_BYTES: usize = 64 * 1024 * 1024;
+/// Replicated audit records about services and configs. The user with the most loses one first.
+pub const DATA_AUDIT_RECORDS: usize = 10_000;
+/// The same for all other records, such as those about users, permissions and members.
+pub const ADMINISTRATIVE_AUDIT_RECORDS: usize = 5_000;
+/// Largest encoding of one audit record. Most have less than a tenth of that.
+pub const AUDIT_RECORD_BYTES: usize = 4 * 1024;
 /// Longest text that a config can be allowed to have. It is one entry of the log, and the next
 /// entry waits for it.
 pub const CONFIG_BYTES: usize = 1024 * 1024;

@@ -12,6 +12,13 @@ use crate::{Millis, SteadyTime};
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct NodeId(pub u128);
 
+impl NodeId {
+    /// 32 of the bits, which are enough to tell the nodes of one cluster apart.
+    pub fn short(self) -> u32 {
+        self.0 as u32
+    }
+}
+
 impl fmt::Display for NodeId {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(out, "{:032x}", self.0)

@@ -10,9 +10,10 @@ use compact_str::CompactString;
 use serde::{Deserialize, Serialize};
 
 use crate::{
-    AccessOperation, Address, Amendment, ClusterMetadata, ClusterVersion, CommittedKey,
-    ConfigOperation, EvictionOperation, HybridTime, Instance, Millis, NamespaceOperation,
-    OriginOperation, RegistryError, Requester, ServiceKey, ServiceMetadata, StorageLimits, Switch,
+    AccessOperation, Address, Amendment, AuditedRequest, ClusterMetadata, ClusterVersion,
+    CommittedKey, ConfigOperation, EvictionOperation, HybridTime, Instance, Millis,
+    NamespaceOperation, OriginOperation, RegistryError, Requester, ServiceKey, ServiceMetadata,
+    StorageLimits, Switch,
 };
 
 /// A change that is proposed to the Raft log.
@@ -35,6 +36,10 @@ pub enum Proposal {
     Config(ConfigOperation),
     /// A change of a service by a person or a tool. All nodes record who asked for it.
     Requested(Requester, Box<Proposal>),
+    /// A change that gets an audit record, unless it is refused or changes nothing.
+    Audited(Box<AuditedRequest>, Box<Proposal>),
+    /// Adds the audit record for a change of the members, whose own log entries have no room for it.
+    RecordMemberChange(Box<AuditedRequest>),
     /// Raises the cluster version, unless it is that high already.
     RaiseVersion(ClusterVersion),
     /// Changes the origins, or copies from one.
@@ -48,10 +53,24 @@ pub enum Proposal {
 }
 
 impl Proposal {
-    /// The change itself, without its requester and its limits.
+    /// The same change, with a record of `request` in the audit trail of all nodes.
+    pub fn audited(self, mut request: AuditedRequest) -> Self {
+        // Programs publish configs all the time, so these entries stay short. The state machine
+        // takes the name from the change, and the history of the config has its attributes.
+        if matches!(self.change(), Self::Config(_)) {
+            request.namespace = None;
+            request.target.clear();
+            request.params.clear();
+        }
+        Self::Audited(Box::new(request.bounded()), Box::new(self))
+    }
+
+    /// The change itself, without its requester, its audit record and its limits.
     pub fn change(&self) -> &Self {
         match self {
-            Self::Requested(_, change) | Self::Limited(_, change) => change.change(),
+            Self::Requested(_, change) | Self::Audited(_, change) | Self::Limited(_, change) => {
+                change.change()
+            }
             _ => self,
         }
     }
@@ -59,7 +78,9 @@ impl Proposal {
     /// The namespace to whose data it may add, if any.
     pub fn namespace(&self) -> Option<&str> {
         match self {
-            Self::Requested(_, change) | Self::Limited(_, change) => change.namespace(),
+            Self::Requested(_, change) | Self::Audited(_, change) | Self::Limited(_, change) => {
+                change.namespace()
+            }
             Self::Instance(operation) => Some(&operation.service().namespace),
             Self::Metadata(operation) => Some(&operation.service().namespace),
             Self::Config(operation) => Some(&operation.key().namespace),
@@ -73,6 +94,7 @@ impl Proposal {
             | Self::Access(_)
             | Self::Origin(_)
             | Self::ConfirmBackup(_)
+            | Self::RecordMemberChange(_)
             | Self::Eviction(_)
             | Self::RaiseVersion(_) => None,
         }
@@ -89,7 +111,9 @@ impl Proposal {
     /// it.
     pub fn since(&self) -> ClusterVersion {
         match self {
-            Self::Requested(_, change) | Self::Limited(_, change) => change.since(),
+            Self::Requested(_, change) | Self::Audited(_, change) | Self::Limited(_, change) => {
+                change.since()
+            }
             Self::Instance(_)
             | Self::Metadata(_)
             | Self::Namespace(_)
@@ -99,6 +123,7 @@ impl Proposal {
             | Self::Config(_)
             | Self::Origin(_)
             | Self::ConfirmBackup(_)
+            | Self::RecordMemberChange(_)
             | Self::Eviction(_)
             | Self::RaiseVersion(_) => ClusterVersion::FIRST,
         }

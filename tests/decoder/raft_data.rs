@@ -5,15 +5,16 @@ use std::{fmt::Debug, sync::Arc};
 
 use proptest::prelude::*;
 use roster_model::{
-    AccessOperation, Action, Address, Amended, AmendedMetadata, Amendment, Audience, Cause,
-    ChangedBy, ClusterMetadata, ClusterVersion, CommittedKey, CommittedValue, Config,
-    ConfigAttributes, ConfigFormat, ConfigKey, ConfigOperation, Event, EventKind, EvictedMember,
-    EvictionOperation, ExpiredValue, FormerConfig, HealthChecker, HybridTime, Instance,
-    InstanceDiff, InstanceId, Logouts, Metadata, MetadataOperation, Migration, Namespace,
-    NamespaceOperation, Origin, OriginOperation, OriginSettings, Outcome, Override, Permission,
-    PersistentOperation, Precondition, ProbePace, Proposal, ProposalId, RegistryError, Remote,
-    Requester, Revocation, RoleMember, Selector, ServiceKey, ServiceMetadata, SiteLink,
-    StorageLimits, Switch, TokenId, TokenKeys, User, ValueCopy, VersionEnd,
+    AccessOperation, Action, Address, Amended, AmendedMetadata, Amendment, Audience, AuditRecord,
+    AuditedRequest, Cause, ChangedBy, ClusterMetadata, ClusterVersion, CommittedKey,
+    CommittedValue, Config, ConfigAttributes, ConfigFormat, ConfigKey, ConfigOperation, Event,
+    EventKind, EvictedMember, EvictionOperation, ExpiredValue, FormerConfig, HealthChecker,
+    HybridTime, Instance, InstanceDiff, InstanceId, Logouts, Metadata, MetadataOperation,
+    Migration, Namespace, NamespaceOperation, Origin, OriginOperation, OriginSettings, Outcome,
+    Override, Permission, PersistentOperation, Precondition, ProbePace, Proposal, ProposalId,
+    RegistryError, Remote, Requester, Revocation, RoleMember, Selector, ServiceKey,
+    ServiceMetadata, SiteLink, StorageLimits, Switch, TokenId, TokenKeys, User, ValueCopy,
+    VersionEnd,
 };
 use roster_wire::raft::{decode, decode_command, encode, encode_command};
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
@@ -300,6 +301,8 @@ fn proposals() -> Vec<Proposal> {
     };
     let limited = Box::new(Proposal::ConfirmBackup(6));
     proposals.push(Proposal::Limited(limits, limited));
+    proposals.push(Proposal::ConfirmBackup(7).audited(audited_request()));
+    proposals.push(Proposal::RecordMemberChange(Box::new(audited_request())));
     proposals
 }
 
@@ -429,6 +432,13 @@ fn things() -> Vec<CommittedValue> {
         7,
     ));
     things.push(CommittedValue::LastBackup(5));
+    things.push(CommittedValue::AuditRecord(Box::new(AuditRecord {
+        number: 9,
+        is_administrative: true,
+        predecessors: 2,
+        request: audited_request(),
+    })));
+    things.push(CommittedValue::AuditHorizon(5));
     things.push(CommittedValue::Revocation(revocation()));
     things.push(CommittedValue::EvictedMembers(vec![evicted_member()]));
     let mut logouts = Logouts::default();
@@ -624,6 +634,23 @@ proptest! {
         if let Ok(thing) = decode::<CommittedValue>(&bytes) {
             prop_assert!(decode::<CommittedValue>(&encode(&thing)).is_ok());
         }
+    }
+}
+
+fn audited_request() -> AuditedRequest {
+    AuditedRequest {
+        id: Some(3),
+        at: 5,
+        node: "n1:8848".into(),
+        node_id: 7,
+        user: Some("https://a#b".into()),
+        display_name: Some("ann".into()),
+        from: Some([10, 0, 0, 2].into()),
+        operation: "removeNode".into(),
+        namespace: Some("dev".into()),
+        target: "node n4:8848".into(),
+        params: r#"{"address":"n4:8848"}"#.into(),
+        removed_node: Some("n4:8848".into()),
     }
 }
 

@@ -57,6 +57,16 @@ pub enum AccessTarget {
     Server,
 }
 
+impl AccessTarget {
+    /// All services and all configs.
+    pub fn everything() -> [Self; 2] {
+        [
+            Self::Services(ResourcePath::everything()),
+            Self::Configs(ResourcePath::everything()),
+        ]
+    }
+}
+
 impl fmt::Display for AccessTarget {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
@@ -154,7 +164,9 @@ impl Protected for Proposal {
             Self::Instance(operation) => operation.service().target(),
             Self::Metadata(operation) => operation.service().target(),
             Self::Config(operation) => operation.key().target(),
-            Self::Requested(_, change) | Self::Limited(_, change) => change.target(),
+            Self::Requested(_, change) | Self::Audited(_, change) | Self::Limited(_, change) => {
+                change.target()
+            }
             Self::Access(AccessOperation::SetPassword(user)) => {
                 AccessTarget::Account(user.name.clone())
             }
@@ -168,6 +180,7 @@ impl Protected for Proposal {
             | Self::Forget(_)
             | Self::RaiseVersion(_)
             | Self::ConfirmBackup(_)
+            | Self::RecordMemberChange(_)
             | Self::Eviction(_)
             | Self::Origin(_) => AccessTarget::Server,
         }

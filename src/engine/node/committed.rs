@@ -67,6 +67,9 @@ impl Node {
                 CommittedChange::Put(CommittedValue::Origin(origin)) => {
                     self.put_origin(now, *origin);
                 }
+                // The audit trail reads these from the state machine.
+                CommittedChange::Put(CommittedValue::AuditRecord(_))
+                | CommittedChange::Gone(CommittedKey::AuditRecord(_)) => {}
                 change => {
                     // The access rules and the configs recognize their own changes. The rest
                     // belongs to the registry.
@@ -143,7 +146,11 @@ impl Node {
         now: Now,
         mut proposal: Box<Proposal>,
     ) -> Result<Option<Box<Proposal>>, NodeError> {
-        // Check the change itself, and then name its requester again.
+        // Check the change itself, and then add its audit record and its requester again.
+        if let Proposal::Audited(request, change) = *proposal {
+            let change = self.check_and_complete(now, change)?;
+            return Ok(change.map(|change| Box::new(Proposal::Audited(request, change))));
+        }
         if let Proposal::Requested(by, change) = *proposal {
             let change = self.check_and_complete(now, change)?;
             return Ok(change.map(|change| Box::new(Proposal::Requested(by, change))));

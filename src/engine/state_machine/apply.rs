@@ -92,7 +92,7 @@ impl State {
 /// A state that is being changed, and the changes so far.
 pub(super) struct Edit<'a> {
     pub(super) state: &'a mut State,
-    changes: Vec<CommittedChange>,
+    pub(super) changes: Vec<CommittedChange>,
     pub(super) pairs: Vec<Pair>,
     /// The limits that the proposal has brought along, if any.
     limits: Option<StorageLimits>,
@@ -136,6 +136,11 @@ impl Edit<'_> {
                     self.changes.push(requested);
                 }
                 return outcome;
+            }
+            Proposal::Audited(request, change) => return self.apply_audited(*request, *change),
+            Proposal::RecordMemberChange(request) => {
+                let is_administrative = true;
+                self.add_audit_record(*request, is_administrative);
             }
             Proposal::Limited(limits, change) => {
                 self.limits = Some(limits);

@@ -213,7 +213,7 @@ impl Edit<'_> {
     }
 
     /// The revision for the config change of the current proposal. Does not advance the counter.
-    fn next_revision(&self) -> u64 {
+    pub(super) fn next_revision(&self) -> u64 {
         self.state.turn + 1
     }
 

@@ -1,8 +1,8 @@
 //! The Raft state machine.
 //!
 //! The state has persistent instances, settings of operators, users with their permissions,
-//! configs, and the proposals that were applied lately. The same log makes the same state on all
-//! nodes, down to the bytes, so one fingerprint compares them. A proposal that is repeated is
+//! configs, audit records, and the proposals that were applied lately. The same log makes the same
+//! state on all nodes, down to the bytes, so one fingerprint compares them. A repeated proposal is
 //! applied once. Ephemeral instances and clocks play no role, because they differ between nodes.
 //!
 //! Each value counts in bytes (`storage.rs`). A proposal brings the limits for them along, because
@@ -12,6 +12,7 @@
 
 mod acl;
 mod apply;
+mod audit;
 mod configs;
 mod deduplication;
 mod instances;

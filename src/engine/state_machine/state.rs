@@ -13,6 +13,7 @@ use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
 use crate::state_machine::{
+    audit::AuditIndex,
     configs::FormerConfigs,
     deduplication::AppliedProposal,
     instances::{PersistentInstances, StoredInstance},
@@ -51,6 +52,7 @@ pub struct State {
     /// Grows with each proposal. It numbers the revisions of configs.
     pub(super) turn: u64,
     pub(super) former: FormerConfigs,
+    pub(super) audit: AuditIndex,
     /// The bytes that count towards the limits. They follow from the pairs.
     pub(super) usage: Usage,
 }
@@ -127,6 +129,8 @@ impl State {
                 CommittedKey::ClusterVersion
                 | CommittedKey::TokenKeys
                 | CommittedKey::LastBackup
+                | CommittedKey::AuditRecord(_)
+                | CommittedKey::AuditHorizon
                 | CommittedKey::EvictedMembers => false,
                 CommittedKey::User(name) => name != FIRST_ADMIN,
                 CommittedKey::RoleMember(member) => member.user != FIRST_ADMIN,
@@ -333,6 +337,10 @@ impl State {
                 let old = self.values.insert(key.clone(), bytes.clone());
                 self.value_bytes += bytes.len();
                 self.value_bytes -= old.as_ref().map_or(0, Bytes::len);
+                if let Some(old) = &old {
+                    self.unindex_audit_record(&key, old);
+                }
+                self.audit.update(value, true);
                 old.map(|old| Contribution::of_encoded(&name, &old))
             }
         };
@@ -359,6 +367,7 @@ impl State {
             key => {
                 let bytes = self.values.remove(key)?;
                 self.value_bytes -= bytes.len();
+                self.unindex_audit_record(key, &bytes);
                 let name = value_key(key);
                 let old = Contribution::of_encoded(&name, &bytes);
                 (name, old)
@@ -371,6 +380,13 @@ impl State {
         self.usage.update(Account::of(key), 0, old.charge);
         self.replace_hash(Some(old.hash), None);
         Some((name, None))
+    }
+
+    /// Takes the value that `key` had, as `bytes`, out of the index if it is an audit record.
+    fn unindex_audit_record(&mut self, key: &CommittedKey, bytes: &Bytes) {
+        if matches!(key, CommittedKey::AuditRecord(_)) {
+            self.audit.update(&decoded(bytes), false);
+        }
     }
 
     /// Stores the outcome of the proposal `(origin, number)`, or forgets it for `None`, and updates

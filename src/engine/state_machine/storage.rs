@@ -39,7 +39,8 @@ pub(super) enum Account<'a> {
     Drains(&'a str),
     /// The logouts of external identities, which have a reserve.
     Logouts,
-    /// The former versions of configs. The history drops old ones instead of refusing new ones.
+    /// The former versions of configs, and the audit records. Old ones are dropped instead of
+    /// refusing new ones.
     History,
 }
 
@@ -66,7 +67,9 @@ impl<'a> Account<'a> {
             | CommittedKey::EvictedMembers => Self::Administration,
             CommittedKey::Drained(service, _) => Self::Drains(&service.namespace),
             CommittedKey::ExternalLogouts(_) => Self::Logouts,
-            CommittedKey::FormerConfig(..) => Self::History,
+            CommittedKey::FormerConfig(..)
+            | CommittedKey::AuditRecord(_)
+            | CommittedKey::AuditHorizon => Self::History,
         }
     }
 }
@@ -106,6 +109,8 @@ pub(super) fn charge(value: &CommittedValue, key_bytes: usize, value_bytes: usiz
         | CommittedValue::TokenKeys(_)
         | CommittedValue::ClusterVersion(_)
         | CommittedValue::LastBackup(_)
+        | CommittedValue::AuditRecord(_)
+        | CommittedValue::AuditHorizon(_)
         | CommittedValue::ExternalLogouts(..)
         | CommittedValue::EvictedMembers(_)
         | CommittedValue::Revocation(_) => TEXT_COPIES * value_bytes,
@@ -193,6 +198,9 @@ pub(super) fn check_size(value: &CommittedValue, value_bytes: usize) -> Result<(
         }
         // There is room for the change that ended it, so that each config can be removed.
         CommittedValue::FormerConfig(_) => limits::VALUE_BYTES + limits::SMALL_VALUE_BYTES,
+        CommittedValue::AuditRecord(_) | CommittedValue::AuditHorizon(_) => {
+            limits::AUDIT_RECORD_BYTES
+        }
         CommittedValue::Override { .. }
         | CommittedValue::Instance { .. }
         | CommittedValue::Config(_)

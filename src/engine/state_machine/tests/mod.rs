@@ -1,5 +1,6 @@
 //! Tests that apply proposals to a state.
 
 mod apply;
+mod audit;
 mod configs;
 mod storage;

@@ -2,10 +2,10 @@
 
 use compact_str::{CompactString, format_compact};
 use roster_model::{
-    AccessError, AccessOperation, Address, Amended, AmendedMetadata, Amendment, ChangedBy,
-    ClusterMetadata, ClusterVersion, CommittedChange, CommittedKey, CommittedValue, Config,
-    ConfigAttributes, ConfigKey, ConfigOperation, EvictedMember, EvictionOperation, FormerConfig,
-    HealthChecker, HybridTime, Instance, Metadata, MetadataOperation, Namespace,
+    AccessError, AccessOperation, Address, Amended, AmendedMetadata, Amendment, AuditedRequest,
+    ChangedBy, ClusterMetadata, ClusterVersion, CommittedChange, CommittedKey, CommittedValue,
+    Config, ConfigAttributes, ConfigKey, ConfigOperation, EvictedMember, EvictionOperation,
+    FormerConfig, HealthChecker, HybridTime, Instance, Metadata, MetadataOperation, Namespace,
     NamespaceOperation, NamespaceQuotas, NodeId, Origin, OriginOperation, OriginSettings, Outcome,
     Permission, PersistentOperation, Proposal, RegistryError, Revocation, RoleMember, Selector,
     ServiceKey, ServiceMetadata, StorageError, StorageScope, Switch, TokenId, User, ValueCopy,
@@ -247,6 +247,7 @@ enum Kind {
     Origin,
     Copied,
     LastBackup,
+    AuditRecord,
     ExternalLogouts,
     EvictedMembers,
     Revocation,
@@ -282,6 +283,7 @@ impl Kind {
             CommittedValue::Origin(_) => Self::Origin,
             CommittedValue::Copied(..) => Self::Copied,
             CommittedValue::LastBackup(_) => Self::LastBackup,
+            CommittedValue::AuditRecord(_) | CommittedValue::AuditHorizon(_) => Self::AuditRecord,
             CommittedValue::ExternalLogouts(..) => Self::ExternalLogouts,
             CommittedValue::EvictedMembers(_) => Self::EvictedMembers,
             CommittedValue::Revocation(_) => Self::Revocation,
@@ -306,6 +308,7 @@ impl Kind {
             Self::Permission => Bound::Count(|name| CommittedValue::Permission(permission(name))),
             Self::Revocation => Bound::Count(|name| CommittedValue::Revocation(revocation(name))),
             Self::Switch | Self::ClusterVersion | Self::LastBackup => replacement(1, 100),
+            Self::AuditRecord => replacement(limits::ADMINISTRATIVE_AUDIT_RECORDS as u16, 100),
             Self::TokenKeys => replacement(20, 100),
             Self::EvictedMembers => replacement(260, 100),
             Self::FormerConfig => replacement(70, limits::FORMER_CONFIG_BYTES / 128),
@@ -368,6 +371,10 @@ impl Kind {
                 digest: Some(7),
             }))),
             Self::LastBackup => Proposal::ConfirmBackup(number.into()),
+            Self::AuditRecord => Proposal::RecordMemberChange(Box::new(AuditedRequest {
+                target: name,
+                ..AuditedRequest::default()
+            })),
             Self::ExternalLogouts => {
                 let token = TokenId {
                     expires: 9,
