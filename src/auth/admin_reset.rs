@@ -86,6 +86,16 @@ impl Authorizer {
         let user: User = serde_json::from_slice(&json)?;
         let name = user.name.clone();
 
+        let target = AccessTarget::Account(name.clone());
+        let entry = AuditEntry {
+            agent: "roster user reset-admin".into(),
+            status: 200,
+            ..self.node().audit_entry(OperationId::SetPassword, &target)
+        };
+        let audited = |operation| {
+            Proposal::Access(operation).audited(entry.to_replicated(&self.runtime.cluster()))
+        };
+
         self.group.catch_up().await?;
         let rules = self.rules();
         let set_password = if rules.password(&name).is_some() {
@@ -93,23 +103,17 @@ impl Authorizer {
         } else {
             AccessOperation::CreateUser(user)
         };
-        self.group.propose(Proposal::Access(set_password)).await?;
+        self.group.propose(audited(set_password)).await?;
 
         if !rules.is_admin(&Account::Local(name.clone())) {
             let add_role = AccessOperation::AddRole(RoleMember {
                 role: ADMIN_ROLE.into(),
                 user: name.clone(),
             });
-            self.group.propose(Proposal::Access(add_role)).await?;
+            self.group.propose(audited(add_role)).await?;
         }
 
         tracing::warn!(user = %name, "reset an admin password, as requested in the data directory");
-        let target = AccessTarget::Account(name);
-        let entry = AuditEntry {
-            agent: "roster user reset-admin".into(),
-            status: 200,
-            ..self.node().audit_entry(OperationId::SetPassword, &target)
-        };
         self.audit.write(vec![entry]).await;
 
         // A newer request may have replaced this one.

@@ -1,4 +1,5 @@
-//! The audit trail: who changed what on this node.
+//! The audit trail: who changed what on this node. An accepted change also takes a short form of
+//! its entry into the Raft log, see [`AuditEntry::to_replicated`].
 //!
 //! The entries are lines of JSON in two files in the data directory. When the newer file is full,
 //! it is merged into the older one. Each pair of user and operation keeps its newest entries, and
@@ -20,10 +21,11 @@ use std::{
 use compact_str::CompactString;
 use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
-use roster_model::{Language, Millis, account_label, phrase};
+use roster_engine::membership::Cluster;
+use roster_model::{AuditedRequest, Language, Millis, account_label, phrase};
 use roster_platform::files::FileCursor;
 use roster_runtime::{
-    Clock, ReadLimit,
+    AUDIT_TARGET, Clock, ReadLimit,
     durable::retry_open,
     write_queue::{QueueKind, QueueLimits, Record, Sink, WriteProgress, WriteQueue},
 };
@@ -49,10 +51,17 @@ const QUEUE_LIMITS: QueueLimits = QueueLimits {
 const GAP_OPERATION: &str = "gap";
 /// The status of such an entry, "Insufficient Storage".
 const GAP_STATUS: u16 = 507;
+/// The operation of the entry that stands for all that merges have dropped. It has the time of the
+/// newest of them.
+const TRIM_OPERATION: &str = "trim";
 
 /// A change, or refused requests of one kind within a minute.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct AuditEntry {
+    /// Identifies the request in the whole cluster. Counted refusals and changes that the cluster
+    /// has made by itself have none.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub id: Option<u64>,
     /// Wall clock time in milliseconds since 1970.
     pub at: Millis,
     /// The user. None if nobody had to log in.
@@ -70,6 +79,9 @@ pub struct AuditEntry {
     pub agent: CompactString,
     /// Name of the operation.
     pub operation: CompactString,
+    /// The namespace that the request names, if any.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub namespace: Option<CompactString>,
     /// What it was for, such as `public:DEFAULT_GROUP:naming/orders`.
     pub target: CompactString,
     /// The parameters of the request that its operation declares, without the secret ones.
@@ -88,12 +100,14 @@ impl AuditEntry {
     /// An entry which says that `count` entries before the time `at` are missing.
     fn gap(at: Millis, count: u64) -> Self {
         Self {
+            id: None,
             at,
             user: None,
             display_name: None,
             from: Ipv4Addr::UNSPECIFIED.into(),
             agent: CompactString::default(),
             operation: GAP_OPERATION.into(),
+            namespace: None,
             target: CompactString::default(),
             request: json!({}),
             before: Value::Null,
@@ -103,8 +117,64 @@ impl AuditEntry {
         }
     }
 
-    fn is_gap(&self) -> bool {
+    /// Whether this stands for entries that could not be written.
+    pub fn is_gap(&self) -> bool {
         self.operation == GAP_OPERATION
+    }
+
+    /// Whether this only says that entries up to its time were dropped to make room.
+    pub fn is_trim_mark(&self) -> bool {
+        self.operation == TRIM_OPERATION
+    }
+
+    /// What goes into the Raft log with the change, so that all nodes have a record of it. `cluster`
+    /// is the view of this node. Only the shortest parameters are kept.
+    pub fn to_replicated(&self, cluster: &Cluster) -> AuditedRequest {
+        // The braces and the member `...` need room too.
+        let room = AuditedRequest::LONG_TEXT_BYTES - 32;
+        let params = self.request.as_object().cloned().unwrap_or_default();
+        let params = match shortest_members(params, room) {
+            Value::Null => CompactString::default(),
+            params => params.to_string().into(),
+        };
+
+        AuditedRequest {
+            id: self.id,
+            at: self.at,
+            node: cluster.address.clone(),
+            node_id: cluster.this.node.short(),
+            user: self.user.clone(),
+            display_name: self.display_name.clone(),
+            from: Some(self.from),
+            operation: self.operation.clone(),
+            namespace: self.namespace.clone(),
+            target: self.target.clone(),
+            params,
+            removed_node: None,
+        }
+    }
+
+    /// Repeats the entry in the log, if the setting `log` asks for that. The formatter quotes the
+    /// texts, and the other values are JSON.
+    fn log(&self) {
+        tracing::info!(
+            target: AUDIT_TARGET,
+            id = self.id,
+            at = self.at,
+            user = self.user.as_deref(),
+            display_name = self.display_name.as_deref(),
+            from = %self.from,
+            agent = self.agent.as_str(),
+            operation = self.operation.as_str(),
+            namespace = self.namespace.as_deref(),
+            about = self.target.as_str(),
+            request = %self.request,
+            before = %self.before,
+            after = %self.after,
+            status = self.status,
+            count = self.count,
+            "audit entry"
+        );
     }
 
     /// The user with its display name. Empty if nobody had to log in.
@@ -181,6 +251,35 @@ impl AuditEntry {
     }
 }
 
+impl From<AuditedRequest> for AuditEntry {
+    /// The entry for an accepted change of which only the replicated record is known.
+    fn from(request: AuditedRequest) -> Self {
+        Self {
+            id: request.id,
+            at: request.at,
+            user: request.user,
+            display_name: request.display_name,
+            from: request.from.unwrap_or(IpAddr::V4(Ipv4Addr::UNSPECIFIED)),
+            agent: CompactString::default(),
+            operation: request.operation,
+            namespace: request.namespace,
+            target: request.target,
+            request: serde_json::from_str(&request.params).unwrap_or_else(|_| json!({})),
+            before: Value::Null,
+            after: Value::Null,
+            status: 200,
+            count: 1,
+        }
+    }
+}
+
+/// The namespace in a target that names services or configs. Other targets begin with a word and a
+/// space, such as `user bob`.
+pub(crate) fn namespace_in(target: &str) -> Option<&str> {
+    let (namespace, _) = target.split_once(':')?;
+    (!namespace.contains(' ')).then_some(namespace)
+}
+
 /// The members of a JSON object. Other values have none.
 fn members(value: &Value) -> impl Iterator<Item = (&String, &Value)> {
     value.as_object().into_iter().flatten()
@@ -202,8 +301,14 @@ pub struct AuditFilter {
     pub user: CompactString,
     /// The name of the operation.
     pub operation: CompactString,
+    /// The id of the namespace.
+    pub namespace: CompactString,
     /// Only entries of this many milliseconds until now. 0 for all.
     pub within: Millis,
+    /// Only entries from this time on, in milliseconds since 1970.
+    pub start_at: Millis,
+    /// Only entries up to this time.
+    pub end_at: Option<Millis>,
     /// The maximum number of entries. 0 for the default of 1,000.
     pub limit: usize,
 }
@@ -221,19 +326,38 @@ impl AuditFilter {
         }
     }
 
+    /// The time of the oldest entry that may match. `now` is the wall clock time.
+    pub fn start(&self, now: Millis) -> Millis {
+        match self.within {
+            0 => self.start_at,
+            within => self.start_at.max(now.saturating_sub(within)),
+        }
+    }
+
     /// Whether an entry meets all conditions of the filter. `now` is the wall clock time.
-    fn matches(&self, now: Millis, entry: &AuditEntry) -> bool {
-        if self.within > 0 && entry.at < now.saturating_sub(self.within) {
+    pub fn matches(&self, now: Millis, entry: &AuditEntry) -> bool {
+        if entry.at < self.start(now) {
             return false;
         }
-        // Any of the missing entries may have matched.
-        if entry.is_gap() {
+        // These stand for earlier entries, any of which may have matched.
+        if entry.is_gap() || entry.is_trim_mark() {
             return true;
         }
 
-        entry.target.contains(self.target.as_str())
-            && (self.user.is_empty() || entry.user.as_ref() == Some(&self.user))
+        self.end_at.is_none_or(|end| entry.at <= end)
+            && entry.target.contains(self.target.as_str())
+            && self.matches_kind(entry)
+    }
+
+    /// Whether an entry has the user, the operation and the namespace that the filter asks for.
+    pub fn matches_kind(&self, entry: &AuditEntry) -> bool {
+        // In the entries of earlier releases, only the target has the namespace.
+        let namespace = entry.namespace.as_deref();
+        let namespace = namespace.or_else(|| namespace_in(&entry.target));
+
+        (self.user.is_empty() || entry.user.as_ref() == Some(&self.user))
             && (self.operation.is_empty() || entry.operation == self.operation)
+            && (self.namespace.is_empty() || namespace == Some(self.namespace.as_str()))
     }
 }
 
@@ -275,14 +399,19 @@ impl AuditTrail {
 
     /// Queues entries at once, so they are written even if the caller stops waiting. The future
     /// completes when the operating system has them, without a sync, or when the disk seems to
-    /// hang. A failure is only logged and counted, because the changes are already made.
-    pub fn write(&self, entries: Vec<AuditEntry>) -> BoxFuture<'static, ()> {
-        let ticket = self.queue.push(EncodedEntries::new(entries));
+    /// hang. A failure is only logged and counted, because the changes are already made. The log
+    /// gets the entries whatever the disk does.
+    pub fn write(&self, mut entries: Vec<AuditEntry>) -> BoxFuture<'static, ()> {
+        let ticket = self.queue.push(EncodedEntries::new(&mut entries));
+        for entry in &entries {
+            entry.log();
+        }
         Box::pin(ticket.written())
     }
 
-    /// The newest matching entries, up to the filter's limit, the newest first. `now` is the wall
-    /// clock time. Fails if the disk hangs, because the files then lack the newest entries.
+    /// The newest matching entries, up to the filter's limit, the newest first. A trim mark follows
+    /// if some may have been dropped. `now` is the wall clock time. Fails if the disk hangs, because
+    /// the files then lack the newest entries.
     pub fn read(
         self: &Arc<Self>,
         now: Millis,
@@ -303,7 +432,8 @@ struct EncodedEntries {
 }
 
 impl EncodedEntries {
-    fn new(entries: Vec<AuditEntry>) -> Self {
+    /// Encodes entries, and shortens those that are too long.
+    fn new(entries: &mut [AuditEntry]) -> Self {
         let count = entries.len() as u64;
         let mut lines = encode_lines(entries).expect("an entry has only strings as keys");
         lines.shrink_to_fit();
@@ -338,7 +468,7 @@ impl Sink<EncodedEntries> for AuditSink {
 
     fn write_gap(&mut self, missing: u64, progress: &WriteProgress) -> io::Result<()> {
         let gap = AuditEntry::gap(self.clock.now().wall, missing);
-        self.files.append(&encode_lines(vec![gap])?, progress)?;
+        self.files.append(&encode_lines(&mut [gap])?, progress)?;
         tracing::error!(missing, "entries are missing in the audit trail");
         Ok(())
     }
@@ -371,7 +501,7 @@ impl AuditFiles {
     }
 
     /// Merges both files into the older file. To make room, the pairs of user and operation with
-    /// the most bytes lose their oldest entries.
+    /// the most bytes lose their oldest entries, and one trim mark says up to when.
     fn merge(&self, progress: &WriteProgress) -> io::Result<()> {
         // The first pass measures, to find how much each user and operation may keep.
         let mut sizes = HashMap::new();
@@ -384,17 +514,33 @@ impl AuditFiles {
 
         // The second pass copies. It skips the oldest entries of whoever is above the quota.
         let mut merged = BufWriter::new(File::create(self.dir.join(MERGED))?);
+        let mut dropped_until: Option<Millis> = None;
         for parsed in self.lines()? {
             progress.report();
             let (entry, line) = parsed?;
+            let at = Some(entry.at);
+            if entry.is_trim_mark() {
+                dropped_until = dropped_until.max(at);
+                continue;
+            }
+
             // `size` shrinks with each skipped entry, until the newer entries fit the quota.
             if let Some(size) = sizes.get_mut(&entry.into_quota_key())
                 && *size > quota
             {
                 *size -= line.len() as u64;
+                dropped_until = dropped_until.max(at);
                 continue;
             }
             merged.write_all(&line)?;
+        }
+
+        if let Some(at) = dropped_until {
+            let mark = AuditEntry {
+                operation: TRIM_OPERATION.into(),
+                ..AuditEntry::gap(at, 0)
+            };
+            merged.write_all(&encode_lines(&mut [mark])?)?;
         }
         merged.into_inner()?.sync_all()?;
 
@@ -428,21 +574,30 @@ impl AuditFiles {
         drop(renaming);
 
         let mut matches = std::collections::VecDeque::new();
+        let mut trim_mark = None;
         for line in lines {
             let (entry, _) = line?;
-            if filter.matches(now, &entry) {
+            if !filter.matches(now, &entry) {
+                continue;
+            }
+
+            if entry.is_trim_mark() {
+                trim_mark = Some(entry);
+            } else {
                 matches.push_front(entry);
                 matches.truncate(filter.limit());
             }
         }
+
+        matches.extend(trim_mark);
         Ok(matches.into())
     }
 }
 
 /// Encodes entries as lines of JSON, and shortens those above [`ENTRY_BYTES`].
-fn encode_lines(entries: Vec<AuditEntry>) -> io::Result<Vec<u8>> {
+fn encode_lines(entries: &mut [AuditEntry]) -> io::Result<Vec<u8>> {
     let mut lines = Vec::new();
-    for mut entry in entries {
+    for entry in entries {
         let begin = lines.len();
         serde_json::to_writer(&mut lines, &entry)?;
         if lines.len() - begin > ENTRY_BYTES {
@@ -548,12 +703,14 @@ mod tests {
 
     fn entry(at: Millis, target: &str) -> AuditEntry {
         AuditEntry {
+            id: None,
             at,
             user: Some("ann".into()),
             display_name: None,
             from: IpAddr::from([10, 0, 0, 1]),
             agent: "roster".into(),
             operation: "updateService".into(),
+            namespace: None,
             target: target.into(),
             request: json!({"serviceName": target}),
             before: Value::Null,
@@ -722,7 +879,50 @@ mod tests {
             target: "rare".into(),
             ..AuditFilter::default()
         };
-        assert_eq!(trail.read(4, rare).await.expect("reads").len(), 2);
+        let entries = trail.read(4, rare).await.expect("reads");
+        let operations = entries.iter().map(|entry| entry.operation.as_str());
+        assert_eq!(
+            Vec::from_iter(operations),
+            ["updateService", "createUser", TRIM_OPERATION]
+        );
+    }
+
+    #[tokio::test]
+    async fn dropped_entries_are_marked_only_for_the_times_that_they_had() {
+        let dir = tempfile::tempdir().expect("a directory");
+        let trail = small_trail(dir.path());
+
+        flood(&trail).await;
+
+        let marks = async |start_at| {
+            let filter = AuditFilter {
+                start_at,
+                ..AuditFilter::default()
+            };
+            let entries = trail.read(4, filter).await.expect("reads");
+            entries.iter().filter(|entry| entry.is_trim_mark()).count()
+        };
+        assert_eq!(marks(2).await, 1);
+        assert_eq!(marks(3).await, 0);
+    }
+
+    #[test]
+    fn a_filter_takes_the_namespace_of_an_entry_or_of_its_target() {
+        let filter = AuditFilter {
+            namespace: "prod".into(),
+            ..AuditFilter::default()
+        };
+        let grant = AuditEntry {
+            namespace: Some("prod".into()),
+            ..entry(1, "role shop")
+        };
+
+        assert!(filter.matches(1, &grant));
+        assert!(filter.matches(1, &entry(1, "prod:g:config/a")));
+        for target in ["production:g:config/a", "dev:prod:config/prod", "user prod"] {
+            assert!(!filter.matches(1, &entry(1, target)), "{target}");
+        }
+        assert_eq!(namespace_in("user https://login#ann"), None);
     }
 
     #[tokio::test]

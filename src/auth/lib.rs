@@ -30,7 +30,7 @@ mod token;
 use std::{
     net::{IpAddr, Ipv4Addr},
     str::FromStr,
-    sync::Arc,
+    sync::{Arc, atomic::AtomicU64},
     time::Duration,
 };
 
@@ -177,6 +177,9 @@ pub struct Authorizer {
     large_configs: KeyedLock<Party>,
     /// Has the changes that were requested from this node.
     pub audit: Arc<AuditTrail>,
+    /// The id of the next audit entry. It begins at a random number, so that all nodes and all their
+    /// runs use different ids.
+    next_audit_id: AtomicU64,
 }
 
 impl Authorizer {
@@ -228,6 +231,8 @@ impl Authorizer {
             proposals: Quota::new(PROPOSALS),
             large_configs: KeyedLock::default(),
             audit,
+            // JavaScript and jq round numbers with more than 53 bits.
+            next_audit_id: AtomicU64::new(getrandom::u64()? >> 12),
         })
     }
 

@@ -1,6 +1,12 @@
 //! The permission check: the principal of a request, and the proof that it is authorized.
 
-use std::{fmt, net::IpAddr, ops::Deref, sync::Arc, time::Duration};
+use std::{
+    fmt,
+    net::IpAddr,
+    ops::Deref,
+    sync::{Arc, atomic::Ordering::Relaxed},
+    time::Duration,
+};
 
 use compact_str::CompactString;
 use roster_cluster::raft::{Consensus, GroupError, PROPOSALS, UNCOMMITTED_BYTES};
@@ -17,7 +23,10 @@ use roster_wire::raft::encode;
 use serde_json::json;
 use tokio::task::JoinHandle;
 
-use crate::{AuthError, AuthMode, Authorizer, TokenError, audit::AuditEntry};
+use crate::{
+    AuthError, AuthMode, Authorizer, TokenError,
+    audit::{AuditEntry, namespace_in},
+};
 
 /// How the command line names itself in the header `User-Agent`.
 pub const COMMAND_LINE_AGENT: &str = concat!("roster-cli/", env!("CARGO_PKG_VERSION"));
@@ -144,6 +153,14 @@ impl Principal {
     /// filtering lists.
     pub fn may_read(&self, service: &ServiceKey) -> bool {
         self.filter(OperationId::Subscribe, service).is_some()
+    }
+
+    /// Whether the sender may ask what is wrong with the cluster. Findings name services and configs
+    /// of any namespace, so that needs the permission to read them all. Records no refusal.
+    pub fn may_examine(&self) -> bool {
+        AccessTarget::everything()
+            .into_iter()
+            .all(|target| self.filter(OperationId::Examine, target).is_some())
     }
 
     /// Whether the sender may do everything: an admin, a cluster node, or anybody while
@@ -345,6 +362,7 @@ impl Principal {
     ///
     /// Publishing or removing a config and deregistering an instance are written to the audit
     /// trail, with `agent` as the client software, even if they fail or the caller stops waiting.
+    /// If they are accepted, all nodes get a record of them.
     pub async fn propose(
         &self,
         group: &Arc<dyn Consensus>,
@@ -365,6 +383,7 @@ impl Principal {
             // This kind of proposal is not audited here.
             return group.propose(proposal).await;
         };
+        let proposal = proposal.audited(entry.to_replicated(&self.authorizer.runtime.cluster()));
         let audited = self.spawn_audited(group.clone(), proposal, entry, slots);
         audited
             .await
@@ -428,21 +447,23 @@ impl Principal {
         Some(entry)
     }
 
-    /// Builds an audit entry with the sender and the current time, without writing it. The caller
-    /// fills in the agent, the request, the values and the status.
+    /// Builds an audit entry with a new id, the sender and the current time, without writing it.
+    /// The caller fills in the agent, the request, the values and the status.
     pub fn audit_entry(&self, operation: OperationId, target: &AccessTarget) -> AuditEntry {
         let at = self.authorizer.runtime.clock().now().wall;
         let user = self.user();
         let from = self.address;
         let operation = operation.name().into();
-        let target = target.to_string().into();
+        let target = CompactString::from(target.to_string());
         AuditEntry {
+            id: Some(self.authorizer.next_audit_id.fetch_add(1, Relaxed)),
             at,
             user,
             display_name: self.display_name(),
             from,
             agent: CompactString::default(),
             operation,
+            namespace: namespace_in(&target).map(Into::into),
             target,
             request: serde_json::Value::Null,
             before: serde_json::Value::Null,
@@ -480,7 +501,7 @@ const LARGE_PROPOSAL_BYTES: usize = 128 << 10;
 /// The size of a proposal, or of the text of the config that it publishes. It decides how many slots
 /// of the sender's quota the proposal takes, and whether it waits for the sender's other large ones.
 fn proposal_bytes(proposal: &Proposal) -> usize {
-    match proposal {
+    match proposal.change() {
         Proposal::Config(ConfigOperation::Publish { config, .. }) => config.content.len(),
         _ => encode(proposal).len(),
     }

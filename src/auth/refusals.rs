@@ -8,7 +8,10 @@ use roster_engine::acl::{AccessTarget, Account, OperationId};
 use roster_model::{Millis, Now, Tick};
 use serde_json::{Value, json};
 
-use crate::{AuthError, audit::AuditEntry};
+use crate::{
+    AuthError,
+    audit::{AuditEntry, namespace_in},
+};
 
 /// The maximum number of different refusals that are remembered.
 const MAX_REFUSALS: usize = 1_000;
@@ -170,12 +173,14 @@ impl From<&Refusal> for AuditEntry {
     fn from(refusal: &Refusal) -> Self {
         let user = denied_user(&refusal.why);
         Self {
+            id: None,
             at: refusal.last,
             user: user.as_ref().map(|user| user.name().clone()),
             display_name: user.as_ref().and_then(Account::display_name),
             from: refusal.from,
             agent: CompactString::default(),
             operation: refusal.operation.name().into(),
+            namespace: namespace_in(&refusal.target).map(Into::into),
             target: refusal.target.as_str().into(),
             request: json!({"refused": refusal.why.to_string()}),
             before: Value::Null,

@@ -1,17 +1,52 @@
 //! The command `roster audit`.
 
-use std::{process::ExitCode, time::Duration};
+use std::{
+    process::ExitCode,
+    str::FromStr,
+    time::{Duration, UNIX_EPOCH},
+};
 
 use clap::Args;
-use roster_model::Language;
+use roster_model::{Language, Millis};
 use roster_ops::{audit::NodeAuditEntry, endpoints::GET_AUDIT_TRAIL};
 use roster_process::terminal::say;
+use roster_runtime::Clock;
 use roster_schema::AuditParams;
 
-use crate::{ApiArgs, millis, moment, row, table, warn_of_missing_nodes};
+use crate::{ApiArgs, millis, moment, printable, row, table, warn_of_missing_nodes};
 
-/// Show who changed what. Asks all nodes, because each one has the changes that were requested from
-/// it.
+/// Without `--since`, the period has this length.
+const DAY: Duration = Duration::from_secs(24 * 60 * 60);
+
+/// The start or the end of a period.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum TimeArg {
+    /// So long before now.
+    Ago(Duration),
+    /// Milliseconds since 1970.
+    At(Millis),
+}
+
+impl FromStr for TimeArg {
+    type Err = &'static str;
+
+    fn from_str(text: &str) -> Result<Self, Self::Err> {
+        if let Ok(duration) = humantime::parse_duration(text) {
+            return Ok(Self::Ago(duration));
+        }
+
+        let time = humantime::parse_rfc3339_weak(text)
+            .or_else(|_| humantime::parse_rfc3339(&format!("{text}T00:00:00Z")))
+            .map_err(|_| {
+                "give a duration such as 2h, a date such as 2027-01-31, or a time in UTC such as \
+                 2027-01-31T09:30:00Z"
+            })?;
+        let since_1970 = time.duration_since(UNIX_EPOCH).unwrap_or_default();
+        Ok(Self::At(millis(since_1970)))
+    }
+}
+
+/// Show who changed what. Asks all nodes, and says what is missing.
 #[derive(Args)]
 pub(super) struct AuditArgs {
     /// Only changes of services with this name prefix.
@@ -26,14 +61,16 @@ pub(super) struct AuditArgs {
     /// Only this operation, such as updateInstance. docs/reference/permissions.md lists them.
     #[arg(long, default_value = "")]
     operation: String,
-    /// Only changes within this time.
-    #[arg(
-        long,
-        default_value = "1d",
-        value_parser = humantime::parse_duration,
-        value_name = "DURATION"
-    )]
-    since: Duration,
+    /// Only changes in this namespace, and of the permissions for it.
+    #[arg(long, short, default_value = "", hide_default_value = true)]
+    namespace: String,
+    /// Only changes from this time on: a duration before now such as 2h, a date, or a time in UTC
+    /// such as 2027-01-31T09:30:00Z [default: one day before --until]
+    #[arg(long, value_name = "TIME")]
+    since: Option<TimeArg>,
+    /// Only changes up to this time, in the same forms [default: now]
+    #[arg(long, value_name = "TIME")]
+    until: Option<TimeArg>,
     /// Show at most this many changes, the newest.
     #[arg(long, default_value_t = 100)]
     limit: usize,
@@ -41,7 +78,7 @@ pub(super) struct AuditArgs {
     target: ApiArgs,
 }
 
-/// Runs `roster audit`: prints the matching entries of the audit trails of all nodes.
+/// Runs `roster audit`: prints the matching entries of the audit trail.
 pub(super) async fn run(args: AuditArgs) -> anyhow::Result<ExitCode> {
     let target = if !args.service.is_empty() {
         format!("naming/{}", args.service)
@@ -50,11 +87,29 @@ pub(super) async fn run(args: AuditArgs) -> anyhow::Result<ExitCode> {
     } else {
         String::new()
     };
+
+    let end_at = args.until.map(|until| match until {
+        TimeArg::Ago(duration) => Clock::default().now().wall.saturating_sub(millis(duration)),
+        TimeArg::At(at) => at,
+    });
+    let since = args.since.unwrap_or(match end_at {
+        Some(end) => TimeArg::At(end.saturating_sub(millis(DAY))),
+        None => TimeArg::Ago(DAY),
+    });
+    // Each node measures a duration with the clock by which it has dated its entries.
+    let (within, start_at) = match since {
+        TimeArg::Ago(duration) => (Some(millis(duration)), None),
+        TimeArg::At(at) => (None, Some(at)),
+    };
+
     let params = AuditParams {
         target: target.into(),
         user: args.user.into(),
         operation: args.operation.into(),
-        within: millis(args.since).into(),
+        namespace: args.namespace.into(),
+        within: within.into(),
+        start_at: start_at.into(),
+        end_at: end_at.into(),
         limit: args.limit.into(),
     };
     let report = args.target.call(GET_AUDIT_TRAIL, &params).await?;
@@ -87,5 +142,23 @@ pub(super) async fn run(args: AuditArgs) -> anyhow::Result<ExitCode> {
         ));
     }
     warn_of_missing_nodes(&report.silent_nodes, &report.down_nodes);
+    for gap in &report.gaps {
+        say(format_args!("{}", printable(&gap.message)));
+    }
     args.target.report(&report, &table.to_string())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_time_is_a_duration_a_date_or_a_time_in_utc() {
+        assert_eq!("1d".parse(), Ok(TimeArg::Ago(DAY)));
+        assert_eq!("1970-01-02".parse(), Ok(TimeArg::At(86_400_000)));
+        assert_eq!("1970-01-01T00:01:00Z".parse(), Ok(TimeArg::At(60_000)));
+        for wrong in ["yesterday", "2027-01-31T09:30:00+08:00"] {
+            assert!(wrong.parse::<TimeArg>().is_err(), "{wrong}");
+        }
+    }
 }

@@ -20,21 +20,32 @@ struct AuditPage<'a> {
     target: &'a str,
     user: &'a str,
     operation: &'a str,
+    /// Empty for all namespaces.
+    only_namespace: &'a str,
     /// The choices of the period: its label, and its milliseconds.
     periods: [(Label, &'a str); 4],
     within: &'a str,
+    /// Milliseconds since 1970, or empty.
+    start_at: &'a str,
+    end_at: &'a str,
     report: AuditReport,
 }
 
-/// `GET /console/audit?target=&user=&operation=&within=`: the newest matching entries of the audit
-/// trail.
+/// `GET /console/audit?target=&user=&operation=&onlyNamespace=&within=&startAt=&endAt=`: the newest
+/// matching entries of the audit trail. The namespace of the other pages is no filter here, because
+/// it would hide the changes of users and members.
 pub(super) async fn show(visit: &Visit) -> PageResult {
     let within = visit.param("within");
+    let start_at = visit.param("startAt");
+    let end_at = visit.param("endAt");
     let params = AuditParams {
         target: visit.param("target").into(),
         user: visit.param("user").into(),
         operation: visit.param("operation").into(),
+        namespace: visit.param("onlyNamespace").into(),
         within: QueryNumber::unparsed(within),
+        start_at: QueryNumber::unparsed(start_at),
+        end_at: QueryNumber::unparsed(end_at),
         limit: MAX_ENTRIES.into(),
     };
     let report = visit.ask(GET_AUDIT_TRAIL, &params).await?;
@@ -51,8 +62,11 @@ pub(super) async fn show(visit: &Visit) -> PageResult {
         target: &params.target,
         user: &params.user,
         operation: &params.operation,
+        only_namespace: &params.namespace,
         periods,
         within,
+        start_at,
+        end_at,
         report,
     };
     Ok(page.render()?)

@@ -67,7 +67,8 @@ impl Section {
             Self::None | Self::Overview | Self::Cluster | Self::Namespaces => true,
             Self::Services => visit.principal.may_read_some(ResourceKind::Services, None),
             Self::Configs => visit.principal.may_read_some(ResourceKind::Configs, None),
-            Self::Origins | Self::Problems | Self::Users | Self::Audit => visit.is_admin,
+            Self::Problems => visit.principal.may_examine(),
+            Self::Origins | Self::Users | Self::Audit => visit.is_admin,
         }
     }
 

@@ -85,7 +85,7 @@ impl OverviewPage<'_> {
 }
 
 /// `GET /console/?namespace=`: the losses, failing services and recent events of a namespace, the
-/// nodes and graphs of the cluster, and for admins the problems of this node.
+/// nodes and graphs of the cluster, and the problems of this node.
 pub(super) async fn show(visit: &Visit) -> PageResult {
     let namespace = visit.namespace();
     let failing_params = ServiceSearchParams {
@@ -127,9 +127,10 @@ pub(super) async fn show(visit: &Visit) -> PageResult {
     Ok(page.render()?)
 }
 
-/// The problems that this node finds without asking others. Only admins see any.
+/// The problems that this node finds without asking others. Only those see any who may read
+/// everything.
 async fn read_local_findings(visit: &Visit) -> Result<Vec<DoctorFinding>, PageError> {
-    if !visit.is_admin {
+    if !visit.principal.may_examine() {
         return Ok(Vec::new());
     }
 

@@ -31,18 +31,31 @@ pub(crate) async fn refusals(context: &Context, _: NoInput) -> ApiResult<Vec<Ref
     Ok(refusals.collect())
 }
 
-/// `GET /roster/v1/access/audit?target=&user=&operation=&within=&limit=`: lists changes that people
-/// and tools made, the newest first. Each node has the changes that were requested from it, so this
-/// asks all nodes. Those that do not answer are named.
+/// `GET /roster/v1/access/audit?target=&user=&operation=&namespace=&within=&startAt=&endAt=&limit=`:
+/// lists changes that people and tools made, the newest first. Asks all nodes, and says what is
+/// missing.
 pub(crate) async fn changes(context: &Context, params: AuditParams) -> ApiResult<AuditReport> {
+    // As elsewhere, `*` stands for all namespaces.
+    let namespace = params.namespace.non_empty().filter(|id| *id != "*");
     let filter = AuditFilter {
         target: params.target.as_str().into(),
         user: params.user.as_str().into(),
         operation: params.operation.as_str().into(),
+        namespace: namespace.unwrap_or_default().into(),
         within: params.within.parse()?.unwrap_or(0),
+        start_at: params.start_at.parse()?.unwrap_or(0),
+        end_at: params.end_at.parse()?,
         limit: params.limit.parse()?.unwrap_or(0),
     };
-    let report = context.api.audit_trail(filter.clone()).await?;
+    let now = context.api.connections.runtime().clock().now().wall;
+    if filter.end_at.is_some_and(|end| end < filter.start(now)) {
+        return Err(bad_request("the period ends before it starts"));
+    }
+
+    let report = context
+        .api
+        .audit_trail(filter.clone(), context.language())
+        .await?;
     if report.changes.is_empty() {
         resolve::audit_filter(context, &filter).await?;
     }

@@ -2,7 +2,7 @@
 
 use axum::{body::Body, http::header, response::IntoResponse};
 use base64::prelude::{BASE64_STANDARD, Engine};
-use roster_api::http::{Api, ApiError, ApiResult, bad_request, context::Context};
+use roster_api::http::{ApiError, ApiResult, bad_request, context::Context};
 use roster_cluster::raft::{Backup, GroupError, MemberChange};
 use roster_model::{HostPort, Proposal, Suffrage};
 use roster_ops::plan::Change;
@@ -24,13 +24,13 @@ fn address(text: &str) -> Result<String, ApiError> {
 /// `POST /roster/v1/cluster/members` with `{"address": "host:port"}`: adds the new node at this
 /// address to the cluster.
 pub(crate) async fn join(context: &Context, node: MemberRequest) -> ApiResult<MemberResponse> {
-    change(&context.api, MemberChange::Join(address(&node.address)?)).await
+    change(context, MemberChange::Join(address(&node.address)?)).await
 }
 
 /// `POST /roster/v1/cluster/promote` with `{"address": "host:port"}`: makes this member a voter.
 pub(crate) async fn promote(context: &Context, node: MemberRequest) -> ApiResult<MemberResponse> {
     change(
-        &context.api,
+        context,
         MemberChange::SetSuffrage(address(&node.address)?, Suffrage::Voter),
     )
     .await
@@ -39,7 +39,7 @@ pub(crate) async fn promote(context: &Context, node: MemberRequest) -> ApiResult
 /// `POST /roster/v1/cluster/demote` with `{"address": "host:port"}`: makes this member a non-voter.
 pub(crate) async fn demote(context: &Context, node: MemberRequest) -> ApiResult<MemberResponse> {
     change(
-        &context.api,
+        context,
         MemberChange::SetSuffrage(address(&node.address)?, Suffrage::NonVoter),
     )
     .await
@@ -51,7 +51,7 @@ pub(crate) async fn remove(
     params: RemoveNodeParams,
 ) -> ApiResult<MemberResponse> {
     let member = address(params.address.required()?)?;
-    change(&context.api, MemberChange::Remove(member)).await
+    change(context, MemberChange::Remove(member)).await
 }
 
 /// `POST /roster/v1/cluster/leader` with `{"address": "host:port"}`, or `{}` for any node: makes
@@ -61,15 +61,17 @@ pub(crate) async fn transfer(
     named: TransferRequest,
 ) -> ApiResult<MemberResponse> {
     let to = named.address.as_deref().map(address).transpose()?;
-    change(&context.api, MemberChange::Transfer(to)).await
+    change(context, MemberChange::Transfer(to)).await
 }
 
 /// Performs a change of the Raft group's members or leader, and answers with the id of the member
 /// concerned.
-async fn change(api: &Api, change: MemberChange) -> ApiResult<MemberResponse> {
-    let id = api
+async fn change(context: &Context, change: MemberChange) -> ApiResult<MemberResponse> {
+    let request = context.audit_member_change(&change);
+    let id = context
+        .api
         .group
-        .change_members(change)
+        .change_members(change, request)
         .await
         .map_err(not_changed)?;
     Ok(MemberResponse { id })
@@ -81,7 +83,7 @@ pub(crate) async fn finish_upgrade(context: &Context, _: NoInput) -> ApiResult<U
     let finished = context
         .api
         .group
-        .change_members(MemberChange::FinishUpgrade);
+        .change_members(MemberChange::FinishUpgrade, None);
     let version = finished.await.map_err(not_changed)?;
     Ok(UpgradeResponse { version })
 }

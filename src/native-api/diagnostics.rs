@@ -2,7 +2,10 @@
 //! not respond.
 
 use roster_api::http::{ApiResult, bad_request, context::Context};
-use roster_engine::timeline::{Timeline, TimelineEvent};
+use roster_engine::{
+    acl::AccessTarget,
+    timeline::{Timeline, TimelineEvent},
+};
 use roster_model::{ClientId, EventKind, Language, Millis};
 use roster_ops::{
     clients::MAX_CLIENTS,
@@ -27,6 +30,10 @@ const MAX_INSTANCES: usize = MAX_EVENTS;
 /// `GET /roster/v1/doctor?here=&recorded=`: what is wrong with the cluster, or with `here` only
 /// with this node, and what to do. With `recorded`, also looks at the events of the last hour.
 pub(crate) async fn doctor(context: &Context, params: DoctorParams) -> ApiResult<DoctorReport> {
+    for target in AccessTarget::everything() {
+        context.authorize(target)?;
+    }
+
     let with_recent_events = params.recorded.parse_or(true)?;
     let only_this_node = params.here.parse_or(false)?;
     let Diagnosis { findings, nodes } = context
@@ -34,12 +41,16 @@ pub(crate) async fn doctor(context: &Context, params: DoctorParams) -> ApiResult
         .diagnose(context.language(), only_this_node, with_recent_events)
         .await?;
 
+    let is_admin = context.principal.is_admin();
     let findings = findings
         .into_iter()
         .map(|(finding, found_by)| DoctorFinding {
             serious: finding.serious,
             kind: finding.kind,
-            problem: finding.problem,
+            problem: match finding.redacted_problem {
+                Some(redacted) if !is_admin => redacted,
+                _ => finding.problem,
+            },
             advice: finding.advice,
             nodes: found_by,
         });

@@ -865,6 +865,9 @@ pub(crate) async fn audit_filter(context: &Context, filter: &AuditFilter) -> Api
     if !filter.user.is_empty() && !filter.user.contains(':') {
         user(context, &filter.user).await?;
     }
+    if !filter.namespace.is_empty() {
+        namespace(context, &filter.namespace).await?;
+    }
 
     let reader = context.reader()?;
     if let Some(prefix) = filter.target.strip_prefix(ResourceKind::Services.prefix()) {

@@ -14,6 +14,6 @@ pub static LIST_ORIGINS: Endpoint<OriginListParams, Vec<OriginStatus>> =
 pub static CHECK_MIGRATION: Endpoint<MigrationRequest, SourceInventory> =
     Endpoint::post("/roster/v1/migration/check");
 
-/// Reads the audit trails of all nodes.
+/// Reads the audit trail of the cluster.
 pub static GET_AUDIT_TRAIL: Endpoint<AuditParams, AuditReport> =
     Endpoint::get("/roster/v1/access/audit");

@@ -67,6 +67,7 @@ fn encode_finding(finding: Finding) -> proto::Finding {
         kind: finding.kind,
         problem: finding.problem,
         advice: finding.advice,
+        redacted_problem: finding.redacted_problem,
     }
 }
 
@@ -308,7 +309,10 @@ impl Operator for OperatorService {
             target: request.target.into(),
             user: request.user.into(),
             operation: request.operation.into(),
+            namespace: request.namespace.into(),
             within: request.within,
+            start_at: request.start_at,
+            end_at: request.end_at,
             limit: usize::try_from(request.limit).unwrap_or(usize::MAX),
         };
 

@@ -58,7 +58,7 @@ pub use clock::Clock;
 pub use clock_ceiling::CeilingError;
 pub use data_dir::{DataDir, DataDirError};
 pub use fair_share::{FairQueue, KeyedLock, Party, Quota, Share, Turn};
-pub use log::{Log, LogError, LogFilter, Quoted};
+pub use log::{AUDIT_TARGET, Log, LogError, LogFilter, Quoted};
 pub use memory::{MemoryLimit, release_memory};
 pub use node_id::{NodeIdFileError, random_bits};
 pub use open_files::OpenFileShares;

@@ -2,7 +2,7 @@
 //!
 //! Users send debug logs to maintainers. So events name things, but never have a body, a query, a
 //! header with a login, or the text of a refusal, which may quote any of these. Text that a client
-//! has chosen goes through [`Quoted`].
+//! has chosen goes through [`Quoted`]. The events with [`AUDIT_TARGET`] are the exception.
 //!
 //! Standard error can block, so only the thread of a [`WriteQueue`] writes to it. Messages for the
 //! terminal and panics take the same way as events, which keeps all lines in their order.
@@ -65,6 +65,10 @@ const LOGGERS: [(&str, &str); 10] = [
 
 /// Crates that log many details that are only useful for their authors.
 const NOISY_CRATES: [&str; 3] = ["kube", "openraft", "sled"];
+
+/// The target of the events that repeat the audit trail. They have the parameters of requests, so
+/// no level turns them on, but only a filter that names this target.
+pub const AUDIT_TARGET: &str = "audit";
 
 /// So many characters of a client's text are logged.
 const QUOTED_CHARS: usize = 256;
@@ -368,6 +372,10 @@ impl LogFilter {
             }
         }
 
+        if !parsed.iter().any(|(target, _)| target == AUDIT_TARGET) {
+            targets = targets.with_target(AUDIT_TARGET, LevelFilter::OFF);
+        }
+
         Ok(Self(targets))
     }
 }
@@ -457,11 +465,17 @@ mod tests {
         };
         assert_eq!(
             shown("info", &[]),
-            ["info", "kube=off", "openraft=off", "sled=off"]
+            ["audit=off", "info", "kube=off", "openraft=off", "sled=off"]
         );
         assert_eq!(
             shown("info,openraft=debug,sled=info", &[]),
-            ["info", "kube=off", "openraft=debug", "sled=info"]
+            [
+                "audit=off",
+                "info",
+                "kube=off",
+                "openraft=debug",
+                "sled=info"
+            ]
         );
         assert!(
             shown("info", &[("roster", LevelFilter::DEBUG)]).contains(&"roster=debug".to_owned())
@@ -504,6 +518,22 @@ mod tests {
             let filter = LogFilter::parse(text).expect("a filter");
             assert_eq!(
                 filter.0.would_enable("roster_api", &Level::WARN),
+                is_shown,
+                "{text}"
+            );
+        }
+    }
+
+    #[test]
+    fn the_audit_trail_is_logged_only_if_the_filter_names_it() {
+        for (text, is_shown) in [
+            ("trace", false),
+            ("info,roster_auth::audit=debug", false),
+            ("warn,audit=info", true),
+        ] {
+            let filter = LogFilter::parse(text).expect("a filter");
+            assert_eq!(
+                filter.0.would_enable(AUDIT_TARGET, &Level::INFO),
                 is_shown,
                 "{text}"
             );

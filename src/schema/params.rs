@@ -249,7 +249,12 @@ queries! {
         target: QueryText = param("target", "orders", "A part of what was changed.");
         user: QueryText = param("user", "bob", "Name of a user.");
         operation: QueryText = param("operation", "updateService", "Name of an operation.");
+        namespace: QueryText = param("namespace", "public", "Id of a namespace. Default: all.");
         within: QueryNumber<Millis> = WITHIN;
+        start_at: QueryNumber<Millis> =
+            param("startAt", "1800000000000", "The earliest time, in milliseconds since 1970.");
+        end_at: QueryNumber<Millis> =
+            param("endAt", "4100000000000", "The latest time, in milliseconds since 1970.");
         limit: QueryNumber<usize> = LIMIT;
     }
 }

@@ -156,7 +156,7 @@ settings! {
     /// Authorization: off, observe or on [default: on, but off on loopback]
     #[arg(hide_possible_values = true)]
     auth: OptionalSetting<AuthMode> = OptionalSetting(None);
-    /// Log level, or a filter by module [default: info]
+    /// Log level, or a filter such as info,audit=info [default: info]
     log: String = "info".to_owned();
 
     [Some("Security")]

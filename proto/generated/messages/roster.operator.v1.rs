@@ -475,6 +475,13 @@ pub struct AuditRequest {
     /// The most entries. 0 for the default.
     #[prost(uint64, tag = "5")]
     pub limit: u64,
+    #[prost(string, tag = "6")]
+    pub namespace: ::prost::alloc::string::String,
+    /// Only entries from and up to these times, in milliseconds since 1970.
+    #[prost(uint64, tag = "7")]
+    pub start_at: u64,
+    #[prost(uint64, optional, tag = "8")]
+    pub end_at: ::core::option::Option<u64>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct AuditAnswer {
@@ -511,6 +518,9 @@ pub struct Finding {
     pub problem: ::prost::alloc::string::String,
     #[prost(string, tag = "4")]
     pub advice: ::prost::alloc::string::String,
+    /// The problem for readers who are no admins, if that differs.
+    #[prost(string, optional, tag = "5")]
+    pub redacted_problem: ::core::option::Option<::prost::alloc::string::String>,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct StateRequest {}

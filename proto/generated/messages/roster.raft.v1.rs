@@ -547,6 +547,9 @@ pub struct ChangeRequest {
     /// How long the caller waits, in milliseconds.
     #[prost(uint64, tag = "4")]
     pub timeout: u64,
+    /// Who asks, as an `AuditedRequest` in MessagePack. Absent if a node asks for itself.
+    #[prost(bytes = "bytes", optional, tag = "7")]
+    pub audited_request: ::core::option::Option<::prost::bytes::Bytes>,
     #[prost(oneof = "change_request::Change", tags = "1, 2, 3, 5, 6")]
     pub change: ::core::option::Option<change_request::Change>,
 }

@@ -6,11 +6,12 @@ use axum::{
     body::Bytes,
     http::{Request, StatusCode},
 };
+use compact_str::CompactString;
 use roster_auth::audit::{AuditEntry, differences};
-use roster_engine::acl::{AccessTarget, OperationId, ResourcePath};
+use roster_engine::acl::{AccessTarget, OperationId, Protected, ResourcePath};
 use roster_model::{
-    Address, Audience, ConfigKey, HostPort, MetadataOperation, NamespaceOperation, OriginOperation,
-    PersistentOperation, Proposal, ServiceKey, limits,
+    AccessOperation, Address, Audience, AuditedRequest, ConfigKey, HostPort, MetadataOperation,
+    NamespaceOperation, OriginOperation, PersistentOperation, Proposal, ServiceKey, limits,
 };
 use roster_wire::JsonSize;
 use serde_json::{Value, json};
@@ -21,10 +22,11 @@ use crate::http::{
 
 /// A change that the node is about to make.
 pub(crate) struct AuditedChange {
+    /// Has the id and the sender, which the entry shares with its replicated records.
+    entry: AuditEntry,
     target: AccessTarget,
     /// What changes, if the target does not name it.
     subject: Option<String>,
-    request: Value,
     /// For the operation that shows what changes.
     params: Params,
     before: Value,
@@ -44,11 +46,18 @@ impl AuditedChange {
             params.add("dataId".into(), path.name.clone());
         }
 
+        let mut entry = context.principal.audit_entry(context.operation, target);
+        entry.request = recorded_params(context);
+        if entry.namespace.is_none() {
+            // A grant or a restore needs an admin, so only its parameters name the namespace.
+            entry.namespace = entry.request["namespace"].as_str().map(Into::into);
+        }
+
         let mut change = Self {
+            entry,
             target: target.clone(),
             subject: None,
             drain: None,
-            request: recorded_params(context),
             before: Value::Null,
             params,
         };
@@ -61,6 +70,10 @@ impl AuditedChange {
     /// unknown. Of several instances, the first is read.
     pub(crate) fn refine_subject(&mut self, context: &Context, proposal: &Proposal) {
         self.subject = self.subject_of(proposal);
+        if let Some(namespace) = namespace_of(proposal) {
+            self.entry.namespace = Some(namespace);
+        }
+
         let knows_state_before = !self.before.is_null();
         if knows_state_before {
             return;
@@ -100,6 +113,33 @@ impl AuditedChange {
         }
 
         self.before = self.read_state(context);
+    }
+
+    /// What makes all nodes keep a record of a proposal of this request. Call
+    /// [`Self::refine_subject`] first.
+    pub(crate) fn replicated(&self, context: &Context, proposal: &Proposal) -> AuditedRequest {
+        // Each proposal of a grant gets its own record, which names only what that one changes.
+        let subject = match proposal {
+            Proposal::Access(operation) => operation.subject(),
+            _ => self.subject.clone(),
+        };
+        let target = subject.unwrap_or_else(|| proposal.target().to_string());
+        self.replicated_about(context, target)
+    }
+
+    /// Names what changes, and returns what makes all nodes keep a record of that.
+    pub(crate) fn set_subject(&mut self, context: &Context, subject: String) -> AuditedRequest {
+        self.subject = Some(subject.clone());
+        self.replicated_about(context, subject)
+    }
+
+    fn replicated_about(&self, context: &Context, target: String) -> AuditedRequest {
+        let runtime = context.api.connections.runtime();
+        AuditedRequest {
+            at: runtime.clock().now().wall,
+            target: target.into(),
+            ..self.entry.to_replicated(&runtime.cluster())
+        }
     }
 
     /// Makes [`Self::read_state`] read this instance.
@@ -188,22 +228,33 @@ impl AuditedChange {
         let after = self.read_state(context);
         let (before, after) = differences(self.before, after);
 
-        let Context {
-            principal, caller, ..
-        } = context;
+        let Context { api, caller, .. } = context;
         let mut entry = AuditEntry {
+            at: api.connections.runtime().clock().now().wall,
             agent: caller.agent.chars().take(limits::CLIENT_WORDS).collect(),
-            request: self.request,
             before,
             after,
             status: status.as_u16(),
-            ..principal.audit_entry(context.operation, &self.target)
+            ..self.entry
         };
         if let Some(subject) = self.subject {
             entry.target = subject.into();
         }
 
-        context.api.authorizer.audit.write(vec![entry])
+        api.authorizer.audit.write(vec![entry])
+    }
+}
+
+/// The namespace that a proposal changes, or for which it changes a permission.
+fn namespace_of(proposal: &Proposal) -> Option<CompactString> {
+    match proposal {
+        Proposal::Namespace(NamespaceOperation::Delete(id)) => Some(id.clone()),
+        Proposal::Access(
+            AccessOperation::AddPermission(permission)
+            | AccessOperation::AddExternalPermission(permission)
+            | AccessOperation::RemovePermission(permission),
+        ) => permission.resource.namespace().map(Into::into),
+        _ => proposal.namespace().map(Into::into),
     }
 }
 

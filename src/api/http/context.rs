@@ -14,11 +14,12 @@ use axum::{
 use compact_str::CompactString;
 use parking_lot::Mutex;
 use roster_auth::{AuthError, AuthMode, Authorized, Credentials, Principal};
+use roster_cluster::raft::MemberChange;
 use roster_engine::{
     acl::{AccessTarget, Need, OperationId, Protected},
     node::{Reader, Reply},
 };
-use roster_model::{Language, Proposal, limits::SMALL_BODY_BYTES};
+use roster_model::{AuditedRequest, Language, Proposal, limits::SMALL_BODY_BYTES};
 use roster_ops::plan::may_see;
 use roster_runtime::{
     Quoted,
@@ -362,6 +363,28 @@ impl Context {
             .get_or_insert_with(|| Box::new(AuditedChange::begin(self, &value.target())));
     }
 
+    /// For a change that does not go through [`Self::propose`]: names its `subject` in the audit
+    /// entry, and returns what makes all nodes keep a record of it.
+    pub(crate) fn audit_subject(&self, subject: String) -> AuditedRequest {
+        self.change
+            .lock()
+            .get_or_insert_with(|| Box::new(AuditedChange::begin(self, &AccessTarget::Server)))
+            .set_subject(self, subject)
+    }
+
+    /// Names the member in the audit entry, and returns what the leader must record with the change.
+    /// `None` for a change that leaves the members as they are.
+    pub fn audit_member_change(&self, change: &MemberChange) -> Option<AuditedRequest> {
+        match change {
+            MemberChange::Join(address)
+            | MemberChange::Remove(address)
+            | MemberChange::SetSuffrage(address, _) => {
+                Some(self.audit_subject(format!("node {address}")))
+            }
+            MemberChange::Transfer(_) | MemberChange::FinishUpgrade => None,
+        }
+    }
+
     /// Authorizes the operation for the server as a whole, and returns the reader of the registry.
     /// For operations that are not about certain services or configs.
     pub fn reader(&self) -> Result<&Reader, AuthError> {
@@ -369,8 +392,9 @@ impl Context {
     }
 
     /// Proposes a change to the Raft group, and waits until it is applied. Adds the details of the
-    /// change to the request's audit entry. Fails if the sender has too many proposals in progress,
-    /// or if the group rejects the change or cannot commit it.
+    /// change to the request's audit entry, if it has one, and then lets all nodes keep a record of
+    /// the change. Fails if the sender has too many proposals in progress, or if the group rejects
+    /// the change or cannot commit it.
     pub async fn propose(&self, proposal: Authorized<Proposal>) -> Result<Reply, AuthError> {
         // Clients deregister their own instances all the time, but only people and tools remove
         // persistent ones.
@@ -380,9 +404,11 @@ impl Context {
         let mut proposal = proposal.into_inner();
         if let Some(change) = &mut *self.change.lock() {
             change.refine_subject(self, &proposal);
+            let request = change.replicated(self, &proposal);
             if matches!(proposal, Proposal::Instance(_) | Proposal::Metadata(_)) {
                 proposal = Proposal::Requested(self.principal.requester(), Box::new(proposal));
             }
+            proposal = proposal.audited(request);
         }
         let _place = self.principal.reserve_proposal_slots(&proposal)?;
         Ok(self.api.group.propose(proposal).await?)

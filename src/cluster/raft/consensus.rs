@@ -2,7 +2,7 @@
 
 use compact_str::CompactString;
 use roster_engine::{node::Reply, state_machine::State};
-use roster_model::{HealthReport, LeaderContact, Proposal, Suffrage};
+use roster_model::{AuditedRequest, HealthReport, LeaderContact, Proposal, Suffrage};
 
 use crate::raft::{Backup, GroupError, KeyUsage, Status};
 
@@ -75,8 +75,13 @@ pub trait Consensus: Send + Sync {
     }
 
     /// Changes the members. Returns the id of the member that was added, removed, promoted, demoted
-    /// or made the leader, or the cluster version after [`MemberChange::FinishUpgrade`].
-    async fn change_members(&self, _change: MemberChange) -> Result<u64, GroupError> {
+    /// or made the leader, or the cluster version after [`MemberChange::FinishUpgrade`]. After
+    /// `Ok`, the audit trail of all nodes has the `request` for the change, if there is one.
+    async fn change_members(
+        &self,
+        _change: MemberChange,
+        _request: Option<AuditedRequest>,
+    ) -> Result<u64, GroupError> {
         Err(no_members())
     }
 

@@ -302,8 +302,9 @@ operations! {
     GetClusterTrend "getClusterTrend" Login;
     /// Lists the namespaces in which the user may read something, also those that nobody created.
     ListVisibleNamespaces "listVisibleNamespaces" Login;
-    /// Returns what is wrong with the cluster and its clients, and what to do.
-    Examine "examine" Admin;
+    /// Returns what is wrong with the cluster and its clients, and what to do. The user must also
+    /// be allowed to read all configs.
+    Examine "examine" Read(Everything);
     /// Watches services and their changes. Services that the user may not read are left out.
     WatchServices "watchServices" Login;
     /// Finds clients, and what they subscribe to. Services that the user may not read are left out.

@@ -25,7 +25,7 @@ use roster_model::{
     Address, Cause, ClientId, Event, EventKind, Fingerprint, HybridTime, Language, Millis, NodeId,
     ServiceKey,
 };
-pub use sentence::span;
+pub use sentence::{span, time};
 
 /// The same setting or state, recorded by two nodes within this time, is one event. Registrations
 /// are identified exactly.

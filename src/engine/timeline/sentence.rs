@@ -15,7 +15,7 @@ use crate::timeline::{
 const LATE: Millis = 2_000;
 
 /// Formats milliseconds since 1970 as date and time in UTC, for people.
-pub(super) fn time(at: Millis) -> String {
+pub fn time(at: Millis) -> String {
     roster_model::moment(at)
         .replace('T', " ")
         .replace('Z', " UTC")

@@ -485,4 +485,7 @@ only-newest = Only the newest { $count } changes are listed. Use the filters to 
 change = Change
 status = Status
 any-time = Any time
+period-start = From
+period-end = Until
+record-only = without details
 last-week = Last week

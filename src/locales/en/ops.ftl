@@ -45,6 +45,7 @@ majority-voters-must-run = A majority of the voters must run and reach each othe
 list-stale-s-old = the list of { $origin } is stale, and { $seconds } s old{ $why }
 node-cannot-mirror-instances = this node cannot mirror instances to { $origin }{ $why }
 things-differ-such = { $count } things differ from { $origin }, such as { $first }
+details-for-admins = (only admins see the details)
 see-last-list-stays = See `{ $command }`. The last list stays in use.
 stop-no-providers-until = Stop no providers until this ends. Do not disable them in Nacos, because that also hides a provider that returns.
 failover-callers-services-get = failover: the callers of { $count } services get the site { $site } instead of their own, such as those of { $first }
@@ -131,6 +132,13 @@ gray-published = { $who } published the gray release { $gray } of { $name }.
 gray-stopped = { $who } stopped the gray release { $gray } of { $name }.
 possible-cause = Possible cause: { $what } The first instance that listened to it was lost { $delay } later.
 changed-again = { $text } It has been changed again since.
+
+## What the audit trail lacks
+
+audit-node-removed = The node { $node } was removed or replaced. Of its entries up to { $time }, only the records of accepted changes may be left.
+audit-entries-trimmed = The node { $node } has dropped old entries of its busiest users, up to { $time }.
+audit-records-trimmed = Old records of accepted changes were dropped, up to { $time }. Such a change is listed only if its node still has the entry.
+audit-records-unavailable = This node lacks the records of accepted changes, so only the entries of the nodes that answered are listed. Ask another node.
 
 ## Origins
 

@@ -485,4 +485,7 @@ only-newest = 只列出最新的 { $count } 条变更。请使用筛选条件查
 change = 变更
 status = 状态码
 any-time = 全部时间
+period-start = 开始时间
+period-end = 结束时间
+record-only = 无详情
 last-week = 最近一周

@@ -45,6 +45,7 @@ majority-voters-must-run = 多数投票节点必须运行并能互相访问。
 list-stale-s-old = { $origin } 的列表已过时 { $seconds } 秒{ $why }
 node-cannot-mirror-instances = 此节点无法将实例镜像到 { $origin }{ $why }
 things-differ-such = 与 { $origin } 有 { $count } 处差异，例如 { $first }
+details-for-admins = （详情仅管理员可见）
 see-last-list-stays = 请查看 `{ $command }`。最后的列表仍在使用。
 stop-no-providers-until = 在此之前不要停止服务提供者。不要在 Nacos 中禁用它们，否则返回的提供者也会被隐藏。
 failover-callers-services-get = 故障转移：{ $count } 个服务的调用方正在使用站点 { $site } 而非本站点，例如 { $first }
@@ -131,6 +132,13 @@ gray-published = { $who } 发布了 { $name } 的灰度版本 { $gray }。
 gray-stopped = { $who } 停止了 { $name } 的灰度版本 { $gray }。
 possible-cause = 可能的原因：{ $what }{ $delay }后，监听它的实例开始丢失。
 changed-again = { $text }此后它已被再次修改。
+
+## What the audit trail lacks
+
+audit-node-removed = 节点 { $node } 已被移除或替换。它在 { $time } 之前的日志可能只剩下已生效变更的记录。
+audit-entries-trimmed = 节点 { $node } 已丢弃操作最多的用户在 { $time } 之前的部分旧日志。
+audit-records-trimmed = { $time } 之前的部分变更记录已被丢弃。只有当处理请求的节点仍保留日志时，这些变更才会列出。
+audit-records-unavailable = 此节点没有已生效变更的记录，因此只列出了有响应的节点的日志。请询问其他节点。
 
 ## Origins
 

@@ -49,6 +49,8 @@ pub struct Finding {
     pub problem: String,
     /// What to do.
     pub advice: String,
+    /// The problem for readers who are no admins, if `problem` may quote a secret or an account.
+    pub redacted_problem: Option<String>,
 }
 
 impl Finding {
@@ -58,6 +60,15 @@ impl Finding {
             kind: kind.to_owned(),
             problem,
             advice,
+            redacted_problem: None,
+        }
+    }
+
+    /// Gives readers who are no admins another text for the problem.
+    fn redacted_to(self, problem: String) -> Self {
+        Self {
+            redacted_problem: Some(problem),
+            ..self
         }
     }
 
@@ -262,29 +273,32 @@ fn check_bridge(language: Language, report: &BridgeReport) -> Option<Finding> {
     };
     let advice = phrase!(language, "see-last-list-stays", command);
 
+    // Differences and errors may quote the accounts and the responses of the origin.
+    let hidden = phrase!(language, "details-for-admins");
+
     if !report.is_stale {
         // A fresh origin without a difference is fine.
         let first = report.differences.first()?;
         let count = report.difference_count;
-        let problem = phrase!(language, "things-differ-such", count, origin, first);
-        return Some(Finding::warning("origin_differs", problem, advice));
+        let problem = |first: &str| phrase!(language, "things-differ-such", count, origin, first);
+        let finding = Finding::warning("origin_differs", problem(first), advice);
+        return Some(finding.redacted_to(problem(&hidden)));
     }
 
-    let why = match &report.error {
-        Some(error) => format!(": {error}"),
-        None => String::new(),
+    let seconds = report.age / 1_000;
+    let problem = |why: &str| match report.direction {
+        Direction::Import => phrase!(language, "list-stale-s-old", origin, seconds, why),
+        Direction::Export => phrase!(language, "node-cannot-mirror-instances", origin, why),
     };
-    match report.direction {
-        Direction::Import => {
-            let seconds = report.age / 1_000;
-            let problem = phrase!(language, "list-stale-s-old", origin, seconds, why);
-            Some(Finding::serious("origin_stale", problem, advice))
-        }
-        Direction::Export => {
-            let problem = phrase!(language, "node-cannot-mirror-instances", origin, why);
-            Some(Finding::serious("export_fails", problem, advice))
-        }
-    }
+    let kind = match report.direction {
+        Direction::Import => "origin_stale",
+        Direction::Export => "export_fails",
+    };
+    let Some(error) = &report.error else {
+        return Some(Finding::serious(kind, problem(""), advice));
+    };
+    let finding = Finding::serious(kind, problem(&format!(": {error}")), advice);
+    Some(finding.redacted_to(problem(&format!(": {hidden}"))))
 }
 
 /// Reports that Nacos keeps outdated exports of Roster's instances until `until`, in milliseconds

@@ -131,6 +131,7 @@ fn decode_finding(message: proto::Finding) -> Finding {
         kind: message.kind,
         problem: message.problem,
         advice: message.advice,
+        redacted_problem: message.redacted_problem,
     }
 }
 

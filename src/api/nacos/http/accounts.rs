@@ -281,6 +281,8 @@ fn create_first_admin(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
     let version = call.version;
     let password = call.given("password").map(str::to_owned);
     let principal = call.principal.clone();
+    let subject = format!("user {}", roster_model::FIRST_ADMIN);
+    let request = call.context.audit_subject(subject);
 
     Ok(NextStep::wait(async move {
         let is_given = password.is_some();
@@ -297,7 +299,7 @@ fn create_first_admin(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
 
         let proposal = Proposal::Access(AccessOperation::CreateFirstAdmin(admin));
         let admin_exists = RegistryError::Access(AccessError::AdminExists);
-        match group.propose(proposal).await {
+        match group.propose(proposal.audited(request)).await {
             Ok(_) => Ok(NacosAnswer::of(&created)),
             Err(GroupError::Rejected(NodeError::Registry(why))) if why == admin_exists => {
                 Ok(admin_exists_answer(version))

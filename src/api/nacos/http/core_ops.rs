@@ -91,10 +91,11 @@ fn raft(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
         unknown => return refuse_command(call, format!("Not support command : {unknown}")),
     };
 
+    let request = call.context.audit_member_change(&change);
     let consensus = call.api.group.clone();
     let version = call.version;
     Ok(NextStep::wait(async move {
-        consensus.change_members(change).await?;
+        consensus.change_members(change, request).await?;
         Ok(command_done(version))
     }))
 }

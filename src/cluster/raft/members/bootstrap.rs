@@ -13,12 +13,15 @@ use std::{collections::BTreeMap, time::Duration};
 use compact_str::CompactString;
 use futures_util::future::join_all;
 use openraft::errors::{InitializeError, RaftError};
-use roster_model::{ClusterVersion, Millis, NodeId, Suffrage, limits::OPERATION_TIMEOUT};
+use roster_model::{
+    AuditedRequest, ClusterVersion, Millis, NodeId, Suffrage, limits::OPERATION_TIMEOUT,
+};
 use roster_net::is_refused;
 use roster_runtime::random_bits;
 use roster_wire::{
     peer::{MessageError, decode_node},
     proto::{raft as proto, raft::change_answer},
+    raft::encode,
 };
 use tokio::{
     task::JoinError,
@@ -391,7 +394,7 @@ impl Group {
         };
         let change = proto::change_request::Change::Join(join);
         if let Err(why) = self
-            .request_change(at, change, Instant::now() + OPERATION_TIMEOUT)
+            .request_change(at, change, None, Instant::now() + OPERATION_TIMEOUT)
             .await
         {
             tracing::info!(at, %why, "this node could not join the group yet");
@@ -409,6 +412,7 @@ impl Group {
         &self,
         at: &str,
         change: proto::change_request::Change,
+        audited: Option<&AuditedRequest>,
         deadline: Instant,
     ) -> Result<u64, MemberChangeError> {
         let mut client = self
@@ -423,6 +427,7 @@ impl Group {
         let request = proto::ChangeRequest {
             change: Some(change),
             timeout: time_limit.as_millis() as u64,
+            audited_request: audited.map(encode),
         };
 
         let answer = match timeout_at(deadline, client.change(request)).await {

@@ -6,6 +6,7 @@
 
 use std::{collections::BTreeMap, time::Duration};
 
+use roster_engine::acl::OperationId;
 use roster_model::{EvictedMember, EvictionOperation, Millis, Proposal};
 use tokio::time::Instant;
 
@@ -157,12 +158,15 @@ impl Group {
     ) -> Result<(), MemberChangeError> {
         let evicted = EvictedMember {
             id,
-            address: member.address,
+            address: member.address.clone(),
             disk: member.node,
         };
         self.commit_eviction(EvictionOperation::Record(evicted))
             .await?;
-        running.remove(id).await
+        running.remove(id).await?;
+        self.record_own_member_change(OperationId::RemoveNode, &member.address)
+            .await;
+        Ok(())
     }
 
     /// Changes the record of evictions, and waits until this node has applied that.

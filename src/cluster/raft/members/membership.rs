@@ -19,8 +19,9 @@ use openraft::{
     ChangeMembers,
     errors::{ChangeMembershipError, ClientWriteError, ForwardToLeader, RaftError},
 };
+use roster_engine::acl::OperationId;
 use roster_model::{
-    BinaryTooOld, EvictionOperation, StoreState, Suffrage,
+    AuditedRequest, BinaryTooOld, EvictionOperation, StoreState, Suffrage,
     limits::{CLUSTER_SIZE, OPERATION_TIMEOUT},
 };
 use roster_wire::{
@@ -59,16 +60,21 @@ impl Group {
     /// Changes a member, or transfers the leadership, through whichever node leads. Retries while
     /// there is no leader or the leader changes, until the operation times out. Returns the id of
     /// the affected member. After `GroupError::Unknown` the change may still be made.
-    pub(crate) async fn change(&self, change: Change) -> Result<u64, GroupError> {
+    pub(crate) async fn change(
+        &self,
+        change: Change,
+        request: Option<AuditedRequest>,
+    ) -> Result<u64, GroupError> {
         let deadline = Instant::now() + OPERATION_TIMEOUT;
         loop {
             let leader = self.route()?;
             let result = match &leader {
                 Some(leader) if self.running_as(leader).is_some() => {
-                    self.change_as_leader(change.clone(), deadline).await
+                    self.change_as_leader(change.clone(), request.clone(), deadline)
+                        .await
                 }
                 Some(leader) => {
-                    self.request_change(leader.leader(), change.clone(), deadline)
+                    self.request_change(leader.leader(), change.clone(), request.as_ref(), deadline)
                         .await
                 }
                 None => Err(MemberChangeError::NotLeader),
@@ -110,7 +116,7 @@ impl Group {
         let to_any = Change::Transfer(proto::TransferTo {
             address: String::new(),
         });
-        let transfer = self.change_as_leader(to_any, Instant::now() + HAND_OVER_TIMEOUT);
+        let transfer = self.change_as_leader(to_any, None, Instant::now() + HAND_OVER_TIMEOUT);
         match timeout(HAND_OVER_TIMEOUT, transfer).await {
             Ok(Ok(to)) => tracing::info!(to, "another member leads now"),
             Ok(Err(MemberChangeError::NotLeader)) => {}
@@ -126,10 +132,11 @@ impl Group {
     /// As the leader: makes a change of the members, one at a time, and returns the id of the
     /// affected member. Other nodes fail with `NotLeader`. Once begun, the change goes on even if
     /// the caller stops waiting. `deadline` only limits how long a new voter may catch up, so the
-    /// call may end later.
+    /// call may end later. The `request` of an operator is recorded in the audit trail.
     pub(crate) async fn change_as_leader(
         &self,
         change: Change,
+        request: Option<AuditedRequest>,
         deadline: Instant,
     ) -> Result<u64, MemberChangeError> {
         let running = self.running().map_err(MemberChangeError::refused)?;
@@ -149,7 +156,8 @@ impl Group {
         let group = self.arc();
         let done = tokio::spawn(async move {
             let _lock = lock;
-            match change {
+            let members_before = *running.metrics().membership_config.log_id();
+            let id = match &change {
                 Change::Join(join) => group.join(&running, &join.address, deadline).await,
                 Change::Leave(leave) => group.leave(&running, &leave.address).await,
                 Change::SetSuffrage(set) if set.non_voter => {
@@ -158,7 +166,25 @@ impl Group {
                 Change::SetSuffrage(set) => group.promote(&running, &set.address, deadline).await,
                 Change::Transfer(to) => group.transfer(&running, &to.address).await,
                 Change::FinishUpgrade(_) => group.finish_upgrade(&running).await,
+            }?;
+
+            // A node that asks to join may be a member already, after an earlier attempt.
+            let has_changed = *running.metrics().membership_config.log_id() != members_before;
+            match (request, &change) {
+                (Some(request), Change::Leave(leave)) => {
+                    group
+                        .record_member_change(request, Some(&leave.address))
+                        .await?;
+                }
+                (Some(request), _) => group.record_member_change(request, None).await?,
+                (None, Change::Join(join)) if has_changed => {
+                    group
+                        .record_own_member_change(OperationId::JoinCluster, &join.address)
+                        .await;
+                }
+                (None, _) => {}
             }
+            Ok::<_, MemberChangeError>(id)
         });
         done.await
             .map_err(|panic| MemberChangeError::Unknown(panic.to_string()))?
@@ -320,7 +346,10 @@ impl Group {
                     old,
                     "replacing the non-voter at this address: its directory was emptied"
                 );
-                running.replace_non_voter(old, member).await?
+                let id = running.replace_non_voter(old, member).await?;
+                self.record_own_member_change(OperationId::RemoveNode, address)
+                    .await;
+                id
             }
             // A voter is replaced in two steps, so the group must work without it in between.
             Some((old, _)) => {
@@ -331,6 +360,8 @@ impl Group {
                     "removing the old member at this address: its directory was emptied"
                 );
                 running.remove(old).await?;
+                self.record_own_member_change(OperationId::RemoveNode, address)
+                    .await;
                 running.add(member).await?
             }
             None => running.add(member).await?,

@@ -2,6 +2,7 @@
 //!
 //! `formation.rs` has the rules, and `bootstrap.rs` shows how a node becomes a member.
 
+mod audit;
 pub(super) mod bootstrap;
 pub(super) mod eviction;
 pub(super) mod formation;

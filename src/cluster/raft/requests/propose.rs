@@ -20,7 +20,7 @@ use roster_engine::{
     node::{Input, Reply},
     state_machine::State,
 };
-use roster_model::{HealthReport, Outcome, Proposal};
+use roster_model::{AuditedRequest, HealthReport, Outcome, Proposal};
 use roster_wire::{
     proto::{
         raft as proto,
@@ -137,8 +137,12 @@ impl Consensus for Group {
         Ok(applied.current().state)
     }
 
-    async fn change_members(&self, change: MemberChange) -> Result<u64, GroupError> {
-        self.change(match change {
+    async fn change_members(
+        &self,
+        change: MemberChange,
+        request: Option<AuditedRequest>,
+    ) -> Result<u64, GroupError> {
+        let change = match change {
             MemberChange::Join(address) => Change::Join(proto::Join { address }),
             MemberChange::Remove(address) => Change::Leave(proto::Leave { address }),
             MemberChange::SetSuffrage(address, suffrage) => {
@@ -151,8 +155,8 @@ impl Consensus for Group {
             MemberChange::Transfer(address) => Change::Transfer(proto::TransferTo {
                 address: address.unwrap_or_default(),
             }),
-        })
-        .await
+        };
+        self.change(change, request).await
     }
 
     async fn snapshot(&self) -> Result<(), GroupError> {

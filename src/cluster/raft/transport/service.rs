@@ -618,12 +618,20 @@ impl Raft for RaftService {
         request: Request<proto::ChangeRequest>,
     ) -> Result<Response<proto::ChangeAnswer>, Status> {
         use proto::change_answer::Result as Answer;
-        let proto::ChangeRequest { change, timeout } = request.into_inner();
+        let proto::ChangeRequest {
+            change,
+            timeout,
+            audited_request,
+        } = request.into_inner();
         let change = change
             .ok_or(MessageError::Missing("a change"))
             .map_err(invalid_message)?;
+        let audited = audited_request
+            .map(|bytes| roster_wire::raft::decode(&bytes))
+            .transpose()
+            .map_err(|error| Status::invalid_argument(error.to_string()))?;
         let deadline = Instant::now() + OPERATION_TIMEOUT.min(Duration::from_millis(timeout));
-        let result = match self.0.change_as_leader(change, deadline).await {
+        let result = match self.0.change_as_leader(change, audited, deadline).await {
             Ok(id) => Answer::Done(id),
             Err(MemberChangeError::NotLeader) => Answer::NotLeader(proto::NotLeader::default()),
             Err(MemberChangeError::Refused(why)) => Answer::Refused(why),

@@ -94,7 +94,7 @@ async fn answer_one(group: &Group, request: Request) -> Answer {
             }
         }
         Request::Publish(bytes) => group.propose(publication(bytes)).await.map(drop),
-        Request::Members(change) => group.change_members(change).await.map(drop),
+        Request::Members(change) => group.change_members(change, None).await.map(drop),
     };
     match result {
         Ok(()) => Answer::Done,
