@@ -32,6 +32,8 @@ ADMIN_HEADERS = {
 SHARED = {"namespace": "public", "groupName": GROUP, "serviceName": "shared"}
 # The longest messages fill the audit trail and the history of configs soonest.
 MESSAGE = "改" * 1024
+# So many cheap changes for each tenant fill the room for administrative audit records in time.
+BACKUP_CONFIRMATIONS = 36
 FAILURES = (RequestError, OSError, http.client.HTTPException)
 
 log = logging.getLogger(__name__)
@@ -122,6 +124,8 @@ class Tenant:
                 permission = {"role": name, "resource": f"{namespace}:*:*", "action": "rw"}
                 admin.call("POST", f"{NATIVE}/access/permissions", **permission)
                 undo.callback(admin.call, "DELETE", f"{NATIVE}/access/permissions", **permission)
+            for _ in range(BACKUP_CONFIRMATIONS):
+                admin.call("POST", f"{NATIVE}/cluster/backup/confirm")
             admin.close()
             self.close = undo.pop_all().close
         workload.count("tenants")

@@ -6,6 +6,7 @@
 
 #![allow(clippy::print_stdout, reason = "it prints reports for developers")]
 
+mod audit;
 mod auth;
 mod budget;
 mod compression;

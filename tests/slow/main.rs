@@ -17,6 +17,7 @@
     reason = "it prints reports for developers"
 )]
 
+mod audit;
 mod broken_disk;
 mod catch_up;
 mod clocks;

@@ -207,12 +207,12 @@ async fn a_node_with_a_frozen_volume_answers_and_shows_the_gap_in_its_audit_trai
     assert!(printed.contains(&summary), "{printed}");
 }
 
-/// For how many requests the entries with this operation stand.
+/// For how many requests the entries with this operation stand. Replicated records do not count.
 fn count_requests(report: &Value, operation: &str) -> u64 {
     let entries = report["changes"].as_array().expect("entries");
     entries
         .iter()
-        .filter(|entry| entry["operation"] == operation)
+        .filter(|entry| entry["operation"] == operation && entry["partial"] == false)
         .map(|entry| entry["count"].as_u64().expect("a number"))
         .sum()
 }
