@@ -119,7 +119,7 @@ fn no_losses(visit: &Visit, losses: Option<&IncidentList>, failing: &ServiceSear
 }
 
 /// `GET /console/?namespace=`: the losses, failing services and recent events of a namespace or of
-/// all, the nodes and graphs of the cluster, and for admins the problems of this node.
+/// all, the nodes and graphs of the cluster, and the problems of this node.
 pub(super) async fn show(visit: &Visit) -> PageResult {
     let namespace = visit.namespace();
     let failing_params = ServiceSearchParams {
@@ -162,9 +162,10 @@ pub(super) async fn show(visit: &Visit) -> PageResult {
     Ok(page.render()?)
 }
 
-/// The problems that this node finds without asking others. Only admins see any.
+/// The problems that this node finds without asking others. Only those see any who may read
+/// everything.
 async fn read_local_findings(visit: &Visit) -> Result<Vec<DoctorFinding>, PageError> {
-    if !visit.is_admin {
+    if !visit.principal.may_examine() {
         return Ok(Vec::new());
     }
 

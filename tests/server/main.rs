@@ -7,6 +7,7 @@
 #![allow(clippy::print_stdout, reason = "it prints reports for developers")]
 
 mod anonymous;
+mod audit;
 mod auth;
 mod budget;
 mod compression;
