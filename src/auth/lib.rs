@@ -12,7 +12,8 @@
 //!   user, and `admin_reset.rs` replaces a lost password.
 //! - `oidc/`: single sign-on, which gives external identities in place of users. `identities.rs`
 //!   remembers which of them were seen.
-//! - `revocation.rs` applies changed permissions to connected clients.
+//! - `revocation.rs` applies changed permissions to connected clients. `user_clients.rs` tells
+//!   beforehand which clients that would hurt, and which still use an old password.
 //! - `audit.rs` records changes, and `refusals.rs` refused requests.
 
 mod admin_reset;
@@ -26,6 +27,7 @@ mod permission_check;
 mod refusals;
 mod revocation;
 mod token;
+mod user_clients;
 
 use std::{
     net::{IpAddr, Ipv4Addr},
@@ -55,6 +57,7 @@ use thiserror::Error;
 use token::VerifiedTokens;
 pub use token::{ANNOUNCED_LIFETIME, KEY_BYTES, LIFETIME, TokenError, verify};
 use tokio::sync::watch;
+pub use user_clients::UserClient;
 
 use crate::{
     audit::{AuditEntry, AuditTrail},
@@ -63,6 +66,7 @@ use crate::{
     password::Passwords,
     permission_check::PrincipalKind,
     revocation::UdpSubscriptions,
+    user_clients::HttpClients,
 };
 
 roster_model::catalog!("auth");
@@ -127,6 +131,9 @@ pub enum AuthError {
     /// The user has no permission.
     #[error("authorization failed! User '{}' has no permission for this.", .0.label())]
     Denied(Account),
+    /// This user has the permission, but has logged in with a password that a rotation has replaced.
+    #[error("authorization failed! User '{0}' must log in with its new password for this.")]
+    OldPassword(CompactString),
     /// The password cannot be checked now.
     #[error(transparent)]
     Password(#[from] PasswordError),
@@ -169,6 +176,7 @@ pub struct Authorizer {
     oidc: Option<OidcProvider>,
     refusals: Refusals,
     identities: SeenIdentities,
+    http_clients: HttpClients,
     /// Tells streams that users or permissions changed.
     changes: watch::Sender<()>,
     udp: UdpSubscriptions,
@@ -223,6 +231,7 @@ impl Authorizer {
             oidc: None,
             refusals: Refusals::default(),
             identities: SeenIdentities::default(),
+            http_clients: HttpClients::default(),
             changes: watch::Sender::new(()),
             udp: UdpSubscriptions::default(),
             proposals: Quota::new(PROPOSALS),
@@ -287,9 +296,15 @@ impl Authorizer {
         self.mode
     }
 
-    /// A snapshot of the users, roles and permissions as this node knows them now.
+    /// A snapshot of the users, roles and permissions as this node knows them now, without expired
+    /// old passwords. So the end of such a password has the same effects as a committed change.
     pub fn rules(&self) -> Arc<AccessRules> {
-        self.runtime.reader().access()
+        let reader = self.runtime.reader();
+        let rules = reader.access();
+        match rules.next_expiry() {
+            Some(at) if at <= self.now() => reader.expire_passwords(self.now()),
+            _ => rules,
+        }
     }
 
     /// Whether the node can be used as far as authentication goes: it is not enforced, or an admin
@@ -552,9 +567,9 @@ impl Authorizer {
         Ok(())
     }
 
-    /// Checks the password of a user, even while authentication is off. A wrong password and an
-    /// unknown user are both [`AuthError::NoLogin`]. Checks take turns by the address `from`, and
-    /// fail as busy after a long wait.
+    /// Checks the password of a user, even while authentication is off. It may be an old one that a
+    /// rotation keeps. A wrong password and an unknown user are both [`AuthError::NoLogin`]. Checks
+    /// take turns by the address `from`, and fail as busy after a long wait.
     pub async fn check_password(
         &self,
         user: &str,
@@ -562,18 +577,22 @@ impl Authorizer {
         from: IpAddr,
     ) -> Result<Session, AuthError> {
         let rules = self.rules();
-        let hash = rules.password(user);
-        if self.passwords.check(from, user, password, hash).await? {
-            Ok(Session {
-                user: Account::Local(user.into()),
-                password: hash.map(Session::fingerprint),
-                token: None,
-                issued: 0,
-                expires: Millis::MAX,
-            })
-        } else {
-            Err(AuthError::NoLogin)
+
+        // The current password comes first, because an old one may have the same text.
+        let mut hash = rules.password(user);
+        let mut old_passwords = rules.old_passwords(user).iter();
+        while !self.passwords.check(from, user, password, hash).await? {
+            let old = old_passwords.next().ok_or(AuthError::NoLogin)?;
+            hash = Some(old.hash.as_str());
         }
+
+        Ok(Session {
+            user: Account::Local(user.into()),
+            password: hash.map(Session::fingerprint),
+            token: None,
+            issued: 0,
+            expires: Millis::MAX,
+        })
     }
 
     /// Checks a password, and issues a token. For a token of the provider in place of the password,

@@ -52,11 +52,13 @@ impl From<getrandom::Error> for PasswordError {
     }
 }
 
-/// Refuses a new password with fewer than 8 characters. Roster's own API and commands check this;
-/// the Nacos API accepts shorter passwords.
+/// Refuses a new password that has fewer than 8 characters, or is too long to be hashed. Roster's
+/// own API and commands check this; the Nacos API accepts shorter passwords.
 pub fn check_new_password(password: &str) -> Result<(), PasswordError> {
     if password.chars().count() < PASSWORD_CHARACTERS {
         Err(PasswordError::Short)
+    } else if password.len() > PASSWORD_BYTES {
+        Err(PasswordError::Length)
     } else {
         Ok(())
     }

@@ -205,6 +205,8 @@ impl Principal {
             Err(TokenError::Invalid.into())
         } else if !rules.allows(&session.user, operation, &value.target()) {
             Err(AuthError::Denied(session.user.clone()))
+        } else if operation.needs_current_password() && rules.old_password_of(session).is_some() {
+            Err(AuthError::OldPassword(session.user.name().clone()))
         } else {
             Ok(())
         }

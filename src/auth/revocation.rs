@@ -343,7 +343,7 @@ impl Authorizer {
     }
 
     /// Whether the connection has a publication or subscription that `rules` do not allow `user`.
-    fn uses_withdrawn_permission(
+    pub(super) fn uses_withdrawn_permission(
         &self,
         rules: &AccessRules,
         connection: &Connection,

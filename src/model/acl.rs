@@ -24,6 +24,10 @@ pub struct User {
     /// Its tokens that ended with a logout.
     #[serde(default, skip_serializing_if = "Logouts::is_empty")]
     pub logouts: Logouts,
+    /// The passwords that rotations have replaced, the oldest first. Expired ones stay until the
+    /// next change of the password, because the state machine has no clock.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub old_passwords: Vec<OldPassword>,
 }
 
 impl User {
@@ -33,8 +37,32 @@ impl User {
             name: name.into(),
             password: hash.into(),
             logouts: Logouts::default(),
+            old_passwords: Vec::new(),
         }
     }
+
+    /// The hash of the current password, followed by those of the old ones.
+    pub fn password_hashes(&self) -> impl Iterator<Item = &str> {
+        let old = self.old_passwords.iter().map(|old| old.hash.as_str());
+        std::iter::once(self.password.as_str()).chain(old)
+    }
+
+    /// Removes the old passwords that have expired at `now`, in milliseconds since 1970.
+    pub fn drop_expired_passwords(&mut self, now: Millis) {
+        self.old_passwords.retain(|old| old.expires_at > now);
+    }
+}
+
+/// A password that a rotation has replaced. It stays valid for a while, and so do its logins.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct OldPassword {
+    /// The hash of the password.
+    pub hash: CompactString,
+    /// Its end, in milliseconds since 1970.
+    pub expires_at: Millis,
+    /// Whether the user's tokens from Nacos were valid until the rotation. They do not name their
+    /// password, so they count as logins with this one.
+    pub has_nacos_tokens: bool,
 }
 
 /// The tokens of one user that ended with a logout: the `limits::LOGOUTS` that expire last.
@@ -116,6 +144,25 @@ pub struct Permission {
     pub resource: Resource,
     /// What the users may do with it.
     pub action: Action,
+}
+
+impl Permission {
+    /// Whether this permission allows `action` on all services or on all configs of `resource`.
+    pub fn covers(&self, resource: &Resource, action: Action) -> bool {
+        let (namespace, group, name) = resource.parts();
+        let namespace = if namespace.is_empty() {
+            DEFAULT_NAMESPACE
+        } else {
+            namespace
+        };
+        let covers_kind = |kind: ResourceKind| {
+            let name = name.strip_prefix(kind.prefix()).unwrap_or(name);
+            resource.touches(kind, None) && self.resource.contains(kind, namespace, group, name)
+        };
+
+        self.action.includes(action)
+            && (covers_kind(ResourceKind::Services) || covers_kind(ResourceKind::Configs))
+    }
 }
 
 /// What a permission allows.
@@ -336,8 +383,31 @@ pub enum AccessOperation {
     CreateUser(User),
     /// Adds a user with the role `ADMIN_ROLE`, if nobody has that role.
     CreateFirstAdmin(User),
-    /// Sets the password of a user.
+    /// Sets the password of a user. All earlier ones end at once.
     SetPassword(User),
+    /// Sets the password of a user, and keeps the one that it replaces valid for a while. The old
+    /// passwords of earlier rotations keep their ends.
+    RotatePassword {
+        /// The name of the user.
+        name: CompactString,
+        /// The hash of the new password.
+        hash: CompactString,
+        /// Wall clock time of the change, in milliseconds since 1970.
+        now: Millis,
+        /// When the replaced password ends.
+        until: Millis,
+    },
+    /// Sets another end for the old passwords of a user. Those that have expired stay so.
+    ExtendRotation {
+        /// The name of the user.
+        name: CompactString,
+        /// Wall clock time of the change, in milliseconds since 1970.
+        now: Millis,
+        /// When the old passwords end.
+        until: Millis,
+    },
+    /// Ends the old passwords of a user at once.
+    FinishRotation(CompactString),
     /// Removes a user with its roles, if it exists.
     DeleteUser(CompactString),
     /// Ends a token of a user.
@@ -387,6 +457,9 @@ impl AccessOperation {
                 format!("user {}", user.name)
             }
             Self::DeleteUser(user)
+            | Self::RotatePassword { name: user, .. }
+            | Self::ExtendRotation { name: user, .. }
+            | Self::FinishRotation(user)
             | Self::LogOut(user, _)
             | Self::LogOutExternal { name: user, .. } => {
                 format!("user {user}")
@@ -443,6 +516,15 @@ pub enum AccessError {
     /// Nobody could manage users any more.
     #[error("cannot delete admin: {0}")]
     LastAdmin(CompactString),
+    /// The user has no old password that is still valid.
+    #[error("user '{0}' has no old password that is still valid")]
+    NoRotation(CompactString),
+    /// The user has as many old passwords as there may be.
+    #[error(
+        "user '{0}' has as many old passwords as a user may have; end them with `roster user \
+         finish-rotation`, or wait until one expires"
+    )]
+    TooManyOldPasswords(CompactString),
     /// There is an admin already.
     #[error("have admin user cannot use it")]
     AdminExists,
@@ -517,6 +599,32 @@ mod tests {
         assert!(contains("dev:a:b:naming/c:d", ("dev", "a:b", "c:d")));
         assert!(!contains("dev:a:naming/c", ("dev", "a:naming/c", "x")));
         assert!(!contains("dev:a:*", ("dev", "a:b", "c")));
+    }
+
+    #[test]
+    fn a_permission_covers_equal_and_narrower_resources() {
+        for (own, action, other, covers) in [
+            ("dev:*:*", Action::ReadWrite, "dev:*:*", true),
+            ("dev:*:*", Action::Read, "dev:*:*", false),
+            ("*", Action::Write, "dev:shop:naming/orders", true),
+            ("dev:*:config/*", Action::Write, "dev:*:*", true),
+            ("public:*:*", Action::Write, ":*:*", true),
+            ("dev:shop:*", Action::Write, "dev:*:*", false),
+            ("dev:*:config/*", Action::Write, "dev:*:naming/*", false),
+            ("prod:*:*", Action::Write, "dev:*:*", false),
+        ] {
+            let permission = Permission {
+                role: "shop".into(),
+                resource: own.parse().expect("legal"),
+                action,
+            };
+            let resource = other.parse().expect("legal");
+            assert_eq!(
+                permission.covers(&resource, Action::Write),
+                covers,
+                "{own} and {other}"
+            );
+        }
     }
 
     #[test]

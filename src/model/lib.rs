@@ -63,8 +63,8 @@ mod time;
 
 pub use acl::{
     ADMIN_ROLE, AccessError, AccessOperation, Action, ActionError, FIRST_ADMIN, Logouts,
-    Permission, Resource, ResourceError, ResourceKind, Revocation, RoleMember, TokenId, TokenKeys,
-    User, account_label, check_account_name, matches_pattern,
+    OldPassword, Permission, Resource, ResourceError, ResourceKind, Revocation, RoleMember,
+    TokenId, TokenKeys, User, account_label, check_account_name, matches_pattern,
 };
 pub use attributes::Attributes;
 pub use cause::{Cause, CloseReason, Requester};

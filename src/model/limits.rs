@@ -19,6 +19,12 @@ pub const ACCESS_ENTRIES: usize = 10_000;
 pub const ACCOUNT_NAME: usize = 50;
 /// Logouts that are remembered of one user. With more, the oldest tokens of that user end early.
 pub const LOGOUTS: usize = 256;
+/// Old passwords of one user that rotations keep valid. A wrong login is checked against each.
+pub const OLD_PASSWORDS: usize = 3;
+/// The longest time for which a rotation keeps an old password: 30 days.
+pub const ROTATION_MILLIS: u64 = 30 * 24 * 3_600_000;
+/// Clients over HTTP that a node remembers with their logins, for plans and rotations.
+pub const HTTP_CLIENTS: usize = 4_096;
 /// Deleted users and users with a new password that are remembered, to refuse their tokens from
 /// Nacos. With more, all tokens from Nacos are refused.
 pub const CHANGED_USERS: usize = ACCESS_ENTRIES;

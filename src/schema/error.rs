@@ -86,6 +86,11 @@ pub enum ErrorCode {
     CrossSiteRequest,
     /// The old password is missing or wrong.
     OldPasswordWrong,
+    /// The `user` has logged in with a password that a rotation has replaced. Such a login cannot
+    /// change accounts or the cluster.
+    NewPasswordRequired,
+    /// The `user` has no old password that is still valid.
+    RotationNotFound,
     /// A new password has fewer than `min` characters, or more than `max` bytes.
     InvalidPassword,
     /// The `name` of a user or a role is blank, longer than `limit` bytes, or has a colon.

@@ -10,9 +10,9 @@ use roster_model::{
     ConfigAttributes, ConfigFormat, ConfigKey, ConfigOperation, Event, EventKind, EvictedMember,
     EvictionOperation, ExpiredValue, FormerConfig, HealthChecker, HybridTime, Instance,
     InstanceDiff, InstanceId, Logouts, Metadata, MetadataOperation, Migration, Namespace,
-    NamespaceOperation, Origin, OriginOperation, OriginSettings, Outcome, Override, Permission,
-    PersistentOperation, Precondition, ProbePace, Proposal, ProposalId, RegistryError, Remote,
-    Requester, Revocation, RoleMember, Selector, ServiceKey, ServiceMetadata, SiteLink,
+    NamespaceOperation, OldPassword, Origin, OriginOperation, OriginSettings, Outcome, Override,
+    Permission, PersistentOperation, Precondition, ProbePace, Proposal, ProposalId, RegistryError,
+    Remote, Requester, Revocation, RoleMember, Selector, ServiceKey, ServiceMetadata, SiteLink,
     StorageLimits, Switch, TokenId, TokenKeys, User, ValueCopy, VersionEnd,
 };
 use roster_wire::raft::{decode, decode_command, encode, encode_command};
@@ -122,6 +122,35 @@ fn namespace() -> Namespace {
 
 fn user() -> User {
     User::new("ann", "$argon2id$")
+}
+
+fn user_in_rotation() -> User {
+    let old = OldPassword {
+        hash: "$2a$".into(),
+        expires_at: 9,
+        has_nacos_tokens: true,
+    };
+    User {
+        old_passwords: vec![old],
+        ..user()
+    }
+}
+
+fn rotation_operations() -> [AccessOperation; 3] {
+    [
+        AccessOperation::RotatePassword {
+            name: "ann".into(),
+            hash: "$argon2id$".into(),
+            now: 5,
+            until: 9,
+        },
+        AccessOperation::ExtendRotation {
+            name: "ann".into(),
+            now: 5,
+            until: 9,
+        },
+        AccessOperation::FinishRotation("ann".into()),
+    ]
 }
 
 fn member() -> RoleMember {
@@ -300,6 +329,7 @@ fn proposals() -> Vec<Proposal> {
     };
     let limited = Box::new(Proposal::ConfirmBackup(6));
     proposals.push(Proposal::Limited(limits, limited));
+    proposals.extend(rotation_operations().map(Proposal::Access));
     proposals
 }
 
@@ -406,6 +436,7 @@ fn things() -> Vec<CommittedValue> {
         CommittedValue::ClusterVersion(ClusterVersion::FIRST),
         CommittedValue::Namespace(namespace()),
         CommittedValue::User(user()),
+        CommittedValue::User(user_in_rotation()),
         CommittedValue::RoleMember(member()),
         CommittedValue::Permission(permission()),
         CommittedValue::TokenKeys(TokenKeys {

@@ -155,6 +155,11 @@ impl Context {
         Ok(step)
     }
 
+    /// Whether this is only the step of a plan, so that nothing will be changed.
+    pub fn is_plan(&self) -> bool {
+        self.planning.is_some()
+    }
+
     /// Whether an earlier step of the same plan creates this namespace.
     pub fn is_planned_namespace(&self, id: &str) -> bool {
         self.planning
@@ -332,7 +337,7 @@ impl Context {
         );
 
         let value = self.principal.authorize(self.operation, value)?;
-        self.is_authorized.store(true, Relaxed);
+        self.mark_authorized(&*value);
         if let Some(planning) = &self.planning
             && !may_see(&self.principal, &value.target())
         {
@@ -347,8 +352,18 @@ impl Context {
     /// Returns the sender, and marks the request as authorized without checking anything. For
     /// operations on several configs: the caller must check the permission for each of them.
     pub fn defer_authorization(&self) -> Principal {
-        self.is_authorized.store(true, Relaxed);
+        self.mark_authorized(&AccessTarget::Server);
         self.principal.clone()
+    }
+
+    /// Notes that the handler has asked for a permission, and that the sender depends on it.
+    fn mark_authorized(&self, value: &dyn Protected) {
+        self.is_authorized.store(true, Relaxed);
+        if !self.is_plan() {
+            let CallerHeaders { agent, app, .. } = &self.caller;
+            self.principal
+                .note_http_request(self.operation, value, agent, app);
+        }
     }
 
     /// Begins the audit entry of this request with `value` as its target, unless one was begun

@@ -240,8 +240,13 @@ impl From<AccessError> for ApiError {
                 .with("role", role)
                 .with("user", user),
             AccessError::LastAdmin(user) => Self::conflict(ErrorCode::LastAdmin).with("user", user),
+            AccessError::NoRotation(user) => {
+                Self::conflict(ErrorCode::RotationNotFound).with("user", user)
+            }
             AccessError::AdminExists => Self::conflict(ErrorCode::AdminExists),
-            AccessError::TooMany(_) => Self::conflict(ErrorCode::LimitReached).because(error),
+            AccessError::TooMany(_) | AccessError::TooManyOldPasswords(_) => {
+                Self::conflict(ErrorCode::LimitReached).because(error)
+            }
         }
     }
 }
@@ -343,6 +348,9 @@ impl From<AuthError> for ApiError {
             }
             AuthError::Denied(user) => {
                 forbidden(ErrorCode::PermissionDenied).with("user", user.name().clone())
+            }
+            AuthError::OldPassword(user) => {
+                forbidden(ErrorCode::NewPasswordRequired).with("user", user)
             }
             AuthError::Oidc(OidcError::Off) => Self::not_found(ErrorCode::SingleSignOnOff),
             AuthError::Oidc(OidcError::Unavailable(_)) => Self::unavailable(error),

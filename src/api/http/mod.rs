@@ -236,8 +236,10 @@ pub(super) fn status_of(why: &AuthError) -> StatusCode {
         | AuthError::Group(_)
         | AuthError::Node(_)
         | AuthError::Oidc(OidcError::Unavailable(_)) => StatusCode::SERVICE_UNAVAILABLE,
-        AuthError::NoLogin | AuthError::Token(_) | AuthError::Denied(_) | AuthError::Oidc(_) => {
-            StatusCode::FORBIDDEN
-        }
+        AuthError::NoLogin
+        | AuthError::Token(_)
+        | AuthError::Denied(_)
+        | AuthError::OldPassword(_)
+        | AuthError::Oidc(_) => StatusCode::FORBIDDEN,
     }
 }

@@ -128,6 +128,19 @@ macro_rules! operations {
     };
 }
 
+impl OperationId {
+    /// Whether it is refused to a login with an old password: each change of the own account, and
+    /// each audited operation of admins. Many of the latter lead to lasting access, such as a new
+    /// user, a new member, or a backup with the key that signs tokens.
+    pub const fn needs_current_password(self) -> bool {
+        match self.need() {
+            Need::OwnAccount => true,
+            Need::Admin => self.is_audited(),
+            Need::Nothing | Need::Login | Need::Read(_) | Need::Write(_) => false,
+        }
+    }
+}
+
 operations! {
     /// Registers an instance. It replaces the instance that was registered with the same address
     /// before.
@@ -411,6 +424,12 @@ operations! {
     CreateFirstAdmin "createFirstAdmin" Admin, Audited;
     /// Sets the password of a user. Users may set their own.
     SetPassword "setPassword" OwnAccount, Audited;
+    /// Lists the old passwords that rotations keep valid, with the clients that still use them.
+    ListRotations "listRotations" Admin;
+    /// Sets another end for the old passwords of a user.
+    ExtendRotation "extendRotation" Admin, Audited;
+    /// Ends the old passwords of a user at once.
+    FinishRotation "finishRotation" Admin, Audited;
     /// Deletes a user, with its roles.
     DeleteUser "deleteUser" Admin, Audited;
     /// Lists the users.

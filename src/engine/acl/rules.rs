@@ -6,8 +6,8 @@ use compact_str::CompactString;
 use imbl::{OrdMap, OrdSet};
 use roster_model::{
     ADMIN_ROLE, Action, CommittedChange, CommittedKey, CommittedValue, Fingerprint, Logouts,
-    Millis, Permission, ResourceKind, Revocation, RoleMember, TokenId, TokenKeys, User,
-    account_label,
+    Millis, OldPassword, Permission, ResourceKind, Revocation, RoleMember, TokenId, TokenKeys,
+    User, account_label,
 };
 use roster_wire::raft::encode;
 use xxhash_rust::xxh3::xxh3_64;
@@ -174,6 +174,8 @@ impl Session {
 #[derive(Clone, Debug, Default)]
 pub struct AccessRules {
     users: OrdMap<CompactString, Arc<User>>,
+    /// No old password in `users` expires before this time. `None` if there is none.
+    next_expiry: Option<Millis>,
     members: OrdSet<RoleMember>,
     /// The roles of each user.
     roles: OrdMap<CompactString, OrdSet<CompactString>>,
@@ -206,9 +208,7 @@ impl AccessRules {
     pub(crate) fn apply_committed(self: &mut Arc<Self>, change: &CommittedChange) -> bool {
         match change {
             CommittedChange::Put(CommittedValue::User(user)) => {
-                Arc::make_mut(self)
-                    .users
-                    .insert(user.name.clone(), Arc::new(user.clone()));
+                Arc::make_mut(self).insert_user(user.clone());
             }
             CommittedChange::Gone(CommittedKey::User(name)) => {
                 Arc::make_mut(self).users.remove(name);
@@ -268,12 +268,93 @@ impl AccessRules {
         true
     }
 
+    fn insert_user(&mut self, user: User) {
+        let ends = user.old_passwords.iter().map(|old| old.expires_at);
+        self.next_expiry = ends.chain(self.next_expiry).min();
+        self.users.insert(user.name.clone(), Arc::new(user));
+    }
+
+    /// A copy of these rules with some changes, to find out what they would do.
+    pub fn with_changes(self: &Arc<Self>, changes: &[CommittedChange]) -> Arc<Self> {
+        let mut rules = self.clone();
+        for change in changes {
+            rules.apply_committed(change);
+        }
+        rules
+    }
+
+    /// Whether a change of users, roles, permissions or revocations may take access from somebody.
+    pub fn is_reduced_by(&self, change: &CommittedChange) -> bool {
+        match change {
+            CommittedChange::Put(CommittedValue::User(after)) => {
+                self.users.get(&after.name).is_some_and(|before| {
+                    let mut hashes = before.password_hashes();
+                    hashes.any(|hash| after.password_hashes().all(|kept| kept != hash))
+                })
+            }
+            CommittedChange::Put(CommittedValue::Revocation(revocation)) => {
+                revocation.restored.is_none()
+            }
+            CommittedChange::Put(_) => false,
+            CommittedChange::Gone(_) => true,
+            CommittedChange::Requested(_, change) => self.is_reduced_by(change),
+        }
+    }
+
+    /// The wall clock time from which on these rules may have an expired old password. They have no
+    /// clock, so from then on [`Reader::expire_passwords`](crate::node::Reader::expire_passwords)
+    /// must be called before a login is checked.
+    pub fn next_expiry(&self) -> Option<Millis> {
+        self.next_expiry
+    }
+
+    /// Removes the old passwords that have expired at `now`. Keeps the same `Arc` if none is due.
+    pub(crate) fn expire_passwords(self: &mut Arc<Self>, now: Millis) {
+        if self.next_expiry.is_none_or(|at| at > now) {
+            return;
+        }
+
+        let rules = Arc::make_mut(self);
+        let users: Vec<User> = rules.users_in_rotation().cloned().collect();
+        rules.next_expiry = None;
+        for mut user in users {
+            user.drop_expired_passwords(now);
+            rules.insert_user(user);
+        }
+    }
+
+    /// The users that have an old password, sorted by name.
+    pub fn users_in_rotation(&self) -> impl Iterator<Item = &User> {
+        let users = self.users.values().map(|user| &**user);
+        users.filter(|user| !user.old_passwords.is_empty())
+    }
+
+    /// The old passwords of a user, the oldest first. Empty if there is no such user.
+    pub fn old_passwords(&self, user: &str) -> &[OldPassword] {
+        match self.users.get(user) {
+            Some(user) => &user.old_passwords,
+            None => &[],
+        }
+    }
+
+    /// The old password with which a session began. `None` for all other sessions.
+    pub fn old_password_of(&self, session: &Session) -> Option<&OldPassword> {
+        let Account::Local(name) = &session.user else {
+            return None;
+        };
+        let mut passwords = self.old_passwords(name).iter();
+        passwords.find(|old| match session.password {
+            Some(fingerprint) => fingerprint == Session::fingerprint(&old.hash),
+            None => old.has_nacos_tokens,
+        })
+    }
+
     /// The hash of a user's password. None if there is no such user.
     pub fn password(&self, user: &str) -> Option<&str> {
         self.users.get(user).map(|user| user.password.as_str())
     }
 
-    /// Whether a session is still valid. It ends when its user is deleted, the password changes,
+    /// Whether a session is still valid. It ends when its user is deleted, its password ends,
     /// the key of its token is dropped, it is logged out, or its external identity is revoked.
     pub fn is_valid(&self, session: &Session) -> bool {
         match &session.user {
@@ -285,8 +366,9 @@ impl AccessRules {
                 let Some(user) = self.users.get(name) else {
                     return false;
                 };
-                self.has_current_password(session, user)
-                    && self.accepts_token(session, Some(&user.logouts))
+                let has_valid_password = self.has_current_password(session, user)
+                    || self.old_password_of(session).is_some();
+                has_valid_password && self.accepts_token(session, Some(&user.logouts))
             }
         }
     }
@@ -551,6 +633,67 @@ mod tests {
             rules.apply_committed(&CommittedChange::Put(CommittedValue::TokenKeys(keys)));
             assert_eq!(rules.is_valid(&session), is_valid, "key {key}");
         }
+    }
+
+    fn rotated(name: &str, expires_at: Millis) -> CommittedChange {
+        let mut user = User::new(name, "new");
+        user.old_passwords.push(OldPassword {
+            hash: "hash".into(),
+            expires_at,
+            has_nacos_tokens: false,
+        });
+        CommittedChange::Put(CommittedValue::User(user))
+    }
+
+    fn login(name: &str, hash: &str) -> Session {
+        Session {
+            user: local(name),
+            password: Some(Session::fingerprint(hash)),
+            token: None,
+            issued: 0,
+            expires: Millis::MAX,
+        }
+    }
+
+    #[test]
+    fn each_old_password_ends_at_its_own_time() {
+        let mut rules = rules().with_changes(&[rotated("ann", 20), rotated("bob", 10)]);
+        let sessions = [
+            login("ann", "new"),
+            login("ann", "hash"),
+            login("bob", "hash"),
+        ];
+
+        for (now, valid, is_changed) in [
+            (9, [true, true, true], false),
+            (10, [true, true, false], true),
+            (19, [true, true, false], false),
+            (20, [true, false, false], true),
+        ] {
+            let before = rules.clone();
+            rules.expire_passwords(now);
+            let actual = sessions.each_ref().map(|session| rules.is_valid(session));
+            assert_eq!(actual, valid, "at {now}");
+            // A new `Arc` makes the node review its connections.
+            assert_eq!(!Arc::ptr_eq(&before, &rules), is_changed, "at {now}");
+        }
+        assert_eq!(rules.next_expiry(), None);
+
+        // A logout stores the user again, with the expired password.
+        rules.apply_committed(&rotated("ann", 20));
+        assert_eq!(rules.next_expiry(), Some(20));
+    }
+
+    #[test]
+    fn only_the_end_of_a_password_reduces_the_access_of_its_user() {
+        let before = rules();
+        let replaced = CommittedChange::Put(CommittedValue::User(User::new("ann", "new")));
+        assert!(before.is_reduced_by(&replaced));
+        assert!(!before.is_reduced_by(&rotated("ann", 10)));
+
+        let rotating = before.with_changes(&[rotated("ann", 10)]);
+        assert!(rotating.is_reduced_by(&replaced));
+        assert!(!rotating.is_reduced_by(&rotated("ann", 20)));
     }
 
     fn place(group: &str) -> AccessTarget {

@@ -159,7 +159,8 @@ impl Protected for Proposal {
                 AccessTarget::Account(user.name.clone())
             }
             Self::Access(
-                AccessOperation::LogOut(user, _)
+                AccessOperation::RotatePassword { name: user, .. }
+                | AccessOperation::LogOut(user, _)
                 | AccessOperation::LogOutExternal { name: user, .. },
             ) => AccessTarget::Account(user.clone()),
             Self::Access(_)

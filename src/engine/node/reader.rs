@@ -132,6 +132,14 @@ impl Reader {
         self.access.read().clone()
     }
 
+    /// Like [`Self::access`], but first removes the old passwords that have expired at the wall
+    /// clock time `now`. Each node does that by itself, so that they end without a quorum too.
+    pub fn expire_passwords(&self, now: Millis) -> Arc<AccessRules> {
+        let mut rules = self.access.write();
+        rules.expire_passwords(now);
+        rules.clone()
+    }
+
     /// Users, roles and permissions. Fails while this node may lack committed changes.
     pub fn committed_access(&self) -> Result<Arc<AccessRules>, NodeError> {
         self.check_persistent().map(|()| self.access())

@@ -121,6 +121,16 @@ impl ListenerTable {
         next.is_some_and(|((key, _), _)| key.namespace == namespace)
     }
 
+    /// The configs that a gRPC client listens to.
+    pub fn configs_of(&self, client: &ClientId) -> Vec<Arc<ConfigKey>> {
+        let id = ListenerId::Connection(client.clone());
+        let index = self.0.lock();
+        match index.listeners.get(&id) {
+            Some(record) => record.keys.iter().cloned().collect(),
+            None => Vec::new(),
+        }
+    }
+
     /// Adds or updates the row of a gRPC client. `describe` is called only for the first config of
     /// the client.
     pub(super) fn listen(

@@ -3,7 +3,8 @@
 use compact_str::CompactString;
 use roster_model::{
     ADMIN_ROLE, AccessError, AccessOperation, CommittedKey, CommittedValue, Logouts, Millis,
-    Outcome, Permission, RegistryError, Revocation, RoleMember, TokenId, TokenKeys, User, limits,
+    OldPassword, Outcome, Permission, RegistryError, Revocation, RoleMember, TokenId, TokenKeys,
+    User, limits,
 };
 
 use crate::state_machine::apply::Edit;
@@ -37,6 +38,20 @@ impl Edit<'_> {
             AccessOperation::SetPassword(user) => {
                 self.require_user(&user.name)?;
                 self.revoke_nacos_tokens(&user.name);
+                self.put(CommittedValue::User(user));
+            }
+            AccessOperation::RotatePassword {
+                name,
+                hash,
+                now,
+                until,
+            } => self.rotate_password(&name, hash, now, until)?,
+            AccessOperation::ExtendRotation { name, now, until } => {
+                self.extend_rotation(name, now, until)?;
+            }
+            AccessOperation::FinishRotation(name) => {
+                let mut user = self.require_user(&name)?;
+                user.old_passwords.clear();
                 self.put(CommittedValue::User(user));
             }
             AccessOperation::LogOut(name, token) => {
@@ -105,6 +120,62 @@ impl Edit<'_> {
             return Err(AccessError::UserExists(user.name));
         }
         self.require_room(CommittedKey::User("".into()))?;
+        self.put(CommittedValue::User(user));
+        Ok(())
+    }
+
+    /// Replaces the password of a user, and keeps the replaced one until `until`. The logouts stay,
+    /// because the tokens of that password do.
+    ///
+    /// Fails at the limit of old passwords: to drop the oldest would cut off the clients that a
+    /// rotation is meant to keep.
+    fn rotate_password(
+        &mut self,
+        name: &CompactString,
+        hash: CompactString,
+        now: Millis,
+        until: Millis,
+    ) -> Result<(), AccessError> {
+        let mut user = self.require_user(name)?;
+        user.drop_expired_passwords(now);
+        if user.old_passwords.len() >= limits::OLD_PASSWORDS {
+            return Err(AccessError::TooManyOldPasswords(user.name));
+        }
+
+        let has_nacos_tokens = matches!(
+            self.state.get(&CommittedKey::TokenKeys),
+            Some(CommittedValue::TokenKeys(keys)) if keys.accepts_nacos_tokens_of(name)
+        );
+        let replaced = std::mem::replace(&mut user.password, hash);
+        user.old_passwords.push(OldPassword {
+            hash: replaced,
+            expires_at: until,
+            has_nacos_tokens,
+        });
+
+        // Readers see one change after the other. In this order, tokens from Nacos are valid all
+        // the time.
+        self.put(CommittedValue::User(user));
+        self.revoke_nacos_tokens(name);
+        Ok(())
+    }
+
+    /// Lets the old passwords of a user end at `until`. Fails if all have expired at `now`.
+    fn extend_rotation(
+        &mut self,
+        name: CompactString,
+        now: Millis,
+        until: Millis,
+    ) -> Result<(), AccessError> {
+        let mut user = self.require_user(&name)?;
+        user.drop_expired_passwords(now);
+        if user.old_passwords.is_empty() {
+            return Err(AccessError::NoRotation(name));
+        }
+
+        for old in &mut user.old_passwords {
+            old.expires_at = until;
+        }
         self.put(CommittedValue::User(user));
         Ok(())
     }
@@ -380,6 +451,82 @@ mod tests {
                 .get(&CommittedKey::RoleMember(member("shop", "ann"))),
             None
         );
+    }
+
+    fn rotation(hash: &str, now: Millis, until: Millis) -> AccessOperation {
+        AccessOperation::RotatePassword {
+            name: "ann".into(),
+            hash: hash.into(),
+            now,
+            until,
+        }
+    }
+
+    fn extension(now: Millis, until: Millis) -> AccessOperation {
+        let name = "ann".into();
+        AccessOperation::ExtendRotation { name, now, until }
+    }
+
+    fn stored_ann(group: &StandaloneMachine) -> User {
+        match group.state.get(&CommittedKey::User("ann".into())) {
+            Some(CommittedValue::User(user)) => user,
+            other => panic!("{other:?}"),
+        }
+    }
+
+    /// The old passwords of `ann`, each as `hash@end`.
+    fn old_passwords(group: &StandaloneMachine) -> Vec<String> {
+        let passwords = stored_ann(group).old_passwords.into_iter();
+        passwords
+            .map(|old| format!("{}@{}", old.hash, old.expires_at))
+            .collect()
+    }
+
+    #[test]
+    fn a_rotation_neither_ends_nor_prolongs_the_passwords_of_earlier_ones() {
+        let group = &mut StandaloneMachine::default();
+        let unknown = AccessError::NoUser("ann".into());
+        assert_eq!(refused(group, rotation("b", 0, 10)), Some(unknown));
+
+        refused(group, AccessOperation::CreateUser(User::new("ann", "a")));
+        for (hash, until) in [("b", 10), ("c", 90), ("d", 20)] {
+            assert_eq!(refused(group, rotation(hash, 0, until)), None);
+        }
+        let full = AccessError::TooManyOldPasswords("ann".into());
+        assert_eq!(refused(group, rotation("e", 9, 30)), Some(full));
+        assert_eq!(old_passwords(group), ["a@10", "b@90", "c@20"]);
+
+        assert_eq!(refused(group, rotation("e", 10, 30)), None);
+        assert_eq!(old_passwords(group), ["b@90", "c@20", "d@30"]);
+        assert_eq!(stored_ann(group).password, "e");
+    }
+
+    #[test]
+    fn an_extension_revives_no_password() {
+        let group = &mut StandaloneMachine::default();
+        refused(group, AccessOperation::CreateUser(User::new("ann", "a")));
+        refused(group, rotation("b", 0, 10));
+        refused(group, rotation("c", 0, 20));
+
+        assert_eq!(refused(group, extension(10, 50)), None);
+        assert_eq!(old_passwords(group), ["b@50"]);
+        let over = AccessError::NoRotation("ann".into());
+        assert_eq!(refused(group, extension(50, 90)), Some(over));
+    }
+
+    #[test]
+    fn old_passwords_can_be_ended_at_once() {
+        for (end, password) in [
+            (AccessOperation::FinishRotation("ann".into()), "b"),
+            (AccessOperation::SetPassword(User::new("ann", "c")), "c"),
+        ] {
+            let group = &mut StandaloneMachine::default();
+            refused(group, AccessOperation::CreateUser(User::new("ann", "a")));
+            refused(group, rotation("b", 0, 10));
+
+            assert_eq!(refused(group, end), None);
+            assert_eq!(stored_ann(group), User::new("ann", password));
+        }
     }
 
     #[test]

@@ -646,6 +646,11 @@ impl Connections {
         self.table.read().connections.values().cloned().collect()
     }
 
+    /// All connections that carry a watch or an xDS stream.
+    pub fn watchers(&self) -> Vec<Arc<Connection>> {
+        self.table.read().watchers.values().cloned().collect()
+    }
+
     /// Looks after silent clients: suspects providers within seconds, and later disconnects any
     /// client. Never completes.
     pub async fn detect(self: Arc<Self>) {

@@ -502,8 +502,16 @@ fn health_checks_and_selectors_are_small() {
 }
 
 #[test]
-fn a_user_with_the_most_logouts_is_not_too_large() {
+fn a_user_with_the_most_logouts_and_old_passwords_is_not_too_large() {
     let mut scene = Scene::new(TOTAL);
+    for _ in 0..limits::OLD_PASSWORDS {
+        scene.accept(Proposal::Access(AccessOperation::RotatePassword {
+            name: "ann".into(),
+            hash: "x".repeat(128).into(),
+            now: 0,
+            until: u64::MAX,
+        }));
+    }
     for number in 0..=limits::LOGOUTS as u64 {
         let token = TokenId {
             expires: u64::MAX - number,
