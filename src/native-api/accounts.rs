@@ -9,20 +9,25 @@ use roster_api::http::{ApiError, ApiResult, bad_request, context::Context};
 use roster_auth::{AuthError, check_new_password};
 use roster_engine::acl::AccessTarget;
 use roster_model::{
-    ADMIN_ROLE, AccessOperation, FIRST_ADMIN, Permission, Proposal, RoleMember, User,
-    check_account_name, limits,
+    ADMIN_ROLE, AccessOperation, Action, FIRST_ADMIN, Millis, Permission, Proposal, RoleMember,
+    User, check_account_name, limits,
 };
 use roster_ops::names::nearest;
 use roster_schema::{
     AccountList, CHANGED, ChangeResponse, CreateUserRequest, DeleteUserParams, ErrorCode,
-    ExternalRole, FirstAdminRequest, GrantRequest, NoInput, PasswordRequest,
-    RemovePermissionParams, RemoveRoleParams, RoleAssignment, RolePermission,
+    ExtendRotationRequest, ExternalRole, FinishRotationParams, FirstAdminRequest, GrantRequest,
+    NoInput, PasswordRequest, PermissionResponse, RemovePermissionParams, RemoveRoleParams,
+    RoleAssignment, RolePermission, RotationList,
 };
 
 use crate::{
     not_blank,
+    plans::Prepared,
     resolve::{self, current_rules},
 };
+
+/// Stands for the hash of a new password in a plan. Hashing is slow, and would delay logins.
+const PLANNED_HASH: &str = "planned";
 
 /// Authorizes a change of users, roles, permissions or tokens, proposes it to Raft, and waits
 /// until it is applied.
@@ -36,9 +41,22 @@ pub(crate) async fn change_access(
     Ok(CHANGED)
 }
 
+/// Like [`change_access`], for a change that can also be the step of a plan.
+pub(crate) fn prepare_access<O: Send + 'static>(
+    context: &Context,
+    operation: AccessOperation,
+    response: O,
+) -> Prepared<'_, O> {
+    Prepared::proposing(context, vec![Proposal::Access(operation)], response)
+}
+
 /// Checks a new password, and hashes it for a user.
 async fn user_with_password(context: &Context, name: &str, password: &str) -> ApiResult<User> {
     check_new_password(password)?;
+    if context.is_plan() {
+        return Ok(User::new(name, PLANNED_HASH));
+    }
+
     Ok(context
         .api
         .authorizer
@@ -66,6 +84,44 @@ fn parse_permission(role: &str, resource: &str, action: &str) -> ApiResult<Permi
     })
 }
 
+fn encode_permission(permission: &Permission) -> RolePermission {
+    RolePermission {
+        role: permission.role.clone(),
+        resource: permission.resource.as_str().into(),
+        action: permission.action.text().into(),
+    }
+}
+
+/// The response to the change of `permission`. It names the other permissions of the role that
+/// allow one of the `actions` on the same resource.
+fn permission_response(
+    context: &Context,
+    permission: &Permission,
+    actions: &[Action],
+) -> PermissionResponse {
+    let mut remaining_permissions = Vec::new();
+    for other in context.api.authorizer.rules().permissions() {
+        let allows_one = |action: &Action| other.covers(&permission.resource, *action);
+        if other.role == permission.role && other != permission && actions.iter().any(allows_one) {
+            remaining_permissions.push(encode_permission(other));
+        }
+    }
+    PermissionResponse {
+        changed: true,
+        remaining_permissions,
+    }
+}
+
+/// The wall clock time now, and the end of an old password that is kept for `keep_old_millis`.
+fn rotation_period(context: &Context, keep_old_millis: Millis) -> ApiResult<(Millis, Millis)> {
+    let longest = limits::ROTATION_MILLIS;
+    if !(1..=longest).contains(&keep_old_millis) {
+        return Err(ApiError::out_of_range("keepOldMillis", 1, longest));
+    }
+    let now = context.api.connections.runtime().clock().now().wall;
+    Ok((now, now + keep_old_millis))
+}
+
 /// `GET /roster/v1/access/accounts`: all users, roles and permissions.
 pub(crate) async fn list(context: &Context, _: NoInput) -> ApiResult<AccountList> {
     let rules = context.reader()?.committed_access()?;
@@ -80,11 +136,7 @@ pub(crate) async fn list(context: &Context, _: NoInput) -> ApiResult<AccountList
     }
 
     for permission in rules.permissions() {
-        accounts.permissions.push(RolePermission {
-            role: permission.role.clone(),
-            resource: permission.resource.as_str().into(),
-            action: permission.action.text().into(),
-        });
+        accounts.permissions.push(encode_permission(permission));
     }
 
     if let Some(oidc) = context.api.authorizer.single_sign_on() {
@@ -113,7 +165,7 @@ pub(crate) async fn create_first_admin(
 pub(crate) async fn create_user(
     context: &Context,
     request: CreateUserRequest,
-) -> ApiResult<ChangeResponse> {
+) -> ApiResult<Prepared<'_, ChangeResponse>> {
     resolve::new_user(context, &request.user)?;
     let user = user_with_password(
         context,
@@ -121,38 +173,41 @@ pub(crate) async fn create_user(
         &request.password,
     )
     .await?;
-    change_access(context, AccessOperation::CreateUser(user)).await
+    let operation = AccessOperation::CreateUser(user);
+    Ok(prepare_access(context, operation, CHANGED))
 }
 
 /// `DELETE /roster/v1/access/users?user=`: deletes a user, and takes away its roles.
 pub(crate) async fn delete_user(
     context: &Context,
     params: DeleteUserParams,
-) -> ApiResult<ChangeResponse> {
+) -> ApiResult<Prepared<'_, ChangeResponse>> {
     let user = params.user.required()?;
     resolve::user(context, user).await?;
-    change_access(context, AccessOperation::DeleteUser(user.into())).await
+    let operation = AccessOperation::DeleteUser(user.into());
+    Ok(prepare_access(context, operation, CHANGED))
 }
 
 /// `POST /roster/v1/access/roles`: gives a role to a user.
 pub(crate) async fn add_role(
     context: &Context,
     RoleAssignment { role, username }: RoleAssignment,
-) -> ApiResult<ChangeResponse> {
+) -> ApiResult<Prepared<'_, ChangeResponse>> {
     let member = RoleMember {
         role: account_name("role", role)?,
         user: account_name("username", username)?,
     };
     resolve::user(context, &member.user).await?;
     resolve::new_role(context, &member.role).await?;
-    change_access(context, AccessOperation::AddRole(member)).await
+    let operation = AccessOperation::AddRole(member);
+    Ok(prepare_access(context, operation, CHANGED))
 }
 
 /// `DELETE /roster/v1/access/roles?role=&username=`: takes a role from a user.
 pub(crate) async fn remove_role(
     context: &Context,
     params: RemoveRoleParams,
-) -> ApiResult<ChangeResponse> {
+) -> ApiResult<Prepared<'_, ChangeResponse>> {
     let role = params.role.required()?;
     let user = params.username.required()?;
     resolve::user(context, user).await?;
@@ -168,18 +223,15 @@ pub(crate) async fn remove_role(
             .with("user", user));
     }
 
-    change_access(
-        context,
-        AccessOperation::RemoveRole(role.into(), Some(user.into())),
-    )
-    .await
+    let operation = AccessOperation::RemoveRole(role.into(), Some(user.into()));
+    Ok(prepare_access(context, operation, CHANGED))
 }
 
 /// `POST /roster/v1/access/permissions`: lets the users of a role do something.
 pub(crate) async fn add_permission(
     context: &Context,
     request: RolePermission,
-) -> ApiResult<ChangeResponse> {
+) -> ApiResult<Prepared<'_, PermissionResponse>> {
     let permission = parse_permission(&request.role, &request.resource, &request.action)?;
     if permission.role == ADMIN_ROLE {
         return Err(ApiError::invalid(ErrorCode::AdminRole).with("role", request.role));
@@ -187,15 +239,21 @@ pub(crate) async fn add_permission(
     resolve::role(context, &permission.role).await?;
     resolve::resource(context, &permission.resource).await?;
 
+    let not_given: &[Action] = match permission.action {
+        Action::Read => &[Action::Write],
+        Action::Write => &[Action::Read],
+        Action::ReadWrite => &[],
+    };
+    let response = permission_response(context, &permission, not_given);
     let operation = context.api.authorizer.add_permission(permission);
-    change_access(context, operation).await
+    Ok(prepare_access(context, operation, response))
 }
 
 /// `DELETE /roster/v1/access/permissions?role=&resource=&action=`: takes a permission from a role.
 pub(crate) async fn remove_permission(
     context: &Context,
     params: RemovePermissionParams,
-) -> ApiResult<ChangeResponse> {
+) -> ApiResult<Prepared<'_, PermissionResponse>> {
     let permission = parse_permission(&params.role, &params.resource, &params.action)?;
     resolve::role(context, &permission.role).await?;
 
@@ -211,52 +269,127 @@ pub(crate) async fn remove_permission(
             .suggesting(nearest(&describe(&permission), of_role.map(describe))));
     }
 
-    change_access(context, AccessOperation::RemovePermission(permission)).await
+    let taken: &[Action] = match permission.action {
+        Action::Read => &[Action::Read],
+        Action::Write => &[Action::Write],
+        Action::ReadWrite => &[Action::Read, Action::Write],
+    };
+    let response = permission_response(context, &permission, taken);
+    let operation = AccessOperation::RemovePermission(permission);
+    Ok(prepare_access(context, operation, response))
 }
 
-/// `POST /roster/v1/access/password`: sets the password of a user, which ends all its logins. Users
-/// must know their old one.
+/// `POST /roster/v1/access/password`: sets the password of a user. That ends all its logins, unless
+/// the request keeps the old password for a while. Users must know their old one.
 pub(crate) async fn set_password(
     context: &Context,
     request: PasswordRequest,
-) -> ApiResult<ChangeResponse> {
-    let Context { api, principal, .. } = context;
+) -> ApiResult<Prepared<'_, ChangeResponse>> {
     context.authorize(AccessTarget::Account(request.user.clone()))?;
     check_new_password(&request.password)?;
 
-    // A stolen token alone must not be enough to take over its account.
-    let is_own_account = principal
+    let is_own_account = context
+        .principal
         .user()
         .is_some_and(|sender| sender == request.user);
-    if is_own_account {
-        let check = api.authorizer.check_password(
-            &request.user,
-            &request.old_password,
-            principal.address(),
-        );
-        match check.await {
-            Ok(_) => {}
-            Err(AuthError::NoLogin) => {
-                return Err(ApiError::new(
-                    StatusCode::FORBIDDEN,
-                    ErrorCode::OldPasswordWrong,
-                ));
-            }
-            Err(error) => return Err(error.into()),
-        }
-    } else {
+    if !is_own_account {
         resolve::user(context, &request.user).await?;
+    } else if !context.is_plan() {
+        // A stolen token alone must not be enough to take over its account. A plan is not audited,
+        // so it must not confirm a guess of the password.
+        require_current_password(context, &request.user, &request.old_password).await?;
     }
 
     let user = user_with_password(context, &request.user, &request.password).await?;
-    change_access(context, AccessOperation::SetPassword(user)).await
+    let operation = match request.keep_old_millis {
+        None => AccessOperation::SetPassword(user),
+        Some(millis) => {
+            let (now, until) = rotation_period(context, millis)?;
+            AccessOperation::RotatePassword {
+                name: user.name,
+                hash: user.password,
+                now,
+                until,
+            }
+        }
+    };
+    Ok(prepare_access(context, operation, CHANGED))
+}
+
+/// Fails unless `password` is the current one of a user. One that a rotation keeps is not enough.
+async fn require_current_password(context: &Context, user: &str, password: &str) -> ApiResult<()> {
+    let authorizer = &context.api.authorizer;
+    let from = context.principal.address();
+    let login = authorizer.check_password(user, password, from).await;
+
+    let rules = authorizer.rules();
+    match login {
+        Ok(session) if rules.is_valid(&session) && rules.old_password_of(&session).is_none() => {
+            Ok(())
+        }
+        Ok(_) | Err(AuthError::NoLogin) => Err(ApiError::new(
+            StatusCode::FORBIDDEN,
+            ErrorCode::OldPasswordWrong,
+        )),
+        Err(error) => Err(error.into()),
+    }
+}
+
+/// `GET /roster/v1/access/rotations`: the old passwords that are still valid, and the clients on
+/// all nodes that use them.
+pub(crate) async fn list_rotations(context: &Context, _: NoInput) -> ApiResult<RotationList> {
+    context.reader()?.committed_access()?;
+    Ok(context.api.rotations(&context.principal).await?)
+}
+
+/// `POST /roster/v1/access/rotations`: sets another end for the old passwords of a user.
+pub(crate) async fn extend_rotation(
+    context: &Context,
+    request: ExtendRotationRequest,
+) -> ApiResult<Prepared<'_, ChangeResponse>> {
+    require_rotation(context, &request.user).await?;
+    let (now, until) = rotation_period(context, request.keep_old_millis)?;
+
+    let name = request.user;
+    let operation = AccessOperation::ExtendRotation { name, now, until };
+    Ok(prepare_access(context, operation, CHANGED))
+}
+
+/// `DELETE /roster/v1/access/rotations?user=`: ends the old passwords of a user at once, with their
+/// logins.
+pub(crate) async fn finish_rotation(
+    context: &Context,
+    params: FinishRotationParams,
+) -> ApiResult<Prepared<'_, ChangeResponse>> {
+    let user = params.user.required()?;
+    require_rotation(context, user).await?;
+    let operation = AccessOperation::FinishRotation(user.into());
+    Ok(prepare_access(context, operation, CHANGED))
+}
+
+/// Fails unless the user exists, and has an old password that is still valid.
+async fn require_rotation(context: &Context, user: &str) -> ApiResult<()> {
+    resolve::user(context, user).await?;
+    if context
+        .api
+        .authorizer
+        .rules()
+        .old_passwords(user)
+        .is_empty()
+    {
+        return Err(ApiError::not_found(ErrorCode::RotationNotFound).with("user", user));
+    }
+    Ok(())
 }
 
 /// `POST /roster/v1/access/grant`: lets a role use a namespace, and gives the role to a user. With
 /// a password the user is created. It replaces what the role could do with the whole namespace
 /// before. These are several changes. If one fails, the request can be repeated without the
 /// password.
-pub(crate) async fn grant(context: &Context, request: GrantRequest) -> ApiResult<ChangeResponse> {
+pub(crate) async fn grant(
+    context: &Context,
+    request: GrantRequest,
+) -> ApiResult<Prepared<'_, ChangeResponse>> {
     if request.role == ADMIN_ROLE {
         return Err(ApiError::invalid(ErrorCode::AdminRole).with("role", request.role));
     }
@@ -294,8 +427,6 @@ pub(crate) async fn grant(context: &Context, request: GrantRequest) -> ApiResult
         }
     }
 
-    for change in changes {
-        change_access(context, change).await?;
-    }
-    Ok(CHANGED)
+    let proposals: Vec<Proposal> = changes.into_iter().map(Proposal::Access).collect();
+    Ok(Prepared::proposing(context, proposals, CHANGED))
 }

@@ -5,10 +5,15 @@ use roster_api::http::{ApiError, ApiResult, context::Context};
 use roster_model::{AccessOperation, ParamError, Revocation};
 use roster_ops::names::nearest;
 use roster_schema::{
-    ChangeResponse, ErrorCode, IdentityList, NoInput, RestoreIdentityParams, RevokeIdentityRequest,
+    CHANGED, ChangeResponse, ErrorCode, IdentityList, NoInput, RestoreIdentityParams,
+    RevokeIdentityRequest,
 };
 
-use crate::{accounts::change_access, not_blank};
+use crate::{
+    accounts::{change_access, prepare_access},
+    not_blank,
+    plans::Prepared,
+};
 
 /// The longest issuer with its subject.
 const IDENTITY_BYTES: usize = 1_024;
@@ -33,7 +38,7 @@ pub(crate) async fn list(context: &Context, _: NoInput) -> ApiResult<IdentityLis
 pub(crate) async fn revoke(
     context: &Context,
     request: RevokeIdentityRequest,
-) -> ApiResult<ChangeResponse> {
+) -> ApiResult<Prepared<'_, ChangeResponse>> {
     let identity = full_name(context, &request.identity)?;
 
     let entries = context.api.identities().await.identities;
@@ -61,7 +66,8 @@ pub(crate) async fn revoke(
         display_name,
         restored: None,
     };
-    change_access(context, AccessOperation::SetRevocation(revocation)).await
+    let operation = AccessOperation::SetRevocation(revocation);
+    Ok(prepare_access(context, operation, CHANGED))
 }
 
 /// `DELETE /roster/v1/access/revocations?identity=`: accepts the tokens that the provider issues

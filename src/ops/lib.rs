@@ -20,6 +20,7 @@
 //!   clients. `watch.rs` streams changes.
 //! - `configs/` has searches, history, imports and listeners of configs.
 //! - `plan/` tells what changes would do, and to whom.
+//! - `user_clients.rs` finds clients by their logins, for plans and for rotations of passwords.
 //! - `origins/` starts, shows and ends migrations and links. `restore.rs` restores a namespace from
 //!   a backup.
 //! - `names/` tells whether a name exists, and which one may have been meant.
@@ -57,6 +58,7 @@ mod scatter_gather;
 pub mod search;
 pub mod subscribers;
 pub mod trend;
+mod user_clients;
 pub mod watch;
 
 use std::{

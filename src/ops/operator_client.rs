@@ -62,6 +62,7 @@ operator_methods! {
     DepartedListeners(DepartedListenersRequest) -> DepartedListenersAnswer;
     Audit(AuditRequest) -> AuditAnswer;
     Identities(IdentitiesRequest) -> IdentitiesAnswer;
+    UserClients(UserClientsRequest) -> UserClientsAnswer;
     Examine(ExamineRequest) -> ExamineAnswer;
     State(StateRequest) -> StateAnswer;
     Bridges(BridgesRequest) -> BridgesAnswer;

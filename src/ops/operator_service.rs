@@ -27,6 +27,7 @@ use crate::{
     explain::MAX_EVENTS,
     recorder::EventFilter,
     subscribers::{SubscriberQuery, SubscriberSummary},
+    user_clients::UserClientQuery,
 };
 
 /// Limit for a list in one response to another node, in bytes. More than 100,000 subscribers fit.
@@ -212,6 +213,28 @@ impl Operator for OperatorService {
     ) -> Result<Response<proto::IdentitiesAnswer>, Status> {
         Ok(Response::new(proto::IdentitiesAnswer {
             identities: self.0.local_identities(),
+        }))
+    }
+
+    /// Lists this node's clients that use an old password, or that a change of access would hurt,
+    /// cut to what fits into one response.
+    async fn user_clients(
+        &self,
+        request: Request<proto::UserClientsRequest>,
+    ) -> Result<Response<proto::UserClientsAnswer>, Status> {
+        let query = UserClientQuery::decode(request.get_ref())
+            .map_err(|error| Status::invalid_argument(error.to_string()))?;
+        let clients = self
+            .0
+            .local_user_clients(query)
+            .await
+            .map_err(unavailable)?;
+
+        let total = clients.len();
+        let clients = take_what_fits(clients.into_iter(), prost::Message::encoded_len);
+        Ok(Response::new(proto::UserClientsAnswer {
+            cut: clients.len() < total,
+            clients,
         }))
     }
 

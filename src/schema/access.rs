@@ -142,6 +142,18 @@ pub struct RolePermission {
     pub action: CompactString,
 }
 
+/// Confirms that a permission was added or removed.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct PermissionResponse {
+    /// Always true.
+    pub changed: bool,
+    /// Permissions add up. These are the other permissions of the role that allow on the resource
+    /// what was just removed, or more than what was just added.
+    #[serde(default)]
+    pub remaining_permissions: Vec<RolePermission>,
+}
+
 /// Creates a user without roles.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
@@ -165,7 +177,7 @@ pub struct FirstAdminRequest {
     pub password: String,
 }
 
-/// Sets the password of a user, which ends all its logins.
+/// Sets the password of a user. Without `keepOldMillis`, that ends all its logins.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct PasswordRequest {
@@ -181,6 +193,68 @@ pub struct PasswordRequest {
     #[schemars(example = &"a password")]
     #[schemars(extend("writeOnly" = true))]
     pub old_password: String,
+    /// Rotates the password: the replaced one and its logins stay valid for so long, at most for 30
+    /// days. They cannot change accounts or the cluster.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(example = 3600000)]
+    pub keep_old_millis: Option<Millis>,
+}
+
+/// Sets another end for the old passwords of a user.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct ExtendRotationRequest {
+    /// The name of the user.
+    #[schemars(example = &"bob")]
+    pub user: CompactString,
+    /// For how long they stay valid from now on, at most for 30 days.
+    #[schemars(example = 3600000)]
+    pub keep_old_millis: Millis,
+}
+
+/// The old passwords that rotations keep valid.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct RotationList {
+    /// The rotations, sorted by user and end.
+    pub rotations: Vec<Rotation>,
+    /// Whether a node has more clients than it could send.
+    pub truncated: bool,
+    /// The nodes that are not down but did not answer, so that their clients are missing.
+    pub unresponsive_nodes: Vec<CompactString>,
+    /// The nodes that are down. Their clients are missing too.
+    pub down_nodes: Vec<CompactString>,
+}
+
+/// An old password that is still valid.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct Rotation {
+    /// The name of the user.
+    pub user: CompactString,
+    /// When the old password and its logins end, in milliseconds since 1970.
+    pub expires_at: Millis,
+    /// Who still uses it, sorted by address. Nodes with `auth = off` check no logins, so they know
+    /// of nobody.
+    pub clients: Vec<RotationClient>,
+}
+
+/// A program that uses an old password.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct RotationClient {
+    /// Its IP address.
+    pub address: String,
+    /// Its application. May be empty.
+    pub app: String,
+    /// Its SDK or other software.
+    pub agent: String,
+    /// The number of its connections. 0 for a client over HTTP, which may have stopped since.
+    pub connections: u64,
+    /// The number of instances that these connections have registered.
+    pub instances: u64,
+    /// When it last sent something, in milliseconds since 1970.
+    pub last_seen_at: Millis,
 }
 
 /// Lets a role use a namespace, and gives the role to a user.

@@ -242,16 +242,28 @@ pub static REMOVE_ROLE: Endpoint<RemoveRoleParams, ChangeResponse> =
     Endpoint::delete("/roster/v1/access/roles");
 
 /// Gives a permission to a role.
-pub static ADD_PERMISSION: Endpoint<RolePermission, ChangeResponse> =
+pub static ADD_PERMISSION: Endpoint<RolePermission, PermissionResponse> =
     Endpoint::post("/roster/v1/access/permissions");
 
 /// Takes a permission from a role.
-pub static REMOVE_PERMISSION: Endpoint<RemovePermissionParams, ChangeResponse> =
+pub static REMOVE_PERMISSION: Endpoint<RemovePermissionParams, PermissionResponse> =
     Endpoint::delete("/roster/v1/access/permissions");
 
 /// Sets the password of a user.
 pub static SET_PASSWORD: Endpoint<PasswordRequest, ChangeResponse> =
     Endpoint::post("/roster/v1/access/password");
+
+/// Lists the old passwords that are still valid, and who uses them on all nodes.
+pub static LIST_ROTATIONS: Endpoint<NoInput, RotationList> =
+    Endpoint::get("/roster/v1/access/rotations");
+
+/// Sets another end for the old passwords of a user.
+pub static EXTEND_ROTATION: Endpoint<ExtendRotationRequest, ChangeResponse> =
+    Endpoint::post("/roster/v1/access/rotations");
+
+/// Ends the old passwords of a user at once.
+pub static FINISH_ROTATION: Endpoint<FinishRotationParams, ChangeResponse> =
+    Endpoint::delete("/roster/v1/access/rotations");
 
 /// Lets a role use a namespace, and gives the role to a user.
 pub static GRANT_NAMESPACE: Endpoint<GrantRequest, ChangeResponse> =

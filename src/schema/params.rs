@@ -223,6 +223,11 @@ queries! {
         user: QueryText = param("user", "carol", "Name of a user.").required();
     }
 
+    /// Names the user whose old passwords end.
+    struct FinishRotationParams {
+        user: QueryText = param("user", "bob", "Name of a user.").required();
+    }
+
     /// Names the external identity to restore.
     struct RestoreIdentityParams {
         identity: QueryText =

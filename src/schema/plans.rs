@@ -65,6 +65,9 @@ pub struct ChangePlan {
     pub steps: Vec<StepPlan>,
     /// The services that the steps concern.
     pub services: Vec<ServiceImpact>,
+    /// The clients that would lose their login, or a permission that they use. Null if the steps
+    /// take no access from anybody.
+    pub access: Option<AccessImpact>,
     /// How clients would be hurt. A person should confirm a plan with warnings.
     pub warnings: Vec<PlanWarning>,
     /// The nodes that are not down but did not answer, so that their clients are not counted.
@@ -162,6 +165,14 @@ pub enum ValueKind {
     Cluster,
     /// A namespace.
     Namespace,
+    /// A user, with its passwords.
+    User,
+    /// A role of a user.
+    RoleAssignment,
+    /// A permission of a role.
+    Permission,
+    /// The revocation of an external identity.
+    Revocation,
 }
 
 /// What a plan does with one value.
@@ -203,6 +214,18 @@ pub struct AffectedClients {
     pub applications: Vec<String>,
 }
 
+/// What all steps together would mean for the clients that have logged in.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct AccessImpact {
+    /// The connections that would end, and could not go on as before.
+    pub connections: AffectedClients,
+    /// The number of their instances that they could not register again.
+    pub instances: u64,
+    /// The addresses whose requests over HTTP in the last minutes would now be refused.
+    pub http_clients: AffectedClients,
+}
+
 /// What all steps together would mean for the callers of a service.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
@@ -222,6 +245,7 @@ pub struct ServiceImpact {
 #[serde(rename_all = "camelCase")]
 pub struct PlanWarning {
     /// For programs: `no-instance-left`, `removes-used-config`, `overwrites-used-config`,
+    /// `ends-connections`, `refuses-http-clients`,
     /// `clients-unknown` or `unreadable`. Later releases may add kinds.
     pub kind: String,
     /// For people, in the language of `Accept-Language`.

@@ -135,6 +135,48 @@ pub struct SeenIdentity {
     pub connections: u64,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct UserClientsRequest {
+    /// Asks for the clients with an old password. Otherwise for those that the changes below would hurt.
+    #[prost(bool, tag = "1")]
+    pub old_passwords: bool,
+    /// Each is a `CommittedValue` in MessagePack that would be stored.
+    #[prost(bytes = "bytes", repeated, tag = "2")]
+    pub values: ::prost::alloc::vec::Vec<::prost::bytes::Bytes>,
+    /// Each is a `CommittedKey` in MessagePack whose value would be removed.
+    #[prost(bytes = "bytes", repeated, tag = "3")]
+    pub removed_keys: ::prost::alloc::vec::Vec<::prost::bytes::Bytes>,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct UserClientsAnswer {
+    #[prost(message, repeated, tag = "1")]
+    pub clients: ::prost::alloc::vec::Vec<UserClient>,
+    /// Whether there are more than one answer has room for.
+    #[prost(bool, tag = "2")]
+    pub cut: bool,
+}
+/// A connection with a login, or an address that has sent requests with one over HTTP.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct UserClient {
+    #[prost(string, tag = "1")]
+    pub user: ::prost::alloc::string::String,
+    /// When its password ends, in milliseconds since 1970. Absent unless that is an old one.
+    #[prost(uint64, optional, tag = "2")]
+    pub password_expires_at: ::core::option::Option<u64>,
+    #[prost(string, tag = "3")]
+    pub address: ::prost::alloc::string::String,
+    #[prost(string, tag = "4")]
+    pub app: ::prost::alloc::string::String,
+    #[prost(string, tag = "5")]
+    pub agent: ::prost::alloc::string::String,
+    #[prost(bool, tag = "6")]
+    pub connected: bool,
+    #[prost(uint64, tag = "7")]
+    pub instances: u64,
+    /// Milliseconds since 1970.
+    #[prost(uint64, tag = "8")]
+    pub last_seen_at: u64,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ExplainRequest {
     /// Absent for all services.
     #[prost(message, optional, tag = "1")]

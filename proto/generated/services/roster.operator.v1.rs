@@ -166,6 +166,18 @@ pub mod operator_server {
             >,
             tonic::Status,
         >;
+        /// The clients of the called node that use an old password, or that a change of access would hurt.
+        async fn user_clients(
+            &self,
+            request: tonic::Request<
+                ::roster_wire::proto::roster::operator::v1::UserClientsRequest,
+            >,
+        ) -> std::result::Result<
+            tonic::Response<
+                ::roster_wire::proto::roster::operator::v1::UserClientsAnswer,
+            >,
+            tonic::Status,
+        >;
         /// What the called node finds wrong.
         async fn examine(
             &self,
@@ -931,6 +943,54 @@ pub mod operator_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = IdentitiesSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/roster.operator.v1.Operator/UserClients" => {
+                    #[allow(non_camel_case_types)]
+                    struct UserClientsSvc<T: Operator>(pub Arc<T>);
+                    impl<
+                        T: Operator,
+                    > tonic::server::UnaryService<
+                        ::roster_wire::proto::roster::operator::v1::UserClientsRequest,
+                    > for UserClientsSvc<T> {
+                        type Response = ::roster_wire::proto::roster::operator::v1::UserClientsAnswer;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<
+                                ::roster_wire::proto::roster::operator::v1::UserClientsRequest,
+                            >,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Operator>::user_clients(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = UserClientsSvc(inner);
                         let codec = tonic_prost::ProstCodec::default();
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(

@@ -30,13 +30,13 @@ use crate::{
 /// A certificate should be renewed when it expires within this time.
 const EXPIRES_SOON: Duration = Duration::from_secs(14 * 24 * 60 * 60);
 /// Older refusals and changes say little about today's clients.
-const RECENT_MILLIS: Millis = 3_600_000;
+pub(super) const RECENT_MILLIS: Millis = 3_600_000;
 /// Persistent data is reported from this percentage of its limit on.
 const NEARLY_FULL_PERCENT: u64 = 80;
 /// The most findings of one kind.
 const MAX_PER_KIND: usize = 20;
 /// One finding more shows that the list is cut.
-const SOUGHT_PER_KIND: usize = MAX_PER_KIND + 1;
+pub(super) const SOUGHT_PER_KIND: usize = MAX_PER_KIND + 1;
 
 /// Something that is wrong.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -77,7 +77,8 @@ impl Finding {
         let mut causes = ["certificate", "handshake_refused", "auth_differs"]
             .into_iter()
             .chain(ProblemKind::known().map(ProblemKind::name))
-            .chain(["no_group", "store_stalled", "starved", "no_leader"]);
+            .chain(["no_group", "store_stalled", "starved", "no_leader"])
+            .chain(["access-lost"]);
         let position = causes.position(|kind| kind == self.kind);
         (!self.serious, position.unwrap_or(usize::MAX))
     }
@@ -759,6 +760,8 @@ impl Ops {
         findings.extend(self.check_origins(language));
         findings.extend(self.check_clients(language));
         findings.extend(self.check_expired_tokens(language));
+        findings.extend(self.check_old_passwords(language).await);
+        findings.extend(self.check_lost_access(language).await);
         findings.extend(self.check_refusals(language));
         findings.extend(self.check_certificates(language));
         findings.extend(self.check_audiences(language));

@@ -3,6 +3,7 @@
 //! Each node runs the diagnostics in `findings.rs`. This file merges their results, and adds what
 //! only a comparison of nodes shows.
 
+mod access;
 mod findings;
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};

@@ -1,6 +1,7 @@
 //! Losses of instances: which services they hit, whom that hurts, and what they have in common.
 //! `tracker.rs` defines a loss, and `report.rs` describes an incident.
 
+mod access;
 mod report;
 #[cfg(test)]
 mod tests;

@@ -185,6 +185,37 @@ fn an_outage_is_a_loss_until_the_instances_are_back() {
 }
 
 #[test]
+fn instances_that_lose_their_access_are_counted_until_they_are_back() {
+    let closed = Cause::Closed(CloseReason::PermissionsChanged);
+    let not_back = Cause::ReconnectLeaseOver(CloseReason::Reauthorization);
+    for cause in [closed, not_back] {
+        let mut fleet = Fleet::of(&["cart", "orders", "search"], &[1, 2]);
+        fleet.stop("search", 1, KILLED);
+        assert_eq!(fleet.wait(0), [(1, 1)]);
+        assert_eq!(access::AccessLosses::of(&fleet.tracker), None);
+
+        fleet.stop("cart", 2, cause.clone());
+        for host in [1, 2] {
+            fleet.stop("orders", host, cause.clone());
+        }
+        fleet.wait(0);
+        let expected = access::AccessLosses {
+            instances: 3,
+            services: 2,
+            example: key("orders"),
+            has_outage: true,
+        };
+        assert_eq!(access::AccessLosses::of(&fleet.tracker), Some(expected));
+
+        for (service, host) in [("cart", 2), ("orders", 1), ("orders", 2)] {
+            fleet.start(service, host);
+        }
+        fleet.wait(0);
+        assert_eq!(access::AccessLosses::of(&fleet.tracker), None);
+    }
+}
+
+#[test]
 fn rolling_updates_and_a_scale_in_are_no_losses() {
     for pause in [0, 100, 20_000] {
         for (cause, is_surge) in [

@@ -7,14 +7,17 @@ use futures_util::future::{BoxFuture, try_join_all};
 use roster_auth::Principal;
 use roster_engine::{acl::OperationId, configs::Configs, registry::ServiceView};
 use roster_model::{
-    ClientId, ClusterFilter, ConfigKey, Fingerprint, Language, Recipient, ServiceKey, phrase,
+    ClientId, ClusterFilter, CommittedChange, ConfigKey, Fingerprint, Language, Recipient,
+    ServiceKey, phrase,
 };
 use roster_schema::{
     AffectedClients, ChangePlan, ConfigListenerEntry, PlanAction, PlanWarning, ServiceImpact,
 };
 
-use super::{Planner, subject::full_name};
-use crate::{Ops, OpsError, dependencies::app_or_ip, subscribers::PushStatus};
+use super::{Planner, access, subject::full_name};
+use crate::{
+    Ops, OpsError, dependencies::app_or_ip, subscribers::PushStatus, user_clients::UserClientQuery,
+};
 
 /// A plan counts the clients of at most so many configs, and as many services.
 const MAX_COUNTED: usize = 1_000;
@@ -140,6 +143,8 @@ impl Ops {
                 has_unknown_clients: false,
             };
             assessment.add_listeners(&planner.contents).await?;
+            let access_changes = planner.access_changes();
+            assessment.add_user_clients(access_changes).await?;
 
             for (key, before) in &planner.services {
                 let after = CallableInstances::of(&planner.run.service(key));
@@ -213,6 +218,27 @@ impl Assessment<'_> {
             let message = phrase!(self.language, "plan-overwrites", configs, listeners);
             self.warn("overwrites-used-config", message);
         }
+        Ok(())
+    }
+
+    /// Counts the clients that would lose their login, or a permission that they use.
+    async fn add_user_clients(&mut self, changes: Vec<CommittedChange>) -> Result<(), OpsError> {
+        let rules = self.ops.authorizer.rules();
+        if !changes.iter().any(|change| rules.is_reduced_by(change)) {
+            return Ok(());
+        }
+
+        let query = UserClientQuery::HurtBy(changes);
+        let found = self.ops.find_user_clients(self.principal, query).await?;
+        self.plan.silent_nodes.extend(found.missing.silent);
+        self.plan.down_nodes = found.missing.down;
+        self.has_unknown_clients |= found.is_truncated || self.lacks_nodes();
+
+        let impact = access::count_clients(found.clients);
+        for (kind, message) in access::warnings(self.language, &impact) {
+            self.warn(kind, message);
+        }
+        self.plan.access = Some(impact);
         Ok(())
     }
 
@@ -319,7 +345,10 @@ impl Assessment<'_> {
 }
 
 /// Summarizes `count` clients, from the application and the address of each.
-fn affected(count: u64, clients: impl Iterator<Item = (String, String)>) -> AffectedClients {
+pub(super) fn affected(
+    count: u64,
+    clients: impl Iterator<Item = (String, String)>,
+) -> AffectedClients {
     let mut names = BTreeSet::new();
     for (app, address) in clients {
         names.insert(app_or_ip(&app, &address).to_owned());

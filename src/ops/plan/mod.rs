@@ -3,7 +3,9 @@
 //! The handler of a change checks its request and builds a [`Change`], whether that is then made
 //! or only planned. A [`Planner`] applies such changes to a copy of the node's data, and compares
 //! each value (`subject.rs`) before and after. `impact.rs` then asks all nodes who is affected.
+//! `access.rs` has both parts for users, roles and permissions.
 
+mod access;
 mod impact;
 mod subject;
 
@@ -17,7 +19,8 @@ use roster_engine::{
     node::{DryRun, Write},
 };
 use roster_model::{
-    Config, ConfigKey, ConfigOperation, Fingerprint, Precondition, Proposal, ServiceKey,
+    CommittedKey, Config, ConfigKey, ConfigOperation, Fingerprint, Precondition, Proposal,
+    ServiceKey,
 };
 use roster_schema::{
     ChangeAuthor, ConfigVersion, ErrorResponse, MergeOutcome, PlanAction, PlanStep, PlannedChange,
@@ -95,6 +98,8 @@ pub struct Planner {
     /// The services that the steps concern, as they were at first.
     services: BTreeMap<ServiceKey, CallableInstances>,
     contents: ContentChanges,
+    /// The users, roles, permissions and revocations that the steps change.
+    access_keys: BTreeSet<CommittedKey>,
     /// The configs and gray releases that were written so far.
     written: BTreeSet<(ConfigKey, CompactString)>,
     diff_bytes_left: usize,
@@ -120,6 +125,7 @@ impl Ops {
             steps: Vec::new(),
             services: BTreeMap::new(),
             contents: ContentChanges::default(),
+            access_keys: BTreeSet::new(),
             written: BTreeSet::new(),
             diff_bytes_left: DIFF_BYTES,
             diff_lines_left: DIFF_LINES,
@@ -276,6 +282,11 @@ impl Planner {
             };
             if action != PlanAction::Remove {
                 change.fields = before.changed_fields(&after);
+            }
+            if let Subject::Access(access) = &subject
+                && action != PlanAction::Keep
+            {
+                self.access_keys.insert(access.key());
             }
             if let Subject::Config(key, gray) = subject
                 && action != PlanAction::Keep

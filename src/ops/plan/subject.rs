@@ -11,6 +11,8 @@ use roster_model::{
 };
 use roster_schema::{FieldChange, ValueKind};
 
+use super::access::{AccessSubject, Passwords};
+
 /// A value that a write may change.
 #[derive(Clone)]
 pub(super) enum Subject {
@@ -23,6 +25,7 @@ pub(super) enum Subject {
     Service(ServiceKey),
     Cluster(ServiceKey, CompactString),
     Namespace(CompactString),
+    Access(AccessSubject),
 }
 
 /// A value at one moment. It lacks what changes by itself, such as health.
@@ -32,6 +35,7 @@ pub(super) struct Snapshot {
     pub(super) config: Option<Config>,
     /// It may have a password, so it is compared, but neither shown nor hashed.
     checker: Option<HealthChecker>,
+    passwords: Option<Passwords>,
 }
 
 /// Names a service in the same form as a config.
@@ -98,6 +102,9 @@ impl Subject {
                 NamespaceOperation::Create(namespace) | NamespaceOperation::Update(namespace),
             ) => Self::Namespace(namespace.id.clone()),
             Proposal::Namespace(NamespaceOperation::Delete(id)) => Self::Namespace(id.clone()),
+            Proposal::Access(operation) => {
+                return Vec::from_iter(AccessSubject::of(operation).map(Self::Access));
+            }
             _ => return Vec::new(),
         };
         vec![subject]
@@ -113,7 +120,7 @@ impl Subject {
             | Self::Instance(service, _)
             | Self::Service(service)
             | Self::Cluster(service, _) => Some(service),
-            Self::Config(..) | Self::Namespace(_) => None,
+            Self::Config(..) | Self::Namespace(_) | Self::Access(_) => None,
         }
     }
 
@@ -137,6 +144,7 @@ impl Subject {
             Self::Service(_) => (ValueKind::Service, service),
             Self::Cluster(_, cluster) => (ValueKind::Cluster, format!("{service} {cluster}")),
             Self::Namespace(id) => (ValueKind::Namespace, id.to_string()),
+            Self::Access(access) => access.kind_and_name(),
         }
     }
 
@@ -158,6 +166,7 @@ impl Subject {
                     snapshot.set_optional("description", namespace.description);
                 }
             }
+            Self::Access(access) => snapshot.add_access(run.state().get(&access.key())?),
         }
         (!snapshot.fields.is_empty()).then_some(snapshot)
     }
@@ -259,6 +268,23 @@ impl Snapshot {
         self.checker = Some(settings.checker);
     }
 
+    fn add_access(&mut self, value: CommittedValue) {
+        match value {
+            CommittedValue::User(user) => {
+                self.set("name", &user.name);
+                self.passwords = Some(user.into());
+            }
+            CommittedValue::RoleMember(member) => self.set("role", &member.role),
+            CommittedValue::Permission(permission) => {
+                self.set("action", &permission.action.text());
+            }
+            CommittedValue::Revocation(revocation) => {
+                self.set("revoked", &revocation.restored.is_none());
+            }
+            _ => {}
+        }
+    }
+
     /// The fields that differ in `newer`.
     pub(super) fn changed_fields(&self, newer: &Self) -> Vec<FieldChange> {
         let mut changes = Vec::new();
@@ -273,6 +299,9 @@ impl Snapshot {
                 });
             }
         }
+        if let (Some(before), Some(after)) = (&self.passwords, &newer.passwords) {
+            changes.extend(before.changed_fields(after));
+        }
         changes
     }
 
@@ -282,6 +311,9 @@ impl Snapshot {
             return fingerprint.text(&config.md5);
         }
 
+        if let Some(passwords) = &self.passwords {
+            passwords.hash(fingerprint);
+        }
         fingerprint.number(self.fields.len() as u64);
         for (name, value) in &self.fields {
             fingerprint.text(name);

@@ -1,0 +1,203 @@
+//! The part of plans that is about users, roles and permissions: how a plan describes them, and how
+//! it warns of the clients that would lose their access.
+
+use std::collections::BTreeSet;
+
+use compact_str::CompactString;
+use roster_model::{
+    AccessOperation, CommittedChange, CommittedKey, Fingerprint, Language, Millis, Permission,
+    RoleMember, User, moment, phrase,
+};
+use roster_schema::{AccessImpact, FieldChange, ValueKind};
+use roster_wire::proto::operator::UserClient;
+
+use super::{Planner, impact::affected};
+
+/// A value that a change of access concerns.
+#[derive(Clone)]
+pub(super) enum AccessSubject {
+    User(CompactString),
+    RoleMember(RoleMember),
+    Permission(Permission),
+    /// The revocation of the external identity with this name.
+    Revocation(CompactString),
+}
+
+/// The passwords of a user at one moment.
+#[derive(PartialEq)]
+pub(super) struct Passwords {
+    /// The hash of the current password. It is compared, but never shown.
+    current: CompactString,
+    /// When each old password ends.
+    old_ends: Vec<Millis>,
+}
+
+impl AccessSubject {
+    /// The value that an operation changes. `None` for the operations that have no plans.
+    pub(super) fn of(operation: &AccessOperation) -> Option<Self> {
+        Some(match operation {
+            AccessOperation::CreateUser(user) | AccessOperation::SetPassword(user) => {
+                Self::User(user.name.clone())
+            }
+            AccessOperation::RotatePassword { name, .. }
+            | AccessOperation::ExtendRotation { name, .. }
+            | AccessOperation::FinishRotation(name)
+            | AccessOperation::DeleteUser(name) => Self::User(name.clone()),
+            AccessOperation::AddRole(member) => Self::RoleMember(member.clone()),
+            AccessOperation::RemoveRole(role, user) => Self::RoleMember(RoleMember {
+                role: role.clone(),
+                user: user.clone()?,
+            }),
+            AccessOperation::AddPermission(permission)
+            | AccessOperation::AddExternalPermission(permission)
+            | AccessOperation::RemovePermission(permission) => Self::Permission(permission.clone()),
+            AccessOperation::SetRevocation(revocation) => {
+                Self::Revocation(revocation.identity.clone())
+            }
+            AccessOperation::CreateFirstAdmin(_)
+            | AccessOperation::LogOut(..)
+            | AccessOperation::LogOutExternal { .. }
+            | AccessOperation::FirstKey(_)
+            | AccessOperation::NewKey { .. } => return None,
+        })
+    }
+
+    pub(super) fn key(&self) -> CommittedKey {
+        match self {
+            Self::User(name) => CommittedKey::User(name.clone()),
+            Self::RoleMember(member) => CommittedKey::RoleMember(member.clone()),
+            Self::Permission(permission) => CommittedKey::Permission(permission.clone()),
+            Self::Revocation(identity) => CommittedKey::Revocation(identity.clone()),
+        }
+    }
+
+    pub(super) fn kind_and_name(&self) -> (ValueKind, String) {
+        match self {
+            Self::User(name) => (ValueKind::User, name.to_string()),
+            Self::RoleMember(RoleMember { role, user }) => {
+                (ValueKind::RoleAssignment, format!("{role} {user}"))
+            }
+            Self::Permission(permission) => {
+                let resource = permission.resource.as_str();
+                let action = permission.action.text();
+                let name = format!("{} {resource} {action}", permission.role);
+                (ValueKind::Permission, name)
+            }
+            Self::Revocation(identity) => (ValueKind::Revocation, identity.to_string()),
+        }
+    }
+}
+
+impl From<User> for Passwords {
+    fn from(user: User) -> Self {
+        Self {
+            old_ends: user
+                .old_passwords
+                .iter()
+                .map(|old| old.expires_at)
+                .collect(),
+            current: user.password,
+        }
+    }
+}
+
+impl Passwords {
+    /// Says whether the password is another one in `newer`, and how the ends of the old ones differ.
+    pub(super) fn changed_fields(&self, newer: &Self) -> Vec<FieldChange> {
+        let mut changes = Vec::new();
+        if self.current != newer.current {
+            changes.push(FieldChange {
+                name: "password".into(),
+                before: "(current)".into(),
+                after: "(new)".into(),
+            });
+        }
+        if self.old_ends != newer.old_ends {
+            changes.push(FieldChange {
+                name: "oldPasswordsExpireAt".into(),
+                before: self.describe_ends(),
+                after: newer.describe_ends(),
+            });
+        }
+        changes
+    }
+
+    fn describe_ends(&self) -> String {
+        Vec::from_iter(self.old_ends.iter().copied().map(moment)).join(", ")
+    }
+
+    /// Adds the number of old passwords to a fingerprint. The salt of a new password and the end of
+    /// a rotation differ between a plan and its request.
+    pub(super) fn hash(&self, fingerprint: &mut Fingerprint) {
+        fingerprint.number(self.old_ends.len() as u64);
+    }
+}
+
+impl Planner {
+    /// What all steps together do to users, roles, permissions and revocations.
+    pub(super) fn access_changes(&self) -> Vec<CommittedChange> {
+        let state = self.run.state();
+        let mut changes = Vec::new();
+        for key in &self.access_keys {
+            changes.push(match state.get(key) {
+                Some(value) => CommittedChange::Put(value),
+                None => CommittedChange::Gone(key.clone()),
+            });
+        }
+
+        // The keys say whose tokens from Nacos end with a password.
+        if !changes.is_empty() {
+            let keys = state.get(&CommittedKey::TokenKeys);
+            changes.extend(keys.map(CommittedChange::Put));
+        }
+        changes
+    }
+}
+
+/// Counts the clients that a change of access would hurt.
+pub(super) fn count_clients(clients: Vec<UserClient>) -> AccessImpact {
+    let mut instances = 0;
+    let mut connections = Vec::new();
+    // A client over HTTP may send its requests to several nodes.
+    let mut http_clients = BTreeSet::new();
+    for client in clients {
+        instances += client.instances;
+        if client.connected {
+            connections.push((client.app, client.address));
+        } else {
+            http_clients.insert((client.app, client.address));
+        }
+    }
+
+    AccessImpact {
+        connections: affected(connections.len() as u64, connections.into_iter()),
+        instances,
+        http_clients: affected(http_clients.len() as u64, http_clients.into_iter()),
+    }
+}
+
+/// The warnings for an impact, each with its kind.
+pub(super) fn warnings(language: Language, impact: &AccessImpact) -> Vec<(&'static str, String)> {
+    let mut warnings = Vec::new();
+    if impact.connections.count > 0 {
+        let connections = match impact.connections.count {
+            1 => phrase!(language, "plan-one-connection"),
+            count => phrase!(language, "plan-connections", count),
+        };
+        let instances = match impact.instances {
+            1 => phrase!(language, "plan-one-instance"),
+            count => phrase!(language, "plan-instances", count),
+        };
+        let names = impact.connections.applications.join(", ");
+        let message = phrase!(language, "plan-ends", connections, instances, names);
+        warnings.push(("ends-connections", message));
+    }
+
+    let count = impact.http_clients.count;
+    if count > 0 {
+        let names = impact.http_clients.applications.join(", ");
+        let message = phrase!(language, "plan-refuses-http", count, names);
+        warnings.push(("refuses-http-clients", message));
+    }
+    warnings
+}
