@@ -3,7 +3,7 @@
 use std::{process::ExitCode, time::Duration};
 
 use clap::Args;
-use roster_schema::{DoctorParams, DoctorReport, endpoints};
+use roster_schema::{ClusterVerdict, DoctorParams, DoctorReport, endpoints};
 
 use crate::{ApiArgs, cluster_health::format_verdict, joined, printable, success_if};
 
@@ -37,7 +37,14 @@ fn describe(report: &DoctorReport) -> String {
         return format!("no problem found (nodes asked: {})", report.nodes.len());
     }
 
-    let mut lines = vec![format_verdict(&report.health)];
+    // The verdict is only about the nodes. It must not read as if all were well.
+    let mut verdict = format_verdict(&report.health);
+    let is_serious = report.findings.iter().any(|finding| finding.serious);
+    if is_serious && report.health.verdict == ClusterVerdict::Healthy {
+        verdict = format!("something does not work, although the nodes are {verdict}");
+    }
+
+    let mut lines = vec![verdict];
     for finding in &report.findings {
         let kind = if finding.serious {
             "PROBLEM"

@@ -5,7 +5,7 @@ use std::process::ExitCode;
 use clap::Subcommand;
 use roster_schema::{NoInput, RestoreIdentityParams, RevokeIdentityRequest, endpoints};
 
-use crate::{ApiArgs, moment, printable, row, table, warn_of_missing_nodes};
+use crate::{ApiArgs, moment, plan::PlanArgs, printable, row, table, warn_of_missing_nodes};
 
 #[derive(Subcommand)]
 pub(super) enum IdentityCommand {
@@ -22,6 +22,8 @@ pub(super) enum IdentityCommand {
         /// Revoke it even if no node has seen it. This needs ISSUER#SUBJECT.
         #[arg(long)]
         force: bool,
+        #[command(flatten)]
+        plan: PlanArgs,
         #[command(flatten)]
         target: ApiArgs,
     },
@@ -41,6 +43,7 @@ pub(super) async fn run(command: IdentityCommand) -> anyhow::Result<ExitCode> {
         IdentityCommand::Revoke {
             identity,
             force,
+            plan,
             target,
         } => {
             let done = printable(&format!("{identity} is revoked"));
@@ -48,7 +51,10 @@ pub(super) async fn run(command: IdentityCommand) -> anyhow::Result<ExitCode> {
                 identity: identity.into(),
                 force,
             };
-            let answer = target.call(endpoints::REVOKE_IDENTITY, &request).await?;
+            let call = plan.call(&target, endpoints::REVOKE_IDENTITY, &request);
+            let Some(answer) = call.await? else {
+                return Ok(ExitCode::SUCCESS);
+            };
             target.report(&answer, &done)
         }
         IdentityCommand::Restore { identity, target } => {

@@ -46,6 +46,7 @@ mod node_address;
 mod origins;
 mod plan;
 mod probe;
+mod rotations;
 mod service;
 mod site;
 mod users;

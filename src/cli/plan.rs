@@ -151,6 +151,7 @@ pub(super) async fn fetch_plan(
         plan.fingerprint += &part.fingerprint;
         plan.steps.extend(part.steps.into_iter().skip(repeated));
         plan.services.extend(part.services);
+        plan.access = part.access.or(plan.access);
         plan.warnings.extend(part.warnings);
         plan.silent_nodes.extend(part.silent_nodes);
         plan.down_nodes = part.down_nodes;

@@ -14,7 +14,7 @@ use roster_model::{FIRST_ADMIN, limits};
 use roster_process::terminal::say;
 use roster_process::{login_of_commands, terminal::print};
 use roster_schema::{
-    CreateUserRequest, DeleteUserParams, ErrorCode, NoInput, PasswordRequest,
+    CreateUserRequest, DeleteUserParams, ErrorCode, NoInput, PasswordRequest, PermissionResponse,
     RemovePermissionParams, RemoveRoleParams, RoleAssignment, RolePermission, TokenKeyRequest,
     endpoints,
 };
@@ -24,7 +24,9 @@ use tokio::time::{sleep, timeout};
 use crate::{
     ApiArgs,
     encryption::KeyFileArgs,
-    printable, row, table,
+    millis,
+    plan::PlanArgs,
+    printable, rotations, row, table,
     wrong_names::{CreateFlag, IgnoreNotFound},
 };
 
@@ -44,16 +46,52 @@ pub(super) enum UserCommand {
         #[command(flatten)]
         create: CreateFlag,
         #[command(flatten)]
+        plan: PlanArgs,
+        #[command(flatten)]
         target: ApiArgs,
     },
-    /// Set the password of a user. This ends its logins and disconnects its clients.
+    /// Set the password of a user. Without --keep-old, this ends its logins and disconnects its
+    /// clients.
     Password {
         /// Name of the user.
         name: String,
         #[command(flatten)]
         password: PasswordSource,
+        /// Rotate the password: keep the old one and its logins valid for this long, at most 30d.
+        #[arg(long, value_parser = humantime::parse_duration, value_name = "DURATION")]
+        keep_old: Option<Duration>,
+        #[command(flatten)]
+        plan: PlanArgs,
         #[command(flatten)]
         target: ApiArgs,
+    },
+    /// List the old passwords that are still valid, and the clients on all nodes that use them.
+    Rotations {
+        #[command(flatten)]
+        target: ApiArgs,
+    },
+    /// Set another end for the old password of a user.
+    ExtendRotation {
+        /// Name of the user.
+        name: String,
+        /// Keep it valid for this long from now on, at most 30d.
+        #[arg(long, value_parser = humantime::parse_duration, value_name = "DURATION")]
+        keep_old: Duration,
+        #[command(flatten)]
+        plan: PlanArgs,
+        #[command(flatten)]
+        target: ApiArgs,
+    },
+    /// End the old password of a user at once. This disconnects the clients that still use it.
+    FinishRotation {
+        /// Name of the user.
+        name: String,
+        #[command(flatten)]
+        plan: PlanArgs,
+        #[command(flatten)]
+        target: ApiArgs,
+        #[command(flatten)]
+        missing: IgnoreNotFound,
     },
     /// Replace a lost admin password. Needs no login: run it on the machine of a node, as root or
     /// as the account of the node.
@@ -73,6 +111,8 @@ pub(super) enum UserCommand {
     Remove {
         /// Name of the user.
         name: String,
+        #[command(flatten)]
+        plan: PlanArgs,
         #[command(flatten)]
         target: ApiArgs,
         #[command(flatten)]
@@ -153,6 +193,8 @@ pub(super) enum RoleCommand {
         /// Name of the user.
         user: String,
         #[command(flatten)]
+        plan: PlanArgs,
+        #[command(flatten)]
         target: ApiArgs,
         #[command(flatten)]
         create: CreateFlag,
@@ -164,11 +206,13 @@ pub(super) enum RoleCommand {
         /// Name of the user.
         user: String,
         #[command(flatten)]
+        plan: PlanArgs,
+        #[command(flatten)]
         target: ApiArgs,
         #[command(flatten)]
         missing: IgnoreNotFound,
     },
-    /// Let the users of a role read or change services.
+    /// Let the users of a role read or change services. The role keeps its other permissions.
     Allow {
         #[command(flatten)]
         args: PermissionArgs,
@@ -193,7 +237,39 @@ pub(super) struct PermissionArgs {
     /// r to read, w to change, rw for both.
     action: String,
     #[command(flatten)]
+    plan: PlanArgs,
+    #[command(flatten)]
     target: ApiArgs,
+}
+
+impl PermissionArgs {
+    /// Prints what the role has now, with the verb `state`. If its other permissions would make that
+    /// untrue, prints only the `change`, and names them.
+    fn report(
+        &self,
+        answer: &PermissionResponse,
+        state: &str,
+        change: &str,
+    ) -> anyhow::Result<ExitCode> {
+        let role = &self.role;
+        let permission = format!("{} on {}", self.action, self.resource);
+        let remaining: Vec<String> = answer
+            .remaining_permissions
+            .iter()
+            .map(|other| format!("{} on {}", other.action, other.resource))
+            .collect();
+
+        let done = if remaining.is_empty() {
+            format!("{role} {state} {permission}")
+        } else {
+            format!(
+                "{change} {permission}, but {role} still has {}. Permissions add up; `roster role \
+                 revoke` takes one away",
+                remaining.join(", ")
+            )
+        };
+        self.target.report(answer, &printable(&done))
+    }
 }
 
 /// Reads a secret of up to 16 KiB from standard input, without the final line break.
@@ -213,21 +289,45 @@ pub(super) async fn run_user(command: UserCommand) -> anyhow::Result<ExitCode> {
         UserCommand::Add {
             name,
             password,
+            plan,
             target,
             create,
-        } => create.around(create_user(&name, &password, &target)).await,
+        } => {
+            create
+                .around(create_user(&name, &password, &plan, &target))
+                .await
+        }
         UserCommand::Password {
             name,
             password,
+            keep_old,
+            plan,
             target,
-        } => set_password(&name, &password, &target).await,
+        } => set_password(&name, &password, keep_old, &plan, &target).await,
+        UserCommand::Rotations { target } => rotations::list(&target).await,
+        UserCommand::ExtendRotation {
+            name,
+            keep_old,
+            plan,
+            target,
+        } => rotations::extend(&name, keep_old, &plan, &target).await,
+        UserCommand::FinishRotation {
+            name,
+            plan,
+            target,
+            missing,
+        } => missing.excuse(
+            &[ErrorCode::RotationNotFound],
+            rotations::finish(&name, &plan, &target).await,
+        ),
         UserCommand::Remove {
             name,
+            plan,
             target,
             missing,
         } => missing.excuse(
             &[ErrorCode::UserNotFound],
-            delete_user(&name, &target).await,
+            delete_user(&name, &plan, &target).await,
         ),
         UserCommand::ResetAdmin {
             name,
@@ -253,13 +353,17 @@ pub(super) async fn run_user(command: UserCommand) -> anyhow::Result<ExitCode> {
 async fn create_user(
     name: &str,
     source: &PasswordSource,
+    plan: &PlanArgs,
     target: &ApiArgs,
 ) -> anyhow::Result<ExitCode> {
     let request = CreateUserRequest {
         user: name.into(),
         password: source.read()?,
     };
-    target.call(endpoints::CREATE_USER, &request).await?;
+    let call = plan.call(target, endpoints::CREATE_USER, &request);
+    if call.await?.is_none() {
+        return Ok(ExitCode::SUCCESS);
+    }
     source.report(target, &format!("created {name} with"), &request.password)
 }
 
@@ -267,6 +371,8 @@ async fn create_user(
 async fn set_password(
     name: &str,
     source: &PasswordSource,
+    keep_old: Option<Duration>,
+    plan: &PlanArgs,
     target: &ApiArgs,
 ) -> anyhow::Result<ExitCode> {
     let old_password = match login_of_commands() {
@@ -278,15 +384,29 @@ async fn set_password(
         user: name.into(),
         password: source.read()?,
         old_password,
+        keep_old_millis: keep_old.map(millis),
     };
-    target.call(endpoints::SET_PASSWORD, &request).await?;
-    source.report(target, &format!("{name} has"), &request.password)
+    let call = plan.call(target, endpoints::SET_PASSWORD, &request);
+    if call.await?.is_none() {
+        return Ok(ExitCode::SUCCESS);
+    }
+
+    let exit_code = source.report(target, &format!("{name} has"), &request.password)?;
+    if let Some(time) = keep_old.map(humantime::format_duration) {
+        say(format_args!(
+            "The old password ends in {time}. `roster user rotations` shows who still uses it."
+        ));
+    }
+    Ok(exit_code)
 }
 
 /// Deletes a user with its roles.
-async fn delete_user(name: &str, target: &ApiArgs) -> anyhow::Result<ExitCode> {
+async fn delete_user(name: &str, plan: &PlanArgs, target: &ApiArgs) -> anyhow::Result<ExitCode> {
     let params = DeleteUserParams { user: name.into() };
-    let answer = target.call(endpoints::DELETE_USER, &params).await?;
+    let call = plan.call(target, endpoints::DELETE_USER, &params);
+    let Some(answer) = call.await? else {
+        return Ok(ExitCode::SUCCESS);
+    };
     target.report(&answer, &printable(&format!("{name} is deleted")))
 }
 
@@ -342,12 +462,14 @@ pub(super) async fn run_role(command: RoleCommand) -> anyhow::Result<ExitCode> {
         RoleCommand::Add {
             role,
             user,
+            plan,
             target,
             create,
-        } => create.around(add_role(&role, &user, &target)).await,
+        } => create.around(add_role(&role, &user, &plan, &target)).await,
         RoleCommand::Remove {
             role,
             user,
+            plan,
             target,
             missing,
         } => missing.excuse(
@@ -356,7 +478,7 @@ pub(super) async fn run_role(command: RoleCommand) -> anyhow::Result<ExitCode> {
                 ErrorCode::RoleNotFound,
                 ErrorCode::RoleNotAssigned,
             ],
-            remove_role(&role, &user, &target).await,
+            remove_role(&role, &user, &plan, &target).await,
         ),
         RoleCommand::Allow { args, create } => create.around(add_permission(args)).await,
         RoleCommand::Revoke { args, missing } => missing.excuse(
@@ -367,57 +489,72 @@ pub(super) async fn run_role(command: RoleCommand) -> anyhow::Result<ExitCode> {
 }
 
 /// Gives a role to a user.
-async fn add_role(role: &str, user: &str, target: &ApiArgs) -> anyhow::Result<ExitCode> {
+async fn add_role(
+    role: &str,
+    user: &str,
+    plan: &PlanArgs,
+    target: &ApiArgs,
+) -> anyhow::Result<ExitCode> {
     let request = RoleAssignment {
         role: role.into(),
         username: user.into(),
     };
-    let answer = target.call(endpoints::ADD_ROLE, &request).await?;
+    let call = plan.call(target, endpoints::ADD_ROLE, &request);
+    let Some(answer) = call.await? else {
+        return Ok(ExitCode::SUCCESS);
+    };
     target.report(&answer, &printable(&format!("{user} has the role {role}")))
 }
 
 /// Takes a role from a user.
-async fn remove_role(role: &str, user: &str, target: &ApiArgs) -> anyhow::Result<ExitCode> {
+async fn remove_role(
+    role: &str,
+    user: &str,
+    plan: &PlanArgs,
+    target: &ApiArgs,
+) -> anyhow::Result<ExitCode> {
     let params = RemoveRoleParams {
         role: role.into(),
         username: user.into(),
     };
-    let answer = target.call(endpoints::REMOVE_ROLE, &params).await?;
+    let call = plan.call(target, endpoints::REMOVE_ROLE, &params);
+    let Some(answer) = call.await? else {
+        return Ok(ExitCode::SUCCESS);
+    };
     let done = format!("{user} no longer has the role {role}");
     target.report(&answer, &printable(&done))
 }
 
 /// Gives a permission to a role.
 async fn add_permission(args: PermissionArgs) -> anyhow::Result<ExitCode> {
-    let done = format!("{} now has {} on {}", args.role, args.action, args.resource);
     let request = RolePermission {
-        role: args.role.into(),
-        resource: args.resource.into(),
-        action: args.action.into(),
+        role: args.role.as_str().into(),
+        resource: args.resource.as_str().into(),
+        action: args.action.as_str().into(),
     };
-    let answer = args
-        .target
-        .call(endpoints::ADD_PERMISSION, &request)
-        .await?;
-    args.target.report(&answer, &printable(&done))
+    let call = args
+        .plan
+        .call(&args.target, endpoints::ADD_PERMISSION, &request);
+    let Some(answer) = call.await? else {
+        return Ok(ExitCode::SUCCESS);
+    };
+    args.report(&answer, "now has", "added")
 }
 
 /// Takes a permission from a role.
 async fn remove_permission(args: PermissionArgs) -> anyhow::Result<ExitCode> {
-    let done = format!(
-        "{} no longer has {} on {}",
-        args.role, args.action, args.resource
-    );
     let params = RemovePermissionParams {
-        role: args.role.into(),
-        resource: args.resource.into(),
-        action: args.action.into(),
+        role: args.role.as_str().into(),
+        resource: args.resource.as_str().into(),
+        action: args.action.as_str().into(),
     };
-    let answer = args
-        .target
-        .call(endpoints::REMOVE_PERMISSION, &params)
-        .await?;
-    args.target.report(&answer, &printable(&done))
+    let call = args
+        .plan
+        .call(&args.target, endpoints::REMOVE_PERMISSION, &params);
+    let Some(answer) = call.await? else {
+        return Ok(ExitCode::SUCCESS);
+    };
+    args.report(&answer, "no longer has", "removed")
 }
 
 /// Prints each user with its roles.

@@ -3,7 +3,9 @@
 use askama::Template;
 use compact_str::CompactString;
 use roster_model::{ADMIN_ROLE, Action};
-use roster_schema::{AccountList, IdentityEntry, IdentityList, NoInput, RolePermission, endpoints};
+use roster_schema::{
+    AccountList, IdentityEntry, IdentityList, NoInput, RolePermission, RotationList, endpoints,
+};
 
 use crate::{
     frame::{Frame, Pager, Section},
@@ -11,12 +13,16 @@ use crate::{
     widgets::{Label, Texts},
 };
 
+/// The most clients that are shown for one old password.
+const ROTATION_CLIENTS: usize = 20;
+
 #[derive(Template)]
 #[template(path = "users.html")]
 struct UsersPage<'a> {
     frame: Frame<'a>,
     accounts: &'a AccountList,
     external: &'a IdentityList,
+    old_passwords: &'a RotationList,
     /// The entries of the tables on this page.
     identities: &'a [IdentityEntry],
     users: &'a [CompactString],
@@ -44,6 +50,7 @@ pub(super) async fn show(visit: &Visit) -> PageResult {
     } else {
         visit.ask(endpoints::LIST_IDENTITIES, &NoInput).await?
     };
+    let old_passwords = visit.ask(endpoints::LIST_ROTATIONS, &NoInput).await?;
 
     let order = visit.sort_order();
     match order.column.as_str() {
@@ -78,6 +85,7 @@ pub(super) async fn show(visit: &Visit) -> PageResult {
         frame: visit.frame(Section::Users, visit.t("users")),
         accounts: &accounts,
         external: &external,
+        old_passwords: &old_passwords,
         identities: pager.part_of(&external.identities),
         users: pager.part_of(&accounts.users),
         roles: pager.part_of(&roles),

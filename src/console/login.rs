@@ -17,7 +17,7 @@ use roster_auth::{
     oidc::{OidcError, SecureUrl, SignInAttempt},
 };
 use roster_model::{DEFAULT_NAMESPACE, Language, ResourceKind};
-use roster_schema::{NoInput, endpoints};
+use roster_schema::{ErrorCode, ErrorResponse, NoInput, endpoints};
 use serde::Deserialize;
 
 use crate::{
@@ -324,11 +324,11 @@ pub(super) async fn log_out(console: Arc<Console>, request: Request) -> Response
         return StatusCode::FORBIDDEN.into_response();
     }
 
-    let status = revoke_token(&console, &head).await;
+    let revoked = revoke_token(&console, &head).await;
 
     let expired = private_cookie(SESSION_COOKIE, "", 0, came_over_tls(headers));
     let cookie = [(header::SET_COOKIE, expired)];
-    if status.is_server_error() {
+    if let Err(status) = revoked {
         let page = LoginPage::new(&console, headers, ROOT);
         let error = page.language.t("logout-failed");
         return (cookie, page.fail(status, &error)).into_response();
@@ -336,8 +336,9 @@ pub(super) async fn log_out(console: Arc<Console>, request: Request) -> Response
     (cookie, Redirect::to("/console/login")).into_response()
 }
 
-/// Logs out at the API with the token in the `browser`'s session cookie, and returns the status.
-async fn revoke_token(console: &Console, browser: &Parts) -> StatusCode {
+/// Logs out at the API with the token in the `browser`'s session cookie. Fails with the
+/// status of the API if that token may still be valid.
+async fn revoke_token(console: &Console, browser: &Parts) -> Result<(), StatusCode> {
     let mut request =
         http_request(endpoints::LOGOUT.request(&NoInput)).expect("a request without a query");
     request
@@ -347,8 +348,15 @@ async fn revoke_token(console: &Console, browser: &Parts) -> StatusCode {
     let token = token.parse().expect("the token comes from a header");
     request.headers_mut().insert("accesstoken", token);
 
-    let (status, _) = console.call(request).await;
-    status
+    // A login with an old password may not log out. Other refusals mean that it has ended already.
+    let (status, body) = console.call(request).await;
+    let has_old_password = serde_json::from_slice::<ErrorResponse>(&body.unwrap_or_default())
+        .is_ok_and(|error| error.reason == ErrorCode::NewPasswordRequired);
+    if status.is_server_error() || has_old_password {
+        Err(status)
+    } else {
+        Ok(())
+    }
 }
 
 /// Whether `Origin` or `Referer` shows that the page of a form was loaded over TLS, which also

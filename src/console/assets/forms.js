@@ -83,6 +83,8 @@ const reportError = (form, error) => report(form, error instanceof TypeError ? t
 
 /** What the API answered, in a few words. */
 function describe(answer) {
+  const remaining = answer.remainingPermissions?.map(({ action, resource }) => `${action} ${resource}`);
+  if (remaining?.length) return `${texts.done} · ${texts.remaining} ${remaining.join(", ")}`;
   if (answer.drained && answer.warning) return `${texts.done} · ${answer.warning}`;
   if (answer.drained && answer.unseenOrigins?.length) return `${texts.done} · ${texts.unseen} ${answer.unseenOrigins.join(", ")}`;
   if (answer.drained !== false || !("waiting" in answer)) return texts.done;
