@@ -13,10 +13,10 @@ const field = (number, ...parts) => {
 };
 
 export class NacosClient {
-  /** `ip` is the address that the client reports as its own. Its connection comes from there too, so it must be on loopback. */
-  static async connect(node, app, ip = "") {
+  /** `ip` is the address that the client reports as its own. Its connection comes from there too, so it must be on loopback. Without a `token`, it is the admin. */
+  static async connect(node, app, ip = "", token = undefined) {
     const client = Object.assign(new NacosClient(), { ip });
-    client.token = await node.token();
+    client.token = token ?? (await node.token());
     client.socket = connectSocket({ port: node.grpcPort, host: "127.0.0.1", localAddress: ip || undefined });
     client.session = connect(`http://127.0.0.1:${node.grpcPort}`, { createConnection: () => client.socket }).on("error", () => {});
     const stream = client.open("/BiRequestStream/requestBiStream");

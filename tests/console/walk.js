@@ -11,6 +11,7 @@ import { PASSWORD, RosterNode } from "./node.js";
 import { migrate } from "./origins.js";
 import { previewChanges } from "./plans.js";
 import { useThroughProxy } from "./proxy.js";
+import { rotatePassword } from "./rotation.js";
 import { signOn, signOnThroughProxy } from "./sign-on.js";
 import { compareSpeed } from "./speed.js";
 import { accessible, DESKTOP, finish, inspect, logInAs, must, openPage, PHONE, scriptErrors, step, TABLET } from "./steps.js";
@@ -196,6 +197,7 @@ const PARTS = {
   "wrong-names": () => withNode((node) => typeWrongNames(browser, node, pictures)),
   cluster: () => watchCluster(browser, program, pictures),
   plans: () => previewChanges(browser, program, pictures),
+  rotation: () => rotatePassword(browser, program, pictures),
   origins: () => migrate(browser, program, pictures),
   "sign-on": () => signOn(browser, program, pictures),
   proxy: () => useThroughProxy(browser, program, pictures).then(() => signOnThroughProxy(browser, program)),

@@ -36,6 +36,7 @@ mod plans;
 mod probes;
 mod proxies;
 mod quota;
+mod rotation;
 mod sdk;
 mod sdk_configs;
 mod search;

@@ -28,7 +28,7 @@ async fn post(node: &Node, path: &str, token: &str, body: Value) -> u16 {
 }
 
 /// A token as Nacos issues it, with the key of the recordings.
-fn token_of_nacos(user: &str) -> String {
+pub fn token_of_nacos(user: &str) -> String {
     let claims = BASE64_URL_SAFE_NO_PAD.encode(json!({"sub": user, "exp": u32::MAX}).to_string());
     let signed = format!("eyJhbGciOiJIUzI1NiJ9.{claims}");
     let key = hmac::Key::new(
@@ -43,6 +43,13 @@ fn token_of_nacos(user: &str) -> String {
 
 /// Opens all kinds of streams as `ann`. `end` gets the tokens of the admin and of `ann`.
 async fn everything_ends(end: impl AsyncFn(&Node, &str, &str)) {
+    everything_ends_and_this_password_works("pw", end).await;
+}
+
+async fn everything_ends_and_this_password_works(
+    password: &str,
+    end: impl AsyncFn(&Node, &str, &str),
+) {
     for is_of_nacos in [false, true] {
         let (node, admin) = start_as_recorded("an admin").await;
         let own = user(&node, &admin, "ann", "public:*:*", "r").await;
@@ -108,7 +115,7 @@ async fn everything_ends(end: impl AsyncFn(&Node, &str, &str)) {
             (None, tonic::Code::Unauthenticated)
         );
         node.until(|node| subscribers(node) == 0).await;
-        done(&node, "GET", LIST, &log_in(&node, "ann", "pw").await).await;
+        done(&node, "GET", LIST, &log_in(&node, "ann", password).await).await;
         node.stop().await;
     }
 }
@@ -125,6 +132,33 @@ async fn a_login_ends_with_its_password() {
         .await;
     })
     .await;
+}
+
+#[tokio::test]
+async fn a_login_with_an_old_password_ends_with_its_rotation() {
+    for ends_by_time in [true, false] {
+        everything_ends_and_this_password_works("a new password", async |node, admin, token| {
+            let hour = 3_600_000;
+            let rotation =
+                json!({"user": "ann", "password": "a new password", "keepOldMillis": hour});
+            assert_eq!(post(node, "password", admin, rotation).await, 200);
+            done(node, "GET", LIST, token).await;
+
+            if ends_by_time {
+                let end = json!({"user": "ann", "keepOldMillis": 300});
+                assert_eq!(post(node, "rotations", admin, end).await, 200);
+            } else {
+                done(
+                    node,
+                    "DELETE",
+                    "/roster/v1/access/rotations?user=ann",
+                    admin,
+                )
+                .await;
+            }
+        })
+        .await;
+    }
 }
 
 #[tokio::test]

@@ -45,6 +45,7 @@ mod paused_node;
 mod persistent;
 mod plans;
 mod rolling_restart;
+mod rotation;
 mod server;
 mod sites;
 mod size;

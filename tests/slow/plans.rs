@@ -15,9 +15,12 @@ use rustix::{
 use serde_json::json;
 use tokio::{io::AsyncReadExt, time::timeout};
 
-use crate::support::{
-    Cluster, DEADLINE, LONG_WRITE_DEADLINE, Launch, Node, Ports, RawClient, all_show, config,
-    publish_with_retries, roster, run_command,
+use crate::{
+    rotation,
+    support::{
+        Cluster, DEADLINE, LONG_WRITE_DEADLINE, Launch, Node, Ports, RawClient, all_show, config,
+        publish_with_retries, roster, run_command,
+    },
 };
 
 const QUESTION: &str = "Continue? [y/N]";
@@ -57,30 +60,7 @@ impl Operator<'_> {
 
     /// Runs a command on a terminal, until it asks or ends.
     async fn start(&self, words: &str) -> Dialogue {
-        let master = pty::openpt(pty::OpenptFlags::RDWR | pty::OpenptFlags::NOCTTY).expect("a pty");
-        pty::grantpt(&master).expect("granted");
-        pty::unlockpt(&master).expect("unlocked");
-        let name = pty::ptsname(&master, Vec::new()).expect("a name");
-        let flags = OFlags::RDWR | OFlags::NOCTTY | OFlags::CLOEXEC;
-        let terminal = || rustix::fs::open(name.as_c_str(), flags, Mode::empty()).expect("opens");
-
-        let child = tokio::process::Command::from(self.command(words))
-            .stdin(terminal())
-            .stdout(terminal())
-            .stderr(terminal())
-            .kill_on_drop(true)
-            .spawn()
-            .expect("starts");
-        let keyboard = File::from(master);
-        let screen = keyboard.try_clone().expect("a copy").into();
-        let mut dialogue = Dialogue {
-            child,
-            keyboard,
-            screen,
-            shown: String::new(),
-        };
-        dialogue.read().await;
-        dialogue
+        Dialogue::start(self.command(words)).await
     }
 
     async fn succeeds_without_question(&self, words: &str) {
@@ -92,6 +72,33 @@ impl Operator<'_> {
 }
 
 impl Dialogue {
+    async fn start(command: Command) -> Self {
+        let master = pty::openpt(pty::OpenptFlags::RDWR | pty::OpenptFlags::NOCTTY).expect("a pty");
+        pty::grantpt(&master).expect("granted");
+        pty::unlockpt(&master).expect("unlocked");
+        let name = pty::ptsname(&master, Vec::new()).expect("a name");
+        let flags = OFlags::RDWR | OFlags::NOCTTY | OFlags::CLOEXEC;
+        let terminal = || rustix::fs::open(name.as_c_str(), flags, Mode::empty()).expect("opens");
+
+        let child = tokio::process::Command::from(command)
+            .stdin(terminal())
+            .stdout(terminal())
+            .stderr(terminal())
+            .kill_on_drop(true)
+            .spawn()
+            .expect("starts");
+        let keyboard = File::from(master);
+        let screen = keyboard.try_clone().expect("a copy").into();
+        let mut dialogue = Self {
+            child,
+            keyboard,
+            screen,
+            shown: String::new(),
+        };
+        dialogue.read().await;
+        dialogue
+    }
+
     async fn read(&mut self) {
         let mut buffer = [0; 4096];
         while !self.shown.contains(QUESTION) {
@@ -260,6 +267,7 @@ async fn a_dry_run_changes_nothing_and_its_plan_can_be_applied() {
     check_plans_of_files_and_namespaces(&operator).await;
     check_plans_of_ephemeral_instances(&operator).await;
     check_plans_of_persistent_instances(&operator).await;
+    check_plans_of_users_and_roles(&operator).await;
 
     // A dry run is refused with the words of the real run.
     let slip = operator.run("instance disable catr 127.0.0.9:2 --dry-run");
@@ -351,6 +359,58 @@ async fn check_plans_of_persistent_instances(operator: &Operator<'_>) {
         ),
     ];
     check_plans(operator, &commands).await;
+}
+
+async fn check_plans_of_users_and_roles(operator: &Operator<'_>) {
+    let commands = [
+        ("user add ann", "create   user ann"),
+        ("role add shop ann", "create   role-assignment shop ann"),
+        (
+            "role allow shop *:*:* rw",
+            "create   permission shop *:*:* rw",
+        ),
+        (
+            "role revoke shop *:*:* rw",
+            "remove   permission shop *:*:* rw",
+        ),
+        ("role remove shop ann", "remove   role-assignment shop ann"),
+        ("user remove ann", "remove   user ann"),
+    ];
+    check_plans(operator, &commands).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_command_asks_before_a_new_password_disconnects_clients() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut launch = Launch::single(dir.path().join("data"));
+    launch.more = rotation::SETTINGS.map(str::to_owned).into();
+    launch
+        .more
+        .extend(LONG_WRITE_DEADLINE.iter().map(ToString::to_string));
+    let node = Node::start(launch);
+    let password = rotation::create_application_user(&node).await;
+    let _provider = rotation::provider(&node, &password, 1).await;
+    let operator = Operator {
+        server: &node.address,
+        dir: dir.path(),
+    };
+    let start = async |words: &str| {
+        let mut command = operator.command(words);
+        command.env("ROSTER_LOGIN", rotation::ADMIN_LOGIN);
+        Dialogue::start(command).await
+    };
+
+    let warning = ["This ends 1 connection with 1 instance"];
+    for words in ["user password app", "role remove shop app"] {
+        let declined = start(words).await.answer(&warning, "").await;
+        assert_has(&declined.expect_err("Enter means no"), &["cancelled"]);
+    }
+
+    let rotated = start("user password app --keep-old 1h").await;
+    assert!(!rotated.shown.contains(QUESTION), "{}", rotated.shown);
+    assert_has(&rotated.shown, &["The old password ends in 1h"]);
+    let dialogue = start("user finish-rotation app").await;
+    dialogue.answer(&warning, "y").await.expect("finishes");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

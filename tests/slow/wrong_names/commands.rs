@@ -48,6 +48,7 @@ fn meaning(command: &str, argument: &str) -> Option<Meaning> {
         ("dev restart", "node") => Free("1"),
         (_, "advertise") => Free("127.0.0.1:1"),
         (_, "weight") => Free("2"),
+        (_, "keep_old") => Free("1h"),
         (_, "action") => Free("r"),
         (_, "policy") => Free("local"),
 
@@ -57,6 +58,7 @@ fn meaning(command: &str, argument: &str) -> Option<Meaning> {
         (_, "cluster" | "clusters") => Name("west"),
         (_, "data_id") => Name("orders.yaml"),
         (_, "user") | ("user password" | "user remove", "name") => Name("alice"),
+        ("user extend-rotation" | "user finish-rotation", "name") => Name("alice"),
         (_, "role") => Name("sellers"),
         (_, "site") => Name("north"),
         (_, "operation") => Name("createUser"),

@@ -320,6 +320,7 @@ async fn what_is_meant_is_not_refused() {
         "config stop orders.yaml -n prod --group SHOP",
         "namespace remove dev",
         "user remove gone",
+        "user finish-rotation alice",
         "role remove gone alice",
         "role revoke sellers gone:*:* r",
         "site unlink gone",
