@@ -13,7 +13,8 @@
 //! - `oidc/`: single sign-on, which gives external identities in place of users. `identities.rs`
 //!   remembers which of them were seen.
 //! - `anonymous.rs`: applications without a login, in the namespaces that the settings open.
-//! - `revocation.rs` applies changed permissions to connected clients.
+//! - `revocation.rs` applies changed permissions to connected clients. `user_clients.rs` tells
+//!   beforehand which clients that would hurt, and which still use an old password.
 //! - `audit.rs` records changes, and `refusals.rs` refused requests.
 
 mod admin_reset;
@@ -28,6 +29,7 @@ mod permission_check;
 mod refusals;
 mod revocation;
 mod token;
+mod user_clients;
 
 use std::{
     net::{IpAddr, Ipv4Addr},
@@ -57,6 +59,7 @@ use thiserror::Error;
 use token::VerifiedTokens;
 pub use token::{ANNOUNCED_LIFETIME, KEY_BYTES, LIFETIME, TokenError, verify};
 use tokio::sync::watch;
+pub use user_clients::UserClient;
 
 use crate::{
     audit::{AuditEntry, AuditTrail},
@@ -65,6 +68,7 @@ use crate::{
     password::Passwords,
     permission_check::PrincipalKind,
     revocation::UdpSubscriptions,
+    user_clients::HttpClients,
 };
 
 roster_model::catalog!("auth");
@@ -138,6 +142,9 @@ pub enum AuthError {
         anonymous::advice(.0)
     )]
     Denied(Account),
+    /// This user has the permission, but has logged in with a password that a rotation has replaced.
+    #[error("authorization failed! User '{0}' must log in with its new password for this.")]
+    OldPassword(CompactString),
     /// The password cannot be checked now.
     #[error(transparent)]
     Password(#[from] PasswordError),
@@ -182,6 +189,7 @@ pub struct Authorizer {
     anonymous: Option<AnonymousAccess>,
     refusals: Refusals,
     identities: SeenIdentities,
+    http_clients: HttpClients,
     /// Tells streams that users or permissions changed.
     changes: watch::Sender<()>,
     udp: UdpSubscriptions,
@@ -240,6 +248,7 @@ impl Authorizer {
             anonymous: None,
             refusals: Refusals::default(),
             identities: SeenIdentities::default(),
+            http_clients: HttpClients::default(),
             changes: watch::Sender::new(()),
             udp: UdpSubscriptions::default(),
             proposals: Quota::new(PROPOSALS),
@@ -315,9 +324,15 @@ impl Authorizer {
         self.mode
     }
 
-    /// A snapshot of the users, roles and permissions as this node knows them now.
+    /// A snapshot of the users, roles and permissions as this node knows them now, without expired
+    /// old passwords. So the end of such a password has the same effects as a committed change.
     pub fn rules(&self) -> Arc<AccessRules> {
-        self.runtime.reader().access()
+        let reader = self.runtime.reader();
+        let rules = reader.access();
+        match rules.next_expiry() {
+            Some(at) if at <= self.now() => reader.expire_passwords(self.now()),
+            _ => rules,
+        }
     }
 
     /// Whether the node can be used as far as authentication goes: it is not enforced, or an admin
@@ -584,9 +599,9 @@ impl Authorizer {
         Ok(())
     }
 
-    /// Checks the password of a user, even while authentication is off. A wrong password and an
-    /// unknown user are both [`AuthError::NoLogin`]. Checks take turns by the address `from`, and
-    /// fail as busy after a long wait.
+    /// Checks the password of a user, even while authentication is off. It may be an old one that a
+    /// rotation keeps. A wrong password and an unknown user are both [`AuthError::NoLogin`]. Checks
+    /// take turns by the address `from`, and fail as busy after a long wait.
     pub async fn check_password(
         &self,
         user: &str,
@@ -594,18 +609,22 @@ impl Authorizer {
         from: IpAddr,
     ) -> Result<Session, AuthError> {
         let rules = self.rules();
-        let hash = rules.password(user);
-        if self.passwords.check(from, user, password, hash).await? {
-            Ok(Session {
-                user: Account::Local(user.into()),
-                password: hash.map(Session::fingerprint),
-                token: None,
-                issued: 0,
-                expires: Millis::MAX,
-            })
-        } else {
-            Err(AuthError::NoLogin)
+
+        // The current password comes first, because an old one may have the same text.
+        let mut hash = rules.password(user);
+        let mut old_passwords = rules.old_passwords(user).iter();
+        while !self.passwords.check(from, user, password, hash).await? {
+            let old = old_passwords.next().ok_or(AuthError::NoLogin)?;
+            hash = Some(old.hash.as_str());
         }
+
+        Ok(Session {
+            user: Account::Local(user.into()),
+            password: hash.map(Session::fingerprint),
+            token: None,
+            issued: 0,
+            expires: Millis::MAX,
+        })
     }
 
     /// Checks a password, and issues a token. For a token of the provider in place of the password,

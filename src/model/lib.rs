@@ -66,8 +66,9 @@ mod time;
 
 pub use acl::{
     ADMIN_ROLE, ANONYMOUS_ROLE, ANONYMOUS_USER, AccessError, AccessOperation, Action, ActionError,
-    FIRST_ADMIN, Logouts, Permission, Resource, ResourceError, ResourceKind, Revocation,
-    RoleMember, TokenId, TokenKeys, User, account_label, check_account_name, matches_pattern,
+    FIRST_ADMIN, Logouts, OldPassword, Permission, Resource, ResourceError, ResourceKind,
+    Revocation, RoleMember, TokenId, TokenKeys, User, account_label, check_account_name,
+    matches_pattern,
 };
 pub use attributes::Attributes;
 pub use audit::{AuditRecord, AuditedRequest};

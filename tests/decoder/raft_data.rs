@@ -10,9 +10,9 @@ use roster_model::{
     CommittedValue, Config, ConfigAttributes, ConfigFormat, ConfigKey, ConfigOperation, Event,
     EventKind, EvictedMember, EvictionOperation, ExpiredValue, FormerConfig, HealthChecker,
     HybridTime, Instance, InstanceDiff, InstanceId, Logouts, Metadata, MetadataOperation,
-    Migration, Namespace, NamespaceOperation, Origin, OriginOperation, OriginSettings, Outcome,
-    Override, Permission, PersistentOperation, Precondition, ProbePace, Proposal, ProposalId,
-    RegistryError, Remote, Requester, Revocation, RoleMember, Selector, ServiceKey,
+    Migration, Namespace, NamespaceOperation, OldPassword, Origin, OriginOperation, OriginSettings,
+    Outcome, Override, Permission, PersistentOperation, Precondition, ProbePace, Proposal,
+    ProposalId, RegistryError, Remote, Requester, Revocation, RoleMember, Selector, ServiceKey,
     ServiceMetadata, SiteLink, StorageLimits, Switch, TokenId, TokenKeys, User, ValueCopy,
     VersionEnd, WriteMode,
 };
@@ -123,6 +123,35 @@ fn namespace() -> Namespace {
 
 fn user() -> User {
     User::new("ann", "$argon2id$")
+}
+
+fn user_in_rotation() -> User {
+    let old = OldPassword {
+        hash: "$2a$".into(),
+        expires_at: 9,
+        has_nacos_tokens: true,
+    };
+    User {
+        old_passwords: vec![old],
+        ..user()
+    }
+}
+
+fn rotation_operations() -> [AccessOperation; 3] {
+    [
+        AccessOperation::RotatePassword {
+            name: "ann".into(),
+            hash: "$argon2id$".into(),
+            now: 5,
+            until: 9,
+        },
+        AccessOperation::ExtendRotation {
+            name: "ann".into(),
+            now: 5,
+            until: 9,
+        },
+        AccessOperation::FinishRotation("ann".into()),
+    ]
 }
 
 fn member() -> RoleMember {
@@ -307,6 +336,7 @@ fn proposals() -> Vec<Proposal> {
     }
     proposals.push(Proposal::ConfirmBackup(7).audited(audited_request()));
     proposals.push(Proposal::RecordMemberChange(Box::new(audited_request())));
+    proposals.extend(rotation_operations().map(Proposal::Access));
     proposals
 }
 
@@ -413,6 +443,7 @@ fn things() -> Vec<CommittedValue> {
         CommittedValue::ClusterVersion(ClusterVersion::FIRST),
         CommittedValue::Namespace(namespace()),
         CommittedValue::User(user()),
+        CommittedValue::User(user_in_rotation()),
         CommittedValue::RoleMember(member()),
         CommittedValue::Permission(permission()),
         CommittedValue::TokenKeys(TokenKeys {

@@ -3,6 +3,7 @@
 //! Each node runs the diagnostics in `findings.rs` and `configs.rs`. This file merges their
 //! results, and adds what only a comparison of nodes shows.
 
+mod access;
 mod configs;
 mod findings;
 
