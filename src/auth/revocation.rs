@@ -160,7 +160,7 @@ impl Authorizer {
                 self.review_roles(connections, connection, session);
             }
             PrincipalKind::Unauthenticated(why) => {
-                review_refused_token(connections, connection, why)
+                review_refused_token(connections, connection, why);
             }
             PrincipalKind::User(_) | PrincipalKind::Trusted => {}
         }
