@@ -57,6 +57,12 @@ async fn a_namespace_has_its_configs_its_services_and_the_permissions_for_it() {
     expected.push("grantNamespace");
     assert_eq!(operations(&node, &admin, "namespace=prod").await, expected);
 
+    user(&node, &admin, "of-nacos", ":*:*", "r").await;
+    assert_eq!(
+        operations(&node, &admin, "namespace=public").await,
+        ["addPermission"]
+    );
+
     let all = operations(&node, &admin, "").await;
     assert_eq!(operations(&node, &admin, "namespace=*").await, all);
     assert_eq!(report(&node, &admin, "limit=1").await["complete"], false);

@@ -10,8 +10,9 @@ use compact_str::CompactString;
 use roster_auth::audit::{AuditEntry, differences};
 use roster_engine::acl::{AccessTarget, OperationId, Protected, ResourcePath};
 use roster_model::{
-    AccessOperation, Address, Audience, AuditedRequest, ConfigKey, HostPort, MetadataOperation,
-    NamespaceOperation, OriginOperation, PersistentOperation, Proposal, ServiceKey, limits,
+    AccessOperation, Address, Audience, AuditedRequest, ConfigKey, DEFAULT_NAMESPACE, HostPort,
+    MetadataOperation, NamespaceOperation, OriginOperation, PersistentOperation, Proposal,
+    ServiceKey, limits,
 };
 use roster_wire::JsonSize;
 use serde_json::{Value, json};
@@ -253,7 +254,15 @@ fn namespace_of(proposal: &Proposal) -> Option<CompactString> {
             AccessOperation::AddPermission(permission)
             | AccessOperation::AddExternalPermission(permission)
             | AccessOperation::RemovePermission(permission),
-        ) => permission.resource.namespace().map(Into::into),
+        ) => {
+            // Nacos tools leave the id of the default namespace out.
+            let resource = &permission.resource;
+            if resource.as_str().starts_with(':') {
+                Some(DEFAULT_NAMESPACE.into())
+            } else {
+                resource.namespace().map(Into::into)
+            }
+        }
         _ => proposal.namespace().map(Into::into),
     }
 }
