@@ -13,7 +13,7 @@ use roster_process::terminal::say;
 use roster_runtime::Clock;
 use roster_schema::AuditParams;
 
-use crate::{ApiArgs, millis, moment, printable, row, table, warn_of_missing_nodes};
+use crate::{ApiArgs, grammar, millis, moment, printable, row, table, warn_of_missing_nodes};
 
 /// Without `--since`, the period has this length.
 const DAY: Duration = Duration::from_secs(24 * 60 * 60);
@@ -61,14 +61,14 @@ pub(super) struct AuditArgs {
     /// Only this operation, such as updateInstance. docs/reference/permissions.md lists them.
     #[arg(long, default_value = "")]
     operation: String,
-    /// Only changes in this namespace, and of the permissions for it.
-    #[arg(long, short, default_value = "", hide_default_value = true)]
+    /// Only changes in this namespace, and of the permissions for it; * for all.
+    #[arg(long, short, default_value = "*", value_parser = grammar::namespace_or_all)]
     namespace: String,
     /// Only changes from this time on: a duration before now such as 2h, a date, or a time in UTC
     /// such as 2027-01-31T09:30:00Z [default: one day before --until]
     #[arg(long, value_name = "TIME")]
     since: Option<TimeArg>,
-    /// Only changes up to this time, in the same forms [default: now]
+    /// Only changes up to this time, in the same forms. A date means its start [default: now]
     #[arg(long, value_name = "TIME")]
     until: Option<TimeArg>,
     /// Show at most this many changes, the newest.
