@@ -40,6 +40,8 @@ pub mod task;
 pub mod test_support;
 pub mod timeline;
 
+pub use namespace_counts::NamespaceCounts;
+
 // `test_support` is also a crate, so it names the engine as other crates do.
 #[cfg(test)]
 extern crate self as roster_engine;

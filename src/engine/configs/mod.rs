@@ -28,7 +28,7 @@ pub struct Configs {
     current: OrdMap<ConfigKey, Arc<Config>>,
     by_serial: OrdMap<u64, Arc<Config>>,
     /// The number of configs in each namespace that has one.
-    counts: NamespaceCounts,
+    pub(crate) counts: NamespaceCounts,
     /// The same, including configs that have only gray releases.
     quota_usage: NamespaceCounts,
     /// By the name of the gray release. So a beta comes before the tags.

@@ -75,7 +75,7 @@ pub struct DistroCounts {
     pub repaired: u64,
     /// Digests that differed although the contents did not.
     pub repaired_nothing: u64,
-    /// Publications removed because their lease ran out.
+    /// Publications whose lease ran out before their client had registered them again.
     pub leases_over: u64,
     /// Publications of HTTP clients that this node took over from other nodes.
     pub claimed: u64,

@@ -49,12 +49,16 @@ use strum::{IntoDiscriminant as _, VariantNames as _};
 
 use self::{address_reuse::AddressReuse, proxy_outage::ProxyOutages};
 use crate::{
+    NamespaceCounts,
     distro::{ClientHold, Distro, DistroCounts, LeaseSettings},
     health::{Beats, HealthCounts, ProbeCounts, ProbeScheduler, StatusSync},
     membership::{MemberSettings, Members},
     node::{evacuation::Evacuator, loading::Loading, pause::PauseDetector},
     push::{FuzzyWatches, PushCounts, PushEngine, PushSettings},
-    registry::{Change, ClientNo, Registry, RegistryLimits, RegistrySize, ServiceNo, TraceEntry},
+    registry::{
+        Change, ClientNo, NamespaceSizes, Registry, RegistryLimits, RegistrySize, ServiceNo,
+        TraceEntry,
+    },
     serving::{RaftFacts, ServingPolicy},
     task::DelayedTasks,
 };
@@ -138,6 +142,15 @@ pub struct Stats {
     pub longest_hold: Duration,
     /// The sum of all times that the node's lock was held. The runtime sets it.
     pub total_hold: Duration,
+}
+
+/// The main gauges of [`Stats`] for each namespace.
+#[derive(Clone, Debug)]
+pub struct NamespaceStats {
+    /// How much the registry has.
+    pub sizes: NamespaceSizes,
+    /// How many configs there are.
+    pub configs: NamespaceCounts,
 }
 
 /// The whole state of one node: the registry, and the parts that replicate, push and expire its
@@ -544,6 +557,14 @@ impl Node {
             changes: self.changes,
             longest_hold: Duration::ZERO,
             total_hold: Duration::ZERO,
+        }
+    }
+
+    /// A snapshot of the main gauges of each namespace. It takes constant time.
+    pub fn namespace_stats(&self) -> NamespaceStats {
+        NamespaceStats {
+            sizes: self.registry.namespace_sizes.clone(),
+            configs: self.reader.configs().counts,
         }
     }
 

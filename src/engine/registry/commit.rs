@@ -153,11 +153,11 @@ impl Registry {
         drop(guard);
         if is_listed != was_listed {
             self.views.write_index().set_listed(service, is_listed);
-            if is_listed {
-                self.size.services += 1;
-            } else {
-                self.size.services -= 1;
-            }
+            self.namespace_sizes.services.update(
+                &key.namespace,
+                is_listed.into(),
+                was_listed.into(),
+            );
         }
         result
     }
@@ -182,9 +182,16 @@ impl Registry {
 
         let old_instances = instances_of(old_publisher);
         let new_instances = instances_of(new_publisher);
-        let view = self.services[number.slot()].lock();
-        self.size.distinct_instances += view.count_unshared(client, new_instances, old_instances);
-        self.size.distinct_instances -= view.count_unshared(client, old_instances, new_instances);
+        let service = &self.services[number.slot()];
+        let view = service.lock();
+        self.namespace_sizes.distinct_instances.update(
+            &service.key.namespace,
+            view.count_unshared(client, new_instances, old_instances),
+            view.count_unshared(client, old_instances, new_instances),
+        );
+        if new.is_some() && view.subscribers.contains_key(&client) {
+            service.caller_count.lock().mark_as_provider(client);
+        }
         drop(view);
 
         let removed = old_instances.len();

@@ -136,6 +136,8 @@ impl Registry {
                 let subscribes = subscription.client.lock().subscribes.contains(number);
                 assert!(subscribes, "{key} knows its subscriber");
             }
+            let counted = service.caller_count.lock().subscribers();
+            assert_eq!(counted, view.subscribers.len(), "{key} counts its callers");
 
             // A service stays only while it is in use, or waits for its expiry.
             let empty = view.publications.is_empty();
@@ -171,15 +173,13 @@ impl Registry {
             listed += usize::from(view.listed);
         }
 
-        assert_eq!(self.size.instances, instances, "instances are counted");
+        let size = self.size();
+        assert_eq!(size.instances, instances, "instances are counted");
         assert_eq!(
-            self.size.distinct_instances, distinct,
+            size.distinct_instances, distinct,
             "each address counts once"
         );
-        assert_eq!(
-            self.size.subscribers, subscribers,
-            "subscribers are counted"
-        );
-        assert_eq!(self.size.services, listed, "services are counted");
+        assert_eq!(size.subscribers, subscribers, "subscribers are counted");
+        assert_eq!(size.services, listed, "services are counted");
     }
 }

@@ -9,7 +9,7 @@
 //! - `publish.rs`: clients register and deregister instances, over gRPC and HTTP.
 //! - `health_status.rs`: what health checks found out about instances.
 //! - `suspects.rs`: which instances are unhealthy because their clients do not answer.
-//! - `subscribe.rs`: clients subscribe to services.
+//! - `subscribe.rs`: clients subscribe to services. `callers.rs` remembers how many did.
 //! - `config_listeners.rs`: clients listen to configs.
 //! - `committed.rs`: persistent instances, and what operators set. `proposals.rs` checks both
 //!   before they are proposed.
@@ -19,6 +19,7 @@
 //! - `trace.rs`: what happens, for the flight recorder.
 
 mod addresses;
+mod callers;
 mod case_insensitive;
 mod change;
 mod client;
@@ -84,6 +85,7 @@ pub use views::{ClientDetail, Views};
 pub use watch::{NamePart, WatchEvent, WatchScope, WatchUpdate, Watcher};
 
 use crate::{
+    NamespaceCounts,
     registry::change::ChangeBatch,
     task::{DelayedTasks, HashIndex, Slots},
 };
@@ -134,6 +136,17 @@ pub struct RegistrySize {
     pub encoded_bytes: usize,
 }
 
+/// Three numbers of [`RegistrySize`] for each namespace. A clone takes constant time.
+#[derive(Clone, Debug, Default)]
+pub struct NamespaceSizes {
+    /// Services that lists show.
+    pub services: NamespaceCounts,
+    /// Published instances. One that several clients publish counts once.
+    pub distinct_instances: NamespaceCounts,
+    /// Pairs of a client and a service that it subscribes to.
+    pub subscribers: NamespaceCounts,
+}
+
 /// All clients and services that a node knows.
 #[derive(Debug)]
 pub struct Registry {
@@ -178,7 +191,9 @@ pub struct Registry {
     /// The last revision of a service.
     revision: HybridTime,
     trace: trace::Trace,
+    /// Without the numbers that [`Registry::size`] takes from elsewhere.
     size: RegistrySize,
+    pub(crate) namespace_sizes: NamespaceSizes,
     quota: InstanceQuota,
     /// The time of the current change.
     now: Tick,
@@ -212,6 +227,7 @@ impl Registry {
             trace: trace::Trace::default(),
             quota: InstanceQuota::default(),
             size: RegistrySize::default(),
+            namespace_sizes: NamespaceSizes::default(),
             now: Tick::default(),
             changes: ChangeBatch::default(),
         }
@@ -226,6 +242,9 @@ impl Registry {
     pub(crate) fn size(&self) -> RegistrySize {
         RegistrySize {
             clients: self.clients.count(),
+            services: self.namespace_sizes.services.total(),
+            distinct_instances: self.namespace_sizes.distinct_instances.total(),
+            subscribers: self.namespace_sizes.subscribers.total(),
             encoded_bytes: self.views.encodings.bytes(),
             ..self.size
         }

@@ -23,7 +23,7 @@ use roster_model::{
 use roster_wire::Compression;
 
 use crate::registry::{
-    Client, ClientNo, StateHash, addresses::Addresses, encodings::CacheEntry,
+    Client, ClientNo, StateHash, addresses::Addresses, callers::CallerCount, encodings::CacheEntry,
     failover::ServedSites, health_status::HashedStatus, record::ServiceRecord,
 };
 
@@ -157,6 +157,8 @@ pub struct Service {
     /// Until when somebody may use a list that was read without a subscription, see
     /// [`Service::note_read`].
     read_until: AtomicU64,
+    /// Nothing else is locked while this lock is held.
+    pub(super) caller_count: Mutex<CallerCount>,
 }
 
 impl Service {
@@ -178,6 +180,7 @@ impl Service {
             view: Mutex::new(view),
             cached: Mutex::default(),
             read_until: AtomicU64::new(0),
+            caller_count: Mutex::default(),
         }
     }
 
@@ -211,7 +214,7 @@ impl Service {
     }
 
     /// Locks the current state of the service. Hold the guard only briefly, and lock nothing but
-    /// the history meanwhile.
+    /// the history or the count of callers meanwhile.
     pub(super) fn lock(&self) -> MutexGuard<'_, ServiceView> {
         self.view.lock()
     }

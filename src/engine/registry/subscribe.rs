@@ -31,11 +31,16 @@ impl Registry {
             client: client.clone(),
             subscriber,
         });
-        let replaced = self
-            .service(service)
-            .lock()
-            .subscribers
-            .insert(client_no, subscription);
+        let subscribed = &self.services[service.slot()];
+        let mut view = subscribed.lock();
+        let replaced = view.subscribers.insert(client_no, subscription);
+        let is_provider = view.publications.contains_key(&client_no);
+        drop(view);
+        if replaced.is_none() {
+            subscribed.caller_count.lock().add(client_no, is_provider);
+            let namespace = &subscribed.key.namespace;
+            self.namespace_sizes.subscribers.update(namespace, 1, 0);
+        }
 
         // The client gets the service. With its first one, readers find it among the subscribers.
         let mut activity = client.lock();
@@ -50,7 +55,6 @@ impl Registry {
                 .insert(client.id.clone(), client);
         }
 
-        self.size.subscribers += usize::from(replaced.is_none());
         self.changes.events.push(Change::ClientSubscribed {
             service,
             client: client_no,
@@ -71,10 +75,15 @@ impl Registry {
     /// Removes a subscription from its service, after the caller has removed it from the client.
     /// Also removes the service if that is now unused.
     pub(super) fn forget_subscriber(&mut self, service: ServiceNo, client: ClientNo) {
-        let removed = self.service(service).lock().subscribers.remove(&client);
+        let subscribed = &self.services[service.slot()];
+        let removed = subscribed.lock().subscribers.remove(&client);
         let removed = removed.expect("the index agrees with the client");
         removed.client.lock().used_bytes -= removed.subscriber.bytes();
-        self.size.subscribers -= 1;
+
+        subscribed.caller_count.lock().remove(self.now, client);
+        let namespace = &subscribed.key.namespace;
+        self.namespace_sizes.subscribers.update(namespace, 0, 1);
+
         self.changes
             .events
             .push(Change::ClientUnsubscribed { service, client });

@@ -9,15 +9,11 @@ use roster_engine::{
     node::NodeError,
     registry::{Service, ServiceView, Subscription, Views},
 };
-use roster_model::{ClusterFilter, HybridTime, Millis, Origin, ServiceKey, Tick};
+use roster_model::{ClusterFilter, HybridTime, Origin, ServiceKey};
 use roster_runtime::metrics::names;
 use serde::{Deserialize, Serialize};
 
 use crate::Ops;
-
-/// A program that polls counts as a caller for so long after its list has expired. APISIX polls
-/// every 30 s.
-const POLLING_MILLIS: Millis = 30_000;
 
 /// What the clients of one node get from one origin.
 #[derive(Default, Serialize, Deserialize)]
@@ -156,9 +152,7 @@ impl Ops {
             .map(|client| format!("{client} (xDS)"))
             .collect();
 
-        let until = service.read_until();
-        let now = self.connections.runtime().clock().tick();
-        if until > Tick(0) && now < until + POLLING_MILLIS {
+        if service.is_polled(self.connections.runtime().clock().tick()) {
             readers.push("a program that polls over HTTP, gRPC or DNS".to_owned());
         }
         readers

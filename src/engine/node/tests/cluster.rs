@@ -24,6 +24,25 @@ fn registrations_and_removals_reach_all_nodes() {
 }
 
 #[test]
+fn only_clients_that_have_not_moved_count_as_lost_with_their_node() {
+    let mut nodes = Nodes::start(3);
+    nodes.publish(0, "moves", "s", 1);
+    nodes.publish(0, "stays", "s", 2);
+    nodes.pass(1_000);
+
+    nodes.kill(0);
+    nodes.pass(5_000);
+    nodes.publish(1, "moved", "s", 1);
+    nodes.pass(3 * LEASE);
+
+    for node in [1, 2] {
+        let distro = nodes.stats(node).distro;
+        assert_eq!((distro.orphans, distro.leases_over), (0, 1));
+        assert_eq!(nodes.count(node, "s"), 1);
+    }
+}
+
+#[test]
 fn the_clients_of_a_dead_node_stay_for_their_lease_and_no_longer() {
     let mut nodes = Nodes::start(3);
     nodes.publish(0, "a", "s", 1);

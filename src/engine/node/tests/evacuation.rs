@@ -249,9 +249,9 @@ fn the_end_of_a_cut_does_not_bring_an_expired_provider_back_to_the_other_side() 
 #[test]
 fn a_provider_that_has_returned_leaves_no_extended_lease_behind() {
     let mut nodes = alone_with_absent_provider();
-    assert_eq!(nodes.stats(0).distro.leases_over, 0);
+    assert_eq!(nodes.stats(0).distro.orphans, 1);
 
     nodes.publish(0, "returned", "s", 1);
     nodes.pass(2_000);
-    assert_eq!(nodes.stats(0).distro.leases_over, 1);
+    assert_eq!(nodes.stats(0).distro.orphans, 0);
 }

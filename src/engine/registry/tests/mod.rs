@@ -1,6 +1,7 @@
 //! Random operation sequences against a model that knows only who published what, and the rules of
 //! views one by one.
 
+mod callers;
 mod committed;
 mod encodings;
 mod health_status;
