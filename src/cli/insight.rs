@@ -2,8 +2,7 @@
 
 use std::process::ExitCode;
 
-use roster_model::{Audience, DEFAULT_GROUP, DEFAULT_NAMESPACE};
-use roster_ops::doctor::shell_quote;
+use roster_model::{Audience, DEFAULT_GROUP, DEFAULT_NAMESPACE, shell_quote};
 use roster_process::terminal::say;
 use roster_schema::{
     AffectedService, ConfigRollback, DependencyEntry, LossParams, ServiceName, ServiceParams,
@@ -94,6 +93,9 @@ pub(super) async fn losses(namespace: &str, target: &ApiArgs) -> anyhow::Result<
 fn describe_loss(affected: &AffectedService) -> String {
     let name = service_name(&affected.service);
     let mut line = format!("  {name}: {} lost, {} left", affected.lost, affected.left);
+    if affected.outage && affected.left > 0 {
+        line += " but not callable";
+    }
     if !affected.callers.is_empty() {
         let callers: Vec<String> = affected.callers.iter().map(dependency_name).collect();
         line += &format!(", called by {}", callers.join(", "));

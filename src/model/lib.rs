@@ -55,6 +55,7 @@ mod raft_role;
 mod raft_status;
 mod sdk;
 mod service_metadata;
+mod shell;
 mod steady;
 mod storage;
 mod suffrage;
@@ -89,8 +90,8 @@ pub use instance::{HeartBeat, IdGeneratorError, Instance, InstanceError, Instanc
 pub use language::{Catalog, Language};
 pub use metadata::Metadata;
 pub use name::{
-    DEFAULT_CLUSTER, DEFAULT_GROUP, DEFAULT_NAMESPACE, ParamError, ParamName, ServiceKey,
-    check_param, check_port, is_namespace,
+    DEFAULT_CLUSTER, DEFAULT_GROUP, DEFAULT_NAMESPACE, ParamError, ParamName,
+    SCRATCH_NAMESPACE_PREFIX, ServiceKey, check_param, check_port, is_namespace,
 };
 pub use name_pattern::{NamePattern, WatchedName};
 pub use namespace::{Namespace, NamespaceOperation};
@@ -113,6 +114,7 @@ pub use service_metadata::{
     Address, Amended, AmendedMetadata, Amendment, ClusterMetadata, HealthChecker, Override,
     Selector, ServiceMetadata,
 };
+pub use shell::shell_quote;
 pub use steady::{SteadyClock, SteadyTime};
 pub use storage::{StorageError, StorageLimits, StorageScope};
 pub use suffrage::Suffrage;

@@ -13,6 +13,9 @@ use crate::limits;
 
 /// The namespace if a client sends none, or an empty one.
 pub const DEFAULT_NAMESPACE: &str = "public";
+/// How the id of a namespace for the test data of `roster chaos` begins. Its providers die on
+/// purpose, so nodes do not report them as lost or flapping.
+pub const SCRATCH_NAMESPACE_PREFIX: &str = "roster-chaos-";
 /// The group if a client sends none.
 pub const DEFAULT_GROUP: &str = "DEFAULT_GROUP";
 /// The cluster if a client sends none.

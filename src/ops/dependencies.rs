@@ -42,6 +42,8 @@ pub struct Dependencies {
     /// The number of subscribers that do not register the service themselves, as each provider of
     /// Dubbo does.
     pub consumers: u64,
+    /// The number of callers just before a recent loss of instances. 0 without such a loss.
+    pub(crate) former_callers: u64,
     /// Whether somebody reads the service without a subscription.
     pub(crate) has_other_readers: bool,
     /// Whether all nodes were asked about the service, and have answered.
@@ -150,6 +152,7 @@ fn merge_answers(
         if let Some(counts) = answer.services.get(index) {
             merged.subscribers += counts.subscribers;
             merged.consumers += counts.subscribers.saturating_sub(counts.own_subscribers);
+            merged.former_callers += counts.former_callers;
             merged.has_other_readers |= counts.other_readers;
             merged.is_cut |= counts.cut;
             callers.merge(&counts.callers, principal);
@@ -226,6 +229,7 @@ fn count_dependencies(
         subscribers,
         own_subscribers,
         other_readers: false,
+        former_callers: 0,
         cut: callers.is_cut() || callees.is_cut(),
         callers: callers.encode(),
         callees: callees.encode(),
@@ -290,17 +294,27 @@ impl Ops {
         let ops = self.clone();
         let scan = run_blocking(move || {
             let views = ops.unfiltered_views()?;
-            let keys = services
+            let keys: Vec<ServiceKey> = services
                 .iter()
-                .map(|service| decode_service(Some(service)).unwrap_or_default());
-            Ok(proto::DependenciesAnswer {
-                services: keys
-                    .map(|key| proto::ServiceDependencies {
-                        other_readers: ops.has_other_readers(views, &key),
-                        ..count_dependencies(views, &key, callees)
-                    })
-                    .collect(),
-            })
+                .map(|service| decode_service(Some(service)).unwrap_or_default())
+                .collect();
+
+            let mut answer = proto::DependenciesAnswer::default();
+            for key in &keys {
+                answer.services.push(proto::ServiceDependencies {
+                    other_readers: ops.has_other_readers(views, key),
+                    ..count_dependencies(views, key, callees)
+                });
+            }
+
+            if let Some(recorder) = &ops.recorder {
+                recorder.read_losses(|tracker, _| {
+                    for (key, counts) in keys.iter().zip(&mut answer.services) {
+                        counts.former_callers = tracker.former_callers(key) as u64;
+                    }
+                });
+            }
+            Ok(answer)
         });
         scan.await.map_err(|_| OpsError::Search)?
     }

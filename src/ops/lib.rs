@@ -15,7 +15,7 @@
 //! - `doctor/` finds what is wrong with the cluster and its clients.
 //! - `explain.rs` tells what happened to instances, from the events in `recorder/`.
 //! - `losses/` finds services that lost instances, `dependencies.rs` who calls whom, and `trend/`
-//!   has numbers over time.
+//!   has numbers over time. `named_metrics.rs` shows losses and namespaces to Prometheus.
 //! - `search/`, `name_patterns.rs`, `clients.rs` and `subscribers.rs` find services and their
 //!   clients. `watch.rs` streams changes.
 //! - `configs/` has searches, history, imports and listeners of configs.
@@ -43,6 +43,7 @@ pub mod health;
 mod identities;
 pub mod losses;
 pub mod name_patterns;
+mod named_metrics;
 pub mod names;
 mod namespaces;
 mod not_checked;
@@ -80,6 +81,7 @@ use thiserror::Error;
 
 use crate::{
     health::{LagTracker, StarvationDetector},
+    losses::LossSeries,
     recorder::FlightRecorder,
     search::SearchCache,
     trend::LoadSamples,
@@ -115,6 +117,8 @@ pub struct Ops {
     probe_targets: ProbeTargets,
     search: SearchCache,
     load: LoadSamples,
+    /// The losses for the metrics, as of the last sample.
+    sampled_losses: Mutex<Arc<LossSeries>>,
     lag: Mutex<LagTracker>,
     /// Whether the process of this node runs too rarely.
     starvation: Mutex<StarvationDetector>,
@@ -210,6 +214,7 @@ impl Ops {
             probe_targets,
             search: SearchCache::default(),
             load: LoadSamples::default(),
+            sampled_losses: Mutex::default(),
             lag: Mutex::default(),
             starvation: Mutex::default(),
             scan_queue: FairQueue::default(),

@@ -66,8 +66,8 @@ pub use read_limit::ReadLimit;
 use roster_engine::{
     membership::Cluster,
     node::{
-        DryRun, Input, MemberDetail, Membership, Node, NodeError, NodeSettings, Output, Reader,
-        Reply, Stats,
+        DryRun, Input, MemberDetail, Membership, NamespaceStats, Node, NodeError, NodeSettings,
+        Output, Reader, Reply, Stats,
     },
     registry::TraceEntry,
     serving::ServingPolicy,
@@ -361,6 +361,11 @@ impl Runtime {
             total_hold: self.locked.total_hold(),
             ..stats
         }
+    }
+
+    /// The main gauges of each namespace, without a permission check.
+    pub fn namespace_stats(&self) -> NamespaceStats {
+        self.locked.lock(&self.clock).node.namespace_stats()
     }
 
     /// The dispatcher: polls the engine whenever something is due, and calls `deliver` for each

@@ -365,6 +365,9 @@ settings! {
     http_idle: DurationSetting = DurationSetting(Duration::from_secs(60)), POSITIVE;
     /// Serve the instances as Prometheus targets below /nacos/prometheus [default: true]
     prometheus_discovery: bool = true;
+    /// Name all namespaces and services in the metrics, also to a scraper that may not read them
+    /// [default: false]
+    public_metric_names: bool = false;
     /// Path prefix of the Nacos API; / for none [default: /nacos]
     context_path: ContextPath = ContextPath::default();
     /// Web origins that may call this node (CORS), such as https://ops.example.com, separated by
@@ -818,6 +821,7 @@ impl CompleteSettings {
             log_format: self.log_format,
             http: http::HttpSettings {
                 prometheus_discovery: self.prometheus_discovery,
+                public_metric_names: self.public_metric_names,
                 context: self.context_path,
                 browsers: http::BrowserRules {
                     origins: self.cors_origins.0,

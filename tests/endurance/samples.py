@@ -1,6 +1,7 @@
 """Measures a node. Memory, files and disk come from Linux, so that a node cannot misreport them."""
 
 import os
+import re
 from collections import Counter
 from contextlib import closing, suppress
 from pathlib import Path
@@ -60,8 +61,14 @@ def read_metrics(node):
         page = client.call("GET", "/nacos/actuator/prometheus")
     series = [line.rsplit(" ", 1) for line in page.splitlines() if line and line[0] != "#"]
 
-    values = {"metric series": len(series)}
+    # The series that name namespaces and services come and go, so each gauge counts as its sum.
+    sums = Counter()
     for name, value in series:
+        unnamed = re.sub(r',?(namespace|group|service)="[^"]*"', "", name)
+        sums[unnamed.removesuffix("{}")] += float(value)
+
+    values = {"metric series": len(sums)}
+    for name, value in sums.items():
         if name.startswith("roster_") and "_bucket{" not in name:
-            values[name] = float(value)
+            values[name] = value
     return values

@@ -27,6 +27,7 @@ mod lenient;
 mod listing;
 mod metadata;
 mod metrics;
+mod named_metrics;
 mod openapi;
 mod operator;
 mod overrides;

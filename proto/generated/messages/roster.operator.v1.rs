@@ -311,6 +311,9 @@ pub struct ServiceDependencies {
     /// Whether there are more callers or callees.
     #[prost(bool, tag = "6")]
     pub cut: bool,
+    /// The number of callers just before a recent loss of instances.
+    #[prost(uint64, tag = "7")]
+    pub former_callers: u64,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Dependency {

@@ -437,7 +437,7 @@ pub(crate) fn language(headers: &HeaderMap) -> Language {
 
 /// Reads the sender from the headers. Browsers and proxies add a Basic header by themselves, like a
 /// cookie. So it does not count in a request that a page of another site has sent.
-fn read_caller(api: &Api, head: &Parts) -> CallerHeaders {
+pub(crate) fn read_caller(api: &Api, head: &Parts) -> CallerHeaders {
     let mut caller = CallerHeaders::read(&head.uri, &head.headers);
     let browsers = &api.settings.browsers;
     if caller.login.is_basic() && browsers.is_from_foreign_page(&head.uri, &head.headers) {

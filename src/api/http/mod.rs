@@ -68,6 +68,8 @@ pub(super) const TIMED_OUT: &str =
 pub struct HttpSettings {
     /// Whether the instances are served as Prometheus targets.
     pub prometheus_discovery: bool,
+    /// Whether the metrics name all namespaces and services, even to a scraper without a login.
+    pub public_metric_names: bool,
     /// Path prefix of the Nacos API.
     pub context: ContextPath,
     /// Which web pages may use the node.

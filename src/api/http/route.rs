@@ -7,14 +7,14 @@ use std::{
     time::Duration,
 };
 
-use axum::{body::Bytes, response::Response, routing::MethodFilter};
+use axum::{body::Bytes, http::request::Parts, response::Response, routing::MethodFilter};
 use futures_util::future::BoxFuture;
 use roster_engine::acl::{Need, OperationId, Scope};
 use roster_model::limits::{MEDIUM_BODY_BYTES, SMALL_BODY_BYTES};
 use schemars::{Schema, SchemaGenerator, generate::SchemaSettings};
 use serde_json::Value;
 
-use crate::http::{Api, ApiResult, ApiVersion, Request, context::Context};
+use crate::http::{Api, ApiResult, ApiVersion, context::Context};
 
 /// The routes of all HTTP APIs. [`crate::router::http_routes`] collects them.
 pub struct RouteTable {
@@ -140,7 +140,7 @@ pub enum RouteHandler {
     /// An operation of Roster's own API.
     Native(for<'a> fn(&'a Context, &'a Route) -> BoxFuture<'a, ApiResult<Response>>),
     /// A page that needs no authentication and has no parameters.
-    Public(fn(&Api, &Request) -> Response),
+    Public(for<'a> fn(&'a Api, &'a Parts) -> BoxFuture<'a, Response>),
 }
 
 impl Route {

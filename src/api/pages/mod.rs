@@ -1,13 +1,17 @@
 //! Pages that need no authentication: the metrics, the actuator of Spring Boot, and the list of
-//! servers.
+//! servers. A login only adds names to the metrics.
+
+use std::future::ready;
 
 use axum::{
     http::{
         StatusCode,
         header::{CONTENT_TYPE, HOST},
+        request::Parts,
     },
     response::{IntoResponse, Response},
 };
+use roster_auth::{AuthMode, Credentials, Principal};
 use roster_cluster::raft;
 use roster_engine::{acl::OperationId, membership::Cluster, node::Stats};
 use roster_runtime::metrics::render_as_nacos;
@@ -15,7 +19,8 @@ use roster_schema::ClusterHealth;
 use serde_json::{Value, json};
 
 use crate::http::{
-    Api, Request,
+    Api, ClientAddress,
+    context::read_caller,
     route::{Method::Get, Route, RouteHandler::Public},
 };
 
@@ -23,54 +28,95 @@ use crate::http::{
 pub(super) const METRICS: &str = "/metrics";
 
 pub(super) const ROUTES: &[Route] = &[
-    Route::new(Get, METRICS, OperationId::GetMetricsPage, Public(metrics)),
+    Route::new(
+        Get,
+        METRICS,
+        OperationId::GetMetricsPage,
+        Public(|api, head| Box::pin(metrics(api, head))),
+    ),
     Route::new(
         Get,
         "/serverlist",
         OperationId::ListServers,
-        Public(servers),
+        Public(|api, _| Box::pin(ready(servers(api)))),
     ),
     Route::new(
         Get,
         "/actuator",
         OperationId::GetDescription,
-        Public(actuator),
+        Public(|_, head| Box::pin(ready(actuator(head)))),
     ),
     Route::new(
         Get,
         "/actuator/health",
         OperationId::IsReady,
-        Public(health),
+        Public(|api, _| Box::pin(ready(health(api)))),
     ),
     Route::new(
         Get,
         "/actuator/prometheus",
         OperationId::GetMetricsPage,
-        Public(metrics_as_nacos),
+        Public(|api, head| Box::pin(metrics_as_nacos(api, head))),
     ),
 ];
 
 /// `GET /metrics`, for Prometheus.
-fn metrics(api: &Api, _: &Request) -> Response {
-    prometheus_text(own_metrics(
-        api,
-        &api.connections.runtime().stats(),
-        &api.health(),
-    ))
+async fn metrics(api: &Api, head: &Parts) -> Response {
+    let reader = reader_of_names(api, head).await;
+    let stats = api.connections.runtime().stats();
+    prometheus_text(own_metrics(api, reader.as_ref(), &stats, &api.health()))
 }
 
 /// `GET /actuator/prometheus`: Roster's own metrics, followed by metrics under the names that a
 /// Nacos server uses.
-fn metrics_as_nacos(api: &Api, _: &Request) -> Response {
+async fn metrics_as_nacos(api: &Api, head: &Parts) -> Response {
+    let reader = reader_of_names(api, head).await;
     let stats = api.connections.runtime().stats();
     let health = api.health();
     let leads = health.leader.as_ref() == Some(&api.cluster().address);
     let as_nacos = render_as_nacos(&api.metrics, &stats, api.connections.len(), leads);
-    prometheus_text(own_metrics(api, &stats, &health) + &as_nacos)
+    prometheus_text(own_metrics(api, reader.as_ref(), &stats, &health) + &as_nacos)
 }
 
-/// Updates the gauges, and renders all of Roster's metrics in the text format of Prometheus.
-fn own_metrics(api: &Api, stats: &Stats, health: &ClusterHealth) -> String {
+/// Whose permissions decide which names the metrics show. `None` if they must show none.
+///
+/// A wrong login is no error. The alerts must work while a node cannot check passwords, and when a
+/// change of passwords is what has broken the applications.
+async fn reader_of_names(api: &Api, head: &Parts) -> Option<Principal> {
+    let operation = OperationId::ListServices;
+    if api.settings.public_metric_names {
+        return Some(api.authorizer.node());
+    }
+
+    // Without authentication, a page of another site must not read the names by DNS rebinding.
+    if api.authorizer.mode() != AuthMode::On {
+        let browsers = &api.settings.browsers;
+        browsers
+            .check(operation.need(), &head.uri, &head.headers)
+            .ok()?;
+    }
+
+    let caller = read_caller(api, head);
+    let credentials = caller.login.credentials();
+    let address = ClientAddress::of(&head.extensions);
+    let principal = api.authorizer.authenticate(credentials, address).await;
+    let principal = principal.with_agent(&caller.agent);
+
+    // This records a wrong login, so that `roster doctor` shows it, and nobody guesses unnoticed.
+    if credentials != Credentials::None {
+        principal.require_login(operation).ok()?;
+    }
+    Some(principal)
+}
+
+/// Updates the gauges, and renders all of Roster's metrics in the text format of Prometheus, with
+/// the names that `reader` may read.
+fn own_metrics(
+    api: &Api,
+    reader: Option<&Principal>,
+    stats: &Stats,
+    health: &ClusterHealth,
+) -> String {
     let group = api.group_status(health);
     raft::publish_metrics(&group);
     roster_ops::health::publish_metrics(health);
@@ -78,7 +124,9 @@ fn own_metrics(api: &Api, stats: &Stats, health: &ClusterHealth) -> String {
     let recorded = api
         .metrics
         .render(stats, &api.cluster(), api.connections.len());
-    recorded + api.metrics.render_process(group.state_bytes).as_str()
+    let named = api.render_named_metrics(reader);
+    let process = api.metrics.render_process(group.state_bytes);
+    [recorded, named, process].concat()
 }
 
 /// A response with metrics that are rendered already, and with the media type of Prometheus' text
@@ -92,7 +140,7 @@ fn prometheus_text(text: String) -> Response {
 }
 
 /// The main addresses of the nodes that clients should use, one per line. It is never empty.
-fn servers(api: &Api, _: &Request) -> Response {
+fn servers(api: &Api) -> Response {
     let listed = api.health().nodes.into_iter().filter(|node| node.listed);
     let mut lines: Vec<_> = listed.map(|node| format!("{}\n", node.address)).collect();
     lines.sort_unstable();
@@ -100,13 +148,13 @@ fn servers(api: &Api, _: &Request) -> Response {
 }
 
 /// `GET /actuator`: the links to the health and metrics pages, as Spring Boot lists them.
-fn actuator(_: &Api, request: &Request) -> Response {
-    let host = request
-        .headers()
+fn actuator(head: &Parts) -> Response {
+    let host = head
+        .headers
         .get(HOST)
         .and_then(|host| host.to_str().ok())
         .unwrap_or_default();
-    let here = format!("http://{host}{}", request.uri().path());
+    let here = format!("http://{host}{}", head.uri.path());
     let link = |path: &str, templated: bool| {
         json!({
             "href": format!("{here}{path}"),
@@ -123,7 +171,7 @@ fn actuator(_: &Api, request: &Request) -> Response {
 
 /// `GET /actuator/health`: `UP` if the node is ready for clients, otherwise `OUT_OF_SERVICE` with
 /// status 503.
-fn health(api: &Api, _: &Request) -> Response {
+fn health(api: &Api) -> Response {
     let (status, word) = if api.is_ready() {
         (StatusCode::OK, "UP")
     } else {

@@ -137,7 +137,10 @@ fn timeout_response(native_language: Option<Language>) -> Response {
 /// Public pages skip all of this but their handler.
 async fn serve(api: Arc<Api>, route: &'static Route, request: Request) -> Response {
     let format = match route.handler {
-        RouteHandler::Public(page) => return page(&api, &request),
+        RouteHandler::Public(page) => {
+            let (head, _) = request.into_parts();
+            return page(&api, &head).await;
+        }
         RouteHandler::Nacos(..) => BodyFormat::of(request.headers()),
         RouteHandler::Native(_) => match refuse_while_loading(&api, route) {
             Ok(()) => Some(BodyFormat::Json),

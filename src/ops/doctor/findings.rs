@@ -15,7 +15,7 @@ use roster_engine::{
 };
 use roster_model::{
     Attributes, DEFAULT_GROUP, DEFAULT_NAMESPACE, Language, Millis, Origin, ProblemKind, RaftPart,
-    Sdk, ServiceKey, StorageScope, limits, phrase,
+    Sdk, ServiceKey, StorageScope, limits, phrase, shell_quote,
 };
 use roster_runtime::{MemoryLimit, Party, admission::OverloadReport, connection::Connection};
 use roster_schema::{ClusterHealth, ClusterVerdict, HealthState, NodeHealth};
@@ -421,18 +421,6 @@ fn explain_command(service: &ServiceKey, address: &str) -> String {
 
     let quoted: Vec<String> = words.into_iter().map(shell_quote).collect();
     quoted.join(" ")
-}
-
-/// Puts a word into single quotes, unless all its characters are harmless in a shell.
-pub fn shell_quote(word: &str) -> String {
-    let is_harmless = word
-        .chars()
-        .all(|c| c.is_alphanumeric() || "-_.:@/[]".contains(c));
-    if is_harmless {
-        word.to_owned()
-    } else {
-        format!("'{}'", word.replace('\'', r"'\''"))
-    }
 }
 
 /// Reports the services whose instances are all uncallable, and the subscribed services that lost

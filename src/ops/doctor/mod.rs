@@ -14,7 +14,7 @@ use roster_model::{Language, Origin, phrase};
 use roster_wire::proto::operator as proto;
 use tokio::time::{Instant, sleep};
 
-pub use self::findings::{Finding, shell_quote};
+pub use self::findings::Finding;
 use crate::{
     Ops, OpsError,
     origins::StatusDepth,

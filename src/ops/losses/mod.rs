@@ -1,7 +1,8 @@
 //! Losses of instances: which services they hit, whom that hurts, and what they have in common.
-//! `tracker.rs` defines a loss, and `report.rs` describes an incident.
+//! `tracker.rs` defines a loss, `report.rs` describes an incident, and `series.rs` has the metric.
 
 mod report;
+mod series;
 #[cfg(test)]
 mod tests;
 mod tracker;
@@ -10,12 +11,11 @@ use std::{cmp::Reverse, collections::BTreeMap, sync::Arc};
 
 use compact_str::CompactString;
 use futures_util::future::BoxFuture;
-use metrics::gauge;
 use roster_auth::{Authorized, Principal};
 use roster_engine::{registry::Views, timeline::Timeline};
 use roster_model::{Cause, Language, Millis, NodeId, ServiceKey};
-use roster_runtime::metrics::names;
 use roster_schema::{IncidentList, LossSeverity};
+pub(crate) use series::LossSeries;
 pub use tracker::Departure;
 pub(crate) use tracker::{Absence, Loss, LossTracker, MISSING_MILLIS};
 
@@ -73,7 +73,10 @@ impl ServiceLoss {
     fn new(tracker: &LossTracker, loss: Loss) -> Self {
         let departures: Vec<Departure> = tracker.lost(&loss.service).cloned().collect();
         let last = departures.iter().max_by_key(|departure| departure.at);
-        let app = last.map(|last| last.app.clone()).unwrap_or_default();
+        let app = match last {
+            Some(last) => last.app.clone(),
+            None => tracker.withdrawn_application(&loss.service),
+        };
         let mut entry = Self {
             causes: causes(tracker, &loss),
             loss,
@@ -101,11 +104,18 @@ impl ServiceLoss {
         (&service.namespace, name)
     }
 
+    /// Whether somebody calls the service, or did so before the loss.
+    fn has_callers(&self) -> bool {
+        let dependencies = &self.dependencies;
+        dependencies.consumers > 0
+            || dependencies.former_callers > 0
+            || dependencies.has_other_readers
+    }
+
     fn severity(&self) -> LossSeverity {
-        let has_callers = self.dependencies.consumers > 0 || self.dependencies.has_other_readers;
         if !self.loss.is_outage {
             LossSeverity::Warning
-        } else if has_callers || !self.loss.is_orderly {
+        } else if self.has_callers() || !self.loss.is_orderly {
             LossSeverity::Critical
         } else if self.dependencies.is_complete {
             LossSeverity::Info
@@ -341,29 +351,6 @@ fn readable_losses(
         .collect()
 }
 
-/// The number of services with a loss, for each series of the gauge.
-#[derive(Default)]
-struct LossCounts {
-    partial_unsubscribed: u32,
-    partial_subscribed: u32,
-    outage_unsubscribed: u32,
-    outage_subscribed: u32,
-}
-
-/// Counts the current losses, by whether they are outages and whether they have subscribers.
-fn count_losses(tracker: &LossTracker, views: &Views) -> LossCounts {
-    let mut counts = LossCounts::default();
-    for loss in tracker.current(views) {
-        match (loss.is_outage, loss.is_subscribed(views)) {
-            (false, false) => counts.partial_unsubscribed += 1,
-            (false, true) => counts.partial_subscribed += 1,
-            (true, false) => counts.outage_unsubscribed += 1,
-            (true, true) => counts.outage_subscribed += 1,
-        }
-    }
-    counts
-}
-
 impl Ops {
     /// Reports which of the services that the principal may read have lost instances, grouped by
     /// cause and with their callers on all nodes. Old losses count only while the service has
@@ -411,6 +398,8 @@ impl Ops {
 
             // An old loss matters only while a client at some node still waits for the service.
             losses.retain(|entry| !entry.loss.is_expired || entry.dependencies.subscribers > 0);
+            // Disabled instances are no loss unless somebody calls their service.
+            losses.retain(|entry| entry.loss.lost > 0 || entry.has_callers());
             let in_other_namespaces = losses
                 .iter()
                 .filter(|entry| !is_wanted(entry) && entry.severity() > LossSeverity::Info)
@@ -481,23 +470,5 @@ impl Ops {
         );
         names.language = language;
         names
-    }
-
-    /// Updates the gauges that count the services with losses. Does nothing if the flight recorder
-    /// is off.
-    pub(crate) async fn publish_losses(&self) {
-        let Some(recorder) = &self.recorder else {
-            return;
-        };
-
-        let counts = recorder.with_losses(count_losses).await.unwrap_or_default();
-        for (lost, subscribed, count) in [
-            ("some", "false", counts.partial_unsubscribed),
-            ("some", "true", counts.partial_subscribed),
-            ("all", "false", counts.outage_unsubscribed),
-            ("all", "true", counts.outage_subscribed),
-        ] {
-            gauge!(names::LOSSES, "lost" => lost, "subscribed" => subscribed).set(count);
-        }
     }
 }

@@ -132,6 +132,9 @@ impl IncidentReporter {
             Some(_) => only.application().1,
             None => only.loss.service.name.as_str(),
         };
+        if only.loss.lost == 0 {
+            return phrase!(language, "all-disabled-ago", name, ago);
+        }
         let are_all_in_one_place = !place.is_empty() && lost == only.loss.lost;
         let lost = only.loss.lost;
         let had = lost + only.loss.left;
@@ -193,11 +196,13 @@ fn describe_callers(
 ) -> String {
     let mut subscriptions = 0;
     let mut subscribers = 0;
+    let mut former_callers = 0;
     let mut has_other_readers = false;
     let mut is_complete = true;
     for ServiceLoss { dependencies, .. } in services {
         subscriptions += dependencies.consumers;
         subscribers = dependencies.consumers.max(subscribers);
+        former_callers = dependencies.former_callers.max(former_callers);
         has_other_readers |= dependencies.has_other_readers;
         is_complete &= dependencies.is_complete && !dependencies.is_cut;
     }
@@ -209,6 +214,10 @@ fn describe_callers(
         .count();
     let effect = match (count, subscribers) {
         (0, 0) if has_other_readers => return phrase!(language, "read-without-subscription", it),
+        (0, 0) if former_callers == 1 => return phrase!(language, "one-former-caller", it),
+        (0, 0) if former_callers > 1 => {
+            return phrase!(language, "former-callers", former_callers, it);
+        }
         (0, 0) if is_complete => return phrase!(language, "nobody-subscribes", it),
         (0, 0) => return phrase!(language, "callers-unknown", it),
         (0, 1) => phrase!(language, "one-client-subscribes", it),

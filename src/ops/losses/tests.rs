@@ -3,12 +3,16 @@
 use roster_engine::registry::{Registry, RegistryLimits, address};
 use roster_engine_test_support::newest_publication;
 use roster_model::{
-    ClientId, CloseReason, Event, EventKind, HybridTime, Instance, Publication, Published,
+    ClientId, CloseReason, Event, EventKind, HybridTime, Instance, InstanceDiff, Publication,
+    Published, SCRATCH_NAMESPACE_PREFIX, Tick,
 };
 
 use super::*;
 
 const KILLED: Cause = Cause::Closed(CloseReason::TransportBroke);
+const DISABLED: (bool, f64) = (false, 1.0);
+const WEIGHTLESS: (bool, f64) = (true, 0.0);
+const CALLABLE: (bool, f64) = (true, 1.0);
 const MINUTE: Millis = 60_000;
 const DAY: Millis = 24 * MISSING_MILLIS;
 
@@ -137,12 +141,34 @@ impl Fleet {
         );
     }
 
+    /// Lets the client of an instance register it with this `enabled` and this weight.
+    fn change(&mut self, service: &str, host: u8, (enabled, weight): (bool, f64)) {
+        let changes = InstanceDiff {
+            enabled: (!enabled).then_some(false),
+            weight: Some((1.0, weight)),
+            metadata: Vec::new(),
+        };
+        let changed = Published::One(Instance {
+            enabled,
+            weight,
+            ..instance(host)
+        });
+        self.publish(service, host, changed, |client| EventKind::Changed {
+            client,
+            published: HybridTime::default(),
+            changes,
+            cause: Cause::Client,
+        });
+    }
+
     /// Lets time pass. Returns how many instances each service with a loss has lost, and how many
     /// are left.
     fn wait(&mut self, millis: Millis) -> Vec<(usize, usize)> {
-        self.tracker.judge(self.now, DAY, self.registry.views());
+        self.tracker
+            .judge(self.now, Tick(self.now), DAY, self.registry.views());
         self.now += millis;
-        self.tracker.judge(self.now, DAY, self.registry.views());
+        self.tracker
+            .judge(self.now, Tick(self.now), DAY, self.registry.views());
         self.tracker
             .current(self.registry.views())
             .map(|loss| (loss.lost, loss.left))
@@ -424,6 +450,107 @@ fn slow_large_outages_keep_their_numbers_and_displace_no_other() {
             .for_each(|host| fleet.start(name, *host));
     });
     assert_eq!(fleet.wait(20 * MINUTE), [(1, 249); 40]);
+}
+
+#[test]
+fn only_the_withdrawal_of_the_last_callable_instance_is_a_loss() {
+    for withdrawn in [DISABLED, WEIGHTLESS] {
+        let mut fleet = Fleet::of(&["orders"], &[1, 2]);
+        fleet.change("orders", 1, withdrawn);
+        assert_eq!(fleet.wait(20 * MINUTE), [], "{withdrawn:?}");
+
+        let began = fleet.now;
+        fleet.change("orders", 2, withdrawn);
+        assert_eq!(fleet.wait(MINUTE), [(0, 2)], "{withdrawn:?}");
+        let loss = fleet.tracker.losses().next().expect("a loss");
+        assert!(loss.is_outage && loss.is_orderly, "{loss:?}");
+        assert_eq!(loss.wall, began);
+
+        fleet.change("orders", 1, CALLABLE);
+        assert_eq!(fleet.wait(0), [], "{withdrawn:?}");
+    }
+}
+
+#[test]
+fn a_scale_in_that_leaves_only_disabled_instances_is_a_loss() {
+    let mut fleet = Fleet::of(&["orders"], &[1, 2]);
+    fleet.change("orders", 1, DISABLED);
+    fleet.wait(20 * MINUTE);
+    fleet.stop("orders", 2, Cause::Client);
+
+    assert_eq!(fleet.wait(0), [(0, 1)]);
+}
+
+#[test]
+fn a_withdrawal_expires_and_is_then_kept_for_subscribers_until_the_retention_ends() {
+    let mut fleet = Fleet::of(&["orders"], &[1]);
+    fleet.change("orders", 1, DISABLED);
+
+    assert_eq!(fleet.wait(11 * MINUTE), []);
+    assert_eq!(fleet.tracker.losses().count(), 1);
+    fleet.wait(DAY);
+    assert_eq!(fleet.tracker.losses().count(), 0);
+}
+
+/// The registry of the fleet has no drains, like that of a node that replays old events.
+#[test]
+fn a_replayed_drain_makes_a_kill_harmless_unless_it_was_undone() {
+    let drained = Some(HybridTime::default());
+    for (drains, losses) in [(vec![drained], vec![]), (vec![drained, None], vec![(1, 1)])] {
+        let mut fleet = Fleet::of(&["orders"], &[1, 2]);
+        for at in drains {
+            let kind = |_| EventKind::Drained { at, by: None };
+            fleet.publish("orders", 1, Published::One(instance(1)), kind);
+        }
+        fleet.stop("orders", 1, KILLED);
+
+        assert_eq!(fleet.wait(0), losses);
+    }
+}
+
+#[test]
+fn the_callers_before_an_outage_count_until_it_expires_and_not_for_the_next_one() {
+    let mut fleet = Fleet::of(&["orders"], &[1, 2]);
+    let orders = key("orders");
+    let service = fleet.registry.views().find(&orders).expect("it exists");
+    service.note_read(Tick(fleet.now));
+
+    // The second instance ends when the caller is long gone.
+    fleet.change("orders", 2, DISABLED);
+    fleet.stop("orders", 1, KILLED);
+    fleet.wait(5 * MINUTE);
+    fleet.stop("orders", 2, Cause::Client);
+    fleet.wait(0);
+    assert_eq!(fleet.tracker.former_callers(&orders), 1);
+    fleet.wait(MISSING_MILLIS);
+    assert_eq!(fleet.tracker.former_callers(&orders), 0);
+
+    fleet.start("orders", 3);
+    fleet.wait(MINUTE);
+    fleet.stop("orders", 3, KILLED);
+    assert!(!fleet.wait(0).is_empty());
+    assert_eq!(fleet.tracker.former_callers(&orders), 0);
+}
+
+#[test]
+fn the_providers_of_a_chaos_run_are_no_loss() {
+    for (namespace, losses) in [(SCRATCH_NAMESPACE_PREFIX, 0), ("roster", 1)] {
+        let mut fleet = Fleet::of(&[], &[]);
+        let service = ServiceKey::new(&format!("{namespace}1"), "", "dying").expect("legal");
+        fleet.tracker.note(&Event {
+            at: HybridTime::at(fleet.now),
+            ahead: 0,
+            service: Some(Arc::new(service)),
+            address: Some(address(&instance(1))),
+            kind: EventKind::Health {
+                client: ClientId::from("client"),
+                healthy: false,
+                cause: Cause::Silence(15_000),
+            },
+        });
+
+        assert_eq!(fleet.wait(0).len(), losses, "{namespace}");
+    }
 }
 
 #[test]

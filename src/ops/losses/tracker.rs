@@ -3,7 +3,11 @@
 //! An instance *departs* when it ends or becomes unhealthy. It is *missing* until the service has
 //! as many healthy instances as before. Missing instances are a *loss* if one of them departed
 //! unexpectedly, or if no healthy instance is left. So a rolling update and a scale-in are no
-//! losses. Services without departures have no state here. Times are hybrid times in milliseconds.
+//! losses. A service whose healthy instances are all *withdrawn* (disabled, drained or without
+//! weight) has a loss too, although none is missing.
+//!
+//! Services without departures and withdrawals have no state here. Times are hybrid times in
+//! milliseconds.
 
 use std::{
     cmp::Reverse,
@@ -16,7 +20,7 @@ use compact_str::CompactString;
 use roster_engine::registry::{ServiceView, Views};
 use roster_model::{
     Address, Cause, ClientId, CloseReason, Event, EventKind, HybridTime, Instance, Millis,
-    ServiceKey,
+    SCRATCH_NAMESPACE_PREFIX, ServiceKey, Tick,
 };
 
 /// How long an instance that departed unexpectedly counts as missing.
@@ -64,13 +68,13 @@ pub struct Departure {
 #[derive(Clone, Debug, PartialEq)]
 pub struct Loss {
     pub service: Arc<ServiceKey>,
-    /// The number of missing instances.
+    /// The number of missing instances. 0 if all instances are only withdrawn.
     pub lost: usize,
     /// The number of healthy instances that are left.
     pub left: usize,
     /// Whether no callable instance is left. Healthy instances may be drained or disabled.
     pub is_outage: bool,
-    /// When the last of the missing instances departed.
+    /// When the last of the missing instances departed, or the last callable one was withdrawn.
     pub(crate) at: Millis,
     /// The same by the wall clock.
     pub(super) wall: Millis,
@@ -79,6 +83,18 @@ pub struct Loss {
     pub(super) is_expired: bool,
     /// Whether all instances departed on purpose.
     pub(super) is_orderly: bool,
+    /// The number of callers at this node just before the loss. 0 once the loss has expired.
+    pub(super) former_callers: usize,
+}
+
+/// Since when a service has healthy instances, but no callable one.
+#[derive(Debug)]
+struct Withdrawal {
+    at: Millis,
+    /// The same by the wall clock.
+    wall: Millis,
+    /// The application in the metadata of the instances. Empty if there is none.
+    app: CompactString,
 }
 
 /// Why a service is absent.
@@ -103,7 +119,7 @@ pub(crate) struct LossSummary {
     pub(crate) lost: BTreeMap<Arc<ServiceKey>, usize>,
 }
 
-/// A service that had departures lately.
+/// A service that had departures or withdrawals lately.
 #[derive(Debug, Default)]
 struct TrackedService {
     /// The number of healthy instances now.
@@ -119,12 +135,22 @@ struct TrackedService {
     dropped_sample: Option<Box<Departure>>,
     /// Departures that were not judged yet.
     unjudged: Vec<Departure>,
+    /// The addresses whose last event was a withdrawal, since the last judgement. A node that
+    /// replays its events no longer finds the drains of ended instances in the registry.
+    withdrawn: HashSet<Address>,
     /// Departures that a younger instance seemed to replace. If all instances follow at once, that
     /// was wrong.
     maybe_replaced: Vec<Departure>,
     /// The zone of all missing instances, if no healthy one is left there.
     dead_zone: Option<CompactString>,
+    /// Set while all healthy instances are withdrawn.
+    withdrawal: Option<Withdrawal>,
+    /// The most callers at this node in the minutes before the last change, or before the outage.
+    former_callers: usize,
+    /// When an instance last departed or was withdrawn.
     last_departure: Millis,
+    /// The same by the wall clock.
+    last_departure_wall: Millis,
 }
 
 /// The services with departures, and those that lists do not show any more.
@@ -157,6 +183,17 @@ fn is_orderly(cause: &Cause) -> bool {
             | Cause::Origin(_)
             | Cause::Closed(CloseReason::TransportEnded | CloseReason::StreamEnded)
     )
+}
+
+/// Whether an event takes an instance out of traffic, although it stays registered.
+fn is_withdrawal(kind: &EventKind) -> bool {
+    match kind {
+        EventKind::Set { changes, .. } | EventKind::Changed { changes, .. } => {
+            changes.enabled == Some(false) || changes.weight.is_some_and(|(_, now)| now <= 0.0)
+        }
+        EventKind::Drained { at, .. } => at.is_some(),
+        _ => false,
+    }
 }
 
 /// Whether the service exists and has an instance, healthy or not.
@@ -301,6 +338,25 @@ impl Departure {
 }
 
 impl TrackedService {
+    /// Records the time of a departure or a withdrawal.
+    fn note_time(&mut self, at: Millis, wall: Millis) {
+        if at >= self.last_departure {
+            self.last_departure = at;
+            self.last_departure_wall = wall;
+        }
+    }
+
+    /// Records how many callers the service had lately. Call it before [`Self::judge`], which finds
+    /// out whether an outage has begun. During an outage the number does not fall, because the
+    /// callers may have died with the instances, or of their loss.
+    fn note_callers(&mut self, recent_callers: usize) {
+        if self.is_callable {
+            self.former_callers = recent_callers;
+        } else {
+            self.former_callers = self.former_callers.max(recent_callers);
+        }
+    }
+
     /// Decides which departed instances are missing and which have returned or were replaced, by
     /// comparing the departures with the service as it is now. `view` is `None` if the service is
     /// gone.
@@ -314,6 +370,8 @@ impl TrackedService {
         self.healthy = healthy.len();
         self.is_callable =
             view.is_some_and(|view| view.visible().any(|(_, instance)| instance.is_callable()));
+        self.judge_withdrawal(&healthy);
+        self.withdrawn = HashSet::new();
 
         // An instance that has returned is not missing any more.
         self.missing
@@ -335,6 +393,21 @@ impl TrackedService {
 
         self.trim(MAX_PER_SERVICE);
         self.dead_zone = self.find_dead_zone(&healthy);
+    }
+
+    /// Begins or ends the time in which all `healthy` instances are withdrawn. That can also begin
+    /// with a departure, if it leaves only withdrawn instances.
+    fn judge_withdrawal(&mut self, healthy: &HealthyInstances<'_>) {
+        match healthy.values().next() {
+            Some((instance, _)) if !self.is_callable => {
+                self.withdrawal.get_or_insert_with(|| Withdrawal {
+                    at: self.last_departure,
+                    wall: self.last_departure_wall,
+                    app: instance.application().unwrap_or_default().into(),
+                });
+            }
+            _ => self.withdrawal = None,
+        }
     }
 
     /// Raises the expected size of the service to the size of the generation that the first of the
@@ -408,8 +481,11 @@ impl TrackedService {
     }
 
     /// Forgets expired departures, and expects as many instances less. A service without a healthy
-    /// instance keeps them for `retention`.
+    /// instance keeps them for `retention`, and a withdrawal is kept as long.
     fn expire(&mut self, now: Millis, retention: Millis) {
+        self.withdrawal
+            .take_if(|withdrawal| now >= withdrawal.at + retention);
+
         let is_outage = self.healthy == 0;
         let still_counts = |departure: &Departure| {
             !departure.is_expired(now) || (is_outage && now < departure.at + retention)
@@ -489,7 +565,8 @@ impl TrackedService {
         })
     }
 
-    /// Sums up what this service has lost. `None` if no missing instance counts as lost.
+    /// Sums up what this service has lost. `None` if no missing instance counts as lost, and
+    /// not all instances are withdrawn.
     fn loss(&self, service: &Arc<ServiceKey>, now: Millis) -> Option<Loss> {
         let mut departures: Vec<&Departure> = self.lost().collect();
         let mut lost = departures.len();
@@ -504,17 +581,29 @@ impl TrackedService {
             lost += self.dropped_losses;
         }
 
-        let last = departures.iter().max_by_key(|departure| departure.at)?;
-        let is_expired = departures.iter().all(|departure| departure.is_expired(now));
+        let mut last = departures
+            .iter()
+            .map(|departure| (departure.at, departure.wall))
+            .max();
+        let mut is_expired = departures.iter().all(|departure| departure.is_expired(now));
+
+        // A withdrawal is on purpose, so it expires like an orderly departure.
+        if let Some(withdrawal) = &self.withdrawal {
+            last = last.max(Some((withdrawal.at, withdrawal.wall)));
+            is_expired &= now >= withdrawal.at + ROLLOUT;
+        }
+
+        let (at, wall) = last?;
         Some(Loss {
             service: service.clone(),
             lost,
             left: self.healthy,
             is_outage: !self.is_callable,
-            at: last.at,
-            wall: last.wall,
+            at,
+            wall,
             is_expired,
             is_orderly: departures.iter().all(|departure| departure.is_orderly),
+            former_callers: if is_expired { 0 } else { self.former_callers },
         })
     }
 
@@ -535,35 +624,50 @@ impl Loss {
 }
 
 impl LossTracker {
-    /// Records the departure or the vanished service that an event describes, and marks a tracked
-    /// service as changed. Events may come in any order. Losses are not recomputed before
-    /// [`LossTracker::judge`].
+    /// Records the departure, the withdrawal or the vanished service that an event describes, and
+    /// marks a tracked service as changed. Events may come in any order. Losses are not recomputed
+    /// before [`LossTracker::judge`].
     pub(crate) fn note(&mut self, event: &Event) {
         let Some(service) = &event.service else {
             return;
         };
+        if service.namespace.starts_with(SCRATCH_NAMESPACE_PREFIX) {
+            return;
+        }
 
         let wall = event.at.millis().saturating_sub(event.ahead);
         let departure = Departure::new(event.at, wall, event.address.as_ref(), &event.kind);
-        if let Some(departure) = departure {
+        if let Some(mut departure) = departure {
             let tracked = self.services.entry(service.clone()).or_default();
-            tracked.last_departure = tracked.last_departure.max(departure.at);
+            tracked.note_time(departure.at, wall);
+            departure.is_orderly |= tracked.withdrawn.contains(&departure.address);
             if tracked.unjudged.len() < MAX_PER_SERVICE {
                 tracked.unjudged.push(departure);
                 // `size` estimates how much of `CAPACITY` is used. Add one for the departure, and
                 // one because the service may be new.
                 self.size += 2;
             }
+        } else if is_withdrawal(&event.kind) {
+            let tracked = self.services.entry(service.clone()).or_default();
+            tracked.note_time(event.at.millis(), wall);
+            tracked.withdrawn.extend(event.address.clone());
+            self.size += 2;
         } else if event.kind == EventKind::Listed(false) {
             // The service itself has left the list of services.
             let vanished_at = self.vanished.entry(service.clone()).or_default();
             *vanished_at = event.at.millis().max(*vanished_at);
             self.version += 1;
             self.size += 1;
+        } else if let Some(address) = &event.address
+            && let Some(tracked) = self.services.get_mut(service)
+        {
+            // The instance may be back in traffic.
+            tracked.withdrawn.remove(address);
         }
 
-        // Any event of an instance may end a loss or change it.
-        if event.address.is_some() && self.services.contains_key(service) {
+        // Any event of an instance may end a loss or change it, and so may a failover.
+        let changes_lists = event.address.is_some() || matches!(event.kind, EventKind::Failover(_));
+        if changes_lists && self.services.contains_key(service) {
             self.changed.insert(service.clone());
         }
     }
@@ -575,11 +679,15 @@ impl LossTracker {
 
     /// Recomputes the losses of the services with new events. From time to time it also forgets
     /// expired departures and whatever is older than `retention`, and enforces [`CAPACITY`].
-    pub(crate) fn judge(&mut self, now: Millis, retention: Millis, views: &Views) {
+    /// `tick` is the same moment as `now`, by the monotonic clock.
+    pub(crate) fn judge(&mut self, now: Millis, tick: Tick, retention: Millis, views: &Views) {
         self.now = now;
         for key in take(&mut self.changed) {
             if let Some(tracked) = self.services.get_mut(&key) {
-                tracked.judge(now, views.find(&key).map(|service| service.view()).as_ref());
+                let service = views.find(&key);
+                let callers = service.as_ref().map(|service| service.recent_callers(tick));
+                tracked.note_callers(callers.unwrap_or_default());
+                tracked.judge(now, service.map(|service| service.view()).as_ref());
                 self.version += 1;
             }
         }
@@ -596,6 +704,7 @@ impl LossTracker {
         self.services.retain(|_, tracked| {
             tracked.expire(now, retention);
             tracked.missing.len() + tracked.dropped_losses > 0
+                || tracked.withdrawal.is_some()
                 || now < tracked.last_departure + ROLLOUT
         });
         self.vanished.retain(|_, at| now < *at + retention);
@@ -690,6 +799,24 @@ impl LossTracker {
             .get(service)
             .into_iter()
             .flat_map(TrackedService::lost)
+    }
+
+    /// The number of callers that a service had at this node just before its loss. 0 if it has no
+    /// loss, or that has expired.
+    pub(crate) fn former_callers(&self, service: &ServiceKey) -> usize {
+        self.services
+            .get_key_value(service)
+            .and_then(|(service, tracked)| tracked.loss(service, self.now))
+            .map_or(0, |loss| loss.former_callers)
+    }
+
+    /// The application of a service whose instances are all withdrawn. Empty if it names none.
+    pub(super) fn withdrawn_application(&self, service: &ServiceKey) -> CompactString {
+        self.services
+            .get(service)
+            .and_then(|tracked| tracked.withdrawal.as_ref())
+            .map(|withdrawal| withdrawal.app.clone())
+            .unwrap_or_default()
     }
 
     /// The availability zone in which all lost instances of a service ran, if the service has no

@@ -2,7 +2,9 @@
 
 use std::{collections::HashMap, io, sync::Arc};
 
-use roster_model::{Address, Cause, CloseReason, Event, EventKind, Millis, ServiceKey};
+use roster_model::{
+    Address, Cause, CloseReason, Event, EventKind, Millis, SCRATCH_NAMESPACE_PREFIX, ServiceKey,
+};
 
 use crate::recorder::{FlightRecorder, segments::SegmentSnapshot};
 
@@ -73,7 +75,8 @@ impl SegmentSnapshot {
             else {
                 return;
             };
-            if at.millis() < since || !is_absence(&kind) {
+            let is_test_data = service.namespace.starts_with(SCRATCH_NAMESPACE_PREFIX);
+            if at.millis() < since || !is_absence(&kind) || is_test_data {
                 return;
             }
 

@@ -225,6 +225,7 @@ impl FlightRecorder {
     fn recompute_losses(&self, losses: &mut LossTracker) {
         losses.judge(
             self.runtime.time(),
+            self.runtime.clock().tick(),
             self.retention,
             tracked_views(&self.runtime),
         );

@@ -3,6 +3,7 @@
 
 use std::{
     collections::{BTreeMap, VecDeque},
+    sync::Arc,
     time::Duration,
 };
 
@@ -76,8 +77,8 @@ fn merge_nodes(samples: impl Iterator<Item = LoadSample>) -> Vec<LoadSample> {
 impl Ops {
     /// Records this node's instances, connections and push latency for the cluster's trend, and
     /// updates the metrics of losses and failovers. The server calls it every `SAMPLE_INTERVAL`.
-    pub async fn sample(&self) {
-        self.publish_losses().await;
+    pub async fn sample(self: &Arc<Self>) {
+        self.sample_losses().await;
         self.publish_failovers();
         self.take_sample();
     }

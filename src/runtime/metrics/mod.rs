@@ -1,7 +1,8 @@
 //! Metrics in the format of Prometheus.
 //!
 //! This module owns the recorder. The core only counts in plain numbers, which are read when the
-//! metrics are requested. Clients cannot create new label values.
+//! metrics are requested. Clients cannot create new label values there. The gauges that name
+//! namespaces and services are written anew for each scrape, with [`GaugeText`].
 
 #[cfg(target_os = "linux")]
 mod cgroup;
@@ -24,6 +25,7 @@ use parking_lot::Mutex;
 use roster_engine::{membership::Cluster, node::Stats, registry::Change};
 use roster_wire::RequestType;
 use strum::VariantNames as _;
+pub use text::GaugeText;
 use tokio::time::Instant;
 
 use crate::{
@@ -177,7 +179,7 @@ impl Metrics {
         self.machine.usage()
     }
 
-    /// Copies the given numbers of the node into the recorder, and returns all metrics in the text
+    /// Copies the given numbers of the node into the recorder, and returns its metrics in the text
     /// format of Prometheus.
     pub fn render(&self, stats: &Stats, cluster: &Cluster, connections: usize) -> String {
         publish(stats, connections);
@@ -299,10 +301,6 @@ fn publish(stats: &Stats, connections: usize) {
     let gauges = [
         (names::CONNECTIONS, connections),
         (names::CLIENTS, size.clients),
-        (names::SERVICES, size.services),
-        (names::INSTANCES, size.distinct_instances),
-        (names::SUBSCRIBERS, size.subscribers),
-        (names::CONFIGS, stats.configs),
         (names::CONFIG_BYTES, stats.config_bytes),
         (names::LISTENERS, size.listeners),
         (names::ENCODED_BYTES, size.encoded_bytes),

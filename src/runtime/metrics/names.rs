@@ -54,13 +54,14 @@ metrics! {
     /// Clients in the registry.
     pub(crate) CLIENTS: Gauge "roster_clients" [];
     /// Services that the list of services shows.
-    pub(crate) SERVICES: Gauge "roster_services" [];
+    pub SERVICES: Gauge "roster_services" ["namespace"];
     /// Instances in the whole cluster, as this node knows them.
-    pub(crate) INSTANCES: Gauge "roster_instances" [];
-    /// Services that lost some or all of their instances.
-    pub LOSSES: Gauge "roster_services_with_losses" ["lost", "subscribed"];
+    pub INSTANCES: Gauge "roster_instances" ["namespace"];
+    /// Services that lost some or all of their callable instances.
+    pub LOSSES: Gauge "roster_services_with_losses"
+        ["lost", "subscribed", "reason", "namespace", "group", "service"];
     /// Subscriptions (pairs of client and service).
-    pub(crate) SUBSCRIBERS: Gauge "roster_subscribers" [];
+    pub SUBSCRIBERS: Gauge "roster_subscribers" ["namespace"];
     /// Open xDS streams.
     pub XDS_STREAMS: Gauge "roster_xds_streams" [];
     /// Open watches over HTTP and gRPC, without xDS.
@@ -74,7 +75,7 @@ metrics! {
     /// Changes that this node has imported from an origin or exported to it.
     pub ORIGIN_WRITES: Counter "roster_origin_writes_total" ["origin", "direction"];
     /// Configs in the whole cluster.
-    pub(crate) CONFIGS: Gauge "roster_configs" [];
+    pub CONFIGS: Gauge "roster_configs" ["namespace"];
     /// Memory of all configs without their former versions, in bytes.
     pub(crate) CONFIG_BYTES: Gauge "roster_config_bytes" [];
     /// Pairs of a client and a config that it listens to.
@@ -162,7 +163,7 @@ metrics! {
     pub(crate) DISTRO_REPAIRED: Counter "roster_distro_repaired_total" [];
     /// Comparisons after differing digests that found no difference.
     pub(crate) DISTRO_REPAIRED_NOTHING: Counter "roster_distro_repaired_nothing_total" [];
-    /// Publications of dead nodes removed because their lease expired.
+    /// Publications whose lease expired before their client had registered them again.
     pub(crate) DISTRO_LEASES_OVER: Counter "roster_distro_leases_over_total" [];
     /// Publications of HTTP clients that this node took over.
     pub(crate) DISTRO_CLAIMED: Counter "roster_distro_claimed_total" [];

@@ -4,7 +4,43 @@ use std::fmt::Write;
 
 use tokio::time::Instant;
 
-use crate::metrics::timer::Timer;
+use crate::metrics::{names, timer::Timer};
+
+/// A gauge whose series come and go. The recorder could not drop a series that has ended, and could
+/// not show different ones to different scrapers.
+pub struct GaugeText {
+    name: &'static str,
+    page: PrometheusText,
+}
+
+impl GaugeText {
+    /// Begins one of the gauges in [`names`].
+    pub fn new(name: &'static str) -> Self {
+        let mut page = PrometheusText(String::new());
+        if let Some(metric) = names::ALL.iter().find(|metric| metric.name == name) {
+            page.metric(name, metric.kind.into(), metric.help);
+        }
+        Self { name, page }
+    }
+
+    /// Adds a series. The values of its labels may be any text.
+    pub fn sample(&mut self, labels: &[(&str, &str)], value: usize) {
+        let mut pairs = Vec::new();
+        for (label, text) in labels {
+            let escaped = text
+                .replace('\\', r"\\")
+                .replace('"', "\\\"")
+                .replace('\n', r"\n");
+            pairs.push(format!("{label}=\"{escaped}\""));
+        }
+        self.page.sample(self.name, &pairs.join(","), value as f64);
+    }
+
+    /// The gauge in the text format of Prometheus.
+    pub fn into_text(self) -> String {
+        self.page.0
+    }
+}
 
 /// Text in the format of Prometheus.
 pub(super) struct PrometheusText(pub(super) String);
@@ -15,7 +51,7 @@ impl PrometheusText {
         self.write(format_args!("# HELP {name} {help}\n# TYPE {name} {kind}\n"));
     }
 
-    /// Adds a sample. The labels need no escaping, because clients cannot choose their values.
+    /// Adds a sample. The caller must have escaped the label values that clients can choose.
     pub(super) fn sample(&mut self, name: &str, labels: &str, value: f64) {
         if labels.is_empty() {
             self.write(format_args!("{name} {value}\n"));
@@ -46,5 +82,23 @@ impl PrometheusText {
         for (labels, timer) in &mut timers {
             self.sample(&name, labels, timer.lately(now).longest.as_secs_f64());
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_name_cannot_end_its_label_or_its_line() {
+        let mut gauge = GaugeText::new(names::LOSSES);
+        gauge.sample(&[("service", "a\\\"} 1\nb")], 2);
+
+        let text = gauge.into_text();
+        let lines: Vec<&str> = text.lines().skip(2).collect();
+        assert_eq!(
+            lines,
+            [r#"roster_services_with_losses{service="a\\\"} 1\nb"} 2"#]
+        );
     }
 }
