@@ -197,19 +197,29 @@ groups:
 - name: roster-clients
   rules:
   - alert: RosterServiceOutage
-    expr: max by (job) (roster_services_with_losses{lost="all",subscribed="true"}) > 0
+    # Each node knows only its own callers, so one node with callers is enough. Without a login for the scrapes,
+    # the labels namespace, group and service are missing: see docs/guides/monitor.md.
+    expr: >-
+      max by (job, namespace, group, service, reason) (sum by (job, instance, namespace, group, service, reason)
+      (roster_services_with_losses{lost="all",subscribed!="false"})) > 0
     for: 30s
     labels: {severity: critical}
     annotations:
-      summary: "{{ $value }} services with subscribers have lost all instances"
-      description: roster service losses and the first page of the console name them, and their callers.
+      summary: >-
+        no callable instance is left of {{ or $labels.service (print $value " services") }}{{ with $labels.namespace }} in {{ . }}{{ end }}
+        ({{ $labels.reason }})
+      description: roster service losses and the first page of the console name the callers, and a common cause.
   - alert: RosterInstancesLost
-    expr: max by (job) (sum by (job, instance) (roster_services_with_losses{lost="some"})) > 0
+    expr: >-
+      max by (job, namespace, group, service) (sum by (job, instance, namespace, group, service)
+      (roster_services_with_losses{reason="failed"})) > 0
     for: 10m
     labels: {severity: warning}
     annotations:
-      summary: "{{ $value }} services have lost instances that nothing replaced for 10 min"
-      description: roster service losses and the first page of the console name them, and a common cause.
+      summary: >-
+        {{ or $labels.service (print $value " services") }}{{ with $labels.namespace }} in {{ . }}{{ end }}
+        lost instances that nothing replaced for 10 min
+      description: roster service losses and the first page of the console name the callers, and a common cause.
   - alert: RosterPushesSlow
     expr: histogram_quantile(0.99, sum by (job, instance, le) (rate(roster_push_delay_seconds_bucket[5m]))) > 2
     for: 10m

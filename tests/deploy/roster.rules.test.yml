@@ -150,32 +150,98 @@ tests:
         summary: b has had unsent changes for other nodes for 10 min
         description: A node that is not down is too slow, or does not acknowledge messages.
 
-# Only node a has subscribers of a service that lost all instances. A service without subscribers is no outage, and an instance that is
-# replaced after five minutes is no alert.
-- interval: 1m
+# Each outage is one alert, whichever nodes know of callers. A service without callers is none, and neither is a short gap. The alert
+# ends when its series disappears.
+- interval: 15s
   input_series:
-  - {series: 'roster_services_with_losses{job="roster",instance="a",lost="all",subscribed="true"}', values: '0x4 1x20'}
-  - {series: 'roster_services_with_losses{job="roster",instance="b",lost="all",subscribed="true"}', values: '0x25'}
-  - {series: 'roster_services_with_losses{job="roster",instance="b",lost="all",subscribed="false"}', values: '1x4 2x20'}
-  - {series: 'roster_services_with_losses{job="roster",instance="a",lost="some",subscribed="true"}', values: '1x5 0x4 4x15'}
-  - {series: 'roster_services_with_losses{job="roster",instance="a",lost="some",subscribed="false"}', values: '0x10 6x15'}
+  - series: 'roster_services_with_losses{job="roster",instance="a",lost="all",subscribed="true",reason="failed",namespace="prod",group="g",service="orders"}'
+    values: '1x7 stale'
+  - series: 'roster_services_with_losses{job="roster",instance="b",lost="all",subscribed="true",reason="failed",namespace="prod",group="g",service="orders"}'
+    values: '1x7 stale'
+  - series: 'roster_services_with_losses{job="roster",instance="c",lost="all",subscribed="false",reason="failed",namespace="prod",group="g",service="orders"}'
+    values: '1x7 stale'
+  - series: 'roster_services_with_losses{job="roster",instance="a",lost="all",subscribed="true",reason="stopped",namespace="dev",group="g",service="orders"}'
+    values: '1x7 stale'
+  - series: 'roster_services_with_losses{job="roster",instance="b",lost="all",subscribed="unknown",reason="failed",namespace="prod",group="g",service="mail"}'
+    values: '1x7 stale'
+  - series: 'roster_services_with_losses{job="roster",instance="a",lost="all",subscribed="false",reason="stopped",namespace="prod",group="g",service="job"}'
+    values: '1x12'
+  - series: 'roster_services_with_losses{job="roster",instance="a",lost="all",subscribed="true",reason="disabled",namespace="prod",group="g",service="stock"}'
+    values: '_x3 1 1 stale'
+  - series: 'roster_services_with_losses{job="roster",instance="a",lost="all",subscribed="true",reason="disabled"}'
+    values: '0x12'
   alert_rule_test:
-  - {eval_time: 4m, alertname: RosterServiceOutage, exp_alerts: []}
-  - eval_time: 6m
+  - {eval_time: 15s, alertname: RosterServiceOutage, exp_alerts: []}
+  - eval_time: 75s
     alertname: RosterServiceOutage
     exp_alerts:
-    - exp_labels: {severity: critical, job: roster}
+    - exp_labels: {severity: critical, job: roster, namespace: prod, group: g, service: orders, reason: failed}
       exp_annotations:
-        summary: 1 services with subscribers have lost all instances
-        description: roster service losses and the first page of the console name them, and their callers.
-  - {eval_time: 15m, alertname: RosterInstancesLost, exp_alerts: []}
-  - eval_time: 22m
+        summary: no callable instance is left of orders in prod (failed)
+        description: roster service losses and the first page of the console name the callers, and a common cause.
+    - exp_labels: {severity: critical, job: roster, namespace: dev, group: g, service: orders, reason: stopped}
+      exp_annotations:
+        summary: no callable instance is left of orders in dev (stopped)
+        description: roster service losses and the first page of the console name the callers, and a common cause.
+    - exp_labels: {severity: critical, job: roster, namespace: prod, group: g, service: mail, reason: failed}
+      exp_annotations:
+        summary: no callable instance is left of mail in prod (failed)
+        description: roster service losses and the first page of the console name the callers, and a common cause.
+  - {eval_time: 135s, alertname: RosterServiceOutage, exp_alerts: []}
+
+# Outages beyond the limit of names, and those that the scraper may not read, are counted.
+- interval: 1m
+  input_series:
+  - series: 'roster_services_with_losses{job="roster",instance="a",lost="all",subscribed="true",reason="failed",namespace="prod"}'
+    values: '30x3'
+  - series: 'roster_services_with_losses{job="roster",instance="a",lost="all",subscribed="true",reason="failed"}'
+    values: '2x3'
+  - series: 'roster_services_with_losses{job="roster",instance="a",lost="all",subscribed="unknown",reason="failed"}'
+    values: '1x3'
+  - series: 'roster_services_with_losses{job="roster",instance="b",lost="all",subscribed="true",reason="failed"}'
+    values: '2x3'
+  alert_rule_test:
+  - eval_time: 2m
+    alertname: RosterServiceOutage
+    exp_alerts:
+    - exp_labels: {severity: critical, job: roster, namespace: prod, reason: failed}
+      exp_annotations:
+        summary: no callable instance is left of 30 services in prod (failed)
+        description: roster service losses and the first page of the console name the callers, and a common cause.
+    - exp_labels: {severity: critical, job: roster, reason: failed}
+      exp_annotations:
+        summary: no callable instance is left of 3 services (failed)
+        description: roster service losses and the first page of the console name the callers, and a common cause.
+
+# Two short losses that follow each other are no alert. A loss goes on while the callers move between nodes. A crash without callers
+# counts, and a deregistration does not.
+- interval: 1m
+  input_series:
+  - series: 'roster_services_with_losses{job="roster",instance="a",lost="some",subscribed="true",reason="failed",namespace="prod",group="g",service="first"}'
+    values: '1x6 stale'
+  - series: 'roster_services_with_losses{job="roster",instance="a",lost="some",subscribed="true",reason="failed",namespace="prod",group="g",service="second"}'
+    values: '_x6 1x6 stale'
+  - series: 'roster_services_with_losses{job="roster",instance="a",lost="some",subscribed="true",reason="failed",namespace="prod",group="g",service="search"}'
+    values: '1x4 stale'
+  - series: 'roster_services_with_losses{job="roster",instance="a",lost="some",subscribed="false",reason="failed",namespace="prod",group="g",service="search"}'
+    values: '_x5 1x10'
+  - series: 'roster_services_with_losses{job="roster",instance="a",lost="all",subscribed="false",reason="failed",namespace="prod",group="g",service="gateway"}'
+    values: '1x15'
+  - series: 'roster_services_with_losses{job="roster",instance="a",lost="all",subscribed="false",reason="stopped",namespace="prod",group="g",service="job"}'
+    values: '1x15'
+  alert_rule_test:
+  - {eval_time: 9m, alertname: RosterInstancesLost, exp_alerts: []}
+  - eval_time: 11m
     alertname: RosterInstancesLost
     exp_alerts:
-    - exp_labels: {severity: warning, job: roster}
+    - exp_labels: {severity: warning, job: roster, namespace: prod, group: g, service: search}
       exp_annotations:
-        summary: 10 services have lost instances that nothing replaced for 10 min
-        description: roster service losses and the first page of the console name them, and a common cause.
+        summary: search in prod lost instances that nothing replaced for 10 min
+        description: roster service losses and the first page of the console name the callers, and a common cause.
+    - exp_labels: {severity: warning, job: roster, namespace: prod, group: g, service: gateway}
+      exp_annotations:
+        summary: gateway in prod lost instances that nothing replaced for 10 min
+        description: roster service losses and the first page of the console name the callers, and a common cause.
 
 # A short break is no alert. A long one is, also if another node takes the origin over meanwhile.
 - interval: 1m

@@ -48,6 +48,8 @@ nodeSelector: {}
 tolerations: []
 priorityClassName: ""
 
+# A job that follows these annotations has no login. For alerts that name namespaces and services, add
+# `public_metric_names = true` to the settings, and give the job `honor_labels: true`. See docs/guides/monitor.md.
 podAnnotations:
   prometheus.io/scrape: "true"
   prometheus.io/port: "8848"
