@@ -280,14 +280,27 @@ fn cut_outlasts_lease(history: &FaultHistory, cut: &Outage, absence: &Absence, l
         None => lease,
     };
 
-    // If another node was down for it when the cut began, the leases of that node's providers were
-    // running already, and it cannot learn that they are back.
+    // If the provider's node was down for it when the cut began, the provider's lease was running
+    // already, and it cannot learn that the provider is back.
     let lease_has_ended = history.outages.iter().any(|other| {
         other.node != cut.node
+            && began_lease(history, other, absence)
             && adjoins(other, so_far.from)
             && so_far.until - other.period.from + GHOST_MARGIN >= lease
     });
     cut.node == absence.sighting.node && (silence >= hold || lease_has_ended)
+}
+
+/// Whether an outage took down the node that owned the absent provider then. The provider may have
+/// moved since. Over HTTP, any node may be the owner.
+fn began_lease(history: &FaultHistory, outage: &Outage, absence: &Absence) -> bool {
+    let provider_at_node = (absence.sighting.instance.clone(), outage.node);
+    let has_left_since = history
+        .former_owners
+        .get(&provider_at_node)
+        .is_some_and(|left| *left >= outage.period.from);
+    let is_owner = absence.owner.is_none_or(|owner| owner == outage.node);
+    outage.effect.begins_leases() && (is_owner || has_left_since)
 }
 
 /// Whether an outage began before `start`, and nodes could not reconnect and hear a heartbeat

@@ -1,8 +1,10 @@
 //! What was broken when. All times are in seconds since the start of the run.
 
+use std::collections::BTreeMap;
+
 use serde::Serialize;
 
-use crate::promise::Timing;
+use crate::{promise::Timing, workload::ServiceAndAddress};
 
 /// Two reports of a node that are at most this far apart describe one period.
 const REPORT_GAP: f64 = 2.5;
@@ -97,6 +99,14 @@ impl Effect {
     pub(super) fn hits_only_raft(self) -> bool {
         matches!(self, Self::NoVote | Self::NoDisk)
     }
+
+    /// Whether the other nodes take the node for down, so that the leases of its clients begin.
+    pub(super) fn begins_leases(self) -> bool {
+        match self {
+            Self::Down | Self::DataLost | Self::Frozen | Self::CutOff | Self::Removed => true,
+            Self::Slow | Self::NoVote | Self::NoDisk => false,
+        }
+    }
 }
 
 /// The time in which a fault affects one node.
@@ -141,6 +151,8 @@ pub(crate) struct NodeHistory {
 pub(crate) struct FaultHistory {
     pub nodes: Vec<NodeHistory>,
     pub outages: Vec<Outage>,
+    /// For a living provider and a node that it has left, when it last arrived at another node.
+    pub former_owners: BTreeMap<(ServiceAndAddress, usize), f64>,
     /// When the machine of this command stood still.
     pub stalls: Vec<Period>,
     /// Whether the nodes run on that machine, and so stall with it.
@@ -160,6 +172,7 @@ impl FaultHistory {
         Self {
             nodes: nodes.collect(),
             outages: Vec::new(),
+            former_owners: BTreeMap::new(),
             stalls: Vec::new(),
             is_local: false,
             is_roster: true,

@@ -262,6 +262,39 @@ fn a_cut_does_not_stop_the_leases_that_ran_before_it() {
 }
 
 #[test]
+fn only_a_fault_that_took_the_owner_down_begins_a_lease_before_a_cut() {
+    let before_cut = |node, effect| {
+        history(&[
+            (node, effect, 80.0, 99.0),
+            (0, Effect::CutOff, 100.0, 500.0),
+        ])
+    };
+
+    for effect in [
+        Effect::Down,
+        Effect::DataLost,
+        Effect::Frozen,
+        Effect::CutOff,
+        Effect::Removed,
+    ] {
+        assert_excused(&before_cut(1, effect), absence(135.0), Excuse::LeaseRanOut);
+        assert_broken(&before_cut(2, effect), absence(135.0), Promise::Callable);
+    }
+    for effect in [Effect::Slow, Effect::NoVote, Effect::NoDisk] {
+        assert_broken(&before_cut(1, effect), absence(135.0), Promise::Callable);
+    }
+
+    // The provider came from the failed node, during its fault or before it.
+    let moved_at = |at| {
+        let mut moved = before_cut(2, Effect::Frozen);
+        moved.former_owners.insert((sighting().instance, 2), at);
+        moved
+    };
+    assert_excused(&moved_at(101.0), absence(135.0), Excuse::LeaseRanOut);
+    assert_broken(&moved_at(70.0), absence(135.0), Promise::Callable);
+}
+
+#[test]
 fn another_registry_may_lack_a_provider_after_a_cut_has_outlasted_its_lease() {
     let mut cut = history(&[(1, Effect::CutOff, 100.0, 175.0)]);
     cut.is_roster = false;

@@ -77,11 +77,21 @@ impl PushChecker {
 
     /// Notes that a node has answered a provider which keeps its instance for the whole run.
     pub(super) fn note_alive(&self, instance: &ServiceAndAddress, owner: Option<usize>) {
+        let last_contact = self.journal.seconds();
         let provider = LivingProvider {
             owner,
-            last_contact: self.journal.seconds(),
+            last_contact,
         };
-        self.state.lock().living.insert(instance.clone(), provider);
+        let previous = self.state.lock().living.insert(instance.clone(), provider);
+
+        if let Some(left) = previous.and_then(|previous| previous.owner)
+            && owner != Some(left)
+        {
+            let history = &mut self.journal.records().history;
+            history
+                .former_owners
+                .insert((instance.clone(), left), last_contact);
+        }
     }
 
     /// Notes a change that the node `source` has acknowledged. All subscribers must now get it.
