@@ -1,7 +1,7 @@
 //! The records of a run: faults, broken promises and measurements, each with its time.
 
 use std::{
-    collections::{BTreeMap, VecDeque},
+    collections::{BTreeMap, BTreeSet, VecDeque},
     fmt,
     sync::Arc,
     time::{Duration, UNIX_EPOCH},
@@ -16,6 +16,7 @@ use crate::{
     fault::{TargetedFault, name},
     incident::{self, Incident, Sighting, Violation},
     judge::{Effect, FaultHistory, Judge, Observation, Outage, Period},
+    losses::ApplicationLosses,
     progress::ProgressDisplay,
     promise::{Promise, Timing},
     target::{Target, TargetKind},
@@ -92,6 +93,10 @@ pub(crate) struct RunRecords {
     pub moves: Vec<f64>,
     /// When each living provider was seen missing or unhealthy, with or without an excuse.
     pub absences: BTreeMap<ServiceAndAddress, Vec<f64>>,
+    /// What the applications of a deployed cluster have lost. `None` until a node has said so.
+    pub application_losses: Option<ApplicationLosses>,
+    /// The releases that the nodes of a deployed cluster ran at the start.
+    pub node_releases: BTreeSet<String>,
 }
 
 impl RunRecords {
@@ -136,6 +141,8 @@ impl RunRecords {
             verified: Vec::new(),
             moves: Vec::new(),
             absences: BTreeMap::new(),
+            application_losses: None,
+            node_releases: BTreeSet::new(),
         }
     }
 }

@@ -10,6 +10,7 @@
 //! - `local.rs` tests nodes that it starts itself (`nodes.rs`), and `deployed/` the cluster of
 //!   `--server`. Both use `run.rs`, and see the cluster as a `Target`.
 //! - `workload/` has the clients. `monitor.rs` watches the nodes, and `stall.rs` this machine.
+//!   `losses.rs` follows what the real applications of a deployed cluster lose.
 //! - `fault.rs` lists the faults. `sequence.rs` kills nodes one fault at a time. `inject/` makes
 //!   faults overlap, with signals, a proxy between the nodes, and a preloaded library (`shim/`).
 //!   None of it needs privileges. `platform.rs` tests what works on this machine.
@@ -31,6 +32,7 @@ mod journal;
 mod judge;
 pub mod linearizability;
 mod local;
+mod losses;
 mod monitor;
 mod nodes;
 mod platform;

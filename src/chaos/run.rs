@@ -13,6 +13,7 @@ use tokio_util::sync::CancellationToken;
 use crate::{
     checker, explanation,
     journal::RunJournal,
+    losses,
     monitor::Monitor,
     nodes::ChaosCluster,
     promise::{Deadline, Promise, Timing},
@@ -77,6 +78,13 @@ impl ChaosRun {
         let mut observers = JoinSet::new();
         for node in 0..target.nodes.len() {
             observers.spawn(monitor.clone().watch(node).boxed());
+        }
+        if target.kind == TargetKind::Deployed {
+            for node in 0..target.nodes.len() {
+                observers.spawn(losses::watch(target.clone(), journal.clone(), node).boxed());
+            }
+            let releases = target.releases().await;
+            journal.records().node_releases = releases;
         }
         observers.spawn(stall::watch_cpu(journal.clone()).boxed());
         if let Some(cluster) = local {

@@ -1,6 +1,6 @@
 //! The cluster under test, as clients see it. It may be a local or a deployed one.
 
-use std::time::Duration;
+use std::{collections::BTreeSet, time::Duration};
 
 use anyhow::{Context, Result, bail, ensure};
 use reqwest::Method;
@@ -120,6 +120,17 @@ impl Target {
         self.http
             .ask(&self.nodes[node].main, endpoints::GET_CLUSTER, &NoInput)
             .await
+    }
+
+    /// The releases of Roster that the nodes run. Empty if the first node does not say.
+    pub(crate) async fn releases(&self) -> BTreeSet<String> {
+        let main = &self.nodes[0].main;
+        let nodes = self.http.ask(main, endpoints::LIST_NODES, &NoInput).await;
+        nodes
+            .into_iter()
+            .flatten()
+            .filter_map(|node| node.release)
+            .collect()
     }
 
     /// What a node knows as a member of the Raft group. `None` if it is none, or does not answer.

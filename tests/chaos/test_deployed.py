@@ -27,6 +27,7 @@ def cluster(stage, tmp_path):
 def assert_cleaned_up(cluster, run):
     assert run.namespace() not in cluster.namespaces()
     assert cluster.persistent_data(run.namespace()) == []
+    assert run.namespace() not in cluster.request("GET", "/roster/v1/losses")
 
 
 def assert_self_contained(page):
@@ -89,6 +90,51 @@ def test_watching_reports_a_kill_and_excludes_a_second_run(cluster):
     assert [node for node, pid in cluster.pids().items() if pid != before[node]] == [2]
     assert cluster.is_healthy()
     assert cluster.probes() == 0
+    assert_cleaned_up(cluster, run)
+
+
+def lose_instance(cluster, service):
+    """Registers an instance that sends no heartbeat, and waits until the cluster misses it."""
+    times = {"heart.beat.interval": "500", "heart.beat.timeout": "1000"}
+    metadata = json.dumps({f"preserved.{name}": millis for name, millis in times.items()})
+    instance = {"serviceName": service, "ip": "192.0.2.20", "port": 8080, "metadata": metadata}
+    cluster.request("POST", "/nacos/v1/ns/instance", **instance)
+
+    def is_missed():
+        pages = [cluster.request("GET", "/roster/v1/losses", node) for node in cluster.hosts]
+        return all(f'"{service}"' in page for page in pages)
+
+    wait_until(is_missed, 60, f"the loss of {service}")
+
+
+def test_the_report_has_the_losses_of_applications_and_says_what_was_run(cluster):
+    lose_instance(cluster, "earlier")
+    run = cluster.chaos("--duration", "5m")
+    run.wait_for(WATCHING)
+
+    # The instance is back before the end, so the last answer of the cluster does not have it.
+    lose_instance(cluster, "shop")
+    run.wait_for("public:DEFAULT_GROUP:shop lost 1 of 1 instances")
+    register_application(cluster)
+    wait_until(lambda: "shop" not in cluster.request("GET", "/roster/v1/losses"), 10, "its return")
+    run.child.send_signal(signal.SIGINT)
+    report = run.finish("passed", "inconclusive")
+
+    losses = [(loss["service"], loss["lost"]) for loss in report["application_losses"]]
+    assert losses == [("public:DEFAULT_GROUP:shop", 1)]
+    assert re.fullmatch(r"\d{4}-\d\d-\d\dT[\d:]{8}Z", report["date"])
+    assert report["node_releases"] == [report["release"]]
+    assert report["command"].startswith("roster chaos --json ")
+    assert "--duration 5m" in report["command"]
+
+    page = (run.directory / "report.html").read_text()
+    for text in (
+        report["date"],
+        report["release"],
+        "--duration 5m",
+        "applications lost 1 instance",
+    ):
+        assert text in page
     assert_cleaned_up(cluster, run)
 
 

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, anyhow, bail, ensure};
 use reqwest::Method;
+use roster_model::SCRATCH_NAMESPACE_PREFIX;
 use roster_process::terminal::{say, warn};
 use serde_json::Value;
 use tokio::time::sleep;
@@ -18,7 +19,6 @@ use crate::{
 };
 
 const PATH: &str = "/v1/console/namespaces";
-const ID_PREFIX: &str = "roster-chaos-";
 /// The display name is this text and the id.
 const NAME_MARK: &str = "scratch-of-";
 const OTHER_RUN: &str = "another `roster chaos` is testing this cluster, in the namespace";
@@ -43,7 +43,10 @@ pub(super) fn new_id() -> String {
         .elapsed()
         .unwrap_or_default()
         .as_nanos() as u64;
-    format!("{ID_PREFIX}{:08x}", fastrand::Rng::with_seed(seed).u32(..))
+    format!(
+        "{SCRATCH_NAMESPACE_PREFIX}{:08x}",
+        fastrand::Rng::with_seed(seed).u32(..)
+    )
 }
 
 pub(super) async fn create(target: &Target, id: &str) -> Result<()> {
@@ -73,7 +76,9 @@ async fn list_own(target: &Target) -> Result<Vec<String>> {
     let mut ids = Vec::new();
     for entry in items(&list["data"]) {
         let id = text(&entry["namespace"]);
-        if id.starts_with(ID_PREFIX) && entry["namespaceShowName"] == format!("{NAME_MARK}{id}") {
+        if id.starts_with(SCRATCH_NAMESPACE_PREFIX)
+            && entry["namespaceShowName"] == format!("{NAME_MARK}{id}")
+        {
             ids.push(id.to_owned());
         }
     }

@@ -38,6 +38,8 @@ pub(crate) struct DeadlineStatistics {
     pub slowest: f64,
     /// Why that one was allowed to miss the deadline. `None` if it did not need or have an excuse.
     pub cause: Option<String>,
+    /// The rule that allowed it.
+    pub excuse: Option<Excuse>,
 }
 
 /// Judges observations, and keeps their statistics.
@@ -134,7 +136,7 @@ impl Judge {
             _ => (Excuse::MachineStalled, "the machine stalled"),
         };
         *self.excuses.entry(excuse).or_default() += 1;
-        self.measure(delay.deadline, took, Some(cause));
+        self.measure(delay.deadline, took, Some((excuse, cause)));
         None
     }
 
@@ -151,7 +153,7 @@ impl Judge {
                 Excuse::MachineStalled => "the machine stalled",
                 _ => "a fault began a lease",
             };
-            self.measure(deadline, age, Some(cause));
+            self.measure(deadline, age, Some((excuse, cause)));
             self.excuse_instance(excuse, ghost.sighting);
             return None;
         }
@@ -223,12 +225,13 @@ impl Judge {
         })
     }
 
-    /// Keeps the longest time for a deadline, with its cause.
-    fn measure(&mut self, deadline: Deadline, seconds: f64, cause: Option<&str>) {
+    /// Keeps the longest time for a deadline, with its excuse and the cause of that.
+    fn measure(&mut self, deadline: Deadline, seconds: f64, excused: Option<(Excuse, &str)>) {
         let statistics = self.deadlines.entry(deadline).or_default();
         if seconds > statistics.slowest {
             statistics.slowest = seconds;
-            statistics.cause = cause.map(str::to_owned);
+            statistics.excuse = excused.map(|(excuse, _)| excuse);
+            statistics.cause = excused.map(|(_, cause)| cause.to_owned());
         }
     }
 

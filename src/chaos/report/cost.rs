@@ -8,6 +8,7 @@ use crate::{
     fault::{FaultGroup, name},
     journal::RunRecords,
     judge::{Effect, Outage, Period},
+    losses::count_lost_instances,
     target::{TargetKind, name_nodes},
     workload::WRITE_INTERVAL,
 };
@@ -31,8 +32,14 @@ pub(super) struct FaultCost {
     /// The writes that were acknowledged before the repair, and read back after the fault began.
     pub verified_writes: usize,
     pub lost_writes: usize,
-    /// Living instances that a subscriber lacked, or had as unhealthy.
+    /// Living instances of the workload that a subscriber lacked, or had as unhealthy.
     pub missing_instances: usize,
+    /// The instances of real applications that the cluster reported as lost. `None` if it did not
+    /// say.
+    pub lost_application_instances: Option<usize>,
+    /// Whether real applications may use the cluster too.
+    #[serde(skip)]
+    is_deployed: bool,
     /// How often a provider or a subscriber had to connect again.
     pub moved_clients: usize,
 }
@@ -64,6 +71,7 @@ pub(super) fn measure_faults(records: &RunRecords, kind: TargetKind, end: f64) -
     for fault in &mut faults {
         let next_start = starts.iter().find(|start| **start > fault.period.until);
         let window = Period::new(fault.period.from, next_start.copied().unwrap_or(end));
+        fault.is_deployed = kind != TargetKind::Local;
         fault.measure(records, window, &pauses);
     }
     faults
@@ -169,6 +177,8 @@ impl FaultCost {
             verified_writes: 0,
             lost_writes: 0,
             missing_instances: 0,
+            lost_application_instances: None,
+            is_deployed: false,
             moved_clients: 0,
         }
     }
@@ -195,6 +205,10 @@ impl FaultCost {
         self.missing_instances = absences
             .filter(|times| times.iter().any(|at| window.contains(*at)))
             .count();
+        self.lost_application_instances = records
+            .application_losses
+            .as_ref()
+            .map(|losses| count_lost_instances(&losses.all, window));
         self.moved_clients = records
             .moves
             .iter()
@@ -215,12 +229,17 @@ impl fmt::Display for FaultCost {
             0 => write!(out, "none read back, ")?,
             verified => write!(out, "{} of {verified} lost, ", self.lost_writes)?,
         }
-        write!(
-            out,
-            "{} missing, {} moved",
-            count(self.missing_instances, "instance"),
-            count(self.moved_clients, "client")
-        )
+
+        let noun = if self.is_deployed {
+            "test instance"
+        } else {
+            "instance"
+        };
+        write!(out, "{} missing, ", count(self.missing_instances, noun))?;
+        if let Some(lost) = self.lost_application_instances {
+            write!(out, "{} lost, ", count(lost, "other instance"))?;
+        }
+        write!(out, "{} moved", count(self.moved_clients, "client"))
     }
 }
 

@@ -6,9 +6,14 @@ mod render;
 mod tests;
 mod timeline;
 
-use std::{collections::BTreeMap, process::ExitCode};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    process::ExitCode,
+    time::{Duration, UNIX_EPOCH},
+};
 
 use clap::ValueEnum;
+use roster_model::shell_quote;
 use serde::Serialize;
 
 use self::cost::{FaultCost, count};
@@ -17,6 +22,7 @@ use crate::{
     incident::Incident,
     journal::{InjectedFault, RunRecords, RunSample},
     judge::{DeadlineStatistics, FaultHistory, HONESTY_DEADLINE, Period},
+    losses::{ApplicationLoss, ApplicationLosses, count_lost_instances},
     promise::{Deadline, Excuse, Promise, WRITE_DEADLINE},
     target::{Target, TargetKind},
 };
@@ -101,6 +107,14 @@ pub(crate) struct ChaosReport {
     inconclusive: Option<String>,
     #[serde(skip)]
     kind: TargetKind,
+    /// When the clients started, as in RFC 3339.
+    date: String,
+    /// The release of this command.
+    release: &'static str,
+    /// The releases of the nodes of `--server`. Empty if they are unknown.
+    node_releases: BTreeSet<String>,
+    /// The command line of the run.
+    command: String,
     seed: u64,
     nodes: usize,
     /// How many of the nodes do not vote.
@@ -110,6 +124,8 @@ pub(crate) struct ChaosReport {
     seconds: f64,
     checks: Vec<PromiseCheck>,
     faults: Vec<FaultCost>,
+    /// What real applications lost during the run. `None` if the cluster did not say.
+    application_losses: Option<Vec<ApplicationLoss>>,
     deadlines: BTreeMap<Deadline, DeadlineStatistics>,
     excuses: BTreeMap<Excuse, usize>,
     stalls: Vec<Period>,
@@ -143,6 +159,10 @@ impl ChaosReport {
             let reason = "providers that freeze and resume: only Roster suspects them";
             coverage.skipped.push(reason.to_owned());
         }
+        let losses = records.application_losses.as_ref();
+        coverage
+            .skipped
+            .extend(find_unknown_losses(target.kind, losses).map(str::to_owned));
 
         records
             .incidents
@@ -171,6 +191,9 @@ impl ChaosReport {
             result,
             inconclusive: coverage.inconclusive,
             kind: target.kind,
+            date: date_before(seconds),
+            release: env!("CARGO_PKG_VERSION"),
+            command: command_line(),
             seed,
             nodes: target.nodes.len(),
             non_voters: target.nodes.len() - target.voters().len(),
@@ -178,6 +201,8 @@ impl ChaosReport {
             seconds,
             checks,
             faults: cost::measure_faults(&records, target.kind, end),
+            application_losses: records.application_losses.map(|losses| losses.all),
+            node_releases: records.node_releases,
             deadlines: records.judge.deadlines,
             excuses: records.judge.excuses,
             stalls: records.history.stalls,
@@ -207,12 +232,17 @@ impl ChaosReport {
         summary
     }
 
-    /// The summary, with the reason why the run is incomplete.
+    /// The summary, with the losses of real applications, and the reason why the run is incomplete.
     fn headline(&self) -> String {
-        match &self.inconclusive {
-            Some(reason) => format!("{}; {reason}", self.summary()),
-            None => self.summary(),
+        let mut headline = self.summary();
+        let losses = self.application_losses.as_deref().unwrap_or_default();
+        if let lost @ 1.. = count_lost_instances(losses, Period::new(0.0, f64::INFINITY)) {
+            headline += &format!("; your applications lost {}", count(lost, "instance"));
         }
+        if let Some(reason) = &self.inconclusive {
+            headline += &format!("; {reason}");
+        }
+        headline
     }
 
     fn count_promises(&self, result: PromiseResult) -> usize {
@@ -240,6 +270,39 @@ impl RunTotals {
             totals.descriptors = totals.descriptors.max(sample.descriptors);
         }
         totals
+    }
+}
+
+/// The time so many `seconds` ago, as in RFC 3339.
+fn date_before(seconds: f64) -> String {
+    let now = UNIX_EPOCH.elapsed().unwrap_or_default();
+    let then = now.saturating_sub(Duration::from_secs_f64(seconds));
+    humantime::format_rfc3339_seconds(UNIX_EPOCH + then).to_string()
+}
+
+/// The command line of this process, as one would type it.
+fn command_line() -> String {
+    let mut words = vec!["roster".to_owned()];
+    for argument in std::env::args_os().skip(1) {
+        words.push(shell_quote(&argument.to_string_lossy()));
+    }
+    words.join(" ")
+}
+
+/// Which losses of real applications the report lacks, and why. `None` if it has all.
+fn find_unknown_losses(
+    kind: TargetKind,
+    losses: Option<&ApplicationLosses>,
+) -> Option<&'static str> {
+    match (kind, losses) {
+        (TargetKind::Local, _) => None,
+        (TargetKind::Foreign, _) => Some("the losses of your applications: only Roster has them"),
+        (TargetKind::Deployed, None) => {
+            Some("the losses of your applications: no node answered; is its flight recorder off?")
+        }
+        (TargetKind::Deployed, Some(losses)) => losses
+            .is_truncated()
+            .then_some("the later losses of your applications: there were too many"),
     }
 }
 

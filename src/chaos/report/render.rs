@@ -11,13 +11,18 @@ use askama::Template;
 use comfy_table::{Table, presets};
 use roster_process::terminal::print;
 
-use super::{ChaosReport, cost::count, timeline};
+use super::{ChaosReport, PromiseResult, cost::count, timeline};
 use crate::{
     fault::{describe, name},
+    http_client::quote,
     incident::{self, Incident},
     journal::InjectedFault,
+    promise::Excuse,
     target::TargetKind,
 };
+
+/// How many losses of real applications the table shows. The JSON has all.
+const SHOWN_LOSSES: usize = 20;
 
 struct ReportTable {
     title: &'static str,
@@ -62,6 +67,7 @@ impl ChaosReport {
             return print(format_args!("{}", serde_json::to_string(self)?));
         }
 
+        print(format_args!("\n{}\n{}", self.origin(), self.command))?;
         for ReportTable { heads, rows, .. } in self.tables() {
             let mut table = Table::new();
             table
@@ -77,10 +83,22 @@ impl ChaosReport {
         print(format_args!("{}", self.headline()))
     }
 
+    /// When the run began, and which releases it has used.
+    pub(super) fn origin(&self) -> String {
+        let mut origin = format!("run of {} with release {}", self.date, self.release);
+        if !self.node_releases.is_empty() {
+            let releases = Vec::from_iter(self.node_releases.iter().map(String::as_str));
+            let releases = quote(releases.join(" and ").as_bytes());
+            origin += &format!(", at nodes with release {releases}");
+        }
+        origin
+    }
+
     /// The tables that have rows.
     fn tables(&self) -> Vec<ReportTable> {
         let mut tables = vec![
             self.cost_table(),
+            self.loss_table(),
             self.deadline_table(),
             self.excuse_table(),
             self.promise_table(),
@@ -101,6 +119,23 @@ impl ChaosReport {
         ReportTable {
             title: "What each fault cost",
             heads: &["AT", "FAULT", "OF", "COST"],
+            rows: rows.collect(),
+        }
+    }
+
+    fn loss_table(&self) -> ReportTable {
+        let losses = self.application_losses.iter().flatten();
+        let rows = losses.take(SHOWN_LOSSES).map(|loss| {
+            vec![
+                format!("{:.0} s", loss.period.from),
+                format!("{:.0} s", loss.period.length()),
+                format!("{} of {}", loss.lost, loss.expected),
+                quote(loss.service.as_bytes()),
+            ]
+        });
+        ReportTable {
+            title: "What your applications lost",
+            heads: &["AT", "SEEN FOR", "LOST", "SERVICE"],
             rows: rows.collect(),
         }
     }
@@ -158,7 +193,7 @@ impl ChaosReport {
     }
 
     /// Sentences about the run as a whole.
-    fn notes(&self) -> Vec<String> {
+    pub(super) fn notes(&self) -> Vec<String> {
         let totals = &self.totals;
         let mut notes = vec![format!(
             "{} of {} acknowledged writes that were read back are lost",
@@ -194,8 +229,64 @@ impl ChaosReport {
                 totals.stalled_seconds
             ));
         }
+        notes.extend(self.explain_missed_deadlines());
+        notes.extend(self.explain_losses());
         notes.extend(self.skipped.iter().map(|what| format!("skipped: {what}")));
         notes
+    }
+
+    /// For each kept promise with a time above its deadline, a sentence that says why it is kept.
+    fn explain_missed_deadlines(&self) -> Vec<String> {
+        let mut sentences = Vec::new();
+        for (deadline, statistics) in &self.deadlines {
+            let promise = deadline.promise();
+            let is_kept = self
+                .checks
+                .iter()
+                .any(|check| check.promise == promise && check.result == PromiseResult::Kept);
+            if is_kept
+                && let Some(excuse) = statistics.excuse
+                && let Some(cause) = &statistics.cause
+            {
+                let rule = match excuse {
+                    Excuse::MachineStalled => "that time is left out",
+                    Excuse::NodeLease => "a provider stays for its lease, as it may only be moving",
+                    _ => "the deadline begins anew after that",
+                };
+                sentences.push(format!(
+                    "{} is kept although \"{}\" took {:.1} s instead of {} s: {cause}, and {rule} \
+                     (excuse {})",
+                    name(&promise),
+                    describe(deadline),
+                    statistics.slowest,
+                    deadline.seconds(),
+                    name(&excuse)
+                ));
+            }
+        }
+        sentences
+    }
+
+    /// What to make of the losses of real applications. Empty if the cluster did not say.
+    fn explain_losses(&self) -> Vec<String> {
+        let Some(losses) = &self.application_losses else {
+            return Vec::new();
+        };
+        if losses.is_empty() {
+            return vec!["the cluster reported no loss of your applications".to_owned()];
+        }
+
+        let mut sentences = vec![
+            "the losses of your applications break no promise. Check that they know all nodes; \
+             `roster explain SERVICE` gives the cause"
+                .to_owned(),
+            "an instance is lost when its lease ends, so the cause may be an earlier fault"
+                .to_owned(),
+        ];
+        if losses.len() > SHOWN_LOSSES {
+            sentences.push(format!("report.json has all {} losses", losses.len()));
+        }
+        sentences
     }
 
     /// The details of the first incident of each promise. Later ones mostly have the same cause.

@@ -1,10 +1,11 @@
 use roster_net::http::plaintext_client_builder;
+use roster_schema::AffectedService;
 
 use super::*;
 use crate::{
     http_client::HttpClient,
     journal::{AcknowledgedWrite, VerifiedWrite},
-    judge::{Effect, Outage},
+    judge::{Delay, Effect, Observation, Outage},
     promise::Timing,
     target::TargetNode,
 };
@@ -113,8 +114,10 @@ fn each_noticed_fault_gets_its_own_cost() {
     assert_eq!(
         lines,
         [
-            "node 1: a quorum kept writing, 0 of 1 lost, no instance missing, 1 client moved",
-            "nodes 2, 3: writes paused 3.5 s, 1 of 2 lost, 1 instance missing, 2 clients moved",
+            "node 1: a quorum kept writing, 0 of 1 lost, no test instance missing, \
+             1 client moved",
+            "nodes 2, 3: writes paused 3.5 s, 1 of 2 lost, 1 test instance missing, \
+             2 clients moved",
         ]
     );
 }
@@ -145,4 +148,73 @@ fn a_short_gap_is_a_pause_only_while_a_write_waits_at_a_working_node() {
         let line = report(records, 60.0).faults[0].to_string();
         assert!(line.starts_with(cost), "{line}");
     }
+}
+
+/// Records in which node 1 was down from 10 s to 18 s.
+fn records_with_an_outage() -> RunRecords {
+    let mut records = records();
+    records.history.outages.push(Outage {
+        node: 0,
+        effect: Effect::Down,
+        period: Period::new(10.0, 18.0),
+    });
+    records
+}
+
+fn has_note(report: &ChaosReport, text: &str) -> bool {
+    report.notes().iter().any(|note| note.contains(text))
+}
+
+#[test]
+fn the_losses_of_applications_are_in_the_cost_and_the_verdict_or_are_called_unknown() {
+    let mut records = records_with_an_outage();
+    let unknown = report(records.clone(), 60.0);
+    assert!(has_note(
+        &unknown,
+        "skipped: the losses of your applications"
+    ));
+
+    records.application_losses = Some(ApplicationLosses::default());
+    let without = report(records.clone(), 60.0);
+    assert!(has_note(&without, "reported no loss"));
+    assert!(!without.headline().contains("applications"));
+
+    let affected = AffectedService {
+        lost: 11,
+        ..AffectedService::default()
+    };
+    let losses = records.application_losses.get_or_insert_default();
+    losses.note(40.0, 8.0, &affected);
+    let with_loss = report(records, 60.0);
+    let (cost, headline) = (with_loss.faults[0].to_string(), with_loss.headline());
+    assert!(cost.contains("11 other instances lost"), "{cost}");
+    assert!(
+        headline.ends_with("applications lost 11 instances"),
+        "{headline}"
+    );
+}
+
+#[test]
+fn a_time_above_the_deadline_of_a_kept_promise_is_explained() {
+    let mut records = records_with_an_outage();
+    assert!(!has_note(
+        &report(records.clone(), 60.0),
+        "is kept although"
+    ));
+
+    let push = Observation::Delay(Delay {
+        deadline: Deadline::EphemeralPush,
+        period: Period::new(10.0, 19.0),
+        source: 0,
+        node: 1,
+        is_done: true,
+        what: String::new(),
+    });
+    assert!(records.judge.judge(&records.history, push).is_empty());
+
+    let explanation = "fresh is kept although \"A changed instance is pushed\" took 9.0 s instead \
+                       of 2 s: node 1 was down, and the deadline begins anew after that \
+                       (excuse fault-on-path)";
+    let report = report(records, 60.0);
+    assert!(has_note(&report, explanation), "{:?}", report.notes());
 }

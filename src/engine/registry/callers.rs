@@ -1,7 +1,7 @@
 //! Counts the callers of a service at this node, now and in the last minutes.
 //!
 //! What kills the providers of a service often kills its callers too. Their subscriptions end at
-//! once, while the instances may stay for a lease. So whoever judges a loss needs the earlier count.
+//! once, while the instances may stay for a lease. So judging a loss needs the earlier count.
 
 use std::collections::BTreeSet;
 
