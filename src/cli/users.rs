@@ -135,6 +135,8 @@ pub(super) enum UserCommand {
         #[arg(long)]
         revoke: bool,
         #[command(flatten)]
+        plan: PlanArgs,
+        #[command(flatten)]
         target: ApiArgs,
     },
 }
@@ -339,11 +341,15 @@ pub(super) async fn run_user(command: UserCommand) -> anyhow::Result<ExitCode> {
         UserCommand::TokenKey {
             stdin,
             revoke,
+            plan,
             target,
         } => {
             let key = if stdin { Some(read_line()?) } else { None };
             let request = TokenKeyRequest { key, revoke };
-            let answer = target.call(endpoints::CHANGE_TOKEN_KEY, &request).await?;
+            let call = plan.call(&target, endpoints::CHANGE_TOKEN_KEY, &request);
+            let Some(answer) = call.await? else {
+                return Ok(ExitCode::SUCCESS);
+            };
             target.report(&answer, "new tokens are signed with another key")
         }
     }

@@ -359,6 +359,12 @@ pub struct TokenKeys {
 }
 
 impl TokenKeys {
+    /// The current key, followed by the previous ones that are still stored.
+    pub fn all(&self) -> impl Iterator<Item = &[u8]> {
+        let previous = self.previous.iter().map(|(key, _)| &**key);
+        std::iter::once(&*self.current).chain(previous)
+    }
+
     /// Whether so many users have changed that further ones may be missing in `changed_users`.
     pub fn has_too_many_changed_users(&self) -> bool {
         self.changed_users.len() > limits::CHANGED_USERS

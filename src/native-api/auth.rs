@@ -4,13 +4,19 @@
 use base64::{Engine, prelude::BASE64_STANDARD};
 use roster_api::http::{ApiError, ApiResult, bad_request, context::Context};
 use roster_auth::{Authorizer, IssuedToken, KEY_BYTES, audit::AuditFilter, oidc::DevicePoll};
+use roster_model::Proposal;
 use roster_ops::audit::AuditReport;
 use roster_schema::{
-    AuditParams, ChangeResponse, DeviceLogin, DevicePollRequest, DevicePollResponse, ErrorCode,
-    LoginRequest, LoginResponse, LogoutResponse, NoInput, RefusedRequests, TokenKeyRequest,
+    AuditParams, CHANGED, ChangeResponse, DeviceLogin, DevicePollRequest, DevicePollResponse,
+    ErrorCode, LoginRequest, LoginResponse, LogoutResponse, NoInput, RefusedRequests,
+    TokenKeyRequest,
 };
 
-use crate::{accounts::change_access, resolve};
+use crate::{
+    accounts::change_access,
+    plans::{Prepared, propose_all},
+    resolve,
+};
 
 /// `GET /roster/v1/access/refusals`: lists which requests were refused lately, the newest first.
 /// With `auth = observe`, these are the requests that would have been refused.
@@ -55,7 +61,7 @@ pub(crate) async fn changes(context: &Context, params: AuditParams) -> ApiResult
 pub(crate) async fn change_key(
     context: &Context,
     request: TokenKeyRequest,
-) -> ApiResult<ChangeResponse> {
+) -> ApiResult<Prepared<'_, ChangeResponse>> {
     let Context { api, .. } = context;
     let key = match request.key {
         Some(key) => BASE64_STANDARD.decode(key.trim()).map_err(bad_request)?,
@@ -75,11 +81,16 @@ pub(crate) async fn change_key(
         ));
     }
 
-    if request.revoke {
-        // Sessions from before the first key end with that key, so the new one must be the second.
-        api.authorizer.ensure_signing_key().await?;
-    }
-    change_access(context, api.authorizer.new_key(key, request.revoke)).await
+    let revoke = request.revoke;
+    let proposals = vec![Proposal::Access(api.authorizer.new_key(key, revoke))];
+    Ok(Prepared::new(proposals, move |proposals| async move {
+        if revoke {
+            // Sessions from before the first key end with it, so the new one must be the second.
+            api.authorizer.ensure_signing_key().await?;
+        }
+        propose_all(context, proposals).await?;
+        Ok(CHANGED)
+    }))
 }
 
 /// Whether `key` is the current key for tokens, or a previous one that is still stored.
@@ -88,7 +99,7 @@ fn is_key_in_use(authorizer: &Authorizer, key: &[u8]) -> bool {
     let Some(keys) = rules.keys() else {
         return false;
     };
-    *keys.current == *key || keys.previous.iter().any(|(previous, _)| **previous == *key)
+    keys.all().any(|stored| stored == key)
 }
 
 /// `POST /roster/v1/access/logout`: revokes the request's token on all nodes, through Raft. Fails

@@ -162,7 +162,7 @@ routes! {
     RESTORE_IDENTITY => identities::restore, RestoreIdentity;
     LIST_REFUSALS => auth::refusals, ListRefusals, while_loading: true;
     GET_AUDIT_TRAIL => auth::changes, ListChanges, while_loading: true;
-    CHANGE_TOKEN_KEY => auth::change_key, ChangeTokenKey, while_loading: true;
+    CHANGE_TOKEN_KEY => auth::change_key as Prepared, ChangeTokenKey, while_loading: true;
     LOGIN => auth::log_in, Login, while_loading: true, body_bytes: LOGIN_BYTES;
     BEGIN_DEVICE_LOGIN => auth::begin_device_login, BeginDeviceLogin, while_loading: true;
     POLL_DEVICE_LOGIN => auth::poll_device_login, PollDeviceLogin,

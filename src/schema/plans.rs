@@ -173,6 +173,8 @@ pub enum ValueKind {
     Permission,
     /// The revocation of an external identity.
     Revocation,
+    /// The key that signs tokens.
+    TokenKey,
 }
 
 /// What a plan does with one value.

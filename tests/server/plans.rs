@@ -198,7 +198,7 @@ async fn a_plan_refuses_forbidden_and_invalid_steps() {
         assert_eq!(reason, "permission-denied", "{path}");
     }
 
-    let without_plan = refusal(&admin, "/roster/v1/access/key", json!({})).await;
+    let without_plan = refusal(&admin, "/roster/v1/access/login", json!({})).await;
     assert_eq!(without_plan, "invalid-request");
     let misspelled = refusal(&admin, CONTENT, json!({"dataID": "db"})).await;
     assert_eq!(misspelled, "unknown-parameter");

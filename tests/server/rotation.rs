@@ -132,6 +132,7 @@ async fn a_plan_counts_the_connections_and_instances_that_would_end() {
         ("DELETE", "permissions", permission("public:*:*"), all),
         ("POST", "grant", grant, providers),
         // These hurt nobody, although some make the listener reconnect.
+        ("POST", "key", json!({}), None),
         ("POST", "password", rotation, None),
         (
             "POST",
@@ -160,6 +161,38 @@ async fn a_plan_counts_the_connections_and_instances_that_would_end() {
 
     assert_eq!(state_hash(&node, &admin).await, before);
     assert_eq!(instances(&node, &admin).await, 3);
+    node.stop().await;
+}
+
+#[tokio::test]
+async fn the_plan_of_a_revoked_key_counts_the_clients_of_all_users() {
+    let (node, admin, app) = start().await;
+    let clients = [
+        provider(&node, &app, 1).await,
+        provider(&node, &admin, 2).await,
+    ];
+    let before = state_hash(&node, &admin).await;
+    let tied = |plan: &Value| {
+        let fingerprint = plan["steps"][0]["fingerprint"].as_str().expect("a text");
+        format!("/roster/v1/access/key?expectedPlan={fingerprint}")
+    };
+
+    let revoke = json!({"revoke": true});
+    let harmful = plan(&node, &admin, "POST", "key", &revoke).await;
+    assert_eq!(harmful["access"]["connections"]["count"], 2);
+    assert_eq!(harmful["access"]["instances"], 2);
+
+    let harmless = plan(&node, &admin, "POST", "key", &json!({})).await;
+    let answer = post(&node, &tied(&harmless), &admin, &revoke).await;
+    assert_eq!(answer["reason"], "plan-outdated");
+    assert_eq!(state_hash(&node, &admin).await, before);
+
+    // The request gets another random key than its plan, and still fits it.
+    let status = post_json(&node, &tied(&harmful), &admin, &revoke).await;
+    assert_eq!(status, 200);
+    for client in &clients {
+        closed(client).await;
+    }
     node.stop().await;
 }
 

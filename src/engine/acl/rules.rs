@@ -283,7 +283,7 @@ impl AccessRules {
         rules
     }
 
-    /// Whether a change of users, roles, permissions or revocations may take access from somebody.
+    /// Whether a change of these rules may take access from somebody.
     pub fn is_reduced_by(&self, change: &CommittedChange) -> bool {
         match change {
             CommittedChange::Put(CommittedValue::User(after)) => {
@@ -295,6 +295,10 @@ impl AccessRules {
             CommittedChange::Put(CommittedValue::Revocation(revocation)) => {
                 revocation.restored.is_none()
             }
+            CommittedChange::Put(CommittedValue::TokenKeys(after)) => self
+                .keys
+                .as_ref()
+                .is_some_and(|before| before.all().any(|key| after.all().all(|kept| kept != key))),
             CommittedChange::Put(_) => false,
             CommittedChange::Gone(_) => true,
             CommittedChange::Requested(_, change) => self.is_reduced_by(change),

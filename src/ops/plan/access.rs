@@ -21,6 +21,7 @@ pub(super) enum AccessSubject {
     Permission(Permission),
     /// The revocation of the external identity with this name.
     Revocation(CompactString),
+    TokenKeys,
 }
 
 /// The passwords of a user at one moment.
@@ -54,11 +55,11 @@ impl AccessSubject {
             AccessOperation::SetRevocation(revocation) => {
                 Self::Revocation(revocation.identity.clone())
             }
+            AccessOperation::NewKey { .. } => Self::TokenKeys,
             AccessOperation::CreateFirstAdmin(_)
             | AccessOperation::LogOut(..)
             | AccessOperation::LogOutExternal { .. }
-            | AccessOperation::FirstKey(_)
-            | AccessOperation::NewKey { .. } => return None,
+            | AccessOperation::FirstKey(_) => return None,
         })
     }
 
@@ -68,6 +69,7 @@ impl AccessSubject {
             Self::RoleMember(member) => CommittedKey::RoleMember(member.clone()),
             Self::Permission(permission) => CommittedKey::Permission(permission.clone()),
             Self::Revocation(identity) => CommittedKey::Revocation(identity.clone()),
+            Self::TokenKeys => CommittedKey::TokenKeys,
         }
     }
 
@@ -84,7 +86,17 @@ impl AccessSubject {
                 (ValueKind::Permission, name)
             }
             Self::Revocation(identity) => (ValueKind::Revocation, identity.to_string()),
+            Self::TokenKeys => (ValueKind::TokenKey, "current".to_owned()),
         }
+    }
+}
+
+/// Says that the field `name` gets another value, without showing either.
+pub(super) fn replaced_secret(name: &str) -> FieldChange {
+    FieldChange {
+        name: name.into(),
+        before: "(current)".into(),
+        after: "(new)".into(),
     }
 }
 
@@ -106,11 +118,7 @@ impl Passwords {
     pub(super) fn changed_fields(&self, newer: &Self) -> Vec<FieldChange> {
         let mut changes = Vec::new();
         if self.current != newer.current {
-            changes.push(FieldChange {
-                name: "password".into(),
-                before: "(current)".into(),
-                after: "(new)".into(),
-            });
+            changes.push(replaced_secret("password"));
         }
         if self.old_ends != newer.old_ends {
             changes.push(FieldChange {
@@ -134,7 +142,7 @@ impl Passwords {
 }
 
 impl Planner {
-    /// What all steps together do to users, roles, permissions and revocations.
+    /// What all steps together do to users, roles, permissions, revocations and token keys.
     pub(super) fn access_changes(&self) -> Vec<CommittedChange> {
         let state = self.run.state();
         let mut changes = Vec::new();
@@ -146,7 +154,7 @@ impl Planner {
         }
 
         // The keys say whose tokens from Nacos end with a password.
-        if !changes.is_empty() {
+        if !changes.is_empty() && !self.access_keys.contains(&CommittedKey::TokenKeys) {
             let keys = state.get(&CommittedKey::TokenKeys);
             changes.extend(keys.map(CommittedChange::Put));
         }

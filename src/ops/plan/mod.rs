@@ -98,7 +98,7 @@ pub struct Planner {
     /// The services that the steps concern, as they were at first.
     services: BTreeMap<ServiceKey, CallableInstances>,
     contents: ContentChanges,
-    /// The users, roles, permissions and revocations that the steps change.
+    /// The users, roles, permissions, revocations and token keys that the steps change.
     access_keys: BTreeSet<CommittedKey>,
     /// The configs and gray releases that were written so far.
     written: BTreeSet<(ConfigKey, CompactString)>,

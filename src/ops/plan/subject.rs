@@ -11,7 +11,7 @@ use roster_model::{
 };
 use roster_schema::{FieldChange, ValueKind};
 
-use super::access::{AccessSubject, Passwords};
+use super::access::{AccessSubject, Passwords, replaced_secret};
 
 /// A value that a write may change.
 #[derive(Clone)]
@@ -36,6 +36,8 @@ pub(super) struct Snapshot {
     /// It may have a password, so it is compared, but neither shown nor hashed.
     checker: Option<HealthChecker>,
     passwords: Option<Passwords>,
+    /// It is not hashed either, because a random key differs between a plan and its request.
+    token_key: Option<Box<[u8]>>,
 }
 
 /// Names a service in the same form as a config.
@@ -281,6 +283,10 @@ impl Snapshot {
             CommittedValue::Revocation(revocation) => {
                 self.set("revoked", &revocation.restored.is_none());
             }
+            CommittedValue::TokenKeys(keys) => {
+                self.set("previousKeys", &keys.previous.len());
+                self.token_key = Some(keys.current);
+            }
             _ => {}
         }
     }
@@ -301,6 +307,9 @@ impl Snapshot {
         }
         if let (Some(before), Some(after)) = (&self.passwords, &newer.passwords) {
             changes.extend(before.changed_fields(after));
+        }
+        if self.token_key.is_some() && self.token_key != newer.token_key {
+            changes.push(replaced_secret("key"));
         }
         changes
     }
