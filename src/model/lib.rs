@@ -92,6 +92,7 @@ pub use metadata::Metadata;
 pub use name::{
     DEFAULT_CLUSTER, DEFAULT_GROUP, DEFAULT_NAMESPACE, ParamError, ParamName,
     SCRATCH_NAMESPACE_PREFIX, ServiceKey, check_param, check_port, is_namespace,
+    is_scratch_namespace,
 };
 pub use name_pattern::{NamePattern, WatchedName};
 pub use namespace::{Namespace, NamespaceOperation};

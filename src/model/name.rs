@@ -13,8 +13,7 @@ use crate::limits;
 
 /// The namespace if a client sends none, or an empty one.
 pub const DEFAULT_NAMESPACE: &str = "public";
-/// How the id of a namespace for the test data of `roster chaos` begins. Its providers die on
-/// purpose, so nodes do not report them as lost or flapping.
+/// How the id of a namespace for the test data of `roster chaos` begins.
 pub const SCRATCH_NAMESPACE_PREFIX: &str = "roster-chaos-";
 /// The group if a client sends none.
 pub const DEFAULT_GROUP: &str = "DEFAULT_GROUP";
@@ -206,6 +205,14 @@ fn is_group_char(c: char) -> bool {
 /// directory name.
 pub fn is_namespace(id: &str) -> bool {
     id.chars().all(|c| is_group_char(c) && c != ':') && !matches!(id, "." | "..")
+}
+
+/// Whether `roster chaos` could have chosen this id for its test data. Those providers die on
+/// purpose, so nodes do not report them as lost or flapping. The prefix alone is not enough, because
+/// people may use it too.
+pub fn is_scratch_namespace(id: &str) -> bool {
+    id.strip_prefix(SCRATCH_NAMESPACE_PREFIX)
+        .is_some_and(|number| number.len() == 8 && number.chars().all(|c| c.is_ascii_hexdigit()))
 }
 
 /// Whether a character is ASCII white space, like `\s` in Java's regular expressions.

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, anyhow, bail, ensure};
 use reqwest::Method;
-use roster_model::SCRATCH_NAMESPACE_PREFIX;
+use roster_model::{SCRATCH_NAMESPACE_PREFIX, is_scratch_namespace};
 use roster_process::terminal::{say, warn};
 use serde_json::Value;
 use tokio::time::sleep;
@@ -76,9 +76,7 @@ async fn list_own(target: &Target) -> Result<Vec<String>> {
     let mut ids = Vec::new();
     for entry in items(&list["data"]) {
         let id = text(&entry["namespace"]);
-        if id.starts_with(SCRATCH_NAMESPACE_PREFIX)
-            && entry["namespaceShowName"] == format!("{NAME_MARK}{id}")
-        {
+        if is_scratch_namespace(id) && entry["namespaceShowName"] == format!("{NAME_MARK}{id}") {
             ids.push(id.to_owned());
         }
     }

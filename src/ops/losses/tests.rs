@@ -4,7 +4,7 @@ use roster_engine::registry::{Registry, RegistryLimits, address};
 use roster_engine_test_support::newest_publication;
 use roster_model::{
     ClientId, CloseReason, Event, EventKind, HybridTime, Instance, InstanceDiff, Publication,
-    Published, SCRATCH_NAMESPACE_PREFIX, Tick,
+    Published, Tick,
 };
 
 use super::*;
@@ -534,9 +534,13 @@ fn the_callers_before_an_outage_count_until_it_expires_and_not_for_the_next_one(
 
 #[test]
 fn the_providers_of_a_chaos_run_are_no_loss() {
-    for (namespace, losses) in [(SCRATCH_NAMESPACE_PREFIX, 0), ("roster", 1)] {
+    for (namespace, losses) in [
+        ("roster-chaos-0123abcd", 0),
+        ("roster-chaos-payments", 1),
+        ("roster-chaos-1", 1),
+    ] {
         let mut fleet = Fleet::of(&[], &[]);
-        let service = ServiceKey::new(&format!("{namespace}1"), "", "dying").expect("legal");
+        let service = ServiceKey::new(namespace, "", "dying").expect("legal");
         fleet.tracker.note(&Event {
             at: HybridTime::at(fleet.now),
             ahead: 0,

@@ -20,7 +20,7 @@ use compact_str::CompactString;
 use roster_engine::registry::{ServiceView, Views};
 use roster_model::{
     Address, Cause, ClientId, CloseReason, Event, EventKind, HybridTime, Instance, Millis,
-    SCRATCH_NAMESPACE_PREFIX, ServiceKey, Tick,
+    ServiceKey, Tick, is_scratch_namespace,
 };
 
 /// How long an instance that departed unexpectedly counts as missing.
@@ -631,7 +631,7 @@ impl LossTracker {
         let Some(service) = &event.service else {
             return;
         };
-        if service.namespace.starts_with(SCRATCH_NAMESPACE_PREFIX) {
+        if is_scratch_namespace(&service.namespace) {
             return;
         }
 

@@ -3,7 +3,7 @@
 use std::{collections::HashMap, io, sync::Arc};
 
 use roster_model::{
-    Address, Cause, CloseReason, Event, EventKind, Millis, SCRATCH_NAMESPACE_PREFIX, ServiceKey,
+    Address, Cause, CloseReason, Event, EventKind, Millis, ServiceKey, is_scratch_namespace,
 };
 
 use crate::recorder::{FlightRecorder, segments::SegmentSnapshot};
@@ -75,7 +75,7 @@ impl SegmentSnapshot {
             else {
                 return;
             };
-            let is_test_data = service.namespace.starts_with(SCRATCH_NAMESPACE_PREFIX);
+            let is_test_data = is_scratch_namespace(&service.namespace);
             if at.millis() < since || !is_absence(&kind) || is_test_data {
                 return;
             }
