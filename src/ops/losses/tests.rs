@@ -502,6 +502,12 @@ fn a_replayed_drain_makes_a_kill_harmless_unless_it_was_undone() {
             let kind = |_| EventKind::Drained { at, by: None };
             fleet.publish("orders", 1, Published::One(instance(1)), kind);
         }
+        let held = |client| EventKind::Held {
+            client,
+            lease: 5_000,
+            cause: KILLED,
+        };
+        fleet.publish("orders", 1, Published::One(instance(1)), held);
         fleet.stop("orders", 1, KILLED);
 
         assert_eq!(fleet.wait(0), losses);

@@ -135,7 +135,7 @@ struct TrackedService {
     dropped_sample: Option<Box<Departure>>,
     /// Departures that were not judged yet.
     unjudged: Vec<Departure>,
-    /// The addresses whose last event was a withdrawal, since the last judgement. A node that
+    /// The addresses that were withdrawn since the last judgement, and are so still. A node that
     /// replays its events no longer finds the drains of ended instances in the registry.
     withdrawn: HashSet<Address>,
     /// Departures that a younger instance seemed to replace. If all instances follow at once, that
@@ -194,6 +194,14 @@ fn is_withdrawal(kind: &EventKind) -> bool {
         EventKind::Drained { at, .. } => at.is_some(),
         _ => false,
     }
+}
+
+/// Whether an event only says that an instance is heard or not. That does not end a withdrawal.
+fn is_about_health(kind: &EventKind) -> bool {
+    matches!(
+        kind,
+        EventKind::Health { .. } | EventKind::Checked { .. } | EventKind::Held { .. }
+    )
 }
 
 /// Whether the service exists and has an instance, healthy or not.
@@ -659,6 +667,7 @@ impl LossTracker {
             self.version += 1;
             self.size += 1;
         } else if let Some(address) = &event.address
+            && !is_about_health(&event.kind)
             && let Some(tracked) = self.services.get_mut(service)
         {
             // The instance may be back in traffic.
