@@ -514,6 +514,20 @@ fn a_replayed_drain_makes_a_kill_harmless_unless_it_was_undone() {
     }
 }
 
+/// `roster chaos` takes a later time for a new loss, and it restarts nodes.
+#[test]
+fn a_replayed_loss_keeps_the_time_at_which_its_instance_fell_silent() {
+    let mut fleet = Fleet::of(&["orders"], &[1, 2]);
+    let began = fleet.now;
+    fleet.fall_silent("orders", 1);
+    fleet.now += 15_000;
+    fleet.stop("orders", 1, Cause::Silence(30_000));
+
+    assert_eq!(fleet.wait(0), [(1, 1)]);
+    let loss = fleet.tracker.losses().next().expect("a loss");
+    assert_eq!((loss.at, loss.wall), (began, began));
+}
+
 #[test]
 fn the_callers_before_an_outage_count_until_it_expires_and_not_for_the_next_one() {
     let mut fleet = Fleet::of(&["orders"], &[1, 2]);

@@ -302,7 +302,12 @@ impl Departure {
         let mut newest = BTreeMap::<Address, Self>::new();
         for mut departure in departures {
             // An instance that became unhealthy and then ended was healthy before the two events.
+            // It keeps its first time, so that a node which replays both finds the same loss.
             if let Some(earlier) = newest.get(&departure.address) {
+                if earlier.cause.is_none() && !departure.was_healthy {
+                    departure.at = earlier.at;
+                    departure.wall = earlier.wall;
+                }
                 departure.was_healthy |= earlier.was_healthy;
             }
             if let Some(view) = view {
