@@ -4,7 +4,7 @@ use roster_engine::registry::{Registry, RegistryLimits, address};
 use roster_engine_test_support::newest_publication;
 use roster_model::{
     ClientId, CloseReason, Event, EventKind, HybridTime, Instance, InstanceDiff, Publication,
-    Published, SCRATCH_NAMESPACE_PREFIX, Tick,
+    Published, Tick,
 };
 
 use super::*;
@@ -533,10 +533,30 @@ fn a_replayed_drain_makes_a_kill_harmless_unless_it_was_undone() {
             let kind = |_| EventKind::Drained { at, by: None };
             fleet.publish("orders", 1, Published::One(instance(1)), kind);
         }
+        let held = |client| EventKind::Held {
+            client,
+            lease: 5_000,
+            cause: KILLED,
+        };
+        fleet.publish("orders", 1, Published::One(instance(1)), held);
         fleet.stop("orders", 1, KILLED);
 
         assert_eq!(fleet.wait(0), losses);
     }
+}
+
+/// `roster chaos` takes a later time for a new loss, and it restarts nodes.
+#[test]
+fn a_replayed_loss_keeps_the_time_at_which_its_instance_fell_silent() {
+    let mut fleet = Fleet::of(&["orders"], &[1, 2]);
+    let began = fleet.now;
+    fleet.fall_silent("orders", 1);
+    fleet.now += 15_000;
+    fleet.stop("orders", 1, Cause::Silence(30_000));
+
+    assert_eq!(fleet.wait(0), [(1, 1)]);
+    let loss = fleet.tracker.losses().next().expect("a loss");
+    assert_eq!((loss.at, loss.wall), (began, began));
 }
 
 #[test]
@@ -565,9 +585,13 @@ fn the_callers_before_an_outage_count_until_it_expires_and_not_for_the_next_one(
 
 #[test]
 fn the_providers_of_a_chaos_run_are_no_loss() {
-    for (namespace, losses) in [(SCRATCH_NAMESPACE_PREFIX, 0), ("roster", 1)] {
+    for (namespace, losses) in [
+        ("roster-chaos-0123abcd", 0),
+        ("roster-chaos-payments", 1),
+        ("roster-chaos-1", 1),
+    ] {
         let mut fleet = Fleet::of(&[], &[]);
-        let service = ServiceKey::new(&format!("{namespace}1"), "", "dying").expect("legal");
+        let service = ServiceKey::new(namespace, "", "dying").expect("legal");
         fleet.tracker.note(&Event {
             at: HybridTime::at(fleet.now),
             ahead: 0,

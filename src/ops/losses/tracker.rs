@@ -20,7 +20,7 @@ use compact_str::CompactString;
 use roster_engine::registry::{ServiceView, Views};
 use roster_model::{
     Address, Cause, ClientId, CloseReason, Event, EventKind, HybridTime, Instance, Millis,
-    SCRATCH_NAMESPACE_PREFIX, ServiceKey, Tick,
+    ServiceKey, Tick, is_scratch_namespace,
 };
 
 /// How long an instance that departed unexpectedly counts as missing.
@@ -135,7 +135,7 @@ struct TrackedService {
     dropped_sample: Option<Box<Departure>>,
     /// Departures that were not judged yet.
     unjudged: Vec<Departure>,
-    /// The addresses whose last event was a withdrawal, since the last judgement. A node that
+    /// The addresses that were withdrawn since the last judgement, and are so still. A node that
     /// replays its events no longer finds the drains of ended instances in the registry.
     withdrawn: HashSet<Address>,
     /// Departures that a younger instance seemed to replace. If all instances follow at once, that
@@ -194,6 +194,14 @@ fn is_withdrawal(kind: &EventKind) -> bool {
         EventKind::Drained { at, .. } => at.is_some(),
         _ => false,
     }
+}
+
+/// Whether an event only says that an instance is heard or not. That does not end a withdrawal.
+fn is_about_health(kind: &EventKind) -> bool {
+    matches!(
+        kind,
+        EventKind::Health { .. } | EventKind::Checked { .. } | EventKind::Held { .. }
+    )
 }
 
 /// Whether the service exists and has an instance, healthy or not.
@@ -294,7 +302,12 @@ impl Departure {
         let mut newest = BTreeMap::<Address, Self>::new();
         for mut departure in departures {
             // An instance that became unhealthy and then ended was healthy before the two events.
+            // It keeps its first time, so that a node which replays both finds the same loss.
             if let Some(earlier) = newest.get(&departure.address) {
+                if earlier.cause.is_none() && !departure.was_healthy {
+                    departure.at = earlier.at;
+                    departure.wall = earlier.wall;
+                }
                 departure.was_healthy |= earlier.was_healthy;
             }
             if let Some(view) = view {
@@ -631,7 +644,7 @@ impl LossTracker {
         let Some(service) = &event.service else {
             return;
         };
-        if service.namespace.starts_with(SCRATCH_NAMESPACE_PREFIX) {
+        if is_scratch_namespace(&service.namespace) {
             return;
         }
 
@@ -659,6 +672,7 @@ impl LossTracker {
             self.version += 1;
             self.size += 1;
         } else if let Some(address) = &event.address
+            && !is_about_health(&event.kind)
             && let Some(tracked) = self.services.get_mut(service)
         {
             // The instance may be back in traffic.
