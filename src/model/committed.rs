@@ -11,8 +11,9 @@ use serde::{Deserialize, Serialize};
 
 use crate::{
     Address, ClusterMetadata, ClusterVersion, Config, ConfigKey, EvictedMember, FormerConfig,
-    HybridTime, Instance, Logouts, Millis, Namespace, Origin, Override, Permission, Requester,
-    Revocation, RoleMember, ServiceKey, ServiceMetadata, Switch, TokenKeys, User,
+    HostKey, HybridTime, Instance, Logouts, Maintenance, Millis, Namespace, Origin, Override,
+    Permission, Requester, Revocation, RoleMember, ServiceKey, ServiceMetadata, Switch, TokenKeys,
+    User,
 };
 
 /// A value in the Raft state machine.
@@ -79,6 +80,8 @@ pub enum CommittedValue {
     EvictedMembers(Vec<EvictedMember>),
     /// The revocation of an external identity.
     Revocation(Revocation),
+    /// The maintenance of a host.
+    Maintenance(Box<Maintenance>),
 }
 
 /// The key of a [`CommittedValue`]. Keys of one kind and service sort next to each other.
@@ -124,6 +127,8 @@ pub enum CommittedKey {
     EvictedMembers,
     /// The revocation of an external identity, by its name.
     Revocation(CompactString),
+    /// The maintenance of a host.
+    Maintenance(HostKey),
 }
 
 /// A change of the state machine.
@@ -175,6 +180,7 @@ impl CommittedKey {
             CommittedKey::Config(config, _) | CommittedKey::FormerConfig(config, _) => {
                 Some(&config.namespace)
             }
+            CommittedKey::Maintenance(host) => Some(&host.namespace),
             CommittedKey::Copied(key) => key.namespace(),
             key => Some(&key.service()?.namespace),
         }
@@ -198,6 +204,9 @@ impl CommittedValue {
             CommittedValue::Instance {
                 service, instance, ..
             } => CommittedKey::Instance(service.clone(), instance.ip.clone(), instance.port),
+            CommittedValue::Maintenance(maintenance) => {
+                CommittedKey::Maintenance(maintenance.host.clone())
+            }
             CommittedValue::Namespace(namespace) => CommittedKey::Namespace(namespace.id.clone()),
             CommittedValue::Switch(switch) => CommittedKey::Switch(switch.name.clone()),
             CommittedValue::User(user) => CommittedKey::User(user.name.clone()),
@@ -223,7 +232,8 @@ impl CommittedValue {
     }
 
     /// The namespace that this value belongs to, for the backup and restore of one namespace.
-    /// `None` for values of the whole cluster, for former versions of configs, and for drains.
+    /// `None` for values of the whole cluster, for former versions of configs, and for drains and
+    /// maintenance, which a restore must not begin again.
     pub fn namespace(&self) -> Option<&str> {
         match self {
             CommittedValue::Service { service, .. }

@@ -9,7 +9,8 @@ use compact_str::CompactString;
 use serde::{Deserialize, Serialize};
 
 use crate::{
-    Address, Cause, ClientId, HybridTime, Millis, NodeId, Override, Requester, ServiceKey,
+    Address, Cause, ClientId, HybridTime, Maintenance, Millis, NodeId, Override, Requester,
+    ServiceKey,
 };
 
 /// One event.
@@ -89,6 +90,10 @@ pub enum EventKind {
         at: Option<HybridTime>,
         by: Option<Requester>,
     },
+    /// The maintenance of its host hides an instance from now on.
+    Maintenance(Box<Maintenance>),
+    /// Somebody ended the maintenance of an instance's host. None: its time was over.
+    MaintenanceEnded(Option<Requester>),
     /// Lists of services show the service from now on, or not any more.
     Listed(bool),
     /// Somebody changed the settings of a service or of one of its clusters.
@@ -143,6 +148,8 @@ impl EventKind {
             EventKind::Inherited(_) => "inherited",
             EventKind::Drained { at: Some(_), .. } => "drained",
             EventKind::Drained { at: None, .. } => "undrained",
+            EventKind::Maintenance(_) => "maintenance",
+            EventKind::MaintenanceEnded(_) => "maintenance-ended",
             EventKind::Listed(true) => "service_appeared",
             EventKind::Listed(false) => "service_disappeared",
             EventKind::Configured(_) => "service_configured",
@@ -176,7 +183,9 @@ impl EventKind {
         match self {
             EventKind::Set { by, .. }
             | EventKind::Drained { by, .. }
+            | EventKind::MaintenanceEnded(by)
             | EventKind::Configured(by) => by.as_ref(),
+            EventKind::Maintenance(maintenance) => Some(&maintenance.by),
             _ => self.cause()?.requester(),
         }
     }

@@ -151,6 +151,13 @@ impl Instance {
             .find(|name| (1..=crate::limits::CLIENT_WORDS).contains(&name.len()))
     }
 
+    /// Whether Dubbo has registered the instance, for an interface or for its application.
+    pub fn is_dubbo(&self) -> bool {
+        self.metadata
+            .iter()
+            .any(|(key, _)| key.starts_with("dubbo"))
+    }
+
     /// Whether clients would call the instance: it is healthy and enabled, and its weight is above
     /// zero.
     pub fn is_callable(&self) -> bool {

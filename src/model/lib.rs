@@ -12,7 +12,7 @@
 //! Start in `instance.rs` and `name.rs`.
 //!
 //! - Naming: `instance.rs`, `publication.rs` (a client's instances of one service),
-//!   `service_metadata.rs`, `probe.rs`.
+//!   `service_metadata.rs`, `probe.rs`, `maintenance.rs`.
 //! - Raft: `proposal.rs` goes into the log, `committed.rs` comes out of the state machine.
 //!   `cluster_version.rs` says which of them all members understand, and `storage.rs` how many
 //!   bytes they may take.
@@ -41,6 +41,7 @@ mod host_port;
 mod instance;
 mod language;
 pub mod limits;
+mod maintenance;
 mod metadata;
 mod name;
 mod name_pattern;
@@ -87,6 +88,7 @@ pub use health_report::{HealthReport, LeaderContact, StoreState};
 pub use host_port::{GRPC_OFFSET, HostPort, HostPortError, PEER_OFFSET, numeric_order};
 pub use instance::{HeartBeat, IdGeneratorError, Instance, InstanceError, InstanceId, Published};
 pub use language::{Catalog, Language};
+pub use maintenance::{HostKey, Maintenance, MaintenanceOperation};
 pub use metadata::Metadata;
 pub use name::{
     DEFAULT_CLUSTER, DEFAULT_GROUP, DEFAULT_NAMESPACE, ParamError, ParamName, ServiceKey,

@@ -76,6 +76,10 @@ pub const BATCH: usize = 100_000;
 pub const LABELS_TOGETHER: usize = 1024 * 1024;
 /// Longest address of an instance, which may be a host name (Nacos `ParamCheckRule`).
 pub const IP: usize = 128;
+/// Most characters in the reason for the maintenance of a host.
+pub const MAINTENANCE_REASON: usize = 256;
+/// The longest maintenance of a host. Each has an end, because addresses are reused.
+pub const MAINTENANCE_MILLIS: u64 = 30 * 24 * 3_600_000;
 
 /// Largest gRPC message that this server accepts, as in Nacos.
 pub const MESSAGE_BYTES: usize = 10 * 1024 * 1024;

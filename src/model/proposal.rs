@@ -11,8 +11,9 @@ use serde::{Deserialize, Serialize};
 
 use crate::{
     AccessOperation, Address, Amendment, ClusterMetadata, ClusterVersion, CommittedKey,
-    ConfigOperation, EvictionOperation, HybridTime, Instance, Millis, NamespaceOperation,
-    OriginOperation, RegistryError, Requester, ServiceKey, ServiceMetadata, StorageLimits, Switch,
+    ConfigOperation, EvictionOperation, HybridTime, Instance, MaintenanceOperation, Millis,
+    NamespaceOperation, OriginOperation, RegistryError, Requester, ServiceKey, ServiceMetadata,
+    StorageLimits, Switch,
 };
 
 /// A change that is proposed to the Raft log.
@@ -23,6 +24,8 @@ pub enum Proposal {
     Instance(PersistentOperation),
     /// Changes what operators set on a service.
     Metadata(MetadataOperation),
+    /// Begins or ends the maintenance of a host.
+    Maintenance(MaintenanceOperation),
     /// Changes a namespace.
     Namespace(NamespaceOperation),
     /// Sets a switch on all nodes.
@@ -62,6 +65,7 @@ impl Proposal {
             Self::Requested(_, change) | Self::Limited(_, change) => change.namespace(),
             Self::Instance(operation) => Some(&operation.service().namespace),
             Self::Metadata(operation) => Some(&operation.service().namespace),
+            Self::Maintenance(operation) => Some(&operation.host().namespace),
             Self::Config(operation) => Some(&operation.key().namespace),
             Self::Namespace(
                 NamespaceOperation::Create(namespace) | NamespaceOperation::Update(namespace),
@@ -92,6 +96,7 @@ impl Proposal {
             Self::Requested(_, change) | Self::Limited(_, change) => change.since(),
             Self::Instance(_)
             | Self::Metadata(_)
+            | Self::Maintenance(_)
             | Self::Namespace(_)
             | Self::Switch(_)
             | Self::Forget(_)

@@ -41,7 +41,8 @@ pub enum StorageScope {
     Share(CompactString),
     /// A namespace, limited by its quota.
     Quota(CompactString),
-    /// The drains of a namespace, limited to its share of their reserve.
+    /// The drains of a namespace and its hosts in maintenance, limited to its share of their
+    /// reserve.
     Drains(CompactString),
     /// The logouts of external identities, limited by their reserve.
     Logouts,
@@ -56,7 +57,8 @@ impl StorageScope {
             }
             Self::Quota(_) => "remove some data, or raise the setting `storage_quota` of the nodes",
             Self::Drains(_) => {
-                "drain fewer instances at a time, or raise the setting `storage_bytes` of the nodes"
+                "drain fewer instances and hosts at a time, or raise the setting `storage_bytes` \
+                 of the nodes"
             }
             Self::Logouts => {
                 "ask an admin to revoke the identity, or to raise the setting `storage_bytes` of \

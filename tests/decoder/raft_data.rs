@@ -8,18 +8,30 @@ use roster_model::{
     AccessOperation, Action, Address, Amended, AmendedMetadata, Amendment, Audience, Cause,
     ChangedBy, ClusterMetadata, ClusterVersion, CommittedKey, CommittedValue, Config,
     ConfigAttributes, ConfigFormat, ConfigKey, ConfigOperation, Event, EventKind, EvictedMember,
-    EvictionOperation, ExpiredValue, FormerConfig, HealthChecker, HybridTime, Instance,
-    InstanceDiff, InstanceId, Logouts, Metadata, MetadataOperation, Migration, Namespace,
-    NamespaceOperation, Origin, OriginOperation, OriginSettings, Outcome, Override, Permission,
-    PersistentOperation, Precondition, ProbePace, Proposal, ProposalId, RegistryError, Remote,
-    Requester, Revocation, RoleMember, Selector, ServiceKey, ServiceMetadata, SiteLink,
-    StorageLimits, Switch, TokenId, TokenKeys, User, ValueCopy, VersionEnd,
+    EvictionOperation, ExpiredValue, FormerConfig, HealthChecker, HostKey, HybridTime, Instance,
+    InstanceDiff, InstanceId, Logouts, Maintenance, MaintenanceOperation, Metadata,
+    MetadataOperation, Migration, Namespace, NamespaceOperation, Origin, OriginOperation,
+    OriginSettings, Outcome, Override, Permission, PersistentOperation, Precondition, ProbePace,
+    Proposal, ProposalId, RegistryError, Remote, Requester, Revocation, RoleMember, Selector,
+    ServiceKey, ServiceMetadata, SiteLink, StorageLimits, Switch, TokenId, TokenKeys, User,
+    ValueCopy, VersionEnd,
 };
 use roster_wire::raft::{decode, decode_command, encode, encode_command};
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 use serde_json::{Value, json};
 
 use crate::releases::assert_unchanged;
+
+fn maintenance() -> Maintenance {
+    Maintenance {
+        host: HostKey::new("dev", "10.0.0.1"),
+        reason: "new kernel".into(),
+        by: requester(),
+        since: 5,
+        until: 9,
+        at: HybridTime(6),
+    }
+}
 
 fn requester() -> Requester {
     Requester {
@@ -300,6 +312,11 @@ fn proposals() -> Vec<Proposal> {
     };
     let limited = Box::new(Proposal::ConfirmBackup(6));
     proposals.push(Proposal::Limited(limits, limited));
+    let maintenances = [
+        MaintenanceOperation::Begin(Box::new(maintenance())),
+        MaintenanceOperation::End(maintenance().host),
+    ];
+    proposals.extend(maintenances.map(Proposal::Maintenance));
     proposals
 }
 
@@ -429,6 +446,7 @@ fn things() -> Vec<CommittedValue> {
         7,
     ));
     things.push(CommittedValue::LastBackup(5));
+    things.push(CommittedValue::Maintenance(Box::new(maintenance())));
     things.push(CommittedValue::Revocation(revocation()));
     things.push(CommittedValue::EvictedMembers(vec![evicted_member()]));
     let mut logouts = Logouts::default();
@@ -491,6 +509,8 @@ fn events() -> Vec<Event> {
             missed: 1,
         },
         EventKind::Failover(Some("west".into())),
+        EventKind::Maintenance(Box::new(maintenance())),
+        EventKind::MaintenanceEnded(Some(requester())),
         EventKind::Health {
             client: client(),
             healthy: true,

@@ -154,6 +154,16 @@ operations! {
     OverrideInstance "overrideInstance" Write(Service), Audited GetInstance;
     /// Takes an instance out of all lists, and waits until nobody uses it any more.
     DrainInstance "drainInstance" Write(Service), Audited GetInstance;
+    /// Drains the instances of all services at an IP address and port. Each service needs the
+    /// permission.
+    DrainAllInstances "drainAllInstances" Write(Service), Audited;
+    /// Puts a host into maintenance, and waits until nobody uses its instances any more.
+    DrainHost "drainHost" Write(Namespace), Audited;
+    /// Ends the maintenance of a host.
+    EnableHost "enableHost" Write(Namespace), Audited;
+    /// Lists the hosts in maintenance, and the instances that are disabled, drained or in
+    /// maintenance. What the user may not read is left out.
+    ListDisabledInstances "listDisabledInstances" Login;
     /// Adds metadata to instances.
     AddInstancesMetadata "addInstancesMetadata" Write(Service), Audited GetInstance;
     /// Removes metadata that was added to instances, by key. Metadata that the clients publish

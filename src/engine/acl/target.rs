@@ -4,7 +4,9 @@
 use std::fmt;
 
 use compact_str::CompactString;
-use roster_model::{AccessOperation, ConfigKey, Proposal, ResourceKind, ServiceKey, WatchedName};
+use roster_model::{
+    AccessOperation, ConfigKey, HostKey, Proposal, ResourceKind, ServiceKey, WatchedName,
+};
 use roster_wire::{ConfigRequest, Request};
 
 /// A value that only those with a permission may read or execute.
@@ -133,6 +135,13 @@ impl Protected for ServiceKey {
     }
 }
 
+impl Protected for HostKey {
+    /// A host may register any service later, so this needs the whole namespace.
+    fn target(&self) -> AccessTarget {
+        AccessTarget::Services(ResourcePath::namespace(&self.namespace))
+    }
+}
+
 impl Protected for ConfigKey {
     fn target(&self) -> AccessTarget {
         AccessTarget::Configs(self.into())
@@ -153,6 +162,7 @@ impl Protected for Proposal {
         match self {
             Self::Instance(operation) => operation.service().target(),
             Self::Metadata(operation) => operation.service().target(),
+            Self::Maintenance(operation) => operation.host().target(),
             Self::Config(operation) => operation.key().target(),
             Self::Requested(_, change) | Self::Limited(_, change) => change.target(),
             Self::Access(AccessOperation::SetPassword(user)) => {

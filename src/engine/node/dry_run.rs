@@ -85,6 +85,8 @@ impl DryRun {
                 self.registry.apply_committed(change);
             }
         }
+        // Nobody polls the copy, so it must finish the sweep of a large host at once.
+        while self.registry.continue_sweep() {}
         Ok(())
     }
 

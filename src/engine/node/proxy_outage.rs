@@ -9,7 +9,7 @@
 //! so their connections show an outage only if very many break together.
 
 use compact_str::CompactString;
-use roster_model::{ClientId, Millis, Tick};
+use roster_model::{ClientId, Instance, Millis, Tick};
 
 use crate::{registry::Registry, task::DelayedTasks};
 
@@ -51,12 +51,7 @@ impl Provider {
         let (ip, port) = instance
             .map(|instance| (instance.ip.clone(), instance.port))
             .unwrap_or_default();
-        let is_dubbo = instance.is_some_and(|instance| {
-            instance
-                .metadata
-                .iter()
-                .any(|(key, _)| key.starts_with("dubbo"))
-        });
+        let is_dubbo = instance.is_some_and(Instance::is_dubbo);
 
         let attributes = publisher.client.attributes();
         Some(Self {

@@ -31,7 +31,7 @@ pub(super) struct Addresses(Option<OrdSet<AddressEntry>>);
 /// Hashes an address for the index. The key is random, so that clients cannot choose addresses that
 /// collide. No result of a lookup depends on the key.
 #[expect(clippy::disallowed_types, reason = "no result depends on the key")]
-fn hash(address: InstanceAddress<'_>) -> u32 {
+pub(super) fn hash(address: InstanceAddress<'_>) -> u32 {
     use std::hash::RandomState;
 
     static KEY: LazyLock<RandomState> = LazyLock::new(RandomState::new);

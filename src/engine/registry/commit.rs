@@ -163,7 +163,7 @@ impl Registry {
     }
 
     /// Replaces a client's publication for a service, or removes it for `None`, and updates the
-    /// history, health statuses and counters. Returns the previous publication.
+    /// history, health statuses, hosts and counters. Returns the previous publication.
     pub(super) fn commit_publisher(
         &mut self,
         (number, client): (ServiceNo, ClientNo),
@@ -174,14 +174,23 @@ impl Registry {
         }
 
         let now = self.now;
+        let new_publisher = new.map(SharedPublisher::as_ref);
+        let new_instances = instances_of(new_publisher);
+        let maintenance = self.views.maintenance_table();
+        let read_until = self.service(number).read_until();
         let old = self.commit(number, |commit| {
-            commit.replace_publisher(now, (number, client), new)
+            let old = commit.replace_publisher(now, (number, client), new);
+            let affected = instances_of(old.as_deref()).iter().chain(new_instances);
+            commit.update_maintenance(&maintenance, read_until, affected);
+            old
         });
         let old_publisher = old.as_deref();
-        let new_publisher = new.map(SharedPublisher::as_ref);
-
         let old_instances = instances_of(old_publisher);
-        let new_instances = instances_of(new_publisher);
+
+        self.views
+            .hosts
+            .lock()
+            .replace((number, client), old_instances, new_instances);
         let view = self.services[number.slot()].lock();
         self.size.distinct_instances += view.count_unshared(client, new_instances, old_instances);
         self.size.distinct_instances -= view.count_unshared(client, old_instances, new_instances);

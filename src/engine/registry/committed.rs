@@ -26,8 +26,8 @@ impl Registry {
         }
     }
 
-    /// Applies a committed change to services, overrides or persistent instances. Ignores other
-    /// kinds of data.
+    /// Applies a committed change to services, overrides, hosts or persistent instances. Ignores
+    /// other kinds of data.
     pub(super) fn apply_change(&mut self, change: CommittedChange) {
         match change {
             CommittedChange::Put(CommittedValue::Service {
@@ -90,6 +90,13 @@ impl Registry {
                 self.edit_settings(number, &key, |view, record| {
                     record.override_entry(now, view, address).drained = Some(mark);
                 });
+            }
+
+            CommittedChange::Put(CommittedValue::Maintenance(maintenance)) => {
+                self.set_maintenance(maintenance.host.clone(), Some(*maintenance));
+            }
+            CommittedChange::Gone(CommittedKey::Maintenance(host)) => {
+                self.set_maintenance(host, None);
             }
 
             CommittedChange::Put(CommittedValue::Instance { service, instance }) => {

@@ -5,11 +5,13 @@ use roster_model::{Cause, ServiceKey};
 use crate::registry::{Registry, ServiceView};
 
 impl Registry {
-    /// An empty registry with the limits, the used quotas and the linked sites of this one.
+    /// An empty registry with the limits, the used quotas, the hosts in maintenance and the linked
+    /// sites of this one.
     pub(crate) fn without_services(&self) -> Self {
         let mut copy = Self::new(self.limits);
         copy.quota = self.quota.clone();
         copy.ended_overrides = self.ended_overrides.clone();
+        copy.views.hosts.lock().maintenance = self.views.maintenance_table();
         copy.failover = self.failover.without_services();
         // No time passes in the copy, so no failback delay must apply.
         copy.set_cause(Cause::Loaded);

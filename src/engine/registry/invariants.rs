@@ -10,6 +10,7 @@ impl Registry {
         self.assert_service_invariants();
         self.assert_listener_invariants();
         self.assert_status_invariants();
+        self.assert_host_invariants();
         self.empty_services.assert_invariants();
         self.views.assert_invariants(self.services.count());
     }

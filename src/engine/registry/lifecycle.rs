@@ -43,7 +43,7 @@ impl Registry {
     }
 
     /// Does one batch of the work that is due: chooses failover sites again, unlists services that
-    /// stayed empty, and cleans up after disconnected clients. Call it again at
+    /// stayed empty, sweeps hosts, and cleans up after disconnected clients. Call it again at
     /// `Registry::next_due`.
     pub(crate) fn expire(&mut self) {
         // Each commit chooses the site of its service again, even if it changes nothing else.
@@ -72,6 +72,8 @@ impl Registry {
             }
             self.forget_if_unused(number);
         }
+
+        self.continue_sweep();
 
         // Continue the removal of one client. This comes last, because a service that it empties
         // must exist until the node has followed its changes.

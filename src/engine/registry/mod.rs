@@ -14,6 +14,7 @@
 //! - `committed.rs`: persistent instances, and what operators set. `proposals.rs` checks both
 //!   before they are proposed.
 //! - `overrides.rs`: what operators set on an instance ends with its deregistration.
+//! - `hosts.rs`: the instances of each host, and the hosts in maintenance.
 //! - `failover.rs`: which site the callers of a service get.
 //! - `lifecycle.rs`: services are added, listed and removed.
 //! - `trace.rs`: what happens, for the flight recorder.
@@ -32,6 +33,7 @@ mod encodings;
 mod failover;
 mod health_status;
 mod history;
+mod hosts;
 mod invariants;
 mod lifecycle;
 mod listener_departures;
@@ -67,12 +69,14 @@ pub(crate) use config_listeners::ListenedConfig;
 pub use encoded_service::{EncodedHosts, ListTooLongError};
 pub use health_status::StatusKey;
 pub use history::{RevisionError, StateHash};
+pub use hosts::{HostedService, MaintenanceMark};
 pub use listener_departures::DepartedListener;
 pub use listener_table::{HeldContent, ListenerTable, ListeningClient, LongPollEntry};
 use quota::InstanceQuota;
-pub use record::address;
+pub use record::{DrainMark, address};
 use roster_model::{
-    Cause, ClientId, CommittedKey, ConfigKey, HybridTime, Millis, ServiceKey, SteadyTime, Tick,
+    Cause, ClientId, CommittedKey, ConfigKey, HostKey, HybridTime, Millis, ServiceKey, SteadyTime,
+    Tick,
 };
 pub use selector::RequiredLabels;
 pub use service::{
@@ -169,6 +173,8 @@ pub struct Registry {
     /// Overrides that have ended here, with their times, until the Raft group removes or replaces
     /// them.
     ended_overrides: BTreeMap<CommittedKey, SteadyTime>,
+    /// The hosts whose maintenance has begun or ended, and of which not all services know that yet.
+    sweeps: BTreeMap<HostKey, hosts::Sweep>,
     /// Services with a selector.
     selecting: BTreeSet<ServiceNo>,
     /// What health checks found out.
@@ -204,6 +210,7 @@ impl Registry {
             keeps_timed_out_services: false,
             services_with_settings: BTreeSet::new(),
             ended_overrides: BTreeMap::new(),
+            sweeps: BTreeMap::new(),
             selecting: BTreeSet::new(),
             statuses: health_status::HealthStatuses::default(),
             failover: failover::Failover::default(),
@@ -395,12 +402,14 @@ impl Registry {
     }
 
     /// When [`Registry::expire`] must be called next. `Tick(0)`, which means at once, while
-    /// disconnected clients wait for cleanup. `None` if no work is scheduled.
+    /// disconnected clients wait for cleanup, or hosts for a sweep. `None` if no work is scheduled.
     pub(crate) fn next_due(&self) -> Option<Tick> {
         let leaving =
             (!self.leaving.is_empty() || !self.leaving_providers.is_empty()).then_some(Tick(0));
+        let sweeping = (!self.sweeps.is_empty()).then_some(Tick(0));
         [
             leaving,
+            sweeping,
             self.empty_services.next_due(),
             self.failover.due.next_due(),
         ]

@@ -23,7 +23,7 @@ use roster_model::{
 use roster_wire::Compression;
 
 use crate::registry::{
-    Client, ClientNo, StateHash, addresses::Addresses, encodings::CacheEntry,
+    Client, ClientNo, MaintenanceMark, StateHash, addresses::Addresses, encodings::CacheEntry,
     failover::ServedSites, health_status::HashedStatus, record::ServiceRecord,
 };
 
@@ -257,6 +257,8 @@ pub struct ServiceView {
     pub(super) ejected: OrdSet<Address>,
     /// What operators set on it.
     pub(super) record: Option<Arc<ServiceRecord>>,
+    /// The published addresses whose hosts are in maintenance.
+    pub(super) maintenance: OrdMap<Address, MaintenanceMark>,
     pub(super) addresses: Addresses,
     pub(super) sites: ServedSites,
     /// The number of the service's latest change in the history.

@@ -160,7 +160,8 @@ impl ServiceView {
         shown
     }
 
-    /// The instance with its override, drain and probe result applied. Borrowed if none applies.
+    /// The instance with its override, drain, maintenance and probe result applied. Borrowed if
+    /// none applies.
     pub(super) fn shown_without_suspicion<'a>(
         &'a self,
         publisher: &Publisher,
@@ -169,6 +170,9 @@ impl ServiceView {
         let mut shown = Cow::Borrowed(instance);
         if let Some(set) = self.override_of(instance) {
             set.apply(shown.to_mut(), publisher.publication.published);
+        }
+        if self.is_in_maintenance(instance) {
+            shown.to_mut().enabled = false;
         }
         let healthy = self.is_healthy(publisher, instance);
         if healthy != instance.healthy {

@@ -20,7 +20,7 @@ use roster_model::{
 
 use crate::registry::{
     Client, ListenerTable, Service, ServiceNo, ServiceView, StateHash, directory::Directory,
-    encodings::Encodings, history::ChangeHistory, number_set::NumberSet,
+    encodings::Encodings, history::ChangeHistory, hosts::Hosts, number_set::NumberSet,
 };
 
 /// How many services or clients a scan reads at most before it releases the lock of the index.
@@ -32,6 +32,7 @@ pub struct Views {
     pub(super) index: RwLock<ViewIndex>,
     pub(super) encodings: Encodings,
     pub(super) history: Mutex<ChangeHistory>,
+    pub(super) hosts: Mutex<Hosts>,
     /// Who listens to configs.
     pub listeners: Arc<ListenerTable>,
     /// The services whose callers get another site.
@@ -141,6 +142,7 @@ impl Views {
             index: RwLock::default(),
             encodings: Encodings::new(budget),
             history: Mutex::default(),
+            hosts: Mutex::default(),
             listeners: Arc::default(),
             failed_over: Mutex::default(),
         }

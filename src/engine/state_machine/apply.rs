@@ -4,8 +4,8 @@ use bytes::Bytes;
 use compact_str::CompactString;
 use roster_model::{
     Address, Amended, Amendment, ClusterMetadata, CommittedChange, CommittedKey, CommittedValue,
-    DEFAULT_NAMESPACE, ExpiredValue, MetadataOperation, NamespaceOperation, Outcome,
-    PersistentOperation, Proposal, ProposalId, RegistryError, ServiceKey, ServiceMetadata,
+    DEFAULT_NAMESPACE, ExpiredValue, MaintenanceOperation, MetadataOperation, NamespaceOperation,
+    Outcome, PersistentOperation, Proposal, ProposalId, RegistryError, ServiceKey, ServiceMetadata,
     StorageError, StorageLimits, limits,
 };
 use roster_wire::raft::encode_value;
@@ -140,6 +140,12 @@ impl Edit<'_> {
             Proposal::Limited(limits, change) => {
                 self.limits = Some(limits);
                 return self.apply_proposal(*change);
+            }
+            Proposal::Maintenance(MaintenanceOperation::Begin(maintenance)) => {
+                self.put(CommittedValue::Maintenance(maintenance));
+            }
+            Proposal::Maintenance(MaintenanceOperation::End(host)) => {
+                self.remove(CommittedKey::Maintenance(host));
             }
             Proposal::Switch(switch) => self.put(CommittedValue::Switch(switch)),
             Proposal::Forget(values) => {

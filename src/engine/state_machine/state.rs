@@ -6,7 +6,7 @@ use bytes::Bytes;
 use imbl::OrdMap;
 use roster_model::{
     ClusterVersion, CommittedChange, CommittedKey, CommittedValue, Config, ConfigKey,
-    EvictedMember, FIRST_ADMIN, NamespaceQuotas, ServiceKey, StorageError,
+    EvictedMember, FIRST_ADMIN, HostKey, Millis, NamespaceQuotas, ServiceKey, StorageError,
 };
 use roster_wire::raft::{DecodeError, decode, decode_value, encode, encode_value};
 use serde::{Deserialize, Serialize};
@@ -118,6 +118,20 @@ impl State {
             Some(CommittedValue::EvictedMembers(evicted)) => evicted,
             _ => Vec::new(),
         }
+    }
+
+    /// The keys of the hosts whose maintenance is over at `now`, in milliseconds since 1970. It
+    /// stays in force until a proposal removes it.
+    pub fn expired_maintenance(&self, now: Millis) -> Vec<CommittedKey> {
+        let mut expired = Vec::new();
+        for key in self.keys_of_kind_from(CommittedKey::Maintenance(HostKey::default())) {
+            if let Some(CommittedValue::Maintenance(maintenance)) = self.get(key)
+                && maintenance.until <= now
+            {
+                expired.push(key.clone());
+            }
+        }
+        expired
     }
 
     /// Whether there is any value that a cluster does not write by itself.

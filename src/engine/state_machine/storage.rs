@@ -35,7 +35,7 @@ pub(super) enum Account<'a> {
     /// What admins and the cluster itself must always be able to change. It is a part of the total,
     /// but is limited only in number and by the size of each value.
     Administration,
-    /// The drains of a namespace, which have a reserve.
+    /// The drains of a namespace and its hosts in maintenance, which have a reserve.
     Drains(&'a str),
     /// The logouts of external identities, which have a reserve.
     Logouts,
@@ -65,6 +65,7 @@ impl<'a> Account<'a> {
             | CommittedKey::LastBackup
             | CommittedKey::EvictedMembers => Self::Administration,
             CommittedKey::Drained(service, _) => Self::Drains(&service.namespace),
+            CommittedKey::Maintenance(host) => Self::Drains(&host.namespace),
             CommittedKey::ExternalLogouts(_) => Self::Logouts,
             CommittedKey::FormerConfig(..) => Self::History,
         }
@@ -96,6 +97,10 @@ pub(super) fn charge(value: &CommittedValue, key_bytes: usize, value_bytes: usiz
             // The content is in memory only once.
             let content = former.config.content.compressed_len();
             content + TEXT_COPIES * value_bytes.saturating_sub(content)
+        }
+        CommittedValue::Maintenance(maintenance) => {
+            let user = maintenance.by.user.as_deref().unwrap_or_default();
+            TEXT_COPIES * (maintenance.reason.len() + user.len())
         }
         CommittedValue::Drained { .. } | CommittedValue::Copied(..) => 0,
         CommittedValue::Namespace(_)
@@ -205,6 +210,7 @@ pub(super) fn check_size(value: &CommittedValue, value_bytes: usize) -> Result<(
         | CommittedValue::RoleMember(_)
         | CommittedValue::Permission(_)
         | CommittedValue::Drained { .. }
+        | CommittedValue::Maintenance(_)
         | CommittedValue::ClusterVersion(_)
         | CommittedValue::Copied(..)
         | CommittedValue::LastBackup(_)

@@ -1,15 +1,16 @@
 //! The summary before the timeline: the current state of each instance, since when, and why.
 
-use std::collections::BTreeMap;
+use std::{collections::BTreeMap, sync::Arc};
 
 use compact_str::CompactString;
 use roster_model::{
-    DEFAULT_CLUSTER, DEFAULT_GROUP, DEFAULT_NAMESPACE, EventKind, HostPort, Language, Millis,
-    ServiceKey, phrase,
+    DEFAULT_CLUSTER, DEFAULT_GROUP, DEFAULT_NAMESPACE, EventKind, HostPort, Language, Maintenance,
+    Millis, ServiceKey, phrase,
 };
 
 use crate::timeline::{
-    InstanceEnd, InstanceEndReason, InstanceKey, Timeline, TimelineEvent, sentence::time,
+    InstanceEnd, InstanceEndReason, InstanceKey, Timeline, TimelineEvent,
+    operator::describe_maintenance, sentence::time,
 };
 
 /// Instances that an answer describes. The timeline has all.
@@ -42,6 +43,8 @@ pub struct InstanceState {
     pub is_held: bool,
     /// Whether lists have it.
     pub enabled: bool,
+    /// The maintenance of its host.
+    pub maintenance: Option<Arc<Maintenance>>,
     /// Whether it is persistent and counts as healthy, although no node probes it.
     pub not_checked: bool,
     /// Programs call instances with a greater weight more often, and those with weight 0 never.
@@ -170,8 +173,17 @@ fn describe(language: Language, (service, address): &InstanceKey) -> String {
 fn describe_state(timeline: &Timeline, place: &InstanceKey, shown: &InstanceState) -> String {
     let language = timeline.language;
     let name = describe(language, place);
-    let condition = InstanceCondition::of(shown);
 
+    // A maintenance may be older than all events, so it explains itself.
+    if let Some(maintenance) = &shown.maintenance {
+        let state = phrase!(language, "registered-but-lists-do", name);
+        return language.join(&[
+            phrase!(language, "state", state),
+            describe_maintenance(language, maintenance),
+        ]);
+    }
+
+    let condition = InstanceCondition::of(shown);
     let (service, address) = place;
     let explanation = timeline.moments.iter().rfind(|moment| {
         moment.address.as_ref() == Some(address)

@@ -262,6 +262,8 @@ fn identity_hash(event: &Event) -> Option<u64> {
             (7, "", set_at)
         }
         EventKind::Drained { at: None, .. } => (8, "", 0),
+        EventKind::Maintenance(maintenance) => (20, "", maintenance.at.0),
+        EventKind::MaintenanceEnded(_) => (21, "", 0),
         EventKind::Listed(listed) => (9, "", u64::from(*listed)),
         EventKind::Configured(_) => (10, "", 0),
         EventKind::Member(address, change) => (11, address.as_str(), *change as u64),

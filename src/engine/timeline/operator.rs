@@ -1,6 +1,8 @@
 //! Describes what people and tools changed: who it was, and the values before and after.
 
-use roster_model::{EventKind, InstanceDiff, Language, Override, Requester, phrase};
+use roster_model::{EventKind, InstanceDiff, Language, Maintenance, Override, Requester, phrase};
+
+use crate::timeline::sentence::time;
 
 /// Names a requester as the subject of a sentence: the user, or the address if nobody had to log
 /// in. "Somebody" for `None`.
@@ -14,7 +16,7 @@ pub(super) fn person(language: Language, by: Option<&Requester>) -> String {
     }
 }
 
-/// Describes an override, a drain or a change of settings. None for other events.
+/// Describes an override, a drain, a maintenance or a change of settings. None for other events.
 pub fn describe_operation(language: Language, kind: &EventKind) -> Option<String> {
     let who = person(language, kind.requester());
     Some(match kind {
@@ -46,11 +48,22 @@ pub fn describe_operation(language: Language, kind: &EventKind) -> Option<String
         EventKind::Drained { at: Some(_), .. } => phrase!(language, "drained-lists-do-not", who),
         EventKind::Drained { at: None, by: None } => phrase!(language, "drain-ended"),
         EventKind::Drained { at: None, .. } => phrase!(language, "took-back-drain", who),
+        EventKind::Maintenance(maintenance) => describe_maintenance(language, maintenance),
+        EventKind::MaintenanceEnded(None) => phrase!(language, "maintenance-expired"),
+        EventKind::MaintenanceEnded(_) => phrase!(language, "ended-maintenance", who),
         EventKind::Configured(_) => {
             phrase!(language, "changed-settings-service", who)
         }
         _ => return None,
     })
+}
+
+/// Says who has put the host of an instance into maintenance, until when, and why.
+pub(super) fn describe_maintenance(language: Language, maintenance: &Maintenance) -> String {
+    let who = person(language, Some(&maintenance.by));
+    let until = time(maintenance.until);
+    let reason = &maintenance.reason;
+    phrase!(language, "host-in-maintenance", who, until, reason)
 }
 
 /// Describes what an override changed, as the predicate of a sentence: "changed the weight from 1

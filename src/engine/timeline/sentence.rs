@@ -113,6 +113,8 @@ impl Timeline {
             EventKind::Set { .. }
             | EventKind::Inherited(_)
             | EventKind::Drained { .. }
+            | EventKind::Maintenance(_)
+            | EventKind::MaintenanceEnded(_)
             | EventKind::Configured(_) => {
                 describe_operation(language, &moment.kind).unwrap_or_default()
             }

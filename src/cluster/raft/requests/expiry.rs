@@ -4,6 +4,8 @@
 //! moment. If somebody changes a setting before the proposal is applied, the fingerprint differs
 //! and the setting stays.
 //!
+//! The maintenance of a host ends in the same way, when its time is over by the leader's clock.
+//!
 //! An override that ended with a deregistration is removed at once, by each node that knows of it.
 
 use std::time::Duration;
@@ -25,8 +27,8 @@ const RETRY: Duration = Duration::from_millis(200);
 const BATCH: usize = 256;
 
 impl Group {
-    /// While this node leads, periodically proposes to remove the expired settings of services and
-    /// instances from the Raft state. Never returns.
+    /// While this node leads, periodically proposes to remove the expired settings of services,
+    /// instances and hosts from the Raft state. Never returns.
     pub(crate) async fn expire_settings_regularly(&self, running: &RunningRaft) {
         loop {
             tokio::time::sleep(PAUSE).await;
@@ -76,15 +78,18 @@ impl Group {
         }
     }
 
-    /// Scans all services once for expired settings, and proposes their removal in batches. Gives
-    /// up at the first failure, because the next scan finds them again.
+    /// Scans all services and hosts once for expired settings, and proposes their removal in
+    /// batches. Gives up at the first failure, because the next scan finds them again.
     async fn remove_unneeded_settings(&self, running: &RunningRaft) {
         let mut cursor = None;
         loop {
-            let (keys, next_cursor) = self.find_expired(cursor).await;
+            let (mut keys, next_cursor) = self.find_expired(cursor).await;
 
             // With its fingerprint, a value that changes before the removal is committed stays.
             let state = running.shared.current().state;
+            if cursor.is_none() {
+                keys.extend(state.expired_maintenance(self.runtime.clock().now().wall));
+            }
             let mut expired = Vec::new();
             for key in keys {
                 if let Some(was) = state.fingerprint(&key) {

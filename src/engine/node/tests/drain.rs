@@ -1,8 +1,10 @@
-//! Drained instances: who sees them, and who has acknowledged that they are gone.
+//! Drained instances and hosts in maintenance: who sees them, and who has acknowledged that they
+//! are gone.
 
 use roster_model::{
-    Address, Attributes, ClientId, CloseReason, Instance, MetadataOperation, PersistentOperation,
-    Proposal, Published, ServiceKey,
+    Address, Attributes, ClientId, CloseReason, HostKey, Instance, Maintenance,
+    MaintenanceOperation, MetadataOperation, PersistentOperation, Proposal, Published, Requester,
+    ServiceKey,
 };
 
 use super::*;
@@ -144,7 +146,11 @@ impl Scene {
             .service(&orders())
             .expect("certain")
             .expect("exists");
-        let before = view.drained(&address(port)).expect("drained").before;
+        let mark = match view.maintenance_at(&address(port)) {
+            Some(mark) => mark.drain,
+            None => view.drained(&address(port)).expect("drained"),
+        };
+        let before = mark.before;
         let reply = self.handle(Input::FindUnacked {
             service: orders(),
             before,
@@ -287,4 +293,156 @@ fn the_first_drain_of_a_large_service_takes_no_more_steps_than_that_of_a_small_o
         steps::take()
     });
     assert!(large <= small, "{large} steps against {small}");
+}
+
+/// The proposal that puts the host of [`instance`] into maintenance in a namespace.
+fn maintenance(namespace: &str, until: Millis) -> Proposal {
+    Proposal::Maintenance(MaintenanceOperation::Begin(Box::new(Maintenance {
+        host: HostKey::new(namespace, "10.0.0.9"),
+        reason: "new kernel".into(),
+        by: Requester {
+            address: [10, 0, 0, 2].into(),
+            user: None,
+        },
+        since: 0,
+        until,
+        at: HybridTime::at(until),
+    })))
+}
+
+fn end_of_maintenance() -> Proposal {
+    let host = HostKey::new("public", "10.0.0.9");
+    Proposal::Maintenance(MaintenanceOperation::End(host))
+}
+
+fn on_other_host(port: u16) -> Instance {
+    Instance {
+        ip: "10.0.0.90".into(),
+        ..instance(port)
+    }
+}
+
+impl Scene {
+    /// Lets a new client publish instances, without checking the invariants.
+    fn publish(&mut self, client: &str, instances: impl Iterator<Item = Instance>) {
+        let what = WriteOperation::Register(Published::Batch(instances.collect()));
+        for input in [
+            Input::Connect(client.into(), Attributes::default()),
+            Input::write(client.into(), orders(), what),
+        ] {
+            self.node.handle(self.now, input).expect("not refused");
+        }
+    }
+}
+
+#[test]
+fn a_maintenance_hides_all_registrations_of_its_host_in_its_namespace() {
+    let mut scene = Scene::new();
+    scene.publish("both", [instance(1), on_other_host(2)].into_iter());
+    scene.propose(maintenance("dev", 1));
+    assert_eq!(scene.shown().len(), 2);
+
+    let state = scene.node.reader().views().state();
+    scene.propose(maintenance("public", 1));
+    assert_eq!(scene.shown(), [2]);
+    assert_ne!(scene.node.reader().views().state(), state);
+    scene.propose(maintenance("public", 2));
+    scene.propose(end_of_maintenance());
+    assert_eq!(
+        scene.node.reader().views().state(),
+        state,
+        "as watchers need"
+    );
+
+    // The host reboots in an orderly way, and then has one more instance.
+    scene.propose(maintenance("public", 3));
+    let client = ClientId::from("provider");
+    scene.register(&client, 3);
+    scene.handle(Input::write(client, orders(), WriteOperation::Deregister));
+    scene.register(&"restarted".into(), 3);
+    scene.register(&"new".into(), 4);
+    assert_eq!(scene.shown(), [2]);
+
+    scene.drain(4);
+    scene.propose(end_of_maintenance());
+    let mut shown = scene.shown();
+    shown.sort_unstable();
+    assert_eq!(shown, [1, 2, 3], "a drain outlasts the maintenance");
+}
+
+#[test]
+fn each_renewal_of_a_maintenance_needs_new_acknowledgements() {
+    let mut scene = Scene::new();
+    scene.register(&"publisher".into(), 1);
+    scene.subscribe("a");
+    scene.pushes().iter().for_each(|push| scene.ack(push));
+
+    scene.propose(maintenance("public", 1));
+    assert_eq!(scene.unaware(1), ["a"]);
+    scene.pushes().iter().for_each(|push| scene.ack(push));
+    assert_eq!(scene.unaware(1), [""; 0]);
+
+    scene.publish("replacement", [on_other_host(2)].into_iter());
+    assert_eq!(scene.unaware(1), [""; 0]);
+    scene.propose(maintenance("public", 2));
+    assert_eq!(scene.unaware(1), ["a"]);
+}
+
+#[test]
+fn a_maintenance_expires_only_through_the_log_and_not_if_it_was_extended() {
+    let mut scene = Scene::new();
+    scene.register(&"publisher".into(), 1);
+    scene.propose(maintenance("public", 1_000));
+    scene.propose(maintenance("public", 2_000));
+    assert!(scene.machine.state.expired_maintenance(1_999).is_empty());
+
+    let expired = scene.machine.state.expired_maintenance(2_000);
+    scene.pushes();
+    assert_eq!(
+        scene.shown(),
+        [0_u16; 0],
+        "no node ends it by its own clock"
+    );
+    let changes = scene.machine.forget(expired);
+    scene.handle(Input::Committed(changes));
+    assert_eq!(scene.shown(), [1]);
+}
+
+#[test]
+fn a_host_with_very_many_publications_is_swept_in_batches() {
+    const PUBLICATIONS: u16 = 600;
+    let mut scene = Scene::new();
+    for port in 1..=PUBLICATIONS {
+        scene.publish(&format!("client-{port}"), [instance(port)].into_iter());
+    }
+
+    scene.propose(maintenance("public", 1));
+    assert!((1..usize::from(PUBLICATIONS)).contains(&scene.shown().len()));
+    scene.pushes();
+    assert_eq!(scene.shown(), [0_u16; 0]);
+
+    // A maintenance that ends during its sweep leaves no instance hidden.
+    scene.propose(maintenance("public", 2));
+    scene.propose(end_of_maintenance());
+    scene.pushes();
+    scene.node.assert_invariants();
+    assert_eq!(scene.shown().len(), usize::from(PUBLICATIONS));
+}
+
+#[test]
+fn a_maintenance_takes_no_more_steps_if_other_hosts_have_many_instances() {
+    let [few, many] = [1, 500].map(|others: u16| {
+        let mut scene = Scene::new();
+        for port in 1..=others {
+            scene.publish(&format!("client-{port}"), [on_other_host(port)].into_iter());
+        }
+        scene.publish("publisher", [instance(1)].into_iter());
+
+        let (_, changes) = scene.machine.propose(maintenance("public", 1));
+        steps::take();
+        let reply = scene.node.handle(scene.now, Input::Committed(changes));
+        reply.expect("not refused");
+        steps::take()
+    });
+    assert!(many <= few, "{many} steps against {few}");
 }

@@ -5,11 +5,11 @@ use roster_model::{
     AccessError, AccessOperation, Address, Amended, AmendedMetadata, Amendment, ChangedBy,
     ClusterMetadata, ClusterVersion, CommittedChange, CommittedKey, CommittedValue, Config,
     ConfigAttributes, ConfigKey, ConfigOperation, EvictedMember, EvictionOperation, FormerConfig,
-    HealthChecker, HybridTime, Instance, Metadata, MetadataOperation, Namespace,
-    NamespaceOperation, NamespaceQuotas, NodeId, Origin, OriginOperation, OriginSettings, Outcome,
-    Permission, PersistentOperation, Proposal, RegistryError, Revocation, RoleMember, Selector,
-    ServiceKey, ServiceMetadata, StorageError, StorageScope, Switch, TokenId, User, ValueCopy,
-    VersionEnd, limits,
+    HealthChecker, HostKey, HybridTime, Instance, Maintenance, MaintenanceOperation, Metadata,
+    MetadataOperation, Namespace, NamespaceOperation, NamespaceQuotas, NodeId, Origin,
+    OriginOperation, OriginSettings, Outcome, Permission, PersistentOperation, Proposal,
+    RegistryError, Requester, Revocation, RoleMember, Selector, ServiceKey, ServiceMetadata,
+    StorageError, StorageScope, Switch, TokenId, User, ValueCopy, VersionEnd, limits,
 };
 use roster_wire::raft::encode_value;
 use strum::IntoEnumIterator;
@@ -243,6 +243,7 @@ enum Kind {
     Config,
     FormerConfig,
     Drained,
+    Maintenance,
     ClusterVersion,
     Origin,
     Copied,
@@ -278,6 +279,7 @@ impl Kind {
             CommittedValue::Config(_) => Self::Config,
             CommittedValue::FormerConfig(_) => Self::FormerConfig,
             CommittedValue::Drained { .. } => Self::Drained,
+            CommittedValue::Maintenance(_) => Self::Maintenance,
             CommittedValue::ClusterVersion(_) => Self::ClusterVersion,
             CommittedValue::Origin(_) => Self::Origin,
             CommittedValue::Copied(..) => Self::Copied,
@@ -298,6 +300,7 @@ impl Kind {
             | Self::Namespace
             | Self::Config
             | Self::Drained
+            | Self::Maintenance
             | Self::Origin
             | Self::Copied
             | Self::ExternalLogouts => Bound::Bytes,
@@ -359,6 +362,20 @@ impl Kind {
                 Proposal::Origin(OriginOperation::Archive(former))
             }
             Self::Drained => drain(TENANT, address(text, number)),
+            Self::Maintenance => {
+                let maintenance = Maintenance {
+                    host: HostKey::new(TENANT, &short_name),
+                    reason: text.into(),
+                    by: Requester {
+                        address: [10, 0, 0, 2].into(),
+                        user: None,
+                    },
+                    since: 5,
+                    until: 9,
+                    at: HybridTime(5),
+                };
+                Proposal::Maintenance(MaintenanceOperation::Begin(Box::new(maintenance)))
+            }
             Self::ClusterVersion => Proposal::RaiseVersion(ClusterVersion(1 + u32::from(number))),
             Self::Origin => start_origin(&short_name, text),
             Self::Copied => Proposal::Origin(OriginOperation::Copy(Box::new(ValueCopy {
@@ -602,6 +619,7 @@ fn above_the_limits_only_growth_is_refused() {
     // The reserves, and the work on users and members.
     for kind in [
         Kind::Drained,
+        Kind::Maintenance,
         Kind::ExternalLogouts,
         Kind::Revocation,
         Kind::User,
