@@ -89,6 +89,7 @@ pub(crate) async fn explain(
             healthy: instance.healthy,
             not_checked: instance.not_checked,
             enabled: instance.enabled,
+            in_maintenance: instance.maintenance.is_some(),
             origin: instance.origin.clone(),
             weight: instance.weight,
         });

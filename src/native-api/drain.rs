@@ -1,18 +1,21 @@
-//! `POST /roster/v1/instances/drain`: drains an instance, or puts it back into the lists.
+//! `POST /roster/v1/instances/drain` and `drain-all`: drain the instances at an address, of one
+//! service or of all, or put them back into the lists.
 
 use std::time::Duration;
 
-use futures_util::FutureExt;
+use futures_util::future::BoxFuture;
 use roster_api::http::{ApiError, ApiResult, bad_request, context::Context};
-use roster_auth::Authorized;
-use roster_model::{Proposal, ServiceKey};
+use roster_auth::{AuthError, Authorized};
+use roster_engine::{node::Reply, registry::ServiceView};
+use roster_model::{Address, Millis, Proposal, ServiceKey};
 use roster_ops::{
-    drain::{DrainReport, DrainTarget},
+    drain::{DrainReport, DrainScope, DrainTarget, DrainWait},
     origins::{StatusDepth, frozen_notice},
     plan::Change,
 };
 use roster_schema::{
-    DrainProgress, DrainRequest, DrainResponse, ErrorCode, WaitingClient, endpoints,
+    DrainAllRequest, DrainProgress, DrainRequest, DrainResponse, EndpointRequest, ErrorCode,
+    ServiceName, WaitingClient, endpoints,
 };
 
 use crate::{plans::Prepared, resolve};
@@ -22,7 +25,8 @@ pub(crate) const LONGEST: Duration = MAX_TIMEOUT.saturating_add(MAX_GRACE);
 const MAX_TIMEOUT: Duration = Duration::from_secs(600);
 const MAX_GRACE: Duration = Duration::from_secs(60);
 const DEFAULT_TIMEOUT: Duration = Duration::from_secs(60);
-const DEFAULT_GRACE: Duration = Duration::from_millis(200);
+/// The most services that a response names as not drained.
+const MAX_OTHER_SERVICES: usize = 100;
 
 /// Takes an instance out of all lists, and waits until no client uses it or the timeout ends. The
 /// response names the clients that still may. With `undo` it puts the instance back.
@@ -31,107 +35,189 @@ pub(crate) async fn drain(
     request: DrainRequest,
 ) -> ApiResult<Prepared<'_, DrainResponse>> {
     let service = if request.undo {
-        let service =
-            resolve::instance(context, &request.service, &request.ip, request.port).await?;
-        check_not_disabled(context, &service, &request)?;
-        service
+        resolve::instance(context, &request.service, &request.ip, request.port).await?
     } else {
         resolve::recent_instance(context, &request.service, &request.ip, request.port).await?
     };
     let target = DrainTarget {
-        service,
+        scope: DrainScope::Service(service),
         ip: request.ip.clone(),
         port: request.port,
     };
-    let timeout = request.timeout.map_or(DEFAULT_TIMEOUT, Duration::from_secs);
-    let grace = request
-        .grace_millis
-        .map_or(DEFAULT_GRACE, Duration::from_millis);
-    check_durations(timeout, grace)?;
+    let timeout = request.timeout.map(Duration::from_secs);
+    let wait = check_wait(timeout, request.grace_millis)?;
 
-    let proposals = context.api.drain_proposals(&target, request.undo)?;
     if request.undo {
-        let response = DrainResponse {
-            drained: false,
-            instances: proposals.len(),
-            progress: None,
-        };
-        return Ok(Prepared::proposing(context, proposals, response));
+        return prepare_undo(context, &target);
     }
-
-    let undo = DrainRequest {
+    let undo = endpoints::DRAIN_INSTANCE.request(&DrainRequest {
         undo: true,
         ..request
+    });
+    prepare(context, target, wait, undo)
+}
+
+/// Like [`drain`], for all services of a namespace that have an instance at the address. It drains
+/// none of them unless the sender may drain all.
+pub(crate) async fn drain_all(
+    context: &Context,
+    request: DrainAllRequest,
+) -> ApiResult<Prepared<'_, DrainResponse>> {
+    let host = resolve::address(context, &request).await?;
+    let target = DrainTarget {
+        scope: DrainScope::Namespace(host.namespace, Box::new(context.principal.clone())),
+        ip: host.ip,
+        port: request.port,
     };
+    let timeout = request.timeout_millis.map(Duration::from_millis);
+    let wait = check_wait(timeout, request.grace_millis)?;
+
+    if request.undo {
+        return prepare_undo(context, &target);
+    }
+    let undo = endpoints::DRAIN_ALL_INSTANCES.request(&DrainAllRequest {
+        undo: true,
+        ..request
+    });
+    prepare(context, target, wait, undo)
+}
+
+/// The change that drains a target, and that the request `undo` takes back.
+fn prepare(
+    context: &Context,
+    target: DrainTarget,
+    wait: DrainWait,
+    undo: EndpointRequest,
+) -> ApiResult<Prepared<'_, DrainResponse>> {
     let change = Change {
-        proposals,
-        undo: Some(endpoints::DRAIN_INSTANCE.request(&undo).into()),
+        proposals: context.api.drain_proposals(&target, false)?,
+        undo: Some(undo.into()),
         ..Change::default()
     };
-    // A drain makes its proposals itself, because it repeats them if the instance registers again.
-    Ok(Prepared::new(change, move |_| {
-        drain_and_wait(context, target, timeout, grace)
+
+    // A drain makes its proposals itself, because it repeats them if an instance registers again.
+    Ok(Prepared::new(change, move |_| async move {
+        let propose = |proposal: Proposal| propose_checked(context, proposal);
+        let report = context.api.drain(&target, wait, &propose).await?;
+        describe(context, report, &target.ip, Some(target.port)).await
     }))
 }
 
-async fn drain_and_wait(
-    context: &Context,
-    target: DrainTarget,
-    timeout: Duration,
-    grace: Duration,
-) -> ApiResult<DrainResponse> {
-    // A drain may take minutes, so the permission is checked again for each proposal.
-    let propose = |proposal: Proposal| {
-        async move { context.propose(context.authorize(proposal)?).await }.boxed()
-    };
+/// The change that puts the drained instances of a target back into the lists.
+fn prepare_undo<'a>(
+    context: &'a Context,
+    target: &DrainTarget,
+) -> ApiResult<Prepared<'a, DrainResponse>> {
+    for service in context.api.services_to_drain(target)? {
+        // This tells a plan not to show a refusal about a service that the sender may not read.
+        let service = context.authorize(service.into_inner())?;
+        check_undo_is_effective(context, &service, target)?;
+    }
 
-    let report = context.api.drain(&target, timeout, grace, &propose).await?;
-    Ok(DrainResponse {
-        drained: report.drained,
-        instances: report.instances,
-        progress: Some(describe_progress(context, report).await),
-    })
+    let proposals = context.api.drain_proposals(target, true)?;
+    let response = DrainResponse {
+        instances: proposals.len(),
+        ..DrainResponse::default()
+    };
+    Ok(Prepared::proposing(context, proposals, response))
 }
 
-/// Fails if an instance is disabled instead of drained, so that an undo would not bring it back.
-fn check_not_disabled(
+/// Proposes a change of a running drain. That may take minutes, so the permission is checked again
+/// for each proposal.
+pub(crate) fn propose_checked(
+    context: &Context,
+    proposal: Proposal,
+) -> BoxFuture<'_, Result<Reply, AuthError>> {
+    Box::pin(async move { context.propose(context.authorize(proposal)?).await })
+}
+
+/// Fails if an instance is in maintenance, or disabled instead of drained, so that an undo would
+/// not bring it back.
+fn check_undo_is_effective(
     context: &Context,
     service: &Authorized<ServiceKey>,
-    request: &DrainRequest,
+    target: &DrainTarget,
 ) -> ApiResult<()> {
     let Some((_, view)) = context.api.service(service)? else {
         return Ok(());
     };
-    for (address, _) in context
-        .api
-        .addresses_at(service, &request.ip, request.port)?
-    {
+    for (address, _) in context.api.addresses_at(service, &target.ip, target.port)? {
+        check_not_in_maintenance(&view, &address)?;
+
         let is_enabled = view
             .instance(&address)
             .is_none_or(|(_, instance)| instance.enabled);
         if !is_enabled && !view.is_drained(&address) {
-            return Err(ApiError::conflict(ErrorCode::Conflict)
-                .because("the instance is disabled, and not drained; enable it instead"));
+            return Err(ApiError::conflict(ErrorCode::Conflict).because(format!(
+                "the instance of {} is disabled, and not drained; enable it instead",
+                service.name
+            )));
         }
     }
     Ok(())
 }
 
-/// Fails if the timeout or the grace period of a drain is too long.
-fn check_durations(timeout: Duration, grace: Duration) -> ApiResult<()> {
+/// Fails if the host of an instance is in maintenance. Nothing else can then put the instance back
+/// into the lists.
+pub(crate) fn check_not_in_maintenance(view: &ServiceView, address: &Address) -> ApiResult<()> {
+    let Some(mark) = view.maintenance_at(address) else {
+        return Ok(());
+    };
+    let host = &mark.maintenance.host;
+    Err(ApiError::conflict(ErrorCode::HostInMaintenance)
+        .with("ip", &host.ip)
+        .with("namespace", &host.namespace))
+}
+
+/// How long a drain waits. Fails if its timeout or its grace period is too long.
+pub(crate) fn check_wait(
+    timeout: Option<Duration>,
+    grace_millis: Option<Millis>,
+) -> ApiResult<DrainWait> {
+    let timeout = timeout.unwrap_or(DEFAULT_TIMEOUT);
     if timeout > MAX_TIMEOUT {
         return Err(bad_request(format!(
             "timeout must be at most {} seconds",
             MAX_TIMEOUT.as_secs()
         )));
     }
-    if grace > MAX_GRACE {
+
+    let grace = grace_millis.map(Duration::from_millis);
+    if grace.is_some_and(|grace| grace > MAX_GRACE) {
         return Err(bad_request(format!(
             "the grace period must be at most {} seconds",
             MAX_GRACE.as_secs()
         )));
     }
-    Ok(())
+    Ok(DrainWait { timeout, grace })
+}
+
+/// The response to the drain of an address, or without `port` of a host. It names the other
+/// services there, because the program or the host must not be stopped while these get calls.
+pub(crate) async fn describe(
+    context: &Context,
+    report: DrainReport,
+    ip: &str,
+    port: Option<u16>,
+) -> ApiResult<DrainResponse> {
+    let mut other_services = Vec::new();
+    for service in context.api.services_in_use(&context.principal, ip, port)? {
+        if other_services.len() < MAX_OTHER_SERVICES
+            && report.services.binary_search(&*service).is_err()
+        {
+            other_services.push(ServiceName::from(&*service));
+        }
+    }
+
+    let services = report.services.iter().map(ServiceName::from).collect();
+    Ok(DrainResponse {
+        drained: report.drained,
+        instances: report.instances,
+        services,
+        other_services,
+        maintenance: None,
+        progress: Some(describe_progress(context, report).await),
+    })
 }
 
 /// Says who may still use a drained instance, in this cluster and in other registries.
@@ -158,6 +244,8 @@ async fn describe_progress(context: &Context, report: DrainReport) -> DrainProgr
 
     DrainProgress {
         millis: report.elapsed.as_millis() as u64,
+        grace_millis: report.grace.as_millis() as u64,
+        unconfirmed_service: report.unconfirmed_service.as_ref().map(ServiceName::from),
         waiting,
         waiting_count: report.waiting_count,
         readers_millis: report.readers_millis,

@@ -21,6 +21,7 @@ mod config_copies;
 mod configs;
 mod diagnostics;
 mod drain;
+mod hosts;
 mod identities;
 mod insight;
 mod namespaces;

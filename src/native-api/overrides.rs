@@ -16,6 +16,7 @@ use roster_schema::{
 };
 
 use crate::{
+    drain::check_not_in_maintenance,
     naming::check_weight,
     plans::{Prepared, propose_all},
     resolve,
@@ -95,9 +96,16 @@ pub(crate) async fn change(
         ));
     };
 
+    if request.enabled == Some(true) && !request.undo {
+        check_not_in_maintenance(&view, &target)?;
+    }
+
     // Enabling an instance ends its drain, which no override brings back.
     let ends_drain = view.is_drained(&target) && request.enabled.is_some();
-    let undo = (!ends_drain).then(|| undo_of(&request, &before));
+    // A maintenance hides whether the instance is enabled, so an undo could not restore that.
+    let may_change_enabled = request.enabled.is_some() || sets_nothing(&request);
+    let is_hidden = may_change_enabled && view.maintenance_at(&target).is_some();
+    let undo = (!ends_drain && !is_hidden).then(|| undo_of(&request, &before));
 
     let amendment = build_amendment(context, &service, &view, &target, request)?;
     let amendments = vec![(target.clone(), amendment)];

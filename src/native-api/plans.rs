@@ -159,7 +159,10 @@ pub(crate) async fn plan(
             api.group.catch_up().await?;
             has_quorum = true;
         }
-        let step_values = change.proposals.len() + change.skipped.len() + change.ignored.len();
+        let step_values = change.proposals.len()
+            + change.host_instances.len()
+            + change.skipped.len()
+            + change.ignored.len();
         // A short step can have a long undo, with all metadata of its instance.
         let step_undo_bytes = EncodedJson::of(&change.undo).0.len();
         values += step_values;

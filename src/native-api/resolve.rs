@@ -18,8 +18,9 @@ use roster_engine::{
     node::NodeError,
 };
 use roster_model::{
-    ADMIN_ROLE, Action, Address, ConfigKey, DEFAULT_CLUSTER, DEFAULT_NAMESPACE, HostPort, Millis,
-    ParamName, Resource, ResourceKind, ServiceKey, WatchedName, check_param, check_port,
+    ADMIN_ROLE, Action, Address, ConfigKey, DEFAULT_CLUSTER, DEFAULT_NAMESPACE, HostKey, HostPort,
+    Maintenance, Millis, ParamName, Resource, ResourceKind, ServiceKey, WatchedName, check_param,
+    check_port,
 };
 use roster_ops::{
     configs::search::ConfigFilter,
@@ -27,7 +28,8 @@ use roster_ops::{
     reads::AllServices,
 };
 use roster_schema::{
-    ConfigReference, DeregistrationParams, ErrorCode, STRICT_HANDLING, ServiceReference,
+    ConfigReference, DeregistrationParams, DrainAllRequest, ErrorCode, STRICT_HANDLING,
+    ServiceReference,
 };
 
 use crate::{not_blank, probes::cluster_name};
@@ -578,6 +580,105 @@ pub(crate) fn address_in_cluster(
         ip: ip.into(),
         port,
         cluster,
+    })
+}
+
+/// Validates the address of a host. Clients may register any text, so it is not parsed.
+fn check_ip(ip: &str) -> ApiResult<()> {
+    Ok(check_param(ParamName::Ip, not_blank("ip", ip)?)?)
+}
+
+/// The host of an address at which a service of the namespace has an instance, or has just had one.
+/// The caller must check the permission for each of these services.
+pub(crate) async fn address(context: &Context, request: &DrainAllRequest) -> ApiResult<HostKey> {
+    let DrainAllRequest { ip, port, .. } = request;
+    let id = namespace(context, &request.namespace).await?;
+    let principal = context.defer_authorization();
+    let all_services = AllServices(Some(id.clone()));
+    if !principal.may_some(Action::Write, ResourceKind::Services, Some(&id)) {
+        context.authorize(&all_services)?;
+    }
+    context.audit(&all_services);
+
+    check_ip(ip)?;
+    if *port == 0 {
+        return Err(ApiError::out_of_range("port", 1, u16::MAX));
+    }
+    let host = HostKey::new(&id, ip);
+    let api = &context.api;
+    let Some(silent) = absence(context, || api.look_up_host(&host, Some(*port))).await? else {
+        return Ok(host);
+    };
+
+    let has_just_left = !request.undo
+        && api.services_in_use(&principal, ip, Some(*port))?.is_empty()
+        && api
+            .has_ended_at(&principal, &host, *port, JUST_LEFT)
+            .await?;
+    if has_just_left {
+        return Ok(host);
+    }
+    Err(address_not_found(context, &host, Some(*port)).unconfirmed_by(&silent))
+}
+
+/// A host in a namespace that exists. The host need not have instances.
+pub(crate) async fn host(context: &Context, id: &str, ip: &str) -> ApiResult<Authorized<HostKey>> {
+    let id = namespace(context, id).await?;
+    let host = context.authorize(HostKey::new(&id, ip))?;
+    check_ip(ip)?;
+    Ok(host)
+}
+
+/// Fails unless a host has an instance in its namespace.
+pub(crate) async fn require_instances_on(
+    context: &Context,
+    host: &Authorized<HostKey>,
+) -> ApiResult<()> {
+    match absence(context, || context.api.look_up_host(host, None)).await? {
+        None => Ok(()),
+        Some(silent) => Err(address_not_found(context, host, None).unconfirmed_by(&silent)),
+    }
+}
+
+/// The error for a host, or for its `port`, without instances in the namespace. It suggests another
+/// namespace that has one there.
+fn address_not_found(context: &Context, host: &HostKey, port: Option<u16>) -> ApiError {
+    let in_use = context
+        .api
+        .services_in_use(&context.principal, &host.ip, port)
+        .unwrap_or_default();
+    let other_namespace = in_use.first().map(|service| &service.namespace);
+    let code = match other_namespace {
+        Some(_) => ErrorCode::AddressElsewhere,
+        None => ErrorCode::AddressNotFound,
+    };
+
+    let address = match port {
+        Some(port) => HostPort {
+            host: host.ip.clone(),
+            port,
+        }
+        .to_string(),
+        None => host.ip.to_string(),
+    };
+    ApiError::not_found(code)
+        .with("namespace", &host.namespace)
+        .with("address", address)
+        .suggesting(other_namespace)
+}
+
+/// The maintenance of a host. Fails if there is none.
+pub(crate) async fn maintenance(
+    context: &Context,
+    host: &Authorized<HostKey>,
+) -> ApiResult<Arc<Maintenance>> {
+    if context.api.maintenance(host)?.is_none() {
+        confirm_absence(context).await?;
+    }
+    context.api.maintenance(host)?.ok_or_else(|| {
+        ApiError::not_found(ErrorCode::MaintenanceNotFound)
+            .with("ip", &host.ip)
+            .with("namespace", &host.namespace)
     })
 }
 

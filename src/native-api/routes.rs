@@ -14,8 +14,8 @@ use schemars::{JsonSchema, SchemaGenerator};
 
 use crate::{
     accounts, auth, check_names, cluster_admin, cluster_status, config_copies, configs,
-    decode_input, diagnostics, drain, identities, insight, namespaces, naming, openapi, origins,
-    overrides,
+    decode_input, diagnostics, drain, hosts, identities, insight, namespaces, naming, openapi,
+    origins, overrides,
     plans::{self, Prepared, Preparer},
     probes, respond, search, service_instances, watch_sse,
 };
@@ -87,6 +87,12 @@ routes! {
     OVERRIDE_INSTANCE => overrides::change as Prepared, OverrideInstance;
     DRAIN_INSTANCE => drain::drain as Prepared, DrainInstance,
         timeout: drain::LONGEST.saturating_add(OPERATION_TIMEOUT);
+    DRAIN_ALL_INSTANCES => drain::drain_all as Prepared, DrainAllInstances,
+        timeout: drain::LONGEST.saturating_add(OPERATION_TIMEOUT);
+    LIST_DISABLED_INSTANCES => hosts::list_disabled, ListDisabledInstances;
+    DRAIN_HOST => hosts::drain as Prepared, DrainHost,
+        timeout: drain::LONGEST.saturating_add(OPERATION_TIMEOUT);
+    ENABLE_HOST => hosts::enable as Prepared, EnableHost;
     WATCH_SERVICES => watch_sse::watch, WatchServices, content_type: "text/event-stream";
     EXPLAIN => diagnostics::explain, Explain;
     FIND_CLIENTS => diagnostics::clients, FindClients;

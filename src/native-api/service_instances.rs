@@ -246,6 +246,7 @@ fn instance_detail(
         health_since: status.map(|status| status.since.millis()),
         not_checked: not_checked.contains(address),
         drained: view.is_drained(address),
+        in_maintenance: view.maintenance_at(address).is_some(),
         client: client.as_str().into(),
         registered_at: is_ephemeral.then_some(published_at.millis()),
         node: owners

@@ -1,4 +1,4 @@
-//! Drains an instance: takes it out of all lists, and waits until no client uses it any more.
+//! Drains instances: takes them out of all lists, and waits until no client uses them any more.
 //!
 //! Each node knows which list its subscribers have acknowledged. So the node that is asked also
 //! asks the others. Programs that read lists over HTTP or DNS acknowledge nothing. They may use a
@@ -6,17 +6,23 @@
 //!
 //! Several SDKs acknowledge an empty list, and then keep the previous one. So the last instance is
 //! not drained until their lists have another one.
+//!
+//! The maintenance of a host hides its instances in another way, but the wait for them is the same.
 
 use std::{collections::BTreeSet, time::Duration};
 
 use compact_str::CompactString;
 use futures_util::future::BoxFuture;
-use roster_auth::{AuthError, Authorized};
+use roster_auth::{AuthError, Authorized, Principal};
 use roster_engine::{
+    acl::OperationId,
     node::{NodeError, Reply},
-    registry::{ServiceView, Subscription, address},
+    registry::{DrainMark, ServiceView, Subscription, address},
 };
-use roster_model::{Address, HybridTime, MetadataOperation, Millis, Proposal, ServiceKey};
+use roster_model::{
+    Address, HostKey, HybridTime, Maintenance, MaintenanceOperation, MetadataOperation, Millis,
+    Proposal, ServiceKey,
+};
 use roster_wire::{
     peer::{MemberState, encode_service},
     proto::operator::{DrainAnswer, DrainRequest, Waiting},
@@ -37,6 +43,11 @@ const MAX_PAUSE: Duration = Duration::from_millis(200);
 /// Clients of a node that hangs have found another one after so many milliseconds of silence. Java
 /// and Go need the longest: three checks of 3 s, 5 s apart.
 const FAILOVER_MILLIS: Millis = 30_000;
+/// The grace period unless the caller chooses one.
+const DEFAULT_GRACE: Duration = Duration::from_millis(200);
+/// The same for instances of Dubbo. A consumer acknowledges a list at once, but may apply only one
+/// list every 5 s.
+const DUBBO_GRACE: Duration = Duration::from_secs(6);
 /// The most clients that a response names.
 const MAX_LISTED: usize = 100;
 
@@ -44,14 +55,32 @@ const MAX_LISTED: usize = 100;
 pub(crate) type Proposer<'a> =
     &'a (dyn Fn(Proposal) -> BoxFuture<'a, Result<Reply, AuthError>> + Sync);
 
-/// The instances to drain. There may be one with this IP and port in each cluster of the service.
+/// The services whose instances are drained.
+pub enum DrainScope {
+    /// One service, with the proof that the caller may change it.
+    Service(Authorized<ServiceKey>),
+    /// All services of a namespace that have the address. The sender must be allowed to change each
+    /// of them.
+    Namespace(CompactString, Box<Principal>),
+}
+
+/// The instances to drain. There may be one with this IP and port in each cluster of a service.
 pub struct DrainTarget {
-    /// The service, with the proof that the caller may change it.
-    pub service: Authorized<ServiceKey>,
+    /// The services.
+    pub scope: DrainScope,
     /// The IP address of the instance.
     pub ip: CompactString,
     /// The port of the instance.
     pub port: u16,
+}
+
+/// How long a drain waits.
+#[derive(Clone, Copy, Debug)]
+pub struct DrainWait {
+    /// How long it waits for the clients.
+    pub timeout: Duration,
+    /// How long it waits after that. `None` for the default, which depends on the instances.
+    pub grace: Option<Duration>,
 }
 
 /// An instance that is being drained.
@@ -60,6 +89,14 @@ pub(super) struct ActiveDrain {
     pub(super) service: Authorized<ServiceKey>,
     pub(super) address: Address,
     pub(super) at: HybridTime,
+    /// Whether the maintenance of its host hides it, and not a drain of its own.
+    pub(super) is_maintenance: bool,
+}
+
+impl ActiveDrain {
+    fn host(&self) -> HostKey {
+        HostKey::new(&self.service.namespace, &self.address.ip)
+    }
 }
 
 /// The result of a drain.
@@ -69,8 +106,14 @@ pub struct DrainReport {
     pub drained: bool,
     /// Number of instances with this address.
     pub instances: usize,
+    /// The services of these instances, sorted.
+    pub services: Vec<ServiceKey>,
     /// How long the operation waited.
     pub elapsed: Duration,
+    /// The grace period that applied.
+    pub grace: Duration,
+    /// The first service whose drain is not confirmed. The fields below are about its clients.
+    pub unconfirmed_service: Option<ServiceKey>,
     /// Some of the clients that have not acknowledged a list without the instance, with their
     /// nodes.
     pub waiting: Vec<(CompactString, Waiting)>,
@@ -89,6 +132,17 @@ pub struct DrainReport {
 }
 
 impl DrainReport {
+    /// Adds what the report of the last round lacks: all instances, and the time since `start`.
+    fn completed(self, drains: &[ActiveDrain], start: Instant) -> Self {
+        let services: BTreeSet<&ServiceKey> = drains.iter().map(|drain| &*drain.service).collect();
+        Self {
+            instances: drains.len(),
+            services: services.into_iter().cloned().collect(),
+            elapsed: start.elapsed(),
+            ..self
+        }
+    }
+
     /// Adds the clients of one node that may still use the instance.
     fn add_progress(&mut self, node: &CompactString, progress: DrainAnswer) {
         self.drained &= is_complete(&progress);
@@ -167,46 +221,71 @@ fn proposal(service: &ServiceKey, address: &Address, at: Option<HybridTime>) -> 
 
 impl Ops {
     /// Hides the target's instances from all lists through Raft, and waits until no client uses
-    /// them. Then it waits for `grace`, because a client may have chosen an instance just before.
-    /// After `timeout` the instances stay hidden, and the report has `drained: false`. A target
-    /// without instances counts as drained.
+    /// them. Then it waits for the grace period, because a client may have chosen an instance just
+    /// before. After the timeout the instances stay hidden, and the report has `drained: false`. A
+    /// target without instances counts as drained.
     pub async fn drain(
         &self,
-        DrainTarget { service, ip, port }: &DrainTarget,
-        timeout: Duration,
-        grace: Duration,
+        target: &DrainTarget,
+        wait: DrainWait,
         propose: Proposer<'_>,
     ) -> Result<DrainReport, OpsError> {
         let start = Instant::now();
-        let deadline = start + timeout;
+        let deadline = start + wait.timeout;
 
         let mut drains = Vec::new();
-        for (address, published) in self.addresses_at(service, ip, *port)? {
-            let drain = self
-                .begin_drain(propose, service, address, published)
+        self.begin_missing_drains(propose, target, &mut drains)
+            .await?;
+        loop {
+            let mut report = self
+                .wait_with_grace(propose, &mut drains, deadline, wait.grace)
                 .await?;
-            drains.push(drain);
-        }
-        let mut report = self.wait_for_all(propose, &mut drains, deadline).await?;
 
-        // Give calls that are under way their grace period. Without instances there are none.
-        while report.drained && !drains.is_empty() {
-            let drains_before_grace = drains.clone();
-            tokio::time::sleep(grace).await;
-            report = self.wait_for_all(propose, &mut drains, deadline).await?;
-
-            // An instance that has registered again meanwhile got a new drain from `wait_for_all`,
-            // which needs its own grace period.
-            if drains == drains_before_grace {
-                break;
+            // A program that is still starting may have registered further services meanwhile.
+            if report.drained
+                && self
+                    .begin_missing_drains(propose, target, &mut drains)
+                    .await?
+            {
+                if Instant::now() < deadline {
+                    continue;
+                }
+                report.drained = false;
             }
+            return Ok(report.completed(&drains, start));
+        }
+    }
+
+    /// Waits like [`Ops::drain`] for the instances of a host, whose maintenance was committed with
+    /// the time `at`. Later instances are never in a list, so they need no wait.
+    pub async fn wait_for_host(
+        &self,
+        host: &Authorized<HostKey>,
+        at: HybridTime,
+        wait: DrainWait,
+        propose: Proposer<'_>,
+    ) -> Result<DrainReport, OpsError> {
+        let start = Instant::now();
+
+        let mut drains = Vec::new();
+        for (service, address) in self.instances_on(host)? {
+            // The proof for the host covers all services of its namespace.
+            let service = self
+                .authorizer
+                .node()
+                .authorize(OperationId::DrainHost, service)?;
+            drains.push(ActiveDrain {
+                service,
+                address,
+                at,
+                is_maintenance: true,
+            });
         }
 
-        Ok(DrainReport {
-            instances: drains.len(),
-            elapsed: start.elapsed(),
-            ..report
-        })
+        let report = self
+            .wait_with_grace(propose, &mut drains, start + wait.timeout, wait.grace)
+            .await?;
+        Ok(report.completed(&drains, start))
     }
 
     /// The proposals with which [`Ops::drain`] would begin, or with `undo` those that put the
@@ -215,14 +294,104 @@ impl Ops {
         &self,
         target: &DrainTarget,
         undo: bool,
-    ) -> Result<Vec<Proposal>, NodeError> {
+    ) -> Result<Vec<Proposal>, OpsError> {
         let now = self.connections.runtime().time();
         let mut proposals = Vec::new();
-        for (address, published) in self.addresses_at(&target.service, &target.ip, target.port)? {
-            let at = (!undo).then_some(drain_time(now, published));
-            proposals.push(proposal(&target.service, &address, at));
+        for service in self.services_to_drain(target)? {
+            for (address, published) in self.addresses_at(&service, &target.ip, target.port)? {
+                let at = (!undo).then_some(drain_time(now, published));
+                proposals.push(proposal(&service, &address, at));
+            }
         }
         Ok(proposals)
+    }
+
+    /// The services that a target stands for now. Fails if the sender may not change one of them.
+    pub fn services_to_drain(
+        &self,
+        target: &DrainTarget,
+    ) -> Result<Vec<Authorized<ServiceKey>>, OpsError> {
+        let (namespace, principal) = match &target.scope {
+            DrainScope::Service(service) => return Ok(vec![service.clone()]),
+            DrainScope::Namespace(namespace, principal) => (namespace, principal),
+        };
+
+        let host = HostKey::new(namespace, &target.ip);
+        let mut services = Vec::new();
+        for service in self.services_in(&host, Some(target.port))? {
+            let key = ServiceKey::clone(&service.key);
+            services.push(principal.authorize(OperationId::DrainAllInstances, key)?);
+        }
+        Ok(services)
+    }
+
+    /// Hides those of the target's instances that are not in `drains`, and adds them. Returns
+    /// whether there were any.
+    async fn begin_missing_drains(
+        &self,
+        propose: Proposer<'_>,
+        target: &DrainTarget,
+        drains: &mut Vec<ActiveDrain>,
+    ) -> Result<bool, OpsError> {
+        let mut begun = BTreeSet::new();
+        for drain in &*drains {
+            begun.insert((ServiceKey::clone(&drain.service), drain.address.clone()));
+        }
+
+        for service in self.services_to_drain(target)? {
+            for (address, published) in self.addresses_at(&service, &target.ip, target.port)? {
+                if !begun.contains(&(ServiceKey::clone(&service), address.clone())) {
+                    let drain = self
+                        .begin_drain(propose, &service, address, published)
+                        .await?;
+                    drains.push(drain);
+                }
+            }
+        }
+        Ok(drains.len() > begun.len())
+    }
+
+    /// Waits until no client uses the instances, at most until `deadline`, and then for the grace
+    /// period.
+    async fn wait_with_grace(
+        &self,
+        propose: Proposer<'_>,
+        drains: &mut [ActiveDrain],
+        deadline: Instant,
+        grace: Option<Duration>,
+    ) -> Result<DrainReport, OpsError> {
+        let grace = match grace {
+            Some(chosen) => chosen,
+            None => self.default_grace(drains)?,
+        };
+        let mut report = self.wait_for_all(propose, drains, deadline).await?;
+
+        // Give calls that are under way their grace period. Without instances there are none.
+        while report.drained && !drains.is_empty() {
+            let drains_before_grace = drains.to_vec();
+            tokio::time::sleep(grace).await;
+            report = self.wait_for_all(propose, drains, deadline).await?;
+
+            // An instance that has registered again meanwhile got a new drain from `wait_for_all`,
+            // which needs its own grace period.
+            if drains_before_grace.iter().eq(drains.iter()) {
+                break;
+            }
+        }
+        Ok(DrainReport { grace, ..report })
+    }
+
+    /// The grace period for these instances if the caller has chosen none.
+    fn default_grace(&self, drains: &[ActiveDrain]) -> Result<Duration, NodeError> {
+        for drain in drains {
+            if let Some((_, view)) = self.service(&drain.service)?
+                && let Some((_, instance)) = view.instance(&drain.address)
+                && instance.is_dubbo()
+            {
+                return Ok(DUBBO_GRACE);
+            }
+        }
+        Ok(DEFAULT_GRACE)
     }
 
     /// The address of each registered instance of a service with this IP and port, one for each
@@ -277,6 +446,7 @@ impl Ops {
                 service: service.clone(),
                 address,
                 at: earlier.at,
+                is_maintenance: false,
             });
         }
 
@@ -286,16 +456,43 @@ impl Ops {
             service: service.clone(),
             address,
             at,
+            is_maintenance: false,
         })
     }
 
+    /// Commits a drain again with a later time, so that only the acks of later lists confirm it.
+    async fn renew(&self, propose: Proposer<'_>, drain: &mut ActiveDrain) -> Result<(), OpsError> {
+        let now = self.connections.runtime().time();
+        if !drain.is_maintenance {
+            drain.at = drain_time(now, drain.at);
+            propose(proposal(&drain.service, &drain.address, Some(drain.at))).await?;
+            return Ok(());
+        }
+
+        // A maintenance that somebody has ended meanwhile must not begin again.
+        let Some(current) = self.unfiltered_views()?.maintenance_of(&drain.host()) else {
+            return Ok(());
+        };
+        drain.at = drain_time(now, current.at);
+        let renewed = Box::new(Maintenance {
+            at: drain.at,
+            ..Maintenance::clone(&current)
+        });
+        propose(Proposal::Maintenance(MaintenanceOperation::Begin(renewed))).await?;
+        Ok(())
+    }
+
     /// The time of the drained instance's newest registration, if that is after `at`. A drain as of
-    /// `at` then no longer hides it.
+    /// `at` then no longer hides it. A maintenance hides all registrations, so it gives `None`.
     fn registered_after(
         &self,
         drain: &ActiveDrain,
         at: HybridTime,
     ) -> Result<Option<HybridTime>, NodeError> {
+        if drain.is_maintenance {
+            return Ok(None);
+        }
+
         let addresses = self.addresses_at(&drain.service, &drain.address.ip, drain.address.port)?;
         for (address, published) in addresses {
             if address == drain.address && published > at {
@@ -320,6 +517,7 @@ impl Ops {
         for drain in drains {
             report = self.wait_until_drained(propose, drain, deadline).await?;
             if !report.drained {
+                report.unconfirmed_service = Some(ServiceKey::clone(&drain.service));
                 break;
             }
         }
@@ -343,6 +541,7 @@ impl Ops {
                 port: u32::from(drain.address.port),
                 cluster: drain.address.cluster.to_string(),
                 at: drain.at.0,
+                maintenance: drain.is_maintenance,
             };
             let others = self.other_nodes();
             let (own, answers) =
@@ -360,8 +559,7 @@ impl Ops {
                 // The lists have another instance now. The acks of the empty lists prove nothing,
                 // so a new drain waits for the next ones.
                 had_empty_lists = false;
-                drain.at = drain_time(self.connections.runtime().time(), drain.at);
-                propose(proposal(&drain.service, &drain.address, Some(drain.at))).await?;
+                self.renew(propose, drain).await?;
                 continue;
             }
             had_empty_lists |= report.empty_lists > 0;
@@ -457,14 +655,14 @@ impl Ops {
     /// instance. The answer is not `known` if this node has not applied the drain yet, or if the
     /// instance was registered again since.
     fn drain_progress_now(&self, drain: &ActiveDrain) -> Result<DrainAnswer, NodeError> {
-        // The default answer says that this node does not know the drain.
         let Some((service, view)) = self.service(&drain.service)? else {
-            return Ok(DrainAnswer::default());
+            return self.progress_without_mark(drain, &ServiceView::empty());
         };
-        let Some(drained) = view.drained(&drain.address) else {
-            return Ok(DrainAnswer::default());
+        let Some(drained) = mark_of(&view, drain) else {
+            return self.progress_without_mark(drain, &view);
         };
-        // This node has applied only an earlier drain of the address.
+        // This node has applied only an earlier drain of the address. The default answer says that
+        // it does not know this one.
         if drained.at < drain.at {
             return Ok(DrainAnswer::default());
         }
@@ -522,11 +720,38 @@ impl Ops {
         )?;
         Ok(progress)
     }
+
+    /// The answer for an instance that has no mark at this node. A drain is not known here then.
+    /// But a maintenance marks only registered instances, and one that has left counts as drained.
+    fn progress_without_mark(
+        &self,
+        drain: &ActiveDrain,
+        view: &ServiceView,
+    ) -> Result<DrainAnswer, NodeError> {
+        if !drain.is_maintenance || view.publisher_at(&drain.address).is_some() {
+            return Ok(DrainAnswer::default());
+        }
+
+        let maintenance = self.unfiltered_views()?.maintenance_of(&drain.host());
+        Ok(DrainAnswer {
+            known: maintenance.is_some_and(|maintenance| maintenance.at >= drain.at),
+            ..DrainAnswer::default()
+        })
+    }
+}
+
+/// The mark with which this node hides a drained instance.
+fn mark_of(view: &ServiceView, drain: &ActiveDrain) -> Option<DrainMark> {
+    if drain.is_maintenance {
+        view.maintenance_at(&drain.address).map(|mark| mark.drain)
+    } else {
+        view.drained(&drain.address)
+    }
 }
 
 /// Chooses the time of a drain, which hides all earlier registrations. It is after both `now` and
 /// `published`, because the instance may come from a node whose clock is ahead.
-fn drain_time(now: Millis, published: HybridTime) -> HybridTime {
+pub(crate) fn drain_time(now: Millis, published: HybridTime) -> HybridTime {
     HybridTime::at(now.max(published.millis()) + 1)
 }
 

@@ -16,7 +16,8 @@ use roster_engine::{
     timeline::{ExplainScope, InstanceKey, InstanceState, NodeEvents, Timeline, answer},
 };
 use roster_model::{
-    Address, EventKind, HybridTime, Language, Millis, NodeId, Origin, PublicationId, ServiceKey,
+    Address, EventKind, HostKey, HybridTime, Language, Millis, NodeId, Origin, PublicationId,
+    ServiceKey,
 };
 use roster_wire::{
     peer::{decode_node, encode_service},
@@ -211,6 +212,44 @@ impl Ops {
             Some(_) => matches!(event.kind, EventKind::Ended { .. }),
             None => event.service.is_some(),
         }))
+    }
+
+    /// Whether any node has recorded the end of an instance with this host and port in the last
+    /// `within` milliseconds, in a service that the principal may drain. False if this node's
+    /// flight recorder is off.
+    pub async fn has_ended_at(
+        &self,
+        principal: &Principal,
+        host: &HostKey,
+        port: u16,
+        within: Millis,
+    ) -> Result<bool, OpsError> {
+        if self.recorder.is_none() {
+            return Ok(false);
+        }
+
+        let filter = EventFilter {
+            namespace: Some(host.namespace.to_string()),
+            service: None,
+            ip: Some(host.ip.to_string()),
+            port: Some(port),
+            since: self.connections.runtime().time().saturating_sub(within),
+            limit: MAX_EVENTS,
+        };
+        let responses = self
+            .gather_events(&self.other_nodes(), principal, &filter)
+            .await?;
+
+        Ok(responses
+            .iter()
+            .flat_map(|(_, (_, found))| &found.events)
+            .filter(|event| matches!(event.kind, EventKind::Ended { .. }))
+            .filter_map(|event| event.service.as_deref())
+            .any(|service| {
+                principal
+                    .filter(OperationId::DrainAllInstances, service)
+                    .is_some()
+            }))
     }
 
     /// The changes of configs that the instances in a timeline got shortly before they departed.
@@ -451,6 +490,9 @@ fn instance_state(
         is_suspected: view.publisher_at(address)?.is_suspected(),
         is_held: leased.contains(&publication),
         enabled: instance.enabled,
+        maintenance: view
+            .maintenance_at(address)
+            .map(|mark| mark.maintenance.clone()),
         not_checked: not_checked.contains(address),
         weight: instance.weight,
         origin: client.origin().map(Into::into),

@@ -9,7 +9,8 @@
 //! names the nodes that did not respond, so the operator can tell that a result is incomplete. The
 //! handler turns the result into JSON or HTML.
 //!
-//! - `drain.rs` takes an instance out of traffic, and waits until no client uses it.
+//! - `drain.rs` takes instances out of traffic, and waits until no client uses them. `hosts.rs`
+//!   finds those of a host, and `disabled.rs` lists all that are out.
 //! - `connections.rs` rebalances the connections of clients.
 //! - `health/` computes the state of each node and the verdict for the cluster.
 //! - `doctor/` finds what is wrong with the cluster and its clients.
@@ -35,11 +36,13 @@ pub mod clients;
 pub mod configs;
 pub mod connections;
 pub mod dependencies;
+pub mod disabled;
 pub mod doctor;
 pub mod drain;
 pub mod endpoints;
 pub mod explain;
 pub mod health;
+mod hosts;
 mod identities;
 pub mod losses;
 pub mod name_patterns;

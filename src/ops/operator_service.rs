@@ -148,6 +148,7 @@ impl Operator for OperatorService {
                 cluster: request.cluster.into(),
             },
             at: HybridTime(request.at),
+            is_maintenance: request.maintenance,
         };
 
         let progress = self.0.local_drain_progress(&drain).await;

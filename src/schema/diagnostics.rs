@@ -84,6 +84,9 @@ pub struct RegisteredInstance {
     pub not_checked: bool,
     /// Whether clients get it in their lists.
     pub enabled: bool,
+    /// Whether its host is in maintenance.
+    #[serde(default)]
+    pub in_maintenance: bool,
     /// The other registry from which it is imported.
     pub origin: Option<CompactString>,
     /// Its share of the calls.

@@ -74,6 +74,22 @@ pub static OVERRIDE_INSTANCE: Endpoint<OverrideRequest, OverrideResponse> =
 pub static DRAIN_INSTANCE: Endpoint<DrainRequest, DrainResponse> =
     Endpoint::post("/roster/v1/instances/drain");
 
+/// Drains the instances of all services at an IP address and port.
+pub static DRAIN_ALL_INSTANCES: Endpoint<DrainAllRequest, DrainResponse> =
+    Endpoint::post("/roster/v1/instances/drain-all");
+
+/// Lists the hosts in maintenance, and the instances that callers do not get.
+pub static LIST_DISABLED_INSTANCES: Endpoint<DisabledListParams, DisabledList> =
+    Endpoint::get("/roster/v1/instances/disabled");
+
+/// Puts a host into maintenance, and waits until no client uses its instances.
+pub static DRAIN_HOST: Endpoint<HostDrainRequest, DrainResponse> =
+    Endpoint::post("/roster/v1/hosts/maintenance");
+
+/// Ends the maintenance of a host, and returns it.
+pub static ENABLE_HOST: Endpoint<HostParams, HostMaintenance> =
+    Endpoint::delete("/roster/v1/hosts/maintenance");
+
 /// Streams services and their changes as server-sent events.
 pub static WATCH_SERVICES: Endpoint<WatchParams, RawBody> = Endpoint::get_raw("/roster/v1/watch");
 

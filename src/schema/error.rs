@@ -142,6 +142,15 @@ pub enum ErrorCode {
     InstanceElsewhere,
     /// Only the client or the origin of the instance at `address` can deregister it.
     InstanceHasOwner,
+    /// No service of the `namespace` has an instance with this `address`.
+    AddressNotFound,
+    /// No service of the `namespace` has an instance with this `address`, but one of the namespace
+    /// in `suggestion` has.
+    AddressElsewhere,
+    /// The host `ip` is not in maintenance in the `namespace`.
+    MaintenanceNotFound,
+    /// The host `ip` is in maintenance in the `namespace`, so its instances stay out of the lists.
+    HostInMaintenance,
     /// The `service` has no matching instance in the `cluster`.
     ClusterNotFound,
     /// The `ip` is neither an IP address nor a host name.

@@ -7,7 +7,7 @@ use roster_model::{Instance, Millis, ServiceKey};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use crate::ServiceReference;
+use crate::{HostMaintenance, ServiceName, ServiceReference};
 
 /// An instance as Nacos clients see it.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
@@ -201,6 +201,9 @@ pub struct InstanceDetail {
     pub not_checked: bool,
     /// Whether it was drained.
     pub drained: bool,
+    /// Whether its host is in maintenance.
+    #[serde(default)]
+    pub in_maintenance: bool,
     /// The id of the client that registered it.
     pub client: CompactString,
     /// When it was registered, in milliseconds since 1970. Null for a persistent instance.
@@ -243,7 +246,8 @@ pub struct RegistrationRequest {
     #[serde(default)]
     #[schemars(example = &"DEFAULT")]
     pub cluster: CompactString,
-    /// Its share of the calls, from 0 to 10000. Default: 1.
+    /// Its share of the calls, from 0 to 10000. Dubbo and the default load balancer of Spring Cloud
+    /// ignore it. Default: 1.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(example = 1.0)]
     pub weight: Option<f64>,
@@ -299,7 +303,8 @@ pub struct OverrideRequest {
     #[serde(default)]
     #[schemars(example = &"DEFAULT")]
     pub cluster: CompactString,
-    /// Its share of the calls, from 0 to 10000.
+    /// Its share of the calls, from 0 to 10000. Dubbo and the default load balancer of Spring Cloud
+    /// ignore it.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(example = 1.0)]
     pub weight: Option<f64>,
@@ -357,7 +362,8 @@ pub struct DrainRequest {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(example = 1)]
     pub timeout: Option<u64>,
-    /// The milliseconds to wait after that, for calls that are on their way. Default: 200.
+    /// The milliseconds to wait after that, for calls that are on their way. Default: 6000 for an
+    /// instance of Dubbo, and otherwise 200.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(example = 200)]
     pub grace_millis: Option<Millis>,
@@ -366,14 +372,52 @@ pub struct DrainRequest {
     pub undo: bool,
 }
 
+/// Drains the instances of all services at an IP address and port.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct DrainAllRequest {
+    /// The namespace of the services. Default: `public`.
+    #[serde(default)]
+    #[schemars(example = &"public")]
+    pub namespace: CompactString,
+    /// The IP address or host name of the instances.
+    #[schemars(example = &"10.0.0.1")]
+    pub ip: CompactString,
+    /// The port of the instances.
+    #[schemars(example = 8080)]
+    pub port: u16,
+    /// The milliseconds to wait for the clients, 600000 at most. Default: 60000.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(example = 1_000)]
+    pub timeout_millis: Option<Millis>,
+    /// The milliseconds to wait after that, for calls that are on their way. Default: 6000 for
+    /// instances of Dubbo, and otherwise 200.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(example = 200)]
+    pub grace_millis: Option<Millis>,
+    /// Puts the drained instances back into the lists instead.
+    #[serde(default)]
+    pub undo: bool,
+}
+
 /// The result of a drain, or of its undo.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct DrainResponse {
-    /// Whether no client of this cluster uses the instance any more. False after an undo.
+    /// Whether no client of this cluster uses the drained instances any more. False after an undo.
     pub drained: bool,
     /// The number of instances at this address. 0 if the instance had just left.
     pub instances: usize,
+    /// The services of the drained instances. Empty after an undo.
+    #[serde(default)]
+    pub services: Vec<ServiceName>,
+    /// Up to 100 further services, of any namespace, that are not drained and still get calls at
+    /// this address, or on this host. Those that the user may not read are left out.
+    #[serde(default)]
+    pub other_services: Vec<ServiceName>,
+    /// For a host: its maintenance.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub maintenance: Option<HostMaintenance>,
     /// Who may still use the instance. It is missing after an undo.
     #[serde(flatten)]
     pub progress: Option<DrainProgress>,
@@ -385,6 +429,11 @@ pub struct DrainResponse {
 pub struct DrainProgress {
     /// How many milliseconds the drain took.
     pub millis: Millis,
+    /// The grace period that applied.
+    #[serde(default)]
+    pub grace_millis: Millis,
+    /// The first service whose drain is not confirmed. The clients below are those of this service.
+    pub unconfirmed_service: Option<ServiceName>,
     /// The first clients that have not acknowledged a list without the instance, or ignore it.
     pub waiting: Vec<WaitingClient>,
     /// The number of all such clients.

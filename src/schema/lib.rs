@@ -25,6 +25,7 @@ mod endpoint;
 pub mod endpoints;
 mod error;
 mod health;
+mod hosts;
 mod instances;
 mod origins;
 mod params;
@@ -36,7 +37,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 pub use self::{
-    access::*, cluster::*, configs::*, diagnostics::*, endpoint::*, error::*, health::*,
+    access::*, cluster::*, configs::*, diagnostics::*, endpoint::*, error::*, health::*, hosts::*,
     instances::*, origins::*, params::*, plans::*, query::*, services::*,
 };
 

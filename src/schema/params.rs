@@ -116,6 +116,18 @@ queries! {
         );
     }
 
+    /// Names a host within a namespace.
+    struct HostParams {
+        namespace: QueryText = NAMESPACE;
+        ip: QueryText = param("ip", "10.0.0.9", "IP address or host name.").required();
+    }
+
+    /// Filters the list of what is disabled or in maintenance.
+    struct DisabledListParams {
+        namespace: QueryText = param("namespace", "public", "Namespace. Default: `*`, for all.");
+        ip: QueryText = ANY_IP;
+    }
+
     /// Says which services to watch, and from when.
     struct WatchParams {
         scope: ServiceReference = NAMESPACE, GROUP, ANY_SERVICE;

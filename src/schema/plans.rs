@@ -102,7 +102,7 @@ pub struct StepPlan {
     pub merge: MergeOutcome,
     /// For an import: the files that are no configs.
     pub ignored: Vec<String>,
-    /// The requests that take the step back, for configs, overrides and drains.
+    /// The requests that take the step back, for configs, overrides, drains and maintenance.
     pub undo: Vec<PlanStep>,
 }
 
@@ -156,6 +156,8 @@ pub enum ValueKind {
     GrayRelease,
     /// An instance, with its overrides.
     Instance,
+    /// The maintenance of a host.
+    Maintenance,
     /// The settings of a service.
     Service,
     /// The settings of a cluster of a service, such as its health check.

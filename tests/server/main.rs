@@ -25,6 +25,7 @@ mod incidents;
 mod large_lists;
 mod lenient;
 mod listing;
+mod maintenance;
 mod metadata;
 mod metrics;
 mod openapi;

@@ -181,6 +181,9 @@ pub struct DrainRequest {
     /// The hybrid time of the drain.
     #[prost(uint64, tag = "5")]
     pub at: u64,
+    /// Whether the maintenance of its host hides the instance, and not a drain of its own.
+    #[prost(bool, tag = "6")]
+    pub maintenance: bool,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct DrainAnswer {
@@ -359,12 +362,12 @@ pub struct LoadSample {
 pub struct LookupRequest {
     #[prost(string, tag = "1")]
     pub namespace: ::prost::alloc::string::String,
-    /// Both are empty if the request is about the namespace.
+    /// Both are empty if the request is about the namespace, or about an address in any of its services.
     #[prost(string, tag = "2")]
     pub group: ::prost::alloc::string::String,
     #[prost(string, tag = "3")]
     pub service: ::prost::alloc::string::String,
-    /// Absent unless the request is about an instance.
+    /// Absent unless the request is about an instance. Without a service, the port 0 stands for any.
     #[prost(string, optional, tag = "4")]
     pub ip: ::core::option::Option<::prost::alloc::string::String>,
     #[prost(uint32, tag = "5")]

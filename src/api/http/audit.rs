@@ -138,6 +138,7 @@ impl AuditedChange {
             Proposal::Metadata(MetadataOperation::Drain { address, .. }) => {
                 Some(format!("{target} {}", address.host_port()))
             }
+            Proposal::Maintenance(operation) => Some(format!("{target} {}", operation.host().ip)),
             Proposal::Instance(
                 PersistentOperation::Health { ip, port, .. }
                 | PersistentOperation::Deregister { ip, port, .. },

@@ -380,7 +380,10 @@ impl Context {
         let mut proposal = proposal.into_inner();
         if let Some(change) = &mut *self.change.lock() {
             change.refine_subject(self, &proposal);
-            if matches!(proposal, Proposal::Instance(_) | Proposal::Metadata(_)) {
+            if matches!(
+                proposal,
+                Proposal::Instance(_) | Proposal::Metadata(_) | Proposal::Maintenance(_)
+            ) {
                 proposal = Proposal::Requested(self.principal.requester(), Box::new(proposal));
             }
         }

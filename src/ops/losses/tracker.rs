@@ -15,7 +15,7 @@ use std::{
 use compact_str::CompactString;
 use roster_engine::registry::{ServiceView, Views};
 use roster_model::{
-    Address, Cause, ClientId, CloseReason, Event, EventKind, HybridTime, Instance, Millis,
+    Address, Cause, ClientId, CloseReason, Event, EventKind, HostKey, HybridTime, Instance, Millis,
     ServiceKey,
 };
 
@@ -579,6 +579,11 @@ impl LossTracker {
         self.now = now;
         for key in take(&mut self.changed) {
             if let Some(tracked) = self.services.get_mut(&key) {
+                // A host in maintenance may stop at any time, and in any way.
+                for departure in &mut tracked.unjudged {
+                    let host = HostKey::new(&key.namespace, &departure.address.ip);
+                    departure.is_orderly |= views.maintenance_of(&host).is_some();
+                }
                 tracked.judge(now, views.find(&key).map(|service| service.view()).as_ref());
                 self.version += 1;
             }

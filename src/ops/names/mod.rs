@@ -12,7 +12,7 @@ use std::time::Duration;
 use compact_str::CompactString;
 use roster_auth::Authorized;
 use roster_engine::{node::NodeError, registry::ServiceView};
-use roster_model::{DEFAULT_NAMESPACE, ServiceKey};
+use roster_model::{DEFAULT_NAMESPACE, HostKey, ServiceKey};
 use roster_wire::proto::operator::LookupRequest;
 pub use similarity::{is_typo, nearest};
 use tokio::time::{Instant, sleep};
@@ -87,12 +87,35 @@ impl Ops {
             ip: address.map(|(ip, _)| ip.to_owned()),
             port: address.map_or(0, |(_, port)| port.into()),
         };
+        self.look_up_until_replicated(&request).await
+    }
 
+    /// Like [`Ops::look_up_service`], for an instance on a host in any service of its namespace.
+    /// The caller must have checked that the sender has rights there.
+    pub async fn look_up_host(
+        &self,
+        host: &HostKey,
+        port: Option<u16>,
+    ) -> Result<Presence, NodeError> {
+        let request = LookupRequest {
+            namespace: host.namespace.to_string(),
+            ip: Some(host.ip.to_string()),
+            port: port.map_or(0, u32::from),
+            ..LookupRequest::default()
+        };
+        self.look_up_until_replicated(&request).await
+    }
+
+    /// Repeats a lookup for a while, as long as only another node has the name.
+    async fn look_up_until_replicated(
+        &self,
+        request: &LookupRequest,
+    ) -> Result<Presence, NodeError> {
         let deadline = Instant::now() + REPLICATION_TIMEOUT;
-        let mut presence = self.look_up(&request).await?;
+        let mut presence = self.look_up(request).await?;
         while matches!(presence, Presence::OnlyAt(_)) && Instant::now() < deadline {
             sleep(PAUSE).await;
-            presence = presence.followed_by(self.look_up(&request).await?);
+            presence = presence.followed_by(self.look_up(request).await?);
         }
         Ok(presence)
     }
@@ -113,9 +136,16 @@ impl Ops {
         })
     }
 
-    /// Whether this node has the service or the instance, or anything in the namespace.
+    /// Whether this node has the service, the instance or the host, or anything in the namespace.
     pub(crate) fn local_lookup(&self, request: &LookupRequest) -> Result<bool, NodeError> {
         let namespace = request.namespace.as_str();
+        if request.service.is_empty()
+            && let Some(ip) = &request.ip
+        {
+            let port = u16::try_from(request.port).ok().filter(|port| *port != 0);
+            let services = self.services_in(&HostKey::new(namespace, ip), port)?;
+            return Ok(!services.is_empty());
+        }
         if request.service.is_empty() {
             let views = self.unfiltered_views()?;
             return Ok(self.all_configs()?.count_with_gray(namespace) > 0

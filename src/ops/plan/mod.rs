@@ -17,7 +17,7 @@ use roster_engine::{
     node::{DryRun, Write},
 };
 use roster_model::{
-    Config, ConfigKey, ConfigOperation, Fingerprint, Precondition, Proposal, ServiceKey,
+    Address, Config, ConfigKey, ConfigOperation, Fingerprint, Precondition, Proposal, ServiceKey,
 };
 use roster_schema::{
     ChangeAuthor, ConfigVersion, ErrorResponse, MergeOutcome, PlanAction, PlanStep, PlannedChange,
@@ -46,6 +46,8 @@ pub(crate) const NO_INSTANCES: &str = "its service has no instances";
 pub struct Change {
     /// The writes through Raft, in their order.
     pub proposals: Vec<Proposal>,
+    /// For the maintenance of a host: its instances, which the proposal does not name.
+    pub host_instances: Vec<(ServiceKey, Address)>,
     /// The registration or deregistration of an ephemeral instance.
     pub ephemeral: Option<Write>,
     /// Whether the values come from elsewhere, so that the sender may not know what they replace.
@@ -155,7 +157,10 @@ impl Planner {
             ..OpenStep::default()
         };
         for proposal in change.proposals {
-            let subjects = Subject::all_of(&proposal, self.run.configs());
+            let mut subjects = Subject::all_of(&proposal, self.run.configs());
+            for (service, address) in &change.host_instances {
+                subjects.push(Subject::Instance(service.clone(), address.clone()));
+            }
             let is_instance = matches!(subjects.first(), Some(Subject::Instance(..)));
             self.record(&mut step, subjects, |run| match run.propose(proposal) {
                 Ok(false) if is_instance => Some(NO_INSTANCES.to_owned()),

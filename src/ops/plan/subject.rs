@@ -1,13 +1,16 @@
 //! The values that a write concerns, and how a plan describes them.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    time::Duration,
+};
 
 use compact_str::CompactString;
 use roster_engine::{configs::Configs, node::DryRun, registry::address};
 use roster_model::{
     Address, Audience, ClientId, CommittedKey, CommittedValue, Config, ConfigKey, ConfigOperation,
-    Fingerprint, HealthChecker, HostPort, Metadata, MetadataOperation, NamespaceOperation,
-    PersistentOperation, Proposal, Selector, ServiceKey,
+    Fingerprint, HealthChecker, HostKey, HostPort, Metadata, MetadataOperation, Millis,
+    NamespaceOperation, PersistentOperation, Proposal, Selector, ServiceKey,
 };
 use roster_schema::{FieldChange, ValueKind};
 
@@ -20,6 +23,8 @@ pub(super) enum Subject {
     Registration(ServiceKey, ClientId),
     /// The instance at an address, whoever has registered it.
     Instance(ServiceKey, Address),
+    /// The maintenance of a host.
+    Maintenance(HostKey),
     Service(ServiceKey),
     Cluster(ServiceKey, CompactString),
     Namespace(CompactString),
@@ -29,6 +34,8 @@ pub(super) enum Subject {
 #[derive(Default, PartialEq)]
 pub(super) struct Snapshot {
     fields: BTreeMap<String, String>,
+    /// It depends on the time of the request, so it is compared, but neither shown nor hashed.
+    maintenance_end: Option<Millis>,
     pub(super) config: Option<Config>,
     /// It may have a password, so it is compared, but neither shown nor hashed.
     checker: Option<HealthChecker>,
@@ -79,6 +86,7 @@ impl Subject {
             Proposal::Metadata(Drain {
                 service, address, ..
             }) => Self::Instance(service.clone(), address.clone()),
+            Proposal::Maintenance(operation) => Self::Maintenance(operation.host().clone()),
 
             Proposal::Metadata(
                 Create { service, .. }
@@ -113,7 +121,7 @@ impl Subject {
             | Self::Instance(service, _)
             | Self::Service(service)
             | Self::Cluster(service, _) => Some(service),
-            Self::Config(..) | Self::Namespace(_) => None,
+            Self::Config(..) | Self::Maintenance(_) | Self::Namespace(_) => None,
         }
     }
 
@@ -134,6 +142,10 @@ impl Subject {
                 ValueKind::Instance,
                 format!("{service} {}", address.host_port()),
             ),
+            Self::Maintenance(host) => (
+                ValueKind::Maintenance,
+                format!("{} {}", host.namespace, host.ip),
+            ),
             Self::Service(_) => (ValueKind::Service, service),
             Self::Cluster(_, cluster) => (ValueKind::Cluster, format!("{service} {cluster}")),
             Self::Namespace(id) => (ValueKind::Namespace, id.to_string()),
@@ -149,6 +161,7 @@ impl Subject {
                 snapshot.add_instance(run, service, &address(&run.published(service, client)?));
             }
             Self::Instance(service, address) => snapshot.add_instance(run, service, address),
+            Self::Maintenance(host) => snapshot.add_maintenance(run, host),
             Self::Service(service) => snapshot.add_service(run, service),
             Self::Cluster(service, cluster) => snapshot.add_cluster(run, service, cluster),
             Self::Namespace(id) => {
@@ -212,6 +225,17 @@ impl Snapshot {
             if view.is_drained(address) {
                 self.set("drained", &true);
             }
+        }
+    }
+
+    fn add_maintenance(&mut self, run: &DryRun, host: &HostKey) {
+        let key = CommittedKey::Maintenance(host.clone());
+        if let Some(CommittedValue::Maintenance(maintenance)) = run.state().get(&key) {
+            let duration =
+                Duration::from_millis(maintenance.until.saturating_sub(maintenance.since));
+            self.set("reason", &maintenance.reason);
+            self.set("duration", &humantime::format_duration(duration));
+            self.maintenance_end = Some(maintenance.until);
         }
     }
 

@@ -33,7 +33,8 @@ const NAMES: [(&str, &str); 16] = [
 /// The other text fields. `commands.rs` tries those that are addresses or gray releases.
 const NO_NAMES: &str = "action address after app betaIps ca consistency content description \
     deviceCode expectedMd5 expectedPlan format gray ip key login message name oldPassword password \
-    policy replacedMd5 revision services tag tags target text toDataId urls waive words identity sort";
+    policy reason replacedMd5 revision services tag tags target text toDataId urls waive words \
+    identity sort";
 
 /// Operations whose names need not exist: they create them, wait for them, or must not reveal them.
 const EXEMPT: [&str; 6] = [
@@ -111,7 +112,10 @@ async fn no_form_succeeds_with_a_wrong_name() {
                 }
             }
             if right.get("ip").is_some() {
-                (right["ip"], right["port"]) = (json!("127.0.0.5"), json!(80));
+                right["ip"] = json!("127.0.0.5");
+            }
+            if right.get("ip").is_some() && fields.contains_key("port") {
+                right["port"] = json!(80);
             }
 
             for (field, name) in names

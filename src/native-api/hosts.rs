@@ -1,0 +1,120 @@
+//! `/roster/v1/hosts/maintenance`: begins and ends the maintenance of a host. Also the list of all
+//! that is disabled or in maintenance.
+
+use std::time::Duration;
+
+use roster_api::http::{ApiError, ApiResult, context::Context};
+use roster_model::{MaintenanceOperation, Millis, ParamError, Proposal, limits};
+use roster_ops::{disabled::DisabledQuery, plan::Change};
+use roster_schema::{
+    DisabledList, DisabledListParams, DrainResponse, HostDrainRequest, HostMaintenance, HostParams,
+    endpoints,
+};
+
+use crate::{
+    drain::{check_wait, describe, propose_checked},
+    not_blank,
+    plans::{Prepared, propose_all},
+    resolve,
+};
+
+/// Long enough that a host does not return in the middle of a working day.
+const DEFAULT_DURATION: Millis = 24 * 3_600_000;
+
+/// `POST /roster/v1/hosts/maintenance`: hides all instances that a host has in a namespace, now and
+/// later, and waits until no client uses them or the timeout ends.
+pub(crate) async fn drain(
+    context: &Context,
+    request: HostDrainRequest,
+) -> ApiResult<Prepared<'_, DrainResponse>> {
+    let Context { api, principal, .. } = context;
+    let host = resolve::host(context, &request.namespace, &request.ip).await?;
+
+    let reason = check_reason(&request.reason)?;
+    let duration = request.duration_millis.unwrap_or(DEFAULT_DURATION);
+    if !(1..=limits::MAINTENANCE_MILLIS).contains(&duration) {
+        let longest = limits::MAINTENANCE_MILLIS;
+        return Err(ApiError::out_of_range("durationMillis", 1, longest));
+    }
+    let timeout = request.timeout_millis.map(Duration::from_millis);
+    let wait = check_wait(timeout, request.grace_millis)?;
+
+    // A host without instances is usually a slip, unless its maintenance is being extended.
+    let is_new = api.maintenance(&host)?.is_none();
+    if is_new && !request.allow_empty {
+        resolve::require_instances_on(context, &host).await?;
+    }
+
+    let maintenance = api.new_maintenance(&host, principal.requester(), reason, duration)?;
+    let described = HostMaintenance::from(&maintenance);
+    let at = maintenance.at;
+    let end = endpoints::ENABLE_HOST.request(&HostParams {
+        namespace: host.namespace.as_str().into(),
+        ip: host.ip.as_str().into(),
+    });
+    let begin = MaintenanceOperation::Begin(Box::new(maintenance));
+    let change = Change {
+        proposals: vec![Proposal::Maintenance(begin)],
+        host_instances: api.instances_on(&host)?,
+        undo: is_new.then(|| end.into()),
+        ..Change::default()
+    };
+
+    Ok(Prepared::new(change, move |proposals| async move {
+        propose_all(context, proposals).await?;
+        let propose = |proposal: Proposal| propose_checked(context, proposal);
+        let report = api.wait_for_host(&host, at, wait, &propose).await?;
+        Ok(DrainResponse {
+            maintenance: Some(described),
+            ..describe(context, report, &host.ip, None).await?
+        })
+    }))
+}
+
+/// The trimmed reason for a maintenance. Fails if it is blank, too long, or not one line of text.
+fn check_reason(reason: &str) -> ApiResult<&str> {
+    let reason = not_blank("reason", reason)?.trim();
+    if reason.chars().count() > limits::MAINTENANCE_REASON {
+        return Err(ParamError::Length("reason", limits::MAINTENANCE_REASON).into());
+    }
+    if reason.contains(char::is_control) {
+        return Err(ParamError::Characters("reason").into());
+    }
+    Ok(reason)
+}
+
+/// `DELETE /roster/v1/hosts/maintenance?namespace=&ip=`: ends the maintenance of a host, and
+/// returns it. Instances that are also disabled or drained stay out of the lists.
+pub(crate) async fn enable(
+    context: &Context,
+    params: HostParams,
+) -> ApiResult<Prepared<'_, HostMaintenance>> {
+    let host = resolve::host(context, &params.namespace, &params.ip).await?;
+    let maintenance = resolve::maintenance(context, &host).await?;
+
+    let host_instances = context.api.instances_on(&host)?;
+    let end = MaintenanceOperation::End(host.into_inner());
+    let change = Change {
+        proposals: vec![Proposal::Maintenance(end)],
+        host_instances,
+        ..Change::default()
+    };
+    let ended = HostMaintenance::from(&*maintenance);
+    Ok(Prepared::proposing(context, change, ended))
+}
+
+/// `GET /roster/v1/instances/disabled?namespace=&ip=`: the hosts in maintenance, and the instances
+/// that callers do not get.
+pub(crate) async fn list_disabled(
+    context: &Context,
+    params: DisabledListParams,
+) -> ApiResult<DisabledList> {
+    let wanted = params.namespace.non_empty().unwrap_or("*");
+    let namespace = resolve::namespace_or_all(context, wanted).await?;
+    let query = DisabledQuery {
+        principal: context.principal.clone(),
+        namespace,
+        ip: params.ip.non_empty().map(Into::into),
+    };
+    Ok(context.api.list_disabled(query).await?)
+}

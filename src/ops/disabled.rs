@@ -1,0 +1,129 @@
+//! Lists all that callers do not get: hosts in maintenance, and disabled or drained instances.
+
+use std::sync::Arc;
+
+use compact_str::CompactString;
+use roster_auth::Principal;
+use roster_engine::registry::{ServiceView, Views, address};
+use roster_model::{Address, ResourceKind, ServiceKey};
+use roster_schema::{DisabledInstance, DisabledList};
+
+use crate::{Ops, OpsError, blocking::run_blocking};
+
+/// The most hosts in a list, and the most instances.
+const MAX_LISTED: usize = 5_000;
+
+/// What to list. Services and namespaces that the principal may not read are left out.
+pub struct DisabledQuery {
+    /// The sender.
+    pub principal: Principal,
+    /// Only this namespace.
+    pub namespace: Option<CompactString>,
+    /// Only this host.
+    pub ip: Option<CompactString>,
+}
+
+impl Ops {
+    /// Lists the hosts in maintenance, and the instances that are not in lists. Each node has all
+    /// of them, so no other one is asked.
+    pub async fn list_disabled(
+        self: &Arc<Self>,
+        query: DisabledQuery,
+    ) -> Result<DisabledList, OpsError> {
+        // Clients can disable their own instances, so only a scan finds all. Callers take turns.
+        let turn = self.scan_queue.turn(query.principal.party()).await;
+        let ops = self.clone();
+        let scan = run_blocking(move || -> Result<DisabledList, OpsError> {
+            let _turn = turn;
+            let views = ops.unfiltered_views()?;
+
+            let mut list = DisabledList::default();
+            query.add_hosts(views, &mut list);
+            query.add_instances(views, &mut list);
+            Ok(list)
+        });
+        scan.await.map_err(|_| OpsError::Search)?
+    }
+}
+
+impl DisabledQuery {
+    fn includes_namespace(&self, id: &str) -> bool {
+        self.namespace.as_deref().is_none_or(|wanted| wanted == id)
+    }
+
+    fn add_hosts(&self, views: &Views, list: &mut DisabledList) {
+        for maintenance in views.all_maintenance() {
+            let host = &maintenance.host;
+            let is_wanted = self.includes_namespace(&host.namespace)
+                && self.ip.as_ref().is_none_or(|ip| *ip == host.ip)
+                && self
+                    .principal
+                    .may_read_some(ResourceKind::Services, Some(&host.namespace));
+            if !is_wanted {
+                continue;
+            }
+
+            if list.hosts.len() == MAX_LISTED {
+                list.truncated = true;
+                return;
+            }
+            list.hosts.push((&*maintenance).into());
+        }
+    }
+
+    fn add_instances(&self, views: &Views, list: &mut DisabledList) {
+        if let Some(ip) = &self.ip {
+            for service in views.services_on(ip, None) {
+                if self.includes_service(&service.key) {
+                    for address in &service.addresses {
+                        add_if_disabled(list, &service.key, &service.view, address);
+                    }
+                }
+            }
+            return;
+        }
+
+        for service in views.services(self.namespace.as_deref()) {
+            if self.includes_service(&service.key) {
+                let view = service.view();
+                for (_, instance) in view.visible().filter(|(_, instance)| !instance.enabled) {
+                    add_if_disabled(list, &service.key, &view, &address(&instance));
+                }
+            }
+        }
+    }
+
+    fn includes_service(&self, service: &ServiceKey) -> bool {
+        self.includes_namespace(&service.namespace) && self.principal.may_read(service)
+    }
+}
+
+/// Adds the instance at an address to the list, if it exists and callers do not get it.
+fn add_if_disabled(
+    list: &mut DisabledList,
+    service: &ServiceKey,
+    view: &ServiceView,
+    address: &Address,
+) {
+    if view
+        .instance(address)
+        .is_none_or(|(_, instance)| instance.enabled)
+    {
+        return;
+    }
+    if list.instances.len() == MAX_LISTED {
+        list.truncated = true;
+        return;
+    }
+
+    list.instances.push(DisabledInstance {
+        namespace: service.namespace.clone(),
+        group: service.group.clone(),
+        service: service.name.clone(),
+        ip: address.ip.clone(),
+        port: address.port,
+        cluster: address.cluster.clone(),
+        drained: view.is_drained(address),
+        in_maintenance: view.maintenance_at(address).is_some(),
+    });
+}

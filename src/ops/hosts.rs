@@ -1,0 +1,90 @@
+//! Reads hosts: the services that have instances on them, and their maintenance. `drain.rs` waits
+//! for their clients.
+
+use std::sync::Arc;
+
+use roster_auth::{Authorized, Principal};
+use roster_engine::{node::NodeError, registry::HostedService};
+use roster_model::{Address, HostKey, Maintenance, Millis, Requester, ServiceKey};
+
+use crate::{Ops, drain::drain_time};
+
+impl Ops {
+    /// The maintenance of a host, if it has one.
+    pub fn maintenance(
+        &self,
+        host: &Authorized<HostKey>,
+    ) -> Result<Option<Arc<Maintenance>>, NodeError> {
+        Ok(self.unfiltered_views()?.maintenance_of(host))
+    }
+
+    /// A maintenance that begins now, and lasts `duration` milliseconds. The caller proposes it.
+    pub fn new_maintenance(
+        &self,
+        host: &Authorized<HostKey>,
+        by: Requester,
+        reason: &str,
+        duration: Millis,
+    ) -> Result<Maintenance, NodeError> {
+        let runtime = self.connections.runtime();
+        let since = runtime.clock().now().wall;
+        let earlier_at = self.maintenance(host)?.map(|earlier| earlier.at);
+
+        Ok(Maintenance {
+            host: HostKey::clone(host),
+            reason: reason.into(),
+            by,
+            since,
+            until: since.saturating_add(duration),
+            at: drain_time(runtime.time(), earlier_at.unwrap_or_default()),
+        })
+    }
+
+    /// The registered instances of a host, including disabled ones, sorted by service.
+    pub fn instances_on(
+        &self,
+        host: &Authorized<HostKey>,
+    ) -> Result<Vec<(ServiceKey, Address)>, NodeError> {
+        let mut instances = Vec::new();
+        for service in self.services_in(host, None)? {
+            for address in service.addresses {
+                instances.push((ServiceKey::clone(&service.key), address));
+            }
+        }
+        Ok(instances)
+    }
+
+    /// The services in the host's namespace that have instances on it, with `port` if it is given.
+    /// Checks no permission.
+    pub(crate) fn services_in(
+        &self,
+        host: &HostKey,
+        port: Option<u16>,
+    ) -> Result<Vec<HostedService>, NodeError> {
+        let mut services = self.unfiltered_views()?.services_on(&host.ip, port);
+        services.retain(|service| service.key.namespace == host.namespace);
+        Ok(services)
+    }
+
+    /// The services of all namespaces whose callers still get an instance with this IP address, and
+    /// with `port` if it is given. Those that the principal may not read are left out.
+    pub fn services_in_use(
+        &self,
+        principal: &Principal,
+        ip: &str,
+        port: Option<u16>,
+    ) -> Result<Vec<Arc<ServiceKey>>, NodeError> {
+        let mut in_use = Vec::new();
+        for service in self.unfiltered_views()?.services_on(ip, port) {
+            let is_enabled = service
+                .addresses
+                .iter()
+                .filter_map(|address| service.view.instance(address))
+                .any(|(_, instance)| instance.enabled);
+            if is_enabled && principal.may_read(&service.key) {
+                in_use.push(service.key);
+            }
+        }
+        Ok(in_use)
+    }
+}
