@@ -1,46 +1,83 @@
-//! The command `roster instance drain`.
+//! The commands `roster instance drain` and `drain-all`, and the texts of all drains.
 
 use std::{process::ExitCode, time::Duration};
 
 use clap::Args;
-use roster_model::HostPort;
+use roster_model::{DEFAULT_GROUP, DEFAULT_NAMESPACE, HostPort};
 use roster_process::terminal::say;
-use roster_schema::{DrainProgress, DrainRequest, DrainResponse, EndpointRequest, endpoints};
+use roster_schema::{
+    DrainAllRequest, DrainProgress, DrainRequest, DrainResponse, Endpoint, EndpointInput,
+    EndpointRequest, ServiceName, endpoints,
+};
 
 use crate::{
     ApiArgs, ServiceGroup,
     failover::RequestEffect,
-    grammar, joined,
+    grammar, joined, millis,
     plan::{PlanArgs, fetch_plan},
-    row, success_if, table,
+    printable, row, success_if, table,
 };
 
-/// How much longer than its timeout and its grace period a drain may take: the change itself needs
-/// a majority of the nodes.
-const TIMEOUT_MARGIN: Duration = Duration::from_secs(20);
+/// How much longer than its timeout and a chosen grace period a drain may take. The change itself
+/// needs a majority of the nodes, and the node may choose a grace period of some seconds.
+const TIMEOUT_MARGIN: Duration = Duration::from_secs(30);
+
+// How long a drain waits.
+#[derive(Args)]
+pub(super) struct WaitArgs {
+    /// How long to wait for the clients.
+    #[arg(long, default_value = "60s", value_parser = humantime::parse_duration)]
+    pub(super) timeout: Duration,
+    /// How long to wait after that, for calls of clients that chose an instance just before
+    /// [default: 6s for instances of Dubbo, otherwise 200ms]
+    #[arg(long, value_parser = humantime::parse_duration)]
+    pub(super) grace: Option<Duration>,
+}
+
+impl WaitArgs {
+    /// How long the command waits for the answer of the node.
+    pub(super) fn request_timeout(&self) -> Duration {
+        self.timeout
+            .saturating_add(self.grace.unwrap_or_default())
+            .saturating_add(TIMEOUT_MARGIN)
+    }
+}
+
+// What the drains of one service and of all services have in common.
+#[derive(Args)]
+struct AddressArgs {
+    /// Address of the instance.
+    #[arg(value_name = "IP:PORT", value_parser = grammar::instance_address)]
+    address: HostPort,
+    #[command(flatten)]
+    wait: WaitArgs,
+    /// Show a drained instance again.
+    #[arg(long)]
+    undo: bool,
+    #[command(flatten)]
+    plan: PlanArgs,
+    #[command(flatten)]
+    target: ApiArgs,
+}
 
 #[derive(Args)]
 pub(super) struct DrainArgs {
     /// Name of the service, without its group.
     service: String,
-    /// Address of the instance.
-    #[arg(value_name = "IP:PORT", value_parser = grammar::instance_address)]
-    address: HostPort,
-    /// How long to wait for the clients.
-    #[arg(long, default_value = "60s", value_parser = humantime::parse_duration)]
-    timeout: Duration,
-    /// How long to wait after that, for calls of clients that chose the instance just before.
-    #[arg(long, default_value = "200ms", value_parser = humantime::parse_duration)]
-    grace: Duration,
-    /// Show a drained instance again.
-    #[arg(long)]
-    undo: bool,
     #[command(flatten)]
     place: ServiceGroup,
     #[command(flatten)]
-    plan: PlanArgs,
+    common: AddressArgs,
+}
+
+#[derive(Args)]
+pub(super) struct DrainAllArgs {
+    /// Namespace of the services.
+    #[arg(long, short, default_value = DEFAULT_NAMESPACE)]
+    #[arg(env = grammar::NAMESPACE_VARIABLE, value_parser = grammar::one_namespace)]
+    namespace: String,
     #[command(flatten)]
-    target: ApiArgs,
+    common: AddressArgs,
 }
 
 /// Runs `roster instance drain`. The node does the waiting. The exit code is 1 if clients may still
@@ -48,47 +85,108 @@ pub(super) struct DrainArgs {
 pub(super) async fn run(args: DrainArgs) -> anyhow::Result<ExitCode> {
     let DrainArgs {
         service,
-        address,
-        timeout,
-        grace,
-        undo,
         place,
-        plan,
-        target,
+        common,
     } = args;
+    let address = &common.address;
 
     let request = DrainRequest {
         service: place.reference(&service),
         ip: address.host.clone(),
         port: address.port,
-        timeout: Some(timeout.as_secs_f64().ceil() as u64),
-        grace_millis: Some(grace.as_millis() as u64),
-        undo,
+        timeout: Some(common.wait.timeout.as_secs_f64().ceil() as u64),
+        grace_millis: common.wait.grace.map(millis),
+        undo: common.undo,
     };
-    let endpoint = endpoints::DRAIN_INSTANCE;
-    let Some(request) = plan.review_one(&target, endpoint.request(&request)).await? else {
+    let Some((result, was_drained)) = common.send(endpoints::DRAIN_INSTANCE, &request).await?
+    else {
         return Ok(ExitCode::SUCCESS);
     };
-    let was_drained = if undo {
-        ends_a_drain(&target, &request).await
-    } else {
-        None
-    };
-    let longest = timeout.saturating_add(grace).saturating_add(TIMEOUT_MARGIN);
-    let result = target
-        .call_encoded(RequestEffect::LongChange, longest, endpoint, request)
-        .await?;
 
-    let text = if result.instances == 0 {
+    let mut text = if result.instances == 0 {
         format!("nothing to do: {service} has no instance {address} any more")
     } else {
         describe(&format!("{address} of {service}"), &result, was_drained)
     };
-    if target.json && was_drained == Some(false) {
-        say(format_args!("{text}"));
+    if !result.other_services.is_empty() {
+        let command = format!("roster instance drain-all {address} -n {}", place.namespace);
+        text = format!("{text}\nbefore you stop the program, run: {command}");
     }
-    target.report(&result, &text)?;
-    Ok(success_if(result.drained || undo))
+    common.report(&result, was_drained, &text)
+}
+
+/// Runs `roster instance drain-all`, with the same exit codes as [`run`].
+pub(super) async fn run_all(args: DrainAllArgs) -> anyhow::Result<ExitCode> {
+    let DrainAllArgs { namespace, common } = args;
+    let address = &common.address;
+
+    let request = DrainAllRequest {
+        namespace: namespace.into(),
+        ip: address.host.clone(),
+        port: address.port,
+        timeout_millis: Some(millis(common.wait.timeout)),
+        grace_millis: common.wait.grace.map(millis),
+        undo: common.undo,
+    };
+    let Some((result, was_drained)) = common
+        .send(endpoints::DRAIN_ALL_INSTANCES, &request)
+        .await?
+    else {
+        return Ok(ExitCode::SUCCESS);
+    };
+
+    let mut lines = Vec::new();
+    if !result.services.is_empty() {
+        lines.push(format!("services: {}", name_services(&result.services)));
+    }
+    if result.instances == 0 {
+        lines.push(format!(
+            "nothing to do: no service has an instance {address} any more"
+        ));
+    } else {
+        lines.push(describe(&address.to_string(), &result, was_drained));
+    }
+    common.report(&result, was_drained, &lines.join("\n"))
+}
+
+impl AddressArgs {
+    /// Reviews and sends a drain or its undo. Returns the response, and for an undo whether it has
+    /// ended a drain, if that is known. `None` after a dry run.
+    async fn send<I: EndpointInput>(
+        &self,
+        endpoint: Endpoint<I, DrainResponse>,
+        input: &I,
+    ) -> anyhow::Result<Option<(DrainResponse, Option<bool>)>> {
+        let Self { plan, target, .. } = self;
+        let Some(request) = plan.review_one(target, endpoint.request(input)).await? else {
+            return Ok(None);
+        };
+        let was_drained = if self.undo {
+            ends_a_drain(target, &request).await
+        } else {
+            None
+        };
+
+        let longest = self.wait.request_timeout();
+        let result = target
+            .call_encoded(RequestEffect::LongChange, longest, endpoint, request)
+            .await?;
+        Ok(Some((result, was_drained)))
+    }
+
+    /// Prints the result, and returns the exit code.
+    fn report(
+        &self,
+        result: &DrainResponse,
+        was_drained: Option<bool>,
+        text: &str,
+    ) -> anyhow::Result<ExitCode> {
+        if self.target.json && was_drained == Some(false) {
+            say(format_args!("{text}"));
+        }
+        self.target.report(result, text)?;
+        Ok(success_if(result.drained || self.undo))
+    }
 }
 
 /// Whether an undo would end a drain, which its response does not tell. `None` if the node shows no
@@ -106,17 +204,38 @@ async fn ends_a_drain(target: &ApiArgs, undo: &EndpointRequest) -> Option<bool> 
 /// Formats the outcome of the drain of `instance`, or of its undo.
 fn describe(instance: &str, result: &DrainResponse, was_drained: Option<bool>) -> String {
     // Only the response to an undo has no progress.
+    if result.progress.is_some() {
+        return describe_outcome(instance, result);
+    }
+    match was_drained {
+        Some(true) => format!("{instance} is in lists again"),
+        Some(false) => format!("nothing to do: {instance} was not drained"),
+        None => format!("{instance} is not drained now; the node does not say whether it was"),
+    }
+}
+
+/// Says whether `subject`, an instance or a host, is drained, and who may still call it.
+pub(super) fn describe_outcome(subject: &str, result: &DrainResponse) -> String {
     let Some(progress) = &result.progress else {
-        return match was_drained {
-            Some(true) => format!("{instance} is in lists again"),
-            Some(false) => format!("nothing to do: {instance} was not drained"),
-            None => format!("{instance} is not drained now; the node does not say whether it was"),
-        };
+        return String::new();
     };
 
     let mut lines = describe_unseen_clients(progress);
-    if result.drained {
-        let seconds = progress.millis as f64 / 1_000.0;
+    let seconds = progress.millis as f64 / 1_000.0;
+    if !result.drained {
+        lines.push(format!(
+            "{subject} is in no list any more, but some clients may still use it"
+        ));
+        if let Some(service) = &progress.unconfirmed_service
+            && result.services.len() > 1
+        {
+            let service = name_services(std::slice::from_ref(service));
+            lines.push(format!(
+                "the first service that is not confirmed: {service}"
+            ));
+        }
+        lines.extend(describe_remaining_clients(progress));
+    } else if result.other_services.is_empty() {
         // Other registries (origins) may list the instance too, and their clients are unknown here.
         let nobody = if progress.unseen_origins.is_empty() {
             "no client"
@@ -124,15 +243,36 @@ fn describe(instance: &str, result: &DrainResponse, was_drained: Option<bool>) -
             "no client of this cluster"
         };
         lines.push(format!(
-            "drained {instance} in {seconds:.1} s: {nobody} uses it any more"
+            "drained {subject} in {seconds:.1} s: {nobody} uses it any more"
         ));
     } else {
-        lines.push(format!(
-            "{instance} is in no list any more, but some clients may still use it"
-        ));
-        lines.extend(describe_remaining_clients(progress));
+        lines.push(format!("drained {subject} in {seconds:.1} s"));
+    }
+
+    if !result.other_services.is_empty() {
+        let others = name_services(&result.other_services);
+        lines.push(format!("these services still get calls there: {others}"));
     }
     lines.join("\n")
+}
+
+/// Joins the names of services, safe to print. Namespace and group are left out if both are the
+/// defaults.
+pub(super) fn name_services(services: &[ServiceName]) -> String {
+    let mut names = Vec::new();
+    for ServiceName {
+        namespace,
+        group,
+        name,
+    } in services
+    {
+        if *namespace == DEFAULT_NAMESPACE && *group == DEFAULT_GROUP {
+            names.push(name.to_string());
+        } else {
+            names.push(format!("{namespace}:{group}:{name}"));
+        }
+    }
+    printable(&names.join(", "))
 }
 
 /// Lines about the clients that a drain cannot wait for.

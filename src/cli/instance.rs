@@ -3,13 +3,15 @@
 use std::process::ExitCode;
 
 use clap::{Args, Subcommand};
-use roster_model::{HostPort, numeric_order};
+use roster_model::{ClusterFilter, HostPort, numeric_order};
 use roster_process::terminal::say;
 use roster_schema::{
-    DeregistrationParams, ErrorCode, InstanceListParams, InstancePageParams, ListedHost,
-    OverridableValues, OverrideRequest, OverrideResponse, RegistrationRequest, ServiceName,
-    ServiceReference, ServiceSearchParams, endpoints,
+    DeregistrationParams, DisabledListParams, ErrorCode, InstanceDetail, InstanceList,
+    InstanceListParams, InstancePageParams, ListedHost, OverridableValues, OverrideRequest,
+    OverrideResponse, RegistrationRequest, ServiceName, ServiceReference, ServiceSearchParams,
+    endpoints,
 };
+use serde::Serialize;
 
 use crate::{
     ApiArgs, ServiceGroup, address,
@@ -22,8 +24,18 @@ use crate::{
 
 #[derive(Subcommand)]
 pub(super) enum InstanceCommand {
-    /// List the instances of a service, as clients see them.
+    /// List the instances of a service. If clients do not get some of them, a column says why.
     List(ListArgs),
+    /// List the hosts in maintenance, and the instances of all services that are disabled, drained
+    /// or in maintenance.
+    Disabled {
+        /// Namespace of the services [default: all of them]
+        #[arg(long, short, default_value = "*", hide_default_value = true)]
+        #[arg(value_parser = grammar::namespace_or_all)]
+        namespace: String,
+        #[command(flatten)]
+        target: ApiArgs,
+    },
     /// List the unhealthy instances of all services.
     Unhealthy {
         /// Namespace of the services [default: all of them]
@@ -33,7 +45,8 @@ pub(super) enum InstanceCommand {
         #[command(flatten)]
         target: ApiArgs,
     },
-    /// Set the weight of an instance. It replaces the weight that its client publishes.
+    /// Set the weight of an instance. It replaces the weight that its client publishes. Dubbo and
+    /// the default load balancer of Spring Cloud ignore weights.
     Weight {
         #[command(flatten)]
         instance: OverrideArgs,
@@ -42,7 +55,8 @@ pub(super) enum InstanceCommand {
     },
     /// Put a disabled or drained instance back into the lists.
     Enable(OverrideArgs),
-    /// Take an instance out of all lists until it is enabled. It stays out if its process restarts.
+    /// Take an instance out of all lists, until it is enabled or its client deregisters it. So it
+    /// is back after an orderly restart. Only `roster host drain` outlasts all restarts.
     Disable(OverrideArgs),
     /// Take back `weight`, `enable` and `disable`. What the client publishes counts again.
     Reset(OverrideArgs),
@@ -62,6 +76,16 @@ pub(super) enum InstanceCommand {
     Drain {
         #[command(flatten)]
         args: drain::DrainArgs,
+        #[command(flatten)]
+        missing: IgnoreNotFound,
+    },
+    /// Drain the instances of all services at an address. Use it before you stop a program.
+    ///
+    /// A provider of Dubbo, for example, has one service for its application, and one for each
+    /// interface. You need the permission to write each of them. Otherwise it is like `drain`.
+    DrainAll {
+        #[command(flatten)]
+        args: drain::DrainAllArgs,
         #[command(flatten)]
         missing: IgnoreNotFound,
     },
@@ -102,7 +126,8 @@ pub(super) struct RegisterArgs {
     /// Cluster of the instance.
     #[arg(long, default_value = roster_model::DEFAULT_CLUSTER)]
     cluster: String,
-    /// Weight of the instance: its share of the traffic, relative to the other instances.
+    /// Weight of the instance: its share of the traffic, relative to the other instances. Dubbo
+    /// and the default load balancer of Spring Cloud ignore it.
     #[arg(long, default_value_t = 1.0)]
     weight: f64,
     /// A metadata entry. Repeat the option for more entries.
@@ -127,7 +152,7 @@ pub(super) struct ListArgs {
     /// Show only these clusters, separated by commas.
     #[arg(long, default_value = "")]
     clusters: String,
-    /// Show only healthy instances.
+    /// Show only healthy instances that clients get.
     #[arg(long)]
     healthy: bool,
     /// Keep running, and print each change. With --json: the whole list in a line for each change.
@@ -186,6 +211,7 @@ fn label(text: &str) -> Result<(String, String), String> {
 pub(super) async fn run(command: InstanceCommand) -> anyhow::Result<ExitCode> {
     match command {
         InstanceCommand::List(args) => list(args).await,
+        InstanceCommand::Disabled { namespace, target } => list_disabled(&namespace, &target).await,
         InstanceCommand::Unhealthy { namespace, target } => {
             list_unhealthy(&namespace, &target).await
         }
@@ -210,6 +236,9 @@ pub(super) async fn run(command: InstanceCommand) -> anyhow::Result<ExitCode> {
                 drain::run(args).await,
             )
         }
+        InstanceCommand::DrainAll { args, missing } => {
+            missing.excuse(&[ErrorCode::AddressNotFound], drain::run_all(args).await)
+        }
         InstanceCommand::Deregister { args, missing } => missing.excuse(
             &[
                 ErrorCode::ServiceNotFound,
@@ -221,11 +250,22 @@ pub(super) async fn run(command: InstanceCommand) -> anyhow::Result<ExitCode> {
     }
 }
 
-/// Prints the instances of a service: unhealthy instances first, and then by address.
+/// The output of `roster instance list --json`.
+#[derive(Serialize)]
+struct ListOutput {
+    #[serde(flatten)]
+    list: InstanceList,
+    /// The instances that clients do not get.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    disabled: Vec<InstanceDetail>,
+}
+
+/// Prints the instances of a service: unhealthy instances first, then by address, and at the end
+/// those that clients do not get.
 async fn list(args: ListArgs) -> anyhow::Result<ExitCode> {
     let params = InstanceListParams {
         service: args.place.reference(&args.service),
-        clusters: args.clusters.into(),
+        clusters: args.clusters.as_str().into(),
         healthy_only: args.healthy.into(),
         ..Default::default()
     };
@@ -234,30 +274,132 @@ async fn list(args: ListArgs) -> anyhow::Result<ExitCode> {
         return watch::run(&args.target, &params, list).await;
     }
 
-    let mut hosts: Vec<&ListedHost> = list.hosts.iter().collect();
-    hosts.sort_by_cached_key(|ListedHost { host, .. }| {
+    let mut disabled = Vec::new();
+    if !args.healthy {
+        let clusters = ClusterFilter::parse(&args.clusters);
+        disabled = read_disabled(params.service, &args.target).await?;
+        disabled.retain(|detail| clusters.matches(&detail.host.cluster_name));
+    }
+
+    let mut rows = Vec::from_iter(list.hosts.iter().map(|listed| (listed.clone(), ENABLED)));
+    rows.sort_by_cached_key(|(ListedHost { host, .. }, _)| {
         (host.healthy, numeric_order(&host.ip, host.port))
     });
-    warn_of_disabled(args.place.reference(&args.service), &args.target).await;
-    args.target.report(&list, &format_hosts(&hosts))
+    for detail in &disabled {
+        let listed = ListedHost {
+            host: detail.host.clone(),
+            health_reason: detail.health_reason.clone(),
+            health_since: detail.health_since,
+            not_checked: detail.not_checked,
+        };
+        rows.push((
+            listed,
+            disabled_state(detail.in_maintenance, detail.drained),
+        ));
+    }
+    args.target
+        .report(&ListOutput { list, disabled }, &format_hosts(&rows))
 }
 
-/// Says how many instances of a service are missing in the list that clients get.
-async fn warn_of_disabled(service: ServiceReference, target: &ApiArgs) {
-    let params = InstancePageParams {
+/// The instances of a service that are missing in the list that clients get. Says so if there are
+/// more than one page has.
+async fn read_disabled(
+    service: ServiceReference,
+    target: &ApiArgs,
+) -> anyhow::Result<Vec<InstanceDetail>> {
+    let mut params = InstancePageParams {
         service,
         page_size: 1.into(),
         ..Default::default()
     };
     // A service that has only subscribers has no page.
-    if let Ok(page) = target.call(endpoints::LIST_ALL_INSTANCES, &params).await
-        && page.totals.enabled < page.totals.instances
-    {
+    let count = match target.call(endpoints::LIST_ALL_INSTANCES, &params).await {
+        Ok(page) => page.totals.instances - page.totals.enabled,
+        Err(_) => 0,
+    };
+    if count == 0 {
+        return Ok(Vec::new());
+    }
+
+    // In this order, the disabled instances come first.
+    params.sort = "state".into();
+    params.page_size = count.into();
+    let mut page = target.call(endpoints::LIST_ALL_INSTANCES, &params).await?;
+    page.instances.retain(|detail| !detail.host.enabled);
+    if page.page_size < count {
         say(format_args!(
-            "Disabled or drained instances are not listed: {}",
-            page.totals.instances - page.totals.enabled
+            "Only {} of {count} disabled instances are listed.",
+            page.page_size
         ));
     }
+    Ok(page.instances)
+}
+
+/// The state of an instance that clients get.
+const ENABLED: &str = "enabled";
+
+/// Why clients do not get an instance. Of several reasons it names only one.
+fn disabled_state(in_maintenance: bool, drained: bool) -> &'static str {
+    if in_maintenance {
+        "maintenance"
+    } else if drained {
+        "drained"
+    } else {
+        "disabled"
+    }
+}
+
+/// Prints the hosts in maintenance and the instances that clients do not get, of a namespace or of
+/// all for `*`.
+async fn list_disabled(namespace: &str, target: &ApiArgs) -> anyhow::Result<ExitCode> {
+    let params = DisabledListParams {
+        namespace: namespace.into(),
+        ..Default::default()
+    };
+    let list = target
+        .call(endpoints::LIST_DISABLED_INSTANCES, &params)
+        .await?;
+
+    let mut hosts = table(&["NAMESPACE", "HOST", "IN MAINTENANCE UNTIL", "BY", "REASON"]);
+    for host in &list.hosts {
+        let end = moment(host.ends_at);
+        hosts.add_row(row(&[
+            &host.namespace,
+            &host.ip,
+            &end,
+            &host.requested_by,
+            &host.reason,
+        ]));
+    }
+
+    let mut instances = table(&[
+        "NAMESPACE",
+        "GROUP",
+        "SERVICE",
+        "ADDRESS",
+        "CLUSTER",
+        "STATE",
+    ]);
+    for instance in &list.instances {
+        instances.add_row(row(&[
+            &instance.namespace,
+            &instance.group,
+            &instance.service,
+            &address(&instance.ip, instance.port),
+            &instance.cluster,
+            &disabled_state(instance.in_maintenance, instance.drained),
+        ]));
+    }
+
+    if list.truncated {
+        say(format_args!(
+            "Only the first ones are listed. Try one namespace, with --namespace."
+        ));
+    }
+    if list.hosts.is_empty() {
+        return target.report(&list, &instances.to_string());
+    }
+    target.report(&list, &format!("{hosts}\n\n{instances}"))
 }
 
 /// The columns of each table of instances. The first two identify an instance.
@@ -288,17 +430,30 @@ pub(super) fn host_cells(listed: &ListedHost) -> Vec<String> {
     ])
 }
 
-/// A table of instances. It has the results of health checks if any instance has one.
-fn format_hosts(hosts: &[&ListedHost]) -> String {
+/// A table of instances, each with its state. It has the states if any instance is not enabled, and
+/// the results of health checks if any has one.
+fn format_hosts(hosts: &[(ListedHost, &str)]) -> String {
+    // The state comes before the metadata, which may be very long.
+    let state_column = HOST_COLUMNS.len() - 1;
+
     let mut heads = HOST_COLUMNS.to_vec();
-    let has_checks = hosts.iter().any(|listed| listed.health_reason.is_some());
+    let has_states = hosts.iter().any(|(_, state)| *state != ENABLED);
+    if has_states {
+        heads.insert(state_column, "STATE");
+    }
+    let has_checks = hosts
+        .iter()
+        .any(|(listed, _)| listed.health_reason.is_some());
     if has_checks {
         heads.extend(["SINCE", "REASON"]);
     }
 
     let mut table = table(&heads);
-    for listed in hosts {
+    for (listed, state) in hosts {
         let mut cells = host_cells(listed);
+        if has_states {
+            cells.insert(state_column, (*state).to_owned());
+        }
         if has_checks {
             let since = listed.health_since.map(moment).unwrap_or_default();
             let reason = listed.health_reason.as_deref().unwrap_or_default();
@@ -369,6 +524,12 @@ async fn override_instance(args: OverrideArgs, change: OverrideChange) -> anyhow
 
     let weight = describe_value(&answer, "weight", |values| format!("{:?}", values.weight));
     let enabled = describe_value(&answer, "enabled", |values| values.enabled.to_string());
+    if matches!(change, OverrideChange::Weight(_)) && !args.target.json {
+        say(format_args!(
+            "Dubbo and the default load balancer of Spring Cloud ignore weights. To take their \
+             calls off an instance, drain or disable it."
+        ));
+    }
     let effect = match change {
         OverrideChange::Weight(_) => weight,
         OverrideChange::Enabled(_) => enabled,

@@ -35,6 +35,7 @@ mod explain;
 mod failover;
 mod grammar;
 mod health;
+mod host;
 mod identities;
 mod insight;
 mod instance;
@@ -86,6 +87,9 @@ pub enum OperatorCommand {
     /// List, register, change and deregister instances.
     #[command(subcommand)]
     Instance(instance::InstanceCommand),
+    /// Take all instances of a host out of traffic for maintenance, and put them back.
+    #[command(subcommand)]
+    Host(host::HostCommand),
     /// List, create and remove namespaces.
     #[command(subcommand)]
     Namespace(namespace::NamespaceCommand),
@@ -182,6 +186,7 @@ async fn execute(command: OperatorCommand) -> anyhow::Result<ExitCode> {
         OperatorCommand::Cluster(command) => cluster::run(command).await,
         OperatorCommand::Service(command) => service::run(command).await,
         OperatorCommand::Instance(command) => instance::run(command).await,
+        OperatorCommand::Host(command) => host::run(command).await,
         OperatorCommand::Namespace(command) => namespace::run(command).await,
         OperatorCommand::Explain(args) => explain::run(args).await,
         OperatorCommand::Config(command) => config::run(command).await,

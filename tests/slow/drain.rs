@@ -21,9 +21,12 @@ use tokio::{
     time::{Instant, timeout},
 };
 
-use crate::support::{
-    Cluster, DEADLINE, MACHINE, call_within, client, connect_to_all, eventually, leader,
-    same_state, shown, subscribe,
+use crate::{
+    incidents::says,
+    support::{
+        Cluster, DEADLINE, MACHINE, call_within, client, connect_to_all, eventually, leader,
+        same_state, shown, subscribe,
+    },
 };
 
 const DRAINS: usize = 30;
@@ -297,4 +300,56 @@ async fn a_drain_names_nodes_that_do_not_answer() {
             "{result}"
         );
     }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_maintenance_holds_at_all_nodes_until_it_expires() {
+    let cluster = start(&[]).await;
+    let (owner, asked, other) = (&cluster.nodes[0], &cluster.nodes[1], &cluster.nodes[2]);
+    let publisher = owner.connect("publisher").await;
+    publisher.register(SERVICE, 80).await;
+    wait_until_known(&cluster, 80).await;
+    let subscriber = other.connect("subscriber").await;
+    subscriber.subscribe(SERVICE).await;
+    let listed = || subscriber.lists().last().map(|list| list.len());
+
+    let drain = "host drain 10.0.0.1 --reason reboot";
+    says(
+        asked,
+        drain,
+        &["services: orders", "no client uses it any more"],
+    )
+    .await;
+    assert_eq!(listed(), Some(0));
+
+    // Unlike a drain, it outlasts a new registration.
+    publisher.register("billing", 81).await;
+    publisher.register(SERVICE, 82).await;
+    says(
+        other,
+        "instance list orders",
+        &["10.0.0.1:82", "maintenance"],
+    )
+    .await;
+    says(
+        other,
+        "instance disabled",
+        &["reboot", "billing 10.0.0.1:81"],
+    )
+    .await;
+    assert_eq!(listed(), Some(0));
+
+    // It may expire before the clients have confirmed it, so the result does not matter.
+    let shorten =
+        json!({"ip": "10.0.0.1", "reason": "done", "durationMillis": 1, "timeoutMillis": 0});
+    let path = "/roster/v1/hosts/maintenance";
+    let answer = call_within(DEADLINE, &asked.address, "POST", path, &shorten.to_string()).await;
+    assert_eq!(answer.expect("answered").0, 200);
+    eventually("the instance is back", async || listed() == Some(1)).await;
+    says(
+        owner,
+        "explain orders",
+        &["The maintenance of its host has expired."],
+    )
+    .await;
 }

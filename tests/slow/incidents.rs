@@ -159,7 +159,7 @@ async fn check_overrides_are_explained(one: &Node, other: &Node) {
         "Somebody at 127.0.0.1 disabled it.",
     ];
     says(other, "explain orders", &changes).await;
-    says(one, "instance list orders", &["are not listed: 1"]).await;
+    says(one, "instance list orders", &["STATE", "true disabled"]).await;
 }
 
 async fn check_reset_restores_the_registered_values(one: &Node, other: &Node) {

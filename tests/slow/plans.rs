@@ -331,7 +331,12 @@ async fn check_plans_of_ephemeral_instances(operator: &Operator<'_>) {
         ("instance reset cart 127.0.0.9:1", "cart: 1 -> 2"),
         ("instance drain cart 127.0.0.9:1", "cart: 2 -> 1"),
         ("instance enable cart 127.0.0.9:1", "cart: 1 -> 2"),
+        ("instance drain-all 127.0.0.9:1", "cart: 2 -> 1"),
+        ("instance drain-all 127.0.0.9:1 --undo", "cart: 1 -> 2"),
         ("instance deregister cart 127.0.0.9:1", "cart: 2 -> 1"),
+        ("instance register cart 127.0.0.8:1", "cart: 1 -> 2"),
+        ("host drain 127.0.0.8 --reason reboot", "cart: 2 -> 1"),
+        ("host enable 127.0.0.8", "cart: 1 -> 2"),
         ("service protect cart --threshold 0.5", "(none) -> 0.5"),
         ("site policy cart local", "(none) -> local"),
     ];

@@ -48,6 +48,7 @@ fn meaning(command: &str, argument: &str) -> Option<Meaning> {
         ("dev restart", "node") => Free("1"),
         (_, "advertise") => Free("127.0.0.1:1"),
         (_, "weight") => Free("2"),
+        ("host drain", "reason" | "duration") => Free("1h"),
         (_, "action") => Free("r"),
         (_, "policy") => Free("local"),
 
@@ -64,6 +65,7 @@ fn meaning(command: &str, argument: &str) -> Option<Meaning> {
         (_, "resource") => Name("prod:*:*"),
 
         (_, "address") if family == "instance" => Reference("127.0.0.5:80", "127.0.0.5:81"),
+        (_, "ip") if family == "host" => Reference("127.0.0.5", "127.0.0.77"),
         (_, "address") if family == "cluster" => Reference("", "127.0.0.1:1"),
         (_, "urls") => Reference("http://127.0.0.1:1", "http://127.0.0.1:1"),
         (_, "tag") => Reference("blue", "bleu"),
