@@ -1,6 +1,6 @@
 //! What happened to instances, and why. The texts are those of `roster explain`.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use askama::Template;
 use compact_str::CompactString;
@@ -13,6 +13,7 @@ use roster_schema::{
 use crate::{
     frame::{Frame, Section},
     links,
+    maintenance::{MaintenanceRow, may_drain_hosts, read_maintenance},
     service::instance_state,
     visit::{PageError, PageResult, Visit, none_if},
     widgets::Texts,
@@ -247,6 +248,10 @@ struct HistoryPage<'a> {
     history: ExplainResponse,
     events: EventTable,
     clients: Option<ClientSearchResult>,
+    /// On the page of a host: its maintenance, and the namespaces in which the visitor can drain
+    /// it.
+    maintenance: Vec<MaintenanceRow>,
+    drainable_namespaces: Vec<CompactString>,
 }
 
 impl HistoryPage<'_> {
@@ -282,6 +287,13 @@ pub(super) async fn show(visit: &Visit) -> PageResult {
     let mut history = history?;
     let events = EventTable::new(visit, &mut history);
 
+    let mut maintenance = Vec::new();
+    let mut drainable_namespaces = Vec::new();
+    if service.name.is_empty() && !ip.is_empty() && port.is_empty() {
+        maintenance = read_maintenance(visit, ip).await?;
+        drainable_namespaces = find_drainable_namespaces(visit, &history.instances);
+    }
+
     let title = page_title(visit, &service, ip, port);
     let page = HistoryPage {
         frame: visit.frame(Section::Services, title),
@@ -290,8 +302,28 @@ pub(super) async fn show(visit: &Visit) -> PageResult {
         history,
         events,
         clients: clients?,
+        maintenance,
+        drainable_namespaces,
     };
     Ok(page.render()?)
+}
+
+/// The namespaces in which the visitor may drain a host with these instances. A host that is down
+/// has none, and can be drained in the namespace of the page.
+fn find_drainable_namespaces(
+    visit: &Visit,
+    instances: &[RegisteredInstance],
+) -> Vec<CompactString> {
+    let mut namespaces: BTreeSet<&str> =
+        instances.iter().map(|one| one.namespace.as_str()).collect();
+    if namespaces.is_empty() {
+        namespaces.insert(visit.namespace());
+    }
+    namespaces
+        .into_iter()
+        .filter(|namespace| may_drain_hosts(visit, namespace))
+        .map(CompactString::from)
+        .collect()
 }
 
 /// The most specific thing that the URL names: an instance, a host, or a service.

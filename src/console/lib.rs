@@ -33,6 +33,7 @@ mod history;
 mod incidents;
 mod links;
 mod login;
+mod maintenance;
 mod mount;
 mod namespaces;
 mod origins;
@@ -91,7 +92,7 @@ type Renderer = for<'a> fn(&'a Visit) -> BoxFuture<'a, PageResult>;
 
 const OVERVIEW: Renderer = |visit| Box::pin(overview::show(visit));
 
-const PAGES: [(&str, Renderer); 17] = [
+const PAGES: [(&str, Renderer); 18] = [
     (ROOT, OVERVIEW),
     ("/console/services", |visit| Box::pin(services::show(visit))),
     ("/console/service", |visit| Box::pin(service::show(visit))),
@@ -100,6 +101,9 @@ const PAGES: [(&str, Renderer); 17] = [
     }),
     ("/console/service/settings", |visit| {
         Box::pin(service_settings::show(visit))
+    }),
+    ("/console/disabled", |visit| {
+        Box::pin(maintenance::show(visit))
     }),
     ("/console/history", |visit| Box::pin(history::show(visit))),
     ("/console/configs", |visit| Box::pin(configs::list(visit))),

@@ -45,6 +45,10 @@ impl<'a> PlanView<'a> {
             || self.plan.changes().any(|change| {
                 change.kind == ValueKind::Config && change.action == PlanAction::Replace
             })
+            || self
+                .plan
+                .changes()
+                .any(|change| change.kind == ValueKind::Maintenance)
     }
 
     fn is_open(&self, change: &PlannedChange) -> bool {

@@ -39,17 +39,20 @@ pub(super) fn instance_state(
     }
 }
 
-/// Like [`instance_state`], but says so if the instance is drained.
+/// Like [`instance_state`], but says so if the instance is in maintenance or drained.
 pub(super) fn detailed_state(
     frame: &Frame<'_>,
     InstanceDetail {
         host,
         drained,
+        in_maintenance,
         not_checked,
         ..
     }: &InstanceDetail,
 ) -> Badge {
-    if *drained {
+    if *in_maintenance {
+        Badge::idle(frame.t("in-maintenance"))
+    } else if *drained {
         Badge::idle(frame.t("drained"))
     } else {
         instance_state(frame, host.enabled, host.healthy, *not_checked)

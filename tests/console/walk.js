@@ -7,6 +7,7 @@ import { watchCluster } from "./cluster.js";
 import { workDaily } from "./daily.js";
 import { runDubbo } from "./dubbo.js";
 import { compareOverviews, rehearse } from "./incidents.js";
+import { maintainHost } from "./maintenance.js";
 import { PASSWORD, RosterNode } from "./node.js";
 import { migrate } from "./origins.js";
 import { previewChanges } from "./plans.js";
@@ -37,6 +38,7 @@ const PAGES = {
   history: "/console/history",
   instance: "/console/history?service=orders&ip=10.0.0.9&port=8080",
   address: "/console/history?ip=127.0.0.2",
+  disabled: "/console/disabled",
   subscriber: "/console/services?text=mobile",
   change: "/console/service/change?service=orders&action=disable&instance=10.0.0.5:8080/DEFAULT&instance=10.0.0.6:8080/DEFAULT",
   configs: "/console/configs",
@@ -193,6 +195,7 @@ const PARTS = {
     for (const view of VIEWS.slice(0, 2)) await look(browser, node, "dubbo", Object.keys(PAGES), view, { ...PAGES, ...pages });
     for (const view of [VIEWS[2], ["phone", PHONE, "light", "en"]]) await look(browser, node, "dubbo", ["overview", "services", "service"], view, { ...PAGES, ...pages });
   })),
+  maintenance: () => withNode((node) => maintainHost(browser, node, pictures)),
   "wrong-names": () => withNode((node) => typeWrongNames(browser, node, pictures)),
   cluster: () => watchCluster(browser, program, pictures),
   plans: () => previewChanges(browser, program, pictures),

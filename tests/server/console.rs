@@ -8,7 +8,7 @@ use crate::support::{
     encoded, eventually,
 };
 
-const PAGES: [&str; 23] = [
+const PAGES: [&str; 24] = [
     "/console/",
     "/console/services",
     "/console/service?service=orders",
@@ -17,6 +17,7 @@ const PAGES: [&str; 23] = [
     "/console/history",
     "/console/history?service=orders&ip=10.0.0.1&port=80",
     "/console/history?ip=10.0.0.1",
+    "/console/disabled",
     "/console/configs",
     "/console/config?dataId=a.yaml",
     "/console/config",

@@ -83,6 +83,7 @@ const reportError = (form, error) => report(form, error instanceof TypeError ? t
 
 /** What the API answered, in a few words. */
 function describe(answer) {
+  if (answer.drained && answer.otherServices?.length) return `${texts.done} · ${texts.otherServices} ${answer.otherServices.map(({ name }) => name).join(", ")}`;
   if (answer.drained && answer.warning) return `${texts.done} · ${answer.warning}`;
   if (answer.drained && answer.unseenOrigins?.length) return `${texts.done} · ${texts.unseen} ${answer.unseenOrigins.join(", ")}`;
   if (answer.drained !== false || !("waiting" in answer)) return texts.done;
@@ -182,7 +183,8 @@ async function submit(form) {
   }
   const dialog = form.closest("dialog");
   dialog?.close();
-  report(dialog ? toast : form, describe(answer));
+  // The visitor must not miss that a drained host may still get calls.
+  report(dialog ? toast : form, describe(answer), "waiting" in answer && (!answer.drained || answer.otherServices.length > 0));
   document.addEventListener("refreshed", () => form.isConnected && !dialog && (form.reset(), synchronize()), { once: true });
   document.dispatchEvent(new Event("changed"));
 }
