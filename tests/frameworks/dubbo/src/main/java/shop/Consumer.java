@@ -11,7 +11,7 @@ public final class Consumer {
         ReferenceConfig<Orders> orders = new ReferenceConfig<>();
         orders.setInterface(Orders.class);
         orders.setRetries(0);
-        orders.setTimeout(Calls.TIMEOUT_MS);
+        orders.setTimeout(Integer.getInteger("shop.timeout", Calls.TIMEOUT_MS));
         ApplicationConfig application = new ApplicationConfig("shop-app");
         application.setQosEnable(false); // its port is fixed
         DubboBootstrap.getInstance()
@@ -20,6 +20,7 @@ public final class Consumer {
                 .reference(orders)
                 .start();
         Orders service = orders.get();
+        LongCalls.startOnCommand(service);
         Calls.repeat(() -> service.place("alice"));
     }
 }

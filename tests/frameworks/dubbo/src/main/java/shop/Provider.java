@@ -12,7 +12,7 @@ public final class Provider {
         int port = Integer.parseInt(arguments[1]);
         ServiceConfig<Orders> orders = new ServiceConfig<>();
         orders.setInterface(Orders.class);
-        orders.setRef(customer -> port + " " + customer);
+        orders.setRef(customer -> port + " " + LongCalls.serve(customer));
         ApplicationConfig application = new ApplicationConfig("orders-app");
         application.setQosEnable(false); // its port is fixed
         DubboBootstrap.getInstance()
