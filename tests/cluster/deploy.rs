@@ -522,7 +522,7 @@ fn the_example_with_curl_succeeds_only_if_the_instance_is_drained() {
     call(register);
     call("/list?serviceName=orders");
     assert!(
-        !run(&example.replace("30}", "1}"), admin),
+        !run(&example.replace("30000}", "1000}"), admin),
         "a client has just read the list"
     );
     assert!(!run(example, "nacos:wrong"));
