@@ -9,18 +9,29 @@ use roster_model::{
     AuditRecord, AuditedRequest, Cause, ChangedBy, ClusterMetadata, ClusterVersion, CommittedKey,
     CommittedValue, Config, ConfigAttributes, ConfigFormat, ConfigKey, ConfigOperation, Event,
     EventKind, EvictedMember, EvictionOperation, ExpiredValue, FormerConfig, HealthChecker,
-    HybridTime, Instance, InstanceDiff, InstanceId, Logouts, Metadata, MetadataOperation,
-    Migration, Namespace, NamespaceOperation, OldPassword, Origin, OriginOperation, OriginSettings,
-    Outcome, Override, Permission, PersistentOperation, Precondition, ProbePace, Proposal,
-    ProposalId, RegistryError, Remote, Requester, Revocation, RoleMember, Selector, ServiceKey,
-    ServiceMetadata, SiteLink, StorageLimits, Switch, TokenId, TokenKeys, User, ValueCopy,
-    VersionEnd, WriteMode,
+    HostKey, HybridTime, Instance, InstanceDiff, InstanceId, Logouts, Maintenance,
+    MaintenanceOperation, Metadata, MetadataOperation, Migration, Namespace, NamespaceOperation,
+    OldPassword, Origin, OriginOperation, OriginSettings, Outcome, Override, Permission,
+    PersistentOperation, Precondition, ProbePace, Proposal, ProposalId, RegistryError, Remote,
+    Requester, Revocation, RoleMember, Selector, ServiceKey, ServiceMetadata, SiteLink,
+    StorageLimits, Switch, TokenId, TokenKeys, User, ValueCopy, VersionEnd, WriteMode,
 };
 use roster_wire::raft::{decode, decode_command, encode, encode_command};
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 use serde_json::{Value, json};
 
 use crate::releases::assert_unchanged;
+
+fn maintenance() -> Maintenance {
+    Maintenance {
+        host: HostKey::new("dev", "10.0.0.1"),
+        reason: "new kernel".into(),
+        by: requester(),
+        since: 5,
+        until: 9,
+        at: HybridTime(6),
+    }
+}
 
 fn requester() -> Requester {
     Requester {
@@ -337,6 +348,11 @@ fn proposals() -> Vec<Proposal> {
     proposals.push(Proposal::ConfirmBackup(7).audited(audited_request()));
     proposals.push(Proposal::RecordMemberChange(Box::new(audited_request())));
     proposals.extend(rotation_operations().map(Proposal::Access));
+    let maintenances = [
+        MaintenanceOperation::Begin(Box::new(maintenance())),
+        MaintenanceOperation::End(maintenance().host),
+    ];
+    proposals.extend(maintenances.map(Proposal::Maintenance));
     proposals
 }
 
@@ -479,6 +495,7 @@ fn things() -> Vec<CommittedValue> {
         request: audited_request(),
     })));
     things.push(CommittedValue::AuditHorizon(5));
+    things.push(CommittedValue::Maintenance(Box::new(maintenance())));
     things.push(CommittedValue::Revocation(revocation()));
     things.push(CommittedValue::EvictedMembers(vec![evicted_member()]));
     let mut logouts = Logouts::default();
@@ -541,6 +558,8 @@ fn events() -> Vec<Event> {
             missed: 1,
         },
         EventKind::Failover(Some("west".into())),
+        EventKind::Maintenance(Box::new(maintenance())),
+        EventKind::MaintenanceEnded(Some(requester())),
         EventKind::Health {
             client: client(),
             healthy: true,

@@ -28,6 +28,7 @@ mod incidents;
 mod large_lists;
 mod lenient;
 mod listing;
+mod maintenance;
 mod metadata;
 mod metrics;
 mod named_metrics;

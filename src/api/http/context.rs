@@ -424,7 +424,10 @@ impl Context {
         if let Some(change) = &mut *self.change.lock() {
             change.refine_subject(self, &proposal);
             let request = change.replicated(self, &proposal);
-            if matches!(proposal, Proposal::Instance(_) | Proposal::Metadata(_)) {
+            if matches!(
+                proposal,
+                Proposal::Instance(_) | Proposal::Metadata(_) | Proposal::Maintenance(_)
+            ) {
                 proposal = Proposal::Requested(self.principal.requester(), Box::new(proposal));
             }
             proposal = proposal.audited(request);

@@ -39,7 +39,7 @@ pub(super) enum Account<'a> {
     /// What admins and the cluster itself must always be able to change. It is a part of the total,
     /// but is limited only in number and by the size of each value.
     Administration,
-    /// The drains of a namespace, which have a reserve.
+    /// The drains of a namespace and its hosts in maintenance, which have a reserve.
     Drains(&'a str),
     /// The logouts of external identities, which have a reserve.
     Logouts,
@@ -71,6 +71,7 @@ impl<'a> Account<'a> {
             | CommittedKey::LastBackup
             | CommittedKey::EvictedMembers => Self::Administration,
             CommittedKey::Drained(service, _) => Self::Drains(&service.namespace),
+            CommittedKey::Maintenance(host) => Self::Drains(&host.namespace),
             CommittedKey::ExternalLogouts(_) => Self::Logouts,
             CommittedKey::FormerConfig(..)
             | CommittedKey::AuditRecord(_)
@@ -106,6 +107,10 @@ pub(super) fn charge(value: &CommittedValue, key_bytes: usize, value_bytes: usiz
             content + TEXT_COPIES * value_bytes.saturating_sub(content)
         }
         CommittedValue::AppliedConfig(_) => TEXT_COPIES * (MD5_BYTES + RemovalRecord::AUTHOR_BYTES),
+        CommittedValue::Maintenance(maintenance) => {
+            let user = maintenance.by.user.as_deref().unwrap_or_default();
+            TEXT_COPIES * (maintenance.reason.len() + user.len())
+        }
         CommittedValue::Drained { .. } | CommittedValue::Copied(..) => 0,
         CommittedValue::Namespace(_)
         | CommittedValue::Switch(_)
@@ -232,6 +237,7 @@ pub(super) fn check_size(value: &CommittedValue, value_bytes: usize) -> Result<(
         | CommittedValue::RoleMember(_)
         | CommittedValue::Permission(_)
         | CommittedValue::Drained { .. }
+        | CommittedValue::Maintenance(_)
         | CommittedValue::ClusterVersion(_)
         | CommittedValue::Copied(..)
         | CommittedValue::AppliedConfig(_)

@@ -19,7 +19,7 @@ use std::{
 use compact_str::CompactString;
 use roster_engine::registry::{ServiceView, Views};
 use roster_model::{
-    Address, Cause, ClientId, CloseReason, Event, EventKind, HybridTime, Instance, Millis,
+    Address, Cause, ClientId, CloseReason, Event, EventKind, HostKey, HybridTime, Instance, Millis,
     ServiceKey, Tick, is_scratch_namespace,
 };
 
@@ -192,6 +192,7 @@ fn is_withdrawal(kind: &EventKind) -> bool {
             changes.enabled == Some(false) || changes.weight.is_some_and(|(_, now)| now <= 0.0)
         }
         EventKind::Drained { at, .. } => at.is_some(),
+        EventKind::Maintenance(_) => true,
         _ => false,
     }
 }
@@ -698,6 +699,12 @@ impl LossTracker {
         self.now = now;
         for key in take(&mut self.changed) {
             if let Some(tracked) = self.services.get_mut(&key) {
+                // A host in maintenance may stop at any time, and in any way.
+                for departure in &mut tracked.unjudged {
+                    let host = HostKey::new(&key.namespace, &departure.address.ip);
+                    departure.is_orderly |= views.maintenance_of(&host).is_some();
+                }
+
                 let service = views.find(&key);
                 let callers = service.as_ref().map(|service| service.recent_callers(tick));
                 tracked.note_callers(callers.unwrap_or_default());

@@ -5,11 +5,11 @@ use roster_model::{
     AccessError, AccessOperation, Address, Amended, AmendedMetadata, Amendment, AuditedRequest,
     ChangedBy, ClusterMetadata, ClusterVersion, CommittedChange, CommittedKey, CommittedValue,
     Config, ConfigAttributes, ConfigKey, ConfigOperation, EvictedMember, EvictionOperation,
-    FormerConfig, HealthChecker, HybridTime, Instance, Metadata, MetadataOperation, Namespace,
-    NamespaceOperation, NamespaceQuotas, NodeId, Origin, OriginOperation, OriginSettings, Outcome,
-    Permission, PersistentOperation, Proposal, RegistryError, Revocation, RoleMember, Selector,
-    ServiceKey, ServiceMetadata, StorageError, StorageScope, Switch, TokenId, User, ValueCopy,
-    VersionEnd, WriteMode, limits,
+    FormerConfig, HealthChecker, HostKey, HybridTime, Instance, Maintenance, MaintenanceOperation,
+    Metadata, MetadataOperation, Namespace, NamespaceOperation, NamespaceQuotas, NodeId, Origin,
+    OriginOperation, OriginSettings, Outcome, Permission, PersistentOperation, Proposal,
+    RegistryError, Requester, Revocation, RoleMember, Selector, ServiceKey, ServiceMetadata,
+    StorageError, StorageScope, Switch, TokenId, User, ValueCopy, VersionEnd, WriteMode, limits,
 };
 use roster_wire::raft::encode_value;
 use strum::IntoEnumIterator;
@@ -244,6 +244,7 @@ enum Kind {
     FormerConfig,
     AppliedConfig,
     Drained,
+    Maintenance,
     ClusterVersion,
     Origin,
     Copied,
@@ -281,6 +282,7 @@ impl Kind {
             CommittedValue::FormerConfig(_) => Self::FormerConfig,
             CommittedValue::AppliedConfig(_) => Self::AppliedConfig,
             CommittedValue::Drained { .. } => Self::Drained,
+            CommittedValue::Maintenance(_) => Self::Maintenance,
             CommittedValue::ClusterVersion(_) => Self::ClusterVersion,
             CommittedValue::Origin(_) => Self::Origin,
             CommittedValue::Copied(..) => Self::Copied,
@@ -303,6 +305,7 @@ impl Kind {
             | Self::Config
             | Self::AppliedConfig
             | Self::Drained
+            | Self::Maintenance
             | Self::Origin
             | Self::Copied
             | Self::ExternalLogouts => Bound::Bytes,
@@ -369,6 +372,20 @@ impl Kind {
                 Proposal::Origin(OriginOperation::Archive(former))
             }
             Self::Drained => drain(TENANT, address(text, number)),
+            Self::Maintenance => {
+                let maintenance = Maintenance {
+                    host: HostKey::new(TENANT, &short_name),
+                    reason: text.into(),
+                    by: Requester {
+                        address: [10, 0, 0, 2].into(),
+                        user: None,
+                    },
+                    since: 5,
+                    until: 9,
+                    at: HybridTime(5),
+                };
+                Proposal::Maintenance(MaintenanceOperation::Begin(Box::new(maintenance)))
+            }
             Self::ClusterVersion => Proposal::RaiseVersion(ClusterVersion(1 + u32::from(number))),
             Self::Origin => start_origin(&short_name, text),
             Self::Copied => Proposal::Origin(OriginOperation::Copy(Box::new(ValueCopy {
@@ -638,6 +655,7 @@ fn above_the_limits_only_growth_is_refused() {
     // The reserves, and the work on users and members.
     for kind in [
         Kind::Drained,
+        Kind::Maintenance,
         Kind::ExternalLogouts,
         Kind::Revocation,
         Kind::User,
