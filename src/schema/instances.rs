@@ -72,7 +72,7 @@ impl Host {
     }
 }
 
-/// The instances of a service as clients see them. It is the `ServiceInfo` of Nacos.
+/// The instances of a service as clients see them, and the suspected ones. It is the `ServiceInfo` of Nacos.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct InstanceList {

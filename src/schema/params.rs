@@ -87,7 +87,7 @@ queries! {
         id: QueryText = param("id", "staging", "Id of the namespace.").required();
     }
 
-    /// Asks for the instances of a service as clients see them.
+    /// Asks for the instances of a service as clients see them, and the suspected ones.
     struct InstanceListParams {
         service: ServiceReference = NAMESPACE, GROUP, SERVICE;
         clusters: QueryText =

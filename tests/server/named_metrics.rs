@@ -28,7 +28,7 @@ async fn expect_losses(node: &Node, token: &str, expected: &[&str]) {
         if series(&page, LOSSES) == expected {
             return Some(());
         }
-        eprintln!("{:?}", series(&page, LOSSES));
+        println!("{:?}", series(&page, LOSSES));
         None
     })
     .await;
@@ -197,5 +197,21 @@ async fn disabled_instances_are_an_outage_only_for_a_service_with_callers() {
     let text = incident["text"].as_str().expect("a sentence");
     assert!(text.starts_with("all instances of orders were"), "{text}");
     assert_eq!(incident["severity"], "critical");
+    node.stop().await;
+}
+
+#[tokio::test]
+async fn the_maintenance_of_the_last_host_of_a_service_is_an_outage() {
+    let node = Node::start().await;
+    let caller = Session::connect(&node).await;
+    caller.client.subscribe("orders", "").await;
+    let _provider = provider(&node, "orders", instance(80)).await;
+
+    let drain = json!({"ip": instance(80)["ip"], "reason": "new kernel", "graceMillis": 0});
+    let request = HttpRequest::new("POST", "/roster/v1/hosts/maintenance").json(&drain);
+    assert_eq!(request.to(&node).await.status, 200);
+    skip_time(SAMPLE_INTERVAL).await;
+
+    expect_losses(&node, "", &[&outage("orders", true, "disabled")]).await;
     node.stop().await;
 }
