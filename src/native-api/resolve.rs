@@ -621,10 +621,25 @@ pub(crate) async fn address(context: &Context, request: &DrainAllRequest) -> Api
     Err(address_not_found(context, &host, Some(*port)).unconfirmed_by(&silent))
 }
 
-/// A host in a namespace that exists. The host need not have instances.
+/// A host in a namespace that exists, or in which the host is in maintenance. The host need not
+/// have instances.
 pub(crate) async fn host(context: &Context, id: &str, ip: &str) -> ApiResult<Authorized<HostKey>> {
-    let id = namespace(context, id).await?;
-    let host = context.authorize(HostKey::new(&id, ip))?;
+    let host = HostKey::new(&namespace_id(context, id)?, ip);
+
+    // A namespace that nobody has created vanishes with its services, as when its only host is
+    // down. The maintenance stays, and must still be extended or ended.
+    let is_in_maintenance = match context
+        .principal
+        .filter(OperationId::DrainHost, host.clone())
+    {
+        Some(visible) => context.api.maintenance(&visible)?.is_some(),
+        None => false,
+    };
+    if !is_in_maintenance {
+        namespace(context, id).await?;
+    }
+
+    let host = context.authorize(host)?;
     check_ip(ip)?;
     Ok(host)
 }

@@ -337,6 +337,26 @@ async fn the_plan_of_a_maintenance_names_each_service_that_is_left_without_an_in
 }
 
 #[tokio::test]
+async fn a_maintenance_can_be_extended_and_ended_after_its_namespace_has_gone() {
+    let node = Node::start().await;
+    let caller = Caller::new(&node, "");
+    let namespace = json!({"id": "dev", "name": "dev"});
+    caller.post("namespaces", &namespace).await;
+    let body = json!({"namespace": "dev", "ip": HOST, "reason": "disk", "allowEmpty": true});
+    caller.post(MAINTENANCE, &body).await;
+    caller.ok("DELETE", "namespaces?id=dev", None).await;
+
+    caller.post(MAINTENANCE, &body).await;
+    let end = format!("{MAINTENANCE}?namespace=dev&ip={HOST}");
+    caller.ok("DELETE", &end, None).await;
+    assert_eq!(
+        caller.refusal(MAINTENANCE, &body).await,
+        "namespace-not-found"
+    );
+    node.stop().await;
+}
+
+#[tokio::test]
 async fn a_wrong_request_begins_no_maintenance() {
     let node = Node::start().await;
     let caller = Caller::new(&node, "");
