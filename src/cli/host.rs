@@ -37,6 +37,7 @@ pub(super) enum HostCommand {
 #[derive(Args)]
 pub(super) struct HostArgs {
     /// IP address or name of the host, as its instances have it.
+    #[arg(value_parser = host_without_port)]
     ip: String,
     /// Namespace of the instances. For several, repeat the option or separate them by commas.
     #[arg(long, short, default_value = roster_model::DEFAULT_NAMESPACE, value_delimiter = ',')]
@@ -63,6 +64,14 @@ pub(super) struct DrainArgs {
     allow_empty: bool,
     #[command(flatten)]
     wait: WaitArgs,
+}
+
+/// Refuses `IP:PORT`. With `--allow-empty`, its maintenance would succeed and hide nothing.
+fn host_without_port(text: &str) -> Result<String, &'static str> {
+    if text.matches(':').count() == 1 || text.contains("]:") {
+        return Err("leave out the port, or drain one program with `roster instance drain-all`");
+    }
+    Ok(text.to_owned())
 }
 
 /// Runs a subcommand of `roster host`.
@@ -171,4 +180,19 @@ async fn end_maintenance(args: &HostArgs, namespace: &str) -> anyhow::Result<Exi
         ended.ip, ended.namespace, ended.reason
     );
     target.report(&ended, &printable(&text))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_host_keeps_its_spelling_and_has_no_port() {
+        for host in ["10.0.0.5", "DB.example", "::1", "[2001:db8::5]"] {
+            assert_eq!(host_without_port(host), Ok(host.to_owned()));
+        }
+        for address in ["10.0.0.5:8080", "db.example:5432", "[2001:db8::5]:8080"] {
+            assert!(host_without_port(address).is_err(), "{address}");
+        }
+    }
 }
