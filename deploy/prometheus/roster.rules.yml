@@ -105,7 +105,7 @@ groups:
       summary: "{{ $labels.instance }} has not been healthy for 5 min"
       description: Its persistent data may be old. roster cluster status shows its state, and roster doctor says what to do.
   - alert: RosterOldKey
-    expr: roster_raft_problem{kind="old_key"} == 1
+    expr: roster_raft_problem{kind="old-key"} == 1
     for: 1m
     labels: {severity: warning}
     annotations:
@@ -187,7 +187,7 @@ groups:
       summary: "peers of {{ $labels.instance }} belong to another cluster"
       description: A node was restored, recovered, moved, copied or started alone. roster doctor says what to do.
   - alert: RosterDiskNearlyFull
-    expr: roster_raft_problem{kind="disk_nearly_full"} == 1
+    expr: roster_raft_problem{kind="disk-nearly-full"} == 1
     for: 5m
     labels: {severity: warning}
     annotations:

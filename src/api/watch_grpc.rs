@@ -48,7 +48,7 @@ impl service_watch_server::ServiceWatch for ServiceWatch {
         let scope = WatchScope::parse(&request.namespace, &request.group, &request.service)
             .map_err(|error| Status::invalid_argument(error.to_string()))?;
         let start: WatchStart = request
-            .revision
+            .last_revision
             .parse()
             .map_err(|error: RevisionError| Status::invalid_argument(error.to_string()))?;
 
@@ -75,10 +75,10 @@ impl service_watch_server::ServiceWatch for ServiceWatch {
 fn event(update: WatchMessage) -> Option<Event> {
     Some(match update {
         WatchMessage::Reset(reason) => Event::Reset(proto::Reset {
-            reason: reason.to_owned(),
+            message: reason.to_owned(),
         }),
         WatchMessage::Service(update) => Event::Service(changed(update)),
-        WatchMessage::Gone(service) => Event::Gone(name(&service)),
+        WatchMessage::Deleted(service) => Event::Deleted(name(&service)),
         WatchMessage::Revision(state) => Event::Revision(state.to_string()),
         WatchMessage::KeepAlive => return None,
     })
@@ -92,11 +92,11 @@ fn name(
         name,
     }: &ServiceKey,
 ) -> proto::ServiceName {
-    let [namespace, group, name] = [namespace, group, name].map(CompactString::to_string);
+    let [namespace, group, service] = [namespace, group, name].map(CompactString::to_string);
     proto::ServiceName {
         namespace,
         group,
-        name,
+        service,
     }
 }
 
@@ -128,10 +128,10 @@ fn instance(watched: &WatchedInstance) -> proto::Instance {
         enabled: instance.enabled,
         ephemeral: watched.ephemeral,
         metadata: labels(&instance.metadata),
-        health_reason: status
+        health_message: status
             .map(|status| status.reason.to_string())
             .unwrap_or_default(),
-        health_since: status
+        health_changed_at: status
             .map(|status| status.since.millis())
             .unwrap_or_default(),
     }
@@ -149,7 +149,7 @@ fn changed(update: ServiceUpdate) -> proto::ServiceUpdate {
         .iter()
         .map(|Address { ip, port, cluster }| address(ip, *port, cluster));
     proto::ServiceUpdate {
-        service: Some(name(&update.service)),
+        name: Some(name(&update.service)),
         replace: update.replace,
         settings: update.settings.map(settings),
         instances: update.instances.iter().map(instance).collect(),

@@ -81,7 +81,7 @@ async fn open(
         namespace,
         group,
         service,
-        revision: revision.to_owned(),
+        last_revision: revision.to_owned(),
     });
     if let Some(token) = server.token().await? {
         let token = token
@@ -214,7 +214,7 @@ async fn follow(
                 // The error ends this watch, and without a revision the next one gets everything.
                 revision.clear();
                 return Err(BridgeError::Invalid(
-                    "the budget has room again, so the site is copied anew".into(),
+                    "the link has room for instances again, so the site is copied anew".into(),
                 ));
             }
         }
@@ -322,13 +322,13 @@ fn needs_refetch(task: &BridgeTask, link: &SiteLink, began: Tick) -> bool {
 /// An update whose `removed` is None is a full list, which replaces all instances of the service.
 fn decode(event: &Event) -> Option<ImportedService> {
     match event {
-        Event::Gone(name) => Some(ImportedService {
+        Event::Deleted(name) => Some(ImportedService {
             key: decode_name(name)?,
             instances: Vec::new(),
             removed: None,
         }),
         Event::Service(update) => {
-            let key = decode_name(update.service.as_ref()?)?;
+            let key = decode_name(update.name.as_ref()?)?;
             let instances = update.instances.iter().filter_map(decode_instance);
             let removed = if update.replace {
                 None
@@ -346,11 +346,11 @@ fn decode(event: &Event) -> Option<ImportedService> {
 }
 
 /// Validates the name of a service that the site has sent. None if it is blank or illegal.
-fn decode_name(service: &proto::ServiceName) -> Option<Arc<ServiceKey>> {
-    if service.name.trim().is_empty() {
+fn decode_name(name: &proto::ServiceName) -> Option<Arc<ServiceKey>> {
+    if name.service.trim().is_empty() {
         return None;
     }
-    let key = ServiceKey::new(&service.namespace, &service.group, &service.name).ok()?;
+    let key = ServiceKey::new(&name.namespace, &name.group, &name.service).ok()?;
     Some(Arc::new(key))
 }
 

@@ -412,10 +412,10 @@ impl BridgeTask {
         let counts = self.importer.lock().counts();
         let mut budget_notes = Vec::new();
         if counts.refused > 0 {
-            let note = "is used up, so instances are missing; select fewer services, or raise it";
+            let note = "is reached, so instances are missing; select fewer services, or raise it";
             budget_notes.push(note.to_owned());
         }
-        self.set_notes("budget", budget_notes);
+        self.set_notes("--max-instances", budget_notes);
 
         let age = self.age();
         let (differences, difference_count) = self.differences(MAX_REPORTED_ITEMS);

@@ -145,14 +145,14 @@ async fn compare_raft_states(target: &Target, goal: &mut Option<u64>) -> Option<
             return Some(format!(
                 "node {} is not a member: {}",
                 node + 1,
-                Value::from(group.why)
+                Value::from(group.message)
             ));
         };
-        let index = member.applied.unwrap_or(0);
+        let index = member.applied_index.unwrap_or(0);
         if *hash_by_index
             .entry(index)
-            .or_insert_with(|| member.hash.clone())
-            != member.hash
+            .or_insert_with(|| member.state_hash.clone())
+            != member.state_hash
         {
             return Some(format!(
                 "node {} has another state than the others at index {index}",

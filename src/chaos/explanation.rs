@@ -27,7 +27,7 @@ const AFTER: usize = 2;
 pub(crate) struct IncidentExplanation {
     answer: Vec<String>,
     events: Vec<ExplainedEvent>,
-    silent_nodes: Vec<String>,
+    unresponsive_nodes: Vec<String>,
 }
 
 #[derive(Clone, Debug, Deserialize, Serialize)]
@@ -58,7 +58,7 @@ impl IncidentExplanation {
             let nodes = event.nodes.join(", ");
             lines.push(format!("{:.1} s: {} [{nodes}]", event.at, event.text));
         }
-        for node in &self.silent_nodes {
+        for node in &self.unresponsive_nodes {
             lines.push(format!("{node} did not answer."));
         }
         lines
@@ -131,9 +131,9 @@ async fn explain(
     for node in target.nodes.iter().cycle().skip(sighting.node).take(TRIES) {
         sleep(PAUSE).await;
         if let Some(explanation) = ask(&target, &journal, &node.main, &params).await
-            && explanation.silent_nodes.len() < fewest_silent
+            && explanation.unresponsive_nodes.len() < fewest_silent
         {
-            fewest_silent = explanation.silent_nodes.len();
+            fewest_silent = explanation.unresponsive_nodes.len();
             journal.explained(incident, explanation);
         }
         if fewest_silent == 0 {
@@ -160,7 +160,7 @@ async fn ask(
             at: journal.seconds_at(event.at as f64),
             ip: event.ip.map(String::from),
             event: event.event.into(),
-            text: replace_addresses(target, &event.text),
+            text: replace_addresses(target, &event.message),
             nodes: noted_by,
         });
     }
@@ -168,7 +168,7 @@ async fn ask(
     Some(IncidentExplanation {
         answer: replace_addresses_in_each(target, &response.answer),
         events,
-        silent_nodes: replace_addresses_in_each(target, &response.silent_nodes),
+        unresponsive_nodes: replace_addresses_in_each(target, &response.unresponsive_nodes),
     })
 }
 
@@ -201,8 +201,7 @@ mod tests {
             json!({"at": at, "ip": "127.0.0.1", "event": kind, "text": kind, "nodes": ["node 1"]})
         };
         let events: Vec<_> = (0..40).map(event).collect();
-        let explanation =
-            json!({"answer": ["It is missing."], "events": events, "silentNodes": ["node 2"]});
+        let explanation = json!({"answer": ["It is missing."], "events": events, "unresponsiveNodes": ["node 2"]});
         let explanation: IncidentExplanation =
             serde_json::from_value(explanation).expect("a response");
         let lines = [

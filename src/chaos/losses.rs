@@ -6,9 +6,7 @@
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
-use roster_schema::{
-    AffectedService, IncidentList, LossParams, LossSeverity, ServiceName, endpoints,
-};
+use roster_schema::{AffectedService, IncidentList, LossParams, ServiceName, Severity, endpoints};
 use serde::Serialize;
 
 use crate::{http_client::quote, journal::RunJournal, judge::Period, target::Target};
@@ -109,7 +107,7 @@ fn loss_times(list: &IncidentList) -> LossTimes {
 fn new_losses<'a>(list: &'a IncidentList, earlier: &LossTimes) -> Vec<&'a AffectedService> {
     list.incidents
         .iter()
-        .filter(|incident| incident.severity != LossSeverity::Info)
+        .filter(|incident| incident.severity != Severity::Info)
         .flat_map(|incident| &incident.services)
         .filter(|affected| affected.lost > 0)
         .filter(|affected| earlier.get(&affected.service) < Some(&affected.at))
@@ -178,7 +176,7 @@ mod tests {
         }
     }
 
-    fn answer(severity: LossSeverity, services: Vec<AffectedService>) -> IncidentList {
+    fn answer(severity: Severity, services: Vec<AffectedService>) -> IncidentList {
         IncidentList {
             incidents: vec![LossIncident {
                 severity,
@@ -192,7 +190,7 @@ mod tests {
     #[test]
     fn only_harmful_losses_of_the_run_count() {
         let before = vec![affected("old", 1, 10), affected("worse", 1, 10)];
-        let earlier = loss_times(&answer(LossSeverity::Warning, before));
+        let earlier = loss_times(&answer(Severity::Warning, before));
         let services = vec![
             affected("old", 1, 10),
             affected("worse", 2, 20),
@@ -200,9 +198,9 @@ mod tests {
             affected("disabled", 0, 20),
         ];
 
-        let harmful = answer(LossSeverity::Critical, services.clone());
+        let harmful = answer(Severity::Critical, services.clone());
         assert_eq!(new_losses(&harmful, &earlier), [&services[1], &services[2]]);
-        let harmless = answer(LossSeverity::Info, services);
+        let harmless = answer(Severity::Info, services);
         assert!(new_losses(&harmless, &earlier).is_empty());
     }
 

@@ -158,7 +158,9 @@ impl Monitor {
             if let Some(status) = self.target.cluster(node).await {
                 let now = self.journal.seconds();
                 self.record_status(node, &status, now);
-                if let Some(period) = detect_change(&mut incarnation, status.node.since, now) {
+                if let Some(period) =
+                    detect_change(&mut incarnation, status.local_node.incarnation, now)
+                {
                     self.record_restart(node, period);
                 }
                 if let Some(member) = &status.raft.member {
@@ -167,7 +169,7 @@ impl Monitor {
                         .problems
                         .iter()
                         .any(|problem| problem.kind == ProblemKind::Quarantine);
-                    if let Some(period) = detect_change(&mut member_id, member.id, now) {
+                    if let Some(period) = detect_change(&mut member_id, member.member_id, now) {
                         // A node that discards its data keeps it in quarantine.
                         let has_discarded = has_quarantine && !had_quarantine;
                         if self.target.kind == TargetKind::Local || has_discarded {
@@ -196,7 +198,7 @@ impl Monitor {
         state.is_out_of_raft = role.is_none();
         state.unreachable.clear();
         for peer in status
-            .members
+            .peers
             .iter()
             .filter(|peer| peer.state != PeerState::Up)
         {

@@ -107,7 +107,7 @@ pub(super) async fn run(args: AuditArgs) -> anyhow::Result<ExitCode> {
         user: args.user.into(),
         operation: args.operation.into(),
         namespace: args.namespace.into(),
-        within: within.into(),
+        within_millis: within.into(),
         start_at: start_at.into(),
         end_at: end_at.into(),
         limit: args.limit.into(),
@@ -135,13 +135,13 @@ pub(super) async fn run(args: AuditArgs) -> anyhow::Result<ExitCode> {
         ]));
     }
 
-    if report.cut {
+    if report.truncated {
         say(format_args!(
             "Only the newest {} changes are shown. Raise --limit (up to 1000), or add a filter.",
             report.changes.len()
         ));
     }
-    warn_of_missing_nodes(&report.silent_nodes, &report.down_nodes);
+    warn_of_missing_nodes(&report.unresponsive_nodes, &report.down_nodes);
     for gap in &report.gaps {
         say(format_args!("{}", printable(&gap.message)));
     }

@@ -218,7 +218,7 @@ async fn add_to_directory(
     let raft = status.raft.member;
     let cluster = raft
         .as_ref()
-        .map(|member| md5_of(&member.group)[..CLUSTER_DIGITS].to_owned());
+        .map(|member| md5_of(&member.cluster_id)[..CLUSTER_DIGITS].to_owned());
     let name = ScheduledName { time, cluster };
     let file = dir.join(name.to_string());
 
@@ -243,9 +243,11 @@ async fn add_to_directory(
 
     // Behind a load balancer, the status and the backup may have come from different nodes.
     let mut members = meta.last_membership.nodes();
-    let known = raft.unwrap_or_default().voters;
+    let known = raft.unwrap_or_default().members;
     ensure!(
-        members.any(|(_, member)| known.iter().any(|one| one.node == member.node.to_string())),
+        members.any(|(_, member)| known
+            .iter()
+            .any(|one| one.store_id == member.node.to_string())),
         TransientError(anyhow!(
             "the cluster of {} is uncertain, so it does not count; ask a healthy member",
             unconfirmed.display()

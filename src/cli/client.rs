@@ -178,7 +178,7 @@ pub(super) fn refused(refusal: ErrorResponse) -> anyhow::Error {
     anyhow::Error::msg(RefusedRequest {
         reason,
         text,
-        has_silent_nodes: details.contains_key(ErrorResponse::SILENT_NODES),
+        has_unresponsive_nodes: details.contains_key(ErrorResponse::UNRESPONSIVE_NODES),
     })
 }
 
@@ -188,7 +188,7 @@ pub(super) struct RefusedRequest {
     pub(super) reason: ErrorCode,
     pub(super) text: String,
     /// Whether a name that was not found may exist at a node that did not answer.
-    pub(super) has_silent_nodes: bool,
+    pub(super) has_unresponsive_nodes: bool,
 }
 
 impl fmt::Display for RefusedRequest {

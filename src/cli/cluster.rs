@@ -147,7 +147,7 @@ pub(super) async fn run(command: ClusterCommand) -> anyhow::Result<ExitCode> {
                 .with_context(|| format!("cannot add {address}"))?;
             target.report(
                 &member,
-                &format!("{address} has joined as member {}", member.id),
+                &format!("{address} has joined as member {}", member.member_id),
             )?;
         }
         ClusterCommand::Leave { target } => return leave(&target).await,
@@ -193,7 +193,7 @@ pub(super) async fn run(command: ClusterCommand) -> anyhow::Result<ExitCode> {
 async fn leave(target: &ApiArgs) -> anyhow::Result<ExitCode> {
     target.server.require_one()?;
     let cluster = target.call(endpoints::GET_CLUSTER, &NoInput).await?;
-    let address = cluster.node.address;
+    let address = cluster.local_node.address;
 
     let member = remove(target, &address).await?;
     let done = format!(
@@ -213,7 +213,10 @@ async fn transfer_leadership(
     let leader = target
         .call_within(SLOW_CALL_TIMEOUT, endpoints::TRANSFER_LEADERSHIP, &request)
         .await?;
-    target.report(&leader, &format!("member {} is the leader", leader.id))
+    target.report(
+        &leader,
+        &format!("member {} is the leader", leader.member_id),
+    )
 }
 
 /// Raises the cluster version to that of the release that all nodes run.
@@ -223,7 +226,7 @@ async fn finish_upgrade(target: &ApiArgs) -> anyhow::Result<ExitCode> {
         .await?;
     let done = format!(
         "the upgrade is finished: cluster version {}",
-        answer.version
+        answer.cluster_version
     );
     target.report(&answer, &done)
 }
@@ -251,8 +254,12 @@ async fn rebalance(target: &ApiArgs) -> anyhow::Result<()> {
         .await?;
 
     let mut nodes = table(&["NODE", "CONNECTIONS BEFORE", "NOW"]);
-    for (node, now) in &report.after {
-        nodes.add_row(row(&[node, report.before.get(node).unwrap_or(&0), now]));
+    for (node, now) in &report.connections_after {
+        nodes.add_row(row(&[
+            node,
+            report.connections_before.get(node).unwrap_or(&0),
+            now,
+        ]));
     }
     target.report(&report, &nodes.to_string())?;
 

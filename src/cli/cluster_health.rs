@@ -73,14 +73,14 @@ fn is_permanent(error: &anyhow::Error) -> bool {
 async fn check_once(args: &OkToStopArgs) -> anyhow::Result<CompactString> {
     // The nodes are asked twice, because those of a busy cluster never show the same index.
     let before = args.target.call(endpoints::LIST_NODES, &NoInput).await?;
-    let newest = before.iter().filter_map(|node| node.applied).max();
+    let newest = before.iter().filter_map(|node| node.applied_index).max();
     sleep(PAUSE).await;
     let reports = args.target.call(endpoints::LIST_NODES, &NoInput).await?;
     let cluster = args.target.call(endpoints::GET_CLUSTER, &NoInput).await?;
 
     let address = match &args.address {
         Some(address) => address.to_compact_string(),
-        None => cluster.node.address,
+        None => cluster.local_node.address,
     };
 
     let mut health = cluster.health;
@@ -98,7 +98,7 @@ async fn check_once(args: &OkToStopArgs) -> anyhow::Result<CompactString> {
         {
             node.unreachable = report.unreachable.iter().map(Into::into).collect();
         }
-        if report.applied.is_some() && report.applied >= newest {
+        if report.applied_index.is_some() && report.applied_index >= newest {
             confirmed.push(report.address);
         }
     }

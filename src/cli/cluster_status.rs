@@ -6,7 +6,8 @@ use clap::Args;
 use roster_model::{ClusterVersion, Millis};
 use roster_process::terminal::warn;
 use roster_schema::{
-    ClusterHealth, ClusterStatus, NoInput, NodeReport, PeerNodeStatus, PeerState, endpoints,
+    ClusterHealth, ClusterStatus, MemberSuffrage, NoInput, NodeReport, PeerNodeStatus, PeerState,
+    endpoints,
 };
 
 use crate::{ApiArgs, cluster_health::format_health, printable, row, success_if, table};
@@ -58,7 +59,7 @@ fn format_members(
         "MEMBER", "ADDRESS", "STATE", "ROLE", "VOTES", "RELEASE", "CLIENTS", "APPLIED",
     ];
     if wide {
-        heads.extend(["LINK", "HEARD", "OWNS", "BEHIND", "IN SYNC"]);
+        heads.extend(["CONNECTED", "LAST CONTACT", "OWNED", "PENDING", "IN SYNC"]);
     }
     let mut table = table(&heads);
 
@@ -66,20 +67,21 @@ fn format_members(
     nodes.sort_by(|a, b| a.address.cmp(&b.address));
     for node in nodes {
         let address = node.address.as_str();
-        let mut entries = cluster.raft.member.iter().flat_map(|raft| &raft.voters);
+        let mut entries = cluster.raft.member.iter().flat_map(|raft| &raft.members);
         let entry = entries.find(|entry| entry.address == address);
         let report = reports.iter().find(|report| report.address == address);
-        let peer = cluster.members.iter().find(|peer| peer.address == address);
+        let peer = cluster.peers.iter().find(|peer| peer.address == address);
+        let is_voter = entry.is_none_or(|entry| entry.suffrage == MemberSuffrage::Voter);
 
         let mut cells = row(&[
-            &or_no_value(entry.map(|entry| entry.id)),
+            &or_no_value(entry.map(|entry| entry.member_id)),
             &address,
             &node.state,
             &cluster.role_of(address, health.leader.as_deref()),
-            &yes_or_no(node.votes && entry.is_none_or(|entry| entry.votes)),
+            &yes_or_no(node.can_vote && is_voter),
             &or_no_value(report.and_then(|report| report.release.as_ref())),
             &or_no_value(report.map(|report| report.connections)),
-            &or_no_value(report.and_then(|report| report.applied)),
+            &or_no_value(report.and_then(|report| report.applied_index)),
         ]);
         if wide && let Some(peer) = peer {
             cells.extend(contact_cells(peer));
@@ -92,15 +94,19 @@ fn format_members(
 /// The cells that `--wide` adds for another member.
 fn contact_cells(peer: &PeerNodeStatus) -> Vec<String> {
     // Each side confirms that it has all publications of the other. The older time counts.
-    let in_sync = match (peer.state, peer.verified, peer.has_all) {
+    let in_sync = match (
+        peer.state,
+        peer.outbound_sync_age_millis,
+        peer.inbound_sync_age_millis,
+    ) {
         (PeerState::Up | PeerState::Suspect, Some(there), Some(here)) => Some(there.max(here)),
         _ => None,
     };
     row(&[
-        &yes_or_no(peer.linked),
-        &or_no_value(peer.heard.map(ago)),
-        &peer.owns,
-        &peer.behind,
+        &yes_or_no(peer.connected),
+        &or_no_value(peer.last_contact_millis.map(ago)),
+        &peer.owned_publications,
+        &peer.pending_changes,
         &or_no_value(in_sync.map(ago)),
     ])
 }
@@ -108,7 +114,9 @@ fn contact_cells(peer: &PeerNodeStatus) -> Vec<String> {
 /// The lines below the table: whose view it is, an unfinished upgrade, and any problems.
 fn format_summary(cluster: &ClusterStatus, health: &ClusterHealth, wide: bool) -> String {
     let ClusterStatus {
-        node, raft: group, ..
+        local_node: node,
+        raft: group,
+        ..
     } = cluster;
 
     let mut lines = Vec::new();
@@ -118,20 +126,22 @@ fn format_summary(cluster: &ClusterStatus, health: &ClusterHealth, wide: bool) -
             node.address,
             health.leader.as_deref().unwrap_or("none"),
             raft.term,
-            or_no_value(raft.version)
+            or_no_value(raft.cluster_version)
         ));
         if wide {
             lines.push(format!(
                 "its log: applied {} of {}, snapshot {}, state {}",
-                or_no_value(raft.applied),
-                or_no_value(raft.last),
-                or_no_value(raft.snapshot),
-                raft.hash
+                or_no_value(raft.applied_index),
+                or_no_value(raft.last_log_index),
+                or_no_value(raft.snapshot_index),
+                raft.state_hash
             ));
         }
 
         // A new cluster leaves the first version by itself.
-        if raft.version > Some(ClusterVersion::FIRST.0) && raft.version < node.newest_version {
+        if raft.cluster_version > Some(ClusterVersion::FIRST.0)
+            && raft.cluster_version < node.max_cluster_version
+        {
             lines.push(
                 "the upgrade is not finished, and can be rolled back until you run \
                  `roster cluster finish-upgrade`"
@@ -139,18 +149,18 @@ fn format_summary(cluster: &ClusterStatus, health: &ClusterHealth, wide: bool) -
             );
         }
     } else {
-        let why = group.why.as_deref().unwrap_or(NO_VALUE);
+        let why = group.message.as_deref().unwrap_or(NO_VALUE);
         lines.push(format!(
             "as seen by {}, which takes no part in Raft: {} ({why})",
-            node.address, group.part
+            node.address, group.state
         ));
     }
 
-    for peer in cluster.members.iter().filter(|peer| peer.skewed) {
+    for peer in cluster.peers.iter().filter(|peer| peer.clock_skewed) {
         lines.push(format!("problem: the clock of {} differs", peer.address));
     }
     for problem in &group.problems {
-        lines.push(format!("problem: {}", problem.text));
+        lines.push(format!("problem: {}", problem.message));
     }
     Vec::from_iter(lines.iter().map(|line| printable(line))).join("\n")
 }
@@ -198,11 +208,13 @@ mod tests {
         };
         let cluster = serde_json::from_value(serde_json::json!({
             "health": health,
-            "node": {"id": "a", "since": 7, "address": "n1:1", "phase": "serving"},
-            "members": [{"address": "n2:1", "id": null, "state": "down", "phase": "loading",
-                "skewed": true, "linked": false, "heard": 120_500, "owns": 3, "behind": 2,
-                "verified": 2_140, "hasAll": null}],
-            "raft": {"part": "waiting"},
+            "localNode": {"id": "a", "incarnation": 7, "address": "n1:1", "phase": "serving",
+                "suffrage": "voter"},
+            "peers": [{"address": "n2:1", "id": null, "state": "down", "phase": "starting",
+                "suffrage": "voter", "clockSkewed": true, "connected": false,
+                "lastContactMillis": 120_500, "ownedPublications": 3, "pendingChanges": 2,
+                "outboundSyncAgeMillis": 2_140, "inboundSyncAgeMillis": null}],
+            "raft": {"state": "waiting"},
         }))
         .expect("a status");
 
@@ -221,11 +233,12 @@ mod tests {
             let health = ClusterHealth::default();
             let cluster = serde_json::from_value(serde_json::json!({
                 "health": health,
-                "node": {"id": "a", "since": 7, "address": "n1:1", "phase": "serving",
-                    "newestVersion": 6},
-                "members": [],
-                "raft": {"part": "member", "group": "1", "id": 1, "role": "leader", "term": 1,
-                    "hash": "0", "pairs": 0, "voters": [], "version": version},
+                "localNode": {"id": "a", "incarnation": 7, "address": "n1:1", "phase": "serving",
+                    "suffrage": "voter", "maxClusterVersion": 6},
+                "peers": [],
+                "raft": {"state": "member", "clusterId": "1", "memberId": 1, "role": "leader",
+                    "term": 1, "stateHash": "0", "keys": 0, "members": [],
+                    "clusterVersion": version},
             }))
             .expect("a status");
 

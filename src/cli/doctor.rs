@@ -3,7 +3,7 @@
 use std::{process::ExitCode, time::Duration};
 
 use clap::Args;
-use roster_schema::{ClusterVerdict, DoctorParams, DoctorReport, endpoints};
+use roster_schema::{ClusterVerdict, DoctorParams, DoctorReport, Severity, endpoints};
 
 use crate::{ApiArgs, cluster_health::format_verdict, joined, printable, success_if};
 
@@ -19,7 +19,7 @@ pub(super) struct DoctorArgs {
 }
 
 /// Runs `roster doctor`: prints the findings of all nodes with advice. The exit code is 1 if a
-/// finding is serious.
+/// finding is critical.
 pub(super) async fn run(args: DoctorArgs) -> anyhow::Result<ExitCode> {
     let report = args
         .target
@@ -27,8 +27,14 @@ pub(super) async fn run(args: DoctorArgs) -> anyhow::Result<ExitCode> {
         .await?;
     args.target.report(&report, &describe(&report))?;
 
-    let is_serious = report.findings.iter().any(|finding| finding.serious);
-    Ok(success_if(!is_serious))
+    Ok(success_if(!has_critical_finding(&report)))
+}
+
+fn has_critical_finding(report: &DoctorReport) -> bool {
+    report
+        .findings
+        .iter()
+        .any(|finding| finding.severity == Severity::Critical)
 }
 
 /// Formats the verdict, and each finding with its advice, and with the nodes that found it.
@@ -39,19 +45,18 @@ fn describe(report: &DoctorReport) -> String {
 
     // The verdict is only about the nodes. It must not read as if all were well.
     let mut verdict = format_verdict(&report.health);
-    let is_serious = report.findings.iter().any(|finding| finding.serious);
-    if is_serious && report.health.verdict == ClusterVerdict::Healthy {
+    if has_critical_finding(report) && report.health.verdict == ClusterVerdict::Healthy {
         verdict = format!("something does not work, although the nodes are {verdict}");
     }
 
     let mut lines = vec![verdict];
     for finding in &report.findings {
-        let kind = if finding.serious {
+        let kind = if finding.severity == Severity::Critical {
             "PROBLEM"
         } else {
             "WARNING"
         };
-        lines.push(format!("{kind}  {}", printable(&finding.problem)));
+        lines.push(format!("{kind}  {}", printable(&finding.message)));
         lines.push(format!("         {}", printable(&finding.advice)));
         if !finding.nodes.is_empty() {
             lines.push(format!("         Found by {}.", joined(&finding.nodes)));

@@ -94,7 +94,7 @@ pub(super) async fn run(args: DrainArgs) -> anyhow::Result<ExitCode> {
         service: place.reference(&service),
         ip: address.host.clone(),
         port: address.port,
-        timeout: Some(common.wait.timeout.as_secs_f64().ceil() as u64),
+        timeout_millis: Some(millis(common.wait.timeout)),
         grace_millis: common.wait.grace.map(millis),
         undo: common.undo,
     };
@@ -103,7 +103,7 @@ pub(super) async fn run(args: DrainArgs) -> anyhow::Result<ExitCode> {
         return Ok(ExitCode::SUCCESS);
     };
 
-    let mut text = if result.instances == 0 {
+    let mut text = if result.instance_count == 0 {
         format!("nothing to do: {service} has no instance {address} any more")
     } else {
         describe(&format!("{address} of {service}"), &result, was_drained)
@@ -139,7 +139,7 @@ pub(super) async fn run_all(args: DrainAllArgs) -> anyhow::Result<ExitCode> {
     if !result.services.is_empty() {
         lines.push(format!("services: {}", name_services(&result.services)));
     }
-    if result.instances == 0 {
+    if result.instance_count == 0 {
         lines.push(format!(
             "nothing to do: no service has an instance {address} any more"
         ));
@@ -221,7 +221,7 @@ pub(super) fn describe_outcome(subject: &str, result: &DrainResponse) -> String 
     };
 
     let mut lines = describe_unseen_clients(progress);
-    let seconds = progress.millis as f64 / 1_000.0;
+    let seconds = progress.elapsed_millis as f64 / 1_000.0;
     if !result.drained {
         lines.push(format!(
             "{subject} is in no list any more, but some clients may still use it"
@@ -297,15 +297,15 @@ fn describe_unseen_clients(progress: &DrainProgress) -> Vec<String> {
 /// Lines about the nodes and the clients that have not confirmed a drain.
 fn describe_remaining_clients(progress: &DrainProgress) -> Vec<String> {
     let mut lines = Vec::new();
-    if !progress.silent_nodes.is_empty() {
+    if !progress.unresponsive_nodes.is_empty() {
         lines.push(format!(
             "these nodes do not say which lists their clients have: {}",
-            joined(&progress.silent_nodes)
+            joined(&progress.unresponsive_nodes)
         ));
     }
 
-    if progress.readers_millis > 0 {
-        let seconds = progress.readers_millis.div_ceil(1_000);
+    if progress.cache_remaining_millis > 0 {
+        let seconds = progress.cache_remaining_millis.div_ceil(1_000);
         lines.push(format!(
             "programs that read lists over HTTP or DNS may use it for {seconds} s"
         ));
@@ -329,7 +329,7 @@ fn describe_remaining_clients(progress: &DrainProgress) -> Vec<String> {
             let reason = if waiting.ignores_empty_list {
                 "ignores an empty list".to_owned()
             } else {
-                format!("no ack for {} s", waiting.millis / 1_000)
+                format!("no ack for {} s", waiting.lag_millis / 1_000)
             };
             table.add_row(row(&[
                 &waiting.client,

@@ -102,9 +102,9 @@ fn reports_by_member<'a>(
     cluster: &'a ClusterStatus,
     reports: &'a [NodeReport],
 ) -> ReportsByMember<'a> {
-    let peers = cluster.members.iter().map(|member| &member.address);
+    let peers = cluster.peers.iter().map(|member| &member.address);
     let mut nodes = ReportsByMember::new();
-    for address in peers.chain([&cluster.node.address]) {
+    for address in peers.chain([&cluster.local_node.address]) {
         let report = reports.iter().find(|report| report.address == *address);
         nodes.insert(
             address,

@@ -91,7 +91,7 @@ pub(super) async fn run(args: ExplainArgs) -> anyhow::Result<ExitCode> {
         service: args.place.reference(subject.service.unwrap_or_default()),
         ip: subject.host.as_str().into(),
         port: subject.port.into(),
-        within: millis(args.since).into(),
+        within_millis: millis(args.since).into(),
         ..Default::default()
     };
     if args.what.is_empty() && params.service.namespace != DEFAULT_NAMESPACE {
@@ -100,7 +100,7 @@ pub(super) async fn run(args: ExplainArgs) -> anyhow::Result<ExitCode> {
     let story = args.target.call(endpoints::EXPLAIN, &params).await?;
 
     warn_if_filtered(story.filtered_by_permissions);
-    warn_of_missing_nodes(&story.silent_nodes, &story.down_nodes);
+    warn_of_missing_nodes(&story.unresponsive_nodes, &story.down_nodes);
     args.target.report(&story, &describe(&story, &subject))?;
 
     // The node refuses an unknown service. For an unknown address it says how far it looked back.
@@ -126,7 +126,7 @@ fn describe(story: &ExplainResponse, subject: &ExplainSubject<'_>) -> String {
     } else if is_about_everything {
         lines.push("Nothing happened.".into());
     }
-    if story.cut {
+    if story.truncated {
         lines.push("  There are older events. Ask for a single instance to see them.".into());
     }
 
@@ -154,7 +154,7 @@ fn format_event(event: &RecordedEvent, names_instance: bool) -> String {
     if let Some(config) = &event.config {
         of = format!("{}:{}:{}  ", config.namespace, config.group, config.data_id);
     }
-    printable(&format!("{at}  {of}{}", event.text))
+    printable(&format!("{at}  {of}{}", event.message))
 }
 
 #[cfg(test)]

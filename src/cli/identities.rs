@@ -87,10 +87,10 @@ async fn list(target: &ApiArgs) -> anyhow::Result<ExitCode> {
             &state,
             &entry.roles.join(", "),
             &entry.connections,
-            &entry.last_seen.map(moment).unwrap_or_default(),
+            &entry.last_seen_at.map(moment).unwrap_or_default(),
         ]));
     }
 
-    warn_of_missing_nodes(&list.silent_nodes, &list.down_nodes);
+    warn_of_missing_nodes(&list.unresponsive_nodes, &list.down_nodes);
     target.report(&list, &table.to_string())
 }

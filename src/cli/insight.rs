@@ -70,13 +70,13 @@ pub(super) async fn losses(namespace: &str, target: &ApiArgs) -> anyhow::Result<
 
     let mut lines = Vec::new();
     for incident in &answer.incidents {
-        lines.push(printable(&incident.text));
+        lines.push(printable(&incident.message));
         if let Some(message) = &incident.cause_message {
             lines.push(format!("  {}", printable(message)));
         }
         lines.extend(incident.services.iter().map(describe_loss));
         for change in &incident.config_changes {
-            lines.push(format!("  {}", printable(&change.text)));
+            lines.push(format!("  {}", printable(&change.message)));
             if let Some(command) = rollback_command(change) {
                 lines.push(format!("  To roll it back: {}", printable(&command)));
             }
@@ -94,15 +94,18 @@ pub(super) async fn losses(namespace: &str, target: &ApiArgs) -> anyhow::Result<
         lines.push(format!("Services with losses in other namespaces: {count}"));
     }
 
-    warn_of_missing_nodes(&answer.silent_nodes, &answer.down_nodes);
+    warn_of_missing_nodes(&answer.unresponsive_nodes, &answer.down_nodes);
     target.report(&answer, &lines.join("\n"))
 }
 
 /// The indented line for one service of an incident.
 fn describe_loss(affected: &AffectedService) -> String {
     let name = service_name(&affected.service);
-    let mut line = format!("  {name}: {} lost, {} left", affected.lost, affected.left);
-    if affected.outage && affected.left > 0 {
+    let mut line = format!(
+        "  {name}: {} lost, {} left",
+        affected.lost_count, affected.remaining_count
+    );
+    if affected.outage && affected.remaining_count > 0 {
         line += " but not callable";
     }
     if !affected.callers.is_empty() {
@@ -127,20 +130,20 @@ pub(super) async fn dependencies(
     let mut table = table(&["CALLER", "", "CALLEE", "CONNECTIONS"]);
     for caller in &answer.callers {
         let name = dependency_name(caller);
-        table.add_row(row(&[&name, &"->", &service, &caller.clients]));
+        table.add_row(row(&[&name, &"->", &service, &caller.connections]));
     }
     for callee in &answer.callees {
         let name = dependency_name(callee);
-        table.add_row(row(&[&service, &"->", &name, &callee.clients]));
+        table.add_row(row(&[&service, &"->", &name, &callee.connections]));
     }
 
-    if answer.cut {
+    if answer.truncated {
         say(format_args!(
             "Only those with the most connections are listed."
         ));
     }
     warn_if_filtered(answer.filtered_by_permissions);
-    warn_of_missing_nodes(&answer.silent_nodes, &answer.down_nodes);
+    warn_of_missing_nodes(&answer.unresponsive_nodes, &answer.down_nodes);
     target.report(
         &answer,
         &format!("{table}\nThese are subscriptions, not measured calls."),

@@ -288,8 +288,8 @@ async fn list(args: ListArgs) -> anyhow::Result<ExitCode> {
     for detail in &disabled {
         let listed = ListedHost {
             host: detail.host.clone(),
-            health_reason: detail.health_reason.clone(),
-            health_since: detail.health_since,
+            health_message: detail.health_message.clone(),
+            health_changed_at: detail.health_changed_at,
             not_checked: detail.not_checked,
         };
         rows.push((
@@ -314,7 +314,7 @@ async fn read_disabled(
     };
     // A service that has only subscribers has no page.
     let count = match target.call(endpoints::LIST_ALL_INSTANCES, &params).await {
-        Ok(page) => page.totals.instances - page.totals.enabled,
+        Ok(page) => page.totals.instance_count - page.totals.enabled_count,
         Err(_) => 0,
     };
     if count == 0 {
@@ -443,7 +443,7 @@ fn format_hosts(hosts: &[(ListedHost, &str)]) -> String {
     }
     let has_checks = hosts
         .iter()
-        .any(|(listed, _)| listed.health_reason.is_some());
+        .any(|(listed, _)| listed.health_message.is_some());
     if has_checks {
         heads.extend(["SINCE", "REASON"]);
     }
@@ -455,8 +455,8 @@ fn format_hosts(hosts: &[(ListedHost, &str)]) -> String {
             cells.insert(state_column, (*state).to_owned());
         }
         if has_checks {
-            let since = listed.health_since.map(moment).unwrap_or_default();
-            let reason = listed.health_reason.as_deref().unwrap_or_default();
+            let since = listed.health_changed_at.map(moment).unwrap_or_default();
+            let reason = listed.health_message.as_deref().unwrap_or_default();
             cells.extend(row(&[&since, &reason]));
         }
         table.add_row(cells);
@@ -480,15 +480,15 @@ async fn list_unhealthy(namespace: &str, target: &ApiArgs) -> anyhow::Result<Exi
             group,
             name,
         } = &hit.service;
-        for instance in &hit.unhealthy {
+        for instance in &hit.unhealthy_instances {
             let address = address(&instance.ip, instance.port);
             table.add_row(row(&[namespace, group, name, &address, &instance.cluster]));
         }
 
         // The node names only the first unhealthy instances of a service.
         let unnamed = hit
-            .instances
-            .saturating_sub(hit.healthy + hit.unhealthy.len());
+            .instance_count
+            .saturating_sub(hit.healthy_count + hit.unhealthy_instances.len());
         if unnamed > 0 {
             table.add_row(row(&[
                 namespace,
@@ -545,8 +545,8 @@ fn describe_value(
     name: &str,
     format_value: fn(&OverridableValues) -> String,
 ) -> String {
-    let before = format_value(&answer.before);
-    match &answer.after {
+    let before = format_value(&answer.old_values);
+    match &answer.new_values {
         Some(after) => format!("{name} was {before}, and is {}", format_value(after)),
         None => format!("{name} was {before}, and is gone with the instance"),
     }

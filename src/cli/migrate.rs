@@ -7,7 +7,7 @@ use clap::{Args, Subcommand};
 use roster_model::Origin;
 use roster_ops::{
     endpoints::CHECK_MIGRATION,
-    origins::{OriginState, OriginStatus},
+    origins::{CopyProgress, OriginState, OriginStatus},
 };
 use roster_process::terminal::say;
 use roster_schema::{MigrationRequest, SwitchConfigsRequest, endpoints};
@@ -68,12 +68,12 @@ pub(super) struct MigrationArgs {
     #[arg(long)]
     skip_users: bool,
     /// The most requests per second to Nacos [default: 5000]
-    #[arg(long)]
-    rate: Option<u32>,
+    #[arg(long, value_name = "N")]
+    max_requests_per_second: Option<u32>,
     /// Nacos lists no instances after a restart. Keep the missing ones for this long after each
     /// reconnect [default: 45s]
-    #[arg(long, value_parser = humantime::parse_duration)]
-    hold: Option<Duration>,
+    #[arg(long, value_parser = humantime::parse_duration, value_name = "DURATION")]
+    retain_missing: Option<Duration>,
     /// Whether the gRPC ports of Nacos use TLS [default: if the URL begins with https]
     #[arg(long)]
     grpc_tls: Option<bool>,
@@ -93,14 +93,13 @@ pub(super) struct MigrationStepArgs {
 }
 
 impl MigrationArgs {
-    /// The settings of the migration as a request. `waive` names the blockers to ignore, separated
-    /// by commas.
-    fn request(&self, waive: String) -> anyhow::Result<MigrationRequest> {
+    /// The settings of the migration as a request. `waive` names the blockers to ignore.
+    fn request(&self, waive: Vec<String>) -> anyhow::Result<MigrationRequest> {
         Ok(MigrationRequest {
             remote: self.remote.servers()?,
             grpc_tls: self.grpc_tls,
-            rate: self.rate,
-            hold_millis: self.hold.map(millis),
+            max_requests_per_second: self.max_requests_per_second,
+            retain_missing_millis: self.retain_missing.map(millis),
             read_only: self.read_only,
             overwrite: self.overwrite,
             skip_users: self.skip_users,
@@ -160,7 +159,7 @@ async fn start(args: &MigrationArgs, waiver: &WaiverArgs) -> anyhow::Result<Exit
 
 /// Runs `roster migrate check`: prints how much data Nacos has, and what cannot be copied.
 async fn check(args: &MigrationArgs) -> anyhow::Result<ExitCode> {
-    let waived_blockers = String::new();
+    let waived_blockers = Vec::new();
     let request = args.request(waived_blockers)?;
     let inventory = args
         .target
@@ -174,14 +173,14 @@ async fn check(args: &MigrationArgs) -> anyhow::Result<ExitCode> {
 
     let mut lines = vec![heading];
     for (name, count) in [
-        ("namespaces", inventory.namespaces),
-        ("services", inventory.services),
-        ("ephemeral instances", inventory.ephemeral_instances),
-        ("persistent instances", inventory.persistent_instances),
-        ("configs", inventory.configs),
-        ("users", inventory.users),
-        ("roles", inventory.roles),
-        ("permissions", inventory.permissions),
+        ("namespaces", inventory.namespace_count),
+        ("services", inventory.service_count),
+        ("ephemeral instances", inventory.ephemeral_instance_count),
+        ("persistent instances", inventory.persistent_instance_count),
+        ("configs", inventory.config_count),
+        ("users", inventory.user_count),
+        ("roles", inventory.role_count),
+        ("permissions", inventory.permission_count),
     ] {
         lines.push(format!("{name}: {count}"));
     }
@@ -243,9 +242,9 @@ async fn wait_for_first_copy(target: &ApiArgs) -> anyhow::Result<()> {
         }
 
         if last_printed.elapsed() >= Duration::from_secs(1) {
-            let (read, total) = status.progress;
+            let CopyProgress { done, total } = status.progress;
             say(format_args!(
-                "read {read} of {total} services and configs, with {} ephemeral instances",
+                "read {done} of {total} services and configs, with {} ephemeral instances",
                 status.imported
             ));
             last_printed = Instant::now();
@@ -255,10 +254,10 @@ async fn wait_for_first_copy(target: &ApiArgs) -> anyhow::Result<()> {
 
 /// Fails with the list of differences if the bridge cannot copy some items.
 fn check_no_copy_fails(status: &OriginStatus) -> anyhow::Result<()> {
-    if status.failing > 0 {
+    if status.failing_count > 0 {
         let copies = format_counted_list(
             "copies that fail",
-            Some(status.failing),
+            Some(status.failing_count),
             &status.differences,
         );
         bail!("{copies}");

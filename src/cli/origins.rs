@@ -7,7 +7,7 @@ use clap::Args;
 use roster_model::{Language, Origin};
 use roster_ops::{
     endpoints::LIST_ORIGINS,
-    origins::{OriginState, OriginStatus, frozen_notice},
+    origins::{CopyProgress, OriginState, OriginStatus, frozen_notice},
 };
 use roster_schema::{
     BlockerWaiver, ChangeResponse, Endpoint, EndpointInput, OriginListParams, RemoteServers,
@@ -24,14 +24,14 @@ pub(super) const FULL_READ_TIMEOUT: Duration =
 pub(super) struct WaiverArgs {
     /// Go on despite this blocker. The status and each refusal show the names. May be given several
     /// times.
-    #[arg(long, value_name = "BLOCKER")]
+    #[arg(long, value_name = "BLOCKER", value_delimiter = ',')]
     waive: Vec<String>,
 }
 
 impl WaiverArgs {
-    /// The waived blockers as the API takes them, separated by commas.
-    pub(super) fn names(&self) -> String {
-        self.waive.join(",")
+    /// The names of the waived blockers.
+    pub(super) fn names(&self) -> Vec<String> {
+        self.waive.clone()
     }
 
     /// The waived blockers for a request. With `force`, all blockers are waived.
@@ -47,7 +47,7 @@ impl WaiverArgs {
 #[derive(Args)]
 pub(super) struct RemoteArgs {
     /// Main addresses of its servers, such as http://HOST:8848. The nodes connect to them.
-    #[arg(required = true, value_name = "URL")]
+    #[arg(required = true, value_name = "URL", value_delimiter = ',')]
     urls: Vec<String>,
     /// PEM file with the CA of their certificates [default: the CAs that the nodes trust]
     #[arg(long, value_name = "FILE")]
@@ -61,9 +61,19 @@ impl RemoteArgs {
         let read = |file: &PathBuf| {
             fs::read_to_string(file).with_context(|| format!("cannot read {}", file.display()))
         };
+
+        let login = env::var("ROSTER_SOURCE_LOGIN").unwrap_or_default();
+        let (user, password) = match login.as_str() {
+            "" => ("", ""),
+            login => login
+                .split_once(':')
+                .context("ROSTER_SOURCE_LOGIN must be user:password")?,
+        };
+
         Ok(RemoteServers {
-            urls: self.urls.join(","),
-            login: env::var("ROSTER_SOURCE_LOGIN").unwrap_or_default(),
+            urls: self.urls.clone(),
+            user: user.to_owned(),
+            password: password.to_owned(),
             ca: self
                 .source_ca
                 .as_ref()
@@ -75,11 +85,11 @@ impl RemoteArgs {
 }
 
 impl ApiArgs {
-    /// Reads the status of all origins. With `clients` the node also finds out which clients still
+    /// Reads the status of all origins. With `detailed` the node also finds out which clients still
     /// depend on them.
-    pub(super) async fn origins(&self, clients: bool) -> anyhow::Result<Vec<OriginStatus>> {
+    pub(super) async fn origins(&self, detailed: bool) -> anyhow::Result<Vec<OriginStatus>> {
         let params = OriginListParams {
-            clients: clients.into(),
+            detailed: detailed.into(),
         };
         self.call_within(SLOW_CALL_TIMEOUT, LIST_ORIGINS, &params)
             .await
@@ -134,7 +144,7 @@ pub(super) fn describe(status: &OriginStatus) -> String {
         Some(status.difference_count),
         &status.differences,
     ));
-    if let Some(until) = status.frozen_until {
+    if let Some(until) = status.freeze_ends_at {
         let notice = frozen_notice(Language::default(), until);
         lines.push(format!("warning: {notice}"));
     }
@@ -160,25 +170,25 @@ fn describe_import(status: &OriginStatus) -> Vec<String> {
     if let Some(error) = &status.error {
         lines.push(format!("error: {}", printable(error)));
     }
-    if let Some(age) = status.age {
+    if let Some(age) = status.age_millis {
         let seconds = age as f64 / 1_000.0;
         lines.push(format!(
             "age of the data: {seconds:.1} s, read by {}",
             status.node
         ));
     }
-    if let Some(delay) = status.delay {
+    if let Some(delay) = status.delay_millis {
         lines.push(format!("delay of the last change: {delay} ms"));
     }
 
-    let (read, total) = status.progress;
+    let CopyProgress { done, total } = status.progress;
     if status.state == OriginState::Copying && total > 0 {
-        lines.push(format!("read: {read} of {total}"));
+        lines.push(format!("read: {done} of {total}"));
     }
 
     lines.push(format!(
         "imported: {} instances of {} services",
-        status.imported, status.services
+        status.imported, status.service_count
     ));
     if status.held > 0 {
         lines.push(format!(

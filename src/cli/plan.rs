@@ -210,7 +210,7 @@ pub(super) async fn fetch_plan(
         plan.services.extend(part.services);
         plan.access = part.access.or(plan.access);
         plan.warnings.extend(part.warnings);
-        plan.silent_nodes.extend(part.silent_nodes);
+        plan.unresponsive_nodes.extend(part.unresponsive_nodes);
         plan.down_nodes = part.down_nodes;
     }
     Ok(plan)
@@ -276,7 +276,7 @@ fn describe(plan: &ChangePlan) -> String {
             printable(&impact.service.name),
             impact.callable_before,
             impact.callable_after,
-            describe_clients(impact.subscribers.as_ref())
+            describe_clients(impact.affected_subscribers.as_ref())
         ));
     }
 
@@ -288,7 +288,7 @@ fn describe(plan: &ChangePlan) -> String {
         format!("{count} to {}", variant_name(&action))
     });
     lines.push(format!("Plan: {}.", counts.join(", ")));
-    let nodes = joined(&[&plan.silent_nodes[..], &plan.down_nodes[..]].concat());
+    let nodes = joined(&[&plan.unresponsive_nodes[..], &plan.down_nodes[..]].concat());
     if !nodes.is_empty() {
         lines.push(format!("These nodes did not count their clients: {nodes}"));
     }
@@ -301,17 +301,17 @@ fn describe(plan: &ChangePlan) -> String {
 /// Adds the lines for one value. Among several values, only those that are replaced have details.
 fn describe_change(change: &PlannedChange, is_single: bool, lines: &mut Vec<String>) {
     let value = format!("{} {}", variant_name(&change.kind), printable(&change.name));
-    if let Some(refusal) = &change.refusal {
+    if let Some(refusal) = &change.refusal_message {
         return lines.push(format!("REFUSED  {value}: {}", printable(refusal)));
     }
 
     lines.push(format!("{:<8} {value}", variant_name(&change.action)));
     if change
-        .listeners
+        .affected_listeners
         .as_ref()
         .is_some_and(|listeners| is_single || listeners.count > 0)
     {
-        let listeners = describe_clients(change.listeners.as_ref());
+        let listeners = describe_clients(change.affected_listeners.as_ref());
         lines.push(format!("  listeners: {listeners}"));
     }
     if !change.gray_releases.is_empty() {
@@ -328,7 +328,7 @@ fn describe_change(change: &PlannedChange, is_single: bool, lines: &mut Vec<Stri
     }
 
     for field in &change.fields {
-        let [before, after] = [&field.before, &field.after].map(|text| {
+        let [before, after] = [&field.old_value, &field.new_value].map(|text| {
             if text.is_empty() {
                 "(none)"
             } else {

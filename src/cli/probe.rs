@@ -1,7 +1,8 @@
 //! The command `roster service check`.
 
-use std::process::ExitCode;
+use std::{collections::BTreeMap, process::ExitCode, time::Duration};
 
+use anyhow::ensure;
 use clap::Args;
 use compact_str::CompactString;
 use roster_schema::{
@@ -9,7 +10,7 @@ use roster_schema::{
 };
 use serde_json::{Map, Value};
 
-use crate::{ApiArgs, ServiceGroup, plan::PlanArgs, printable};
+use crate::{ApiArgs, ServiceGroup, millis, plan::PlanArgs, printable};
 
 /// Show or set how the persistent instances of a cluster are checked. Without one of --tcp, --http,
 /// --mysql and --none, the command shows the current check.
@@ -26,24 +27,24 @@ pub(super) struct CheckArgs {
     #[arg(long, requires = "CheckTypeArgs")]
     port: Option<u16>,
     /// Time between two checks of an instance [default: 5s]
-    #[arg(long, requires = "CheckTypeArgs")]
-    interval: Option<CompactString>,
+    #[arg(long, requires = "CheckTypeArgs", value_parser = humantime::parse_duration)]
+    interval: Option<Duration>,
     /// A check that takes longer has failed [default: 1s]
-    #[arg(long, requires = "CheckTypeArgs")]
-    timeout: Option<CompactString>,
+    #[arg(long, requires = "CheckTypeArgs", value_parser = humantime::parse_duration)]
+    timeout: Option<Duration>,
     /// An instance is unhealthy after this many failed checks in a row [default: 3, or 1 if nobody
     /// listens on the port]
     #[arg(long, requires = "CheckTypeArgs")]
-    failures: Option<u32>,
+    failure_threshold: Option<u32>,
     /// An instance is healthy again after this many successful checks in a row [default: 3]
     #[arg(long, requires = "CheckTypeArgs")]
-    recoveries: Option<u32>,
+    success_threshold: Option<u32>,
     /// HTTP status of a healthy instance [default: 200]
     #[arg(long, requires = "http")]
     expect: Option<u16>,
     /// Header of the HTTP request. Repeat the option for more headers.
     #[arg(long, requires = "http", value_name = "NAME:VALUE", value_parser = header)]
-    header: Vec<String>,
+    header: Vec<(CompactString, CompactString)>,
     /// Log in to MySQL as this user. The password is read from the environment variable
     /// ROSTER_CHECK_PASSWORD.
     #[arg(long, requires = "mysql")]
@@ -59,13 +60,10 @@ pub(super) struct CheckArgs {
     target: ApiArgs,
 }
 
-/// Parses `--header`. Refuses `|`, because the API separates headers with it.
-fn header(text: &str) -> Result<String, String> {
-    if text.contains('|') {
-        Err("a header must not contain |".to_owned())
-    } else {
-        Ok(text.to_owned())
-    }
+/// Splits the value of `--header` into the name and the value.
+fn header(text: &str) -> Result<(CompactString, CompactString), &'static str> {
+    let (name, value) = text.split_once(':').ok_or("write a header as NAME:VALUE")?;
+    Ok((name.trim().into(), value.trim().into()))
 }
 
 /// What a check does.
@@ -90,46 +88,45 @@ impl CheckArgs {
     /// Builds the health check that the options describe, with the MySQL password from
     /// `ROSTER_CHECK_PASSWORD`. `None` if no type of check is given, so that the command only shows
     /// the current check.
-    fn checker(&self) -> Option<HealthCheckSettings> {
+    fn checker(&self) -> anyhow::Result<Option<HealthCheckSettings>> {
         let kind = match self.kind {
             CheckTypeArgs { http: Some(_), .. } => HealthCheckType::Http,
             CheckTypeArgs { tcp: true, .. } => HealthCheckType::Tcp,
             CheckTypeArgs { mysql: true, .. } => HealthCheckType::Mysql,
             CheckTypeArgs { none: true, .. } => HealthCheckType::None,
-            _ => return None,
+            _ => return Ok(None),
         };
 
-        let headers = if self.header.is_empty() {
-            None
-        } else {
-            // The API takes all headers as one text, with `|` between them.
-            Some(self.header.join("|").into())
-        };
+        let headers = BTreeMap::from_iter(self.header.iter().cloned());
+        ensure!(
+            headers.len() == self.header.len(),
+            "give each header once, with commas between its values"
+        );
         let password = match std::env::var("ROSTER_CHECK_PASSWORD") {
             Ok(password) if self.kind.mysql => Some(password.into()),
             _ => None,
         };
 
-        Some(HealthCheckSettings {
+        Ok(Some(HealthCheckSettings {
             kind,
             path: self.kind.http.clone(),
-            headers,
+            headers: Some(headers).filter(|headers| !headers.is_empty()),
             expected_response_code: self.expect,
             user: self.user.clone(),
-            pwd: password,
-            cmd: self.query.clone(),
-            interval: self.interval.clone(),
-            timeout: self.timeout.clone(),
-            failures: self.failures,
-            recoveries: self.recoveries,
-        })
+            password,
+            query: self.query.clone(),
+            interval_millis: self.interval.map(millis),
+            timeout_millis: self.timeout.map(millis),
+            failure_threshold: self.failure_threshold,
+            success_threshold: self.success_threshold,
+        }))
     }
 }
 
 /// Runs `roster service check`: sets the health check of a cluster, or shows it if no type of check
 /// is given.
 pub(super) async fn run(args: CheckArgs) -> anyhow::Result<ExitCode> {
-    let Some(checker) = args.checker() else {
+    let Some(checker) = args.checker()? else {
         return show(&args).await;
     };
 
@@ -174,10 +171,11 @@ async fn show(args: &CheckArgs) -> anyhow::Result<ExitCode> {
 
     let mut lines = Vec::new();
     for (name, value) in &settings {
-        match value.as_str() {
-            Some("") => {}
-            Some(text) => lines.push(format!("{name}: {}", printable(text))),
-            None => lines.push(format!("{name}: {value}")),
+        match value {
+            Value::String(text) if text.is_empty() => {}
+            Value::Object(members) if members.is_empty() => {}
+            Value::String(text) => lines.push(format!("{name}: {}", printable(text))),
+            _ => lines.push(printable(&format!("{name}: {value}"))),
         }
     }
     args.target.report(&check, &lines.join("\n"))

@@ -41,7 +41,7 @@ pub(super) async fn list(target: &ApiArgs) -> anyhow::Result<ExitCode> {
                 &client.app,
                 &client.agent,
                 &client.connections,
-                &client.instances,
+                &client.instance_count,
                 &moment(client.last_seen_at),
             ]));
         }

@@ -104,7 +104,7 @@ pub(super) async fn run(command: ServiceCommand) -> anyhow::Result<ExitCode> {
             target,
         } => {
             let params = ServiceSearchParams {
-                text: words.join(" ").into(),
+                query: words.join(" ").into(),
                 namespace: namespace.into(),
                 failing: failing.into(),
                 ..Default::default()
@@ -156,21 +156,21 @@ async fn list(namespace: &str, target: &ApiArgs) -> anyhow::Result<ExitCode> {
 
     let mut table = table(&["GROUP", "NAME", "INSTANCES", "SUBSCRIBERS"]);
     for entry in &services {
-        let subscribers = if entry.silent_nodes.is_empty() && entry.down_nodes.is_empty() {
-            entry.subscribers.to_string()
+        let subscribers = if entry.unresponsive_nodes.is_empty() && entry.down_nodes.is_empty() {
+            entry.subscriber_count.to_string()
         } else {
-            format!("at least {}", entry.subscribers)
+            format!("at least {}", entry.subscriber_count)
         };
         table.add_row(row(&[
             &entry.service.group,
             &entry.service.name,
-            &entry.instances,
+            &entry.instance_count,
             &subscribers,
         ]));
     }
 
     if let Some(entry) = services.first() {
-        warn_of_missing_nodes(&entry.silent_nodes, &entry.down_nodes);
+        warn_of_missing_nodes(&entry.unresponsive_nodes, &entry.down_nodes);
     }
     target.report(&services, &table.to_string())
 }
@@ -233,14 +233,19 @@ async fn search(
 
 /// How many instances of a service are healthy, or why it has none.
 fn describe_health(hit: &FoundService) -> String {
-    match hit.instances {
+    match hit.instance_count {
         0 if hit.failing => "all lost".to_owned(),
         0 if hit.vanished => "vanished".to_owned(),
-        total if hit.not_checked > 0 => {
-            let healthy = hit.healthy.saturating_sub(hit.not_checked);
-            format!("{healthy} of {total}, {} not checked", hit.not_checked)
+        total if hit.not_checked_count > 0 => {
+            let healthy = hit.healthy_count.saturating_sub(hit.not_checked_count);
+            format!(
+                "{healthy} of {total}, {} not checked",
+                hit.not_checked_count
+            )
         }
-        total if hit.lost > 0 => format!("{} of {total}, {} lost", hit.healthy, hit.lost),
-        total => format!("{} of {total}", hit.healthy),
+        total if hit.lost_count > 0 => {
+            format!("{} of {total}, {} lost", hit.healthy_count, hit.lost_count)
+        }
+        total => format!("{} of {total}", hit.healthy_count),
     }
 }

@@ -31,11 +31,11 @@ pub(super) enum SiteCommand {
         #[arg(long)]
         priority: Option<u32>,
         /// How long callers stay at this site after a better one is back [default: 30s]
-        #[arg(long, value_parser = humantime::parse_duration)]
-        hold: Option<Duration>,
+        #[arg(long, value_parser = humantime::parse_duration, value_name = "DURATION")]
+        failback_delay: Option<Duration>,
         /// The most instances to take. One counts once for each KiB [default: 200000]
-        #[arg(long)]
-        budget: Option<usize>,
+        #[arg(long, value_name = "N")]
+        max_instances: Option<usize>,
         #[command(flatten)]
         waiver: WaiverArgs,
         /// Link the site although it does not answer now, and despite all blockers.
@@ -61,8 +61,8 @@ pub(super) enum SiteCommand {
     Policy {
         /// Name of the service.
         service: String,
-        /// reserve: the first site with a healthy instance; reserve:N: with N of them; local: only
-        /// this site; merge: all sites.
+        /// failover: the first site with a healthy instance; failover:N: with N of them; local:
+        /// only this site; merge: all sites.
         policy: String,
         #[command(flatten)]
         place: ServiceGroup,
@@ -81,8 +81,8 @@ pub(super) async fn run(command: SiteCommand) -> anyhow::Result<ExitCode> {
             remote,
             services,
             priority,
-            hold,
-            budget,
+            failback_delay,
+            max_instances,
             waiver,
             force,
             target,
@@ -91,10 +91,10 @@ pub(super) async fn run(command: SiteCommand) -> anyhow::Result<ExitCode> {
             let request = SiteLinkRequest {
                 site,
                 remote: remote.servers()?,
-                services,
+                service_pattern: services,
                 priority,
-                hold_millis: hold.map(millis),
-                budget,
+                failback_delay_millis: failback_delay.map(millis),
+                max_instances,
                 waiver: waiver.with_force(force),
             };
             target
@@ -125,7 +125,7 @@ pub(super) async fn run(command: SiteCommand) -> anyhow::Result<ExitCode> {
 async fn unlink(site: &str, waiver: &WaiverArgs, target: &ApiArgs) -> anyhow::Result<ExitCode> {
     let params = UnlinkSiteParams {
         site: site.into(),
-        waive: waiver.names().into(),
+        waive: waiver.names().join(",").into(),
     };
     let answer = target.call(endpoints::UNLINK_SITE, &params).await?;
     target.report(&answer, &format!("unlinked the site {site}"))

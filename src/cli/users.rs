@@ -176,7 +176,7 @@ impl PasswordSource {
     /// Prints the success message `what`, with the password if it was generated.
     fn report(&self, target: &ApiArgs, what: &str, password: &str) -> anyhow::Result<ExitCode> {
         let which = self.describe(password);
-        let json = json!({"changed": true, "password": (!self.stdin).then_some(password)});
+        let json = json!({"password": (!self.stdin).then_some(password)});
         target.report(&json, &format!("{} {which}", printable(what)))
     }
 }
@@ -503,7 +503,7 @@ async fn add_role(
 ) -> anyhow::Result<ExitCode> {
     let request = RoleAssignment {
         role: role.into(),
-        username: user.into(),
+        user: user.into(),
     };
     let call = plan.call(target, endpoints::ADD_ROLE, &request);
     let Some(answer) = call.await? else {
@@ -521,7 +521,7 @@ async fn remove_role(
 ) -> anyhow::Result<ExitCode> {
     let params = RemoveRoleParams {
         role: role.into(),
-        username: user.into(),
+        user: user.into(),
     };
     let call = plan.call(target, endpoints::REMOVE_ROLE, &params);
     let Some(answer) = call.await? else {
@@ -607,7 +607,7 @@ async fn list_refused(target: &ApiArgs) -> anyhow::Result<ExitCode> {
             &one.operation,
             &one.target,
             &one.count,
-            &one.why,
+            &one.message,
         ]));
     }
     say(format_args!(

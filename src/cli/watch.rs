@@ -99,7 +99,7 @@ pub(super) async fn run(
 /// keep-alive.
 fn announces_change(chunk: &[u8]) -> bool {
     let mut lines = chunk.split(|byte| *byte == b'\n');
-    lines.any(|line| line == b"event: service" || line == b"event: gone")
+    lines.any(|line| line == b"event: service" || line == b"event: deleted")
 }
 
 impl InstanceWatch<'_> {
@@ -107,7 +107,7 @@ impl InstanceWatch<'_> {
     async fn follow_one_node(&mut self) -> anyhow::Result<io::Error> {
         let request = endpoints::WATCH_SERVICES.request(&WatchParams {
             scope: self.params.service.clone(),
-            revision: "now".into(),
+            last_revision: "now".into(),
         });
         let server = &self.target.server;
         let mut events = open_stream(server, &request.target(), &[], SILENCE_TIMEOUT).await?;

@@ -66,7 +66,7 @@ impl IgnoreNotFound {
             && let Err(error) = &result
             && let Some(refusal) = error.downcast_ref::<RefusedRequest>()
             && reasons.contains(&refusal.reason)
-            && !refusal.has_silent_nodes
+            && !refusal.has_unresponsive_nodes
         {
             say(format_args!("nothing to do: {}", refusal.text));
             return Ok(ExitCode::SUCCESS);

@@ -60,7 +60,7 @@ pub(super) async fn show(visit: &Visit) -> PageResult {
         "identity" => order.sort(&mut external.identities, |row| {
             (row.display_name.clone(), row.identity.clone())
         }),
-        "seen" => order.sort(&mut external.identities, |row| row.last_seen),
+        "seen" => order.sort(&mut external.identities, |row| row.last_seen_at),
         _ => {}
     }
     let mut roles = Vec::from_iter(accounts.role_names());

@@ -43,7 +43,7 @@ pub(super) async fn show(visit: &Visit) -> PageResult {
         user: visit.param("user").into(),
         operation: visit.param("operation").into(),
         namespace: visit.param("onlyNamespace").into(),
-        within: QueryNumber::unparsed(within),
+        within_millis: QueryNumber::unparsed(within),
         start_at: QueryNumber::unparsed(start_at),
         end_at: QueryNumber::unparsed(end_at),
         limit: MAX_ENTRIES.into(),

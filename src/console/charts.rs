@@ -99,7 +99,7 @@ impl Charts {
     ) -> Result<Option<Self>, PageError> {
         let params = ServiceTrendParams {
             service: service.reference(),
-            within: chosen_period(visit).into(),
+            within_millis: chosen_period(visit).into(),
         };
         let trend = visit.ask(endpoints::GET_SERVICE_TREND, &params).await;
         let Some(trend) = none_if(ErrorCode::RecorderOff, trend)? else {
@@ -110,7 +110,10 @@ impl Charts {
         let mut chart = Chart::new(visit.t("instances"), series);
         chart.marks = trend.marks;
         for point in trend.points {
-            let values = vec![Some(point.instances as u64), Some(point.healthy as u64)];
+            let values = vec![
+                Some(point.instance_count as u64),
+                Some(point.healthy_count as u64),
+            ];
             chart.rows.push((point.at, values));
         }
 
@@ -123,7 +126,7 @@ impl Charts {
     /// recorder is off.
     pub(super) async fn read_for_cluster(visit: &Visit) -> Result<Option<Self>, PageError> {
         let params = ClusterTrendParams {
-            within: chosen_period(visit).into(),
+            within_millis: chosen_period(visit).into(),
         };
         let trend = visit.ask(endpoints::GET_CLUSTER_TREND, &params).await;
         let Some(trend) = none_if(ErrorCode::RecorderOff, trend)? else {
@@ -138,17 +141,17 @@ impl Charts {
         );
         for point in trend.points {
             let at = point.at;
-            instances.rows.push((at, vec![Some(point.instances)]));
+            instances.rows.push((at, vec![Some(point.instance_count)]));
             connections.rows.push((at, vec![Some(point.connections)]));
             latency
                 .rows
-                .push((at, vec![point.slowest_push, point.mean_push]));
+                .push((at, vec![point.max_push_millis, point.mean_push_millis]));
         }
 
         let charts = vec![instances, connections, latency];
         let query = [("namespace", visit.param("namespace"))];
         Ok(Some(Self {
-            missing_nodes: Some([trend.silent_nodes, trend.down_nodes].concat()),
+            missing_nodes: Some([trend.unresponsive_nodes, trend.down_nodes].concat()),
             ..Self::new(visit, super::ROOT, &query, charts)
         }))
     }

@@ -28,9 +28,9 @@ pub(super) struct NodeRow {
     pub(super) remark: Option<Label>,
     /// The milliseconds since this node last heard it. `None` for this node, and for one that was
     /// never heard.
-    pub(super) heard: Option<Millis>,
+    pub(super) last_contact_millis: Option<Millis>,
     /// The number of changes of this node that it has not acknowledged.
-    pub(super) behind: usize,
+    pub(super) pending_changes: usize,
     /// What it says about itself. `None` if it did not answer, or was not asked.
     pub(super) report: Option<NodeReport>,
 }
@@ -44,26 +44,26 @@ impl NodeRow {
         leader: Option<&str>,
     ) -> Self {
         let peer = cluster
-            .members
+            .peers
             .iter()
             .find(|peer| peer.address == node.address);
         let role = cluster.role_of(&node.address, leader);
         let remark = match peer {
-            Some(peer) if peer.skewed => Some(visit.t("wrong-clock")),
+            Some(peer) if peer.clock_skewed => Some(visit.t("wrong-clock")),
             _ => None,
         };
 
         Self {
             address: node.address.clone(),
-            is_this: node.address == cluster.node.address,
+            is_this: node.address == cluster.local_node.address,
             is_leader: role == MemberRole::Leader,
             is_non_voter: role == MemberRole::NonVoter,
             is_healthy: node.state == HealthState::Healthy,
             state: state_badge(visit, node.state),
             role: role_label(visit, role),
             remark,
-            heard: peer.and_then(|peer| peer.heard),
-            behind: peer.map_or(0, |peer| peer.behind),
+            last_contact_millis: peer.and_then(|peer| peer.last_contact_millis),
+            pending_changes: peer.map_or(0, |peer| peer.pending_changes),
             report: None,
         }
     }
@@ -158,7 +158,7 @@ impl ClusterSummary {
         leader.is_alarming = self.leader.is_none();
 
         // Each node has all instances, so a range shows that some node is behind.
-        let counts = self.reports().filter_map(|report| report.instances);
+        let counts = self.reports().filter_map(|report| report.instance_count);
         let fewest = counts.clone().min().unwrap_or_default();
         let most = counts.max().unwrap_or_default();
         let instances = if fewest == most {
@@ -218,7 +218,7 @@ pub(super) async fn show(visit: &Visit) -> PageResult {
         connections: cluster.reports().map(|report| report.connections).sum(),
         applied: cluster
             .reports()
-            .filter_map(|report| report.applied)
+            .filter_map(|report| report.applied_index)
             .max()
             .unwrap_or_default(),
     };

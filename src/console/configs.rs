@@ -46,7 +46,7 @@ pub(super) async fn selected(visit: &Visit) -> Result<Vec<ConfigVersion>, PageEr
         namespace: visit.namespace().into(),
         data_id: visit.param("dataId").into(),
         group: visit.param("groupName").into(),
-        text: visit.param("configDetail").into(),
+        content: visit.param("configDetail").into(),
         app: visit.param("appName").into(),
         tags: visit.param("configTags").into(),
         ..Default::default()
@@ -55,7 +55,7 @@ pub(super) async fn selected(visit: &Visit) -> Result<Vec<ConfigVersion>, PageEr
 
     if visit.param("all") != "true" {
         let ids: Vec<u64> = visit.all("ids").filter_map(|id| id.parse().ok()).collect();
-        configs.retain(|config| ids.contains(&config.id));
+        configs.retain(|config| ids.contains(&config.config_id));
     }
     Ok(configs)
 }
@@ -72,7 +72,7 @@ fn sort(configs: &mut [ConfigVersion], order: &SortOrder) {
     }
 }
 
-/// `GET /console/configs?namespace=&name=&group=&app=&tags=&text=&page=`: one page of the matching
+/// `GET /console/configs?namespace=&name=&group=&app=&tags=&content=&page=`: one page of the matching
 /// configs.
 pub(super) async fn list(visit: &Visit) -> PageResult {
     let frame = visit.frame(Section::Configs, visit.t("configs"));
@@ -80,7 +80,7 @@ pub(super) async fn list(visit: &Visit) -> PageResult {
         namespace: frame.namespace.into(),
         data_id: containing(visit.param("name")),
         group: containing(visit.param("group")),
-        text: containing(visit.param("text")),
+        content: containing(visit.param("content")),
         app: visit.param("app").into(),
         tags: visit.param("tags").into(),
         ..Default::default()
@@ -93,7 +93,7 @@ pub(super) async fn list(visit: &Visit) -> PageResult {
         (visit.t("group"), "group"),
         (visit.t("application"), "app"),
         (visit.t("tags"), "tags"),
-        (visit.t("content"), "text"),
+        (visit.t("content"), "content"),
     ]
     .map(|(label, name)| (label, name, visit.param(name)));
 
@@ -114,7 +114,7 @@ pub(super) async fn list(visit: &Visit) -> PageResult {
             ("namespaceId", frame.namespace),
             ("dataId", params.data_id.as_str()),
             ("groupName", params.group.as_str()),
-            ("configDetail", params.text.as_str()),
+            ("configDetail", params.content.as_str()),
             ("appName", params.app.as_str()),
             ("configTags", params.tags.as_str()),
         ],

@@ -70,9 +70,9 @@ impl UndoTracker {
         let kind = &event.event;
         self.note_ended_overrides(kind);
 
-        // `before` has the old values of what the event changed. An undo must leave out those that
-        // a newer event has changed again.
-        let before = event.before.as_ref()?;
+        // The event has the old values of what it changed. An undo must leave out those that a
+        // newer event has changed again.
+        let before = event.old_values.as_ref()?;
         let mut undo = before.clone();
         if self.weight_superseded {
             undo.weight = None;
@@ -160,7 +160,7 @@ impl EventTable {
     /// Moves the events of a history into a table. An event gets an undo button only for values
     /// that are still in effect, and that the visitor may change.
     fn new(visit: &Visit, history: &mut ExplainResponse) -> Self {
-        let now = history.now;
+        let now = history.generated_at;
         let mut trackers = BTreeMap::<_, UndoTracker>::new();
         let mut rows = Vec::new();
         for event in history.events.drain(..).rev() {
@@ -183,7 +183,7 @@ impl EventTable {
             may_get_acks: rows
                 .first()
                 .is_some_and(|row| now.saturating_sub(row.event.at) < ACK_WINDOW_MILLIS),
-            missing_nodes: [&history.silent_nodes[..], &history.down_nodes[..]].concat(),
+            missing_nodes: [&history.unresponsive_nodes[..], &history.down_nodes[..]].concat(),
             is_filtered: history.filtered_by_permissions,
             rows,
         }
@@ -197,7 +197,7 @@ impl EventRow {
         let name_length = |row: &Self| row.service.as_ref().map(|service| service.name.len());
         if name_length(&other) < name_length(self) {
             std::mem::swap(&mut self.service, &mut other.service);
-            self.event.text = other.event.text;
+            self.event.message = other.event.message;
         }
         self.other_services.extend(other.service);
     }

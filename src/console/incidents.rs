@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use roster_schema::{ErrorCode, IncidentList, LossParams, LossSeverity, ServiceName, endpoints};
+use roster_schema::{ErrorCode, IncidentList, LossParams, ServiceName, Severity, endpoints};
 
 use crate::visit::{PageError, Visit, none_if};
 
@@ -21,7 +21,7 @@ pub(super) async fn read_incidents(visit: &Visit) -> Result<Option<IncidentList>
 pub(super) fn harmless_losses(list: Option<&IncidentList>) -> BTreeSet<ServiceName> {
     list.into_iter()
         .flat_map(|list| &list.incidents)
-        .filter(|incident| incident.severity == LossSeverity::Info)
+        .filter(|incident| incident.severity == Severity::Info)
         .flat_map(|incident| &incident.services)
         .map(|affected| affected.service.clone())
         .collect()

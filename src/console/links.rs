@@ -38,7 +38,7 @@ pub(super) fn service(service: &ServiceName) -> String {
 pub(super) fn application(namespace: &str, name: &str) -> String {
     url(
         "/console/services",
-        [("namespace", namespace), ("text", name)],
+        [("namespace", namespace), ("query", name)],
     )
 }
 

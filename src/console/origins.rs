@@ -86,7 +86,7 @@ impl OriginsPage<'_> {
 /// `GET /console/origins`: the status of the migration, of linked sites, and of Kubernetes.
 pub(super) async fn show(visit: &Visit) -> PageResult {
     let params = OriginListParams {
-        clients: true.into(),
+        detailed: true.into(),
     };
     let mut origins = visit.ask(LIST_ORIGINS, &params).await?;
 

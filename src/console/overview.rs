@@ -5,8 +5,9 @@ use std::collections::BTreeSet;
 use askama::Template;
 use roster_model::ResourceKind;
 use roster_schema::{
-    ClusterVerdict, ConfigReference, ConfigRollback, DoctorFinding, DoctorParams, IncidentList,
-    LossIncident, LossSeverity, ServiceName, ServiceSearchParams, ServiceSearchResult, endpoints,
+    ClusterVerdict, ConfigReference, ConfigRollback, DoctorFinding, DoctorParams, FindingKind,
+    IncidentList, LossIncident, ServiceName, ServiceSearchParams, ServiceSearchResult, Severity,
+    endpoints,
 };
 
 use crate::{
@@ -64,9 +65,9 @@ impl OverviewPage<'_> {
     /// The CSS class of an incident.
     fn color(&self, incident: &LossIncident) -> &'static str {
         match incident.severity {
-            LossSeverity::Info => "idle",
-            LossSeverity::Warning => "weak",
-            LossSeverity::Critical => "bad",
+            Severity::Info => "idle",
+            Severity::Warning => "weak",
+            Severity::Critical => "bad",
         }
     }
 
@@ -170,12 +171,12 @@ async fn read_local_findings(visit: &Visit) -> Result<Vec<DoctorFinding>, PageEr
     }
 
     let params = DoctorParams {
-        here: true.into(),
-        recorded: false.into(),
+        local: true.into(),
+        include_history: false.into(),
     };
     let mut findings = visit.ask(endpoints::DOCTOR, &params).await?.findings;
 
     // Services that nobody can call have their own list.
-    findings.retain(|finding| finding.kind != "none_callable");
+    findings.retain(|finding| finding.kind != FindingKind::NoneCallable.name());
     Ok(findings)
 }

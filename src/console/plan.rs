@@ -35,7 +35,7 @@ impl<'a> PlanView<'a> {
     fn steps(&self) -> Value {
         let steps = self.plan.steps.iter();
         steps
-            .map(|step| json!({"fingerprint": step.fingerprint, "undo": step.undo}))
+            .map(|step| json!({"fingerprint": step.fingerprint, "undo": step.undo_steps}))
             .collect()
     }
 
@@ -52,14 +52,14 @@ impl<'a> PlanView<'a> {
     }
 
     fn is_open(&self, change: &PlannedChange) -> bool {
-        change.refusal.is_some()
+        change.refusal_message.is_some()
             || change.action == PlanAction::Replace
             || (change.action == PlanAction::Create && !self.is_long)
     }
 
     fn badge(&self, change: &PlannedChange) -> Badge {
         match change.action {
-            _ if change.refusal.is_some() => Badge::bad(self.frame.t("plan-refused")),
+            _ if change.refusal_message.is_some() => Badge::bad(self.frame.t("plan-refused")),
             PlanAction::Create => Badge::good(self.frame.t("plan-create")),
             PlanAction::Replace => Badge::weak(self.frame.t("plan-replace")),
             PlanAction::Remove => Badge::bad(self.frame.t("plan-remove")),
@@ -73,7 +73,7 @@ impl<'a> PlanView<'a> {
             KeyFigure::new(self.frame.t("ready-before"), impact.callable_before, ""),
             KeyFigure::new(self.frame.t("ready-after"), impact.callable_after, ""),
         ];
-        if let Some(subscribers) = &impact.subscribers {
+        if let Some(subscribers) = &impact.affected_subscribers {
             let count = subscribers.count as usize;
             figures.push(KeyFigure::new(self.frame.t("subscribers"), count, ""));
         }

@@ -2,7 +2,7 @@
 //! `roster doctor`.
 
 use askama::Template;
-use roster_schema::{DoctorFinding, DoctorParams, endpoints};
+use roster_schema::{DoctorFinding, DoctorParams, Severity, endpoints};
 
 use crate::{
     frame::{Frame, Section},

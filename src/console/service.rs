@@ -119,8 +119,8 @@ pub(super) async fn show(visit: &Visit) -> PageResult {
     pager_query.push(("address", address));
     pager_query.push(("sort", visit.param("sort")));
 
-    let is_harmless = totals.callable == 0
-        && totals.missing > 0
+    let is_harmless = totals.callable_count == 0
+        && totals.lost_count > 0
         && harmless_losses(read_incidents(visit).await?.as_ref()).contains(&service);
     let mut state = service_state(visit.language, totals);
     let mut figures = key_figures(visit, totals, &readers);
@@ -157,16 +157,17 @@ fn key_figures(
     totals: &InstanceTotals,
     subscribers: &SubscriberList,
 ) -> [KeyFigure; 5] {
-    let is_complete = subscribers.silent_nodes.is_empty() && subscribers.down_nodes.is_empty();
+    let is_complete =
+        subscribers.unresponsive_nodes.is_empty() && subscribers.down_nodes.is_empty();
     [
-        KeyFigure::new(visit.t("instances"), totals.instances, "#instances"),
+        KeyFigure::new(visit.t("instances"), totals.instance_count, "#instances"),
         KeyFigure::new(
             visit.t("healthy"),
-            totals.healthy - totals.not_checked,
+            totals.healthy_count - totals.not_checked_count,
             "#instances",
         ),
-        KeyFigure::new(visit.t("callable"), totals.callable, "#instances"),
-        KeyFigure::of_failures(visit.t("missing"), totals.missing, "#instances"),
+        KeyFigure::new(visit.t("callable"), totals.callable_count, "#instances"),
+        KeyFigure::of_failures(visit.t("missing"), totals.lost_count, "#instances"),
         KeyFigure::of_nodes(
             visit.t("subscribers"),
             subscribers.count,

@@ -31,6 +31,8 @@ struct SettingsPage<'a> {
     clusters: Vec<(&'a str, String)>,
     /// `None` for an ephemeral service, whose instances are not checked.
     check: Option<ClusterHealthCheck>,
+    /// The headers of that check, as its form has them: `NAME:VALUE`, with `|` between two.
+    headers: String,
     /// The site policy as the API takes it.
     policy: &'a str,
 }
@@ -68,10 +70,15 @@ pub(super) async fn show(visit: &Visit) -> PageResult {
         check = Some(visit.ask(endpoints::GET_HEALTH_CHECK, &params).await?);
     }
 
-    let policy = match listing.metadata.get(SitePolicy::LABEL) {
-        Some(policy) => policy.as_str(),
-        None => "reserve",
-    };
+    let mut headers = Vec::new();
+    if let Some(check) = &check {
+        for (name, value) in check.checker.headers.iter().flatten() {
+            headers.push(format!("{name}:{value}"));
+        }
+    }
+
+    let label = listing.metadata.get(SitePolicy::LABEL);
+    let policy = SitePolicy::of_label(label.map(|label| label.as_str())).to_string();
     let page = SettingsPage {
         frame: visit.frame(Section::Services, visit.t("settings")),
         service: &service,
@@ -81,7 +88,8 @@ pub(super) async fn show(visit: &Visit) -> PageResult {
             .map(|cluster| (cluster, settings_url(&service, cluster)))
             .collect(),
         check,
-        policy,
+        headers: headers.join("|"),
+        policy: &policy,
     };
     Ok(page.render()?)
 }

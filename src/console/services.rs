@@ -26,7 +26,7 @@ const CONFIGS: usize = 50;
 /// Whether the searched namespaces have no service at all, as opposed to no match. Pages then
 /// explain how to register the first instance. False if the visitor may not see the totals.
 pub(super) fn has_no_service(found: &ServiceSearchResult) -> bool {
-    found.totals.is_some_and(|totals| totals.services == 0) && found.services.is_empty()
+    found.totals.is_some_and(|totals| totals.service_count == 0) && found.services.is_empty()
 }
 
 /// The key figures of a namespace, or of all for `*`. Each links to the services that it counts.
@@ -40,35 +40,35 @@ pub(super) fn key_figures(
     let Some(totals) = found.totals else {
         return Vec::new();
     };
-    let unhealthy = totals.instances - totals.healthy;
+    let unhealthy = totals.instance_count - totals.healthy_count;
 
     let list_url = links::in_namespace("/console/services", namespace);
     let failing_url = format!("{list_url}&failing=true");
     let unhealthy_url = format!("{list_url}&unhealthy=true");
     vec![
-        KeyFigure::new(visit.t("services"), totals.services, &list_url),
+        KeyFigure::new(visit.t("services"), totals.service_count, &list_url),
         KeyFigure {
-            is_alarming: totals.failing > harmless.len(),
-            ..KeyFigure::new(visit.t("only-failing"), totals.failing, failing_url)
+            is_alarming: totals.failing_count > harmless.len(),
+            ..KeyFigure::new(visit.t("only-failing"), totals.failing_count, failing_url)
         },
-        KeyFigure::new(visit.t("instances"), totals.instances, &list_url),
+        KeyFigure::new(visit.t("instances"), totals.instance_count, &list_url),
         KeyFigure::of_failures(visit.t("unhealthy"), unhealthy, unhealthy_url),
     ]
 }
 
 /// The state of a service.
 pub(super) fn service_state(language: Language, totals: &InstanceTotals) -> Badge {
-    if totals.instances == 0 && totals.missing > 0 {
+    if totals.instance_count == 0 && totals.lost_count > 0 {
         Badge::bad(language.t("all-lost"))
-    } else if totals.instances == 0 {
+    } else if totals.instance_count == 0 {
         Badge::idle(language.t("no-instances"))
-    } else if totals.callable == 0 {
+    } else if totals.callable_count == 0 {
         Badge::bad(language.t("only-failing"))
-    } else if totals.missing > 0 {
+    } else if totals.lost_count > 0 {
         Badge::weak(language.t("some-lost"))
-    } else if totals.healthy < totals.instances {
+    } else if totals.healthy_count < totals.instance_count {
         Badge::weak(language.t("some-healthy"))
-    } else if totals.not_checked > 0 {
+    } else if totals.not_checked_count > 0 {
         Badge::idle(language.t("not-checked"))
     } else {
         Badge::good(language.t("healthy"))
@@ -84,16 +84,16 @@ pub(super) fn found_state(
     if harmless.contains(&found.service) {
         return Badge::idle(frame.t("deregistered"));
     }
-    if found.vanished && found.lost == 0 {
+    if found.vanished && found.lost_count == 0 {
         return Badge::idle(frame.t("vanished"));
     }
 
     let totals = InstanceTotals {
-        instances: found.instances,
-        healthy: found.healthy,
-        not_checked: found.not_checked,
-        callable: found.callable,
-        missing: found.lost,
+        instance_count: found.instance_count,
+        healthy_count: found.healthy_count,
+        not_checked_count: found.not_checked_count,
+        callable_count: found.callable_count,
+        lost_count: found.lost_count,
         ..Default::default()
     };
     service_state(frame.language, &totals)
@@ -157,7 +157,7 @@ impl<'a> SearchForm<'a> {
     fn read(visit: &'a Visit) -> Self {
         Self {
             namespace: visit.namespace(),
-            words: visit.param("text"),
+            words: visit.param("query"),
             sort: visit.param("sort"),
             failing: !visit.param("failing").is_empty(),
             unhealthy: !visit.param("unhealthy").is_empty(),
@@ -170,7 +170,7 @@ impl<'a> SearchForm<'a> {
     fn page_url(&self, after: &str) -> String {
         let query = [
             ("namespace", self.namespace),
-            ("text", self.words),
+            ("query", self.words),
             ("failing", if self.failing { "true" } else { "" }),
             ("unhealthy", if self.unhealthy { "true" } else { "" }),
             ("sort", self.sort),
@@ -187,7 +187,7 @@ impl<'a> SearchForm<'a> {
     async fn find_services(&self, visit: &Visit) -> Result<ServiceSearchResult, PageError> {
         let params = ServiceSearchParams {
             namespace: self.namespace.into(),
-            text: self.words.into(),
+            query: self.words.into(),
             failing: self.failing.into(),
             unhealthy: self.unhealthy.into(),
             after: self.after.into(),
@@ -203,12 +203,12 @@ impl<'a> SearchForm<'a> {
         }
 
         let params = ClientSearchParams {
-            text: self.words.into(),
+            query: self.words.into(),
             ..Default::default()
         };
         let result = visit.ask(endpoints::FIND_CLIENTS, &params).await?;
         if result.clients.is_empty()
-            && result.silent_nodes.is_empty()
+            && result.unresponsive_nodes.is_empty()
             && result.down_nodes.is_empty()
         {
             return Ok(None);
@@ -223,7 +223,7 @@ impl<'a> SearchForm<'a> {
 
         let params = ConfigListParams {
             namespace: self.namespace.into(),
-            words: self.words.into(),
+            query: self.words.into(),
             // One more shows that the list is cut.
             limit: (CONFIGS + 1).into(),
             ..Default::default()
@@ -232,7 +232,7 @@ impl<'a> SearchForm<'a> {
     }
 }
 
-/// `GET /console/services?namespace=&text=&failing=&unhealthy=&after=`: one page of the matching
+/// `GET /console/services?namespace=&query=&failing=&unhealthy=&after=`: one page of the matching
 /// services. The first page of a search also has matching clients and configs.
 pub(super) async fn show(visit: &Visit) -> PageResult {
     let search = SearchForm::read(visit);
@@ -243,7 +243,7 @@ pub(super) async fn show(visit: &Visit) -> PageResult {
     );
     let services = services?;
     let harmless = match services.totals {
-        Some(totals) if totals.failing == 0 => BTreeSet::new(),
+        Some(totals) if totals.failing_count == 0 => BTreeSet::new(),
         _ => harmless_losses(read_incidents(visit).await?.as_ref()),
     };
 

@@ -170,8 +170,8 @@ mod tests {
             state: Badge::good("".into()),
             role: "".into(),
             remark: None,
-            heard: None,
-            behind: 0,
+            last_contact_millis: None,
+            pending_changes: 0,
             report: unreachable.map(|unreachable| NodeReport {
                 unreachable,
                 ..NodeReport::default()

@@ -4,11 +4,12 @@ use std::net::IpAddr;
 
 use compact_str::CompactString;
 use serde::{Deserialize, Serialize};
+use strum::VariantArray;
 
 use crate::{Millis, NodeId};
 
 /// Why a connection was closed.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, VariantArray, Serialize, Deserialize)]
 pub enum CloseReason {
     /// The transport ended without a word of the client: its process was killed or crashed, or the
     /// network failed.
@@ -42,20 +43,20 @@ pub enum CloseReason {
 }
 
 impl CloseReason {
-    /// The name of the reason in metrics and logs.
+    /// The name of the reason in the API, in metrics and in logs.
     pub fn name(self) -> &'static str {
         match self {
-            CloseReason::TransportBroke => "transport_broke",
-            CloseReason::TransportEnded => "transport_ended",
-            CloseReason::StreamEnded => "stream_ended",
+            CloseReason::TransportBroke => "transport-broke",
+            CloseReason::TransportEnded => "transport-ended",
+            CloseReason::StreamEnded => "stream-ended",
             CloseReason::Silent => "silent",
-            CloseReason::TooSlow => "too_slow",
-            CloseReason::NeverSetUp => "never_set_up",
+            CloseReason::TooSlow => "too-slow",
+            CloseReason::NeverSetUp => "never-set-up",
             CloseReason::Refused => "refused",
-            CloseReason::PermissionsChanged => "permissions_changed",
-            CloseReason::ShuttingDown => "shutting_down",
-            CloseReason::ProxiedTransportBroke => "proxied_transport_broke",
-            CloseReason::ProxyOutage => "proxy_outage",
+            CloseReason::PermissionsChanged => "permissions-changed",
+            CloseReason::ShuttingDown => "shutting-down",
+            CloseReason::ProxiedTransportBroke => "proxied-transport-broke",
+            CloseReason::ProxyOutage => "proxy-outage",
             CloseReason::Moved => "moved",
             CloseReason::Stalled => "stalled",
             CloseReason::Reauthorization => "reauthorization",
@@ -202,27 +203,51 @@ impl Cause {
         }
     }
 
-    /// The machine-readable name of the cause, such as `no_heartbeat`.
+    /// The machine-readable name of the cause, such as `no-heartbeat`.
     pub fn name(&self) -> &'static str {
         match self {
             Cause::Client => "client",
             Cause::Request(_) => "request",
             Cause::Closed(reason) | Cause::ReconnectLeaseOver(reason) => reason.name(),
             Cause::Heard => "heartbeat",
-            Cause::Silence(_) => "no_heartbeat",
+            Cause::Silence(_) => "no-heartbeat",
             Cause::Unanswered => "suspected",
-            Cause::Answered => "suspicion_ended",
-            Cause::SuspicionLimit => "suspicion_limit",
-            Cause::LeaseOver(_) => "node_down",
+            Cause::Answered => "suspicion-ended",
+            Cause::SuspicionLimit => "suspicion-limit",
+            Cause::LeaseOver(_) => "node-down",
             Cause::Replaced => "replaced",
-            Cause::AddressReused => "address_reused",
-            Cause::Unknown => "unknown_to_its_node",
+            Cause::AddressReused => "address-reused",
+            Cause::Unknown => "unknown-to-its-node",
             Cause::Committed(_) => "committed",
-            Cause::Reported(..) => "told_by_its_node",
-            Cause::Instead => "registered_something_else",
+            Cause::Reported(..) => "told-by-its-node",
+            Cause::Instead => "registered-something-else",
             Cause::Loaded => "loaded",
             Cause::Origin(_) => "origin",
         }
+    }
+
+    /// All results of [`Self::name`], which the OpenAPI description lists.
+    pub fn names() -> impl Iterator<Item = &'static str> {
+        let names = [
+            "client",
+            "request",
+            "heartbeat",
+            "no-heartbeat",
+            "suspected",
+            "suspicion-ended",
+            "suspicion-limit",
+            "node-down",
+            "replaced",
+            "address-reused",
+            "unknown-to-its-node",
+            "committed",
+            "told-by-its-node",
+            "registered-something-else",
+            "loaded",
+            "origin",
+        ];
+        let close_reasons = CloseReason::VARIANTS.iter().map(|reason| reason.name());
+        names.into_iter().chain(close_reasons)
     }
 
     /// The cause at the node where the change happened, if that node reported it.

@@ -132,6 +132,35 @@ pub enum EventKind {
 }
 
 impl EventKind {
+    /// All results of [`Self::name`], which the OpenAPI description lists.
+    pub const NAMES: &[&str] = &[
+        "registered",
+        "changed",
+        "healthy",
+        "unhealthy",
+        "ended",
+        "held",
+        "set",
+        "reset",
+        "inherited",
+        "drained",
+        "undrained",
+        "maintenance",
+        "maintenance-ended",
+        "service-appeared",
+        "service-disappeared",
+        "service-configured",
+        "pushed",
+        "acknowledged",
+        "node",
+        "started",
+        "stopping",
+        "lost",
+        "failover",
+        "failback",
+        "standby-added",
+    ];
+
     /// The machine-readable name of the kind of event, such as `registered`.
     pub fn name(&self) -> &'static str {
         match self {
@@ -150,9 +179,9 @@ impl EventKind {
             EventKind::Drained { at: None, .. } => "undrained",
             EventKind::Maintenance(_) => "maintenance",
             EventKind::MaintenanceEnded(_) => "maintenance-ended",
-            EventKind::Listed(true) => "service_appeared",
-            EventKind::Listed(false) => "service_disappeared",
-            EventKind::Configured(_) => "service_configured",
+            EventKind::Listed(true) => "service-appeared",
+            EventKind::Listed(false) => "service-disappeared",
+            EventKind::Configured(_) => "service-configured",
             EventKind::Pushed { .. } => "pushed",
             EventKind::Acknowledged { .. } => "acknowledged",
             EventKind::Member(..) => "node",
@@ -161,7 +190,7 @@ impl EventKind {
             EventKind::Lost(_) => "lost",
             EventKind::Failover(Some(_)) => "failover",
             EventKind::Failover(None) => "failback",
-            EventKind::StandbyAdded(_) => "standby_added",
+            EventKind::StandbyAdded(_) => "standby-added",
         }
     }
 

@@ -53,6 +53,11 @@ impl ServiceKey {
     pub fn grouped(&self) -> impl fmt::Display {
         fmt::from_fn(|out| write!(out, "{}@@{}", self.group, self.name))
     }
+
+    /// `<namespace>:<group>:<name>`, as the native API and the commands name a service in one text.
+    pub fn full_name(&self) -> String {
+        format!("{}:{}:{}", self.namespace, self.group, self.name)
+    }
 }
 
 /// An object in JSON. A tuple in Raft data and events, which have very many of them.

@@ -176,7 +176,8 @@ pub struct ValueCopy {
 /// Which sites the callers of a service get. It is the label `roster.sites` of the service.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum SitePolicy {
-    /// `reserve` or `reserve:N`: the first site with so many callable instances, the own one first.
+    /// `failover` or `failover:N`: the first site with so many callable instances, the own one
+    /// first.
     Failover(usize),
     /// `local`: only the own site.
     Local,
@@ -188,15 +189,15 @@ impl SitePolicy {
     /// The key of the label.
     pub const LABEL: &str = "roster.sites";
 
-    /// Parses `local`, `merge`, `reserve:N` with N above 0, or `reserve`, which means `reserve:1`.
-    /// `None` for any other text.
+    /// Parses `local`, `merge`, `failover:N` with N above 0, or `failover`, which means
+    /// `failover:1`. `None` for any other text.
     pub fn parse(text: &str) -> Option<Self> {
         match text {
             "local" => Some(Self::Local),
             "merge" => Some(Self::Merge),
-            "reserve" => Some(Self::Failover(1)),
+            "failover" => Some(Self::Failover(1)),
             _ => text
-                .strip_prefix("reserve:")?
+                .strip_prefix("failover:")?
                 .parse()
                 .ok()
                 .filter(|least| *least > 0)
@@ -207,8 +208,39 @@ impl SitePolicy {
     /// The policy in the label `roster.sites` of a service. `Failover(1)` if that is missing or
     /// invalid.
     pub fn of(labels: Option<&Metadata>) -> Self {
-        labels
-            .and_then(|labels| Self::parse(labels.get(Self::LABEL)?))
-            .unwrap_or(Self::Failover(1))
+        Self::of_label(labels.and_then(|labels| labels.get(Self::LABEL)))
+    }
+
+    /// Like [`Self::of`], for the value of that label.
+    pub fn of_label(label: Option<&str>) -> Self {
+        let policy = label.and_then(|label| match label.strip_prefix("reserve") {
+            // Stored labels may have this word for `failover`.
+            Some(rest) => Self::parse(&format!("failover{rest}")),
+            None => Self::parse(label),
+        });
+        policy.unwrap_or(Self::Failover(1))
+    }
+}
+
+impl fmt::Display for SitePolicy {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Failover(least) => write!(out, "failover:{least}"),
+            Self::Local => out.write_str("local"),
+            Self::Merge => out.write_str("merge"),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_stored_label_may_call_failover_reserve_but_a_request_may_not() {
+        for label in ["failover:2", "reserve:2"] {
+            assert_eq!(SitePolicy::of_label(Some(label)).to_string(), "failover:2");
+        }
+        assert_eq!(SitePolicy::parse("reserve:2"), None);
     }
 }

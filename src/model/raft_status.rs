@@ -17,8 +17,8 @@ use strum::{Display, IntoStaticStr, VariantArray};
     Serialize,
     Deserialize,
 )]
-#[serde(rename_all = "snake_case")]
-#[strum(serialize_all = "snake_case")]
+#[serde(rename_all = "kebab-case")]
+#[strum(serialize_all = "kebab-case")]
 pub enum RaftPart {
     /// Raft does not run yet, or is about to start anew.
     #[default]
@@ -32,7 +32,7 @@ pub enum RaftPart {
 }
 
 /// The kind of a problem that a node has found by itself. Causes come before their consequences.
-/// The API, the metrics and `roster doctor` name it in snake case, such as `no_quorum`.
+/// The API, the metrics and `roster doctor` name it in kebab case, such as `no-quorum`.
 #[derive(
     Clone,
     Copy,
@@ -46,8 +46,8 @@ pub enum RaftPart {
     Serialize,
     Deserialize,
 )]
-#[serde(rename_all = "snake_case")]
-#[strum(serialize_all = "snake_case")]
+#[serde(rename_all = "kebab-case")]
+#[strum(serialize_all = "kebab-case")]
 pub enum ProblemKind {
     /// The data differs from that of the quorum.
     Diverged,
@@ -86,7 +86,7 @@ impl ProblemKind {
         all.filter(|kind| *kind != Self::Unknown)
     }
 
-    /// The name in snake case.
+    /// The name in kebab case.
     pub fn name(self) -> &'static str {
         self.into()
     }

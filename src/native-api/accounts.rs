@@ -107,7 +107,6 @@ fn permission_response(
         }
     }
     PermissionResponse {
-        changed: true,
         remaining_permissions,
     }
 }
@@ -131,7 +130,7 @@ pub(crate) async fn list(context: &Context, _: NoInput) -> ApiResult<AccountList
     for member in rules.members() {
         accounts.roles.push(RoleAssignment {
             role: member.role.clone(),
-            username: member.user.clone(),
+            user: member.user.clone(),
         });
     }
 
@@ -188,14 +187,14 @@ pub(crate) async fn delete_user(
     Ok(prepare_access(context, operation, CHANGED))
 }
 
-/// `POST /roster/v1/access/roles`: gives a role to a user.
+/// `POST /roster/v1/access/role-bindings`: gives a role to a user.
 pub(crate) async fn add_role(
     context: &Context,
-    RoleAssignment { role, username }: RoleAssignment,
+    RoleAssignment { role, user }: RoleAssignment,
 ) -> ApiResult<Prepared<'_, ChangeResponse>> {
     let member = RoleMember {
         role: account_name("role", role)?,
-        user: account_name("username", username)?,
+        user: account_name("user", user)?,
     };
     resolve::user(context, &member.user).await?;
     resolve::new_role(context, &member.role).await?;
@@ -203,13 +202,13 @@ pub(crate) async fn add_role(
     Ok(prepare_access(context, operation, CHANGED))
 }
 
-/// `DELETE /roster/v1/access/roles?role=&username=`: takes a role from a user.
+/// `DELETE /roster/v1/access/role-bindings?role=&user=`: takes a role from a user.
 pub(crate) async fn remove_role(
     context: &Context,
     params: RemoveRoleParams,
 ) -> ApiResult<Prepared<'_, ChangeResponse>> {
     let role = params.role.required()?;
-    let user = params.username.required()?;
+    let user = params.user.required()?;
     resolve::user(context, user).await?;
     resolve::role(context, role).await?;
 

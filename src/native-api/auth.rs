@@ -8,8 +8,7 @@ use roster_model::Proposal;
 use roster_ops::audit::AuditReport;
 use roster_schema::{
     AuditParams, CHANGED, ChangeResponse, DeviceLogin, DevicePollRequest, DevicePollResponse,
-    ErrorCode, LoginRequest, LoginResponse, LogoutResponse, NoInput, RefusedRequests,
-    TokenKeyRequest,
+    ErrorCode, LoginRequest, LoginResponse, NoInput, RefusedRequests, TokenKeyRequest,
 };
 
 use crate::{
@@ -27,17 +26,17 @@ pub(crate) async fn refusals(context: &Context, _: NoInput) -> ApiResult<Vec<Ref
         .refusals()
         .into_iter()
         .map(|refusal| RefusedRequests {
-            why: refusal.why.to_string(),
+            message: refusal.why.to_string(),
             operation: refusal.operation.name().into(),
             target: refusal.target,
             from: refusal.from,
             count: refusal.count,
-            last: refusal.last,
+            last_refused_at: refusal.last,
         });
     Ok(refusals.collect())
 }
 
-/// `GET /roster/v1/access/audit?target=&user=&operation=&namespace=&within=&startAt=&endAt=&limit=`:
+/// `GET /roster/v1/access/audit?target=&user=&operation=&namespace=&withinMillis=&startAt=&endAt=`:
 /// lists changes that people and tools made, the newest first. Asks all nodes, and says what is
 /// missing.
 pub(crate) async fn changes(context: &Context, params: AuditParams) -> ApiResult<AuditReport> {
@@ -48,7 +47,7 @@ pub(crate) async fn changes(context: &Context, params: AuditParams) -> ApiResult
         user: params.user.as_str().into(),
         operation: params.operation.as_str().into(),
         namespace: namespace.unwrap_or_default().into(),
-        within: params.within.parse()?.unwrap_or(0),
+        within: params.within_millis.parse()?.unwrap_or(0),
         start_at: params.start_at.parse()?.unwrap_or(0),
         end_at: params.end_at.parse()?,
         limit: params.limit.parse()?.unwrap_or(0),
@@ -68,7 +67,7 @@ pub(crate) async fn changes(context: &Context, params: AuditParams) -> ApiResult
     Ok(report)
 }
 
-/// `POST /roster/v1/access/key`: signs tokens with another key from now on, either a random one or
+/// `POST /roster/v1/access/token-key`: signs tokens with another key from now on, either a random one or
 /// the given one. With the key of a Nacos cluster, the tokens of that cluster are valid here. Old
 /// tokens stay valid unless `revoke` is true.
 pub(crate) async fn change_key(
@@ -117,7 +116,7 @@ fn is_key_in_use(authorizer: &Authorizer, key: &[u8]) -> bool {
 
 /// `POST /roster/v1/access/logout`: revokes the request's token on all nodes, through Raft. Fails
 /// with status 409 if the request was not authenticated by a token.
-pub(crate) async fn log_out(context: &Context, _: NoInput) -> ApiResult<LogoutResponse> {
+pub(crate) async fn log_out(context: &Context, _: NoInput) -> ApiResult<ChangeResponse> {
     let Some(logout) = context
         .principal
         .session()
@@ -127,7 +126,7 @@ pub(crate) async fn log_out(context: &Context, _: NoInput) -> ApiResult<LogoutRe
             .because("this request was not authorized by a token"));
     };
     change_access(context, logout).await?;
-    Ok(LogoutResponse { logged_out: true })
+    Ok(CHANGED)
 }
 
 fn login_response(issued: IssuedToken) -> LoginResponse {

@@ -8,8 +8,8 @@ use roster_model::{HostPort, Proposal, Suffrage};
 use roster_ops::plan::Change;
 use roster_schema::{
     CHANGED, ChangeResponse, MemberRequest, MemberResponse, NoInput, RebalanceReport,
-    RemoveNodeParams, RestoreNamespaceRequest, RestoreNamespaceResponse, SnapshotResponse,
-    TransferRequest, UpgradeResponse,
+    RemoveNodeParams, RestoreNamespaceRequest, RestoreNamespaceResponse, TransferRequest,
+    UpgradeResponse,
 };
 use roster_wire::raft::decode_values;
 
@@ -68,13 +68,13 @@ pub(crate) async fn transfer(
 /// concerned.
 async fn change(context: &Context, change: MemberChange) -> ApiResult<MemberResponse> {
     let request = context.audit_member_change(&change);
-    let id = context
+    let member_id = context
         .api
         .group
         .change_members(change, request)
         .await
         .map_err(not_changed)?;
-    Ok(MemberResponse { id })
+    Ok(MemberResponse { member_id })
 }
 
 /// `POST /roster/v1/cluster/upgrade/finish`: raises the cluster version, if all members run the
@@ -84,8 +84,8 @@ pub(crate) async fn finish_upgrade(context: &Context, _: NoInput) -> ApiResult<U
         .api
         .group
         .change_members(MemberChange::FinishUpgrade, None);
-    let version = finished.await.map_err(not_changed)?;
-    Ok(UpgradeResponse { version })
+    let cluster_version = finished.await.map_err(not_changed)?;
+    Ok(UpgradeResponse { cluster_version })
 }
 
 /// The error of a failed change of the Raft group.
@@ -108,9 +108,9 @@ pub(crate) async fn rebalance(context: &Context, _: NoInput) -> ApiResult<Rebala
 
 /// `POST /roster/v1/cluster/snapshot`: starts writing a Raft snapshot on this node, so that its log
 /// can be purged. Does not wait until the snapshot is written.
-pub(crate) async fn snapshot(context: &Context, _: NoInput) -> ApiResult<SnapshotResponse> {
+pub(crate) async fn snapshot(context: &Context, _: NoInput) -> ApiResult<ChangeResponse> {
     context.api.group.snapshot().await?;
-    Ok(SnapshotResponse { begun: true })
+    Ok(CHANGED)
 }
 
 /// `GET /roster/v1/cluster/backup`: streams the applied Raft state of this node as a snapshot file.
@@ -133,7 +133,7 @@ pub(crate) async fn confirm_backup(context: &Context, _: NoInput) -> ApiResult<C
     Ok(CHANGED)
 }
 
-/// `POST /roster/v1/cluster/restore`: compares the values of one namespace from a backup with the
+/// `POST /roster/v1/namespaces/restore`: compares the values of one namespace from a backup with the
 /// cluster, and with `apply` writes those that differ. If a write fails, the restore stops there.
 pub(crate) async fn restore(
     context: &Context,

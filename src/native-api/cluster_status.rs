@@ -8,16 +8,16 @@ use roster_engine::{
 };
 use roster_model::{ClusterVersion, Incarnation};
 use roster_schema::{
-    ClusterHealth, ClusterStatus, LocalNodeStatus, NoInput, NodePhase, NodeReport, PeerNodeStatus,
-    PeerState, RaftGroupStatus, RaftMemberEntry, RaftMemberStatus, RaftProblem,
+    ClusterHealth, ClusterStatus, LocalNodeStatus, MemberSuffrage, NoInput, NodePhase, NodeReport,
+    PeerNodeStatus, PeerState, RaftGroupStatus, RaftMemberEntry, RaftMemberStatus, RaftProblem,
 };
 use roster_wire::peer::{MemberState, Phase};
 
 fn node_phase(phase: Phase) -> NodePhase {
     match phase {
-        Phase::Loading => NodePhase::Loading,
+        Phase::Loading => NodePhase::Starting,
         Phase::Serving => NodePhase::Serving,
-        Phase::Leaving => NodePhase::Leaving,
+        Phase::Leaving => NodePhase::Stopping,
     }
 }
 
@@ -35,64 +35,69 @@ fn peer_status(detail: MemberDetail) -> PeerNodeStatus {
     PeerNodeStatus {
         address,
         id: incarnation.map(|incarnation| incarnation.node.to_string()),
-        since: incarnation.map(|incarnation| incarnation.since),
+        incarnation: incarnation.map(|incarnation| incarnation.since),
         state: match state {
             MemberState::Up => PeerState::Up,
             MemberState::Suspect => PeerState::Suspect,
             MemberState::Down => PeerState::Down,
         },
         phase: node_phase(phase),
-        non_voter: suffrage.is_non_voter(),
-        skewed,
-        linked: detail.linked,
-        heard: detail.heard,
-        owns: detail.owns,
-        behind: detail.behind,
-        verified: detail.verified,
-        has_all: detail.replicas_verified,
+        suffrage: suffrage.into(),
+        clock_skewed: skewed,
+        connected: detail.linked,
+        last_contact_millis: detail.heard,
+        owned_publications: detail.owns,
+        pending_changes: detail.behind,
+        outbound_sync_age_millis: detail.verified,
+        inbound_sync_age_millis: detail.replicas_verified,
     }
 }
 
 fn raft_member_entry(member: KnownMember) -> RaftMemberEntry {
+    let suffrage = if member.suffrage.is_voter() && !member.votes {
+        MemberSuffrage::Learner
+    } else {
+        member.suffrage.into()
+    };
+
     RaftMemberEntry {
-        id: member.id,
+        member_id: member.id,
         address: member.address,
-        node: member.node.to_string(),
-        votes: member.votes,
-        non_voter: member.suffrage.is_non_voter(),
-        matched: member.matched,
+        store_id: member.node.to_string(),
+        suffrage,
+        match_index: member.matched,
     }
 }
 
 fn raft_member_status(status: MemberStatus) -> RaftMemberStatus {
     RaftMemberStatus {
-        group: format!("{:032x}", status.group),
-        id: status.id,
+        cluster_id: format!("{:032x}", status.group),
+        member_id: status.id,
         role: status.role,
         term: status.term,
         leader: status.leader,
-        quorum_ago: status.quorum_ago,
-        leader_ago: status.leader_ago,
-        last: status.last,
-        committed: status.committed,
-        applied: status.applied,
-        snapshot: status.snapshot,
-        purged: status.purged,
-        hash: format!("{:016x}", status.hash),
-        pairs: status.pairs,
-        version: Some(status.version.0),
-        voters: status.members.into_iter().map(raft_member_entry).collect(),
+        last_quorum_ack_millis: status.quorum_ago,
+        last_leader_contact_millis: status.leader_ago,
+        last_log_index: status.last,
+        commit_index: status.committed,
+        applied_index: status.applied,
+        snapshot_index: status.snapshot,
+        purged_index: status.purged,
+        state_hash: format!("{:016x}", status.hash),
+        keys: status.pairs,
+        cluster_version: Some(status.version.0),
+        members: status.members.into_iter().map(raft_member_entry).collect(),
     }
 }
 
 fn raft_group_status(status: Status) -> RaftGroupStatus {
     let problems = status.problems.iter().map(|problem| RaftProblem {
         kind: problem.kind(),
-        text: problem.to_string(),
+        message: problem.to_string(),
     });
     RaftGroupStatus {
-        part: status.part,
-        why: Some(status.why).filter(|why| !why.is_empty()),
+        state: status.part,
+        message: Some(status.why).filter(|why| !why.is_empty()),
         problems: problems.collect(),
         member: status.member.map(raft_member_status),
     }
@@ -108,15 +113,15 @@ fn cluster_status(
     let Incarnation { node, since } = cluster.this;
     ClusterStatus {
         health,
-        node: LocalNodeStatus {
+        local_node: LocalNodeStatus {
             id: node.to_string(),
-            since,
+            incarnation: since,
             address: cluster.address.clone(),
             phase: node_phase(cluster.phase),
-            non_voter: cluster.suffrage.is_non_voter(),
-            newest_version: Some(ClusterVersion::NEWEST.0),
+            suffrage: cluster.suffrage.into(),
+            max_cluster_version: Some(ClusterVersion::NEWEST.0),
         },
-        members: members.into_iter().map(peer_status).collect(),
+        peers: members.into_iter().map(peer_status).collect(),
         raft: raft_group_status(raft),
     }
 }
@@ -190,17 +195,37 @@ mod tests {
         ));
         let id = |last: char| format!("{}{last}", "0".repeat(31));
         assert_eq!(
-            shown["node"],
-            json!({"id": id('1'), "since": 7, "address": "n1:1", "phase": "loading",
-            "nonVoter": false, "newestVersion": ClusterVersion::NEWEST})
+            shown["localNode"],
+            json!({"id": id('1'), "incarnation": 7, "address": "n1:1", "phase": "starting",
+            "suffrage": "voter", "maxClusterVersion": ClusterVersion::NEWEST})
         );
         assert_eq!(
-            shown["members"][0],
-            json!({"address": "n2:1", "id": id('2'), "since": 9, "state": "suspect",
-                "phase": "leaving", "skewed": true, "nonVoter": true, "linked": true, "heard": 5,
-                "owns": 3, "behind": 2, "verified": 10, "hasAll": null})
+            shown["peers"][0],
+            json!({"address": "n2:1", "id": id('2'), "incarnation": 9, "state": "suspect",
+                "phase": "stopping", "clockSkewed": true, "suffrage": "non-voter",
+                "connected": true, "lastContactMillis": 5, "ownedPublications": 3,
+                "pendingChanges": 2, "outboundSyncAgeMillis": 10, "inboundSyncAgeMillis": null})
         );
-        assert_eq!(shown["members"][1]["id"], json!(null));
-        assert_eq!(shown["members"][1]["state"], "down");
+        assert_eq!(shown["peers"][1]["id"], json!(null));
+        assert_eq!(shown["peers"][1]["state"], "down");
+    }
+
+    #[test]
+    fn a_voter_is_a_learner_until_it_votes() {
+        for (suffrage, votes, expected) in [
+            (Suffrage::Voter, true, "voter"),
+            (Suffrage::Voter, false, "learner"),
+            (Suffrage::NonVoter, false, "non-voter"),
+        ] {
+            let entry = raft_member_entry(KnownMember {
+                id: 1,
+                address: "n1:1".into(),
+                node: NodeId(1),
+                votes,
+                suffrage,
+                matched: None,
+            });
+            assert_eq!(json!(entry)["suffrage"], expected);
+        }
     }
 }

@@ -15,10 +15,10 @@ use roster_ops::{
     plan::Change,
 };
 use roster_schema::{
-    AppliedConfigList, AppliedConfigParams, CompareRequest, ConfigContentParams, ConfigDocument,
-    ConfigListParams, ConfigListenerList, ConfigParams, ConfigRemoval, ConfigVersion,
-    DraftComparison, ErrorCode, HistoricalVersion, MergeOutcome, PromoteRequest, PublishRequest,
-    PublishResponse, RemoveConfigParams, RemoveConfigResponse, RestoreConfigRequest,
+    AppliedConfigList, AppliedConfigParams, CHANGED, ChangeResponse, CompareRequest,
+    ConfigContentParams, ConfigDocument, ConfigListParams, ConfigListenerList, ConfigParams,
+    ConfigRemoval, ConfigVersion, DraftComparison, ErrorCode, HistoricalVersion, MergeOutcome,
+    PromoteRequest, PublishRequest, PublishResponse, RemoveConfigParams, RestoreConfigRequest,
     RestoreConfigResponse, SyntaxError,
 };
 
@@ -117,7 +117,7 @@ fn config_filter(params: &ConfigListParams) -> ApiResult<ConfigFilter> {
 
     Ok(ConfigFilter {
         words: params
-            .words
+            .query
             .split_whitespace()
             .map(str::to_lowercase)
             .collect(),
@@ -126,7 +126,7 @@ fn config_filter(params: &ConfigListParams) -> ApiResult<ConfigFilter> {
         app: params.app.trim().into(),
         tags: params.tags.trim().into(),
         formats: params.format.trim().into(),
-        content: params.text.trim().into(),
+        content: params.content.trim().into(),
         ..whole_namespace
     })
 }
@@ -158,7 +158,7 @@ pub(crate) async fn history(
     let versions = history.into_iter().map(|(config, end)| HistoricalVersion {
         version: (&config).into(),
         current: end.is_none(),
-        removed: end.filter(|end| end.is_removal).map(|end| ConfigRemoval {
+        removal: end.filter(|end| end.is_removal).map(|end| ConfigRemoval {
             at: end.by.at,
             by: (&end.by).into(),
         }),
@@ -241,7 +241,7 @@ async fn merge_draft(
         Some(config) => (config.revision, config.md5.clone()),
         None => (0, CompactString::default()),
     };
-    if request.beta_ips.is_empty() && request.tag.is_empty() {
+    if request.gray_ips.is_none() && request.gray_tag.is_empty() {
         request.expected_md5.get_or_insert(md5);
     }
     if revision == base {
@@ -281,7 +281,7 @@ pub(crate) async fn publish(
     check_draft_size(&request.content)?;
     Config::check_new_content(&request.content)?;
     let author = changed_by(context, request.message.clone());
-    let audience = parse_audience(&request.beta_ips, &request.tag)?;
+    let audience = parse_audience(request.gray_ips.as_deref(), &request.gray_tag)?;
     let mode = write_mode(
         request.declarative,
         request.force_conflicts,
@@ -324,19 +324,39 @@ pub(crate) async fn publish(
 }
 
 /// Validates which clients get a new content. Without addresses and a tag, all do.
-fn parse_audience(beta_ips: &str, tag: &str) -> ApiResult<Audience> {
-    let audience = Audience::new(beta_ips, tag).map_err(bad_request)?;
-
-    let are_addresses = beta_ips
-        .split(',')
-        .all(|ip| ip.trim().parse::<IpAddr>().is_ok());
-    if !beta_ips.is_empty() && !are_addresses {
-        return Err(bad_request("betaIps are IP addresses, separated by commas"));
+fn parse_audience(ips: Option<&[CompactString]>, tag: &str) -> ApiResult<Audience> {
+    let mut addresses = String::new();
+    if let Some(ips) = ips {
+        // An empty list is refused, because all clients would get the content instead of none.
+        if ips.is_empty() || ips.iter().any(|ip| ip.parse::<IpAddr>().is_err()) {
+            return Err(bad_request("grayIps must be one or more IP addresses"));
+        }
+        if !tag.is_empty() {
+            return Err(bad_request(
+                "a gray release has either grayIps or a grayTag",
+            ));
+        }
+        addresses = ips.join(",");
     }
+    if addresses.len() > limits::BETA_ADDRESSES {
+        return Err(ApiError::invalid(ErrorCode::ParameterTooLong)
+            .with("name", "grayIps")
+            .with("limit", limits::BETA_ADDRESSES));
+    }
+
+    let audience = Audience::new(&addresses, tag).map_err(bad_request)?;
     if !tag.is_empty() && audience == Audience::All {
         return Err(bad_request("the tag is blank"));
     }
     Ok(audience)
+}
+
+/// The tags as a config stores them, with commas between them.
+fn join_tags(tags: &[CompactString]) -> ApiResult<CompactString> {
+    if tags.iter().any(|tag| tag.contains(',')) {
+        return Err(bad_request("a tag must not contain a comma"));
+    }
+    Ok(tags.join(",").into())
 }
 
 /// The attributes of a new content: those in the request, and for the rest the stored ones.
@@ -359,7 +379,7 @@ fn published_attributes(
         format: chosen_format(&request.format, stored.format, key)?,
         description,
         app: request.app.clone(),
-        tags: request.tags.clone(),
+        tags: request.tags.as_deref().map(join_tags).transpose()?,
         data_key: None,
         ..stored
     })
@@ -518,7 +538,7 @@ fn promoted_attributes(gray: ConfigAttributes, replaced: ConfigAttributes) -> Co
 pub(crate) async fn remove(
     context: &Context,
     params: RemoveConfigParams,
-) -> ApiResult<Prepared<'_, RemoveConfigResponse>> {
+) -> ApiResult<Prepared<'_, ChangeResponse>> {
     let key = resolve::config(context, &params.config).await?;
     let gray = params.gray.as_str();
     let author = changed_by(context, params.message.as_str().into());
@@ -538,7 +558,6 @@ pub(crate) async fn remove(
     let operation = ConfigOperation::remove(ConfigKey::clone(&key), gray, author)
         .expecting(precondition(params.expected_md5.optional()))
         .with_mode(mode);
-    let response = RemoveConfigResponse { removed: true };
     let proposals = vec![Proposal::Config(operation)];
-    Ok(Prepared::proposing(context, proposals, response))
+    Ok(Prepared::proposing(context, proposals, CHANGED))
 }

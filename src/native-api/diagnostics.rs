@@ -6,7 +6,7 @@ use roster_engine::{
     acl::AccessTarget,
     timeline::{Timeline, TimelineEvent},
 };
-use roster_model::{ClientId, EventKind, Language, Millis, ResourceKind};
+use roster_model::{Cause, ClientId, EventKind, Language, Millis, ResourceKind};
 use roster_ops::{
     clients::MAX_CLIENTS,
     configs::changes::ConfigChange,
@@ -16,7 +16,7 @@ use roster_ops::{
 use roster_schema::{
     ClientSearchParams, ClientSearchResult, DoctorFinding, DoctorParams, DoctorReport,
     ExplainParams, ExplainResponse, FoundClient, RecordedEvent, RegisteredInstance, ReplacedValues,
-    ServiceParams, ServiceSubscriber, SubscriberList,
+    ServiceParams, ServiceSubscriber, Severity, SubscriberList, split_list,
 };
 
 use crate::resolve;
@@ -27,15 +27,16 @@ const DAY: Millis = 24 * 3_600_000;
 /// `explain` lists at most this many instances, the same limit as for events.
 const MAX_INSTANCES: usize = MAX_EVENTS;
 
-/// `GET /roster/v1/doctor?here=&recorded=`: what is wrong with the cluster, or with `here` only
-/// with this node, and what to do. With `recorded`, also looks at the events of the last hour.
+/// `GET /roster/v1/doctor?local=&includeHistory=`: what is wrong with the cluster, or with `local`
+/// only with this node, and what to do. With `includeHistory`, also looks at the events of the last
+/// hour.
 pub(crate) async fn doctor(context: &Context, params: DoctorParams) -> ApiResult<DoctorReport> {
     for target in AccessTarget::everything() {
         context.authorize(target)?;
     }
 
-    let with_recent_events = params.recorded.parse_or(true)?;
-    let only_this_node = params.here.parse_or(false)?;
+    let with_recent_events = params.include_history.parse_or(true)?;
+    let only_this_node = params.local.parse_or(false)?;
     let Diagnosis { findings, nodes } = context
         .api
         .diagnose(context.language(), only_this_node, with_recent_events)
@@ -45,9 +46,13 @@ pub(crate) async fn doctor(context: &Context, params: DoctorParams) -> ApiResult
     let findings = findings
         .into_iter()
         .map(|(finding, found_by)| DoctorFinding {
-            serious: finding.serious,
+            severity: if finding.serious {
+                Severity::Critical
+            } else {
+                Severity::Warning
+            },
             kind: finding.kind,
-            problem: match finding.redacted_problem {
+            message: match finding.redacted_problem {
                 Some(redacted) if !is_admin => redacted,
                 _ => finding.problem,
             },
@@ -61,8 +66,8 @@ pub(crate) async fn doctor(context: &Context, params: DoctorParams) -> ApiResult
     })
 }
 
-/// `GET /roster/v1/explain?namespace=&group=&service=&ip=&port=&within=&limit=`: what happened to
-/// the matching instances and why, from the flight recorders of all nodes.
+/// `GET /roster/v1/explain?namespace=&group=&service=&ip=&port=&withinMillis=&limit=`: what
+/// happened to the matching instances and why, from the flight recorders of all nodes.
 pub(crate) async fn explain(
     context: &Context,
     params: ExplainParams,
@@ -82,7 +87,7 @@ pub(crate) async fn explain(
         service,
         ip: params.ip.non_empty().map(str::to_owned),
         port: params.port.parse()?,
-        within: params.within.parse()?.unwrap_or(DAY),
+        within: params.within_millis.parse()?.unwrap_or(DAY),
         limit: params.limit.parse()?.unwrap_or(MAX_EVENTS),
         language: context.language(),
     };
@@ -120,11 +125,11 @@ pub(crate) async fn explain(
         instances,
         events,
         answer: explanation.answer,
-        begins: explanation.begins,
-        now: explanation.now,
-        cut: explanation.is_cut,
+        history_starts_at: explanation.begins,
+        generated_at: explanation.now,
+        truncated: explanation.is_cut,
         filtered_by_permissions: explanation.is_filtered,
-        silent_nodes: explanation.silent,
+        unresponsive_nodes: explanation.silent,
         down_nodes: explanation.down,
     })
 }
@@ -156,6 +161,9 @@ fn recorded_event(timeline: &Timeline, moment: &TimelineEvent) -> RecordedEvent 
     let service = moment.service.as_deref();
     let address = moment.address.as_ref();
     let cause = moment.kind.cause().map(|cause| cause.original().name());
+    // The OpenAPI description must list each name.
+    debug_assert!(EventKind::NAMES.contains(&moment.kind.name()));
+    debug_assert!(cause.is_none_or(|cause| Cause::names().any(|name| name == cause)));
 
     RecordedEvent {
         at: moment.clock(),
@@ -167,11 +175,11 @@ fn recorded_event(timeline: &Timeline, moment: &TimelineEvent) -> RecordedEvent 
         cluster_name: address.map(|address| address.cluster.clone()),
         event: moment.kind.name().into(),
         cause: cause.map(Into::into),
-        text: timeline.describe(moment),
+        message: timeline.describe(moment),
         nodes: moment.seen.iter().map(|(node, _)| node.clone()).collect(),
-        acknowledged: moment.acknowledged(),
+        acknowledged_at: moment.acknowledged(),
         user: moment.kind.requester().and_then(|by| by.user.clone()),
-        before: replaced_values(&moment.kind),
+        old_values: replaced_values(&moment.kind),
         config: None,
     }
 }
@@ -179,27 +187,27 @@ fn recorded_event(timeline: &Timeline, moment: &TimelineEvent) -> RecordedEvent 
 /// A change of a config as an event of the timeline.
 fn config_event(change: &ConfigChange, language: Language) -> RecordedEvent {
     let kind = if change.is_removal {
-        "config_removed"
+        RecordedEvent::CONFIG_REMOVED
     } else {
-        "config_published"
+        RecordedEvent::CONFIG_PUBLISHED
     };
     RecordedEvent {
         at: change.by.at,
         event: kind.into(),
-        text: change.describe(language),
+        message: change.describe(language),
         user: Some(change.by.user.clone()).filter(|user| !user.is_empty()),
         config: Some(change.config.clone()),
         ..RecordedEvent::default()
     }
 }
 
-/// `GET /roster/v1/clients?text=&ip=`: finds subscribing clients on all nodes by address or
+/// `GET /roster/v1/clients?query=&ip=`: finds subscribing clients on all nodes by address or
 /// application.
 pub(crate) async fn clients(
     context: &Context,
     params: ClientSearchParams,
 ) -> ApiResult<ClientSearchResult> {
-    let text = params.text.to_string();
+    let text = params.query.to_string();
     let ip = params.ip.to_string();
     if text.trim().is_empty() && ip.is_empty() {
         return Err(bad_request(
@@ -227,9 +235,9 @@ pub(crate) async fn clients(
         filtered_by_permissions: context
             .principal
             .has_filtered_view(ResourceKind::Services, None),
-        cut: clients.len() >= MAX_CLIENTS,
+        truncated: clients.len() >= MAX_CLIENTS,
         clients,
-        silent_nodes: matches.silent,
+        unresponsive_nodes: matches.silent,
         down_nodes: matches.down,
     })
 }
@@ -252,16 +260,16 @@ pub(crate) async fn subscribers(
             client: reader.client,
             agent: reader.agent,
             app: reader.app,
-            clusters: reader.clusters,
-            late: reader.late,
+            clusters: split_list(&reader.clusters),
+            lag_millis: reader.late,
         });
     }
 
     Ok(SubscriberList {
         count: status.count,
-        late: status.late,
+        lagging_count: status.late,
         subscribers,
-        silent_nodes: status.listed.silent,
+        unresponsive_nodes: status.listed.silent,
         down_nodes: status.listed.down,
     })
 }

@@ -44,8 +44,7 @@ pub(crate) async fn drain(
         ip: request.ip.clone(),
         port: request.port,
     };
-    let timeout = request.timeout.map(Duration::from_secs);
-    let wait = check_wait(timeout, request.grace_millis)?;
+    let wait = check_wait(request.timeout_millis, request.grace_millis)?;
 
     if request.undo {
         return prepare_undo(context, &target);
@@ -69,8 +68,7 @@ pub(crate) async fn drain_all(
         ip: host.ip,
         port: request.port,
     };
-    let timeout = request.timeout_millis.map(Duration::from_millis);
-    let wait = check_wait(timeout, request.grace_millis)?;
+    let wait = check_wait(request.timeout_millis, request.grace_millis)?;
 
     if request.undo {
         return prepare_undo(context, &target);
@@ -116,7 +114,7 @@ fn prepare_undo<'a>(
 
     let proposals = context.api.drain_proposals(target, true)?;
     let response = DrainResponse {
-        instances: proposals.len(),
+        instance_count: proposals.len(),
         ..DrainResponse::default()
     };
     Ok(Prepared::proposing(context, proposals, response))
@@ -171,13 +169,13 @@ pub(crate) fn check_not_in_maintenance(view: &ServiceView, address: &Address) ->
 
 /// How long a drain waits. Fails if its timeout or its grace period is too long.
 pub(crate) fn check_wait(
-    timeout: Option<Duration>,
+    timeout_millis: Option<Millis>,
     grace_millis: Option<Millis>,
 ) -> ApiResult<DrainWait> {
-    let timeout = timeout.unwrap_or(DEFAULT_TIMEOUT);
+    let timeout = timeout_millis.map_or(DEFAULT_TIMEOUT, Duration::from_millis);
     if timeout > MAX_TIMEOUT {
         return Err(bad_request(format!(
-            "timeout must be at most {} seconds",
+            "the timeout must be at most {} seconds",
             MAX_TIMEOUT.as_secs()
         )));
     }
@@ -212,7 +210,7 @@ pub(crate) async fn describe(
     let services = report.services.iter().map(ServiceName::from).collect();
     Ok(DrainResponse {
         drained: report.drained,
-        instances: report.instances,
+        instance_count: report.instances,
         services,
         other_services,
         maintenance: None,
@@ -225,7 +223,7 @@ async fn describe_progress(context: &Context, report: DrainReport) -> DrainProgr
     // During a migration, Nacos keeps outdated ("frozen") copies of our instances for a while after
     // one of its nodes has ended. The operator gets a warning about that.
     let statuses = context.api.origin_statuses(StatusDepth::Progress).await;
-    let frozen_until = statuses.iter().find_map(|status| status.frozen_until);
+    let frozen_until = statuses.iter().find_map(|status| status.freeze_ends_at);
 
     // Other registries may list the instance too, and this cluster cannot see their subscribers.
     let origins = context.api.bridges.origins();
@@ -237,19 +235,19 @@ async fn describe_progress(context: &Context, report: DrainReport) -> DrainProgr
             client: entry.client,
             agent: entry.agent,
             app: entry.app,
-            millis: entry.millis,
+            lag_millis: entry.millis,
             ignores_empty_list: entry.ignores_empty_list,
         });
     }
 
     DrainProgress {
-        millis: report.elapsed.as_millis() as u64,
+        elapsed_millis: report.elapsed.as_millis() as u64,
         grace_millis: report.grace.as_millis() as u64,
         unconfirmed_service: report.unconfirmed_service.as_ref().map(ServiceName::from),
         waiting,
         waiting_count: report.waiting_count,
-        readers_millis: report.readers_millis,
-        silent_nodes: report.silent_nodes,
+        cache_remaining_millis: report.readers_millis,
+        unresponsive_nodes: report.unresponsive_nodes,
         down_nodes: report.down_nodes,
         unseen_origins: origins.into_iter().map(|origin| origin.name).collect(),
         warning: frozen_until.map(|until| frozen_notice(context.language(), until)),

@@ -1,8 +1,6 @@
 //! `/roster/v1/hosts/maintenance`: begins and ends the maintenance of a host. Also the list of all
 //! that is disabled or in maintenance.
 
-use std::time::Duration;
-
 use roster_api::http::{ApiError, ApiResult, context::Context};
 use roster_model::{MaintenanceOperation, Millis, ParamError, Proposal, limits};
 use roster_ops::{disabled::DisabledQuery, plan::Change};
@@ -36,8 +34,7 @@ pub(crate) async fn drain(
         let longest = limits::MAINTENANCE_MILLIS;
         return Err(ApiError::out_of_range("durationMillis", 1, longest));
     }
-    let timeout = request.timeout_millis.map(Duration::from_millis);
-    let wait = check_wait(timeout, request.grace_millis)?;
+    let wait = check_wait(request.timeout_millis, request.grace_millis)?;
 
     // A host without instances is usually a slip, unless its maintenance is being extended.
     let is_new = api.maintenance(&host)?.is_none();

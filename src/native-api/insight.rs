@@ -38,34 +38,34 @@ pub(crate) async fn dependencies(
         .await?;
 
     Ok(DependencyList {
-        subscribers: dependencies.subscribers,
+        subscriber_count: dependencies.subscribers,
         callers: dependencies.callers,
         callees: dependencies.callees,
         filtered_by_permissions: dependencies.is_filtered,
-        cut: dependencies.is_cut,
-        silent_nodes: missing.silent,
+        truncated: dependencies.is_cut,
+        unresponsive_nodes: missing.silent,
         down_nodes: missing.down,
     })
 }
 
-/// The period of a trend in milliseconds, from the parameter `within`. The default is an hour.
-/// Fails for 0, and for more than a day.
+/// The period of a trend in milliseconds, from the parameter `withinMillis`. The default is an
+/// hour. Fails for 0, and for more than a day.
 fn parse_period(within: &QueryNumber<Millis>) -> ApiResult<Millis> {
     let period = within.parse()?.unwrap_or(HOUR);
     if !(1..=LONGEST_PERIOD).contains(&period) {
-        return Err(ApiError::out_of_range("within", 1, LONGEST_PERIOD));
+        return Err(ApiError::out_of_range("withinMillis", 1, LONGEST_PERIOD));
     }
     Ok(period)
 }
 
-/// `GET /roster/v1/services/trend?namespace=&group=&service=&within=`: the numbers of all and of
-/// healthy instances over time. Each point is valid until the next one.
+/// `GET /roster/v1/services/trend?namespace=&group=&service=&withinMillis=`: the numbers of all and
+/// of healthy instances over time. Each point is valid until the next one.
 pub(crate) async fn service_trend(
     context: &Context,
     params: ServiceTrendParams,
 ) -> ApiResult<ServiceTrendReport> {
     let service = resolve::known_service(context, &params.service).await?;
-    let within = parse_period(&params.within)?;
+    let within = parse_period(&params.within_millis)?;
     let trend = context
         .api
         .service_trend(&context.principal, &service, within, context.language());
@@ -73,35 +73,37 @@ pub(crate) async fn service_trend(
 
     let points = counts.iter().map(|count| ServiceTrendPoint {
         at: count.at,
-        instances: count.instances,
-        healthy: count.healthy,
+        instance_count: count.instances,
+        healthy_count: count.healthy,
     });
-    let marks = marks.into_iter().map(|(at, text)| TrendMark { at, text });
+    let marks = marks
+        .into_iter()
+        .map(|(at, message)| TrendMark { at, message });
     Ok(ServiceTrendReport {
         points: points.collect(),
         marks: marks.collect(),
     })
 }
 
-/// `GET /roster/v1/cluster/trend?within=`: instances, connections and push delays over time. The
-/// delays are milliseconds, and null without pushes.
+/// `GET /roster/v1/cluster/trend?withinMillis=`: instances, connections and push delays over time.
+/// The delays are milliseconds, and null without pushes.
 pub(crate) async fn cluster_trend(
     context: &Context,
     params: ClusterTrendParams,
 ) -> ApiResult<ClusterTrendReport> {
-    let within = parse_period(&params.within)?;
+    let within = parse_period(&params.within_millis)?;
     let (samples, missing) = context.api.cluster_trend(within).await;
 
     let points = samples.iter().map(|sample| ClusterTrendPoint {
         at: sample.at,
-        instances: sample.instances,
+        instance_count: sample.instances,
         connections: sample.connections,
-        mean_push: sample.push_millis.checked_div(sample.pushes),
-        slowest_push: (sample.pushes > 0).then_some(sample.slowest_push),
+        mean_push_millis: sample.push_millis.checked_div(sample.pushes),
+        max_push_millis: (sample.pushes > 0).then_some(sample.slowest_push),
     });
     Ok(ClusterTrendReport {
         points: points.collect(),
-        silent_nodes: missing.silent,
+        unresponsive_nodes: missing.silent,
         down_nodes: missing.down,
     })
 }

@@ -17,8 +17,8 @@ use roster_model::{
 };
 use roster_ops::reads::AllServices;
 use roster_schema::{
-    DeregistrationParams, DeregistrationResponse, ErrorCode, InstanceList, InstanceListParams,
-    ProtectionRequest, ProtectionResponse, RegistrationRequest, RegistrationResponse,
+    CHANGED, ChangeResponse, DeregistrationParams, DeregistrationResponse, ErrorCode, InstanceList,
+    InstanceListParams, ProtectionRequest, ProtectionResponse, RegistrationRequest,
     ServiceListEntry, ServiceListParams, endpoints,
 };
 use roster_wire::ServiceInfo;
@@ -41,9 +41,9 @@ pub(crate) async fn services(
         if view.listed {
             entries.push(ServiceListEntry {
                 service: (&*service.key).into(),
-                instances: view.local_instances(),
-                subscribers: subscribers.get(&*service.key).copied().unwrap_or_default(),
-                silent_nodes: missing.silent.clone(),
+                instance_count: view.local_instances(),
+                subscriber_count: subscribers.get(&*service.key).copied().unwrap_or_default(),
+                unresponsive_nodes: missing.silent.clone(),
                 down_nodes: missing.down.clone(),
             });
         }
@@ -53,7 +53,7 @@ pub(crate) async fn services(
 
 /// `GET /roster/v1/instances?service=&group=&namespace=&clusters=&healthyOnly=&consistency=`: lists
 /// the instances of a service, as clients see them, and the suspected ones. An instance with a
-/// health status from probes also has `healthReason` and `healthSince`.
+/// health status from probes also has `healthMessage` and `healthChangedAt`.
 pub(crate) async fn instances(
     context: &Context,
     params: InstanceListParams,
@@ -119,8 +119,8 @@ fn add_health_statuses(
         };
         listed.not_checked = not_checked.contains(&address);
         if let Some(status) = view.status_at(&address) {
-            listed.health_reason = Some(status.reason.clone());
-            listed.health_since = Some(status.since.millis());
+            listed.health_message = Some(status.reason.clone());
+            listed.health_changed_at = Some(status.since.millis());
         }
     }
     EncodedJson::of(&list)
@@ -141,14 +141,13 @@ pub(crate) fn check_weight(weight: f64) -> ApiResult<()> {
 pub(crate) async fn register(
     context: &Context,
     request: RegistrationRequest,
-) -> ApiResult<Prepared<'_, RegistrationResponse>> {
+) -> ApiResult<Prepared<'_, ChangeResponse>> {
     let service = resolve::new_service(context, &request.service).await?;
     let is_ephemeral = request.ephemeral.unwrap_or(true);
     let instance = build_instance(context, request)?;
     resolve::new_instance(context, &service, &address(&instance))?;
 
     let service = service.into_inner();
-    let response = RegistrationResponse { registered: true };
     if is_ephemeral {
         let write = Write {
             client: ClientId::address(&instance.ip, instance.port),
@@ -159,7 +158,7 @@ pub(crate) async fn register(
         return Ok(Prepared::new(write.clone(), move |_| async move {
             let input = context.authorize(Input::Write(write))?;
             context.api.write(input).await?;
-            Ok(response)
+            Ok(CHANGED)
         }));
     }
 
@@ -168,7 +167,7 @@ pub(crate) async fn register(
     context.audit(&service);
     let instance = Box::new(instance);
     let proposal = Proposal::Instance(PersistentOperation::Register { service, instance });
-    Ok(Prepared::proposing(context, vec![proposal], response))
+    Ok(Prepared::proposing(context, vec![proposal], CHANGED))
 }
 
 /// Validates the instance in a registration, and fills in the defaults.
@@ -260,13 +259,15 @@ fn check_owner(
     } else {
         ErrorCode::InstanceHasOwner
     };
-    Err(ApiError::conflict(code).with("service", service).with(
-        "address",
-        HostPort {
-            host: ip.into(),
-            port,
-        },
-    ))
+    Err(ApiError::conflict(code)
+        .with("service", service.full_name())
+        .with(
+            "address",
+            HostPort {
+                host: ip.into(),
+                port,
+            },
+        ))
 }
 
 /// `POST /roster/v1/services/protection`: sets the protection threshold of a service, or removes it

@@ -15,7 +15,7 @@ use roster_api::http::{
     json_bytes,
     route::{Method, Param, ParamKind, Route, RouteHandler, RouteTable},
 };
-use roster_schema::{EXPECTED_PLAN, ErrorResponse, NoInput};
+use roster_schema::{EXPECTED_PLAN, ErrorResponse, NoInput, split_list};
 use schemars::{Schema, SchemaGenerator, generate::SchemaSettings, json_schema};
 use serde::Deserialize;
 use serde_json::{Map, Value, json};
@@ -79,6 +79,51 @@ fn merge_constants(schema: &mut Schema) {
     });
 }
 
+/// Lets each member of a response whose type is an enum have other values too, so that a generated
+/// client accepts the values of later releases. The enum itself stays, for its constants. Requests
+/// have their schemas inline, and so accept only known values.
+fn open_enums(schemas: &mut Map<String, Value>) {
+    let mut later_types = BTreeMap::new();
+    for (name, schema) in &*schemas {
+        let reference = format!("#/components/schemas/{name}");
+        if schema.get("enum").is_some() {
+            later_types.insert(reference, "string");
+        } else if schema.get("oneOf").is_some() {
+            // The variants of this enum have fields.
+            later_types.insert(reference, "object");
+        }
+    }
+
+    for schema in schemas.values_mut() {
+        allow_later_values(schema, &later_types);
+    }
+}
+
+/// Turns each reference in `schema` that is a key of `later_types` into a choice between its target
+/// and any value of that type.
+fn allow_later_values(schema: &mut Value, later_types: &BTreeMap<String, &str>) {
+    match schema {
+        Value::Array(items) => {
+            for item in items {
+                allow_later_values(item, later_types);
+            }
+        }
+        Value::Object(members) => {
+            for member in members.values_mut() {
+                allow_later_values(member, later_types);
+            }
+
+            let reference = members.get("$ref").and_then(Value::as_str);
+            if let Some((reference, kind)) = reference.and_then(|it| later_types.get_key_value(it))
+            {
+                members.remove("$ref");
+                members.insert("anyOf".into(), json!([{"$ref": reference}, {"type": kind}]));
+            }
+        }
+        _ => {}
+    }
+}
+
 /// Builds the OpenAPI document from the route tables. `prefix` is the context path of the Nacos
 /// API.
 fn description(routes: &RouteTable, prefix: &str) -> Value {
@@ -107,6 +152,7 @@ fn description(routes: &RouteTable, prefix: &str) -> Value {
     }
 
     let mut schemas = generator.take_definitions(true);
+    open_enums(&mut schemas);
     schemas.insert("Fault".into(), fault());
     json!({
         "openapi": "3.1.0",
@@ -283,6 +329,7 @@ fn typed(param: &Param) -> (&'static str, Value) {
         ParamKind::Integer => ("integer", read(param.example)),
         ParamKind::Number => ("number", read(param.example)),
         ParamKind::Boolean => ("boolean", read(param.example)),
+        ParamKind::List => ("array", json!(split_list(param.example))),
     }
 }
 
@@ -291,14 +338,20 @@ fn typed(param: &Param) -> (&'static str, Value) {
 fn parameter(path: &str, param: &Param) -> Value {
     let in_path = path.contains(&format!("{{{}}}", param.name));
     let (kind, example) = typed(param);
-    json!({
+    let mut object = json!({
         "name": param.name,
         "in": if in_path { "path" } else { "query" },
         "required": param.required,
         "description": param.about,
         "schema": {"type": kind},
         "example": example,
-    })
+    });
+    if param.kind == ParamKind::List {
+        object["schema"]["items"] = json!({"type": "string"});
+        // The entries are in one parameter, with commas between them.
+        object["explode"] = json!(false);
+    }
+    object
 }
 
 /// Parses the example of a parameter as JSON. Panics if it is malformed, which is a mistake in a

@@ -13,13 +13,13 @@ use roster_ops::origins::{OriginStatus, StatusDepth, Waiver};
 use roster_schema::{
     BlockerWaiver, CHANGED, ChangeResponse, MigrationRequest, MigrationStartResponse,
     OriginListParams, RemoteServers, SiteLinkRequest, SitePolicyRequest, SwitchConfigsRequest,
-    UnlinkSiteParams,
+    UnlinkSiteParams, split_list,
 };
 use strum::VariantNames;
 
 use crate::{plans::Prepared, resolve};
 
-/// The longest `user:password` for an origin.
+/// The most bytes of the user and the password for an origin.
 const MAX_LOGIN_BYTES: usize = 1_024;
 /// The longest text of CA certificates for an origin.
 const MAX_CA_BYTES: usize = 64 << 10;
@@ -38,13 +38,11 @@ fn require(holds: bool, rule: &str) -> Result<(), ApiError> {
     }
 }
 
-/// Parses the comma-separated kinds of blockers that the operator accepts.
-fn waived_kinds(names: &str) -> Result<Waiver, ApiError> {
+/// Parses the kinds of blockers that the operator accepts.
+fn waived_kinds(names: &[impl AsRef<str>]) -> Result<Waiver, ApiError> {
     let kinds = names
-        .split(',')
-        .map(str::trim)
-        .filter(|name| !name.is_empty())
-        .map(str::parse)
+        .iter()
+        .map(|name| name.as_ref().parse::<BlockerKind>())
         .collect::<Result<_, _>>();
     kinds.map(Waiver::Kinds).map_err(|_| {
         bad_request(format!(
@@ -67,12 +65,12 @@ fn parse_waiver(request: &BlockerWaiver) -> ApiResult<Waiver> {
 fn parse_remote(request: &RemoteServers) -> ApiResult<Remote> {
     let urls: Vec<String> = request
         .urls
-        .split(',')
+        .iter()
         .map(|url| url.trim().to_owned())
         .collect();
-    require(urls.len() <= 32, "name 32 addresses at most")?;
+    require((1..=32).contains(&urls.len()), "name 1 to 32 addresses")?;
 
-    let login = parse_login(&request.login)?;
+    let login = parse_login(&request.user, &request.password)?;
 
     require(
         request.ca.len() <= MAX_CA_BYTES && !request.ca.contains("PRIVATE KEY"),
@@ -87,36 +85,37 @@ fn parse_remote(request: &RemoteServers) -> ApiResult<Remote> {
     Ok(Remote { urls, login, ca })
 }
 
-/// Splits `user:password`. An empty text means that the other registry needs no login.
-fn parse_login(login: &str) -> ApiResult<Option<(String, String)>> {
-    if login.is_empty() {
+/// Validates the user and the password. Without both, the other registry needs no login.
+fn parse_login(user: &str, password: &str) -> ApiResult<Option<(String, String)>> {
+    if user.is_empty() {
+        require(password.is_empty(), "a password needs a user")?;
         return Ok(None);
     }
-    match login.split_once(':') {
-        Some((user, password)) if login.len() <= MAX_LOGIN_BYTES => {
-            Ok(Some((user.to_owned(), password.to_owned())))
-        }
-        _ => Err(bad_request("the login must be user:password")),
-    }
+    require(
+        user.len() + password.len() <= MAX_LOGIN_BYTES,
+        "the user and the password must be 1 KiB at most",
+    )?;
+    Ok(Some((user.to_owned(), password.to_owned())))
 }
 
-/// Validates the parameter `holdMillis`, and fills in its default.
-fn parse_hold(hold: Option<Millis>, default: Millis) -> ApiResult<Millis> {
+/// Validates the parameter `name`, which says for how long something stays, and fills in its
+/// default.
+fn parse_delay(name: &str, delay: Option<Millis>, default: Millis) -> ApiResult<Millis> {
     require(
-        hold <= Some(86_400_000),
-        "the hold time must be a day at most",
+        delay <= Some(86_400_000),
+        &format!("{name} must be a day at most"),
     )?;
-    Ok(hold.unwrap_or(default))
+    Ok(delay.unwrap_or(default))
 }
 
 /// Validates the settings of a migration from Nacos, and fills in the defaults.
 fn parse_migration(request: &MigrationRequest) -> ApiResult<Migration> {
-    let rate = request.rate.unwrap_or(5_000);
+    let rate = request.max_requests_per_second.unwrap_or(5_000);
     require(
         (50..=1_000_000).contains(&rate),
-        "the rate must be from 50 to 1000000",
+        "maxRequestsPerSecond must be from 50 to 1000000",
     )?;
-    let hold = parse_hold(request.hold_millis, 45_000)?;
+    let hold = parse_delay("retainMissingMillis", request.retain_missing_millis, 45_000)?;
 
     Ok(Migration {
         remote: parse_remote(&request.remote)?,
@@ -158,13 +157,13 @@ fn parse_service_pattern(pattern: &str) -> ApiResult<[String; 3]> {
 /// Validates the site's name and the settings of its link, and fills in the defaults.
 fn parse_site_link(request: &SiteLinkRequest) -> ApiResult<SiteLink> {
     check_site_name(&request.site)?;
-    let services = parse_service_pattern(request.services.as_deref().unwrap_or("*:*:*"))?;
+    let services = parse_service_pattern(request.service_pattern.as_deref().unwrap_or("*:*:*"))?;
     let priority = request.priority.unwrap_or(1);
-    let hold = parse_hold(request.hold_millis, 30_000)?;
-    let budget = request.budget.unwrap_or(200_000);
+    let hold = parse_delay("failbackDelayMillis", request.failback_delay_millis, 30_000)?;
+    let budget = request.max_instances.unwrap_or(200_000);
     require(
         (1..=limits::IMPORTS).contains(&budget),
-        &format!("the budget must be from 1 to {}", limits::IMPORTS),
+        &format!("maxInstances must be from 1 to {}", limits::IMPORTS),
     )?;
 
     Ok(SiteLink {
@@ -185,15 +184,15 @@ async fn propose(context: &Context, operation: OriginOperation) -> ApiResult<Cha
 }
 
 /// `GET /roster/v1/origins`: the status of all registries from which instances are imported,
-/// gathered from all nodes. With `clients` it also has their clients, failovers and blockers. Fails
-/// while this node does not have all data.
+/// gathered from all nodes. With `detailed` it also has their clients, failovers and blockers.
+/// Fails while this node does not have all data.
 pub(crate) async fn list(
     context: &Context,
     params: OriginListParams,
 ) -> ApiResult<Vec<OriginStatus>> {
     // A node that is catching up may not know all origins.
     context.reader()?.complete()?;
-    let depth = if params.clients.parse_or(false)? {
+    let depth = if params.detailed.parse_or(false)? {
         StatusDepth::Blockers
     } else {
         StatusDepth::Progress
@@ -224,10 +223,7 @@ pub(crate) async fn start(
         .start_migration(&parse_migration(&request)?, &waived_kinds(&request.waive)?)
         .await?;
     propose(context, operation).await?;
-    Ok(MigrationStartResponse {
-        changed: true,
-        source,
-    })
+    Ok(MigrationStartResponse { source })
 }
 
 /// `POST /roster/v1/migration/switch-config`: makes Roster the side on which configs are changed,
@@ -273,7 +269,7 @@ pub(crate) async fn unlink(
     context: &Context,
     params: UnlinkSiteParams,
 ) -> ApiResult<ChangeResponse> {
-    let waiver = waived_kinds(&params.waive)?;
+    let waiver = waived_kinds(&split_list(&params.waive))?;
     let site = params.site.required()?;
     resolve::site(context, site).await?;
     let operation = context.api.unlink_site(site, &waiver).await?;
@@ -289,7 +285,7 @@ pub(crate) async fn set_policy(
     let service = resolve::service(context, &service).await?;
     require(
         policy.len() <= MAX_POLICY_BYTES && SitePolicy::parse(&policy).is_some(),
-        "the policy must be reserve, reserve:N, local or merge",
+        "the policy must be failover, failover:N, local or merge",
     )?;
 
     // The update replaces all settings of the service, so it must start from the newest ones.

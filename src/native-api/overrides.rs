@@ -125,7 +125,10 @@ pub(crate) async fn change(
             .api
             .service(&service)?
             .and_then(|(_, view)| values_at(&view, &target));
-        Ok(OverrideResponse { before, after })
+        Ok(OverrideResponse {
+            old_values: before,
+            new_values: after,
+        })
     }))
 }
 

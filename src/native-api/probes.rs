@@ -1,5 +1,7 @@
 //! Shows and replaces the health check of a cluster of a service.
 
+use std::collections::BTreeMap;
+
 use compact_str::CompactString;
 use roster_api::http::{ApiError, ApiResult, bad_request, context::Context};
 use roster_model::{
@@ -9,12 +11,11 @@ use roster_model::{
 use roster_runtime::probe::parse_header;
 use roster_schema::{
     CHANGED, ChangeResponse, ClusterHealthCheck, ErrorCode, HealthCheckParams, HealthCheckRequest,
-    HealthCheckSettings,
+    HealthCheckSettings, HealthCheckType,
 };
-use roster_wire::{CheckerJson, decode_checker};
-use serde_json::{Map, Value};
+use roster_wire::MASK;
 
-use crate::{plans::Prepared, resolve, transcode};
+use crate::{plans::Prepared, resolve};
 
 /// Validates the name of a service's cluster. An empty name means the default cluster.
 pub(crate) fn cluster_name(given: &str) -> Result<CompactString, ApiError> {
@@ -38,16 +39,17 @@ pub(crate) async fn show(
     resolve::cluster(context, &service, &cluster)?;
     let settings = match context.api.service(&service)? {
         Some((_, view)) if view.listed => view.settings(&cluster),
-        _ => return Err(ApiError::not_found(ErrorCode::ServiceNotFound).with("service", service)),
+        _ => {
+            return Err(ApiError::not_found(ErrorCode::ServiceNotFound)
+                .with("service", service.full_name()));
+        }
     };
 
-    // Roster's API shows a checker with the same JSON members as the Nacos API.
-    let nacos_form = CheckerJson::new(&settings.checker, settings.pace)
-        .with_secrets(context.principal.is_admin());
-    let mut checker: HealthCheckSettings = transcode(&nacos_form);
-    // Not even admins get the password back.
-    checker.pwd = None;
-
+    let checker = describe_checker(
+        &settings.checker,
+        settings.pace,
+        context.principal.is_admin(),
+    );
     let port = if settings.use_instance_port {
         None
     } else {
@@ -76,7 +78,9 @@ pub(crate) async fn change(
         && let Some((_, view)) = context.api.service(&service)?
         && view.ephemeral
     {
-        return Err(ApiError::conflict(ErrorCode::ServiceIsEphemeral).with("service", service));
+        return Err(
+            ApiError::conflict(ErrorCode::ServiceIsEphemeral).with("service", service.full_name())
+        );
     }
 
     let defaults = ClusterMetadata::default();
@@ -96,33 +100,130 @@ pub(crate) async fn change(
     Ok(Prepared::proposing(context, vec![proposal], CHANGED))
 }
 
-/// Parses a health check with the decoder of the Nacos API, but refuses what that would ignore.
+/// A health check as the API shows it. The values of headers are masked unless `is_admin`. Not even
+/// admins get the password back.
+fn describe_checker(
+    checker: &HealthChecker,
+    pace: ProbePace,
+    is_admin: bool,
+) -> HealthCheckSettings {
+    let mut settings = HealthCheckSettings {
+        interval_millis: pace.interval,
+        timeout_millis: pace.timeout,
+        failure_threshold: pace.failures,
+        success_threshold: pace.recoveries,
+        ..HealthCheckSettings::default()
+    };
+
+    match checker {
+        HealthChecker::None => settings.kind = HealthCheckType::None,
+        HealthChecker::Tcp => settings.kind = HealthCheckType::Tcp,
+        HealthChecker::Http {
+            path,
+            headers,
+            expected_response_code,
+        } => {
+            settings.kind = HealthCheckType::Http;
+            settings.path = Some(path.clone());
+            settings.headers = Some(split_headers(headers, is_admin));
+            settings.expected_response_code = Some(*expected_response_code);
+        }
+        HealthChecker::Mysql { user, command, .. } => {
+            settings.kind = HealthCheckType::Mysql;
+            settings.user.clone_from(user);
+            settings.query.clone_from(command);
+        }
+    }
+    settings
+}
+
+/// The stored headers that probes send, by name. Their values are masked unless `shows_values`.
+fn split_headers(stored: &str, shows_values: bool) -> BTreeMap<CompactString, CompactString> {
+    let mut headers = BTreeMap::new();
+    for header in stored.split('|') {
+        if parse_header(header).is_some()
+            && let Some((name, value)) = header.split_once(':')
+        {
+            let value = if shows_values { value.trim() } else { MASK };
+            headers.insert(name.trim().into(), value.into());
+        }
+    }
+    headers
+}
+
+/// Validates headers, and joins them as they are stored: `NAME:VALUE`, with `|` between two.
+fn join_headers(
+    headers: Option<&BTreeMap<CompactString, CompactString>>,
+) -> ApiResult<CompactString> {
+    let mut joined = Vec::new();
+    for (name, value) in headers.into_iter().flatten() {
+        refuse_mask(value)?;
+        let header = format!("{name}:{value}");
+        if name.contains(':') || header.contains('|') || parse_header(&header).is_none() {
+            return Err(bad_request(format!(
+                "the header '{name}' has a character that is not allowed, such as | or a line break"
+            )));
+        }
+        joined.push(header);
+    }
+    Ok(joined.join("|").into())
+}
+
+/// Refuses a masked secret, which a caller may send back with the settings that it has read.
+fn refuse_mask(secret: &str) -> ApiResult<()> {
+    if secret == MASK {
+        return Err(bad_request(format!(
+            "{MASK} stands for a hidden value; send the value itself"
+        )));
+    }
+    Ok(())
+}
+
+/// Validates a health check. It must not have members that its type would ignore.
 fn parse_checker(settings: &HealthCheckSettings) -> ApiResult<(HealthChecker, ProbePace)> {
-    let sent_members: Map<String, Value> = transcode(settings);
-    let json = Value::from(sent_members.clone()).to_string();
-    let (checker, pace) = decode_checker(&json).map_err(bad_request)?;
-
-    // The decoder ignores the members of other types, such as `path` in a TCP check. To find them,
-    // encode the checker again and see which members are missing.
-    let used_members: Map<String, Value> = transcode(&CheckerJson::new(&checker, pace));
-    if let Some(name) = sent_members
-        .keys()
-        .find(|name| !used_members.contains_key(*name))
-    {
-        return Err(bad_request(format!(
-            "a checker of this type has no member `{name}`"
-        )));
+    use HealthCheckType::{Http, Mysql};
+    for (name, kind, is_set) in [
+        ("path", Http, settings.path.is_some()),
+        ("headers", Http, settings.headers.is_some()),
+        (
+            "expectedResponseCode",
+            Http,
+            settings.expected_response_code.is_some(),
+        ),
+        ("user", Mysql, settings.user.is_some()),
+        ("password", Mysql, settings.password.is_some()),
+        ("query", Mysql, settings.query.is_some()),
+    ] {
+        if is_set && kind != settings.kind {
+            return Err(bad_request(format!(
+                "a checker of this type has no member `{name}`"
+            )));
+        }
     }
+    refuse_mask(settings.password.as_deref().unwrap_or_default())?;
 
-    if let HealthChecker::Http { headers, .. } = &checker
-        && let Some(wrong) = headers
-            .split('|')
-            .find(|header| !header.is_empty() && parse_header(header).is_none())
-    {
-        return Err(bad_request(format!(
-            "'{wrong}' is no header; write NAME:VALUE, and | between two of them"
-        )));
-    }
+    let checker = match settings.kind {
+        HealthCheckType::None => HealthChecker::None,
+        HealthCheckType::Tcp => HealthChecker::Tcp,
+        Http => {
+            let path = settings.path.clone().unwrap_or_default();
+            let headers = join_headers(settings.headers.as_ref())?;
+            let status = settings.expected_response_code.unwrap_or(200);
+            HealthChecker::http(path, headers, status).map_err(bad_request)?
+        }
+        Mysql => HealthChecker::Mysql {
+            user: settings.user.clone(),
+            password: settings.password.clone(),
+            command: settings.query.clone(),
+        },
+    };
 
+    let pace = ProbePace {
+        interval: settings.interval_millis,
+        timeout: settings.timeout_millis,
+        failures: settings.failure_threshold,
+        recoveries: settings.success_threshold,
+    };
+    pace.check_legal().map_err(bad_request)?;
     Ok((checker, pace))
 }

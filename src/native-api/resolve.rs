@@ -261,7 +261,7 @@ async fn require_service(context: &Context, key: &Authorized<ServiceKey>) -> Api
 async fn service_not_found(context: &Context, key: &ServiceKey) -> ApiError {
     let suggestion = nearest_name(context, service_name(key)).await;
     ApiError::not_found(ErrorCode::ServiceNotFound)
-        .with("service", key)
+        .with("service", key.full_name())
         .suggesting(suggestion)
 }
 
@@ -360,7 +360,7 @@ fn cluster_not_found(
     clusters: &BTreeSet<CompactString>,
 ) -> ApiError {
     let error = ApiError::not_found(ErrorCode::ClusterNotFound)
-        .with("service", key)
+        .with("service", key.full_name())
         .with("cluster", name);
     if !context.principal.may_read(key) {
         return error;
@@ -407,7 +407,7 @@ fn check_unowned(
 
     let host = ip.into();
     Err(ApiError::conflict(ErrorCode::InstanceHasOwner)
-        .with("service", key)
+        .with("service", key.full_name())
         .with("address", HostPort { host, port }))
 }
 
@@ -511,7 +511,7 @@ async fn require_instance(
         .await;
     let error = if other.is_some() {
         ApiError::not_found(ErrorCode::InstanceElsewhere)
-            .with("service", key)
+            .with("service", key.full_name())
             .with("address", address)
             .suggesting(other)
     } else if is_registered_here(context, key) {
@@ -525,7 +525,7 @@ async fn require_instance(
 /// The error for an instance that does not exist.
 pub(crate) fn instance_not_found(key: &ServiceKey, ip: &str, port: u16) -> ApiError {
     ApiError::not_found(ErrorCode::InstanceNotFound)
-        .with("service", key)
+        .with("service", key.full_name())
         .with(
             "address",
             HostPort {

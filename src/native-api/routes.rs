@@ -211,6 +211,7 @@ const fn route_params<const N: usize>(declared: &[QueryParam]) -> [Param; N] {
             QueryParamKind::Text => Param::text(param.name, param.example, param.about),
             QueryParamKind::Integer => Param::integer(param.name, param.example, param.about),
             QueryParamKind::Boolean => Param::boolean(param.name, param.example, param.about),
+            QueryParamKind::List => Param::list(param.name, param.example, param.about),
         };
         params[index].required = param.required;
         params[index].is_secret = param.is_secret;

@@ -20,8 +20,8 @@ use crate::resolve;
 /// Services on a page, unless the request says otherwise.
 const PAGE: usize = 50;
 
-/// `GET /roster/v1/services/search?text=&namespace=&failing=&unhealthy=&after=&size=`: finds
-/// services by the beginnings of words. Without `text` it lists all. The namespace `*` stands for
+/// `GET /roster/v1/services/search?query=&namespace=&failing=&unhealthy=&after=&size=`: finds
+/// services by the beginnings of words. Without `query` it lists all. The namespace `*` stands for
 /// all of them. The totals are those of the namespaces that the user may list.
 pub(crate) async fn search(
     context: &Context,
@@ -77,17 +77,19 @@ fn sorted_page(
 
     match order.column.as_str() {
         "name" => order.sort(&mut services, |found| found.service.name.to_lowercase()),
-        "healthy" => order.sort(&mut services, |found| found.healthy - found.not_checked),
-        "instances" => order.sort(&mut services, |found| found.instances),
+        "healthy" => order.sort(&mut services, |found| {
+            found.healthy_count - found.not_checked_count
+        }),
+        "instances" => order.sort(&mut services, |found| found.instance_count),
         // The worst state comes first.
         _ => order.sort(&mut services, |found| {
-            let is_healthy = found.healthy == found.instances;
-            let is_checked = found.not_checked == 0;
+            let is_healthy = found.healthy_count == found.instance_count;
+            let is_checked = found.not_checked_count == 0;
             (
                 !found.failing,
-                found.lost == 0,
+                found.lost_count == 0,
                 is_healthy,
-                found.instances > 0,
+                found.instance_count > 0,
                 is_checked,
             )
         }),
@@ -116,7 +118,7 @@ fn parse_query(
     let query = SearchQuery {
         skipped: Default::default(),
         namespace,
-        text: params.text.to_string(),
+        text: params.query.to_string(),
         failing: params.failing.parse_or(false)?,
         unhealthy: params.unhealthy.parse_or(false)?,
         after: params.after.non_empty().map(str::to_owned),
@@ -138,7 +140,7 @@ fn visible_totals(
 ) -> Option<ServiceTotals> {
     let totals = index
         .totals(&|id: &str| namespace.is_none_or(|wanted| wanted == id) && may_list(principal, id));
-    if may_list(principal, namespace.unwrap_or("*")) || totals.services > 0 {
+    if may_list(principal, namespace.unwrap_or("*")) || totals.service_count > 0 {
         Some(totals)
     } else {
         None
@@ -162,21 +164,21 @@ fn count_not_checked(ops: &Ops, principal: &Principal, hit: &SearchHit) -> Optio
 }
 
 fn found_service(ops: &Ops, principal: &Principal, hit: SearchHit) -> FoundService {
-    let not_checked = count_not_checked(ops, principal, &hit).unwrap_or(0);
+    let not_checked_count = count_not_checked(ops, principal, &hit).unwrap_or(0);
     let unhealthy = hit
         .unhealthy
         .into_iter()
         .map(|Address { ip, port, cluster }| AddressInCluster { ip, port, cluster });
     FoundService {
         service: (&*hit.service).into(),
-        instances: hit.instances,
-        healthy: hit.healthy,
-        not_checked,
-        callable: hit.callable,
+        instance_count: hit.instances,
+        healthy_count: hit.healthy,
+        not_checked_count,
+        callable_count: hit.callable,
         failing: hit.is_failing,
-        lost: hit.lost,
+        lost_count: hit.lost,
         vanished: !hit.is_listed,
-        unhealthy: unhealthy.collect(),
+        unhealthy_instances: unhealthy.collect(),
         matching: hit.matching,
     }
 }

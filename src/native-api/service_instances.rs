@@ -18,7 +18,7 @@ use roster_model::{
 use roster_ops::losses::Departure;
 use roster_schema::{
     ErrorCode, Host, InstanceDetail, InstancePage, InstancePageParams, InstanceTotals,
-    MissingInstance, SortOrder,
+    LostInstance, SortOrder,
 };
 use roster_wire::SelectorJson;
 
@@ -83,10 +83,10 @@ impl<'a> InstancePageFilter<'a> {
         let mut instances = Vec::from_iter(view.visible());
         let mut totals = InstanceTotals::default();
         for (_, instance) in &instances {
-            totals.instances += 1;
-            totals.healthy += usize::from(instance.healthy);
-            totals.enabled += usize::from(instance.enabled);
-            totals.callable += usize::from(instance.is_callable());
+            totals.instance_count += 1;
+            totals.healthy_count += usize::from(instance.healthy);
+            totals.enabled_count += usize::from(instance.enabled);
+            totals.callable_count += usize::from(instance.is_callable());
         }
 
         instances.retain(|(_, instance)| self.matches(&instance.ip, instance.port));
@@ -124,20 +124,20 @@ impl<'a> InstancePageFilter<'a> {
     }
 
     /// Picks the lost instances to show, each with its reason. Only the first page has them.
-    fn select_missing(&self, lost: Vec<(Departure, String)>) -> Vec<MissingInstance> {
+    fn select_lost(&self, lost: Vec<(Departure, String)>) -> Vec<LostInstance> {
         if self.page > 1 {
             return Vec::new();
         }
 
         let mut missing = Vec::new();
-        for (Departure { address, wall, .. }, reason) in lost {
+        for (Departure { address, wall, .. }, message) in lost {
             if self.matches(&address.ip, address.port) {
-                missing.push(MissingInstance {
+                missing.push(LostInstance {
                     ip: address.ip,
                     port: address.port,
                     cluster_name: address.cluster,
-                    since: wall,
-                    reason,
+                    lost_at: wall,
+                    message,
                 });
             }
         }
@@ -175,7 +175,10 @@ pub(crate) async fn list(context: &Context, params: InstancePageParams) -> ApiRe
     let view = match api.service(&service)? {
         Some((_, view)) if view.listed => view,
         _ if !lost.is_empty() => ServiceView::empty(),
-        _ => return Err(ApiError::not_found(ErrorCode::ServiceNotFound).with("service", service)),
+        _ => {
+            return Err(ApiError::not_found(ErrorCode::ServiceNotFound)
+                .with("service", service.full_name()));
+        }
     };
     // Instances that are back are not missing.
     lost.retain(|(departure, _)| view.instance(&departure.address).is_none());
@@ -206,15 +209,15 @@ pub(crate) async fn list(context: &Context, params: InstancePageParams) -> ApiRe
         metadata: detail.metadata.metadata.to_map(),
         selector: transcode(&SelectorJson(&detail.metadata.selector)),
         totals: InstanceTotals {
-            missing: lost.len(),
-            not_checked: not_checked.len(),
+            lost_count: lost.len(),
+            not_checked_count: not_checked.len(),
             ..selected.totals
         },
         count: selected.matching,
         page_no: filter.page,
         page_size: filter.page_size,
         instances,
-        missing: filter.select_missing(lost),
+        lost: filter.select_lost(lost),
     })
 }
 
@@ -242,8 +245,8 @@ fn instance_detail(
 
     InstanceDetail {
         host: Host::new(service, instance, is_ephemeral),
-        health_reason: status.map(|status| status.reason.clone()),
-        health_since: status.map(|status| status.since.millis()),
+        health_message: status.map(|status| status.reason.clone()),
+        health_changed_at: status.map(|status| status.since.millis()),
         not_checked: not_checked.contains(address),
         drained: view.is_drained(address),
         in_maintenance: view.maintenance_at(address).is_some(),

@@ -50,10 +50,10 @@ struct WatchedHostJson<'a> {
     #[serde(flatten)]
     host: HostJson<'a>,
     #[serde(skip_serializing_if = "Option::is_none")]
-    health_reason: Option<&'a str>,
+    health_message: Option<&'a str>,
     /// Milliseconds since 1970.
     #[serde(skip_serializing_if = "Option::is_none")]
-    health_since: Option<Millis>,
+    health_changed_at: Option<Millis>,
     /// Whether it is unhealthy only because its client does not answer.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     suspected: bool,
@@ -112,8 +112,8 @@ impl<'a> From<&'a ServiceUpdate> for ServiceUpdateJson<'a> {
                     instance.healthy,
                     watched.ephemeral,
                 ),
-                health_reason: status.map(|status| &*status.reason),
-                health_since: status.map(|status| status.since.millis()),
+                health_message: status.map(|status| &*status.reason),
+                health_changed_at: status.map(|status| status.since.millis()),
                 suspected: watched.suspected,
             });
         }
@@ -133,9 +133,9 @@ impl<'a> From<&'a ServiceUpdate> for ServiceUpdateJson<'a> {
 /// which browsers resume.
 fn event(update: &WatchMessage) -> Event {
     match update {
-        WatchMessage::Reset(reason) => json_event("reset", &json!({"reason": reason})),
+        WatchMessage::Reset(reason) => json_event("reset", &json!({"message": reason})),
         WatchMessage::Service(update) => json_event("service", &ServiceUpdateJson::from(update)),
-        WatchMessage::Gone(service) => json_event("gone", &ServiceNameJson::from(&**service)),
+        WatchMessage::Deleted(service) => json_event("deleted", &ServiceNameJson::from(&**service)),
         WatchMessage::Revision(state) => {
             let revision = state.to_string();
             json_event("revision", &json!({"revision": revision})).id(revision)
@@ -149,9 +149,9 @@ fn json_event(kind: &str, data: &impl Serialize) -> Event {
     Event::default().event(kind).data(data)
 }
 
-/// `GET /roster/v1/watch?namespace=&group=&service=&revision=`: sends the matching services as
-/// server-sent events, and then their changes. A client resumes by naming its last revision in the
-/// header `Last-Event-ID`, or else in `revision`.
+/// `GET /roster/v1/watch?namespace=&group=&service=&lastRevision=`: sends the matching services
+/// as server-sent events, and then their changes. A client resumes by naming its last revision in the
+/// header `Last-Event-ID`, or else in `lastRevision`.
 pub(crate) async fn watch(context: &Context, params: WatchParams) -> ApiResult<RawResponse> {
     let names = &params.scope;
     let scope =
@@ -160,7 +160,7 @@ pub(crate) async fn watch(context: &Context, params: WatchParams) -> ApiResult<R
     let header = context.head.headers.get(LAST_EVENT);
     let last_revision = header
         .and_then(|value| value.to_str().ok())
-        .unwrap_or(&params.revision);
+        .unwrap_or(&params.last_revision);
     let start: WatchStart = last_revision.parse().map_err(bad_request)?;
 
     let principal = context.principal.clone();

@@ -13,9 +13,11 @@ use compact_str::CompactString;
 use roster_auth::audit::{AuditEntry, AuditFilter};
 use roster_engine::{membership::Cluster, state_machine::State, timeline};
 use roster_model::{AuditRecord, AuditedRequest, Language, Millis, phrase};
+use roster_schema::known_or_later;
 use roster_wire::proto::operator::{AuditAnswer, AuditRequest};
-use schemars::JsonSchema;
+use schemars::{JsonSchema, Schema, SchemaGenerator};
 use serde::{Deserialize, Serialize};
+use strum::VariantNames;
 
 use crate::{Gathered, Ops, OpsError, blocking::run_blocking};
 
@@ -28,16 +30,16 @@ const MAX_GAPS: usize = 20;
 pub struct AuditReport {
     /// The entries, the newest first.
     pub changes: Vec<NodeAuditEntry>,
-    /// Whether no matching entry is known to be missing. Otherwise `cut`, the lists below or an
-    /// entry with the operation `gap` say why.
+    /// Whether no matching entry is known to be missing. Otherwise `truncated`, the lists below or
+    /// an entry with the operation `gap` say why.
     #[serde(default)]
     pub complete: bool,
     /// Whether older entries may match too, which a limit has cut off.
     #[serde(default)]
-    pub cut: bool,
+    pub truncated: bool,
     /// The nodes that are not down but did not answer. Of their entries, only accepted changes are
     /// listed.
-    pub silent_nodes: Vec<CompactString>,
+    pub unresponsive_nodes: Vec<CompactString>,
     /// The nodes that are down. Of their entries too, only accepted changes are listed.
     pub down_nodes: Vec<CompactString>,
     /// The parts of the trail that are gone or cannot be read, if they may have matching entries.
@@ -64,8 +66,8 @@ pub struct NodeAuditEntry {
 #[derive(Debug, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct AuditGap {
-    /// Why it is missing: `node-removed`, `entries-trimmed`, `records-trimmed` or
-    /// `records-unavailable`. Later releases may add values.
+    /// Why it is missing, for programs.
+    #[schemars(schema_with = "gap_reasons")]
     pub reason: CompactString,
     /// The main address of the node whose entries are missing. Null for replicated records.
     pub node: Option<CompactString>,
@@ -76,7 +78,7 @@ pub struct AuditGap {
 }
 
 /// Why a part of the trail is missing.
-#[derive(Debug, PartialEq, Eq, strum::IntoStaticStr)]
+#[derive(Debug, PartialEq, Eq, strum::IntoStaticStr, VariantNames)]
 #[strum(serialize_all = "kebab-case")]
 enum GapReason {
     /// This node has left the cluster with its files, or was replaced.
@@ -87,6 +89,10 @@ enum GapReason {
     RecordsTrimmed,
     /// The node that was asked lacks the Raft state.
     RecordsUnavailable,
+}
+
+fn gap_reasons(_: &mut SchemaGenerator) -> Schema {
+    known_or_later(GapReason::VARIANTS)
 }
 
 impl GapReason {
@@ -310,8 +316,8 @@ impl Ops {
         Ok(AuditReport {
             changes,
             complete: has_all_nodes && !has_gap && !cut,
-            cut,
-            silent_nodes: silent,
+            truncated: cut,
+            unresponsive_nodes: silent,
             down_nodes: down,
             gaps: gaps.collect(),
         })
@@ -355,6 +361,7 @@ impl Ops {
 #[cfg(test)]
 mod tests {
     use roster_model::{CommittedValue, Incarnation, NodeId};
+    use roster_schema::known_or_later;
     use roster_wire::raft::{encode, encode_value};
 
     use super::*;

@@ -196,7 +196,13 @@ impl Ops {
     async fn listed_instances(self: &Arc<Self>) -> Option<u64> {
         let node = self.authorizer.node();
         let totals = self.with_index(&node, false, |search, _| search.totals(&|_| true));
-        Some(timeout(COUNT_TIMEOUT, totals).await.ok()?.ok()?.instances as u64)
+        Some(
+            timeout(COUNT_TIMEOUT, totals)
+                .await
+                .ok()?
+                .ok()?
+                .instance_count as u64,
+        )
     }
 
     /// What each node says about itself, sorted by address. Nodes that are down or do not respond
@@ -346,8 +352,8 @@ impl Ops {
             .is_none();
         Ok(RebalanceReport {
             balanced,
-            before,
-            after,
+            connections_before: before,
+            connections_after: after,
         })
     }
 
@@ -376,12 +382,12 @@ fn decode_report(address: CompactString, answer: ConnectionsAnswer) -> NodeRepor
     NodeReport {
         address,
         connections: answer.count,
-        cpu: answer.cpu,
-        load: answer.load,
+        host_cpu_ratio: answer.cpu,
+        host_load1: answer.load,
         release: answer.release,
-        instances: answer.instances,
+        instance_count: answer.instances,
         resident_bytes: answer.resident_bytes,
-        applied: answer.applied,
+        applied_index: answer.applied,
         unreachable: answer.unreachable,
         encryption: answer.encryption.map(decode_key_usage),
     }

@@ -109,10 +109,10 @@ impl DependencyCounts {
     }
 
     fn into_entries(self) -> Vec<DependencyEntry> {
-        self.sorted(|service, app, clients| DependencyEntry {
+        self.sorted(|service, app, connections| DependencyEntry {
             service: service.map(Into::into),
             app,
-            clients,
+            connections,
         })
     }
 

@@ -126,7 +126,7 @@ pub struct DrainReport {
     pub readers_millis: Millis,
     /// Nodes that do not respond, or do not hide the instance yet. Their subscribers may use the
     /// instance.
-    pub silent_nodes: Vec<CompactString>,
+    pub unresponsive_nodes: Vec<CompactString>,
     /// Nodes that were down for a while. Their clients get new lists from other nodes.
     pub down_nodes: Vec<CompactString>,
 }
@@ -554,7 +554,7 @@ impl Ops {
             if is_in_force
                 && had_empty_lists
                 && report.empty_lists == 0
-                && report.silent_nodes.is_empty()
+                && report.unresponsive_nodes.is_empty()
             {
                 // The lists have another instance now. The acks of the empty lists prove nothing,
                 // so a new drain waits for the next ones.
@@ -569,7 +569,7 @@ impl Ops {
 
             // A node delays its answer while it waits for clients, which paces this loop. With
             // silent nodes or empty lists a round may end at once, so pause to avoid spinning.
-            if !report.silent_nodes.is_empty() || had_empty_lists {
+            if !report.unresponsive_nodes.is_empty() || had_empty_lists {
                 tokio::time::sleep(MAX_PAUSE).await;
             }
 
@@ -591,23 +591,23 @@ impl Ops {
         answers: NodeResponses<DrainAnswer>,
     ) -> DrainReport {
         // A node that has not applied the drain yet counts as silent.
-        let mut silent_nodes = others.silent_unless(&|peer| {
+        let mut unresponsive_nodes = others.silent_unless(&|peer| {
             answers
                 .iter()
                 .any(|(node, progress)| node == peer && progress.known)
         });
         // So does one that just went down: its clients may use an old list until they reconnect.
-        silent_nodes.extend(self.recently_down());
+        unresponsive_nodes.extend(self.recently_down());
 
         // Name each node once, also if it went down while it was asked.
-        silent_nodes.sort_unstable();
-        silent_nodes.dedup();
+        unresponsive_nodes.sort_unstable();
+        unresponsive_nodes.dedup();
         let mut down_nodes = others.down();
-        down_nodes.retain(|node| !silent_nodes.contains(node));
+        down_nodes.retain(|node| !unresponsive_nodes.contains(node));
 
         let mut report = DrainReport {
-            drained: silent_nodes.is_empty(),
-            silent_nodes,
+            drained: unresponsive_nodes.is_empty(),
+            unresponsive_nodes,
             down_nodes,
             ..DrainReport::default()
         };

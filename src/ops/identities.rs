@@ -34,8 +34,8 @@ impl Ops {
             let entry = entries.entry(identity.clone()).or_default();
             entry.identity = identity;
             entry.connections += seen.connections;
-            if entry.last_seen < Some(seen.last_seen) {
-                entry.last_seen = Some(seen.last_seen);
+            if entry.last_seen_at < Some(seen.last_seen) {
+                entry.last_seen_at = Some(seen.last_seen);
                 entry.display_name = seen.display_name.into();
                 entry.roles = seen.roles.into_iter().map(Into::into).collect();
             }
@@ -43,7 +43,7 @@ impl Ops {
 
         IdentityList {
             identities: entries.into_values().collect(),
-            silent_nodes: gathered.silent,
+            unresponsive_nodes: gathered.silent,
             down_nodes: gathered.down,
         }
     }

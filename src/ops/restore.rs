@@ -40,7 +40,7 @@ impl Restore {
     /// Marks the values that the plan of the proposals refuses. They are then not proposed.
     pub fn note_refusals(&mut self, plan: StepPlan) {
         for ((index, _), change) in self.differing.iter().zip(plan.changes) {
-            self.results[*index].error = change.refusal;
+            self.results[*index].error = change.refusal_message;
         }
     }
 

@@ -91,7 +91,7 @@ fn merge_programs(clients: Vec<proto::UserClient>) -> Vec<RotationClient> {
                 ..RotationClient::default()
             });
         program.connections += u64::from(client.connected);
-        program.instances += client.instances;
+        program.instance_count += client.instances;
         program.last_seen_at = program.last_seen_at.max(client.last_seen_at);
     }
     programs.into_values().collect()

@@ -100,7 +100,7 @@ pub enum WatchMessage {
     /// A service is new, or some of it changed.
     Service(ServiceUpdate),
     /// A service is gone.
-    Gone(Arc<ServiceKey>),
+    Deleted(Arc<ServiceKey>),
     /// The messages so far lead to this state.
     Revision(StateHash),
     /// Nothing changed for a while.
@@ -505,7 +505,7 @@ impl Watch {
                 WatchEvent::Gone(service) => {
                     if self.principal.may_read(&service) {
                         self.mark_revision_due();
-                        return Some(WatchMessage::Gone(service));
+                        return Some(WatchMessage::Deleted(service));
                     }
                 }
                 WatchEvent::Service(service, view) => {

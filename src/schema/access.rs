@@ -48,7 +48,7 @@ impl AccountList {
     pub fn roles_of<'a>(&'a self, user: &'a str) -> impl Iterator<Item = &'a str> {
         self.roles
             .iter()
-            .filter(move |one| one.username == user)
+            .filter(move |one| one.user == user)
             .map(|one| &*one.role)
     }
 
@@ -58,7 +58,7 @@ impl AccountList {
             .roles
             .iter()
             .filter(|one| one.role == role)
-            .map(|one| one.username.to_string());
+            .map(|one| one.user.to_string());
         let external = self.external_roles.iter().filter(|one| one.role == role);
         let anonymous = (role == ANONYMOUS_ROLE).then(|| ANONYMOUS_USER.to_owned());
         users
@@ -82,7 +82,7 @@ pub struct IdentityList {
     /// The identities, sorted.
     pub identities: Vec<IdentityEntry>,
     /// The nodes that are not down but did not answer, so that their identities are missing.
-    pub silent_nodes: Vec<CompactString>,
+    pub unresponsive_nodes: Vec<CompactString>,
     /// The nodes that are down. Their identities are missing too.
     pub down_nodes: Vec<CompactString>,
 }
@@ -98,7 +98,7 @@ pub struct IdentityEntry {
     /// The roles of the last token that gave it any.
     pub roles: Vec<CompactString>,
     /// The time of its last request, in milliseconds since 1970. Null if no node remembers one.
-    pub last_seen: Option<Millis>,
+    pub last_seen_at: Option<Millis>,
     /// The number of its connections from Nacos SDKs.
     pub connections: u64,
     /// Whether all its tokens are refused.
@@ -125,7 +125,7 @@ pub struct RoleAssignment {
     pub role: CompactString,
     /// The name of the user.
     #[schemars(example = &"bob")]
-    pub username: CompactString,
+    pub user: CompactString,
 }
 
 /// The users of a role may do something.
@@ -148,8 +148,6 @@ pub struct RolePermission {
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct PermissionResponse {
-    /// Always true.
-    pub changed: bool,
     /// Permissions add up. These are the other permissions of the role that allow on the resource
     /// what was just removed, or more than what was just added.
     #[serde(default)]
@@ -254,7 +252,7 @@ pub struct RotationClient {
     /// The number of its connections. 0 for a client over HTTP, which may have stopped since.
     pub connections: u64,
     /// The number of instances that these connections have registered.
-    pub instances: u64,
+    pub instance_count: u64,
     /// When it last sent something, in milliseconds since 1970.
     pub last_seen_at: Millis,
 }
@@ -296,20 +294,12 @@ pub struct TokenKeyRequest {
     pub revoke: bool,
 }
 
-/// Confirms that a token was revoked.
-#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
-#[serde(rename_all = "camelCase")]
-pub struct LogoutResponse {
-    /// Always true.
-    pub logged_out: bool,
-}
-
 /// Requests of one kind that were refused lately, or would be with `auth = on`.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct RefusedRequests {
     /// Why they were refused.
-    pub why: String,
+    pub message: String,
     /// The name of their operation.
     pub operation: CompactString,
     /// What they were for.
@@ -319,7 +309,7 @@ pub struct RefusedRequests {
     /// How many there were.
     pub count: u64,
     /// The time of the last one, in milliseconds since 1970.
-    pub last: Millis,
+    pub last_refused_at: Millis,
 }
 
 /// Logs in with a password.

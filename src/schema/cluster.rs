@@ -3,11 +3,11 @@
 use std::collections::BTreeMap;
 
 use compact_str::CompactString;
-use roster_model::{Millis, ProblemKind, RaftPart, RaftRole};
+use roster_model::{Millis, ProblemKind, RaftPart, RaftRole, Suffrage};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use crate::ClusterHealth;
+use crate::{ClusterHealth, open_enum};
 
 /// The cluster as one node sees it.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
@@ -16,9 +16,9 @@ pub struct ClusterStatus {
     /// The verdict, and the health of each member.
     pub health: ClusterHealth,
     /// The node that was asked.
-    pub node: LocalNodeStatus,
+    pub local_node: LocalNodeStatus,
     /// The other members.
-    pub members: Vec<PeerNodeStatus>,
+    pub peers: Vec<PeerNodeStatus>,
     /// The Raft group.
     pub raft: RaftGroupStatus,
 }
@@ -26,7 +26,8 @@ pub struct ClusterStatus {
 impl ClusterStatus {
     /// The role of the member at `address`. `leader` is the working leader, from the health.
     pub fn role_of(&self, address: &str, leader: Option<&str>) -> MemberRole {
-        let peer = self.members.iter().find(|peer| peer.address == address);
+        let peer = self.peers.iter().find(|peer| peer.address == address);
+        let suffrage = peer.map_or(self.local_node.suffrage, |peer| peer.suffrage);
         let last_elected = self
             .raft
             .member
@@ -35,7 +36,7 @@ impl ClusterStatus {
 
         if leader == Some(address) {
             MemberRole::Leader
-        } else if peer.map_or(self.node.non_voter, |peer| peer.non_voter) {
+        } else if suffrage == MemberSuffrage::NonVoter {
             MemberRole::NonVoter
         } else if last_elected == Some(address) {
             MemberRole::FormerLeader
@@ -60,16 +61,38 @@ pub enum MemberRole {
     NonVoter,
 }
 
+/// Whether a member counts towards a quorum.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "kebab-case")]
+pub enum MemberSuffrage {
+    /// It votes.
+    #[default]
+    Voter,
+    /// It is meant to vote, and will do so when it has caught up.
+    Learner,
+    /// It is meant to stay without a vote.
+    NonVoter,
+}
+
+impl From<Suffrage> for MemberSuffrage {
+    fn from(suffrage: Suffrage) -> Self {
+        match suffrage {
+            Suffrage::Voter => Self::Voter,
+            Suffrage::NonVoter => Self::NonVoter,
+        }
+    }
+}
+
 /// Where a node is between its start and its stop.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "lowercase")]
 pub enum NodePhase {
     /// It loads the instances of the other nodes, and refuses clients.
-    Loading,
+    Starting,
     /// It serves clients.
     Serving,
     /// It is about to stop.
-    Leaving,
+    Stopping,
 }
 
 /// What a node's failure detector says about another node.
@@ -91,16 +114,15 @@ pub struct LocalNodeStatus {
     /// The id of its data directory.
     pub id: String,
     /// Identifies this run of the node. Each restart gets a higher number.
-    pub since: u64,
+    pub incarnation: u64,
     /// Its main address.
     pub address: CompactString,
     /// Whether it serves clients.
     pub phase: NodePhase,
-    /// Whether it is a non-voter.
-    #[serde(default)]
-    pub non_voter: bool,
+    /// Whether it is meant to vote. Only the members of the Raft group show learners.
+    pub suffrage: MemberSuffrage,
     /// The newest cluster version that it understands.
-    pub newest_version: Option<u32>,
+    pub max_cluster_version: Option<u32>,
 }
 
 /// Another member, as the node that was asked sees it.
@@ -112,30 +134,29 @@ pub struct PeerNodeStatus {
     /// The id of its data directory. Null if it was never heard.
     pub id: Option<String>,
     /// Identifies its current run. Null if it was never heard.
-    pub since: Option<u64>,
+    pub incarnation: Option<u64>,
     /// Whether it is up.
     pub state: PeerState,
     /// Whether it serves clients.
     pub phase: NodePhase,
-    /// Whether it is a non-voter.
-    #[serde(default)]
-    pub non_voter: bool,
+    /// Whether it is meant to vote. Only the members of the Raft group show learners.
+    pub suffrage: MemberSuffrage,
     /// Whether its clock differs much from that of the node that was asked.
-    pub skewed: bool,
+    pub clock_skewed: bool,
     /// Whether a stream to it is open.
-    pub linked: bool,
+    pub connected: bool,
     /// The milliseconds since its last message. Null if it was never heard.
-    pub heard: Option<Millis>,
+    pub last_contact_millis: Option<Millis>,
     /// The number of publications that it owns.
-    pub owns: usize,
+    pub owned_publications: usize,
     /// The number of changes that it has not acknowledged yet.
-    pub behind: usize,
+    pub pending_changes: usize,
     /// The milliseconds since it last confirmed that it has all publications of the node that was
     /// asked.
-    pub verified: Option<Millis>,
+    pub outbound_sync_age_millis: Option<Millis>,
     /// The milliseconds since the node that was asked last confirmed that it has all publications
     /// of this member.
-    pub has_all: Option<Millis>,
+    pub inbound_sync_age_millis: Option<Millis>,
 }
 
 /// How a node takes part in the Raft group.
@@ -143,11 +164,11 @@ pub struct PeerNodeStatus {
 #[serde(rename_all = "camelCase")]
 pub struct RaftGroupStatus {
     /// `waiting`, `member`, `broken` or `removed`.
-    #[schemars(with = "String")]
-    pub part: RaftPart,
+    #[schemars(schema_with = "open_enum::<RaftPart>")]
+    pub state: RaftPart,
     /// Why the node is not a member.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub why: Option<String>,
+    pub message: Option<String>,
     /// What the node has found wrong.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub problems: Vec<RaftProblem>,
@@ -160,50 +181,50 @@ pub struct RaftGroupStatus {
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct RaftProblem {
-    /// A word for programs, such as `no_quorum`.
-    #[schemars(with = "String")]
+    /// A word for programs, such as `no-quorum`.
+    #[schemars(schema_with = "open_enum::<ProblemKind>")]
     pub kind: ProblemKind,
     /// What is wrong, and what to do.
-    pub text: String,
+    pub message: String,
 }
 
 /// What a member of the Raft group knows.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct RaftMemberStatus {
-    /// The id of the group, in hexadecimal.
-    pub group: String,
+    /// The id of the cluster, in hexadecimal.
+    pub cluster_id: String,
     /// The id of this member.
-    pub id: u64,
+    pub member_id: u64,
     /// `leader`, `follower`, `candidate`, `non-voter`, or `learner` while the node joins.
-    #[schemars(with = "String")]
+    #[schemars(schema_with = "open_enum::<RaftRole>")]
     pub role: RaftRole,
     /// The newest term that it knows.
     pub term: u64,
     /// The main address of the leader that it knows. That node may be dead.
     pub leader: Option<String>,
     /// Only on the leader: the milliseconds since a quorum last confirmed it.
-    pub quorum_ago: Option<Millis>,
+    pub last_quorum_ack_millis: Option<Millis>,
     /// The milliseconds since it last accepted a message of a leader.
-    pub leader_ago: Option<Millis>,
+    pub last_leader_contact_millis: Option<Millis>,
     /// The index of its last log entry.
-    pub last: Option<u64>,
+    pub last_log_index: Option<u64>,
     /// The index of the last entry that it knows to be committed.
-    pub committed: Option<u64>,
+    pub commit_index: Option<u64>,
     /// The index of the last entry that it has applied.
-    pub applied: Option<u64>,
+    pub applied_index: Option<u64>,
     /// The index of the last entry in its newest snapshot.
-    pub snapshot: Option<u64>,
+    pub snapshot_index: Option<u64>,
     /// The index of the last entry that it has deleted from its log.
-    pub purged: Option<u64>,
+    pub purged_index: Option<u64>,
     /// The hash of the applied state, in hexadecimal.
-    pub hash: String,
+    pub state_hash: String,
     /// The number of keys in the applied state.
-    pub pairs: usize,
+    pub keys: usize,
     /// The cluster version.
-    pub version: Option<u32>,
+    pub cluster_version: Option<u32>,
     /// All members, including non-voters.
-    pub voters: Vec<RaftMemberEntry>,
+    pub members: Vec<RaftMemberEntry>,
 }
 
 /// A member of the Raft group.
@@ -211,18 +232,15 @@ pub struct RaftMemberStatus {
 #[serde(rename_all = "camelCase")]
 pub struct RaftMemberEntry {
     /// The id of the member.
-    pub id: u64,
+    pub member_id: u64,
     /// Its main address.
     pub address: String,
-    /// The id of its data directory.
-    pub node: String,
-    /// Whether it votes now. A new voter does not vote until it has caught up.
-    pub votes: bool,
-    /// Whether it is meant to stay without a vote.
-    #[serde(default)]
-    pub non_voter: bool,
+    /// The id of its Raft store. It is not the `id` of its node.
+    pub store_id: String,
+    /// Whether it votes.
+    pub suffrage: MemberSuffrage,
     /// Only on the leader: the index of the last log entry that this member has.
-    pub matched: Option<u64>,
+    pub match_index: Option<u64>,
 }
 
 /// What a node says about itself.
@@ -234,18 +252,18 @@ pub struct NodeReport {
     /// The number of its gRPC connections of clients.
     pub connections: u64,
     /// The share of its machine's processors that is in use, from 0 to 1.
-    pub cpu: f64,
+    pub host_cpu_ratio: f64,
     /// The load average of its machine in the last minute.
-    pub load: f64,
+    pub host_load1: f64,
     /// The version of Roster that it runs.
     pub release: Option<String>,
     /// The number of instances in its lists, which is the same on all nodes that are up to date.
     /// Null while it counts them.
-    pub instances: Option<u64>,
+    pub instance_count: Option<u64>,
     /// The memory of its process, if the operating system tells.
     pub resident_bytes: Option<u64>,
     /// The index of the last Raft log entry that it has applied.
-    pub applied: Option<u64>,
+    pub applied_index: Option<u64>,
     /// The main addresses of the members whose heartbeats it does not get.
     pub unreachable: Vec<String>,
     /// With which keys its data is encrypted.
@@ -289,7 +307,7 @@ pub struct TransferRequest {
 #[serde(rename_all = "camelCase")]
 pub struct MemberResponse {
     /// The Raft id of the member that the change was about.
-    pub id: u64,
+    pub member_id: u64,
 }
 
 /// Confirms that an upgrade is finished.
@@ -297,15 +315,7 @@ pub struct MemberResponse {
 #[serde(rename_all = "camelCase")]
 pub struct UpgradeResponse {
     /// The cluster version now.
-    pub version: u64,
-}
-
-/// Confirms that the node has begun to write a snapshot.
-#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
-#[serde(rename_all = "camelCase")]
-pub struct SnapshotResponse {
-    /// Always true.
-    pub begun: bool,
+    pub cluster_version: u64,
 }
 
 /// The result of a rebalancing of connections.
@@ -315,9 +325,9 @@ pub struct RebalanceReport {
     /// Whether no node has more than 5 % above the average now.
     pub balanced: bool,
     /// The gRPC connections by the main address of their node, before the first round.
-    pub before: BTreeMap<CompactString, u64>,
+    pub connections_before: BTreeMap<CompactString, u64>,
     /// The same after the last round.
-    pub after: BTreeMap<CompactString, u64>,
+    pub connections_after: BTreeMap<CompactString, u64>,
 }
 
 /// Compares values of a backup with the cluster, and may restore them.

@@ -5,6 +5,8 @@ use roster_model::{Audience, ChangedBy, Config, ConfigKey, Millis};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+use crate::split_list;
+
 /// Names a config in a request.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
@@ -53,11 +55,13 @@ pub struct ConfigVersion {
     /// A number that identifies the config until it is removed. The Nacos API exports configs by
     /// it.
     #[serde(default)]
-    pub id: u64,
+    pub config_id: u64,
     /// The name of the gray release. Empty for the config itself.
     pub gray: CompactString,
-    /// The addresses or the tag of the clients of the gray release.
-    pub gray_clients: CompactString,
+    /// The IP addresses of the clients of the gray release, if it chooses them by address.
+    pub gray_ips: Vec<CompactString>,
+    /// The tag of the clients of the gray release, if it chooses them by tag.
+    pub gray_tag: CompactString,
     /// Only in a list of configs: the names of the gray releases that are running.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub gray_releases: Vec<CompactString>,
@@ -67,8 +71,8 @@ pub struct ConfigVersion {
     pub description: CompactString,
     /// Its application.
     pub app: CompactString,
-    /// Its tags, separated by commas.
-    pub tags: CompactString,
+    /// Its tags.
+    pub tags: Vec<CompactString>,
     /// The MD5 of the content.
     pub md5: CompactString,
     /// Whether the content comes with a data key, because a plug-in of the clients has encrypted
@@ -86,24 +90,37 @@ pub struct ConfigVersion {
     pub by: ChangeAuthor,
 }
 
+impl ConfigVersion {
+    /// The addresses or the tag of the clients of the gray release, for people.
+    pub fn gray_clients(&self) -> String {
+        if self.gray_ips.is_empty() {
+            self.gray_tag.to_string()
+        } else {
+            self.gray_ips.join(",")
+        }
+    }
+}
+
 impl From<&Config> for ConfigVersion {
     fn from(config: &Config) -> Self {
         let attributes = &config.attributes;
-        let gray_clients = match &config.audience {
-            Audience::All => CompactString::default(),
-            Audience::Beta(clients) | Audience::Tag(clients) => clients.clone(),
+        let (gray_ips, gray_tag) = match &config.audience {
+            Audience::All => (Vec::new(), CompactString::default()),
+            Audience::Beta(addresses) => (split_list(addresses), CompactString::default()),
+            Audience::Tag(tag) => (Vec::new(), tag.clone()),
         };
 
         Self {
             config: ConfigReference::from(&config.key),
-            id: config.serial,
+            config_id: config.serial,
             gray: config.audience.gray_name(),
-            gray_clients,
+            gray_ips,
+            gray_tag,
             gray_releases: Vec::new(),
             format: attributes.format.name().into(),
             description: attributes.description.clone().unwrap_or_default(),
             app: attributes.app.clone().unwrap_or_default(),
-            tags: attributes.tags.clone().unwrap_or_default(),
+            tags: split_list(attributes.tags.as_deref().unwrap_or_default()),
             md5: config.md5.clone(),
             has_data_key: attributes.data_key.is_some(),
             revision: config.revision,
@@ -179,7 +196,7 @@ pub struct HistoricalVersion {
     pub current: bool,
     /// Set if the version ended because the config or the gray release was removed.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub removed: Option<ConfigRemoval>,
+    pub removal: Option<ConfigRemoval>,
 }
 
 /// The removal of a config or of a gray release.
@@ -223,7 +240,7 @@ pub struct ConfigListenerList {
     /// The listeners, beginning with those that lack their current content.
     pub listeners: Vec<ConfigListenerEntry>,
     /// The nodes that are not down but did not answer, so that their part is missing.
-    pub silent_nodes: Vec<CompactString>,
+    pub unresponsive_nodes: Vec<CompactString>,
     /// The nodes that are down.
     pub down_nodes: Vec<CompactString>,
 }
@@ -235,7 +252,7 @@ pub struct ConfigListenerEntry {
     /// The IP address of the client.
     pub address: String,
     /// The tag of the client, by which a gray release may choose it.
-    pub tag: String,
+    pub gray_tag: String,
     /// The name and the version of its SDK.
     pub agent: String,
     /// The name of its application.
@@ -276,15 +293,15 @@ pub struct PublishRequest {
     /// Its application.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub app: Option<CompactString>,
-    /// Its tags, separated by commas.
+    /// Its tags, by which people find it. A tag has no comma.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub tags: Option<CompactString>,
-    /// Starts a gray release for the clients at these IP addresses, separated by commas.
-    #[serde(default)]
-    pub beta_ips: CompactString,
+    pub tags: Option<Vec<CompactString>>,
+    /// Starts a gray release for the clients at these IP addresses. The list must not be empty.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub gray_ips: Option<Vec<CompactString>>,
     /// Starts a gray release for the clients with this tag.
     #[serde(default)]
-    pub tag: CompactString,
+    pub gray_tag: CompactString,
     /// Accepts the content even if its syntax is invalid.
     #[serde(default)]
     pub skip_check: bool,
@@ -383,14 +400,6 @@ pub struct RestoreConfigResponse {
     pub revision: u64,
 }
 
-/// The result of the removal of a config or of a gray release.
-#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
-#[serde(rename_all = "camelCase")]
-pub struct RemoveConfigResponse {
-    /// Always true.
-    pub removed: bool,
-}
-
 /// Compares a draft with the current content of a config. It changes nothing.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
@@ -433,7 +442,7 @@ pub struct SyntaxError {
     /// The column in characters, from 1.
     pub column: usize,
     /// What is wrong, in English.
-    pub problem: String,
+    pub message: String,
 }
 
 impl std::fmt::Display for SyntaxError {
@@ -442,11 +451,11 @@ impl std::fmt::Display for SyntaxError {
             format,
             line,
             column,
-            problem,
+            message,
         } = self;
         write!(
             out,
-            "invalid {format} in line {line}, column {column}: {problem}"
+            "invalid {format} in line {line}, column {column}: {message}"
         )
     }
 }
@@ -481,9 +490,9 @@ pub struct DiffHunk {
 #[serde(rename_all = "camelCase")]
 pub struct DiffLine {
     /// Its number in the first content, from 1. Null if it was added.
-    pub before: Option<u32>,
+    pub old_line: Option<u32>,
     /// Its number in the second content, from 1. Null if it was removed.
-    pub after: Option<u32>,
+    pub new_line: Option<u32>,
     /// The line without its line break.
     pub text: String,
 }
@@ -491,7 +500,7 @@ pub struct DiffLine {
 impl DiffLine {
     /// `-` for a removed line, `+` for an added one, and a space for an unchanged one.
     pub fn sign(&self) -> char {
-        match (self.before, self.after) {
+        match (self.old_line, self.new_line) {
             (Some(_), None) => '-',
             (None, _) => '+',
             (Some(_), Some(_)) => ' ',

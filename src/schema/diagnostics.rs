@@ -2,11 +2,12 @@
 //! `Accept-Language`.
 
 use compact_str::CompactString;
-use roster_model::Millis;
-use schemars::JsonSchema;
+use roster_model::{Cause, EventKind, Millis, ProblemKind};
+use schemars::{JsonSchema, Schema, SchemaGenerator};
 use serde::{Deserialize, Serialize};
+use strum::{IntoStaticStr, VariantArray};
 
-use crate::{ClusterHealth, ConfigReference, ServiceName};
+use crate::{ClusterHealth, ConfigReference, ServiceName, known_or_later};
 
 /// What is wrong with the cluster and its clients.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
@@ -14,7 +15,7 @@ use crate::{ClusterHealth, ConfigReference, ServiceName};
 pub struct DoctorReport {
     /// The verdict of the node that was asked.
     pub health: ClusterHealth,
-    /// The findings, beginning with serious ones and with causes.
+    /// The findings, beginning with critical ones and with causes.
     pub findings: Vec<DoctorFinding>,
     /// The nodes that answered.
     pub nodes: Vec<CompactString>,
@@ -24,16 +25,117 @@ pub struct DoctorReport {
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct DoctorFinding {
-    /// Whether something does not work now. Otherwise it may fail later.
-    pub serious: bool,
-    /// A word for programs, such as `no_quorum`.
+    /// `critical` if something does not work now, and `warning` if it may fail later.
+    pub severity: Severity,
+    /// A word for programs, such as `no-quorum`.
+    #[schemars(schema_with = "finding_kinds")]
     pub kind: String,
     /// What is wrong.
-    pub problem: String,
+    pub message: String,
     /// What to do.
     pub advice: String,
     /// The nodes that found it. Empty if it is about the cluster as a whole.
     pub nodes: Vec<CompactString>,
+}
+
+/// The kind of a finding, unless that is a [`ProblemKind`] of the Raft group.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, IntoStaticStr, VariantArray)]
+#[strum(serialize_all = "kebab-case")]
+pub enum FindingKind {
+    /// Clients were disconnected or refused after a change of their access.
+    AccessLost,
+    /// The nodes differ in who must log in.
+    AuthDiffers,
+    /// A node lacks changes that others have applied.
+    CatchingUp,
+    /// A certificate has expired, expires soon, or was refused.
+    Certificate,
+    /// A node does not reach a quorum of the voters.
+    CutOff,
+    /// Nodes have different lists of instances, and do not converge.
+    Divergence,
+    /// A node cannot mirror instances to an origin.
+    ExportFails,
+    /// Nacos keeps outdated copies of Roster's instances.
+    ExportFrozen,
+    /// Callers get the instances of another site.
+    Failover,
+    /// An instance comes and goes.
+    Flapping,
+    /// Two nodes do not accept each other.
+    HandshakeRefused,
+    /// A node does not report its health in a known form.
+    HealthUnknown,
+    /// A node could not start again with its key file.
+    KeyFile,
+    /// A name is too long for some clients.
+    LongName,
+    /// The memory limit leaves too little room.
+    MemoryLow,
+    /// A next step of the migration would be refused.
+    MigrationBlocker,
+    /// A node takes no part in the Raft group.
+    NoGroup,
+    /// A node has no Raft leader.
+    NoLeader,
+    /// A node has not sent its findings.
+    NoResponse,
+    /// A member is down.
+    NodeDown,
+    /// The heartbeats of a member do not arrive.
+    NodeSilent,
+    /// A service has no callable instance.
+    NoneCallable,
+    /// Clients subscribe to a service that does not exist.
+    NotRegistered,
+    /// Clients use a feature that Roster does not serve.
+    NotServed,
+    /// Clients still use a password that a rotation has replaced.
+    OldPasswordInUse,
+    /// Some data differs between Roster and an origin.
+    OriginDiffers,
+    /// An origin is unreachable.
+    OriginStale,
+    /// A node does not keep up with its clients.
+    Overloaded,
+    /// A client does not acknowledge its pushes.
+    PushesIgnored,
+    /// A node does not get its changes through Raft.
+    ReadReplica,
+    /// Requests were refused, or would be.
+    Refused,
+    /// Clients listen to a config that was removed.
+    RemovedConfigInUse,
+    /// Tokens for other applications may be valid for Roster too.
+    SharedAudience,
+    /// A node serves persistent data that may be old.
+    StaleData,
+    /// A node gets too little CPU time.
+    Starved,
+    /// Persistent data is close to a limit.
+    StorageLow,
+    /// The disk of a node does not answer.
+    StoreStalled,
+    /// A client uses a token of single sign-on that has expired.
+    TokenExpired,
+    /// Some nodes encrypt their data, and others do not.
+    Unencrypted,
+    /// All nodes run a newer release than the cluster version says.
+    UpgradeUnfinished,
+    /// The clock of a member differs from that of the node.
+    WrongClock,
+}
+
+impl FindingKind {
+    /// The name in [`DoctorFinding::kind`].
+    pub fn name(self) -> &'static str {
+        self.into()
+    }
+}
+
+fn finding_kinds(_: &mut SchemaGenerator) -> Schema {
+    let kinds = FindingKind::VARIANTS.iter().map(|kind| kind.name());
+    known_or_later(kinds.chain(ProblemKind::known().map(ProblemKind::name)))
 }
 
 /// What happened to some instances, from the flight recorders of all nodes.
@@ -47,16 +149,16 @@ pub struct ExplainResponse {
     /// The events, the oldest first.
     pub events: Vec<RecordedEvent>,
     /// Since when events are recorded, in milliseconds since 1970.
-    pub begins: Millis,
+    pub history_starts_at: Millis,
     /// The time of the response, in milliseconds since 1970.
-    pub now: Millis,
+    pub generated_at: Millis,
     /// Whether there are older events that match.
-    pub cut: bool,
+    pub truncated: bool,
     /// Whether the user may not read all services and configs that the question covers.
     #[serde(default)]
     pub filtered_by_permissions: bool,
     /// The nodes that are not down but did not answer, so that their part is missing.
-    pub silent_nodes: Vec<CompactString>,
+    pub unresponsive_nodes: Vec<CompactString>,
     /// The nodes that are down.
     pub down_nodes: Vec<CompactString>,
     /// How many further instances match, for which `instances` has no room.
@@ -121,26 +223,47 @@ pub struct RecordedEvent {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub cluster_name: Option<CompactString>,
     /// The kind of event, such as `registered`.
+    #[schemars(schema_with = "event_kinds")]
     pub event: CompactString,
     /// The kind of its cause.
-    #[serde(skip_serializing_if = "Option::is_none")]
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(schema_with = "cause_kinds")]
     pub cause: Option<CompactString>,
     /// The event as a sentence.
-    pub text: String,
+    pub message: String,
     /// The nodes that recorded it.
     pub nodes: Vec<CompactString>,
     /// When the last subscriber had the new list, in milliseconds since 1970.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub acknowledged: Option<Millis>,
+    pub acknowledged_at: Option<Millis>,
     /// The user who caused it.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub user: Option<CompactString>,
     /// For a change by an operator: the values that it replaced.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub before: Option<ReplacedValues>,
+    pub old_values: Option<ReplacedValues>,
     /// The config, if the event is a change of one.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub config: Option<ConfigReference>,
+}
+
+impl RecordedEvent {
+    /// The `event` of a config that got a new content.
+    pub const CONFIG_PUBLISHED: &str = "config-published";
+    /// The `event` of a config that was removed.
+    pub const CONFIG_REMOVED: &str = "config-removed";
+}
+
+fn event_kinds(_: &mut SchemaGenerator) -> Schema {
+    let of_configs = [
+        RecordedEvent::CONFIG_PUBLISHED,
+        RecordedEvent::CONFIG_REMOVED,
+    ];
+    known_or_later(EventKind::NAMES.iter().copied().chain(of_configs))
+}
+
+fn cause_kinds(_: &mut SchemaGenerator) -> Schema {
+    known_or_later(Cause::names())
 }
 
 /// The values of an instance before an operator changed them. Values that did not change are left
@@ -166,12 +289,12 @@ pub struct ClientSearchResult {
     /// The clients.
     pub clients: Vec<FoundClient>,
     /// Whether there may be more.
-    pub cut: bool,
+    pub truncated: bool,
     /// Whether the user may not read all services, so that their clients may be missing.
     #[serde(default)]
     pub filtered_by_permissions: bool,
     /// The nodes that are not down but did not answer, so that their part is missing.
-    pub silent_nodes: Vec<CompactString>,
+    pub unresponsive_nodes: Vec<CompactString>,
     /// The nodes that are down. A node that is only cut off may still have clients.
     #[serde(default)]
     pub down_nodes: Vec<CompactString>,
@@ -205,7 +328,7 @@ pub struct IncidentList {
     #[serde(default)]
     pub filtered_by_permissions: bool,
     /// The nodes that are not down but did not answer, so that their part is missing.
-    pub silent_nodes: Vec<CompactString>,
+    pub unresponsive_nodes: Vec<CompactString>,
     /// The nodes that are down. A node that is only cut off may still have clients.
     #[serde(default)]
     pub down_nodes: Vec<CompactString>,
@@ -231,7 +354,7 @@ pub enum IncidentCause {
 #[serde(rename_all = "camelCase")]
 pub struct LossIncident {
     /// The incident as a sentence.
-    pub text: String,
+    pub message: String,
     /// Where the lost instances were, if they have that in common. Null for a single loss.
     pub cause: Option<IncidentCause>,
     /// Why the lost instances ended, in words. Null unless all ended for the same reason.
@@ -244,7 +367,7 @@ pub struct LossIncident {
     pub application: Option<CompactString>,
     /// How bad it is.
     #[serde(default)]
-    pub severity: LossSeverity,
+    pub severity: Severity,
     /// The callers of all these services, each application once.
     #[serde(default)]
     pub callers: Vec<DependencyEntry>,
@@ -254,18 +377,20 @@ pub struct LossIncident {
     pub config_changes: Vec<SuspectedChange>,
 }
 
-/// How bad an incident is.
+/// How bad an incident or a finding is.
 #[derive(
     Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema,
 )]
 #[serde(rename_all = "lowercase")]
-pub enum LossSeverity {
-    /// The instances were deregistered, and nobody calls their services.
+pub enum Severity {
+    /// Nothing is harmed, as when instances were deregistered that nobody calls.
     Info,
-    /// Callable instances are left, or it is unknown whether a deregistration hurts somebody.
+    /// Something may fail later. In an incident, callable instances are left, or it is unknown
+    /// whether a deregistration hurts somebody.
     #[default]
     Warning,
-    /// A service has no callable instance left, and it has callers or has crashed.
+    /// Something does not work now. In an incident, a service has no callable instance left, and it
+    /// has callers or has crashed.
     Critical,
 }
 
@@ -282,7 +407,7 @@ pub struct SuspectedChange {
     /// The time, in milliseconds since 1970.
     pub at: Millis,
     /// The change as a sentence.
-    pub text: String,
+    pub message: String,
     /// How to take it back. Null if the config was changed again, or the former version is gone.
     pub rollback: Option<ConfigRollback>,
 }
@@ -299,7 +424,8 @@ pub enum ConfigRollback {
     /// Remove the new config, or stop the gray release.
     Remove {
         /// The id of the config.
-        id: u64,
+        #[serde(rename = "configId")]
+        config_id: u64,
     },
 }
 
@@ -308,17 +434,18 @@ pub enum ConfigRollback {
 #[serde(rename_all = "camelCase")]
 pub struct AffectedService {
     /// Its name.
+    #[serde(flatten)]
     pub service: ServiceName,
     /// The number of lost instances.
-    pub lost: usize,
+    pub lost_count: usize,
     /// The number of remaining instances.
-    pub left: usize,
+    pub remaining_count: usize,
     /// Whether no callable instance is left.
     pub outage: bool,
     /// The time, in milliseconds since 1970.
     pub at: Millis,
     /// The number of its subscribers.
-    pub subscribers: u64,
+    pub subscriber_count: u64,
     /// The first of its callers.
     pub callers: Vec<DependencyEntry>,
 }
@@ -328,7 +455,7 @@ pub struct AffectedService {
 #[serde(rename_all = "camelCase")]
 pub struct DependencyList {
     /// The number of its subscribers.
-    pub subscribers: u64,
+    pub subscriber_count: u64,
     /// The callers with the most connections.
     pub callers: Vec<DependencyEntry>,
     /// The callees with the most connections.
@@ -337,26 +464,27 @@ pub struct DependencyList {
     #[serde(default)]
     pub filtered_by_permissions: bool,
     /// The nodes that are not down but did not answer, so that their part is missing.
-    pub silent_nodes: Vec<CompactString>,
+    pub unresponsive_nodes: Vec<CompactString>,
     /// The nodes that are down. A node that is only cut off may still have clients.
     #[serde(default)]
     pub down_nodes: Vec<CompactString>,
     /// Whether there are more callers or callees.
     #[serde(default)]
-    pub cut: bool,
+    pub truncated: bool,
 }
 
 /// A caller or a callee.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct DependencyEntry {
-    /// Its service. Null for a caller that registers none.
+    /// Its service. It is missing for a caller that registers none.
+    #[serde(flatten)]
     pub service: Option<ServiceName>,
     /// For a caller without a service: its application or its IP address. Otherwise the application
     /// in the metadata of the service, if any. The entry then stands for all its services.
     pub app: CompactString,
     /// The number of connections.
-    pub clients: u64,
+    pub connections: u64,
 }
 
 impl DependencyEntry {
@@ -386,9 +514,9 @@ pub struct ServiceTrendPoint {
     /// The time, in milliseconds since 1970.
     pub at: Millis,
     /// The number of instances.
-    pub instances: usize,
+    pub instance_count: usize,
     /// The number of healthy instances.
-    pub healthy: usize,
+    pub healthy_count: usize,
 }
 
 /// A change by an operator.
@@ -398,7 +526,7 @@ pub struct TrendMark {
     /// The time, in milliseconds since 1970.
     pub at: Millis,
     /// The change as a sentence.
-    pub text: String,
+    pub message: String,
 }
 
 /// The load of the cluster over time.
@@ -408,7 +536,7 @@ pub struct ClusterTrendReport {
     /// The points, the oldest first.
     pub points: Vec<ClusterTrendPoint>,
     /// The nodes that are not down but did not answer, so that their part is missing.
-    pub silent_nodes: Vec<CompactString>,
+    pub unresponsive_nodes: Vec<CompactString>,
     /// The nodes that are down. A node that is only cut off may still have clients.
     #[serde(default)]
     pub down_nodes: Vec<CompactString>,
@@ -421,11 +549,11 @@ pub struct ClusterTrendPoint {
     /// The time, in milliseconds since 1970.
     pub at: Millis,
     /// The number of instances.
-    pub instances: u64,
+    pub instance_count: u64,
     /// The number of gRPC connections of clients.
     pub connections: u64,
     /// The mean delay of the pushes since the point before, in milliseconds. Null without pushes.
-    pub mean_push: Option<Millis>,
+    pub mean_push_millis: Option<Millis>,
     /// The longest delay of these pushes, in milliseconds.
-    pub slowest_push: Option<Millis>,
+    pub max_push_millis: Option<Millis>,
 }

@@ -59,7 +59,7 @@ pub static LIST_INSTANCES: Endpoint<InstanceListParams, InstanceList> =
     Endpoint::get("/roster/v1/instances");
 
 /// Registers an instance that needs no heartbeats.
-pub static REGISTER_INSTANCE: Endpoint<RegistrationRequest, RegistrationResponse> =
+pub static REGISTER_INSTANCE: Endpoint<RegistrationRequest, ChangeResponse> =
     Endpoint::post("/roster/v1/instances");
 
 /// Deregisters such an instance, or a persistent one.
@@ -117,7 +117,7 @@ pub static PUBLISH_CONFIG: Endpoint<PublishRequest, PublishResponse> =
     Endpoint::post("/roster/v1/configs/content");
 
 /// Removes a config, or stops a gray release.
-pub static REMOVE_CONFIG: Endpoint<RemoveConfigParams, RemoveConfigResponse> =
+pub static REMOVE_CONFIG: Endpoint<RemoveConfigParams, ChangeResponse> =
     Endpoint::delete("/roster/v1/configs/content");
 
 /// Compares a draft with the current content, and checks its syntax.
@@ -191,7 +191,7 @@ pub static FINISH_UPGRADE: Endpoint<NoInput, UpgradeResponse> =
     Endpoint::post("/roster/v1/cluster/upgrade/finish");
 
 /// Begins a Raft snapshot on the node that is asked.
-pub static WRITE_SNAPSHOT: Endpoint<NoInput, SnapshotResponse> =
+pub static WRITE_SNAPSHOT: Endpoint<NoInput, ChangeResponse> =
     Endpoint::post("/roster/v1/cluster/snapshot");
 
 /// Streams all persistent data as a file.
@@ -204,7 +204,7 @@ pub static CONFIRM_BACKUP: Endpoint<NoInput, ChangeResponse> =
 
 /// Compares values of a backup with the cluster, and may restore them.
 pub static RESTORE_NAMESPACE: Endpoint<RestoreNamespaceRequest, RestoreNamespaceResponse> =
-    Endpoint::post("/roster/v1/cluster/restore");
+    Endpoint::post("/roster/v1/namespaces/restore");
 
 /// Starts a migration from Nacos, or replaces its settings.
 pub static START_MIGRATION: Endpoint<MigrationRequest, MigrationStartResponse> =
@@ -255,11 +255,11 @@ pub static DELETE_USER: Endpoint<DeleteUserParams, ChangeResponse> =
 
 /// Gives a role to a user.
 pub static ADD_ROLE: Endpoint<RoleAssignment, ChangeResponse> =
-    Endpoint::post("/roster/v1/access/roles");
+    Endpoint::post("/roster/v1/access/role-bindings");
 
 /// Takes a role from a user.
 pub static REMOVE_ROLE: Endpoint<RemoveRoleParams, ChangeResponse> =
-    Endpoint::delete("/roster/v1/access/roles");
+    Endpoint::delete("/roster/v1/access/role-bindings");
 
 /// Gives a permission to a role.
 pub static ADD_PERMISSION: Endpoint<RolePermission, PermissionResponse> =
@@ -307,7 +307,7 @@ pub static LIST_REFUSALS: Endpoint<NoInput, Vec<RefusedRequests>> =
 
 /// Signs tokens with another key from now on.
 pub static CHANGE_TOKEN_KEY: Endpoint<TokenKeyRequest, ChangeResponse> =
-    Endpoint::post("/roster/v1/access/key");
+    Endpoint::post("/roster/v1/access/token-key");
 
 /// Checks a password, and returns a token.
 pub static LOGIN: Endpoint<LoginRequest, LoginResponse> = Endpoint::post("/roster/v1/access/login");
@@ -321,7 +321,7 @@ pub static POLL_DEVICE_LOGIN: Endpoint<DevicePollRequest, DevicePollResponse> =
     Endpoint::post("/roster/v1/access/login/device/token");
 
 /// Revokes the token of the request.
-pub static LOGOUT: Endpoint<NoInput, LogoutResponse> = Endpoint::post("/roster/v1/access/logout");
+pub static LOGOUT: Endpoint<NoInput, ChangeResponse> = Endpoint::post("/roster/v1/access/logout");
 
 /// Returns the OpenAPI description.
 pub static GET_OPENAPI: Endpoint<NoInput, RawBody> = Endpoint::get_raw("/roster/v1/openapi.json");

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use schemars::{JsonSchema, Schema, SchemaGenerator, json_schema};
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use strum::{IntoStaticStr, VariantArray};
 
@@ -14,26 +14,19 @@ pub struct ErrorResponse {
     pub code: u16,
     /// The kind of error, for programs.
     #[serde(default)]
-    #[schemars(schema_with = "known_or_later_code")]
     pub reason: ErrorCode,
     /// What is wrong and what to do, for people, in the language of `Accept-Language`. It may
     /// change in any release.
     pub message: String,
     /// The values that the description of the reason names, such as `user` or `limit`. A wrong
-    /// name may also have a `suggestion`, and `silentNodes` that may know it.
+    /// name may also have a `suggestion`, and `unresponsiveNodes` that may know it.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub details: BTreeMap<String, String>,
 }
 
 impl ErrorResponse {
     /// The detail with the nodes that did not answer, and may know a name that was not found.
-    pub const SILENT_NODES: &str = "silentNodes";
-}
-
-/// The schema of a reason. It allows any text, so that a generated client accepts the codes of
-/// later releases.
-fn known_or_later_code(generator: &mut SchemaGenerator) -> Schema {
-    json_schema!({"anyOf": [generator.subschema_for::<ErrorCode>(), {"type": "string"}]})
+    pub const UNRESPONSIVE_NODES: &str = "unresponsiveNodes";
 }
 
 /// The kind of an error. A code keeps its name and its meaning. Later releases may add codes.

@@ -85,7 +85,7 @@ pub struct NodeHealth {
     /// Whether the address server names it.
     pub listed: bool,
     /// Whether it is a voter, and nothing is known that keeps it from voting.
-    pub votes: bool,
+    pub can_vote: bool,
     /// Whether it is known to get the changes of a leader. If not, its persistent data may be old.
     pub has_leader: bool,
     /// The main addresses of the members that it is known not to reach.

@@ -108,10 +108,10 @@ pub struct ListedHost {
     pub host: Host,
     /// The result of its health check, if it has one.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub health_reason: Option<CompactString>,
+    pub health_message: Option<CompactString>,
     /// Since when the health check has this result, in milliseconds since 1970.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub health_since: Option<Millis>,
+    pub health_changed_at: Option<Millis>,
     /// True for a persistent instance that counts as healthy although no node probes it.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub not_checked: bool,
@@ -146,7 +146,7 @@ pub struct InstancePage {
     /// The instances of this page, including disabled ones.
     pub instances: Vec<InstanceDetail>,
     /// The instances that the service has lost. Only the first page has them.
-    pub missing: Vec<MissingInstance>,
+    pub lost: Vec<LostInstance>,
 }
 
 /// Chooses the instances for each caller, in the form of Nacos.
@@ -171,18 +171,18 @@ pub struct SelectorSettings {
 #[serde(rename_all = "camelCase")]
 pub struct InstanceTotals {
     /// All instances.
-    pub instances: usize,
+    pub instance_count: usize,
     /// The healthy instances.
-    pub healthy: usize,
+    pub healthy_count: usize,
     /// How many of the healthy instances are persistent, and probed by no node.
     #[serde(default)]
-    pub not_checked: usize,
+    pub not_checked_count: usize,
     /// The enabled instances.
-    pub enabled: usize,
+    pub enabled_count: usize,
     /// The instances that are healthy and enabled, and have a weight.
-    pub callable: usize,
+    pub callable_count: usize,
     /// The instances that the service has lost.
-    pub missing: usize,
+    pub lost_count: usize,
 }
 
 /// An instance, and where it comes from.
@@ -193,9 +193,9 @@ pub struct InstanceDetail {
     #[serde(flatten)]
     pub host: Host,
     /// The result of its health check, if it has one.
-    pub health_reason: Option<CompactString>,
+    pub health_message: Option<CompactString>,
     /// Since when the health check has this result, in milliseconds since 1970.
-    pub health_since: Option<Millis>,
+    pub health_changed_at: Option<Millis>,
     /// True for a persistent instance that counts as healthy although no node probes it.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub not_checked: bool,
@@ -216,17 +216,17 @@ pub struct InstanceDetail {
 /// An instance that its service has lost.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
-pub struct MissingInstance {
+pub struct LostInstance {
     /// The IP address or host name of the instance.
     pub ip: CompactString,
     /// The port of the instance.
     pub port: u16,
     /// The cluster of the instance.
     pub cluster_name: CompactString,
-    /// Since when it is missing, in milliseconds since 1970.
-    pub since: Millis,
-    /// Why it is missing, as a sentence.
-    pub reason: String,
+    /// When it was lost, in milliseconds since 1970.
+    pub lost_at: Millis,
+    /// Why it was lost, as a sentence.
+    pub message: String,
 }
 
 /// Registers an instance that needs no heartbeats.
@@ -268,14 +268,6 @@ pub struct RegistrationRequest {
 
 fn example_metadata() -> BTreeMap<&'static str, &'static str> {
     BTreeMap::from([("zone", "a")])
-}
-
-/// Confirms a registration.
-#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
-#[serde(rename_all = "camelCase")]
-pub struct RegistrationResponse {
-    /// Always true.
-    pub registered: bool,
 }
 
 /// The result of a deregistration.
@@ -327,9 +319,9 @@ pub struct OverrideRequest {
 #[serde(rename_all = "camelCase")]
 pub struct OverrideResponse {
     /// The values before.
-    pub before: OverridableValues,
+    pub old_values: OverridableValues,
     /// The values afterwards. Null if the instance has gone meanwhile.
-    pub after: Option<OverridableValues>,
+    pub new_values: Option<OverridableValues>,
 }
 
 /// The values of an instance that an operator can set.
@@ -358,10 +350,10 @@ pub struct DrainRequest {
     /// The port of the instance.
     #[schemars(example = 8080)]
     pub port: u16,
-    /// The seconds to wait for the clients, 600 at most. Default: 60.
+    /// The milliseconds to wait for the clients, 600000 at most. Default: 60000.
     #[serde(skip_serializing_if = "Option::is_none")]
-    #[schemars(example = 1)]
-    pub timeout: Option<u64>,
+    #[schemars(example = 1_000)]
+    pub timeout_millis: Option<Millis>,
     /// The milliseconds to wait after that, for calls that are on their way. Default: 6000 for an
     /// instance of Dubbo, and otherwise 200.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -407,7 +399,7 @@ pub struct DrainResponse {
     /// Whether no client of this cluster uses the drained instances any more. False after an undo.
     pub drained: bool,
     /// The number of instances at this address. 0 if the instance had just left.
-    pub instances: usize,
+    pub instance_count: usize,
     /// The services of the drained instances. Empty after an undo.
     #[serde(default)]
     pub services: Vec<ServiceName>,
@@ -428,7 +420,7 @@ pub struct DrainResponse {
 #[serde(rename_all = "camelCase")]
 pub struct DrainProgress {
     /// How many milliseconds the drain took.
-    pub millis: Millis,
+    pub elapsed_millis: Millis,
     /// The grace period that applied.
     #[serde(default)]
     pub grace_millis: Millis,
@@ -440,9 +432,9 @@ pub struct DrainProgress {
     pub waiting_count: u64,
     /// For how many milliseconds programs that read lists over HTTP or DNS may still use the
     /// instance.
-    pub readers_millis: Millis,
+    pub cache_remaining_millis: Millis,
     /// The nodes that are not down but did not answer, so that their part is missing.
-    pub silent_nodes: Vec<CompactString>,
+    pub unresponsive_nodes: Vec<CompactString>,
     /// The nodes that are down.
     pub down_nodes: Vec<CompactString>,
     /// The other registries that may list the instance. This cluster cannot see their subscribers.
@@ -465,7 +457,7 @@ pub struct WaitingClient {
     /// The name of its application.
     pub app: String,
     /// For how many milliseconds its acknowledgement has been missing.
-    pub millis: Millis,
+    pub lag_millis: Millis,
     /// Whether its list is empty now. By default its SDK ignores that, and keeps the instance.
     #[serde(default)]
     pub ignores_empty_list: bool,

@@ -27,6 +27,7 @@ mod error;
 mod health;
 mod hosts;
 mod instances;
+mod open_enum;
 mod origins;
 mod params;
 mod plans;
@@ -38,19 +39,16 @@ use serde::{Deserialize, Serialize};
 
 pub use self::{
     access::*, cluster::*, configs::*, diagnostics::*, endpoint::*, error::*, health::*, hosts::*,
-    instances::*, origins::*, params::*, plans::*, query::*, services::*,
+    instances::*, open_enum::*, origins::*, params::*, plans::*, query::*, services::*,
 };
 
 /// The name and the value of the header with which tools for people ask a node to refuse what is
 /// probably a slip.
 pub const STRICT_HANDLING: (&str, &str) = ("prefer", "handling=strict");
 
-/// Confirms a change that has no other result.
+/// Confirms a request that has no result. It does not say whether anything was different before.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-pub struct ChangeResponse {
-    /// Always true.
-    pub changed: bool,
-}
+pub struct ChangeResponse {}
 
 /// The response to a change that has no other result.
-pub const CHANGED: ChangeResponse = ChangeResponse { changed: true };
+pub const CHANGED: ChangeResponse = ChangeResponse {};

@@ -10,14 +10,18 @@ use crate::{ServiceName, ServiceReference};
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct RemoteServers {
-    /// The main addresses of its servers, separated by commas.
-    #[schemars(example = &"http://127.0.0.1:1")]
+    /// The main addresses of its servers.
+    #[schemars(example = ["http://127.0.0.1:1"])]
     #[schemars(extend("writeOnly" = true))]
-    pub urls: String,
-    /// `user:password` for these servers.
+    pub urls: Vec<String>,
+    /// The user as whom the nodes log in there. Default: they do not log in.
     #[serde(default)]
     #[schemars(extend("writeOnly" = true))]
-    pub login: String,
+    pub user: String,
+    /// The password of that user.
+    #[serde(default)]
+    #[schemars(extend("writeOnly" = true))]
+    pub password: String,
     /// The CA of their certificates, as PEM. Default: those that the nodes trust.
     #[serde(default)]
     pub ca: String,
@@ -27,9 +31,9 @@ pub struct RemoteServers {
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct BlockerWaiver {
-    /// Goes on despite the blockers with these names, separated by commas.
+    /// Goes on despite the blockers with these names.
     #[serde(default)]
-    pub waive: String,
+    pub waive: Vec<String>,
     /// Goes on despite all blockers, and without contacting the other registry.
     #[serde(default)]
     pub force: bool,
@@ -47,11 +51,11 @@ pub struct MigrationRequest {
     pub grpc_tls: Option<bool>,
     /// The most requests per second to Nacos, 50 or more. Default: 5000.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub rate: Option<u32>,
+    pub max_requests_per_second: Option<u32>,
     /// For how many milliseconds instances stay that Nacos lacks after a new connection.
     /// Default: 45000.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub hold_millis: Option<Millis>,
+    pub retain_missing_millis: Option<Millis>,
     /// Never writes to Nacos.
     #[serde(default)]
     pub read_only: bool,
@@ -61,17 +65,15 @@ pub struct MigrationRequest {
     /// Leaves out users, roles and permissions.
     #[serde(default)]
     pub skip_users: bool,
-    /// Goes on despite the blockers with these names, separated by commas.
+    /// Goes on despite the blockers with these names.
     #[serde(default)]
-    pub waive: String,
+    pub waive: Vec<String>,
 }
 
 /// Confirms that a migration runs.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct MigrationStartResponse {
-    /// Always true.
-    pub changed: bool,
     /// The product and the version of the other registry.
     pub source: String,
 }
@@ -102,17 +104,17 @@ pub struct SiteLinkRequest {
     /// all.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(example = &"prod:*:*")]
-    pub services: Option<String>,
+    pub service_pattern: Option<String>,
     /// Of several standby sites, the one with the lowest number is used first. Default: 1.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub priority: Option<u32>,
     /// For how many milliseconds callers stay at this site after a better one is back.
     /// Default: 30000.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub hold_millis: Option<Millis>,
+    pub failback_delay_millis: Option<Millis>,
     /// The most instances to import. An instance counts once for each KiB. Default: 200000.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub budget: Option<usize>,
+    pub max_instances: Option<usize>,
     /// The blockers to accept.
     #[serde(flatten)]
     pub waiver: BlockerWaiver,
@@ -125,8 +127,8 @@ pub struct SitePolicyRequest {
     /// The service.
     #[serde(flatten)]
     pub service: ServiceReference,
-    /// `reserve`, `reserve:N`, `local` or `merge`.
-    #[schemars(example = &"reserve")]
+    /// `failover`, `failover:N`, `local` or `merge`.
+    #[schemars(example = &"failover")]
     pub policy: String,
 }
 

@@ -5,7 +5,7 @@ use roster_model::{CONSISTENCY, Millis};
 
 use crate::{
     ConfigReference, ServiceReference,
-    query::{QueryField, QueryFlag, QueryNumber, QueryParam, QueryText, param, queries},
+    query::{QueryField, QueryFlag, QueryList, QueryNumber, QueryParam, QueryText, param, queries},
 };
 
 const NAMESPACE: QueryParam = param("namespace", "public", "Namespace. Default: `public`.");
@@ -17,8 +17,8 @@ const ANY_SERVICE: QueryParam = param(
 );
 const SERVICE: QueryParam = ANY_SERVICE.required();
 const ANY_IP: QueryParam = param("ip", "10.0.0.1", "Only this IP address.");
-const WORDS: QueryParam = param("text", "10.0.", "Beginnings of words.");
-const WITHIN: QueryParam = param("within", "3600000", "Milliseconds until now.");
+const WORDS: QueryParam = param("query", "10.0.", "Beginnings of words.");
+const WITHIN: QueryParam = param("withinMillis", "3600000", "Milliseconds until now.");
 const LIMIT: QueryParam = param("limit", "100", "The most entries.");
 const DATA_ID: QueryParam = param("dataId", "orders.yaml", "Name of the config.").required();
 const GRAY: QueryParam = param(
@@ -37,7 +37,7 @@ queries! {
     /// Asks for one page of a search for services.
     struct ServiceSearchParams {
         namespace: QueryText = NAMESPACE;
-        text: QueryText = WORDS;
+        query: QueryText = WORDS;
         failing: QueryFlag = param("failing", "false", "Only services that lack usable instances.");
         unhealthy: QueryFlag =
             param("unhealthy", "false", "Only services with unhealthy instances, which are named.");
@@ -79,7 +79,7 @@ queries! {
     /// Names a service, and the period of its trend.
     struct ServiceTrendParams {
         service: ServiceReference = NAMESPACE, GROUP, SERVICE;
-        within: QueryNumber<Millis> = WITHIN;
+        within_millis: QueryNumber<Millis> = WITHIN;
     }
 
     /// Names the namespace to delete.
@@ -90,7 +90,7 @@ queries! {
     /// Asks for the instances of a service as clients see them, and the suspected ones.
     struct InstanceListParams {
         service: ServiceReference = NAMESPACE, GROUP, SERVICE;
-        clusters: QueryText =
+        clusters: QueryList =
             param("clusters", "DEFAULT", "Only these clusters, separated by commas.");
         healthy_only: QueryFlag = param("healthyOnly", "false", "Leave out unhealthy instances.");
         consistency: QueryText = param(
@@ -131,8 +131,8 @@ queries! {
     /// Says which services to watch, and from when.
     struct WatchParams {
         scope: ServiceReference = NAMESPACE, GROUP, ANY_SERVICE;
-        revision: QueryText =
-            param("revision", "", "The last revision that the caller got, or `now`.");
+        last_revision: QueryText =
+            param("lastRevision", "", "The last revision that the caller got, or `now`.");
     }
 
     /// Chooses the instances to explain. A service without a name stands for all services.
@@ -142,7 +142,7 @@ queries! {
         port: QueryNumber<u16> = param("port", "8080", "Only this port.");
         only_namespace: QueryText =
             param("onlyNamespace", "public", "Without a service: only this namespace.");
-        within: QueryNumber<Millis> = WITHIN;
+        within_millis: QueryNumber<Millis> = WITHIN;
         limit: QueryNumber<usize> = LIMIT;
     }
 
@@ -153,7 +153,7 @@ queries! {
 
     /// Searches for subscribing clients.
     struct ClientSearchParams {
-        text: QueryText = WORDS;
+        query: QueryText = WORDS;
         ip: QueryText = ANY_IP;
     }
 
@@ -163,12 +163,12 @@ queries! {
         group: QueryText = GROUP;
         data_id: QueryText =
             param("dataId", "orders*", "`*` stands for any text, here and in `group`.");
-        words: QueryText = param("words", "orders", "Parts of the name or the group, in any case.");
+        query: QueryText = param("query", "orders", "Parts of the name or the group, in any case.");
         app: QueryText = param("app", "", "Its application.");
-        tags: QueryText =
+        tags: QueryList =
             param("tags", "", "Its tags, separated by commas. A search needs one of them.");
         format: QueryText = param("format", "yaml", "Only these formats, separated by commas.");
-        text: QueryText = param("text", "*", "Only this content. `*` stands for any text.");
+        content: QueryText = param("content", "*", "Only this content. `*` stands for any text.");
         limit: QueryNumber<usize> = LIMIT;
     }
 
@@ -212,7 +212,7 @@ queries! {
 
     /// The period of the cluster's trend.
     struct ClusterTrendParams {
-        within: QueryNumber<Millis> = WITHIN;
+        within_millis: QueryNumber<Millis> = WITHIN;
     }
 
     /// Names the member to remove from the cluster.
@@ -222,8 +222,8 @@ queries! {
 
     /// Says how much to find out about the origins.
     struct OriginListParams {
-        clients: QueryFlag = param(
-            "clients",
+        detailed: QueryFlag = param(
+            "detailed",
             "true",
             "Also find the clients of Nacos, moved services, failovers and blockers.",
         );
@@ -232,14 +232,14 @@ queries! {
     /// Names the site to unlink.
     struct UnlinkSiteParams {
         site: QueryText = param("site", "west", "Name of the site.").required();
-        waive: QueryText = param("waive", "", "Do it despite these blockers, separated by commas.");
+        waive: QueryList = param("waive", "", "Do it despite these blockers, separated by commas.");
     }
 
     /// Says where to look for problems.
     struct DoctorParams {
-        here: QueryFlag = param("here", "true", "Ask no other nodes.");
-        recorded: QueryFlag =
-            param("recorded", "true", "Also look at the events of the last hour.");
+        local: QueryFlag = param("local", "true", "Ask no other nodes.");
+        include_history: QueryFlag =
+            param("includeHistory", "true", "Also look at the events of the last hour.");
     }
 
     /// Names the user to delete.
@@ -261,7 +261,7 @@ queries! {
     /// Names a role, and the user who loses it.
     struct RemoveRoleParams {
         role: QueryText = ROLE;
-        username: QueryText = param("username", "bob", "Name of a user.").required();
+        user: QueryText = param("user", "bob", "Name of a user.").required();
     }
 
     /// Names a role, and the permission that it loses.
@@ -279,7 +279,7 @@ queries! {
         user: QueryText = param("user", "bob", "Name of a user.");
         operation: QueryText = param("operation", "updateService", "Name of an operation.");
         namespace: QueryText = param("namespace", "public", "Id of a namespace. Default: all.");
-        within: QueryNumber<Millis> = WITHIN;
+        within_millis: QueryNumber<Millis> = WITHIN;
         start_at: QueryNumber<Millis> =
             param("startAt", "1800000000000", "The earliest time, in milliseconds since 1970.");
         end_at: QueryNumber<Millis> =

@@ -1,11 +1,13 @@
 //! Plans: what changes would do, before they are made.
 
 use compact_str::CompactString;
-use schemars::JsonSchema;
+use schemars::{JsonSchema, Schema, SchemaGenerator};
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
 
-use crate::{ContentDiff, EndpointRequest, ErrorResponse, ServiceName, SyntaxError};
+use crate::{
+    ContentDiff, EndpointRequest, ErrorResponse, ServiceName, SyntaxError, known_or_later,
+};
 
 /// The query parameter with which a change names the fingerprint of its step in a plan.
 pub const EXPECTED_PLAN: &str = "expectedPlan";
@@ -71,7 +73,7 @@ pub struct ChangePlan {
     /// How clients would be hurt. A person should confirm a plan with warnings.
     pub warnings: Vec<PlanWarning>,
     /// The nodes that are not down but did not answer, so that their clients are not counted.
-    pub silent_nodes: Vec<CompactString>,
+    pub unresponsive_nodes: Vec<CompactString>,
     /// The nodes that are down. Their clients are not counted either.
     pub down_nodes: Vec<CompactString>,
 }
@@ -85,7 +87,9 @@ impl ChangePlan {
     /// Whether a step, or a part of one, would be refused.
     pub fn has_refusals(&self) -> bool {
         self.steps.iter().any(|step| step.refusal.is_some())
-            || self.changes().any(|change| change.refusal.is_some())
+            || self
+                .changes()
+                .any(|change| change.refusal_message.is_some())
     }
 }
 
@@ -107,7 +111,7 @@ pub struct StepPlan {
     /// For an import: the files that are no configs.
     pub ignored: Vec<String>,
     /// The requests that take the step back, for configs, overrides, drains and maintenance.
-    pub undo: Vec<PlanStep>,
+    pub undo_steps: Vec<PlanStep>,
 }
 
 /// How a draft was combined with the changes that others have made to its config.
@@ -134,7 +138,7 @@ pub struct PlannedChange {
     /// What would happen.
     pub action: PlanAction,
     /// Why the change would be refused, in English.
-    pub refusal: Option<String>,
+    pub refusal_message: Option<String>,
     /// The attributes that would change.
     pub fields: Vec<FieldChange>,
     /// How the content of a config would change.
@@ -149,7 +153,7 @@ pub struct PlannedChange {
     #[serde(default)]
     pub gray_releases: Vec<CompactString>,
     /// The listeners that would get another content. Null if they were not counted.
-    pub listeners: Option<AffectedClients>,
+    pub affected_listeners: Option<AffectedClients>,
 }
 
 /// The kind of a value in a plan.
@@ -207,9 +211,9 @@ pub struct FieldChange {
     /// The attribute, such as `weight` or `metadata.zone`.
     pub name: String,
     /// Its value now.
-    pub before: String,
+    pub old_value: String,
     /// Its value afterwards.
-    pub after: String,
+    pub new_value: String,
 }
 
 /// Clients on all nodes.
@@ -227,9 +231,9 @@ pub struct AffectedClients {
 #[serde(rename_all = "camelCase")]
 pub struct AccessImpact {
     /// The connections that would end, and could not go on as before.
-    pub connections: AffectedClients,
+    pub grpc_clients: AffectedClients,
     /// The number of their instances that they could not register again.
-    pub instances: u64,
+    pub instance_count: u64,
     /// The addresses whose requests over HTTP in the last minutes would now be refused.
     pub http_clients: AffectedClients,
 }
@@ -239,23 +243,41 @@ pub struct AccessImpact {
 #[serde(rename_all = "camelCase")]
 pub struct ServiceImpact {
     /// The service.
+    #[serde(flatten)]
     pub service: ServiceName,
     /// The number of instances that clients can call now.
     pub callable_before: usize,
     /// The same number afterwards.
     pub callable_after: usize,
     /// Its subscribers. Null if they were not counted.
-    pub subscribers: Option<AffectedClients>,
+    pub affected_subscribers: Option<AffectedClients>,
 }
 
 /// A way in which a plan would hurt clients, or might.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct PlanWarning {
-    /// For programs: `no-instance-left`, `removes-used-config`, `overwrites-used-config`,
-    /// `replaces-many-configs`, `ends-connections`, `refuses-http-clients`,
-    /// `clients-unknown` or `unreadable`. Later releases may add kinds.
+    /// A word for programs.
+    #[schemars(schema_with = "warning_kinds")]
     pub kind: String,
     /// For people, in the language of `Accept-Language`.
     pub message: String,
+}
+
+impl PlanWarning {
+    /// The kinds that this release has.
+    pub const KINDS: &[&str] = &[
+        "no-instance-left",
+        "removes-used-config",
+        "overwrites-used-config",
+        "replaces-many-configs",
+        "ends-connections",
+        "refuses-http-clients",
+        "clients-unknown",
+        "unreadable",
+    ];
+}
+
+fn warning_kinds(_: &mut SchemaGenerator) -> Schema {
+    known_or_later(PlanWarning::KINDS)
 }

@@ -21,6 +21,8 @@ pub enum QueryParamKind {
     Integer,
     /// `true` or `false`.
     Boolean,
+    /// Texts with commas between them.
+    List,
 }
 
 /// Describes a parameter in the query.
@@ -159,6 +161,34 @@ impl From<Option<String>> for QueryText {
     }
 }
 
+/// A list of texts in a query, with commas between them. By default it is left out.
+#[derive(Clone, Debug, Default)]
+pub struct QueryList(QueryText);
+
+impl Deref for QueryList {
+    type Target = QueryText;
+
+    fn deref(&self) -> &QueryText {
+        &self.0
+    }
+}
+
+impl<T: Into<QueryText>> From<T> for QueryList {
+    fn from(text: T) -> Self {
+        Self(text.into())
+    }
+}
+
+/// The entries of a list that has commas between them, as in a query or in the data of Nacos.
+/// Blank entries are left out.
+pub fn split_list(text: &str) -> Vec<CompactString> {
+    text.split(',')
+        .map(str::trim)
+        .filter(|entry| !entry.is_empty())
+        .map(CompactString::from)
+        .collect()
+}
+
 /// By which column a list is sorted, and in which direction.
 #[derive(Clone, Debug)]
 pub struct SortOrder {
@@ -292,6 +322,18 @@ impl QueryField<1> for QueryText {
 
     fn values(&self) -> [Option<&str>; 1] {
         [self.optional()]
+    }
+}
+
+impl QueryField<1> for QueryList {
+    const KIND: QueryParamKind = QueryParamKind::List;
+
+    fn read(names: [&'static str; 1], query: &QueryLookup<'_>) -> Self {
+        Self(QueryText::read(names, query))
+    }
+
+    fn values(&self) -> [Option<&str>; 1] {
+        self.0.values()
     }
 }
 

@@ -1,8 +1,10 @@
 //! Services and namespaces.
 
+use std::collections::BTreeMap;
+
 use compact_str::CompactString;
 use roster_model::{Millis, ServiceKey};
-use schemars::JsonSchema;
+use schemars::{JsonSchema, Schema, SchemaGenerator, json_schema};
 use serde::{Deserialize, Serialize};
 
 /// Names a service in a request.
@@ -33,6 +35,7 @@ pub struct ServiceName {
     /// The group.
     pub group: CompactString,
     /// The name of the service, without its group.
+    #[serde(rename = "service")]
     pub name: CompactString,
 }
 
@@ -70,12 +73,12 @@ pub struct ServiceListEntry {
     #[serde(flatten)]
     pub service: ServiceName,
     /// The number of its instances, without those of linked sites.
-    pub instances: usize,
+    pub instance_count: usize,
     /// The number of its subscribers on all nodes.
-    pub subscribers: usize,
+    pub subscriber_count: usize,
     /// The nodes that are not down but did not answer, so that their subscribers are not counted.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub silent_nodes: Vec<CompactString>,
+    pub unresponsive_nodes: Vec<CompactString>,
     /// The nodes that are down. A node that is only cut off may still have clients.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub down_nodes: Vec<CompactString>,
@@ -104,23 +107,23 @@ pub struct FoundService {
     #[serde(flatten)]
     pub service: ServiceName,
     /// The number of its instances, including disabled ones.
-    pub instances: usize,
+    pub instance_count: usize,
     /// The number of its healthy instances.
-    pub healthy: usize,
+    pub healthy_count: usize,
     /// How many of the healthy instances are persistent, and probed by no node.
     #[serde(default)]
-    pub not_checked: usize,
+    pub not_checked_count: usize,
     /// The number of instances that are healthy and enabled, and have a weight.
-    pub callable: usize,
+    pub callable_count: usize,
     /// Whether it has lost all instances, or none of them is callable.
     pub failing: bool,
     /// The number of instances that it has lost.
-    pub lost: usize,
+    pub lost_count: usize,
     /// Whether the service no longer exists.
     pub vanished: bool,
     /// The first unhealthy instances, if the search asked for them.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub unhealthy: Vec<AddressInCluster>,
+    pub unhealthy_instances: Vec<AddressInCluster>,
     /// The text that matched the search, such as an address.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub matching: Option<String>,
@@ -140,15 +143,16 @@ pub struct AddressInCluster {
 
 /// Numbers of several services together.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
 pub struct ServiceTotals {
     /// The number of services.
-    pub services: usize,
+    pub service_count: usize,
     /// The number of services that nobody can call.
-    pub failing: usize,
+    pub failing_count: usize,
     /// The number of instances.
-    pub instances: usize,
+    pub instance_count: usize,
     /// The number of healthy instances.
-    pub healthy: usize,
+    pub healthy_count: usize,
 }
 
 /// Sets or removes the protection threshold of a service.
@@ -158,10 +162,15 @@ pub struct ProtectionRequest {
     /// The service.
     #[serde(flatten)]
     pub service: ServiceReference,
-    /// From 0 to 1. Without it, the service is not protected.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    #[schemars(example = 0.5)]
+    /// From 0 to 1. Null removes the threshold.
+    // Without these attributes, a missing member would count as null.
+    #[serde(deserialize_with = "Option::deserialize")]
+    #[schemars(schema_with = "number_or_null", example = 0.5)]
     pub threshold: Option<f64>,
+}
+
+fn number_or_null(_: &mut SchemaGenerator) -> Schema {
+    json_schema!({"type": ["number", "null"]})
 }
 
 /// Confirms a change of the protection threshold.
@@ -174,7 +183,7 @@ pub struct ProtectionResponse {
 
 /// What a health check does.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-#[serde(rename_all = "UPPERCASE")]
+#[serde(rename_all = "kebab-case")]
 pub enum HealthCheckType {
     /// Opens a TCP connection.
     Tcp,
@@ -187,7 +196,7 @@ pub enum HealthCheckType {
     None,
 }
 
-/// How persistent instances are checked. It is the `healthChecker` of Nacos, with Roster's timing.
+/// How persistent instances are checked.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct HealthCheckSettings {
@@ -197,9 +206,9 @@ pub struct HealthCheckSettings {
     /// HTTP: the path of the request.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub path: Option<CompactString>,
-    /// HTTP: headers as `NAME:VALUE`, separated by `|`. Only admins see them.
+    /// HTTP: the headers of the request, by name. Only admins see their values.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub headers: Option<CompactString>,
+    pub headers: Option<BTreeMap<CompactString, CompactString>>,
     /// HTTP: the status of a healthy instance. Default: 200.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub expected_response_code: Option<u16>,
@@ -208,22 +217,22 @@ pub struct HealthCheckSettings {
     pub user: Option<CompactString>,
     /// MySQL: the password of the user. It is never shown.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub pwd: Option<CompactString>,
+    pub password: Option<CompactString>,
     /// MySQL: the query to send after the login.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub cmd: Option<CompactString>,
-    /// The time between two checks of an instance. Default: `5s`.
+    pub query: Option<CompactString>,
+    /// The milliseconds between two checks of an instance. Default: 5000.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub interval: Option<CompactString>,
-    /// A check that takes longer has failed. Default: `1s`.
+    pub interval_millis: Option<Millis>,
+    /// A check that takes more milliseconds has failed. Default: 1000.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub timeout: Option<CompactString>,
+    pub timeout_millis: Option<Millis>,
     /// An instance is unhealthy after this many failed checks in a row.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub failures: Option<u32>,
+    pub failure_threshold: Option<u32>,
     /// An instance is healthy again after this many successful checks in a row.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub recoveries: Option<u32>,
+    pub success_threshold: Option<u32>,
 }
 
 /// The health check of one cluster of a service.
@@ -264,11 +273,11 @@ pub struct SubscriberList {
     /// The number of all subscribers.
     pub count: u64,
     /// The number of subscribers that lack the newest list.
-    pub late: u64,
+    pub lagging_count: u64,
     /// The first subscribers, beginning with those that lack the newest list.
     pub subscribers: Vec<ServiceSubscriber>,
     /// The nodes that are not down but did not answer, so that their part is missing.
-    pub silent_nodes: Vec<CompactString>,
+    pub unresponsive_nodes: Vec<CompactString>,
     /// The nodes that are down. A node that is only cut off may still have clients.
     #[serde(default)]
     pub down_nodes: Vec<CompactString>,
@@ -287,11 +296,11 @@ pub struct ServiceSubscriber {
     /// The name of its application.
     pub app: String,
     /// The clusters that it asked for. Empty for all.
-    pub clusters: String,
+    pub clusters: Vec<CompactString>,
     /// Whether it polls over HTTP. Nobody knows which list such a client has.
     pub polls: bool,
     /// For how many milliseconds it has lacked the newest list. Null if it has that list.
-    pub late: Option<Millis>,
+    pub lag_millis: Option<Millis>,
 }
 
 /// A namespace in which the user may read something.

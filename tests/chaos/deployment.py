@@ -103,7 +103,7 @@ class Deployment:
         for node in self.hosts:
             self.request("GET", "/v3/console/health/readiness", node)
             self.request("DELETE", "/nacos/v1/cs/configs", node, dataId="absent", group="absent")
-            states += [peer["state"] for peer in self.read("/roster/v1/cluster", node)["members"]]
+            states += [peer["state"] for peer in self.read("/roster/v1/cluster", node)["peers"]]
         return states == ["up"] * 6
 
     def wait_until_healthy(self):

@@ -260,9 +260,7 @@ def test_mistakes_are_refused_before_anything_is_written(cluster):
     for node in (1, 2):
         cluster.hosts[3].sh(f"ip route add blackhole {cluster.hosts[node].address}")
     wait_until(
-        lambda: any(
-            peer["state"] != "up" for peer in cluster.read("/roster/v1/cluster")["members"]
-        ),
+        lambda: any(peer["state"] != "up" for peer in cluster.read("/roster/v1/cluster")["peers"]),
         30,
         "node 1 to notice the partition",
     )

@@ -105,7 +105,7 @@ def registered_ports(node):
 
 
 def is_fenced(node):
-    return 'roster_raft_problem{kind="separate_cluster"} 1' in (node.get("/metrics") or "")
+    return 'roster_raft_problem{kind="separate-cluster"} 1' in (node.get("/metrics") or "")
 
 
 @pytest.mark.needs(JAVA_1, JAVA_2, JAVA_3)

@@ -68,12 +68,12 @@ async fn forwarded(node: &Node) -> f64 {
 /// The number of publications that `owner` has, as `node` knows it.
 async fn owns(node: &Node, owner: &str) -> u64 {
     let cluster = node.cluster().await.expect("an answer");
-    let members = cluster["members"].as_array().expect("members");
+    let members = cluster["peers"].as_array().expect("members");
     let member = members
         .iter()
         .find(|member| member["address"] == owner)
         .expect("a member");
-    member["owns"].as_u64().expect("a number")
+    member["ownedPublications"].as_u64().expect("a number")
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -70,7 +70,7 @@ async fn a_restored_backup_is_a_new_cluster() {
         group(&restored).await.expect("answers"),
     );
     assert_ne!(
-        groups.0["group"], groups.1["group"],
+        groups.0["clusterId"], groups.1["clusterId"],
         "the restored node has a new group"
     );
 }
@@ -83,7 +83,7 @@ async fn scheduled_backups_keep_the_newest_and_only_a_good_one_counts() {
     assert_eq!(backup_age(&cluster.nodes[0]).await, None);
     eventually("the cluster has its version", async || {
         let raft = group(&cluster.nodes[0]).await;
-        raft.is_some_and(|raft| raft["version"] != 1)
+        raft.is_some_and(|raft| raft["clusterVersion"] != 1)
     })
     .await;
 

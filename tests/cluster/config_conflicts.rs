@@ -244,7 +244,7 @@ async fn the_node_refuses_a_conflict_that_the_command_has_not_seen() {
         assert_eq!(refusal["details"]["author"], "127.0.0.1");
     }
 
-    request["tag"] = "blue".into();
+    request["grayTag"] = "blue".into();
     let (status, body) = shop.node.call("POST", CONTENT, &request.to_string()).await;
     assert_eq!(status, 400, "{body}");
     assert_eq!(shop.content("orders.yaml").await, "hotfix");

@@ -34,7 +34,7 @@ async fn wait_until_all_find_the_unhealthy_service(cluster: &Cluster) -> Vec<Val
                    all are unhealthy, disabled or without a weight (instances: 1)";
     let is_found_by_all = |finding: &Value| {
         let nodes = finding["nodes"].as_array().map(Vec::len);
-        finding["problem"] == problem && nodes == Some(cluster.nodes.len())
+        finding["message"] == problem && nodes == Some(cluster.nodes.len())
     };
 
     until("all nodes have the instance", DEADLINE, async || {
@@ -48,7 +48,7 @@ async fn wait_until_all_find_the_unhealthy_service(cluster: &Cluster) -> Vec<Val
 fn check_wrong_group_is_named(finding: &Value, consumer_node: &Node) {
     let problem =
         "subscribe to orders in group DEFAULT_GROUP of namespace public, but nobody registers it";
-    assert!(text(finding, "problem").ends_with(problem), "{finding}");
+    assert!(text(finding, "message").ends_with(problem), "{finding}");
 
     let meant = "orders in group shop of namespace public";
     assert!(text(finding, "advice").contains(meant), "{finding}");
@@ -62,7 +62,7 @@ async fn check_dead_node_is_named(cluster: &mut Cluster) {
     eventually(&problem, async || {
         let (_, findings) = doctor(&cluster.nodes[0]).await;
         let mut findings = findings.as_array().expect("a list").iter();
-        findings.any(|finding| text(finding, "problem").starts_with(problem.as_str()))
+        findings.any(|finding| text(finding, "message").starts_with(problem.as_str()))
     })
     .await;
 }
@@ -97,7 +97,7 @@ async fn one_node_answers_for_all_nodes() {
         .collect();
     all.sort();
     assert_eq!(nodes, all, "{audit}");
-    let found = ask("/roster/v1/clients?text=127.0.0").await;
+    let found = ask("/roster/v1/clients?query=127.0.0").await;
     let [client] = found["clients"].as_array().expect("a list").as_slice() else {
         panic!("{found}")
     };
@@ -105,5 +105,5 @@ async fn one_node_answers_for_all_nodes() {
         (&client["node"], &client["count"]),
         (&json!(cluster.nodes[1].address), &json!(1))
     );
-    assert_eq!(client["services"][0]["name"], "orders");
+    assert_eq!(client["services"][0]["service"], "orders");
 }

@@ -25,7 +25,7 @@ async fn nodes_with_another_cluster_name_or_secret_are_refused_with_the_reason()
     for node in &cluster.nodes {
         eventually("it has given up loading", async || {
             let status = node.cluster().await.unwrap_or_default();
-            status["node"]["phase"] == "serving"
+            status["localNode"]["phase"] == "serving"
         })
         .await;
 
@@ -35,8 +35,8 @@ async fn nodes_with_another_cluster_name_or_secret_are_refused_with_the_reason()
         assert!(!node.is_ready().await);
 
         let status = node.cluster().await.expect("an answer");
-        let members = status["members"].as_array().expect("members");
-        assert!(members.iter().all(|member| member["linked"] == false));
+        let members = status["peers"].as_array().expect("members");
+        assert!(members.iter().all(|member| member["connected"] == false));
         assert!(!node.log().contains("mellon"), "the log contains no secret");
     }
 }

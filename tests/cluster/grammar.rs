@@ -184,7 +184,7 @@ fn json_is_that_of_the_native_api() {
     json("user add ann");
     let (_, accounts) = node.ask("GET", roster_schema::endpoints::LIST_ACCOUNTS.path);
     assert_eq!(json("user list"), accounts.parse::<Value>().unwrap());
-    assert_eq!(json("cluster snapshot"), json!({"begun": true}));
+    assert_eq!(json("cluster snapshot"), json!({}));
     let backup = format!("cluster backup {}/backup", data.path().display());
     assert!(json(&backup)["bytes"].is_u64());
     for verb in ["promote", "transfer-leader"] {

@@ -28,8 +28,8 @@ async fn a_loading_node_refuses_clients_and_queries() {
     })
     .await;
     assert_eq!(
-        loading.cluster().await.expect("an answer")["node"]["phase"],
-        "loading"
+        loading.cluster().await.expect("an answer")["localNode"]["phase"],
+        "starting"
     );
     assert!(!loading.is_ready().await);
     for target in [

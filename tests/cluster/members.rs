@@ -23,10 +23,10 @@ async fn two_nodes_join_a_single_one_and_the_leader_is_changed_on_request() {
     all_show(&all, "ledger", &Ports::from([1]), DEADLINE).await;
     let body = json!({"address": second.address}).to_string();
     let answer = third.ok("POST", "/roster/v1/cluster/leader", &body).await;
-    let id = serde_json::from_str::<Value>(&answer).expect("JSON")["id"].as_u64();
+    let id = serde_json::from_str::<Value>(&answer).expect("JSON")["memberId"].as_u64();
     until("the chosen node is the leader", DEADLINE, async || {
         let raft = group(&second).await?;
-        (raft["role"] == "leader" && raft["id"].as_u64() == id).then_some(())
+        (raft["role"] == "leader" && raft["memberId"].as_u64() == id).then_some(())
     })
     .await;
     put_done(&third, "ledger", 2, 1).await;

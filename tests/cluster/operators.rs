@@ -67,7 +67,7 @@ async fn check_v3_subscribers(node: &Node) {
 async fn check_native_subscribers(node: &Node) {
     let answer = ask(node, "GET", NATIVE_SUBSCRIBERS).await;
     assert_eq!(answer["count"], 6, "{answer}");
-    assert_eq!(answer["silentNodes"], json!([]));
+    assert_eq!(answer["unresponsiveNodes"], json!([]));
     assert_eq!(apps(&answer["subscribers"], "agent"), AGENTS);
 }
 
@@ -90,7 +90,7 @@ async fn check_paused_node_is_left_out(asked: &Node, paused: &Node) {
 
     assert_eq!(v1["count"], 4, "{v1}");
     assert_eq!(native["count"], 4, "{native}");
-    assert_eq!(native["silentNodes"], json!([paused.address]));
+    assert_eq!(native["unresponsiveNodes"], json!([paused.address]));
     eventually("the log says so", async || {
         asked.log().contains("does not respond")
     })

@@ -302,8 +302,8 @@ fn commands_register_list_and_deregister_instances() {
     let filtered = node.cli_json(&["instance", "list", "orders", "--clusters", "c2"]);
     assert_eq!(filtered["hosts"].as_array().map(Vec::len), Some(1));
     let services = node.cli_json(&["service", "list"]);
-    assert_eq!(services[0]["name"], "orders");
-    assert_eq!(services[0]["instances"], 2);
+    assert_eq!(services[0]["service"], "orders");
+    assert_eq!(services[0]["instanceCount"], 2);
 
     let gone = ["instance", "deregister", "orders", "10.0.0.1:8080"];
     assert_eq!(node.cli_json(&gone)["deregistered"], true);
@@ -403,8 +403,8 @@ async fn cluster_status_shows_the_node() {
     .await;
 
     let cluster = node.cli_json(&["cluster", "status"]);
-    assert_eq!(cluster["node"]["address"], node.address.as_str());
-    assert_eq!(cluster["members"], Value::Array(Vec::new()));
+    assert_eq!(cluster["localNode"]["address"], node.address.as_str());
+    assert_eq!(cluster["peers"], Value::Array(Vec::new()));
     let table = node.cli_text(&["cluster", "status"]);
     let release = env!("CARGO_PKG_VERSION");
     let row = format!("{}  healthy  leader  yes    {release}", node.address);

@@ -121,7 +121,7 @@ async fn write_release(to: &Path, data: &Path) {
             eventually("a snapshot", async || {
                 group(&node)
                     .await
-                    .is_some_and(|raft| raft["snapshot"].is_u64())
+                    .is_some_and(|raft| raft["snapshotIndex"].is_u64())
             })
             .await;
         }
@@ -161,7 +161,7 @@ async fn assert_has_all(data: &Path) {
     }
     put_done(&node, "ledger", 2, 1).await;
     assert_eq!(
-        node.cluster().await.expect("answers")["members"],
+        node.cluster().await.expect("answers")["peers"],
         json!([]),
         "its former address is no member"
     );
@@ -293,7 +293,7 @@ async fn a_cluster_with_the_newest_version_has_no_upgrade_to_finish() {
     let printed = run(&["cluster", "finish-upgrade", "--json"]).expect("finishes");
     assert_eq!(
         printed.trim(),
-        json!({"version": ClusterVersion::NEWEST}).to_string()
+        json!({"clusterVersion": ClusterVersion::NEWEST}).to_string()
     );
 }
 

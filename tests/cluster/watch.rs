@@ -26,7 +26,7 @@ async fn a_watcher_of_a_killed_node_gets_only_changes_from_the_next_one() {
     cluster.nodes[0].kill();
     // The connection ends with the process.
     while first.next().await.is_some() {}
-    let query = format!("revision={}", first.revision);
+    let query = format!("lastRevision={}", first.revision);
     let mut second = Watch::open(cluster.nodes[1].launch.port, &query, "").await;
     let target = "/roster/v1/instances?service=bills&ip=10.0.0.1&port=80";
     cluster.nodes[2].ok("DELETE", target, "").await;

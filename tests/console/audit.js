@@ -38,7 +38,7 @@ export async function filterAuditTrail(browser, node) {
 
 export async function seeProblemsOnCall(browser, node) {
   await node.ask("POST", "/roster/v1/access/users", { user: "pager", password: PASSWORD });
-  await node.ask("POST", "/roster/v1/access/roles", { role: "on-call", username: "pager" });
+  await node.ask("POST", "/roster/v1/access/role-bindings", { role: "on-call", user: "pager" });
   await node.ask("POST", "/roster/v1/access/permissions", { role: "on-call", resource: "*:*:*", action: "r" });
 
   const page = await openPage(browser);

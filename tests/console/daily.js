@@ -167,7 +167,7 @@ async function restoreVersion(session) {
 
 async function releaseGray(session) {
   const { page, dialog } = session;
-  for (const [by, clients, reached] of [["tag", "blue", 0], ["betaIps", "127.0.0.1", 2]]) {
+  for (const [by, clients, reached] of [["grayTag", "blue", 0], ["grayIps", "127.0.0.1", 2]]) {
     await session.open("config", { dataId: "orders.yaml" });
     await session.type(lines(`port: ${clients}`));
     await page.getByLabel("Publish to").selectOption(by);
@@ -176,9 +176,9 @@ async function releaseGray(session) {
     await dialog.getByText(`at once: ${reached}`).waitFor();
     await session.pressAndLoad("Publish");
     must((await session.content("orders.yaml")) === FIRST, "other clients keep their content");
-    await press(page, by === "tag" ? "Stop" : "Promote to all clients");
+    await press(page, by === "grayTag" ? "Stop" : "Promote to all clients");
     await dialog.waitFor();
-    await session.pressAndLoad(by === "tag" ? "Confirm" : "Publish");
+    await session.pressAndLoad(by === "grayTag" ? "Confirm" : "Publish");
     must((await page.getByRole("region", { name: "Gray releases" }).count()) === 0, "the gray release has ended");
   }
   must((await session.content("orders.yaml")) === lines("port: 127.0.0.1"), "it was promoted");
@@ -188,10 +188,10 @@ async function resolveGrayConflicts(session) {
   const { page, dialog } = session;
   await session.open("config", { dataId: "orders.yaml" });
   await session.type(lines("mine: 1"));
-  await page.getByLabel("Publish to").selectOption("tag");
+  await page.getByLabel("Publish to").selectOption("grayTag");
   await page.getByLabel("IP addresses with commas, or the tag").fill("x");
   await session.review();
-  await session.publish("orders.yaml", lines("theirs: 1"), { tag: "x" });
+  await session.publish("orders.yaml", lines("theirs: 1"), { grayTag: "x" });
   await press(page, "Publish");
   await dialog.getByRole("alert").getByText("nacos has started a gray release").waitFor();
   await dialog.getByText("- theirs: 1").waitFor();
@@ -331,8 +331,8 @@ async function changeSettings(session) {
   await page.getByRole("link", { name: "Settings" }).click();
   await page.getByLabel("Share from 0 to 1").fill("0.4");
   await save("Protection threshold");
-  await page.getByLabel("Type").selectOption("HTTP");
-  for (const [label, value] of [["Path", "/ping?a=1&b=2"], ["Interval", "2s"], ["Port", "81"]]) await page.getByLabel(label, { exact: true }).fill(value);
+  await page.getByLabel("Type").selectOption("http");
+  for (const [label, value] of [["Path", "/ping?a=1&b=2"], ["Interval (ms)", "2000"], ["Port", "81"]]) await page.getByLabel(label, { exact: true }).fill(value);
   await save("Health check");
   await page.getByLabel("Fewest callable instances").fill("3");
   await save("Site policy");
@@ -341,8 +341,8 @@ async function changeSettings(session) {
   must((await page.getByLabel("Path").inputValue()) === "/ping?a=1&b=2", "the form shows the check");
   const { protectThreshold, metadata } = await session.get("/services/instances", { service: "ledger" });
   const { checker, port } = await session.get("/services/check", { service: "ledger" });
-  const stored = [protectThreshold, metadata["roster.sites"], checker.type, checker.interval, port].join();
-  must(stored === "0.4,reserve:3,HTTP,2s,81", stored);
+  const stored = [protectThreshold, metadata["roster.sites"], checker.type, checker.intervalMillis, port].join();
+  must(stored === "0.4,failover:3,http,2000,81", stored);
   await page.getByRole("combobox", { name: "Policy" }).selectOption("local");
   await save("Site policy");
   must((await session.get("/services/instances", { service: "ledger" })).metadata["roster.sites"] === "local", "the policy is local");

@@ -64,7 +64,7 @@ async function selectAllPages(page, node) {
     const [download] = await Promise.all([page.waitForEvent("download"), press(page, "Export")]);
     return new Set(readFileSync(await download.path(), "latin1").match(/job-\d+\.txt/g)).size;
   };
-  for (const [search, count] of [["&name=job-13", 3], [`&text=${"x".repeat(61)}`, 71], ["", 131]]) {
+  for (const [search, count] of [["&name=job-13", 3], [`&content=${"x".repeat(61)}`, 71], ["", 131]]) {
     await page.goto(`${node.url}/console/configs?namespace=staging${search}`);
     await page.getByLabel("Select all").check();
     await page.getByText(`Selected: ${count} / ${count}`).waitFor();
@@ -229,14 +229,14 @@ export async function runDubbo(browser, node, pictures, lookAtAll) {
 
   await page.goto("about:blank");
   node.revisions = (await node.get("/configs/versions", { dataId: "orders.yaml" })).map(({ revision }) => revision);
-  node.configIds = (await node.get("/configs", { words: "cart", limit: 4 })).map(({ id }) => id);
+  node.configIds = (await node.get("/configs", { query: "cart", limit: 4 })).map(({ configId }) => configId);
   const change = `/console/service/change?service=${CART}&instance=127.0.2.2:${PORTS.cart}/DEFAULT`;
   await lookAtAll({
     service: `/console/service?service=${CART}`,
     unhealthy: `/console/service?service=${ORDERS}`,
     instance: `/console/history?service=${ORDERS}&ip=127.0.1.1&port=${PORTS.orders}`,
     address: "/console/history?ip=127.0.1.1",
-    subscriber: "/console/services?text=127.0.3",
+    subscriber: "/console/services?query=127.0.3",
     change: `${change}&action=disable`,
     metadata: `${change}&action=metadata`,
     config: "/console/config?dataId=cart.yaml",

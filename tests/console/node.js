@@ -155,7 +155,7 @@ export class RosterNode {
     await this.ask("POST", "/v3/auth/role?role=shop&username=ann");
     await this.ask("POST", `/v3/auth/permission?${new URLSearchParams({ role: "shop", resource: "public:*:*", action: "rw" })}`);
     this.revisions = (await this.get("/configs/versions", { dataId: "orders.yaml" })).map(({ revision }) => revision);
-    this.configIds = (await this.get("/configs")).map(({ id }) => id);
+    this.configIds = (await this.get("/configs")).map(({ configId }) => configId);
   }
 
   /** The URL of a page. `path` may be a function of this node, for the ids that `fill` has got. */

@@ -5,7 +5,7 @@ import { PASSWORD, RosterNode } from "./node.js";
 import { DESKTOP, fillDialog, inspect, logInAs, must, openPage, PHONE, press, step, TABLET } from "./steps.js";
 
 const ADDRESSES = "Addresses of its servers, with commas";
-const LOGIN = "Login there, as user:password";
+const login = (password) => ({ "User there": "nacos", "Password there": password });
 
 export async function migrate(browser, program, pictures) {
   const [node, source] = [await RosterNode.start(program), await RosterNode.start(program)];
@@ -20,7 +20,7 @@ export async function migrate(browser, program, pictures) {
     await press(page, "Migrate from Nacos");
     // The source is a Roster, which shows no password hashes. Its users would block the end.
     await page.getByLabel("Leave out users").check();
-    await fillDialog(page, { [ADDRESSES]: source.url, [LOGIN]: `nacos:${PASSWORD}` }, "Start");
+    await fillDialog(page, { [ADDRESSES]: source.url, ...login(PASSWORD) }, "Start");
     await section("nacos").getByText("Up to date").waitFor();
   };
   const owner = (side) => section("nacos").locator(".details div", { hasText: "are changed in" }).getByText(side, { exact: true }).waitFor();
@@ -41,11 +41,11 @@ export async function migrate(browser, program, pictures) {
     });
     await step("links a site, and unlinks it", async () => {
       await press(page, "Link a site");
-      await fillDialog(page, { "Name of the site": "west", [ADDRESSES]: source.url, [LOGIN]: "nacos:<b>wrong</b>" }, "Link");
+      await fillDialog(page, { "Name of the site": "west", [ADDRESSES]: source.url, ...login("<b>wrong</b>") }, "Link");
       await page.getByRole("dialog").getByText("refuses the login").waitFor();
-      await fillDialog(page, { [LOGIN]: `nacos:${PASSWORD}` }, "Link");
+      await fillDialog(page, login(PASSWORD), "Link");
       await section("west").getByText("Up to date").waitFor();
-      await node.ask("POST", "/roster/v1/sites", { site: "south", urls: "http://127.0.0.1:1", force: true });
+      await node.ask("POST", "/roster/v1/sites", { site: "south", urls: ["http://127.0.0.1:1"], force: true });
       await section("south").locator(".notice").waitFor();
       for (const [size, viewport] of Object.entries({ phone: PHONE, tablet: TABLET, desktop: DESKTOP })) {
         await page.setViewportSize(viewport);
@@ -81,7 +81,7 @@ export async function migrate(browser, program, pictures) {
 /** Waits for a status of the migration. */
 async function until(node, holds) {
   for (const end = Date.now() + 30_000; ; await new Promise((resolve) => setTimeout(resolve, 100))) {
-    const status = JSON.parse(await node.ask("GET", "/roster/v1/origins?clients=true")).find(({ name }) => name === "nacos");
+    const status = JSON.parse(await node.ask("GET", "/roster/v1/origins?detailed=true")).find(({ name }) => name === "nacos");
     if (holds(status)) return;
     if (Date.now() > end) throw new Error(JSON.stringify(status));
   }

@@ -131,7 +131,7 @@ async function weighToZero(session, others) {
   must((await page.locator(".plan dd").allInnerTexts()).join() === "2,0,2", "callable before and after, and subscribers");
   await session.picture("plan-weight");
 
-  const callable = async () => (await session.get("/services/instances", { service: INTERFACE })).totals.callable;
+  const callable = async () => (await session.get("/services/instances", { service: INTERFACE })).totals.callableCount;
   await press(page, "Apply");
   await session.results("Done", 2);
   must((await callable()) === 0, "the plan was right");

@@ -176,10 +176,10 @@ class TestCompose:
         compose.check_data()
 
     def test_docker_restarts_a_crashed_node(self, compose):
-        started = compose.status(2)["node"]["since"]
+        started = compose.status(2)["localNode"]["incarnation"]
         compose.sh(f"kill -KILL {compose.inspect()[2]['State']['Pid']}")
 
-        wait_for(lambda: compose.status(2)["node"]["since"] != started)
+        wait_for(lambda: compose.status(2)["localNode"]["incarnation"] != started)
         compose.wait_until_healthy()
         compose.check_data()
 
@@ -224,7 +224,7 @@ class TestWithOwnKernel:
                 argv, env=LOGIN, capture_output=True, text=True, timeout=TIMEOUT
             )
             assert doctor.stdout, doctor.stderr
-            return "memory_low" in doctor.stdout
+            return "memory-low" in doctor.stdout
 
         publish(20)
         assert metric("roster_memory_limit_bytes") == 128 << 20

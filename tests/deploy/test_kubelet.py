@@ -238,7 +238,7 @@ class TestCluster:
             # While DNS has the old address of a pod, the others cannot reach it. It must not become
             # ready in that time, or the restart of the next pod would end the quorum.
             wait_for(lambda: cluster.address(2) not in before and is_ready(cluster.pod(2)))
-            assert any(peer["heard"] is not None for peer in cluster.status(2)["members"])
+            assert any(peer["lastContactMillis"] is not None for peer in cluster.status(2)["peers"])
             cluster.wait_for_rollout()
 
         assert before.isdisjoint(map(cluster.address, range(3)))
@@ -272,11 +272,11 @@ class TestCluster:
         assert cluster.container(0)["containerID"] == survivor
 
     def test_a_pod_without_its_claim_returns_as_another_member(self, cluster):
-        member = cluster.status(1)["raft"]["id"]
+        member = cluster.status(1)["raft"]["memberId"]
         cluster.follow("members", "delete persistentvolumeclaim")
 
         cluster.wait_until_healthy()
-        assert cluster.status(1)["raft"]["id"] != member
+        assert cluster.status(1)["raft"]["memberId"] != member
         cluster.check_data()
 
     def test_a_voter_and_a_non_voter_join_and_leave(self, cluster):

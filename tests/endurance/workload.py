@@ -119,7 +119,7 @@ class Tenant:
 
             admin.call("POST", f"{NATIVE}/access/users", user=name, password=name)
             undo.callback(admin.call, "DELETE", f"{NATIVE}/access/users", user=name)
-            admin.call("POST", f"{NATIVE}/access/roles", role=name, username=name)
+            admin.call("POST", f"{NATIVE}/access/role-bindings", role=name, user=name)
             for namespace in (f"{name}*", "public"):
                 permission = {"role": name, "resource": f"{namespace}:*:*", "action": "rw"}
                 admin.call("POST", f"{NATIVE}/access/permissions", **permission)
@@ -307,9 +307,11 @@ class Application(ExitStack):
 
     def investigate(self):
         """Asks like an operator, often enough that each node keeps its search index."""
-        self.http.call("GET", f"{NATIVE}/services/search", namespace=self.namespace, text=self.name)
+        self.http.call(
+            "GET", f"{NATIVE}/services/search", namespace=self.namespace, query=self.name
+        )
         self.http.call("GET", f"{NATIVE}/losses", namespace=self.namespace)
-        self.http.call("GET", f"{NATIVE}/clients", text=self.name)
+        self.http.call("GET", f"{NATIVE}/clients", query=self.name)
 
 
 def watch_pattern(client, pattern):

@@ -105,7 +105,7 @@ class Installation:
         living = {provider.address for provider in self.providers}
         for node in self.nodes:
             status = node.get("/roster/v1/cluster")
-            if not status or any(peer["state"] != "up" for peer in json.loads(status)["members"]):
+            if not status or any(peer["state"] != "up" for peer in json.loads(status)["peers"]):
                 return False
 
         at_nodes = itertools.chain.from_iterable(map(self.providers_at, self.nodes))

@@ -176,7 +176,7 @@ def restart_a_host(site):
 
     result = json.loads(site.roster("host", "drain", first.name, "--reason", "reboot", "--json"))
     drained_at = time.monotonic()
-    assert sorted(service["name"] for service in result["services"]) == SERVICES
+    assert sorted(service["service"] for service in result["services"]) == SERVICES
     assert result["graceMillis"] == 6000
 
     # The providers still run, so a consumer that has an old list would get answers from them.

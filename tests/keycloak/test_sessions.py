@@ -43,7 +43,7 @@ def outlast(node, token):
 
 def watch(node, token, revision=""):
     """All events of a watch, until the node ends it."""
-    url = f"http://{node.address}/roster/v1/watch?revision={revision}"
+    url = f"http://{node.address}/roster/v1/watch?lastRevision={revision}"
     request = urllib.request.Request(url, headers={"Authorization": f"Bearer {token}"})
     deadline = time.monotonic() + LIFESPAN + START
     events = ""
@@ -62,7 +62,7 @@ def test_a_client_is_cut_off_by_a_revocation_or_a_lost_group_but_not_by_expiry(s
 
     outlast(node, account.token())
     assert is_listed(node)
-    assert "token_expired" not in as_admin(node, "/roster/v1/doctor")
+    assert "token-expired" not in as_admin(node, "/roster/v1/doctor")
 
     node.command("identity", "revoke", account.identity)
     wait_until(lambda: not is_listed(node), START, "the removal")

@@ -18,7 +18,7 @@ client = Client(base_url=sys.argv[1])
 metadata = RegisterInstanceBodyMetadata.from_dict({"zone": "a"})
 for ip in ["127.0.0.5", "127.0.0.6"]:
     body = RegisterInstanceBody(service="billing", ip=ip, port=8080, metadata=metadata)
-    assert register_instance.sync(client=client, body=body).registered
+    assert register_instance.sync_detailed(client=client, body=body).status_code == 200
 
 
 def listed():
@@ -32,7 +32,7 @@ drain = drain_instance.sync(
     client=client, body=DrainInstanceBody(service="billing", ip="127.0.0.5", port=8080)
 )
 assert drain.drained, drain
-assert drain.instances == 1, drain
+assert drain.instance_count == 1, drain
 assert listed() == [("127.0.0.6", 8080, "a")], listed()
 
 error = list_instances.sync(client=client, service="")

@@ -114,7 +114,7 @@ def copy(source, target, *flags):
 
 
 def test_migration_without_a_rate_limit(source, target, direct_seconds):
-    ratio = copy(source, target, "--rate", "1000000") / direct_seconds
+    ratio = copy(source, target, "--max-requests-per-second", "1000000") / direct_seconds
     log.info("%.3f times as long as direct registration", ratio)
 
 
@@ -125,7 +125,7 @@ def test_migration_with_default_settings(source, target, direct_seconds):
 
 
 def test_migration_keeps_a_low_rate(stage, source, target):
-    flags = ["--rate", str(LOW_RATE), "--server", target.entry.address]
+    flags = ["--max-requests-per-second", str(LOW_RATE), "--server", target.entry.address]
     argv = [stage.roster, "migrate", "start", *source.urls, *flags]
     stage.own(ClientProcess("migrate", argv, stage.path("migrate")))
     wait_until(lambda: target.status().get("imported"), WAIT, "the first copied instance")

@@ -43,7 +43,7 @@ class Migration:
 
     def migrate(self, command, password=PASSWORD, refusal=None):
         """Runs a subcommand of `roster migrate` that connects to the source."""
-        flags = ["--source-ca", self.source.entry.files / "ca.pem", "--hold", "5s"]
+        flags = ["--source-ca", self.source.entry.files / "ca.pem", "--retain-missing", "5s"]
         login = f"{ADMIN}:{password}"
         self.target.run("migrate", command, *self.source.urls, *flags, login=login, refusal=refusal)
 

@@ -119,10 +119,10 @@ def check_inventory(mirror):
     inventory = json.loads(mirror.target.run("migrate", "check", mirror.url, "--json"))
     assert inventory["source"] == "r-nacos"
     assert inventory["isWritable"] is False
-    assert inventory["services"] == 2
-    assert inventory["ephemeralInstances"] == 2
-    assert inventory["persistentInstances"] == 1
-    assert inventory["configs"] == 3
+    assert inventory["serviceCount"] == 2
+    assert inventory["ephemeralInstanceCount"] == 2
+    assert inventory["persistentInstanceCount"] == 1
+    assert inventory["configCount"] == 3
 
     mirror.target.run("migrate", "start", mirror.url, refusal="--read-only")
     assert mirror.instances("ip") == {}
@@ -133,7 +133,7 @@ def check_inventory(mirror):
 def check_first_copy(mirror):
     """`start` copies instances, namespaces, and configs with their type."""
     mirror.target.run(
-        "migrate", "start", mirror.url, "--read-only", "--skip-users", "--hold", "30s"
+        "migrate", "start", mirror.url, "--read-only", "--skip-users", "--retain-missing", "30s"
     )
     assert mirror.instances("healthy") == {8010: True, 8020: True}
     assert mirror.ledger_kinds() == {mirror.ledger_port: False}

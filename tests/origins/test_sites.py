@@ -152,7 +152,7 @@ class Sites:
         self.west.run("role", "allow", "reader", "public:*:*", "r")
 
         urls = [f"https://{relay.address}" for relay in self.relays]
-        flags = ["--services", "public:*:*", "--hold", f"{FAILBACK_DELAY}s"]
+        flags = ["--services", "public:*:*", "--failback-delay", f"{FAILBACK_DELAY}s"]
         flags += ["--source-ca", self.west.entry.files / "ca.pem"]
         self.east.run("site", "link", "west", *urls, *flags, login=f"reader:{PASSWORD}")
         self.east.wait_for_status(state="following", imported=4)

@@ -125,7 +125,7 @@ async fn doctor_needs_the_permission_to_read_all_services_and_all_configs() {
 async fn doctor_quotes_the_error_of_an_origin_only_to_admins() {
     let (node, admin) = start_as_recorded("an admin").await;
     let on_call = user(&node, &admin, "on-call", "*:*:*", "r").await;
-    let link = json!({"site": "north", "urls": "http://127.0.0.1:1", "force": true});
+    let link = json!({"site": "north", "urls": ["http://127.0.0.1:1"], "force": true});
     assert_eq!(
         post_json(&node, "/roster/v1/sites", &admin, &link).await,
         200
@@ -134,8 +134,8 @@ async fn doctor_quotes_the_error_of_an_origin_only_to_admins() {
     let problem = async |token: &str| {
         let report = parsed(&read(&node, DOCTOR, token).await);
         let mut findings = report["findings"].as_array()?.iter();
-        let stale = findings.find(|finding| finding["kind"] == "origin_stale")?;
-        Some(stale["problem"].as_str()?.to_owned())
+        let stale = findings.find(|finding| finding["kind"] == "origin-stale")?;
+        Some(stale["message"].as_str()?.to_owned())
     };
     let for_admin = eventually(async || problem(&admin).await).await;
     let for_reader = eventually(async || problem(&on_call).await).await;

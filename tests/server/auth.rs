@@ -29,7 +29,7 @@ async fn start() -> (Node, String) {
 /// The hash of all that Raft committed, and the list of services.
 async fn state(node: &Node, admin: &str) -> (Value, String) {
     let cluster = parsed(&read(node, "/roster/v1/cluster", admin).await);
-    let hash = cluster["raft"]["hash"].clone();
+    let hash = cluster["raft"]["stateHash"].clone();
     assert!(hash.is_string(), "{cluster}");
 
     let catalog = "/nacos/v1/ns/catalog/services?pageNo=1&pageSize=100";
@@ -164,7 +164,7 @@ async fn the_permission_is_checked_before_the_values_of_other_parameters() {
 
     let bad_address = json!({"service": "orders", "ip": "", "port": 0});
     let bad_threshold = json!({"service": "orders", "threshold": 2});
-    let bad_path = json!({"service": "orders", "checker": {"type": "HTTP", "path": "\n"}});
+    let bad_path = json!({"service": "orders", "checker": {"type": "http", "path": "\n"}});
     for (method, path, body) in [
         ("POST", "instances", Some(&bad_address)),
         ("DELETE", "instances?service=orders", None),
@@ -385,7 +385,7 @@ async fn the_audit_trail_has_no_secrets_and_no_undeclared_parameters() {
     let new_user = format!("/nacos/v3/auth/user?username=ann&password=hidden-password{padding}");
     done(&node, "POST", &new_user, &admin).await;
     let key = json!({"key": "aGlkZGVuIGtleSBoaWRkZW4ga2V5IGhpZGRlbiBrZXkgaGlkZGVu"});
-    let status = post_json(&node, "/roster/v1/access/key", &admin, &key).await;
+    let status = post_json(&node, "/roster/v1/access/token-key", &admin, &key).await;
     assert_eq!(status, 200);
 
     let trail = audit_trail(&node, &admin, "").await;
@@ -495,13 +495,26 @@ async fn another_key_for_tokens_keeps_the_old_tokens_valid() {
     let (node, old) = start().await;
     let short = json!({"key": "c2hvcnQ="});
     assert_eq!(
-        ask(&node, "POST", "/roster/v1/access/key", &old, Some(&short))
-            .await
-            .0,
+        ask(
+            &node,
+            "POST",
+            "/roster/v1/access/token-key",
+            &old,
+            Some(&short)
+        )
+        .await
+        .0,
         400
     );
     let key = json!({ "key": RECORDED_KEY });
-    let (status, body) = ask(&node, "POST", "/roster/v1/access/key", &old, Some(&key)).await;
+    let (status, body) = ask(
+        &node,
+        "POST",
+        "/roster/v1/access/token-key",
+        &old,
+        Some(&key),
+    )
+    .await;
     assert_eq!(status, 200, "{body}");
     let list = "/nacos/v1/ns/instance/list?serviceName=s";
     let new = log_in(&node, "nacos", ADMIN).await;
@@ -510,12 +523,18 @@ async fn another_key_for_tokens_keeps_the_old_tokens_valid() {
         assert_eq!(ask(&node, "GET", list, &token, None).await.0, 200);
     }
     let admin = log_in(&node, "nacos", ADMIN).await;
-    done(&node, "POST", "/roster/v1/access/key", &admin).await;
+    done(&node, "POST", "/roster/v1/access/token-key", &admin).await;
     let back = json!({"key": RECORDED_KEY, "revoke": true});
     assert_eq!(
-        ask(&node, "POST", "/roster/v1/access/key", &admin, Some(&back))
-            .await
-            .0,
+        ask(
+            &node,
+            "POST",
+            "/roster/v1/access/token-key",
+            &admin,
+            Some(&back)
+        )
+        .await
+        .0,
         400,
         "its tokens would stay"
     );

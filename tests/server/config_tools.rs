@@ -168,6 +168,38 @@ async fn a_connection_gets_the_gray_release_of_its_address_or_tag() {
 }
 
 #[tokio::test]
+async fn tags_and_the_addresses_of_a_gray_release_are_lists() {
+    let node = Node::start().await;
+    let path = "/roster/v1/configs/content";
+    let status_of = async |mut body: Value| {
+        body["dataId"] = "a".into();
+        body["content"] = "text".into();
+        HttpRequest::new("POST", path)
+            .json(&body)
+            .to(&node)
+            .await
+            .status
+    };
+
+    for wrong in [
+        json!({"grayIps": []}),
+        json!({"grayIps": ["10.0.0.1,10.0.0.2"]}),
+        json!({"grayIps": ["10.0.0.1"], "grayTag": "blue"}),
+        json!({"tags": ["red,small"]}),
+    ] {
+        assert_eq!(status_of(wrong.clone()).await, 400, "{wrong}");
+    }
+
+    let (tags, ips) = (json!(["red", "small"]), json!(["10.0.0.1", "10.0.0.2"]));
+    assert_eq!(status_of(json!({"tags": tags})).await, 200);
+    assert_eq!(status_of(json!({"grayIps": ips})).await, 200);
+    assert_eq!(node.get(&format!("{path}?dataId=a")).await["tags"], tags);
+    let gray = node.get(&format!("{path}?dataId=a&gray=beta")).await;
+    assert_eq!(gray["grayIps"], ips);
+    node.stop().await;
+}
+
+#[tokio::test]
 async fn a_listener_is_outdated_until_it_reads_and_is_gone_with_its_connection() {
     let node = Node::start().await;
     let session = Session::connect(&node).await;
@@ -238,7 +270,7 @@ async fn a_bad_zip_imports_nothing() {
 #[tokio::test]
 async fn a_zip_with_plain_text_for_an_encrypted_config_imports_nothing() {
     let node = Node::start().await;
-    let version = async || node.get("/roster/v1/cluster").await["raft"]["version"].clone();
+    let version = async || node.get("/roster/v1/cluster").await["raft"]["clusterVersion"].clone();
     eventually(async || (version().await == ClusterVersion::NEWEST.0).then_some(())).await;
     node.ok(
         "POST",

@@ -13,7 +13,7 @@ const PAGES: [&str; 24] = [
     "/console/services",
     "/console/service?service=orders",
     "/console/service/change?service=orders&action=drain&instance=10.0.0.1:80/DEFAULT",
-    "/console/services?text=10.0.0.1:80",
+    "/console/services?query=10.0.0.1:80",
     "/console/history",
     "/console/history?service=orders&ip=10.0.0.1&port=80",
     "/console/history?ip=10.0.0.1",
@@ -229,7 +229,10 @@ const SUBSCRIBE: &str = r#"{"serviceName":"orders","subscribe":true}"#;
 /// The subscribers of a service, as soon as so many of them lack the newest list.
 async fn late_subscribers(node: &Node, wanted: usize) -> Value {
     let path = "/roster/v1/services/subscribers?service=orders";
-    eventually(async || Some(node.get(path).await).filter(|answer| answer["late"] == wanted)).await
+    eventually(async || {
+        Some(node.get(path).await).filter(|answer| answer["laggingCount"] == wanted)
+    })
+    .await
 }
 
 #[tokio::test]
@@ -272,7 +275,7 @@ async fn the_history_shows_a_missing_instance_and_who_used_it() {
     );
     // Somebody searches for the subscriber.
     for text in ["127.0.0.1", "127.0"] {
-        let (_, shown) = page(&node, &format!("/console/services?text={text}"), &[]).await;
+        let (_, shown) = page(&node, &format!("/console/services?query={text}"), &[]).await;
         let clients = shown
             .split_once("Clients that subscribe")
             .expect("the client")
@@ -289,7 +292,7 @@ async fn doctor_finds_an_instance_that_flaps() {
         let answer = ask(
             &node,
             "GET",
-            "/roster/v1/doctor?here=true",
+            "/roster/v1/doctor?local=true",
             &[("Accept-Language", language)],
             None,
         )
@@ -307,7 +310,7 @@ async fn doctor_finds_an_instance_that_flaps() {
     let expected = "10.0.0.1:80 of orders in group DEFAULT_GROUP of namespace public comes and \
                     goes all the time";
     assert_eq!(
-        (&found[0]["kind"], &found[0]["problem"]),
+        (&found[0]["kind"], &found[0]["message"]),
         (&json!("flapping"), &json!(expected)),
         "{found}"
     );
@@ -330,9 +333,9 @@ async fn doctor_finds_an_instance_that_flaps() {
         200
     );
     let found = findings("en").await;
-    assert_eq!(found[1]["kind"], "long_name", "{found}");
+    assert_eq!(found[1]["kind"], "long-name", "{found}");
     assert!(
-        findings("zh-CN").await[0]["problem"]
+        findings("zh-CN").await[0]["message"]
             .as_str()
             .is_some_and(|problem| problem.contains("反复出现"))
     );

@@ -31,12 +31,16 @@ async fn start() -> (Node, Session) {
 /// Drains the instance, and waits this long for its subscribers. Even with 0, the node waits almost
 /// a second for their acks.
 async fn drain(node: &Node, seconds: u64) -> Value {
-    ask(node, json!({"timeout": seconds})).await
+    ask(node, json!({"timeoutMillis": seconds * 1_000})).await
 }
 
 /// Shows the instance again.
 async fn undo_drain(node: &Node, seconds: u64) -> Value {
-    ask(node, json!({"timeout": seconds, "undo": true})).await
+    ask(
+        node,
+        json!({"timeoutMillis": seconds * 1_000, "undo": true}),
+    )
+    .await
 }
 
 /// Sends a drain request for the instance, with these further members.
@@ -72,7 +76,11 @@ async fn a_drained_instance_returns_when_it_is_registered_again_or_shown_again()
     drop(publisher);
     node.until(|node| node.server().connections().is_empty())
         .await;
-    assert_eq!(drain(&node, 5).await["instances"], 0, "nothing to wait for");
+    assert_eq!(
+        drain(&node, 5).await["instanceCount"],
+        0,
+        "nothing to wait for"
+    );
 
     let drains = "/roster/v1/access/audit?operation=drainInstance";
     let trail = node.ok("GET", drains).await;
@@ -184,7 +192,7 @@ async fn a_drain_of_the_last_instance_waits_anew_when_its_replacement_has_come()
         .await;
     node.instance("POST", "orders", 81, "").await;
 
-    assert_ne!(drain(&node, 0).await["readersMillis"], 0);
+    assert_ne!(drain(&node, 0).await["cacheRemainingMillis"], 0);
     node.stop().await;
 }
 
@@ -212,7 +220,7 @@ async fn the_go_sdk_gets_one_more_second_to_poll() {
     Subscriber::new().await.poll(&node, list, agent).await;
 
     let result = drain(&node, 0).await;
-    let left = result["readersMillis"].as_u64().expect("a number");
+    let left = result["cacheRemainingMillis"].as_u64().expect("a number");
     assert!(
         began.elapsed().as_millis() + u128::from(left) > 10_990,
         "{result}"
@@ -227,7 +235,7 @@ async fn who_read_the_list_over_http_may_use_it_for_a_while() {
         .await;
 
     let result = drain(&node, 0).await;
-    let left = result["readersMillis"].as_u64().expect("a number");
+    let left = result["cacheRemainingMillis"].as_u64().expect("a number");
     assert!(
         result["drained"] == false && (1..10_000).contains(&left) && result["waitingCount"] == 0,
         "{result}"

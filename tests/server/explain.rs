@@ -71,7 +71,7 @@ async fn wrong_questions_are_refused_and_an_unknown_instance_is_none() {
         "port=x",
         "limit=x",
         "ip=10.0.0.5&port=x",
-        "ip=10.0.0.5&within=yesterday",
+        "ip=10.0.0.5&withinMillis=yesterday",
     ] {
         assert_eq!(
             node.http("GET", &format!("/roster/v1/explain?{query}"))

@@ -232,7 +232,7 @@ async fn streams_end_with_their_token_and_resume_with_a_renewed_one() {
     let _first = provider(&node, 1, &earlier).await;
     let mut lasting = Watch::open(port, "", &earlier).await;
     lasting.follow().await;
-    let resume = format!("/roster/v1/watch?revision={}", lasting.revision);
+    let resume = format!("/roster/v1/watch?lastRevision={}", lasting.revision);
 
     let (watch, mut discovery) = eventually(async || {
         let token = short_token(&issuer);
@@ -296,7 +296,7 @@ async fn a_client_with_an_expired_token_keeps_its_instance_and_is_named_but_not_
 
     let findings = async || {
         let (_, report) = ask(&node, "GET", "/roster/v1/doctor", &admin, None).await;
-        (report.matches("token_expired").count(), report)
+        (report.matches("token-expired").count(), report)
     };
     let (count, report) = findings().await;
     assert!(

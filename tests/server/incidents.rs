@@ -48,18 +48,18 @@ async fn a_vanished_service_is_found_with_its_missing_instances() {
     node.ok("DELETE", "/nacos/v1/ns/service?serviceName=orders")
         .await;
     assert_eq!(
-        ips(&listed().await["missing"]),
+        ips(&listed().await["lost"]),
         ["10.0.0.5", "10.0.0.10"],
         "the third one never served"
     );
-    for query in ["text=ord", "failing=true"] {
+    for query in ["query=ord", "failing=true"] {
         let found = node
             .get(&format!("/roster/v1/services/search?{query}"))
             .await;
         assert_eq!(
             (
                 &found["services"][0]["vanished"],
-                &found["totals"]["services"]
+                &found["totals"]["serviceCount"]
             ),
             (&json!(true), &json!(0)),
             "{found}"
@@ -163,7 +163,9 @@ async fn a_team_sees_only_the_losses_and_callers_of_its_namespace() {
     }
 
     let losses = parsed(&read(&node, "/roster/v1/losses", &bea).await);
-    let text = losses["incidents"][0]["text"].as_str().expect("a sentence");
+    let text = losses["incidents"][0]["message"]
+        .as_str()
+        .expect("a sentence");
     assert!(text.starts_with("reports lost its only instance"), "{text}");
     assert!(text.ends_with("1 client subscribes to it"), "{text}");
 

@@ -105,7 +105,7 @@ async fn a_drain_of_one_service_names_the_others_and_a_drain_of_all_takes_them()
         json!(["dev", "public"])
     );
     assert_eq!(
-        column(&result["otherServices"], "name"),
+        column(&result["otherServices"], "service"),
         json!(["cart", "cart"])
     );
 
@@ -113,7 +113,7 @@ async fn a_drain_of_one_service_names_the_others_and_a_drain_of_all_takes_them()
     let result = caller.post(DRAIN_ALL, &all).await;
     assert_eq!(result["drained"], true, "{result}");
     assert_eq!(
-        column(&result["services"], "name"),
+        column(&result["services"], "service"),
         json!(["cart", "orders"])
     );
     assert_eq!(
@@ -124,7 +124,7 @@ async fn a_drain_of_one_service_names_the_others_and_a_drain_of_all_takes_them()
     assert_eq!(caller.count("public", "admin").await, 1, "another port");
 
     all["undo"] = true.into();
-    assert_eq!(caller.post(DRAIN_ALL, &all).await["instances"], 2);
+    assert_eq!(caller.post(DRAIN_ALL, &all).await["instanceCount"], 2);
     assert_eq!(caller.count("public", "orders").await, 1);
     node.stop().await;
 }
@@ -154,7 +154,7 @@ async fn an_address_without_instances_is_drained_only_if_it_has_just_had_one() {
         (status == 200).then_some(result)
     })
     .await;
-    assert_eq!(result["instances"], 0, "{result}");
+    assert_eq!(result["instanceCount"], 0, "{result}");
     node.stop().await;
 }
 
@@ -173,7 +173,7 @@ async fn a_service_that_registers_during_the_grace_period_is_drained_too() {
 
     assert_eq!(result["drained"], true, "{result}");
     assert_eq!(
-        column(&result["services"], "name"),
+        column(&result["services"], "service"),
         json!(["cart", "orders"])
     );
     node.stop().await;
@@ -205,7 +205,10 @@ async fn instances_of_dubbo_get_a_longer_grace_period_unless_one_is_chosen() {
         let result = caller.post(path, &body).await;
         assert_eq!(result["graceMillis"], grace, "{body}: {result}");
         assert_eq!(result["drained"], false, "{body}: {result}");
-        assert_eq!(result["unconfirmedService"]["name"], "orders", "{result}");
+        assert_eq!(
+            result["unconfirmedService"]["service"], "orders",
+            "{result}"
+        );
         assert_eq!(result["waitingCount"], 1, "{body}: {result}");
     }
     node.stop().await;
@@ -220,7 +223,7 @@ async fn a_host_in_maintenance_has_no_instance_in_the_lists_of_its_namespace() {
     let result = caller.post(MAINTENANCE, &drain_of_host()).await;
     assert_eq!(result["drained"], true, "{result}");
     assert_eq!(
-        column(&result["services"], "name"),
+        column(&result["services"], "service"),
         json!(["admin", "cart", "orders"])
     );
     assert_eq!(
@@ -414,7 +417,7 @@ async fn a_host_needs_its_whole_namespace_and_an_address_each_of_its_services() 
         tenant.post(MAINTENANCE, &in_dev).await["otherServices"],
         json!([])
     );
-    assert_eq!(owner.post(DRAIN_ALL, &address).await["instances"], 2);
+    assert_eq!(owner.post(DRAIN_ALL, &address).await["instanceCount"], 2);
     let list = part_owner.get("instances/disabled").await;
     assert_eq!(list["hosts"], json!([]));
     assert_eq!(column(&list["instances"], "service"), json!(["orders"]));

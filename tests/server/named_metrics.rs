@@ -162,7 +162,7 @@ async fn the_callers_from_before_an_outage_count_and_its_series_ends_with_it() {
     let losses = node.get("/roster/v1/losses").await;
     let incidents = losses["incidents"].as_array().expect("a list");
     let has_former_caller = |incident: &Value| {
-        let text = incident["text"].as_str().expect("a sentence");
+        let text = incident["message"].as_str().expect("a sentence");
         incident["severity"] == "critical" && text.contains("1 client called it before the loss")
     };
     assert!(incidents.iter().any(has_former_caller), "{incidents:?}");
@@ -194,7 +194,7 @@ async fn disabled_instances_are_an_outage_only_for_a_service_with_callers() {
     let [incident] = losses["incidents"].as_array().expect("a list").as_slice() else {
         panic!("not one incident: {losses}");
     };
-    let text = incident["text"].as_str().expect("a sentence");
+    let text = incident["message"].as_str().expect("a sentence");
     assert!(text.starts_with("all instances of orders were"), "{text}");
     assert_eq!(incident["severity"], "critical");
     node.stop().await;

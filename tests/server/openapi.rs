@@ -260,6 +260,21 @@ async fn the_encoded_list_of_instances_has_exactly_the_members_of_its_type() {
 }
 
 #[tokio::test]
+async fn a_response_may_have_values_of_a_later_release() {
+    let node = Node::start().await;
+    let description = node.get("/roster/v1/openapi.json").await;
+    let mut validator = SchemaValidator::new(&description);
+
+    let finding =
+        json!({"severity": "later", "kind": "later", "message": "", "advice": "", "nodes": []});
+    validator.assert_matches("/components/schemas/DoctorFinding", &finding, "a finding");
+    let kinds = &description["components"]["schemas"]["DoctorFinding"]["properties"]["kind"];
+    let known = kinds["anyOf"][0]["enum"].as_array().expect("a list");
+    assert!(known.contains(&json!("no-quorum")) && known.contains(&json!("node-down")));
+    node.stop().await;
+}
+
+#[tokio::test]
 async fn errors_have_a_code_and_details_and_the_language_of_the_request() {
     let node = Node::start().await;
     node.ok(

@@ -185,8 +185,8 @@ async fn operators_see_the_owner_and_the_kind_of_an_instance() {
     let services = node.get("/roster/v1/services").await;
     assert_eq!(
         (
-            services[0]["name"].as_str(),
-            services[0]["instances"].as_u64()
+            services[0]["service"].as_str(),
+            services[0]["instanceCount"].as_u64()
         ),
         (Some("store"), Some(1))
     );

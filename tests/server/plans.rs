@@ -57,12 +57,12 @@ async fn a_planned_clone_is_refused_after_a_change_of_its_source_or_its_target()
     assert_eq!(content().await, "hotfix");
 
     let planned = plan(&node, "", CLONE, &[&clone, &clone]).await;
-    assert!(planned["steps"][1]["changes"][0]["refusal"].is_string());
+    assert!(planned["steps"][1]["changes"][0]["refusalMessage"].is_string());
     publish(&node, "", "unrelated", "1").await;
     post(&node, "", &tied(CLONE, &planned), &clone).await;
     assert_eq!(content().await, "2");
 
-    let undo = &planned["steps"][0]["undo"][0];
+    let undo = &planned["steps"][0]["undoSteps"][0];
     post(&node, "", undo["path"].as_str().unwrap(), &undo["input"]).await;
     assert_eq!(content().await, "hotfix");
     node.stop().await;

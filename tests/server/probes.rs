@@ -47,10 +47,10 @@ async fn prepare(node: &Node, service: &str, mut checker: Value) {
     )
     .await;
     (
-        checker["interval"],
-        checker["failures"],
-        checker["recoveries"],
-    ) = (json!("1s"), json!(1), json!(1));
+        checker["intervalMillis"],
+        checker["failureThreshold"],
+        checker["successThreshold"],
+    ) = (json!(1_000), json!(1), json!(1));
     post(
         node,
         "check",
@@ -97,36 +97,36 @@ async fn until_instance(node: &Node, service: &str, port: u16, holds: fn(&Value)
 #[cfg_attr(not(target_os = "linux"), ignore = "needs reserved ports")]
 async fn a_dead_port_is_unhealthy_until_somebody_listens() {
     let node = Node::start().await;
-    prepare(&node, "tcp", json!({"type": "TCP"})).await;
+    prepare(&node, "tcp", json!({"type": "tcp"})).await;
     let ((dead, port), (alive, other)) = (closed(), closed());
     let _alive = alive.listen(16).expect("listens");
     register(&node, "tcp", port).await;
     register(&node, "tcp", other).await;
     let shown = until_unhealthy(&node, "tcp", port).await;
-    let reason = shown["healthReason"].as_str().expect("a reason");
+    let reason = shown["healthMessage"].as_str().expect("a reason");
     assert!(
         reason.starts_with("connect: refused, 1 of 1 from node "),
         "{reason}"
     );
     assert!(
-        shown["healthSince"]
+        shown["healthChangedAt"]
             .as_u64()
             .is_some_and(|since| since > 1_700_000_000_000)
     );
     let official = node.get("/nacos/v1/ns/instance/list?serviceName=tcp").await;
     assert!(
-        !official.to_string().contains("healthReason"),
+        !official.to_string().contains("healthMessage"),
         "SDKs may fail on unknown members"
     );
     let _listener = dead.listen(16).expect("listens");
     let shown = until_healthy(&node, "tcp", port).await;
     assert!(
-        shown["healthReason"]
+        shown["healthMessage"]
             .as_str()
             .is_some_and(|reason| reason.starts_with("works"))
     );
     assert_eq!(
-        until_healthy(&node, "tcp", other).await["healthReason"],
+        until_healthy(&node, "tcp", other).await["healthMessage"],
         Value::Null,
         "it always worked"
     );
@@ -166,14 +166,14 @@ async fn an_http_check_needs_the_expected_status() {
     prepare(
         &node,
         "web",
-        json!({"type": "HTTP", "path": "/up", "expectedResponseCode": 204}),
+        json!({"type": "http", "path": "/up", "expectedResponseCode": 204}),
     )
     .await;
     register(&node, "web", port).await;
     status.store(500, Relaxed);
     let shown = until_unhealthy(&node, "web", port).await;
     assert!(
-        shown["healthReason"]
+        shown["healthMessage"]
             .as_str()
             .is_some_and(|reason| reason.starts_with("GET /up: status 500, "))
     );
@@ -191,16 +191,16 @@ async fn an_http_check_needs_the_expected_status() {
         )
         .await;
     };
-    set(json!({"type": "NONE"})).await;
+    set(json!({"type": "none"})).await;
     let unhealthy =
         format!("/nacos/v2/ns/health?serviceName=web&ip=127.0.0.1&port={port}&healthy=false");
     node.ok("PUT", &unhealthy).await;
-    set(json!({"type": "TCP", "interval": "10m", "failures": 9})).await;
+    set(json!({"type": "tcp", "intervalMillis": 600_000, "failureThreshold": 9})).await;
     assert_eq!(
-        until_unhealthy(&node, "web", port).await["healthReason"],
+        until_unhealthy(&node, "web", port).await["healthMessage"],
         Value::Null
     );
-    set(json!({"type": "HTTP", "path": "/up", "expectedResponseCode": 204, "interval": "1s", "recoveries": 1})).await;
+    set(json!({"type": "http", "path": "/up", "expectedResponseCode": 204, "intervalMillis": 1_000, "successThreshold": 1})).await;
     until_healthy(&node, "web", port).await;
 
     // The API of Nacos does not know the pace, so it keeps it.
@@ -212,12 +212,12 @@ async fn an_http_check_needs_the_expected_status() {
     node.ok("PUT", &change).await;
     let kept = node.get("/roster/v1/services/check?service=web").await;
     assert_eq!(
-        (&kept["checker"]["path"], &kept["checker"]["interval"]),
-        (&json!("/gone"), &json!("1s"))
+        (&kept["checker"]["path"], &kept["checker"]["intervalMillis"]),
+        (&json!("/gone"), &json!(1_000))
     );
     let shown = until_unhealthy(&node, "web", port).await;
     assert!(
-        shown["healthReason"]
+        shown["healthMessage"]
             .as_str()
             .is_some_and(|reason| reason.starts_with("GET /gone: status 404, "))
     );
@@ -266,10 +266,10 @@ async fn a_mysql_check_reads_the_greeting() {
         }
     });
     let node = Node::start().await;
-    prepare(&node, "db", json!({"type": "MYSQL"})).await;
+    prepare(&node, "db", json!({"type": "mysql"})).await;
     register(&node, "db", port).await;
     let shown = until_unhealthy(&node, "db", port).await;
-    let reason = shown["healthReason"].as_str().expect("a reason");
+    let reason = shown["healthMessage"].as_str().expect("a reason");
     assert!(
         reason.starts_with("MySQL: Too many connections (1040), 1 of 1"),
         "{reason}"
@@ -287,19 +287,36 @@ async fn illegal_checks_are_refused() {
     for (checker, why) in [
         (
             json!({"type": "PING"}),
-            "one of `TCP`, `HTTP`, `MYSQL`, `NONE`",
+            "one of `tcp`, `http`, `mysql`, `none`",
         ),
         (
-            json!({"type": "HTTP", "path": "http://10.0.0.1/"}),
+            json!({"type": "http", "path": "http://10.0.0.1/"}),
             "must begin with '/'",
         ),
         (
-            json!({"type": "TCP", "interval": "10ms"}),
+            json!({"type": "tcp", "intervalMillis": 10}),
             "between 1 second and 1 hour",
         ),
         (
-            json!({"type": "TCP", "timeout": "6s"}),
+            json!({"type": "tcp", "timeoutMillis": 6_000}),
             "below their interval",
+        ),
+        (json!({"type": "tcp", "path": "/"}), "has no member `path`"),
+        (
+            json!({"type": "http", "headers": {"A": "1|B:2"}}),
+            "is not allowed",
+        ),
+        (
+            json!({"type": "http", "headers": {"A:B": "1"}}),
+            "is not allowed",
+        ),
+        (
+            json!({"type": "http", "headers": {"A": "******"}}),
+            "hidden value",
+        ),
+        (
+            json!({"type": "mysql", "password": "******"}),
+            "hidden value",
         ),
     ] {
         let body = json!({"service": "s", "checker": checker});
@@ -314,6 +331,66 @@ async fn illegal_checks_are_refused() {
             answer.status
         );
     }
+    node.stop().await;
+}
+
+#[tokio::test]
+async fn a_check_is_shown_as_it_was_set_but_without_its_password() {
+    let node = Node::start().await;
+    node.ok("POST", "/nacos/v2/ns/service?serviceName=s&ephemeral=false")
+        .await;
+    let set_and_read = async |checker: &Value| {
+        post(&node, "check", json!({"service": "s", "checker": checker})).await;
+        node.get("/roster/v1/services/check?service=s").await["checker"].take()
+    };
+
+    let http = json!({"type": "http", "path": "/up", "headers": {"A": "1", "B": "x:y"},
+        "expectedResponseCode": 204, "intervalMillis": 2_000, "timeoutMillis": 500,
+        "failureThreshold": 2, "successThreshold": 4});
+    assert_eq!(set_and_read(&http).await, http);
+
+    let mysql = json!({"type": "mysql", "user": "u", "password": "hush", "query": "SELECT 1"});
+    assert_eq!(
+        set_and_read(&mysql).await,
+        json!({"type": "mysql", "user": "u", "query": "SELECT 1"})
+    );
+    let trail = node.ok("GET", "/roster/v1/access/audit").await;
+    assert!(
+        trail.contains("SELECT 1") && !trail.contains("hush"),
+        "{trail}"
+    );
+    node.stop().await;
+}
+
+#[tokio::test]
+async fn only_an_explicit_null_removes_a_protection_threshold() {
+    let node = Node::start().await;
+    node.ok("POST", "/nacos/v2/ns/service?serviceName=s&ephemeral=false")
+        .await;
+    let threshold = async || {
+        node.get("/roster/v1/services/instances?service=s").await["protectThreshold"].take()
+    };
+    post(
+        &node,
+        "protection",
+        json!({"service": "s", "threshold": 0.5}),
+    )
+    .await;
+
+    let answer = HttpRequest::new("POST", "/roster/v1/services/protection")
+        .json(&json!({"service": "s"}))
+        .to(&node)
+        .await;
+    assert_eq!(answer.status, 400, "{}", answer.text());
+    assert_eq!(threshold().await, 0.5);
+
+    post(
+        &node,
+        "protection",
+        json!({"service": "s", "threshold": null}),
+    )
+    .await;
+    assert_eq!(threshold().await, Value::Null);
     node.stop().await;
 }
 
@@ -382,7 +459,7 @@ async fn an_instance_is_shown_as_not_checked_once_its_check_is_off() {
     register(&node, "ledger", port).await;
     assert_shown_as(&node, Probing::Checked).await;
 
-    let check = json!({"service": "ledger", "checker": {"type": "NONE"}});
+    let check = json!({"service": "ledger", "checker": {"type": "none"}});
     post(&node, "check", check).await;
     assert_shown_as(&node, Probing::NotChecked).await;
     node.stop().await;

@@ -106,7 +106,7 @@ async fn doctor_warns_before_a_namespace_has_no_bytes_left() {
     };
     let warns = async || {
         let findings = node.ok("GET", "/roster/v1/doctor").await;
-        findings.contains("storage_low")
+        findings.contains("storage-low")
     };
 
     // Each config counts with about 2.2 kB, so 13 of them fit.

@@ -91,7 +91,7 @@ fn each(list: &Value, member: &str) -> Vec<Value> {
 }
 
 async fn state_hash(node: &Node, admin: &str) -> Value {
-    let hash = get(node, "/roster/v1/cluster", admin).await["raft"]["hash"].take();
+    let hash = get(node, "/roster/v1/cluster", admin).await["raft"]["stateHash"].take();
     assert!(hash.is_string());
     hash
 }
@@ -117,7 +117,7 @@ async fn a_plan_counts_the_connections_and_instances_that_would_end() {
     let all = Some("This ends 3 connections with 2 instances");
     let providers = Some("This ends 2 connections with 2 instances");
     let permission = |resource| json!({"role": "of-app", "resource": resource, "action": "rw"});
-    let role = |role| json!({"role": role, "username": "app"});
+    let role = |role| json!({"role": role, "user": "app"});
     let grant = json!({"role": "of-app", "namespace": "public", "action": "r", "user": "app"});
     let rotation = json!({"user": "app", "password": NEW, "keepOldMillis": HOUR});
     for (method, path, input, expected) in [
@@ -128,11 +128,11 @@ async fn a_plan_counts_the_connections_and_instances_that_would_end() {
             all,
         ),
         ("DELETE", "users", json!({"user": "app"}), all),
-        ("DELETE", "roles", role("of-app"), all),
+        ("DELETE", "role-bindings", role("of-app"), all),
         ("DELETE", "permissions", permission("public:*:*"), all),
         ("POST", "grant", grant, providers),
         // These hurt nobody, although some make the listener reconnect.
-        ("POST", "key", json!({}), None),
+        ("POST", "token-key", json!({}), None),
         ("POST", "password", rotation, None),
         (
             "POST",
@@ -140,8 +140,8 @@ async fn a_plan_counts_the_connections_and_instances_that_would_end() {
             json!({"user": "new", "password": NEW}),
             None,
         ),
-        ("POST", "roles", role("of-other"), None),
-        ("DELETE", "roles", role("spare"), None),
+        ("POST", "role-bindings", role("of-other"), None),
+        ("DELETE", "role-bindings", role("spare"), None),
         ("POST", "permissions", permission("*:*:config/*"), None),
         ("DELETE", "permissions", permission("dev:*:*"), None),
     ] {
@@ -174,15 +174,15 @@ async fn the_plan_of_a_revoked_key_counts_the_clients_of_all_users() {
     let before = state_hash(&node, &admin).await;
     let tied = |plan: &Value| {
         let fingerprint = plan["steps"][0]["fingerprint"].as_str().expect("a text");
-        format!("/roster/v1/access/key?expectedPlan={fingerprint}")
+        format!("/roster/v1/access/token-key?expectedPlan={fingerprint}")
     };
 
     let revoke = json!({"revoke": true});
-    let harmful = plan(&node, &admin, "POST", "key", &revoke).await;
-    assert_eq!(harmful["access"]["connections"]["count"], 2);
-    assert_eq!(harmful["access"]["instances"], 2);
+    let harmful = plan(&node, &admin, "POST", "token-key", &revoke).await;
+    assert_eq!(harmful["access"]["grpcClients"]["count"], 2);
+    assert_eq!(harmful["access"]["instanceCount"], 2);
 
-    let harmless = plan(&node, &admin, "POST", "key", &json!({})).await;
+    let harmless = plan(&node, &admin, "POST", "token-key", &json!({})).await;
     let answer = post(&node, &tied(&harmless), &admin, &revoke).await;
     assert_eq!(answer["reason"], "plan-outdated");
     assert_eq!(state_hash(&node, &admin).await, before);
@@ -258,7 +258,7 @@ async fn a_rotation_keeps_all_logins_and_shows_who_still_uses_the_old_password()
     let list = get(&node, ROTATIONS, &admin).await;
     assert_eq!(each(&list["rotations"], "user"), ["app"]);
     let clients = &list["rotations"][0]["clients"];
-    assert_eq!(each(clients, "instances"), [1]);
+    assert_eq!(each(clients, "instanceCount"), [1]);
     let report = get(&node, "/roster/v1/doctor", &admin).await;
     assert!(each(&report["findings"], "kind").contains(&json!("old-password-in-use")));
 
@@ -286,7 +286,7 @@ async fn a_rotation_keeps_all_logins_and_shows_who_still_uses_the_old_password()
         &json!({"user": "app"}),
     )
     .await;
-    assert_eq!(finish["access"]["connections"]["count"], 1);
+    assert_eq!(finish["access"]["grpcClients"]["count"], 1);
     done(&node, "DELETE", &format!("{ROTATIONS}?user=app"), &admin).await;
     closed(&old_client).await;
     eventually(async || (instances(&node, &admin).await == 1).then_some(())).await;
@@ -435,7 +435,7 @@ async fn instances_that_end_with_their_password_are_a_loss_and_a_problem() {
         let mut report = get(&node, "/roster/v1/doctor", &admin).await;
         let mut findings = report["findings"].take();
         let list = findings.as_array_mut().expect("a list");
-        list.retain(|finding| finding["serious"] == true);
+        list.retain(|finding| finding["severity"] == "critical");
         each(&findings, "kind")
     };
 
@@ -448,7 +448,7 @@ async fn instances_that_end_with_their_password_are_a_loss_and_a_problem() {
     // Nobody subscribes to the service.
     let incident = eventually(async || {
         let incident = get(&node, "/roster/v1/losses", &admin).await["incidents"][0].clone();
-        (incident["services"][0]["lost"] == 2).then_some(incident)
+        (incident["services"][0]["lostCount"] == 2).then_some(incident)
     })
     .await;
     assert_eq!(incident["severity"], "critical");

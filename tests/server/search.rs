@@ -14,7 +14,7 @@ fn names(page: &Value) -> Vec<&str> {
         .as_array()
         .expect("a list")
         .iter()
-        .map(|it| it["name"].as_str().expect("a name"))
+        .map(|it| it["service"].as_str().expect("a name"))
         .collect()
 }
 
@@ -29,21 +29,21 @@ async fn services_are_found_by_name_address_and_metadata() {
         let target = format!("/nacos/v1/ns/instance?serviceName={service}&{more}");
         assert_eq!(node.http("POST", &target).await, (200, "ok".into()));
     }
-    let expected = json!({"namespace": "public", "group": "DEFAULT_GROUP", "name": "orders", "instances": 1, "healthy": 1, "callable": 1,
-        "notChecked": 0,
-        "failing": false, "lost": 0, "vanished": false, "matching": "zone=b"});
+    let expected = json!({"namespace": "public", "group": "DEFAULT_GROUP", "service": "orders", "instanceCount": 1, "healthyCount": 1, "callableCount": 1,
+        "notCheckedCount": 0,
+        "failing": false, "lostCount": 0, "vanished": false, "matching": "zone=b"});
     assert_eq!(
-        search(&node, "text=zone%3Db+ord").await["services"],
+        search(&node, "query=zone%3Db+ord").await["services"],
         json!([expected])
     );
     for (query, expected) in [
         ("", &["orders", "users"][..]),
         ("namespace=*", &["old-orders", "orders", "users"]),
-        ("text=ORDERS&namespace=*", &["old-orders", "orders"]),
-        ("text=orders", &["orders"]),
-        ("text=10.0.0.1", &["orders", "users"]),
-        ("text=10.0.0.1:81", &["users"]),
-        ("text=nothing", &[]),
+        ("query=ORDERS&namespace=*", &["old-orders", "orders"]),
+        ("query=orders", &["orders"]),
+        ("query=10.0.0.1", &["orders", "users"]),
+        ("query=10.0.0.1:81", &["users"]),
+        ("query=nothing", &[]),
     ] {
         assert_eq!(names(&search(&node, query).await), expected, "{query}");
     }
@@ -54,10 +54,10 @@ async fn services_are_found_by_name_address_and_metadata() {
         names(&search(&node, &format!("size=1&after={after}")).await),
         ["users"]
     );
-    assert_eq!(first["totals"]["services"], 2);
+    assert_eq!(first["totals"]["serviceCount"], 2);
     // The index follows what changes.
     node.instance("DELETE", "orders", 80, "").await;
-    assert_eq!(names(&search(&node, "text=10.0.0.1").await), ["users"]);
+    assert_eq!(names(&search(&node, "query=10.0.0.1").await), ["users"]);
     for wrong in [
         "size=0",
         "size=1001",
@@ -92,15 +92,15 @@ async fn a_user_finds_only_services_that_it_may_read() {
         "r",
     )
     .await;
-    let found = search(&node, &format!("text=orders&accessToken={ann}")).await;
+    let found = search(&node, &format!("query=orders&accessToken={ann}")).await;
     assert_eq!(
         (names(&found), &found["totals"]),
         (vec!["orders"], &Value::Null),
         "totals would tell of the others"
     );
-    let found = search(&node, &format!("text=orders&accessToken={admin}")).await;
+    let found = search(&node, &format!("query=orders&accessToken={admin}")).await;
     assert_eq!(
-        (names(&found).len(), &found["totals"]["services"]),
+        (names(&found).len(), &found["totals"]["serviceCount"]),
         (2, &json!(2))
     );
     assert_eq!(node.http("GET", "/roster/v1/services/search").await.0, 403);

@@ -208,7 +208,7 @@ async fn all_earlier_keys_can_be_revoked() {
     everything_ends(async |node, admin, _| {
         for revoke in [false, true] {
             assert_eq!(
-                post(node, "key", admin, json!({"revoke": revoke})).await,
+                post(node, "token-key", admin, json!({"revoke": revoke})).await,
                 200
             );
         }

@@ -230,7 +230,7 @@ async fn a_logout_or_a_revoked_key_ends_the_watch_of_a_providers_token() {
     verdict(&node, &first).await;
     for (token, path, sender, body) in [
         (&first, "logout", &first, json!({})),
-        (&second, "key", &admin, json!({"revoke": true})),
+        (&second, "token-key", &admin, json!({"revoke": true})),
     ] {
         let mut watch = Watch::at(node.http_port(), "/roster/v1/watch", token)
             .await
@@ -264,9 +264,15 @@ async fn a_session_counts_only_while_its_provider_is_configured() {
     let key = json!({"key": base64::prelude::BASE64_STANDARD.encode([7; 32])});
     for (node, admin) in [(&node, &admin), (&other, &other_admin)] {
         assert_eq!(
-            ask(node, "POST", "/roster/v1/access/key", admin, Some(&key))
-                .await
-                .0,
+            ask(
+                node,
+                "POST",
+                "/roster/v1/access/token-key",
+                admin,
+                Some(&key)
+            )
+            .await
+            .0,
             200
         );
     }
@@ -420,7 +426,7 @@ async fn doctor_warns_of_the_audience_that_keycloak_gives_to_all_applications() 
         let admin = log_in(&node, "nacos", ADMIN).await;
 
         let (_, findings) = ask(&node, "GET", "/roster/v1/doctor", &admin, None).await;
-        assert_eq!(findings.contains("shared_audience"), warns, "{findings}");
+        assert_eq!(findings.contains("shared-audience"), warns, "{findings}");
         node.stop().await;
     }
 }

@@ -151,7 +151,7 @@ async fn services_that_lose_their_permission_are_one_incident_with_that_cause() 
     .await;
     let incidents = losses["incidents"].as_array().expect("incidents");
     assert_eq!(incidents.len(), 1, "{losses}");
-    let text = incidents[0]["text"].as_str().expect("a sentence");
+    let text = incidents[0]["message"].as_str().expect("a sentence");
     assert!(!text.contains(" ;"), "{text}");
     let cause = incidents[0]["causeMessage"].as_str().expect("a cause");
     assert!(cause.contains("permissions of its user changed"), "{cause}");

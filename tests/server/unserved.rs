@@ -8,8 +8,8 @@ async fn problems(node: &Node) -> Vec<String> {
     let findings = report["findings"].as_array().expect("findings");
     findings
         .iter()
-        .filter(|finding| finding["kind"] == "not_served")
-        .map(|finding| finding["problem"].as_str().expect("a text").to_owned())
+        .filter(|finding| finding["kind"] == "not-served")
+        .map(|finding| finding["message"].as_str().expect("a text").to_owned())
         .collect()
 }
 

@@ -61,13 +61,13 @@ async fn the_revision_of_a_watcher_decides_what_it_gets_first() {
     node.instance("POST", "orders", 82, "").await;
 
     // A watcher that was away gets only the changes since then.
-    let mut resumed = begin(&node, &format!("revision={revision}")).await;
+    let mut resumed = begin(&node, &format!("lastRevision={revision}")).await;
     resumed.until("orders", &[82]).await;
     assert_eq!(resumed.known.len(), 1);
     assert!(resumed.resets.is_empty(), "{:?}", resumed.resets);
 
     // With an unknown revision it gets everything.
-    let mut unknown = begin(&node, "revision=0123456789abcdef").await;
+    let mut unknown = begin(&node, "lastRevision=0123456789abcdef").await;
     unknown.until("orders", &[81, 82]).await;
     assert_eq!(
         unknown.resets,
@@ -75,7 +75,7 @@ async fn the_revision_of_a_watcher_decides_what_it_gets_first() {
     );
 
     // With `now` it gets nothing of what exists.
-    for query in ["revision=now", "service=orders&revision=now"] {
+    for query in ["lastRevision=now", "service=orders&lastRevision=now"] {
         let mut later = begin(&node, query).await;
         assert!(later.known.is_empty(), "{:?}", later.known);
         assert!(later.resets.is_empty(), "{:?}", later.resets);
@@ -173,11 +173,11 @@ async fn a_watcher_that_resumes_with_other_permissions_starts_over() {
     // The watcher must hear of the services that it could not read before.
     let_ann_read(&node, &admin, "bills").await;
     let_ann_read(&node, &admin, "users").await;
-    let resumed = watch_as_ann(&format!("namespace=*&revision={revision}")).await;
+    let resumed = watch_as_ann(&format!("namespace=*&lastRevision={revision}")).await;
     assert_eq!(resumed.resets.len(), 1);
     assert_eq!(resumed.known.len(), 3);
 
-    let again = watch_as_ann(&format!("namespace=*&revision={}", resumed.revision)).await;
+    let again = watch_as_ann(&format!("namespace=*&lastRevision={}", resumed.revision)).await;
     assert_eq!(again.resets.len(), 0, "the permissions are the same");
     node.stop().await;
 }
@@ -195,9 +195,9 @@ async fn a_watch_needs_a_login_over_both_protocols() {
     let mut services = Vec::new();
     loop {
         match next(&mut events).await {
-            GrpcEvent::Service(update) => services.push(update.service.expect("a name").name),
+            GrpcEvent::Service(update) => services.push(update.name.expect("a name").service),
             GrpcEvent::Revision(_) => break,
-            GrpcEvent::Reset(_) | GrpcEvent::Gone(_) => {}
+            GrpcEvent::Reset(_) | GrpcEvent::Deleted(_) => {}
         }
     }
     assert_eq!(services, ["bills", "orders"]);
@@ -213,10 +213,9 @@ async fn over_grpc(
     let mut client = ServiceWatchClient::connect(address)
         .await
         .expect("connects");
-    let revision = revision.to_owned();
     let mut request = tonic::Request::new(WatchRequest {
         namespace: "*".into(),
-        revision,
+        last_revision: revision.to_owned(),
         ..WatchRequest::default()
     });
     if !token.is_empty() {
@@ -244,7 +243,7 @@ async fn grpc_has_the_same_events_and_revisions() {
     let GrpcEvent::Reset(reset) = next(&mut events).await else {
         panic!("a reset is first")
     };
-    assert_eq!(reset.reason, "the watch begins");
+    assert_eq!(reset.message, "the watch begins");
 
     let GrpcEvent::Service(update) = next(&mut events).await else {
         panic!("then the service")

@@ -64,7 +64,7 @@ impl Callers {
 async fn check_forwards_persistent_writes(node: &Node) {
     let why = until("the node reports its broken disk", DEADLINE, async || {
         let raft = group(node).await?;
-        (raft["part"] == "broken").then(|| raft["why"].as_str().expect("a reason").to_owned())
+        (raft["state"] == "broken").then(|| raft["message"].as_str().expect("a reason").to_owned())
     })
     .await;
     assert!(why.contains("raft"), "{why}");
@@ -156,8 +156,8 @@ async fn a_broken_disk_only_takes_the_vote_of_its_own_node() {
         all_show(&cluster.all(), SERVICE, &(1..=CALLERS).collect(), DEADLINE).await;
         let after = group(&cluster.nodes[index]).await.expect("answers");
         assert_eq!(
-            (&after["id"], &after["group"]),
-            (&before["id"], &before["group"]),
+            (&after["memberId"], &after["clusterId"]),
+            (&before["memberId"], &before["clusterId"]),
             "the node is still the same member"
         );
     }
@@ -203,7 +203,7 @@ async fn write_while_disk_hangs(cluster: &Cluster, index: usize) {
     eventually("the store has caught up", async || {
         group(stalled)
             .await
-            .is_some_and(|raft| raft["last"] == raft["applied"])
+            .is_some_and(|raft| raft["lastLogIndex"] == raft["appliedIndex"])
     })
     .await;
     same_state(&cluster.all(), DEADLINE).await;

@@ -73,10 +73,10 @@ async fn wait_for_links(node: &Node, count: usize) {
         DEADLINE,
         async || {
             let cluster = node.cluster().await?;
-            let linked = cluster["members"]
+            let linked = cluster["peers"]
                 .as_array()?
                 .iter()
-                .filter(|member| member["linked"] == true);
+                .filter(|member| member["connected"] == true);
             (linked.count() == count).then_some(())
         },
     )

@@ -205,7 +205,7 @@ async fn a_rolled_back_follower_keeps_its_copy_and_rejoins_as_a_new_member() {
     same_state(&cluster.all(), DEADLINE).await;
     let follower = (leader(&cluster.nodes).await + 1) % 3;
     let node = &mut cluster.nodes[follower];
-    let before = group(node).await.expect("answers")["id"].clone();
+    let before = group(node).await.expect("answers")["memberId"].clone();
     node.kill();
     let copy = save(node);
     for content in ["second", "third"] {
@@ -219,7 +219,7 @@ async fn a_rolled_back_follower_keeps_its_copy_and_rejoins_as_a_new_member() {
     eventually("it votes as a new member", async || {
         group(node)
             .await
-            .is_some_and(|raft| raft["id"].is_u64() && raft["id"] != before)
+            .is_some_and(|raft| raft["memberId"].is_u64() && raft["memberId"] != before)
     })
     .await;
     has_config(node, "app", "third").await;
@@ -272,7 +272,7 @@ async fn a_node_whose_data_differs_from_the_majority_stops_serving_and_keeps_it(
             assert_ne!(config(away, "app&consistency=strong").await.1, "lost");
             group(away)
                 .await
-                .is_some_and(|raft| raft["part"] == "broken")
+                .is_some_and(|raft| raft["state"] == "broken")
         })
         .await;
         first_finding(away, "diverged").await;
@@ -318,7 +318,7 @@ async fn a_node_with_a_full_disk_or_a_damaged_store_serves_current_data() {
     eventually("the store has failed", async || {
         group(broken)
             .await
-            .is_some_and(|raft| raft["part"] == "broken")
+            .is_some_and(|raft| raft["state"] == "broken")
     })
     .await;
     publish_with_retries(healthy, "new", "third").await;
@@ -347,7 +347,7 @@ async fn a_node_with_a_full_disk_or_a_damaged_store_serves_current_data() {
     .await;
     assert_eq!(answer.1, "third");
     assert!(
-        first_finding(broken, "no_group")
+        first_finding(broken, "no-group")
             .await
             .contains("is damaged")
     );

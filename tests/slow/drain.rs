@@ -158,11 +158,11 @@ async fn wait_until_known(cluster: &Cluster, port: u16) {
 
 /// Drains one instance. This must succeed.
 async fn drain(address: &str, ip: &str, port: u16) {
-    let (seconds, grace) = (DEADLINE.as_secs(), GRACE.as_millis());
-    let body = json!({"service": SERVICE, "ip": ip, "port": port, "timeout": seconds, "graceMillis": grace});
+    let (timeout, grace) = (DEADLINE.as_millis(), GRACE.as_millis());
+    let body = json!({"service": SERVICE, "ip": ip, "port": port, "timeoutMillis": timeout, "graceMillis": grace});
     let result = ask(address, body).await;
     assert_eq!(
-        (&result["drained"], &result["instances"]),
+        (&result["drained"], &result["instanceCount"]),
         (&json!(true), &json!(1)),
         "{result}"
     );
@@ -261,7 +261,7 @@ async fn a_drain_names_nodes_that_do_not_answer() {
     let ask = async |undo: bool| {
         ask(
             &asked.address,
-            json!({"service": SERVICE, "ip": "10.0.0.1", "port": 80, "timeout": 1, "undo": undo}),
+            json!({"service": SERVICE, "ip": "10.0.0.1", "port": 80, "timeoutMillis": 1_000, "undo": undo}),
         )
         .await
     };
@@ -291,7 +291,7 @@ async fn a_drain_names_nodes_that_do_not_answer() {
     for result in [now, later] {
         let shown = (
             &result["drained"],
-            &result["silentNodes"],
+            &result["unresponsiveNodes"],
             &result["downNodes"],
         );
         assert_eq!(

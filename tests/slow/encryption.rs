@@ -133,12 +133,12 @@ fn restore(file: &Path, launch: &Launch, keys: Option<&Path>) -> Result<String, 
 }
 
 async fn write_snapshot(node: &Node) {
-    let applied = group(node).await.expect("answers")["applied"].as_u64();
+    let applied = group(node).await.expect("answers")["appliedIndex"].as_u64();
     node.ok("POST", "/roster/v1/cluster/snapshot", "").await;
     eventually("it has a snapshot", async || {
         group(node)
             .await
-            .is_some_and(|raft| raft["snapshot"].as_u64() >= applied)
+            .is_some_and(|raft| raft["snapshotIndex"].as_u64() >= applied)
     })
     .await;
 }
@@ -235,8 +235,7 @@ async fn store_secrets(node: &Node) -> Secrets {
         .expect("is published");
     publish_with_retries(node, "db", &current).await;
 
-    let login = format!("reader:{password}");
-    let link = json!({"site": "west", "urls": "http://127.0.0.1:1", "login": login, "force": true});
+    let link = json!({"site": "west", "urls": ["http://127.0.0.1:1"], "user": "reader", "password": password, "force": true});
     node.ok("POST", "/roster/v1/sites", &link.to_string()).await;
 
     Secrets {
@@ -359,7 +358,7 @@ async fn a_rotation_without_room_keeps_the_old_key_and_the_vote() {
         node.start_again();
 
         publish_with_retries(&node, "meanwhile", copy).await;
-        crate::support::first_finding(&node, "old_key").await;
+        crate::support::first_finding(&node, "old-key").await;
         assert!(status(&node).expect_err("has old data").contains(&old_key));
         assert!(
             !node.launch.data.join(copy).exists(),
@@ -377,7 +376,7 @@ async fn a_rotation_without_room_keeps_the_old_key_and_the_vote() {
         !node
             .ok("GET", "/roster/v1/doctor", "")
             .await
-            .contains("old_key")
+            .contains("old-key")
     );
 }
 

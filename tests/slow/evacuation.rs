@@ -46,7 +46,7 @@ async fn a_client_whose_token_ends_is_not_moved() {
     .await;
     let login: Value = serde_json::from_str(&node.ok("POST", login, "").await).expect("JSON");
     let admin = login["accessToken"].as_str().expect("a token");
-    let target = format!("/roster/v1/access/key?accessToken={admin}");
+    let target = format!("/roster/v1/access/token-key?accessToken={admin}");
     let key = json!({"key": BASE64_STANDARD.encode(TOKEN_KEY)});
     node.ok("POST", &target, &key.to_string()).await;
 
@@ -115,7 +115,7 @@ async fn full_disks_move_nobody_and_leave_all_nodes_in_the_balancer() {
             broken += usize::from(
                 group(node)
                     .await
-                    .is_some_and(|raft| raft["part"] == "broken"),
+                    .is_some_and(|raft| raft["state"] == "broken"),
             );
         }
         broken >= 2

@@ -112,11 +112,11 @@ fn assert_healthy(story: &Value) {
 }
 
 async fn check_killed_provider_is_blamed(nodes: &[&Node]) {
-    all_blame(nodes, "killed", "transport_broke", "killed or crashed").await;
+    all_blame(nodes, "killed", "transport-broke", "killed or crashed").await;
 }
 
 async fn check_missing_heartbeats_are_blamed(nodes: &[&Node]) {
-    all_blame(nodes, "silent", "no_heartbeat", "sent no heartbeat for 5 s").await;
+    all_blame(nodes, "silent", "no-heartbeat", "sent no heartbeat for 5 s").await;
 }
 
 async fn check_cut_off_node_is_blamed(cluster: &Cluster, links: &ProxyLinks) {
@@ -134,15 +134,15 @@ async fn check_cut_off_node_is_blamed(cluster: &Cluster, links: &ProxyLinks) {
         ..LinkCondition::default()
     };
     links.set(&links_of_last_node, cut);
-    all_blame(&nodes[..2], "orphaned", "node_down", "was down or cut off").await;
+    all_blame(&nodes[..2], "orphaned", "node-down", "was down or cut off").await;
     let story = explain(nodes[0], "orphaned").await;
     let down_nodes = story["downNodes"].as_array().map(Vec::len);
     assert_eq!(down_nodes, Some(1), "{story}");
 
     // The node itself still has the instance, and says who does not answer.
     let story = explain(nodes[2], "orphaned").await;
-    let silent_nodes = story["silentNodes"].as_array().map(Vec::len);
-    assert_eq!(silent_nodes, Some(2), "{story}");
+    let unresponsive_nodes = story["unresponsiveNodes"].as_array().map(Vec::len);
+    assert_eq!(unresponsive_nodes, Some(2), "{story}");
     assert_healthy(&story);
 
     links.set(&links_of_last_node, LinkCondition::default());
@@ -157,13 +157,13 @@ async fn membership_events(node: &Node, newest: &Node) -> Vec<Value> {
         let story = node.get("/roster/v1/explain").await?;
         let mut events = story["events"].as_array()?.clone();
         events.retain(|event| {
-            let text = event["text"].as_str().unwrap_or_default();
+            let text = event["message"].as_str().unwrap_or_default();
             text.ends_with("joined the cluster.") || text.ends_with("removed from the cluster.")
         });
 
-        let event = events.iter().find(|event| event["text"] == joined)?;
+        let event = events.iter().find(|event| event["message"] == joined)?;
         let recorders = event["nodes"].as_array()?;
-        let is_complete = story["silentNodes"] == json!([])
+        let is_complete = story["unresponsiveNodes"] == json!([])
             && story["downNodes"] == json!([])
             && recorders.len() >= 3
             && recorders.contains(&json!(node.address));

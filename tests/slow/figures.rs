@@ -25,7 +25,7 @@ async fn all_nodes_count_the_same_or_name_the_node_that_is_missing() {
     let trend = cluster.nodes[0].get("/roster/v1/cluster/trend").await;
     let trend = trend.expect("a trend");
     let points = trend["points"].as_array().expect("points");
-    assert_eq!(points[points.len() - 1]["instances"], 3);
+    assert_eq!(points[points.len() - 1]["instanceCount"], 3);
 
     for verb in ["register", "deregister"] {
         says(
@@ -48,7 +48,7 @@ async fn all_nodes_count_the_same_or_name_the_node_that_is_missing() {
         &["it is unknown who calls it", &warning],
     )
     .await;
-    for page in ["", "service?service=orders", "services?text=127"] {
+    for page in ["", "service?service=orders", "services?query=127"] {
         let html = node.ok("GET", &format!("/console/{page}"), "").await;
         assert!(html.contains("so their part is missing"), "{page}");
     }

@@ -106,7 +106,7 @@ async fn a_leader_without_followers_says_first_and_everywhere_that_it_is_read_on
     let metrics = survivor.metrics().await;
     assert_eq!(metric(&metrics, "roster_cluster_health", "no-quorum"), 1.0);
     assert_eq!(metric(&metrics, "roster_node_health", "cut-off"), 1.0);
-    assert_eq!(metric(&metrics, "roster_raft_problem", "no_quorum"), 1.0);
+    assert_eq!(metric(&metrics, "roster_raft_problem", "no-quorum"), 1.0);
     let nacos = survivor
         .get("/nacos/v2/core/cluster/node/self")
         .await
@@ -168,8 +168,8 @@ async fn bad_disks_are_shown_and_halt_a_rollout_but_never_take_all_nodes_out_of_
     wait_for_verdict(first, "healthy").await;
 
     for (fault, state, finding) in [
-        (ShimFault::Hang, "store-stalled", "store_stalled"),
-        (ShimFault::Full, "store-failed", "no_group"),
+        (ShimFault::Hang, "store-stalled", "store-stalled"),
+        (ShimFault::Full, "store-failed", "no-group"),
     ] {
         bad.start_fault(fault);
         publish_with_retries(first, "app", state).await;
@@ -208,7 +208,7 @@ async fn check_restart_with_a_full_disk_is_not_ready(observer: &Node, bad: &mut 
     has_config(bad, "app", "store-failed").await;
     eventually("it has loaded, and is not ready", async || {
         let cluster = bad.cluster().await.unwrap_or_default();
-        cluster["node"]["phase"] == "serving" && !bad.is_ready().await
+        cluster["localNode"]["phase"] == "serving" && !bad.is_ready().await
     })
     .await;
     eventually("it is not listed", async || {

@@ -49,7 +49,7 @@ async fn waits_because(node: &Node, words: &str) {
     eventually(words, async || {
         group(node)
             .await
-            .is_some_and(|raft| raft["why"].to_string().contains(words))
+            .is_some_and(|raft| raft["message"].to_string().contains(words))
     })
     .await;
 }
@@ -111,10 +111,10 @@ async fn old_machines_that_start_empty_do_not_stop_the_cluster_that_has_moved() 
     leader(&old.nodes).await;
     moved.iter_mut().for_each(Node::start_again);
     for node in &old.nodes {
-        assert_refuses(node, "separate_cluster").await;
+        assert_refuses(node, "separate-cluster").await;
     }
     for node in &moved {
-        has_problem(node, "foreign_nodes").await;
+        has_problem(node, "foreign-nodes").await;
         has_config(node, "app", "second").await;
         assert_undisturbed(node).await;
     }
@@ -152,16 +152,16 @@ async fn an_old_node_yields_to_the_recovered_group_while_it_has_no_quorum() {
     publish_with_retries(recovered, "app", "recovered").await;
 
     second.start_again();
-    assert_refuses(second, "separate_cluster").await;
-    has_problem(recovered, "foreign_nodes").await;
+    assert_refuses(second, "separate-cluster").await;
+    has_problem(recovered, "foreign-nodes").await;
 
     // Now both groups have a quorum and data.
     third.start_again();
-    has_problem(second, "foreign_nodes").await;
+    has_problem(second, "foreign-nodes").await;
     has_config(second, "app", "first").await;
 
     third.kill();
-    assert_refuses(second, "separate_cluster").await;
+    assert_refuses(second, "separate-cluster").await;
     has_config(recovered, "app", "recovered").await;
     assert_undisturbed(recovered).await;
 }
@@ -179,14 +179,14 @@ async fn neither_a_copied_directory_nor_its_recovery_disturbs_the_cluster() {
     provider.register("orders", 1).await;
 
     let mut copy = Node::start_in(data, Some(&cluster.addresses()));
-    assert_refuses(&copy, "wrong_address").await;
+    assert_refuses(&copy, "wrong-address").await;
     provider.register("later", 2).await;
     all_show(&cluster.all(), "later", &Ports::from([2]), DEADLINE).await;
 
     recover(&mut copy);
     publish_with_retries(&copy, "app", "rehearsed").await;
     for node in cluster.nodes.iter().chain([&copy]) {
-        has_problem(node, "foreign_nodes").await;
+        has_problem(node, "foreign-nodes").await;
     }
     all_show(&cluster.all(), "orders", &Ports::from([1]), DEADLINE).await;
     for node in &cluster.nodes {
@@ -218,7 +218,7 @@ async fn a_cluster_that_has_had_only_ephemeral_instances_does_not_yield() {
         .into();
     stray.start_again();
     for node in [&used, &stray] {
-        has_problem(node, "foreign_nodes").await;
+        has_problem(node, "foreign-nodes").await;
         assert_undisturbed(node).await;
     }
 }
@@ -228,21 +228,21 @@ async fn a_non_voter_joins_again_after_its_eviction_and_at_a_new_address() {
     let mut cluster = Cluster::start_with(&["--non-voter-timeout", "2s"]).await;
     let voter = &cluster.nodes[0];
     let is_member = async |address: &str| {
-        let members = &group(voter).await.expect("answers")["voters"];
+        let members = &group(voter).await.expect("answers")["members"];
         members.to_string().contains(address)
             || voter.ok("GET", "/serverlist", "").await.contains(address)
     };
     let dir = tempfile::tempdir().expect("a directory");
     let mut node = start_non_voter(&cluster, dir.path());
     wait_for_role(&node, "non-voter").await;
-    let id = group(&node).await.expect("answers")["id"].clone();
+    let id = group(&node).await.expect("answers")["memberId"].clone();
 
     node.kill();
     eventually("it is evicted", async || !is_member(&node.address).await).await;
     publish_with_retries(voter, "app", "first").await;
     node.start_again();
     has_config(&node, "app", "first").await;
-    assert_eq!(group(&node).await.expect("answers")["id"], id);
+    assert_eq!(group(&node).await.expect("answers")["memberId"], id);
     node.wait_until_ready().await;
     let provider = node.connect("provider").await;
     provider.register("orders", 1).await;
@@ -282,9 +282,9 @@ async fn a_non_voter_joins_again_after_its_eviction_and_at_a_new_address() {
     eventually("its last address is evicted", async || {
         group(&cluster.nodes[0])
             .await
-            .is_some_and(|raft| !raft["voters"].to_string().contains(&moved.address))
+            .is_some_and(|raft| !raft["members"].to_string().contains(&moved.address))
     })
     .await;
-    assert_refuses(&misplaced, "wrong_address").await;
+    assert_refuses(&misplaced, "wrong-address").await;
     assert_eq!(voters(&cluster.nodes[0]).await, Some(3));
 }

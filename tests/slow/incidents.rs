@@ -121,7 +121,12 @@ async fn trend(node: &Node, target: &str, field: &str) -> Vec<Option<u64>> {
 }
 
 async fn check_trends_have_the_outage(node: &Node) {
-    let healthy = trend(node, "/roster/v1/services/trend?service=orders", "healthy").await;
+    let healthy = trend(
+        node,
+        "/roster/v1/services/trend?service=orders",
+        "healthyCount",
+    )
+    .await;
     assert!(healthy.contains(&Some(1)), "{healthy:?}");
     assert!(healthy.ends_with(&[Some(0), Some(0)]), "{healthy:?}");
 

@@ -50,7 +50,7 @@ async fn a_snapshot_that_takes_longer_than_a_join_arrives() {
         eventually("the log is purged", async || {
             group(node)
                 .await
-                .is_some_and(|raft| raft["purged"].is_u64())
+                .is_some_and(|raft| raft["purgedIndex"].is_u64())
         })
         .await;
     }
@@ -118,7 +118,7 @@ async fn a_slow_follower_does_not_keep_the_leader_from_purging_its_log() {
     eventually("the log is purged", async || {
         group(node)
             .await
-            .is_some_and(|raft| raft["purged"].as_u64() > Some(70))
+            .is_some_and(|raft| raft["purgedIndex"].as_u64() > Some(70))
     })
     .await;
     set_all(&links, LinkCondition::default());

@@ -47,8 +47,9 @@ async fn no_write_fails_while_a_node_joins_and_the_leader_leaves() {
     all.push(&fourth);
     wait_for_voters(&all, 4).await;
     until("all nodes are connected", DEADLINE, async || {
-        let members = fourth.cluster().await?["members"].as_array()?.clone();
-        (members.len() == 3 && members.iter().all(|member| member["linked"] == true)).then_some(())
+        let members = fourth.cluster().await?["peers"].as_array()?.clone();
+        (members.len() == 3 && members.iter().all(|member| member["connected"] == true))
+            .then_some(())
     })
     .await;
     let gone = &cluster.nodes[led];

@@ -50,7 +50,7 @@ async fn start(count: usize) -> (Cluster, Vec<Node>, TempDir) {
 /// How many other members a node sees in this state. Members that are still loading do not count.
 async fn members_in(node: &Node, state: &str) -> Option<usize> {
     let cluster = node.cluster().await?;
-    let members = cluster["members"].as_array()?.iter();
+    let members = cluster["peers"].as_array()?.iter();
     Some(
         members
             .filter(|member| member["state"] == state && member["phase"] == "serving")
@@ -110,7 +110,7 @@ async fn a_non_voter_serves_like_a_voter_and_stays_a_non_voter() {
     // The cluster remembers the suffrage of the address, so the setting is no longer needed.
     node.launch.more.retain(|flag| flag != "--non-voter");
     for is_emptied in [false, true] {
-        let before = group(&node).await.expect("answers")["id"].clone();
+        let before = group(&node).await.expect("answers")["memberId"].clone();
         node.kill();
         if is_emptied {
             fs::remove_dir_all(&node.launch.data).expect("is removed");
@@ -122,7 +122,7 @@ async fn a_non_voter_serves_like_a_voter_and_stays_a_non_voter() {
         wait_for_role(&node, "non-voter").await;
         put_done(&node, "ledger", 3, 1).await;
         assert_eq!(
-            group(&node).await.expect("answers")["id"] != before,
+            group(&node).await.expect("answers")["memberId"] != before,
             is_emptied
         );
         assert_eq!(voters(&node).await, Some(3));

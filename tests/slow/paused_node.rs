@@ -32,7 +32,7 @@ const STAYING_PORT: u16 = 999;
 async fn check_no_member_is_down(node: &Node, resumed: Instant) {
     while resumed.elapsed() < WATCHED {
         if let Some(seen) = node.cluster().await {
-            let members = seen["members"].as_array().expect("members");
+            let members = seen["peers"].as_array().expect("members");
             assert!(
                 members.iter().all(|member| member["state"] != "down"),
                 "{:?}: {seen}",

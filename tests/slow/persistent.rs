@@ -121,7 +121,7 @@ async fn a_node_with_an_emptied_disk_joins_as_a_new_member() {
     let mut cluster = Cluster::start().await;
     leader(&cluster.nodes).await;
     put_done(&cluster.nodes[0], "ledger", 1, 1).await;
-    let before = group(&cluster.nodes[2]).await.expect("answers")["id"].as_u64();
+    let before = group(&cluster.nodes[2]).await.expect("answers")["memberId"].as_u64();
     cluster.nodes[2].kill();
     std::fs::remove_dir_all(&cluster.nodes[2].launch.data).expect("its data");
     put_done(&cluster.nodes[0], "ledger", 2, 1).await;
@@ -139,7 +139,7 @@ async fn a_node_with_an_emptied_disk_joins_as_a_new_member() {
     })
     .await;
     assert_ne!(
-        group(&cluster.nodes[2]).await.expect("answers")["id"].as_u64(),
+        group(&cluster.nodes[2]).await.expect("answers")["memberId"].as_u64(),
         before,
         "the new member has a new id"
     );

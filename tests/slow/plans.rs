@@ -360,7 +360,7 @@ async fn check_plans_of_persistent_instances(operator: &Operator<'_>) {
             "instance register db 127.0.0.9:3 --persistent --weight 0",
             "1 to create",
         ),
-        ("service check db --none", "check: TCP -> NONE"),
+        ("service check db --none", "check: tcp -> none"),
         (
             "instance deregister db 127.0.0.9:3 --persistent",
             "1 to remove",

@@ -128,7 +128,7 @@ impl Shop {
             let clients = list["rotations"][0]["clients"].as_array().expect("clients");
             let counts = clients
                 .iter()
-                .filter_map(|client| client["instances"].as_u64());
+                .filter_map(|client| client["instanceCount"].as_u64());
             counts.sum::<u64>() == expected
         })
         .await;
@@ -221,7 +221,7 @@ async fn a_password_that_ends_at_once_is_a_loss_on_all_nodes() {
             let token = try_login(node, "nacos", "long-enough")
                 .await
                 .expect("a token");
-            let target = format!("/roster/v1/doctor?here=true&accessToken={token}");
+            let target = format!("/roster/v1/doctor?local=true&accessToken={token}");
             let report = node.ok("GET", &target, "").await;
             report.contains("access-lost") && report.contains("missing instances: 3")
         })
@@ -251,7 +251,7 @@ async fn an_old_password_ends_at_its_time_without_a_quorum() {
         metric(
             &metrics,
             "roster_disconnections_total",
-            "permissions_changed",
+            "permissions-changed",
         ) >= 1.0
     })
     .await;

@@ -294,7 +294,7 @@ async fn a_suspicion_reaches_dns_and_xds_but_changes_no_choice_of_a_site() {
     publish(&frozen_west.client, "orders", [11]).await;
     let living_east = provider(&east, [2]).await;
     let living_west = provider(&west, [12]).await;
-    site(&east, "policy orders reserve:2").await;
+    site(&east, "policy orders failover:2").await;
     link(&east, &west.address, "").await;
 
     frozen_east.freeze();
@@ -382,7 +382,7 @@ async fn all_protocols_get_the_reserve_in_one_step_and_return() {
     let mut callers = Callers::connect(&east, dns).await;
     callers.get(&[1]).await;
 
-    link(&east, &west.address, "--hold 1h").await;
+    link(&east, &west.address, "--failback-delay 1h").await;
     check_unused_reserve_is_imported_but_not_counted(&east, &remote).await;
 
     drop(local);
@@ -413,7 +413,7 @@ async fn check_unused_reserve_is_imported_but_not_counted(east: &Node, remote: &
     eventually("all is written", async || writes(east).await == 10.0).await;
 
     let services = east.get("/roster/v1/services").await.expect("services");
-    assert_eq!(services[0]["instances"], 1);
+    assert_eq!(services[0]["instanceCount"], 1);
 }
 
 async fn check_callers_fail_over(callers: &mut Callers<'_>) {
@@ -424,7 +424,7 @@ async fn check_callers_fail_over(callers: &mut Callers<'_>) {
     let before_failover = pushes.iter().filter(|list| list.contains(&1)).count();
     assert!(
         before_failover <= 1,
-        "an unused reserve causes no push: {pushes:?}"
+        "an unused standby site causes no push: {pushes:?}"
     );
 }
 
@@ -445,7 +445,7 @@ async fn check_link_in_use_cannot_import_less(east: &Node, west: &Node) {
 
     let other_login = [("ROSTER_SOURCE_LOGIN", "other:password")];
     for result in [
-        run(east, &format!("{relink} --budget 1"), &[]).await,
+        run(east, &format!("{relink} --max-instances 1"), &[]).await,
         run(east, &relink, &other_login).await,
         run(east, "site link west 127.0.0.1:1", &[]).await,
     ] {
@@ -476,7 +476,7 @@ async fn check_callers_return_after_the_hold_time(callers: &mut Callers<'_>, wes
     assert!(story.contains("Its origin is west"), "{story}");
     assert!(story.contains("the site west instead"), "{story}");
 
-    link(east, &west.address, "--hold 1s").await;
+    link(east, &west.address, "--failback-delay 1s").await;
     assert_eq!(callers.get(&[2]).await, json!({"zone": "a"}));
 }
 
@@ -487,7 +487,7 @@ async fn check_callers_follow_the_policy(callers: &mut Callers<'_>) {
     site(callers.node, "policy orders local").await;
     callers.get(&[2]).await;
 
-    site(callers.node, "policy orders reserve:2").await;
+    site(callers.node, "policy orders failover:2").await;
     callers.get(&[11, 12]).await;
 }
 
@@ -516,7 +516,7 @@ async fn check_wrong_site_commands_are_refused(east: &Node) {
     let link_to_itself = format!("site link west {}", east.address);
     for wrong in [
         "site unlink west",
-        "site policy orders reserve:0",
+        "site policy orders failover:0",
         &link_to_itself,
     ] {
         run(east, wrong, &[]).await.expect_err(wrong);
@@ -657,15 +657,15 @@ async fn a_cut_link_changes_no_list_and_resumes_with_the_changes() {
         Line::to(&west).await,
     );
     publish(&remote, "bills", [11, 12]).await;
-    link(&east, &line.address, "--hold 1h").await;
+    link(&east, &line.address, "--failback-delay 1h").await;
     line.is_cut.send_replace(true);
     let (age, copy) = (
-        status(&east, "state", "stale").await["age"].as_u64(),
+        status(&east, "state", "stale").await["ageMillis"].as_u64(),
         line.received.swap(0, Relaxed),
     );
     publish(&remote, "bills", [12, 13]).await;
     eventually("the age grows", async || {
-        status(&east, "state", "stale").await["age"].as_u64() > age
+        status(&east, "state", "stale").await["ageMillis"].as_u64() > age
     })
     .await;
     eventually("a metric says so", async || {
@@ -717,7 +717,7 @@ async fn large_services_are_replaced_without_a_gap_and_stay_within_the_budget() 
     link(
         &east,
         &west.address,
-        "--budget 150 --hold 0s --waive subscribers",
+        "--max-instances 150 --failback-delay 0s --waive subscribers",
     )
     .await;
     status(&east, "imported", 150).await;
@@ -727,7 +727,11 @@ async fn large_services_are_replaced_without_a_gap_and_stay_within_the_budget() 
             .is_some_and(|ports| ports.len() == 150)
     })
     .await;
-    assert!(site(&east, "status").await.contains("budget: is used up"));
+    assert!(
+        site(&east, "status")
+            .await
+            .contains("--max-instances: is reached")
+    );
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -739,7 +743,7 @@ async fn another_node_takes_over_a_link_without_a_gap() {
     );
     let remote = provider(&west, [11, 12]).await;
     same_state(&east.all(), DEADLINE).await;
-    let follower = link(&east.nodes[0], &west.address, "--hold 0s").await["node"].clone();
+    let follower = link(&east.nodes[0], &west.address, "--failback-delay 0s").await["node"].clone();
     all_show(&east.all(), "orders", &[11, 12].into(), DEADLINE).await;
     let mut follower = east.nodes.remove(
         east.nodes
@@ -774,7 +778,7 @@ async fn each_site_restarts_without_the_other() {
     link(
         &east,
         &west.address,
-        "--hold 1h --services public:DEFAULT_GROUP:orders",
+        "--failback-delay 1h --services public:DEFAULT_GROUP:orders",
     )
     .await;
     west.kill();
@@ -800,7 +804,7 @@ async fn a_quiet_site_is_heard_and_a_hanging_one_is_left() {
     let (_machine, data) = (MACHINE.read().await, tempdir().expect("a directory"));
     let (east, west) = (start(&data, "").await, start(&data, "").await);
     let (_remote, line) = (provider(&west, [11]).await, Line::to(&west).await);
-    link(&east, &line.address, "--hold 1h").await;
+    link(&east, &line.address, "--failback-delay 1h").await;
     link(&west, &east.address, "--services public:*:busy").await;
     let local = provider(&east, [1]).await;
     publish(&local, "busy", [1]).await;
@@ -813,7 +817,7 @@ async fn a_quiet_site_is_heard_and_a_hanging_one_is_left() {
             port += 1;
             publish(&local, "busy", [port]).await;
         }
-        let age = status(&east, "state", "following").await["age"]
+        let age = status(&east, "state", "following").await["ageMillis"]
             .as_u64()
             .expect("an age");
         oldest = age.max(oldest);

@@ -56,9 +56,11 @@ async fn agrees(node: &Node) -> bool {
         return false;
     };
     let is_recent = |millis: &Value| millis.as_u64().is_some_and(|millis| millis < 6_000);
-    let members = cluster["members"].as_array().expect("members");
+    let members = cluster["peers"].as_array().expect("members");
     members.iter().all(|member| {
-        member["behind"] == 0 && is_recent(&member["verified"]) && is_recent(&member["hasAll"])
+        member["pendingChanges"] == 0
+            && is_recent(&member["outboundSyncAgeMillis"])
+            && is_recent(&member["inboundSyncAgeMillis"])
     })
 }
 

@@ -20,7 +20,7 @@ fn empty(node: &mut Node) {
 }
 
 async fn check_is_stray(node: &Node) {
-    first_finding(node, "separate_cluster").await;
+    first_finding(node, "separate-cluster").await;
     eventually("it refuses writes with the reason", async || {
         let (status, why) = publish(node, "app", "stray").await;
         status == 503 && why.contains("another cluster")
@@ -51,7 +51,7 @@ async fn a_removal_that_leaves_no_living_quorum_is_refused_and_a_lost_quorum_is_
 
     empty(second);
     assert!(
-        first_finding(first, "no_quorum")
+        first_finding(first, "no-quorum")
             .await
             .contains(&dead.address)
     );
@@ -63,7 +63,7 @@ async fn a_removal_that_leaves_no_living_quorum_is_refused_and_a_lost_quorum_is_
     );
     second.start_again();
     assert!(
-        first_finding(first, "lost_disks")
+        first_finding(first, "lost-disks")
             .await
             .contains(&second.address)
     );
@@ -95,13 +95,13 @@ async fn restored_nodes_beside_each_other_raise_an_alert_and_stop_no_healthy_clu
         node.start_again();
     };
     restore(&mut cluster.nodes[2]);
-    first_finding(&cluster.nodes[2], "foreign_nodes").await;
+    first_finding(&cluster.nodes[2], "foreign-nodes").await;
     for healthy in &cluster.nodes[..2] {
         publish_with_retries(healthy, "app", "second").await;
         assert!(!healthy.log().contains("does not serve"));
     }
 
-    first_finding(&cluster.nodes[0], "foreign_nodes").await;
+    first_finding(&cluster.nodes[0], "foreign-nodes").await;
     cluster.nodes[..2].iter_mut().for_each(Node::kill);
     for healthy in &mut cluster.nodes[..2] {
         restart_with(healthy, &["--loading-limit", "10m"]);
@@ -110,7 +110,7 @@ async fn restored_nodes_beside_each_other_raise_an_alert_and_stop_no_healthy_clu
 
     cluster.nodes[..2].iter_mut().for_each(restore);
     for node in &cluster.nodes {
-        first_finding(node, "foreign_nodes").await;
+        first_finding(node, "foreign-nodes").await;
         has_config(node, "app", "first").await;
     }
     let [_, second, third] = &mut cluster.nodes[..] else {
@@ -158,7 +158,7 @@ async fn a_node_that_began_alone_or_at_another_address_is_told_so() {
     eventually("the joining node names the cause", async || {
         group(&second)
             .await
-            .is_some_and(|raft| names_all(raft["why"].to_string()))
+            .is_some_and(|raft| names_all(raft["message"].to_string()))
     })
     .await;
     first.kill();
@@ -177,7 +177,7 @@ async fn a_node_that_began_alone_or_at_another_address_is_told_so() {
     first.kill();
     second.kill();
     let moved = Node::start_in(second.launch.data.clone(), None);
-    let finding = first_finding(&moved, "wrong_address").await;
+    let finding = first_finding(&moved, "wrong-address").await;
     assert!(
         finding.contains(&second.address) && finding.contains(&moved.address),
         "{finding}"
@@ -248,7 +248,7 @@ async fn doctor_names_different_auth_settings_and_wrong_certificates_first() {
         unreachable!()
     };
     assert!(
-        first_finding(first, "auth_differs")
+        first_finding(first, "auth-differs")
             .await
             .contains(&format!("observe at {}", last.address))
     );
@@ -263,7 +263,7 @@ async fn doctor_names_different_auth_settings_and_wrong_certificates_first() {
 
     restart_with(last, &["--certificates", &foreign]);
     assert!(
-        first_finding(first, "handshake_refused")
+        first_finding(first, "handshake-refused")
             .await
             .contains("does not come from a CA")
     );

@@ -92,7 +92,7 @@ impl Watch {
             match kind.as_str() {
                 "reset" => {
                     self.resets
-                        .push(data["reason"].as_str().expect("a reason").to_owned());
+                        .push(data["message"].as_str().expect("a reason").to_owned());
                     self.known.clear();
                 }
                 "service" => {
@@ -107,7 +107,7 @@ impl Watch {
                     ports.extend(hosts);
                     ports.sort_unstable();
                 }
-                "gone" => drop(self.known.remove(&name)),
+                "deleted" => drop(self.known.remove(&name)),
                 "revision" => {
                     self.revision = data["revision"].as_str().expect("text").to_owned();
                     return;

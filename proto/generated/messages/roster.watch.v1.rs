@@ -14,7 +14,7 @@ pub struct WatchRequest {
     /// The last revision of an earlier watch with the same names, from any node. Then only later changes are sent. `now` stands for
     /// what exists now.
     #[prost(string, tag = "4")]
-    pub revision: ::prost::alloc::string::String,
+    pub last_revision: ::prost::alloc::string::String,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct WatchEvent {
@@ -30,9 +30,9 @@ pub mod watch_event {
         Reset(super::Reset),
         #[prost(message, tag = "2")]
         Service(super::ServiceUpdate),
-        /// This service is gone.
+        /// This service was deleted.
         #[prost(message, tag = "3")]
-        Gone(super::ServiceName),
+        Deleted(super::ServiceName),
         /// All events up to here make the state with this revision. It is sent after changes, and repeated now and then.
         #[prost(string, tag = "4")]
         Revision(::prost::alloc::string::String),
@@ -42,7 +42,7 @@ pub mod watch_event {
 pub struct Reset {
     /// Why the watch begins anew, for people.
     #[prost(string, tag = "1")]
-    pub reason: ::prost::alloc::string::String,
+    pub message: ::prost::alloc::string::String,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ServiceName {
@@ -51,12 +51,12 @@ pub struct ServiceName {
     #[prost(string, tag = "2")]
     pub group: ::prost::alloc::string::String,
     #[prost(string, tag = "3")]
-    pub name: ::prost::alloc::string::String,
+    pub service: ::prost::alloc::string::String,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct ServiceUpdate {
     #[prost(message, optional, tag = "1")]
-    pub service: ::core::option::Option<ServiceName>,
+    pub name: ::core::option::Option<ServiceName>,
     /// Forget all instances of the service. It may have more than this update, which follow in the next ones.
     #[prost(bool, tag = "2")]
     pub replace: bool,
@@ -114,10 +114,10 @@ pub struct Instance {
     >,
     /// What health checks found out last, for people. Empty if they always succeeded.
     #[prost(string, tag = "7")]
-    pub health_reason: ::prost::alloc::string::String,
+    pub health_message: ::prost::alloc::string::String,
     /// When they found that out, in milliseconds since 1970.
     #[prost(uint64, tag = "8")]
-    pub health_since: u64,
+    pub health_changed_at: u64,
     /// It is unhealthy only because its client does not answer. Such an instance counts as healthy for `protect_threshold`.
     #[prost(bool, tag = "9")]
     pub suspected: bool,

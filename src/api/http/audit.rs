@@ -352,13 +352,14 @@ fn parse_checker(text: &str) -> Value {
     serde_json::from_str(text).unwrap_or_default()
 }
 
-/// Removes the members `pwd` and `headers` of health checks, at any depth. A `healthChecker` that
-/// is JSON inside a string, as in Nacos requests, is first replaced by its parsed value, or by null
-/// if it is malformed.
+/// Removes the members `pwd`, `password` and `headers` of health checks, at any depth. A
+/// `healthChecker` that is JSON inside a string, as in Nacos requests, is first replaced by its
+/// parsed value, or by null if it is malformed.
 fn hide_passwords(value: &mut Value) {
     match value {
         Value::Object(members) => {
             members.remove("pwd");
+            members.remove("password");
             members.remove("headers");
             for (name, member) in members {
                 // A checker may be JSON inside a string. Parse it to reach its secrets.

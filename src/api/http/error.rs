@@ -109,7 +109,7 @@ impl ApiError {
         if silent.is_empty() {
             return self;
         }
-        self.with(ErrorResponse::SILENT_NODES, silent.join(", "))
+        self.with(ErrorResponse::UNRESPONSIVE_NODES, silent.join(", "))
     }
 
     fn detail(&self, wanted: &str) -> Option<&str> {
@@ -127,7 +127,7 @@ impl ApiError {
         let mut message = CATALOG
             .format(language, self.code.into(), &values)
             .into_owned();
-        if let Some(nodes) = self.detail(ErrorResponse::SILENT_NODES) {
+        if let Some(nodes) = self.detail(ErrorResponse::UNRESPONSIVE_NODES) {
             message = phrase!(language, "with-silent-nodes", message, nodes);
         }
         if let Some(suggestion) = self.detail(SUGGESTION) {
@@ -203,12 +203,12 @@ impl From<SyntaxError> for ApiError {
             format,
             line,
             column,
-            problem,
+            message,
         }: SyntaxError,
     ) -> Self {
         let error = Self::invalid(ErrorCode::InvalidSyntax)
             .with("format", format)
-            .with("problem", problem);
+            .with("problem", message);
         error.with("line", line).with("column", column)
     }
 }
@@ -264,13 +264,13 @@ impl From<RegistryError> for ApiError {
                 ..error.into()
             },
             RegistryError::IsEphemeral(service) => {
-                Self::conflict(ErrorCode::ServiceIsEphemeral).with("service", service)
+                Self::conflict(ErrorCode::ServiceIsEphemeral).with("service", service.full_name())
             }
             RegistryError::IsPersistent(service) | RegistryError::TakesNoBatch(service) => {
-                Self::conflict(ErrorCode::ServiceIsPersistent).with("service", service)
+                Self::conflict(ErrorCode::ServiceIsPersistent).with("service", service.full_name())
             }
             RegistryError::NoService(service) => {
-                Self::conflict(ErrorCode::ServiceNotFound).with("service", service)
+                Self::conflict(ErrorCode::ServiceNotFound).with("service", service.full_name())
             }
             RegistryError::NamespaceExists(id) => {
                 Self::conflict(ErrorCode::NamespaceExists).with("namespace", id)

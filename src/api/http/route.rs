@@ -253,6 +253,8 @@ pub enum ParamKind {
     Number,
     /// `true` or `false`.
     Boolean,
+    /// Strings with commas between them.
+    List,
     /// JSON, as a string in a query or a form.
     Json,
     /// A file in a multipart body.
@@ -309,7 +311,8 @@ macro_rules! constructors {
 
 impl Param {
     constructors!(
-        text: Text, integer: Integer, number: Number, boolean: Boolean, json: Json, file: File
+        text: Text, integer: Integer, number: Number, boolean: Boolean, list: List, json: Json,
+        file: File
     );
 
     /// Makes the parameter required.

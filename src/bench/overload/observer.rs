@@ -85,7 +85,7 @@ impl OverloadObserver {
         loop {
             if let Ok(cluster) = admin.cluster(node).await {
                 let mut seen = self.0.lock();
-                for member in cluster.members {
+                for member in cluster.peers {
                     if member.state == PeerState::Down {
                         seen.down.insert(member.address.into());
                     }

@@ -42,7 +42,7 @@ impl RaftStatus {
         })?;
 
         let mut not_up = Vec::new();
-        for member in cluster.members {
+        for member in cluster.peers {
             if member.state != PeerState::Up {
                 not_up.push(member.address.into());
             }
@@ -57,8 +57,8 @@ impl RaftStatus {
             knows_leader: raft.leader.is_some(),
             term,
             not_up,
-            snapshot: raft.snapshot,
-            purged: raft.purged,
+            snapshot: raft.snapshot_index,
+            purged: raft.purged_index,
         })
     }
 }

@@ -33,21 +33,21 @@ pub struct SourceInventory {
     /// Whether Roster can write to it. Otherwise only a read-only migration is possible.
     pub is_writable: bool,
     /// The number of namespaces, including those that nobody created.
-    pub namespaces: usize,
+    pub namespace_count: usize,
     /// The number of services.
-    pub services: usize,
+    pub service_count: usize,
     /// The number of ephemeral instances.
-    pub ephemeral_instances: usize,
+    pub ephemeral_instance_count: usize,
     /// The number of persistent instances.
-    pub persistent_instances: usize,
+    pub persistent_instance_count: usize,
     /// The number of configs.
-    pub configs: usize,
+    pub config_count: usize,
     /// The number of users.
-    pub users: usize,
+    pub user_count: usize,
     /// The number of pairs of a role and a user.
-    pub roles: usize,
+    pub role_count: usize,
     /// The number of permissions.
-    pub permissions: usize,
+    pub permission_count: usize,
     /// The first things that cannot move, or are different in Roster.
     pub differences: Vec<String>,
     /// The number of all such things.
@@ -137,11 +137,11 @@ pub fn inventory<'a>(
         for item in listing.keys() {
             match item {
                 SourceItem::Service(key) => {
-                    inventory.services += 1;
+                    inventory.service_count += 1;
                     namespaces.insert(key.namespace.clone());
                 }
                 SourceItem::Config(key) => {
-                    inventory.configs += 1;
+                    inventory.config_count += 1;
                     namespaces.insert(key.namespace.clone());
                 }
                 SourceItem::Namespaces | SourceItem::Accounts => {}
@@ -155,17 +155,17 @@ pub fn inventory<'a>(
                 CommittedKey::Namespace(id) => {
                     namespaces.insert(id.clone());
                 }
-                CommittedKey::Instance(..) => inventory.persistent_instances += 1,
-                CommittedKey::User(_) => inventory.users += 1,
-                CommittedKey::RoleMember(_) => inventory.roles += 1,
-                CommittedKey::Permission(_) => inventory.permissions += 1,
+                CommittedKey::Instance(..) => inventory.persistent_instance_count += 1,
+                CommittedKey::User(_) => inventory.user_count += 1,
+                CommittedKey::RoleMember(_) => inventory.role_count += 1,
+                CommittedKey::Permission(_) => inventory.permission_count += 1,
                 _ => {}
             }
         }
 
         (inventory.differences, inventory.difference_count) = task.differences(MAX_DIFFERENCES);
-        inventory.namespaces = namespaces.len();
-        inventory.ephemeral_instances = task.importer.lock().counts().instances;
+        inventory.namespace_count = namespaces.len();
+        inventory.ephemeral_instance_count = task.importer.lock().counts().instances;
         Ok(inventory)
     })
 }

@@ -9,7 +9,7 @@ use roster_harness::client::{AccessToken, EndpointTls, NacosClient, ignore_pushe
 use roster_model::GRPC_OFFSET;
 use roster_net::http::client_builder;
 use roster_process::login_of_commands;
-use roster_schema::{ClusterStatus, NoInput, endpoints};
+use roster_schema::{ClusterStatus, MemberSuffrage, NoInput, endpoints};
 use serde_json::Value;
 use tokio::time::{sleep, timeout};
 
@@ -232,15 +232,15 @@ async fn read_status(http: &HttpClient, main: &str) -> Result<Option<ClusterStat
 fn identify_members(nodes: &mut [TargetNode], statuses: &[ClusterStatus]) -> Result<()> {
     let mut main_by_id = BTreeMap::new();
     for (node, status) in nodes.iter_mut().zip(statuses) {
-        if let Some(other) = main_by_id.insert(&status.node.id, node.main.clone()) {
+        if let Some(other) = main_by_id.insert(&status.local_node.id, node.main.clone()) {
             bail!("{other} and {} are the same node", node.main);
         }
-        node.advertised = status.node.address.to_string();
-        node.votes = !status.node.non_voter;
+        node.advertised = status.local_node.address.to_string();
+        node.votes = status.local_node.suffrage != MemberSuffrage::NonVoter;
     }
 
     for (node, status) in nodes.iter().zip(statuses) {
-        for peer in &status.members {
+        for peer in &status.peers {
             ensure!(
                 nodes.iter().any(|other| other.advertised == peer.address),
                 "--server lacks the member {}; name each node, and not a load balancer",
@@ -248,7 +248,7 @@ fn identify_members(nodes: &mut [TargetNode], statuses: &[ClusterStatus]) -> Res
             );
         }
         ensure!(
-            status.members.len() + 1 == nodes.len(),
+            status.peers.len() + 1 == nodes.len(),
             "{} is not in one cluster with all other nodes of --server",
             node.main
         );

@@ -25,8 +25,11 @@ impl Injector {
 
         let report = retry(NOTICED, || async {
             let raft = self.target.cluster(node).await.context("no answer")?.raft;
-            ensure!(raft.part == RaftPart::Broken);
-            Ok(format!("it reported: {:?}", raft.why.unwrap_or_default()))
+            ensure!(raft.state == RaftPart::Broken);
+            Ok(format!(
+                "it reported: {:?}",
+                raft.message.unwrap_or_default()
+            ))
         });
         let evidence = report.await.ok();
         sleep(BROKEN).await;
@@ -80,7 +83,7 @@ impl Injector {
         retry(NOTICED, || async {
             let status = self.target.cluster(node).await;
             let status = status.with_context(|| format!("{} reports no status", name(node)))?;
-            Ok(status.node.since)
+            Ok(status.local_node.incarnation)
         })
         .await
     }

@@ -47,7 +47,7 @@ impl Injector {
         let has_noticed = retry(READY, || async {
             let is_ready = self.target.is_ready(node).await;
             let cluster = self.target.cluster(node).await;
-            let is_broken = cluster.is_some_and(|cluster| cluster.raft.part == RaftPart::Broken);
+            let is_broken = cluster.is_some_and(|cluster| cluster.raft.state == RaftPart::Broken);
             ensure!(
                 is_ready || is_broken,
                 "{} is not ready, and reports no damage",
@@ -132,14 +132,25 @@ impl Injector {
     async fn healthy_follower(&self, wanted: usize) -> Result<usize> {
         let count = self.nodes.all.len();
         let leader = self.target.leader().await?;
-        let committed = self.target.raft(leader).await.unwrap_or_default().committed;
+        let committed = self
+            .target
+            .raft(leader)
+            .await
+            .unwrap_or_default()
+            .commit_index;
 
         for node in 0..count {
             retry(READY, || async {
                 // A node that reports no applied index is behind, because `None` sorts first.
                 ensure!(
                     self.member_id(node).await.is_some()
-                        && self.target.raft(node).await.unwrap_or_default().applied >= committed,
+                        && self
+                            .target
+                            .raft(node)
+                            .await
+                            .unwrap_or_default()
+                            .applied_index
+                            >= committed,
                     "{} does not catch up, although the network is healthy",
                     name(node)
                 );

@@ -5,7 +5,7 @@ use std::{fs, path::PathBuf, time::Duration};
 use anyhow::{Context, Result, ensure};
 use reqwest::Method;
 use roster_model::ProblemKind;
-use roster_schema::{HealthState, NoInput, endpoints};
+use roster_schema::{HealthState, MemberSuffrage, NoInput, endpoints};
 use rustix::process::Signal;
 use tokio::{
     task::spawn_blocking,
@@ -53,9 +53,9 @@ impl Injector {
                 .await
                 .unwrap_or_default();
             ensure!(
-                raft.voters
-                    .iter()
-                    .any(|member| member.id == id && member.votes),
+                raft.members.iter().any(
+                    |member| member.member_id == id && member.suffrage == MemberSuffrage::Voter
+                ),
                 "{} has lost its vote, although no operator asked for that",
                 name(node)
             );
@@ -132,7 +132,7 @@ impl Injector {
             let status = self.target.cluster(node).await;
             let status = status.with_context(|| format!("{} reports no status", name(node)))?;
             ensure!(
-                status.members.iter().all(|peer| peer.address != *address),
+                status.peers.iter().all(|peer| peer.address != *address),
                 "{} still has the lost {} as a member",
                 name(node),
                 name(lost)

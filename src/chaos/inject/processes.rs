@@ -6,6 +6,7 @@ use anyhow::{Context, Result, bail, ensure};
 use futures_util::FutureExt;
 use reqwest::Method;
 use roster_process::CpuLimit;
+use roster_schema::MemberSuffrage;
 use rustix::process::Signal;
 use tokio::time::sleep;
 
@@ -192,12 +193,15 @@ impl Injector {
     /// non-voter that it should be.
     pub(super) async fn member_id(&self, node: usize) -> Option<u64> {
         let raft = self.target.raft(node).await?;
-        let own = raft.voters.iter().find(|member| member.id == raft.id)?;
-        let is_as_expected = if node < self.nodes.size.voters {
-            own.votes
+        let own = raft
+            .members
+            .iter()
+            .find(|member| member.member_id == raft.member_id)?;
+        let expected = if node < self.nodes.size.voters {
+            MemberSuffrage::Voter
         } else {
-            own.non_voter
+            MemberSuffrage::NonVoter
         };
-        is_as_expected.then_some(raft.id)
+        (own.suffrage == expected).then_some(raft.member_id)
     }
 }

@@ -89,7 +89,7 @@ impl Injector {
     async fn check_newest_version(&self, node: usize) -> Result<()> {
         let raft = self.target.raft(node).await.unwrap_or_default();
         ensure!(
-            raft.version == Some(ClusterVersion::NEWEST.0),
+            raft.cluster_version == Some(ClusterVersion::NEWEST.0),
             "{} does not have the new cluster version",
             name(node)
         );

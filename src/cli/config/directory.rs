@@ -550,7 +550,7 @@ impl DirectoryArgs {
             "{NO_QUORUM}; nothing was changed"
         );
 
-        let raft_group = cluster.raft.member.unwrap_or_default().group;
+        let raft_group = cluster.raft.member.unwrap_or_default().cluster_id;
         let name = format!("{raft_group} {}", self.namespace);
         Ok(self
             .dir
@@ -585,7 +585,7 @@ impl DirectoryArgs {
             }
 
             let mut summary = PlannedChange {
-                refusal: problem.or_else(|| change.conflict.clone()),
+                refusal_message: problem.or_else(|| change.conflict.clone()),
                 diff_omitted: name_only,
                 ..change.summary()
             };

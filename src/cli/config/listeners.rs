@@ -117,7 +117,7 @@ impl AwaitedConfig {
         self.vanished = self.polling.track_vanished(&self.list.listeners);
         self.is_delivered = self.list.listeners.iter().all(|listener| listener.current)
             && self.vanished.is_empty()
-            && self.list.silent_nodes.is_empty()
+            && self.list.unresponsive_nodes.is_empty()
             && !self.has_lost_listeners();
 
         // All notified clients have polled again, so one that leaves now has got the content.
@@ -138,7 +138,7 @@ impl AwaitedConfig {
                  their applications",
                 self.listeners_before
             ));
-            warn_of_missing_nodes(&self.list.silent_nodes, &self.list.down_nodes);
+            warn_of_missing_nodes(&self.list.unresponsive_nodes, &self.list.down_nodes);
         } else {
             say_undelivered(name, &self.list, &self.vanished);
         }
@@ -277,7 +277,7 @@ fn say_delivered(config: &ConfigReference, list: &ConfigListenerList, published_
             ));
         }
     }
-    warn_of_missing_nodes(&list.silent_nodes, &list.down_nodes);
+    warn_of_missing_nodes(&list.unresponsive_nodes, &list.down_nodes);
 }
 
 /// Names the listeners of a config that are outdated, or have `vanished` after a notification.
@@ -291,7 +291,7 @@ fn say_undelivered(name: &str, list: &ConfigListenerList, vanished: &[ConfigList
         list.listeners.len() + vanished.len(),
         format_listeners(&behind)
     ));
-    warn_of_missing_nodes(&list.silent_nodes, &list.down_nodes);
+    warn_of_missing_nodes(&list.unresponsive_nodes, &list.down_nodes);
 }
 
 /// Formats listeners as a table, with whether each has the current content.
@@ -307,7 +307,7 @@ fn format_listeners(listeners: &[ConfigListenerEntry]) -> String {
             &listener.address,
             &listener.app,
             &listener.agent,
-            &listener.tag,
+            &listener.gray_tag,
             &listener.node,
             &listener.md5,
             &state,
@@ -320,7 +320,7 @@ fn format_listeners(listeners: &[ConfigListenerEntry]) -> String {
 /// its current content. Warns if some nodes did not answer.
 pub(super) async fn show(config: &ConfigArgs) -> anyhow::Result<ExitCode> {
     let answer = fetch_listeners(&config.target, config.reference()).await?;
-    warn_of_missing_nodes(&answer.silent_nodes, &answer.down_nodes);
+    warn_of_missing_nodes(&answer.unresponsive_nodes, &answer.down_nodes);
     config
         .target
         .report(&answer, &format_listeners(&answer.listeners))

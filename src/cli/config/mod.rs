@@ -22,7 +22,7 @@ use roster_process::terminal::{say, warn};
 use roster_schema::{
     ConfigContentParams, ConfigDocument, ConfigListParams, ConfigParams, ConfigReference,
     ConfigVersion, ContentDiff, ErrorCode, NoInput, PromoteRequest, PublishRequest,
-    PublishResponse, RemoveConfigParams, RestoreConfigRequest, endpoints,
+    PublishResponse, RemoveConfigParams, RestoreConfigRequest, endpoints, split_list,
 };
 
 use crate::{
@@ -489,9 +489,9 @@ async fn set(args: SetConfigArgs) -> anyhow::Result<ExitCode> {
         format: args.format.unwrap_or_default().into(),
         description: args.description,
         app: args.app,
-        tags: args.tags,
-        beta_ips: args.beta_ips.unwrap_or_default().into(),
-        tag: args.tag.unwrap_or_default().into(),
+        tags: args.tags.as_deref().map(split_list),
+        gray_ips: args.beta_ips.as_deref().map(split_list),
+        gray_tag: args.tag.unwrap_or_default().into(),
         skip_check: args.skip_check,
         expected_md5: args.expected,
         base_revision: args.base_revision,
@@ -522,7 +522,7 @@ async fn list(args: ListConfigsArgs) -> anyhow::Result<ExitCode> {
         data_id: args.data_id.into(),
         app: args.app.into(),
         tags: args.tags.into(),
-        text: args.containing.map(|text| format!("*{text}*")).into(),
+        content: args.containing.map(|text| format!("*{text}*")).into(),
         ..Default::default()
     };
     let versions = args.target.call(endpoints::LIST_CONFIGS, &params).await?;
@@ -570,9 +570,9 @@ async fn history(config: &ConfigArgs) -> anyhow::Result<ExitCode> {
         let clients = if version.gray.is_empty() {
             "all".into()
         } else {
-            format!("{} {}", version.gray, version.gray_clients)
+            format!("{} {}", version.gray, version.gray_clients())
         };
-        let state = match &entry.removed {
+        let state = match &entry.removal {
             Some(removal) => format!(
                 "removed {} by {} {}",
                 moment(removal.at),
@@ -613,8 +613,8 @@ pub(super) fn format_diff(diff: &ContentDiff) -> String {
     for hunk in &diff.hunks {
         lines.push(hunk.header.clone());
         for line in &hunk.lines {
-            let before = format_line_number(line.before, width);
-            let after = format_line_number(line.after, width);
+            let before = format_line_number(line.old_line, width);
+            let after = format_line_number(line.new_line, width);
             let text = printable(&line.text);
             lines.push(format!("{before} {after} {} {text}", line.sign()));
         }
@@ -628,7 +628,7 @@ fn line_number_width(diff: &ContentDiff) -> usize {
         .hunks
         .iter()
         .flat_map(|hunk| &hunk.lines)
-        .flat_map(|line| [line.before, line.after])
+        .flat_map(|line| [line.old_line, line.new_line])
         .flatten()
         .max();
     highest_number.unwrap_or_default().to_string().len()

@@ -42,10 +42,10 @@ async function check(form, { doc }) {
   const response = mayCheck && (await fetch(box.dataset.checkUrl, { method: "POST", body }).catch(() => false));
   const mistake = response?.ok && (await response.json()).syntaxError;
   const notice = document.querySelector("#syntax");
-  notice.textContent = mistake ? `${notice.dataset.message.replace("#", mistake.line)} ${mistake.problem}` : "";
+  notice.textContent = mistake ? `${notice.dataset.message.replace("#", mistake.line)} ${mistake.message}` : "";
   if (!mistake) return [];
   const line = doc.line(Math.min(Math.max(mistake.line, 1), doc.lines));
-  return [{ from: Math.max(line.from, Math.min(line.from + mistake.column - 1, line.to - 1)), to: line.to, severity: "error", message: mistake.problem }];
+  return [{ from: Math.max(line.from, Math.min(line.from + mistake.column - 1, line.to - 1)), to: line.to, severity: "error", message: mistake.message }];
 }
 
 function start(cm) {

@@ -8,7 +8,8 @@
 //   data-then         The page to open afterwards. Without it, this page is refreshed.
 //   data-download     On a button: the response of its `formaction` is saved as a file with this name.
 //
-// A field with data-literal is a number or a boolean. A field `a.b` is the member `b` of the object `a`.
+// A field with data-literal is a number or a boolean, and with data-nullable it is null when it is empty. A field with data-list
+// is an array, typed with commas. One with data-pairs is an object, typed as `a:1|b:2`. A field `a.b` is the member `b` of the object `a`.
 
 const texts = document.body.dataset;
 const toast = document.querySelector("#toast");
@@ -38,12 +39,15 @@ function base64(file) {
 
 /** The value that a field sends. `undefined` if the field is left out. */
 async function valueOf(field, isComplete) {
-  const { literal, optional, ifChanged, prefix = "" } = field.dataset;
+  const { literal, nullable, list, pairs, optional, ifChanged, prefix = "" } = field.dataset;
   if (field.type === "file") return base64(field.files[0]);
   if (field.type === "checkbox" && !field.checked) return undefined;
+  if (field.value === "" && nullable !== undefined) return null;
   if (field.value === "" && (literal ?? optional) !== undefined) return undefined;
   if (ifChanged !== undefined && !isComplete && !isChanged(field)) return undefined;
   if (literal !== undefined) return field.value === "true" || (field.value !== "false" && Number(field.value));
+  if (list !== undefined) return field.value.split(",").map((entry) => entry.trim()).filter(Boolean);
+  if (pairs !== undefined) return Object.fromEntries(field.value.split("|").map((pair) => pair.split(/:(.*)/, 2).map((part) => part.trim())));
   // Browsers turn all line breaks into LF, which would change each line of a config with CRLF.
   return field.closest("[data-crlf]") ? field.value.replaceAll("\n", "\r\n") : prefix + field.value;
 }
@@ -85,12 +89,12 @@ const reportError = (form, error) => report(form, error instanceof TypeError ? t
 function describe(answer) {
   const remaining = answer.remainingPermissions?.map(({ action, resource }) => `${action} ${resource}`);
   if (remaining?.length) return `${texts.done} · ${texts.remaining} ${remaining.join(", ")}`;
-  if (answer.drained && answer.otherServices?.length) return `${texts.done} · ${texts.otherServices} ${answer.otherServices.map(({ name }) => name).join(", ")}`;
+  if (answer.drained && answer.otherServices?.length) return `${texts.done} · ${texts.otherServices} ${answer.otherServices.map(({ service }) => service).join(", ")}`;
   if (answer.drained && answer.warning) return `${texts.done} · ${answer.warning}`;
   if (answer.drained && answer.unseenOrigins?.length) return `${texts.done} · ${texts.unseen} ${answer.unseenOrigins.join(", ")}`;
   if (answer.drained !== false || !("waiting" in answer)) return texts.done;
   const clients = answer.waiting.map(({ client, app }) => app || client);
-  return `${texts.used} ${[...new Set([...clients, ...answer.silentNodes])].join(", ")}`;
+  return `${texts.used} ${[...new Set([...clients, ...answer.unresponsiveNodes])].join(", ")}`;
 }
 
 /** The request of a form, in the shape of a step of a plan. */
@@ -382,7 +386,8 @@ function synchronize() {
   for (const button of document.querySelectorAll("[data-needs-selection]")) button.disabled = !button.form?.querySelector("tbody :checked");
   // A select may choose which parameter a field is.
   for (const select of document.querySelectorAll("[data-names]")) {
-    Object.assign(document.getElementById(select.dataset.names), { name: select.value, disabled: !select.value });
+    const field = Object.assign(document.getElementById(select.dataset.names), { name: select.value, disabled: !select.value });
+    field.toggleAttribute("data-list", select.selectedOptions[0].hasAttribute("data-list"));
   }
   for (const select of document.querySelectorAll("[data-reveals]")) {
     for (const fields of select.form.querySelectorAll("[data-for]")) fields.disabled = !fields.dataset.for.split(" ").includes(select.value);

@@ -154,7 +154,7 @@ async function load() {
 
 /** The events of the watch, each as its name and its JSON. EventSource cannot send the header of `session.js`. */
 async function* watchEvents(signal) {
-  const response = await fetch(`${main.dataset.watchUrl}?revision=now&${new URLSearchParams(main.dataset.watch)}`, { signal, cache: "no-store" });
+  const response = await fetch(`${main.dataset.watchUrl}?lastRevision=now&${new URLSearchParams(main.dataset.watch)}`, { signal, cache: "no-store" });
   if (!response.ok) return;
   const reader = response.body.pipeThrough(new TextDecoderStream()).getReader();
   let unfinished = "";
@@ -193,7 +193,7 @@ async function follow() {
       if (name === "reset") return void follow();
       // The watch begins. What changed since the page was rendered is only in a new page.
       if (name === "revision" && ++revisions === 1) refresh();
-      if ((name === "service" || name === "gone") && altersPage(event)) refresh();
+      if ((name === "service" || name === "deleted") && altersPage(event)) refresh();
     }
   } catch {
     // A broken watch is opened again, like one that has ended.

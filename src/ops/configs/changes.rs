@@ -79,9 +79,9 @@ impl ConfigChange {
             (_, Some((former, _))) if gray.is_empty() => Some(ConfigRollback::Restore {
                 revision: former.revision,
             }),
-            (Some(_), _) if is_creation || !gray.is_empty() => {
-                Some(ConfigRollback::Remove { id: subject.serial })
-            }
+            (Some(_), _) if is_creation || !gray.is_empty() => Some(ConfigRollback::Remove {
+                config_id: subject.serial,
+            }),
             _ => None,
         };
 
@@ -440,7 +440,7 @@ mod tests {
         };
         let versions = [(&second, None), (&beta, None), (&first, Some(&end))];
 
-        let stop = ConfigRollback::Remove { id: 1 };
+        let stop = ConfigRollback::Remove { config_id: 1 };
         let restore = ConfigRollback::Restore { revision: 1 };
         for (host, newest) in [
             ("10.0.0.1", (2, Some(stop))),

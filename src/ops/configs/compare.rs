@@ -159,8 +159,8 @@ fn diff_line(input: &InternedInput<&str>, old: Option<u32>, new: Option<u32>) ->
         ""
     };
     DiffLine {
-        before: old.map(|old| old + 1),
-        after: new.map(|new| new + 1),
+        old_line: old.map(|old| old + 1),
+        new_line: new.map(|new| new + 1),
         text: text.trim_end_matches(['\r', '\n']).to_owned(),
     }
 }
@@ -193,7 +193,7 @@ mod tests {
         assert_eq!(headers, ["@@ -2,7 +2,8 @@", "@@ -17,14 +18,13 @@"]);
         let numbers: Vec<_> = diff.hunks[0].lines[2..7]
             .iter()
-            .map(|line| (line.before, line.after))
+            .map(|line| (line.old_line, line.new_line))
             .collect();
         assert_eq!(
             numbers,

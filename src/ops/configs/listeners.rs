@@ -126,7 +126,7 @@ impl Ops {
 
             listeners.push(ConfigListenerEntry {
                 address: listener.address,
-                tag: listener.tag,
+                gray_tag: listener.tag,
                 agent: listener.agent,
                 app: listener.app,
                 gray: gray.unwrap_or_default(),
@@ -141,7 +141,7 @@ impl Ops {
         listeners.sort_by(|a, b| (a.current, &a.address).cmp(&(b.current, &b.address)));
         Ok(ConfigListenerList {
             listeners,
-            silent_nodes: gathered.silent,
+            unresponsive_nodes: gathered.silent,
             down_nodes: gathered.down,
         })
     }

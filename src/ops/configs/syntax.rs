@@ -47,7 +47,7 @@ pub fn check(format: ConfigFormat, text: &str) -> Result<(), SyntaxError> {
         format: format.name().into(),
         line: mistake.line,
         column: mistake.column,
-        problem: mistake.problem,
+        message: mistake.problem,
     })
 }
 
@@ -318,7 +318,7 @@ mod tests {
             let error = check(format, text).expect_err(text);
             assert_eq!((error.line, error.column), at, "{error}");
             assert!(
-                !error.problem.contains("line") && !error.problem.contains("Policy"),
+                !error.message.contains("line") && !error.message.contains("Policy"),
                 "{error}"
             );
         }

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use roster_model::{Language, ServiceKey, moment, phrase};
+use roster_schema::FindingKind;
 
 use super::findings::{Finding, RECENT_MILLIS, SOUGHT_PER_KIND};
 use crate::{Ops, user_clients::UserClientQuery};
@@ -29,7 +30,11 @@ impl Ops {
             let at = moment(expires_at);
             let problem = phrase!(language, "old-password-in-use", user, at);
             let advice = phrase!(language, "deploy-new-password");
-            findings.push(Finding::warning("old-password-in-use", problem, advice));
+            findings.push(Finding::warning(
+                FindingKind::OldPasswordInUse,
+                problem,
+                advice,
+            ));
         }
         findings
     }
@@ -56,9 +61,9 @@ impl Ops {
         );
         let advice = phrase!(language, "restore-access");
         Some(if losses.has_outage {
-            Finding::serious("access-lost", problem, advice)
+            Finding::serious(FindingKind::AccessLost, problem, advice)
         } else {
-            Finding::warning("access-lost", problem, advice)
+            Finding::warning(FindingKind::AccessLost, problem, advice)
         })
     }
 }

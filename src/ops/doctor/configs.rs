@@ -1,6 +1,7 @@
 //! The diagnostics of configs that one node runs.
 
 use roster_model::{ConfigKey, FormerConfig, Language, phrase};
+use roster_schema::FindingKind;
 
 use super::findings::{Finding, SOUGHT_PER_KIND};
 use crate::Ops;
@@ -42,5 +43,5 @@ fn report_removed_config(language: Language, former: &FormerConfig) -> Finding {
         "roster config restore {id} --group {group} --namespace {namespace} --revision {revision}"
     );
     let advice = phrase!(language, "restore-removed-config", command);
-    Finding::warning("removed-config-in-use", problem, advice)
+    Finding::warning(FindingKind::RemovedConfigInUse, problem, advice)
 }

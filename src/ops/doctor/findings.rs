@@ -22,7 +22,7 @@ use roster_runtime::{
     admission::OverloadReport,
     connection::{Connection, UnservedClient, UnservedFeature},
 };
-use roster_schema::{ClusterHealth, ClusterVerdict, HealthState, NodeHealth};
+use roster_schema::{ClusterHealth, ClusterVerdict, FindingKind, HealthState, NodeHealth};
 
 use crate::{
     Ops, OpsError,
@@ -47,7 +47,7 @@ pub(super) const SOUGHT_PER_KIND: usize = MAX_PER_KIND + 1;
 pub struct Finding {
     /// Whether something does not work now. Otherwise it may fail later.
     pub serious: bool,
-    /// A stable identifier for scripts, such as `node_down`.
+    /// A stable identifier for scripts, such as `node-down`.
     pub kind: String,
     /// What is wrong.
     pub problem: String,
@@ -77,23 +77,35 @@ impl Finding {
     }
 
     /// A finding about something that does not work now.
-    pub(super) fn serious(kind: &str, problem: String, advice: String) -> Self {
-        Self::new(true, kind, problem, advice)
+    pub(super) fn serious(kind: FindingKind, problem: String, advice: String) -> Self {
+        Self::new(true, kind.name(), problem, advice)
     }
 
     /// A finding about something that may fail later.
-    pub(super) fn warning(kind: &str, problem: String, advice: String) -> Self {
-        Self::new(false, kind, problem, advice)
+    pub(super) fn warning(kind: FindingKind, problem: String, advice: String) -> Self {
+        Self::new(false, kind.name(), problem, advice)
     }
 
     /// The sort key of a finding: serious findings come first, and causes come before their
     /// consequences.
     pub(super) fn rank(&self) -> (bool, usize) {
-        let mut causes = ["certificate", "handshake_refused", "auth_differs"]
+        let before_raft = [
+            FindingKind::Certificate,
+            FindingKind::HandshakeRefused,
+            FindingKind::AuthDiffers,
+        ];
+        let after_raft = [
+            FindingKind::NoGroup,
+            FindingKind::StoreStalled,
+            FindingKind::Starved,
+            FindingKind::NoLeader,
+            FindingKind::AccessLost,
+        ];
+        let mut causes = before_raft
+            .map(FindingKind::name)
             .into_iter()
             .chain(ProblemKind::known().map(ProblemKind::name))
-            .chain(["no_group", "store_stalled", "starved", "no_leader"])
-            .chain(["access-lost"]);
+            .chain(after_raft.map(FindingKind::name));
         let position = causes.position(|kind| kind == self.kind);
         (!self.serious, position.unwrap_or(usize::MAX))
     }
@@ -121,7 +133,11 @@ fn limit_each_kind(language: Language, findings: Vec<Finding>) -> Vec<Finding> {
 /// another secret or cluster name.
 fn report_failed_handshake(language: Language, address: &str, why: &str) -> Finding {
     let advice = phrase!(language, "all-nodes-need-same");
-    Finding::serious("handshake_refused", format!("{address} {why}"), advice)
+    Finding::serious(
+        FindingKind::HandshakeRefused,
+        format!("{address} {why}"),
+        advice,
+    )
 }
 
 /// Reports a problem that the Raft group has detected, and decides whether it is serious.
@@ -148,7 +164,7 @@ fn report_group_problem(language: Language, problem: &GroupProblem, group: &Stat
 fn report_refused_renewal(language: Language, users: &str, why: &str) -> Finding {
     let problem = phrase!(language, "new-certificate-refused", users, why);
     let advice = phrase!(language, "correct-files-node-still");
-    Finding::warning("certificate", problem, advice)
+    Finding::warning(FindingKind::Certificate, problem, advice)
 }
 
 /// Reports what a member cannot report itself: that it is not heard, that its clock is skewed, or
@@ -176,23 +192,23 @@ fn check_member(
                 _ => phrase!(language, "check-machine-runs-other", address),
             };
             Finding::serious(
-                "node_down",
+                FindingKind::NodeDown,
                 phrase!(language, "down", address, silence),
                 advice,
             )
         }
         HealthState::Suspect | HealthState::Unreachable => Finding::warning(
-            "node_silent",
+            FindingKind::NodeSilent,
             format!("{address} {silence}"),
             phrase!(language, "check-network-between-nodes"),
         ),
         _ if member.peer.skewed => Finding::warning(
-            "wrong_clock",
+            FindingKind::WrongClock,
             phrase!(language, "clock-differs-much-clock", address),
             phrase!(language, "set-clocks-all-machines"),
         ),
         HealthState::Unknown => Finding::warning(
-            "health_unknown",
+            FindingKind::HealthUnknown,
             phrase!(language, "health-unknown", address),
             phrase!(language, "upgrade-other-nodes-all"),
         ),
@@ -213,7 +229,7 @@ fn check_group(language: Language, group: &Status) -> Option<Finding> {
     };
     let why = &group.why;
     let problem = phrase!(language, "node-outside-group", why);
-    Some(Finding::serious("no_group", problem, advice))
+    Some(Finding::serious(FindingKind::NoGroup, problem, advice))
 }
 
 /// Reports the health state of this node, unless the Raft group reports it with its reason. Also
@@ -227,29 +243,29 @@ fn check_own_health(
     let mut findings = Vec::new();
     match node.state {
         HealthState::StoreStalled => findings.push(Finding::serious(
-            "store_stalled",
+            FindingKind::StoreStalled,
             phrase!(language, "store-stalled", address),
             phrase!(language, "check-disk"),
         )),
         HealthState::Starved => findings.push(Finding::serious(
-            "starved",
+            FindingKind::Starved,
             phrase!(language, "starved", address),
             phrase!(language, "give-node-cpu"),
         )),
         HealthState::ReadReplica => findings.push(Finding::warning(
-            "read_replica",
+            FindingKind::ReadReplica,
             phrase!(language, "read-replica", address),
             phrase!(language, "check-network-between-nodes"),
         )),
         HealthState::CutOff => findings.push(Finding::serious(
-            "cut_off",
+            FindingKind::CutOff,
             phrase!(language, "node-cut-off", address),
             phrase!(language, "majority-voters-must-run"),
         )),
         HealthState::Starting | HealthState::Joining | HealthState::CatchingUp => {
             let problem = phrase!(language, "node-catching-up", address);
             let advice = phrase!(language, "stop-no-other-node");
-            findings.push(Finding::warning("catching_up", problem, advice));
+            findings.push(Finding::warning(FindingKind::CatchingUp, problem, advice));
         }
         _ => {}
     }
@@ -257,12 +273,12 @@ fn check_own_health(
     if verdict.is_read_only() {
         let problem = phrase!(language, "cluster-no-leader-persistent");
         let advice = phrase!(language, "majority-voters-must-run");
-        findings.push(Finding::serious("no_leader", problem, advice));
+        findings.push(Finding::serious(FindingKind::NoLeader, problem, advice));
     }
     if node.ready && !node.has_leader {
         let problem = phrase!(language, "data-may-be-old", address);
         let advice = phrase!(language, "check-network-between-nodes");
-        findings.push(Finding::serious("stale_data", problem, advice));
+        findings.push(Finding::serious(FindingKind::StaleData, problem, advice));
     }
     findings
 }
@@ -286,7 +302,7 @@ fn check_bridge(language: Language, report: &BridgeReport) -> Option<Finding> {
         let first = report.differences.first()?;
         let count = report.difference_count;
         let problem = |first: &str| phrase!(language, "things-differ-such", count, origin, first);
-        let finding = Finding::warning("origin_differs", problem(first), advice);
+        let finding = Finding::warning(FindingKind::OriginDiffers, problem(first), advice);
         return Some(finding.redacted_to(problem(&hidden)));
     }
 
@@ -296,8 +312,8 @@ fn check_bridge(language: Language, report: &BridgeReport) -> Option<Finding> {
         Direction::Export => phrase!(language, "node-cannot-mirror-instances", origin, why),
     };
     let kind = match report.direction {
-        Direction::Import => "origin_stale",
-        Direction::Export => "export_fails",
+        Direction::Import => FindingKind::OriginStale,
+        Direction::Export => FindingKind::ExportFails,
     };
     let Some(error) = &report.error else {
         return Some(Finding::serious(kind, problem(""), advice));
@@ -310,7 +326,11 @@ fn check_bridge(language: Language, report: &BridgeReport) -> Option<Finding> {
 /// since 1970.
 fn report_frozen_export(language: Language, until: Millis) -> Finding {
     let advice = phrase!(language, "stop-no-providers-until");
-    Finding::warning("export_frozen", frozen_notice(language, until), advice)
+    Finding::warning(
+        FindingKind::ExportFrozen,
+        frozen_notice(language, until),
+        advice,
+    )
 }
 
 /// Reports that the callers of `count` services, such as `first`, have failed over to a standby
@@ -324,7 +344,7 @@ fn report_failover(language: Language, site: &str, count: usize, first: &str) ->
         first
     );
     let advice = phrase!(language, "bring-back-instances-site");
-    Finding::warning("failover", problem, advice)
+    Finding::warning(FindingKind::Failover, problem, advice)
 }
 
 /// Reports an unfinished upgrade: this node supports a newer cluster version than the one in use.
@@ -338,7 +358,11 @@ fn check_version(language: Language, member: &MemberStatus) -> Option<Finding> {
 
     let problem = phrase!(language, "upgrade-unfinished", newest, version);
     let advice = phrase!(language, "finish-upgrade");
-    Some(Finding::warning("upgrade_unfinished", problem, advice))
+    Some(Finding::warning(
+        FindingKind::UpgradeUnfinished,
+        problem,
+        advice,
+    ))
 }
 
 /// Reports the services that clients subscribe to, but that have no instances. Services that lost
@@ -420,7 +444,7 @@ fn report_unregistered(language: Language, service: &Service, views: &Views) -> 
             )
         }
     };
-    Finding::warning("not_registered", problem, advice)
+    Finding::warning(FindingKind::NotRegistered, problem, advice)
 }
 
 /// Builds the `roster explain` command line for a service, or for its instance if `address` is not
@@ -488,7 +512,7 @@ fn report_failing(language: Language, service: &ServiceKey, count: usize) -> Fin
 
     let command = explain_command(service, "");
     let advice = phrase!(language, "tells-why", command);
-    Finding::serious("none_callable", problem, advice)
+    Finding::serious(FindingKind::NoneCallable, problem, advice)
 }
 
 /// Reports the services whose lists Java clients cannot keep on disk.
@@ -528,7 +552,7 @@ fn check_long_name(language: Language, service: &Service) -> Option<Finding> {
         namespace
     );
     let advice = phrase!(language, "if-such-client-starts");
-    Some(Finding::warning("long_name", problem, advice))
+    Some(Finding::warning(FindingKind::LongName, problem, advice))
 }
 
 /// The host of a client, and its application and SDK as one text. Prefers the host that the client
@@ -574,7 +598,7 @@ fn report_overload(
         callers
     );
     let advice = phrase!(language, "look-loop-requests-callers");
-    Finding::warning("overloaded", problem, advice)
+    Finding::warning(FindingKind::Overloaded, problem, advice)
 }
 
 /// Describes a caller that causes `share` of the load, with its heaviest connection as an example.
@@ -622,7 +646,7 @@ fn report_ignored_pushes(language: Language, connection: &Connection) -> Finding
         Sdk::Go => phrase!(language, "upgrade-nacos-sdk-go"),
         _ => phrase!(language, "look-errors-log-sdk"),
     };
-    Finding::serious("pushes_ignored", problem, advice)
+    Finding::serious(FindingKind::PushesIgnored, problem, advice)
 }
 
 /// Reports a client that wants a feature of Nacos that Roster does not have.
@@ -633,7 +657,7 @@ fn report_unserved(language: Language, client: &UnservedClient) -> Finding {
         UnservedFeature::AiRegistries => phrase!(language, "client-uses-ai", host, program),
     };
     let advice = phrase!(language, "keep-nacos-for-feature");
-    Finding::warning("not_served", problem, advice)
+    Finding::warning(FindingKind::NotServed, problem, advice)
 }
 
 /// Reports an instance that disappears and returns again and again.
@@ -658,7 +682,7 @@ fn report_flapping(
 
     let command = explain_command(&service, &address);
     let advice = phrase!(language, "tells-why", command);
-    Finding::warning("flapping", problem, advice)
+    Finding::warning(FindingKind::Flapping, problem, advice)
 }
 
 /// Reports requests that were refused for lack of authorization within the last hour. `None` for
@@ -688,7 +712,7 @@ fn check_refusal(language: Language, now: Millis, refusal: &Refusal) -> Option<F
         why
     );
     let advice = phrase!(language, "give-client-user-permission");
-    Some(Finding::warning("refused", problem, advice))
+    Some(Finding::warning(FindingKind::Refused, problem, advice))
 }
 
 /// Reports a certificate that has expired or will within [`EXPIRES_SOON`]. Both times count
@@ -707,12 +731,12 @@ fn check_expiry(
     let advice = phrase!(language, "renew-files-node-loads");
     if remaining.is_zero() {
         let problem = phrase!(language, "certificate-expired", users);
-        return Some(Finding::serious("certificate", problem, advice));
+        return Some(Finding::serious(FindingKind::Certificate, problem, advice));
     }
 
     let days = remaining.as_secs() / 86_400;
     let problem = phrase!(language, "certificate-expires-days", users, days);
-    Some(Finding::warning("certificate", problem, advice))
+    Some(Finding::warning(FindingKind::Certificate, problem, advice))
 }
 
 /// Reports a memory limit that leaves no room for the peaks of the node at `address`. `state_bytes`
@@ -737,7 +761,7 @@ fn check_memory_limit(
     // A limit that is just enough would bring the warning back with the next change.
     let advised = (required + required / 2).next_multiple_of(128);
     let advice = phrase!(language, "raise-memory-limit", advised);
-    Some(Finding::warning("memory_low", problem, advice))
+    Some(Finding::warning(FindingKind::MemoryLow, problem, advice))
 }
 
 /// Reports a part of the persistent data that is near its limit in bytes, or above it.
@@ -762,7 +786,7 @@ fn check_storage_level(language: Language, level: &StorageLevel) -> Option<Findi
         StorageScope::Quota(_) => phrase!(language, "raise-storage-quota"),
         _ => phrase!(language, "raise-storage-bytes"),
     };
-    Some(Finding::warning("storage_low", problem, advice))
+    Some(Finding::warning(FindingKind::StorageLow, problem, advice))
 }
 
 impl Ops {
@@ -815,7 +839,11 @@ impl Ops {
 
         let problem = phrase!(language, "shared-audience");
         let advice = phrase!(language, "add-audience-mapper");
-        Some(Finding::warning("shared_audience", problem, advice))
+        Some(Finding::warning(
+            FindingKind::SharedAudience,
+            problem,
+            advice,
+        ))
     }
 
     /// Checks that the other members respond, agree on the time, and complete the handshake.
@@ -942,7 +970,7 @@ impl Ops {
             let (host, program) = host_and_program(&connection);
             let problem = phrase!(language, "client-token-expired", host, program, identity);
             let advice = phrase!(language, "restart-with-new-token");
-            findings.insert(Finding::warning("token_expired", problem, advice));
+            findings.insert(Finding::warning(FindingKind::TokenExpired, problem, advice));
         }
         findings.into_iter().take(SOUGHT_PER_KIND).collect()
     }
@@ -1117,11 +1145,11 @@ mod tests {
         assert!(kinds(HealthState::Healthy, ClusterVerdict::Degraded).is_empty());
         assert_eq!(
             kinds(HealthState::CatchingUp, ClusterVerdict::Degraded),
-            ["catching_up"]
+            ["catching-up"]
         );
         assert_eq!(
             kinds(HealthState::StoreStalled, ClusterVerdict::NoQuorum),
-            ["store_stalled", "no_leader", "stale_data"]
+            ["store-stalled", "no-leader", "stale-data"]
         );
 
         let waiting = Status {

@@ -13,6 +13,7 @@ use compact_str::CompactString;
 use futures_util::future::BoxFuture;
 use roster_engine::registry::StateHash;
 use roster_model::{Language, Origin, phrase};
+use roster_schema::FindingKind;
 use roster_wire::proto::operator as proto;
 use tokio::time::{Instant, sleep};
 
@@ -169,7 +170,7 @@ fn check_auth_modes(
         .join(", ");
     let problem = phrase!(language, "nodes-differ-setting-auth", modes);
     let advice = phrase!(language, "give-all-nodes-same");
-    Some(Finding::serious("auth_differs", problem, advice))
+    Some(Finding::serious(FindingKind::AuthDiffers, problem, advice))
 }
 
 /// Reports the nodes that could not start again with their key files, and those that store their
@@ -186,7 +187,7 @@ async fn check_encryption(language: Language, ops: &Arc<Ops>) -> Vec<Finding> {
         if let Some(error) = encryption.key_file_error {
             let problem = phrase!(language, "key-file-unusable", address, error);
             let advice = phrase!(language, "put-key-back");
-            findings.push(Finding::serious("key-file", problem, advice));
+            findings.push(Finding::serious(FindingKind::KeyFile, problem, advice));
         }
         if encryption.key.is_some() {
             any_encrypts = true;
@@ -199,7 +200,7 @@ async fn check_encryption(language: Language, ops: &Arc<Ops>) -> Vec<Finding> {
         let nodes = unencrypted.join(", ");
         let problem = phrase!(language, "nodes-unencrypted", nodes);
         let advice = phrase!(language, "give-key-file");
-        findings.push(Finding::serious("unencrypted", problem, advice));
+        findings.push(Finding::serious(FindingKind::Unencrypted, problem, advice));
     }
     findings
 }
@@ -216,7 +217,11 @@ async fn check_migration_blockers(language: Language, ops: &Ops) -> Vec<Finding>
         let summary = blocker.summary(language);
         let problem = phrase!(language, "migration-blocker", summary);
         let advice = phrase!(language, "roster-migrate-status-names");
-        findings.push(Finding::warning("migration_blocker", problem, advice));
+        findings.push(Finding::warning(
+            FindingKind::MigrationBlocker,
+            problem,
+            advice,
+        ));
     }
     findings
 }
@@ -224,7 +229,7 @@ async fn check_migration_blockers(language: Language, ops: &Ops) -> Vec<Finding>
 /// Reports a node that is not down, but did not respond to the request for its findings.
 fn report_silent_node(language: Language, node: &str) -> Finding {
     Finding::serious(
-        "no_response",
+        FindingKind::NoResponse,
         phrase!(language, "does-not-answer-other", node),
         phrase!(language, "check-log-load"),
     )
@@ -278,7 +283,7 @@ fn compare_state_hashes(
         .join(" | ");
     let problem = phrase!(language, "nodes-different-lists-instances", groups);
     let advice = phrase!(language, "check-network-between-them");
-    Some(Finding::serious("divergence", problem, advice))
+    Some(Finding::serious(FindingKind::Divergence, problem, advice))
 }
 
 #[cfg(test)]

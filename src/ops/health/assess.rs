@@ -105,7 +105,7 @@ pub(super) fn assess(nodes: &[Observation], voter_sets: Vec<Vec<CompactString>>)
         health.nodes.push(NodeHealth {
             address: node.address.clone(),
             state,
-            votes: health.is_voter(&node.address) && can_vote(state),
+            can_vote: health.is_voter(&node.address) && can_vote(state),
             has_leader: node.report.as_ref().is_some_and(HealthReport::has_leader),
             unreachable: node.unreachable.clone(),
             ..NodeHealth::default()
@@ -185,7 +185,7 @@ fn find_verdict(health: &ClusterHealth, has_leader: bool, is_cut_off: bool) -> C
     let has_quorum = if has_leader {
         is_quorum(health, may_support_leader)
     } else {
-        !is_cut_off && is_quorum(health, |node| node.votes)
+        !is_cut_off && is_quorum(health, |node| node.can_vote)
     };
     let is_whole = health
         .nodes
@@ -214,7 +214,7 @@ pub(super) fn has_quorum_without(
     let may_vote_soon = |voter: &NodeHealth| {
         let observed = nodes.iter().find(|node| node.address == voter.address);
         let silence = observed.and_then(|node| node.silent_for);
-        voter.votes
+        voter.can_vote
             || voter.state == HealthState::StoreStalled
             || silence.is_some_and(|silence| silence < RETURN_MILLIS)
     };
@@ -245,7 +245,7 @@ pub(super) fn spare_voters(
     let voters = health
         .nodes
         .iter()
-        .filter(|node| node.votes && select(node));
+        .filter(|node| node.can_vote && select(node));
     let mut voters: Vec<_> = voters.collect();
     voters.sort_by_key(|node| node.unreachable.len());
 

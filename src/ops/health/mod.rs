@@ -64,7 +64,7 @@ impl Ops {
         if health.verdict == ClusterVerdict::NoQuorum && own.applied > 0 && !own.is_untrusted {
             let missing = health.nodes.iter().filter(|node| {
                 health.is_voter(&node.address)
-                    && (!node.votes || node.state == HealthState::Suspect)
+                    && (!node.can_vote || node.state == HealthState::Suspect)
             });
             let mut missing: Vec<_> = missing.map(|node| node.address.clone()).collect();
             missing.sort_unstable();

@@ -258,7 +258,7 @@ fn a_bad_store_costs_readiness_only_at_the_start_and_only_while_a_quorum_remains
             .filter(|store| matches!(store, Writable | Stalled))
             .count();
         for (node, store) in health.nodes.iter().zip(stores) {
-            assert_eq!(node.votes, store == Writable, "{stores:?}");
+            assert_eq!(node.can_vote, store == Writable, "{stores:?}");
             assert_eq!(
                 node.ready,
                 store != FailedAtStart || may_vote < 2,
@@ -290,7 +290,7 @@ fn a_link_that_fails_in_one_direction_hides_no_failed_store() {
     let mut cluster = Scenario::healthy("abc", "a");
     cluster.nodes[1].liveness = MemberState::Suspect;
     cluster.report(1).store = StoreState::Failed;
-    assert_eq!(cluster.select(|node| node.votes), "ac");
+    assert_eq!(cluster.select(|node| node.can_vote), "ac");
 }
 
 #[test]

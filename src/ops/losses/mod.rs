@@ -16,7 +16,7 @@ use futures_util::future::BoxFuture;
 use roster_auth::{Authorized, Principal};
 use roster_engine::{registry::Views, timeline::Timeline};
 use roster_model::{Cause, Language, Millis, NodeId, ResourceKind, ServiceKey};
-use roster_schema::{IncidentList, LossSeverity};
+use roster_schema::{IncidentList, Severity};
 pub(crate) use series::LossSeries;
 pub use tracker::Departure;
 pub(crate) use tracker::{Absence, Loss, LossTracker, MISSING_MILLIS};
@@ -120,15 +120,15 @@ impl ServiceLoss {
             || dependencies.has_other_readers
     }
 
-    fn severity(&self) -> LossSeverity {
+    fn severity(&self) -> Severity {
         if !self.loss.is_outage {
-            LossSeverity::Warning
+            Severity::Warning
         } else if self.has_callers() || !self.loss.is_orderly {
-            LossSeverity::Critical
+            Severity::Critical
         } else if self.dependencies.is_complete {
-            LossSeverity::Info
+            Severity::Info
         } else {
-            LossSeverity::Warning
+            Severity::Warning
         }
     }
 
@@ -161,7 +161,7 @@ fn severity(services: &[ServiceLoss]) -> IncidentSeverity {
     let mut severity = IncidentSeverity {
         is_harmful: services
             .iter()
-            .any(|service| service.severity() > LossSeverity::Info),
+            .any(|service| service.severity() > Severity::Info),
         first_service: Reverse(services[0].loss.service.clone()),
         ..IncidentSeverity::default()
     };
@@ -419,7 +419,7 @@ impl Ops {
             losses.retain(|entry| entry.loss.lost > 0 || entry.has_callers());
             let in_other_namespaces = losses
                 .iter()
-                .filter(|entry| !is_wanted(entry) && entry.severity() > LossSeverity::Info)
+                .filter(|entry| !is_wanted(entry) && entry.severity() > Severity::Info)
                 .count();
             losses.retain(is_wanted);
 
@@ -441,7 +441,7 @@ impl Ops {
                     .map(|group| reporter.report(group))
                     .collect(),
                 filtered_by_permissions: is_filtered,
-                silent_nodes: missing.silent,
+                unresponsive_nodes: missing.silent,
                 down_nodes: missing.down,
                 in_other_namespaces,
             });

@@ -50,7 +50,7 @@ impl IncidentReporter {
 
         let callers = merge_callers(services);
         LossIncident {
-            text: self.describe(group, &applications, &callers),
+            message: self.describe(group, &applications, &callers),
             cause,
             cause_message: self.describe_end(group),
             host,
@@ -212,7 +212,7 @@ fn merge_callers(services: &[ServiceLoss]) -> Vec<DependencyEntry> {
                 .entry((caller.name(), namespace))
                 .or_insert_with(|| caller.clone());
             // The same connections subscribe to several of the services.
-            known.clients = known.clients.max(caller.clients);
+            known.connections = known.connections.max(caller.connections);
         }
     }
     by_application.into_values().collect()
@@ -278,11 +278,11 @@ fn report_service(
 ) -> AffectedService {
     AffectedService {
         service: (&*loss.service).into(),
-        lost: loss.lost,
-        left: loss.left,
+        lost_count: loss.lost,
+        remaining_count: loss.left,
         outage: loss.is_outage,
         at: loss.wall,
-        subscribers: dependencies.subscribers,
+        subscriber_count: dependencies.subscribers,
         callers: dependencies.callers.clone(),
     }
 }
@@ -300,7 +300,7 @@ fn report_suspect(language: Language, Suspect { change, delay }: Suspect) -> Sus
         gray: change.gray,
         revision: change.revision,
         at: change.by.at,
-        text,
+        message: text,
         rollback: change.rollback,
     }
 }

@@ -62,15 +62,10 @@ impl OriginCallers {
     fn add_dependent(&mut self, service: &ServiceKey, describe_reader: impl FnOnce() -> String) {
         self.dependent_count += 1;
         if self.dependents.len() < MAX_REPORTED_ITEMS {
-            let sentence = format!("{} reads {}", describe_reader(), full_name(service));
+            let sentence = format!("{} reads {}", describe_reader(), service.full_name());
             self.dependents.push(sentence);
         }
     }
-}
-
-/// Names a service as `namespace:group:name`.
-fn full_name(service: &ServiceKey) -> String {
-    format!("{}:{}:{}", service.namespace, service.group, service.name)
 }
 
 impl Ops {
@@ -120,7 +115,7 @@ impl Ops {
                 && has_callers
             {
                 let services = by_site.entry(site.into()).or_default();
-                services.push(full_name(&service.key));
+                services.push(service.key.full_name());
             }
         }
         by_site

@@ -37,7 +37,7 @@ use crate::{Gathered, Ops, scatter_gather::OtherNodes};
 /// How long a status waits for Nacos to name its clients.
 const CLIENTS_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// An origin, for operators. Times are in milliseconds.
+/// An origin, for operators.
 #[derive(Debug, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct OriginStatus {
@@ -50,17 +50,17 @@ pub struct OriginStatus {
     /// The node that follows it. Empty while none does.
     pub node: CompactString,
     /// Milliseconds since the last message of the origin.
-    pub age: Option<Millis>,
+    pub age_millis: Option<Millis>,
     /// Milliseconds that the last change took from its announcement into the registry.
-    pub delay: Option<Millis>,
+    pub delay_millis: Option<Millis>,
     /// Why the bridge does not work at the moment.
     pub error: Option<String>,
     /// Only for Nacos: how many services and configs have been read, and how many there are.
-    pub progress: (usize, usize),
+    pub progress: CopyProgress,
     /// The number of services and configs that repeatedly fail to be copied.
-    pub failing: usize,
+    pub failing_count: usize,
     /// The number of imported services.
-    pub services: usize,
+    pub service_count: usize,
     /// The number of imported instances.
     pub imported: usize,
     /// Instances that stay for a while, although the origin does not list them.
@@ -84,9 +84,9 @@ pub struct OriginStatus {
     /// After a node of Nacos has ended, the other nodes keep the instances that Roster had
     /// registered there. This is the earliest time at which Nacos drops them, in milliseconds
     /// since 1970. None if Nacos keeps no such instances.
-    pub frozen_until: Option<Millis>,
+    pub freeze_ends_at: Option<Millis>,
     /// The first services whose callers get this site instead of their own, as
-    /// `namespace:group:name`.
+    /// `namespace:group:service`.
     pub failovers: BTreeSet<String>,
     /// What would be lost by the next steps.
     pub blockers: Vec<Blocker>,
@@ -97,9 +97,18 @@ pub struct OriginStatus {
     reported_blockers: Vec<Blocker>,
 }
 
+/// How far the first copy from an origin has got.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct CopyProgress {
+    /// The number of services and configs that have been read.
+    pub done: usize,
+    /// The number of all of them.
+    pub total: usize,
+}
+
 /// How current the data from an origin is.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-#[serde(rename_all = "camelCase")]
+#[serde(rename_all = "kebab-case")]
 pub enum OriginState {
     /// Not everything was read yet.
     #[default]
@@ -152,7 +161,7 @@ impl OriginStatus {
             if report.origin != origin.name {
                 continue;
             }
-            status.frozen_until = status.frozen_until.max(report.frozen_until);
+            status.freeze_ends_at = status.freeze_ends_at.max(report.frozen_until);
             match report.direction {
                 Direction::Import => imports.push(entry),
                 Direction::Export => exports.push(entry),
@@ -184,11 +193,12 @@ impl OriginStatus {
         };
 
         self.node = node.clone();
-        self.age = Some(report.age);
-        self.delay = report.delay;
-        self.progress = report.progress;
-        self.failing = report.failing;
-        self.services = report.services;
+        self.age_millis = Some(report.age);
+        self.delay_millis = report.delay;
+        let (done, total) = report.progress;
+        self.progress = CopyProgress { done, total };
+        self.failing_count = report.failing;
+        self.service_count = report.services;
         self.imported = report.imported;
         self.held = report.held;
         self.reported_blockers.clone_from(&report.blockers);
@@ -705,7 +715,7 @@ impl Ops {
         if let Some(running) = self.bridges.origin(name)
             && !running.link().is_some_and(|old| imports_as_much(link, old))
         {
-            let change = "a link with fewer services, a smaller budget, another user or only \
+            let change = "a link with fewer services, fewer instances, another user or only \
                           other addresses";
             let every_blocker_applies = |_: &Blocker| true;
             self.ensure_not_blocked(running, change, &every_blocker_applies, waiver)

@@ -95,8 +95,8 @@ impl AccessSubject {
 pub(super) fn replaced_secret(name: &str) -> FieldChange {
     FieldChange {
         name: name.into(),
-        before: "(current)".into(),
-        after: "(new)".into(),
+        old_value: "(current)".into(),
+        new_value: "(new)".into(),
     }
 }
 
@@ -123,8 +123,8 @@ impl Passwords {
         if self.old_ends != newer.old_ends {
             changes.push(FieldChange {
                 name: "oldPasswordsExpireAt".into(),
-                before: self.describe_ends(),
-                after: newer.describe_ends(),
+                old_value: self.describe_ends(),
+                new_value: newer.describe_ends(),
             });
         }
         changes
@@ -178,8 +178,8 @@ pub(super) fn count_clients(clients: Vec<UserClient>) -> AccessImpact {
     }
 
     AccessImpact {
-        connections: affected(connections.len() as u64, connections.into_iter()),
-        instances,
+        grpc_clients: affected(connections.len() as u64, connections.into_iter()),
+        instance_count: instances,
         http_clients: affected(http_clients.len() as u64, http_clients.into_iter()),
     }
 }
@@ -187,16 +187,16 @@ pub(super) fn count_clients(clients: Vec<UserClient>) -> AccessImpact {
 /// The warnings for an impact, each with its kind.
 pub(super) fn warnings(language: Language, impact: &AccessImpact) -> Vec<(&'static str, String)> {
     let mut warnings = Vec::new();
-    if impact.connections.count > 0 {
-        let connections = match impact.connections.count {
+    if impact.grpc_clients.count > 0 {
+        let connections = match impact.grpc_clients.count {
             1 => phrase!(language, "plan-one-connection"),
             count => phrase!(language, "plan-connections", count),
         };
-        let instances = match impact.instances {
+        let instances = match impact.instance_count {
             1 => phrase!(language, "plan-one-instance"),
             count => phrase!(language, "plan-instances", count),
         };
-        let names = impact.connections.applications.join(", ");
+        let names = impact.grpc_clients.applications.join(", ");
         let message = phrase!(language, "plan-ends", connections, instances, names);
         warnings.push(("ends-connections", message));
     }

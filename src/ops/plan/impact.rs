@@ -14,7 +14,7 @@ use roster_schema::{
     AffectedClients, ChangePlan, ConfigListenerEntry, PlanAction, PlanWarning, ServiceImpact,
 };
 
-use super::{Planner, access, subject::full_name};
+use super::{Planner, access};
 use crate::{
     Ops, OpsError, dependencies::app_or_ip, subscribers::PushStatus, user_clients::UserClientQuery,
 };
@@ -87,7 +87,7 @@ impl ContentChange {
     fn reaches(&self, listener: &ConfigListenerEntry) -> bool {
         let recipient = Recipient {
             address: (&listener.address).into(),
-            tag: (&listener.tag).into(),
+            tag: (&listener.gray_tag).into(),
         };
         let before = self.before.served(&self.key, &recipient);
         let after = self.after.served(&self.key, &recipient);
@@ -169,6 +169,8 @@ impl Ops {
 
 impl Assessment<'_> {
     fn warn(&mut self, kind: &str, message: String) {
+        // The OpenAPI description must list each kind.
+        debug_assert!(PlanWarning::KINDS.contains(&kind));
         let kind = kind.to_owned();
         self.plan.warnings.push(PlanWarning { kind, message });
     }
@@ -176,7 +178,7 @@ impl Assessment<'_> {
     /// Whether some node has not counted its clients. One that is down may only be cut off, or its
     /// clients may still be looking for another node.
     fn lacks_nodes(&self) -> bool {
-        !self.plan.silent_nodes.is_empty() || !self.plan.down_nodes.is_empty()
+        !self.plan.unresponsive_nodes.is_empty() || !self.plan.down_nodes.is_empty()
     }
 
     async fn add_listeners(&mut self, contents: &ContentChanges) -> Result<(), OpsError> {
@@ -211,11 +213,12 @@ impl Assessment<'_> {
                     .into_iter()
                     .map(|client| (client.app, client.address));
                 let (step, index) = change.position;
-                self.plan.steps[step].changes[index].listeners = Some(affected(count, names));
-                self.plan.silent_nodes.extend(list.silent_nodes);
+                self.plan.steps[step].changes[index].affected_listeners =
+                    Some(affected(count, names));
+                self.plan.unresponsive_nodes.extend(list.unresponsive_nodes);
                 self.plan.down_nodes = list.down_nodes;
             }
-            if !self.plan.silent_nodes.is_empty() {
+            if !self.plan.unresponsive_nodes.is_empty() {
                 break;
             }
         }
@@ -253,7 +256,7 @@ impl Assessment<'_> {
 
         let query = UserClientQuery::HurtBy(changes);
         let found = self.ops.find_user_clients(self.principal, query).await?;
-        self.plan.silent_nodes.extend(found.missing.silent);
+        self.plan.unresponsive_nodes.extend(found.missing.silent);
         self.plan.down_nodes = found.missing.down;
         self.has_unknown_clients |= found.is_truncated || self.lacks_nodes();
 
@@ -272,19 +275,21 @@ impl Assessment<'_> {
         after: &CallableInstances,
     ) -> Result<(), OpsError> {
         let mut status = None;
-        if self.plan.services.len() < MAX_COUNTED && self.plan.silent_nodes.is_empty() {
+        if self.plan.services.len() < MAX_COUNTED && self.plan.unresponsive_nodes.is_empty() {
             let key = self
                 .principal
                 .authorize(OperationId::ListSubscribingClients, service.clone())?;
             let answer = self.ops.push_status(&key).await?;
-            self.plan.silent_nodes.clone_from(&answer.listed.silent);
+            self.plan
+                .unresponsive_nodes
+                .clone_from(&answer.listed.silent);
             self.plan.down_nodes.clone_from(&answer.listed.down);
             status = Some(answer);
         }
 
         // Callers over DNS and HTTP do not subscribe, so this warning needs no subscriber.
         if before.count > 0 && after.count == 0 {
-            let service = full_name(service);
+            let service = service.full_name();
             let message = phrase!(self.language, "plan-none-left", service);
             self.warn("no-instance-left", message);
         } else if !before.clusters.is_subset(&after.clusters) {
@@ -308,7 +313,7 @@ impl Assessment<'_> {
             service: service.into(),
             callable_before: before.count,
             callable_after: after.count,
-            subscribers,
+            affected_subscribers: subscribers,
         });
         Ok(())
     }
@@ -326,7 +331,7 @@ impl Assessment<'_> {
             let clusters = &reader.clusters;
             let filter = ClusterFilter::parse(clusters);
             if before.has_any(&filter) && !after.has_any(&filter) {
-                let service = full_name(service);
+                let service = service.full_name();
                 let message = phrase!(self.language, "plan-none-left-in", service, clusters);
                 return self.warn("no-instance-left", message);
             }
@@ -351,8 +356,8 @@ impl Assessment<'_> {
         }
 
         let mut plan = self.plan;
-        plan.silent_nodes.sort_unstable();
-        plan.silent_nodes.dedup();
+        plan.unresponsive_nodes.sort_unstable();
+        plan.unresponsive_nodes.dedup();
 
         // Clients come and go all the time, so their numbers are no part of the fingerprint.
         let mut fingerprint = Fingerprint::default();

@@ -191,7 +191,7 @@ impl Planner {
             step.plan.changes[*index].gray_releases = self.run.configs().gray_names(key);
         }
 
-        step.plan.undo.extend(change.undo);
+        step.plan.undo_steps.extend(change.undo);
         self.steps.push(StepPlan {
             fingerprint: Some(format!("{:016x}", step.fingerprint.finish())),
             merge: change.merge,
@@ -291,7 +291,7 @@ impl Planner {
                 kind,
                 name,
                 action,
-                refusal: refusal.clone(),
+                refusal_message: refusal.clone(),
                 ..PlannedChange::default()
             };
             if action != PlanAction::Remove {
@@ -337,7 +337,7 @@ impl Planner {
             change.previous_author = Some(ChangeAuthor::from(&before.changed).name().to_owned());
         }
         if gray.is_empty() {
-            step.plan.undo.extend(undo_of_config(before, after));
+            step.plan.undo_steps.extend(undo_of_config(before, after));
             step.configs.push((content.position.1, key.clone()));
         }
 

@@ -47,11 +47,6 @@ pub(super) struct Snapshot {
     token_key: Option<Box<[u8]>>,
 }
 
-/// Names a service in the same form as a config.
-pub(super) fn full_name(service: &ServiceKey) -> String {
-    format!("{}:{}:{}", service.namespace, service.group, service.name)
-}
-
 impl Subject {
     /// The values that a proposal may change.
     pub(super) fn all_of(proposal: &Proposal, configs: &Configs) -> Vec<Self> {
@@ -135,7 +130,10 @@ impl Subject {
     }
 
     pub(super) fn kind_and_name(&self) -> (ValueKind, String) {
-        let service = self.service().map(full_name).unwrap_or_default();
+        let service = self
+            .service()
+            .map(ServiceKey::full_name)
+            .unwrap_or_default();
         match self {
             Self::Config(key, gray) if gray.is_empty() => (ValueKind::Config, key.to_string()),
             Self::Config(key, gray) => (ValueKind::GrayRelease, format!("{key} {gray}")),
@@ -211,7 +209,7 @@ impl Snapshot {
         self.set_optional("app", attributes.app.as_ref());
         self.set_optional("tags", attributes.tags.as_ref());
         if let Audience::Beta(addresses) = &config.audience {
-            self.set("betaIps", addresses);
+            self.set("grayIps", addresses);
         }
         self.config = Some(config.clone());
     }
@@ -268,7 +266,7 @@ impl Snapshot {
     fn add_cluster(&mut self, run: &DryRun, service: &ServiceKey, cluster: &CompactString) {
         let settings = run.service(service).settings(cluster);
         let kind = match &settings.checker {
-            HealthChecker::Tcp => "TCP",
+            HealthChecker::Tcp => "tcp",
             HealthChecker::Http {
                 path,
                 expected_response_code,
@@ -276,10 +274,10 @@ impl Snapshot {
             } => {
                 self.set("path", path);
                 self.set("expectedResponseCode", expected_response_code);
-                "HTTP"
+                "http"
             }
-            HealthChecker::Mysql { .. } => "MYSQL",
-            HealthChecker::None => "NONE",
+            HealthChecker::Mysql { .. } => "mysql",
+            HealthChecker::None => "none",
         };
         self.set("check", &kind);
         if !settings.use_instance_port {
@@ -288,8 +286,8 @@ impl Snapshot {
 
         self.set_optional("intervalMillis", settings.pace.interval);
         self.set_optional("timeoutMillis", settings.pace.timeout);
-        self.set_optional("failures", settings.pace.failures);
-        self.set_optional("recoveries", settings.pace.recoveries);
+        self.set_optional("failureThreshold", settings.pace.failures);
+        self.set_optional("successThreshold", settings.pace.recoveries);
         self.add_metadata(&settings.metadata);
         self.checker = Some(settings.checker);
     }
@@ -324,8 +322,8 @@ impl Snapshot {
             if before != after {
                 changes.push(FieldChange {
                     name: name.clone(),
-                    before,
-                    after,
+                    old_value: before,
+                    new_value: after,
                 });
             }
         }

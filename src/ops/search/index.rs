@@ -199,7 +199,7 @@ impl TermIndex {
             if absence.is_failure() {
                 self.failing.insert(service.clone());
                 let totals = self.totals.entry(service.namespace.clone()).or_default();
-                totals.failing += 1;
+                totals.failing_count += 1;
             }
         }
     }
@@ -229,11 +229,11 @@ impl TermIndex {
             .totals
             .get_mut(&service.namespace)
             .expect("a namespace with a service");
-        totals.services -= 1;
-        totals.instances -= indexed.instances.len();
-        totals.healthy -= indexed.healthy;
-        totals.failing -= usize::from(self.failing.remove(service));
-        if totals.services == 0 {
+        totals.service_count -= 1;
+        totals.instance_count -= indexed.instances.len();
+        totals.healthy_count -= indexed.healthy;
+        totals.failing_count -= usize::from(self.failing.remove(service));
+        if totals.service_count == 0 {
             self.totals.remove(&service.namespace);
         }
     }
@@ -290,9 +290,9 @@ impl TermIndex {
             .totals
             .get_mut(&service.namespace)
             .expect("a namespace with a service");
-        recount(&mut totals.instances, existed, instance.is_some());
-        recount(&mut totals.healthy, old.healthy, healthy);
-        recount(&mut totals.failing, was_failing, is_failing);
+        recount(&mut totals.instance_count, existed, instance.is_some());
+        recount(&mut totals.healthy_count, old.healthy, healthy);
+        recount(&mut totals.failing_count, was_failing, is_failing);
     }
 
     /// Replaces the `old_terms` of a service by `new_terms`, and returns the latter as shared
@@ -472,10 +472,10 @@ impl TermIndex {
     pub(super) fn totals(&self, is_wanted: &dyn Fn(&str) -> bool) -> ServiceTotals {
         let namespaces = self.totals.iter().filter(|(name, _)| is_wanted(name));
         namespaces.fold(ServiceTotals::default(), |sum, (_, totals)| ServiceTotals {
-            services: sum.services + totals.services,
-            failing: sum.failing + totals.failing,
-            instances: sum.instances + totals.instances,
-            healthy: sum.healthy + totals.healthy,
+            service_count: sum.service_count + totals.service_count,
+            failing_count: sum.failing_count + totals.failing_count,
+            instance_count: sum.instance_count + totals.instance_count,
+            healthy_count: sum.healthy_count + totals.healthy_count,
         })
     }
 }

@@ -350,7 +350,7 @@ impl SearchIndex {
     pub fn totals(&self, is_wanted: &dyn Fn(&str) -> bool) -> ServiceTotals {
         let listed = self.index.totals(is_wanted);
         ServiceTotals {
-            failing: listed.failing + self.absent.totals(is_wanted).failing,
+            failing_count: listed.failing_count + self.absent.totals(is_wanted).failing_count,
             ..listed
         }
     }

@@ -189,10 +189,10 @@ fn the_totals_are_the_sums_of_all_services() {
         .filter(|hit| hit.instances > 0 && hit.callable == 0);
 
     let totals = search.totals(&|_| true);
-    assert_eq!(totals.services, hits.len());
-    assert_eq!(totals.instances, sum(|hit| hit.instances));
-    assert_eq!(totals.healthy, sum(|hit| hit.healthy));
-    assert_eq!(totals.failing, failing.count());
+    assert_eq!(totals.service_count, hits.len());
+    assert_eq!(totals.instance_count, sum(|hit| hit.instances));
+    assert_eq!(totals.healthy_count, sum(|hit| hit.healthy));
+    assert_eq!(totals.failing_count, failing.count());
 }
 
 #[test]

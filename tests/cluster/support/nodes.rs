@@ -386,9 +386,11 @@ impl Cluster {
                 return false;
             }
 
-            let members = cluster["members"].as_array().expect("members");
+            let members = cluster["peers"].as_array().expect("members");
             let is_there = |member: &Value| {
-                member["linked"] == true && member["state"] == "up" && member["phase"] == "serving"
+                member["connected"] == true
+                    && member["state"] == "up"
+                    && member["phase"] == "serving"
             };
             if !members.iter().all(is_there) || !node.is_ready().await {
                 return false;

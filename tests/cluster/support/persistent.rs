@@ -93,10 +93,10 @@ pub async fn group(node: &Node) -> Option<Value> {
 /// The number of voters, as a node sees it.
 pub async fn voters(node: &Node) -> Option<usize> {
     Some(
-        group(node).await?["voters"]
+        group(node).await?["members"]
             .as_array()?
             .iter()
-            .filter(|voter| voter["votes"] == true)
+            .filter(|voter| voter["suffrage"] == "voter")
             .count(),
     )
 }
@@ -127,7 +127,10 @@ pub async fn same_state(nodes: &[&Node], within: Duration) {
             let mut seen = Vec::new();
             for node in nodes {
                 let raft = group(node).await?;
-                seen.push((raft["applied"].as_u64()?, raft["hash"].as_str()?.to_owned()));
+                seen.push((
+                    raft["appliedIndex"].as_u64()?,
+                    raft["stateHash"].as_str()?.to_owned(),
+                ));
             }
             let same_index = seen.iter().all(|(applied, _)| *applied == seen[0].0);
             if same_index {

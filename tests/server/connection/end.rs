@@ -198,7 +198,7 @@ async fn doctor_names_a_client_that_never_acknowledges_a_push() {
 
     let finding = "quiet:v1) has never acknowledged a push";
     let findings = wait_for_text(&node, "/roster/v1/doctor", finding).await;
-    assert_eq!(findings.matches("pushes_ignored").count(), 1, "{findings}");
+    assert_eq!(findings.matches("pushes-ignored").count(), 1, "{findings}");
     node.stop().await;
 }
 

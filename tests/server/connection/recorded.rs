@@ -17,7 +17,7 @@ async fn last(node: &Node, service: &str, event: &str) -> (Value, u64) {
             .expect("events")
             .iter()
             .rfind(|one| one["event"] == event)?;
-        Some((found.clone(), found["acknowledged"].as_u64()?))
+        Some((found.clone(), found["acknowledgedAt"].as_u64()?))
     })
     .await
 }
@@ -27,8 +27,8 @@ async fn a_client_that_leaves_is_told_from_one_that_breaks_off() {
     let node = Node::start().await;
     let observer = Session::connect(&node).await;
     for (service, leaves, cause) in [
-        ("leaves", true, "stream_ended"),
-        ("breaks", false, "transport_broke"),
+        ("leaves", true, "stream-ended"),
+        ("breaks", false, "transport-broke"),
     ] {
         observer.client.subscribe(service, "").await;
         // The client cannot say anything more when the task between it and the node ends.

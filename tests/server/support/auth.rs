@@ -27,7 +27,14 @@ pub async fn start_as_recorded(password: &str) -> (Node, String) {
         Node::start_with(|raw| (raw.auth, raw.admin_password) = ("on".parse().ok(), chosen)).await;
     let token = log_in(&node, "nacos", password).await;
     let key = json!({ "key": RECORDED_KEY });
-    let (status, body) = ask(&node, "POST", "/roster/v1/access/key", &token, Some(&key)).await;
+    let (status, body) = ask(
+        &node,
+        "POST",
+        "/roster/v1/access/token-key",
+        &token,
+        Some(&key),
+    )
+    .await;
     assert_eq!(status, 200, "{body}");
     (node, token)
 }

@@ -71,6 +71,9 @@ fn described(path: &str, method: &'static str, operation: &Value) -> Described {
             // Only a plan gives a valid value.
             Value::Null if name == "expectedPlan" => continue,
             Value::String(text) => text.clone(),
+            Value::Array(entries) => {
+                Vec::from_iter(entries.iter().filter_map(Value::as_str)).join(",")
+            }
             other => other.to_string(),
         };
         if param["in"] == "path" {

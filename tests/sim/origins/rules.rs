@@ -328,9 +328,9 @@ fn instances_that_cannot_be_called_do_not_count() {
 fn the_policy_and_the_priority_choose_the_sites() {
     let south: &[u16] = &[21, 22, 23];
     for (name, ports) in [
-        ("reserve:3", south),
-        ("reserve:9", south),
-        ("reserve:2", &[11, 12]),
+        ("failover:3", south),
+        ("failover:9", south),
+        ("failover:2", &[11, 12]),
         ("merge", &[1, 11, 12, 21, 22, 23]),
     ] {
         let mut site = three_sites();
@@ -341,7 +341,7 @@ fn the_policy_and_the_priority_choose_the_sites() {
     site.feed(policy("local"));
     site.deregister(1);
     site.set(linked("south", 0, HOLD));
-    site.feed(policy("reserve"));
+    site.feed(policy("failover"));
     site.got(&[&[], south]);
 }
 
@@ -353,7 +353,7 @@ fn a_stale_site_is_used_only_as_a_last_resort() {
     site.got(&[&[11, 12], &[21, 22, 23]]);
     site.set(stale(linked("south", 2, HOLD)));
     site.register(1);
-    site.feed(policy("reserve:3"));
+    site.feed(policy("failover:3"));
     site.got(&[&[11, 12], &[1]]);
 }
 
@@ -424,7 +424,7 @@ fn an_address_is_listed_once_and_the_nearest_registration_wins() {
     assert_eq!(weights(&site), [1.0]);
     site.deregister(1);
     assert_eq!(weights(&site), [2.0]);
-    site.feed(policy("reserve"));
+    site.feed(policy("failover"));
     site.hear(Origin::NACOS, &[]);
     assert_eq!(weights(&site), [3.0]);
     site.hear("west", &[]);
@@ -522,7 +522,7 @@ fn imports_do_not_decide_whether_a_service_is_persistent() {
     // The policy was set while the service had only imports. A snapshot has it before the
     // instances.
     let mut restarted = Site::new();
-    restarted.feed(policy("reserve"));
+    restarted.feed(policy("failover"));
     restarted.feed(put(CommittedValue::Instance {
         service: service(),
         instance: Box::new(instance(1)),

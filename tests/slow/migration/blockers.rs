@@ -241,7 +241,7 @@ async fn the_end_of_a_member_freezes_exported_instances() {
                 .any(|one| one["enabled"] == true)
         );
         nacos.state().expire_clients();
-        cli.until("migrate status --json", r#""frozenUntil":null"#)
+        cli.until("migrate status --json", r#""freezeEndsAt":null"#)
             .await;
     })
     .await;

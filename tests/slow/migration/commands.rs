@@ -161,7 +161,7 @@ async fn an_interrupted_start_continues() {
                 (0..210).for_each(|id| state.publish(&format!("c{id}"), "text", &Value::Null));
             });
             let mut start = cli
-                .command("migrate start URL --rate 50")
+                .command("migrate start URL --max-requests-per-second 50")
                 .stderr(Stdio::null())
                 .spawn()
                 .expect("it starts");

@@ -247,7 +247,7 @@ async fn a_lost_database_deletes_nothing() {
             (0..count).for_each(|id: u8| state.publish(&format!("c{id}"), "kept", PLAIN));
         };
         nacos.change(|state| publish(state, 12));
-        cli.ok("migrate start URL --hold 0s", &[]).await;
+        cli.ok("migrate start URL --retain-missing 0s", &[]).await;
         nacos.state().fail(
             "dataId=c0",
             usize::MAX,
@@ -495,7 +495,8 @@ async fn a_start_right_after_an_abort_makes_a_new_first_copy() {
         let Sides {
             nacos, node, cli, ..
         } = &*sides;
-        let start = json!({"urls": cli.source, "login": cli.source_login}).to_string();
+        let (user, password) = cli.source_login.split_once(':').expect("a login");
+        let start = json!({"urls": [cli.source], "user": user, "password": password}).to_string();
         node.ok("POST", "/roster/v1/migration/start", &start).await;
         for round in 0..4 {
             // Roster must have forgotten its copy of the round before. Otherwise this one counts as

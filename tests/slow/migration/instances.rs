@@ -230,7 +230,7 @@ async fn silence_is_not_absence() {
             (1..=2).for_each(|port| state.register("orders", json!({"port": port})));
         });
         client.register("orders", 3).await;
-        cli.ok("migrate start URL --hold 1h", &[]).await;
+        cli.ok("migrate start URL --retain-missing 1h", &[]).await;
         assert_eq!(client.subscribe("orders").await, [1, 2, 3].into());
 
         // What a proxy may answer.
@@ -265,7 +265,7 @@ async fn silence_is_not_absence() {
         );
 
         // The second provider never returns.
-        cli.ok("migrate start URL --hold 1s", &[]).await;
+        cli.ok("migrate start URL --retain-missing 1s", &[]).await;
         sides.roster_lists("orders", &[1, 3]).await;
     })
     .await;

@@ -112,7 +112,7 @@ async fn both_directions_leave_a_member_that_is_cut_off() {
         assert_eq!(nacos.state().ports_at(member, "orders"), [1].into());
 
         nacos.state().partition = None;
-        cli.until("migrate status --json", r#""frozenUntil":null"#)
+        cli.until("migrate status --json", r#""freezeEndsAt":null"#)
             .await;
         drop(provider);
         sides.nacos_lists("orders", &[]).await;
@@ -276,7 +276,7 @@ async fn the_real_addresses_replace_a_balancer_that_leads_to_roster() {
         let _balancer = link(port, node.launch.port).await;
         sides.nacos_lists("orders", &[]).await;
         cli.status_says("leads to this cluster itself").await;
-        assert!(cli.status().await["frozenUntil"].is_null());
+        assert!(cli.status().await["freezeEndsAt"].is_null());
         cli.status_says("exported: not confirmed").await;
 
         let start = format!("migrate start URL 127.0.0.1:{second} 127.0.0.1:{third}");

@@ -45,7 +45,10 @@ impl<'a> Walk<'a> {
             subscriber: None,
         };
         // The start comes first, so that Roster forgets what an aborted migration had copied.
-        sides.cli.ok("migrate start URL --hold 0s", &[]).await;
+        sides
+            .cli
+            .ok("migrate start URL --retain-missing 0s", &[])
+            .await;
         walk.write(Side::Nacos, "shared", Some("<first>")).await;
         walk
     }

@@ -302,7 +302,7 @@ async fn rehearse(mut source: Source) {
     }
     lists_all(&old, &apps).await;
     apps.consumers = vec![Consumer::start(&old).await, Consumer::start(&old).await];
-    cli.ok("migrate start URL --hold 2m", &["imported: 3"])
+    cli.ok("migrate start URL --retain-missing 2m", &["imported: 3"])
         .await;
     let mirror = cli.status().await["node"].take();
     let mirror = cluster

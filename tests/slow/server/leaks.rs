@@ -185,8 +185,8 @@ async fn plant(node: &Node, admin: &str, [namespace, group, service]: Names, mar
         )
         .await;
         let checker = match ip == mark {
-            true => json!({"type": "MYSQL", "user": "u", "pwd": SECRET}),
-            false => json!({"type": "HTTP", "path": "/", "headers": format!("Key:{SECRET}")}),
+            true => json!({"type": "mysql", "user": "u", "password": SECRET}),
+            false => json!({"type": "http", "path": "/", "headers": {"Key": SECRET}}),
         };
         post(
             "services/check",

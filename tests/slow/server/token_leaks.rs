@@ -43,7 +43,7 @@ const NAMES: [&str; 4] = [
     "x-next-token",
 ];
 /// Parameters that some route declares, and whose values the audit trail must not have.
-const SECRETS: [&str; 12] = [
+const SECRETS: [&str; 11] = [
     "md5",
     "casMd5",
     "expectedMd5",
@@ -54,7 +54,6 @@ const SECRETS: [&str; 12] = [
     "newPassword",
     "key",
     "content",
-    "login",
     "urls",
 ];
 
@@ -493,7 +492,7 @@ async fn no_xds_stream_or_grpc_watch_leaves_its_token_anywhere() {
     assert!(matches!(streams.last(), Some((None, None, None))));
 
     // A drain names the xDS clients that do not acknowledge it.
-    let body = json!({"service": "orders", "ip": "127.0.0.5", "port": 80, "timeout": 0});
+    let body = json!({"service": "orders", "ip": "127.0.0.5", "port": 80, "timeoutMillis": 0});
     let drain = scene
         .as_admin("POST", "/roster/v1/instances/drain")
         .json(&body);

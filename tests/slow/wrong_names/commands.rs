@@ -20,9 +20,10 @@ enum Meaning {
 use Meaning::{Free, Name, Reference};
 
 /// Arguments that are numbers, times, choices, texts to store, or texts to search for.
-const NO_NAMES: &str = "app beta_ips budget containing description existing expect expected \
-    failures format grace grpc_tls header hold http interval keep limit message metadata port \
-    priority query rate recoveries services since tags threshold timeout until wait waive words";
+const NO_NAMES: &str = "app beta_ips containing description existing expect expected \
+    failback_delay failure_threshold format grace grpc_tls header http interval keep limit \
+    max_instances max_requests_per_second message metadata port priority query retain_missing \
+    services since success_threshold tags threshold timeout until wait waive words";
 
 /// All commands share these, so they are tried only once.
 const CONNECTION: [&str; 4] = ["server", "ca", "client_certificate", "client_key"];

@@ -11,7 +11,7 @@ use serde_json::{Map, Value, json};
 use super::{Shop, misspellings};
 
 /// The fields that name something in the [`Shop`].
-const NAMES: [(&str, &str); 16] = [
+const NAMES: [(&str, &str); 15] = [
     ("onlyNamespace", "prod"),
     ("namespace", "prod"),
     ("toNamespace", "prod"),
@@ -23,7 +23,6 @@ const NAMES: [(&str, &str); 16] = [
     ("clusters", "west"),
     ("dataId", "orders.yaml"),
     ("user", "alice"),
-    ("username", "alice"),
     ("role", "sellers"),
     ("resource", "prod:*:*"),
     ("site", "north"),
@@ -31,17 +30,16 @@ const NAMES: [(&str, &str); 16] = [
 ];
 
 /// The other text fields. `commands.rs` tries those that are addresses or gray releases.
-const NO_NAMES: &str = "action address after app betaIps ca consistency content description \
-    deviceCode expectedMd5 expectedPlan format gray ip key login message name oldPassword password \
-    policy reason replacedMd5 revision services tag tags target text toDataId urls waive words \
-    identity sort";
+const NO_NAMES: &str = "action address after app ca consistency content description deviceCode \
+    expectedMd5 expectedPlan format gray grayTag identity ip key lastRevision message name \
+    oldPassword password policy query reason replacedMd5 servicePattern sort target toDataId";
 
 /// Operations whose names need not exist: they create them, wait for them, or must not reveal them.
 const EXEMPT: [&str; 6] = [
     "post /roster/v1/namespaces",
     "post /roster/v1/access/users",
     "post /roster/v1/sites",
-    "post /roster/v1/cluster/restore",
+    "post /roster/v1/namespaces/restore",
     "get /roster/v1/watch",
     "post /roster/v1/access/login",
 ];

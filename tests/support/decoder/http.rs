@@ -139,10 +139,13 @@ fn operations(description: &Value) -> Vec<Operation> {
 fn operation(path: &str, method: &str, described: &Value) -> Operation {
     let mut query = form_urlencoded::Serializer::new(String::new());
     for param in described["parameters"].as_array().into_iter().flatten() {
-        let example = &param["example"];
-        let example = example
-            .as_str()
-            .map_or_else(|| example.to_string(), str::to_owned);
+        let example = match &param["example"] {
+            Value::String(text) => text.clone(),
+            Value::Array(entries) => {
+                Vec::from_iter(entries.iter().filter_map(Value::as_str)).join(",")
+            }
+            other => other.to_string(),
+        };
         query.append_pair(param["name"].as_str().expect("a name"), &example);
     }
     let statuses = described["responses"]

@@ -176,7 +176,7 @@ fn readiness(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
         .find(|problem| problem.stops_serving())
         .map(|problem| problem.kind().name());
     let has_failed = call.api.own_health() == HealthState::StoreFailed;
-    let cause = cause.or(has_failed.then_some("store_failed"));
+    let cause = cause.or(has_failed.then_some("store-failed"));
     let hint = cause
         .map(|kind| format!(" ({kind}; `roster doctor` and the log say what to do)"))
         .unwrap_or_default();

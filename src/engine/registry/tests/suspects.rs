@@ -212,7 +212,7 @@ fn an_ejected_instance_returns_if_a_failover_hides_the_rest_of_its_cluster() {
     };
     checked.change(|registry| registry.set_origins(Tick(0), [&west].into_iter()));
     let policy = ServiceMetadata {
-        metadata: [(SitePolicy::LABEL.into(), "reserve:3".into())]
+        metadata: [(SitePolicy::LABEL.into(), "failover:3".into())]
             .into_iter()
             .collect(),
         ..ServiceMetadata::default()

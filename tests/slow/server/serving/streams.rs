@@ -528,7 +528,7 @@ impl Change {
     fn of_grpc(event: WatchEvent) -> Self {
         match event.event {
             None => Self::KeepAlive,
-            Some(Event::Reset(_) | Event::Gone(_)) => Self::Gone,
+            Some(Event::Reset(_) | Event::Deleted(_)) => Self::Gone,
             Some(Event::Revision(_)) => Self::Revision,
             Some(Event::Service(update)) => {
                 let present = update.instances.into_iter().map(|instance| {
@@ -546,7 +546,7 @@ impl Change {
 
     fn of_http(kind: &str, data: &Value) -> Self {
         match kind {
-            "reset" | "gone" => Self::Gone,
+            "reset" | "deleted" => Self::Gone,
             "revision" => Self::Revision,
             "service" => {
                 let lists = ["hosts", "removed"].map(|list| data[list].as_array().expect("a list"));
