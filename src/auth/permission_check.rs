@@ -177,10 +177,10 @@ impl Principal {
 
     /// Whether the sender may ask what is wrong with the cluster. Findings name services and configs
     /// of any namespace, so that needs the permission to read them all. Records no refusal.
-    pub fn may_examine(&self) -> bool {
+    pub fn may_get_doctor_report(&self) -> bool {
         AccessTarget::everything()
             .into_iter()
-            .all(|target| self.filter(OperationId::Examine, target).is_some())
+            .all(|target| self.filter(OperationId::GetDoctorReport, target).is_some())
     }
 
     /// Whether the sender may do everything: an admin, a cluster node, or anybody while

@@ -144,7 +144,7 @@ impl HttpClient {
 
         let response = request.send().await.map_err(reqwest::Error::without_url)?;
         let status = response.status().as_u16();
-        if status == 403 {
+        if matches!(status, 401 | 403) {
             self.token_refused.notify_one();
         }
         Ok((status, response.bytes().await?))

@@ -131,7 +131,7 @@ impl Target {
         let nodes = self.http.ask(main, endpoints::LIST_NODES, &NoInput).await;
         nodes
             .into_iter()
-            .flatten()
+            .flat_map(|list| list.nodes)
             .filter_map(|node| node.release)
             .collect()
     }
@@ -235,10 +235,10 @@ impl Target {
             .ask(main, endpoints::LIST_INSTANCES, &params)
             .await?;
 
-        let hosts = list.hosts.into_iter().map(|listed| ListedInstance {
-            ip: listed.host.ip,
-            port: listed.host.port,
-            healthy: listed.host.healthy,
+        let hosts = list.instances.into_iter().map(|instance| ListedInstance {
+            ip: instance.ip,
+            port: instance.port,
+            healthy: instance.healthy,
             ..ListedInstance::default()
         });
         Some(ListedService {

@@ -8,7 +8,7 @@ use std::{
 
 use clap::Args;
 use roster_model::{Language, Millis};
-use roster_ops::{audit::NodeAuditEntry, endpoints::GET_AUDIT_TRAIL};
+use roster_ops::{audit::NodeAuditEntry, endpoints::LIST_AUDIT_ENTRIES};
 use roster_process::terminal::say;
 use roster_runtime::Clock;
 use roster_schema::AuditParams;
@@ -112,7 +112,7 @@ pub(super) async fn run(args: AuditArgs) -> anyhow::Result<ExitCode> {
         end_at: end_at.into(),
         limit: args.limit.into(),
     };
-    let report = args.target.call(GET_AUDIT_TRAIL, &params).await?;
+    let report = args.target.call(LIST_AUDIT_ENTRIES, &params).await?;
 
     let mut table = table(&[
         "TIME",

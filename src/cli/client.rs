@@ -149,11 +149,10 @@ pub(super) fn refused(refusal: ErrorResponse) -> anyhow::Error {
     let has_login_variable = login_of_commands().is_some();
     let text = match reason {
         ErrorCode::NotLoggedIn if !has_login_variable => {
-            "user not found! This node needs a login: run `roster login`, or set ROSTER_LOGIN to \
-             user:password"
+            "this node needs a login: run `roster login`, or set ROSTER_LOGIN to user:password"
                 .to_owned()
         }
-        ErrorCode::NotLoggedIn => "user not found! The user or the password in ROSTER_LOGIN is \
+        ErrorCode::NotLoggedIn => "the user or the password in ROSTER_LOGIN is \
                                    wrong; `roster user reset-admin` replaces a lost one"
             .to_owned(),
         ErrorCode::TokenExpired | ErrorCode::TokenInvalid if !has_login_variable => {

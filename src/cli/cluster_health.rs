@@ -73,7 +73,7 @@ fn is_permanent(error: &anyhow::Error) -> bool {
 async fn check_once(args: &OkToStopArgs) -> anyhow::Result<CompactString> {
     // The nodes are asked twice, because those of a busy cluster never show the same index.
     let before = args.target.call(endpoints::LIST_NODES, &NoInput).await?;
-    let newest = before.iter().filter_map(|node| node.applied).max();
+    let newest = before.nodes.iter().filter_map(|node| node.applied).max();
     sleep(PAUSE).await;
     let reports = args.target.call(endpoints::LIST_NODES, &NoInput).await?;
     let cluster = args.target.call(endpoints::GET_CLUSTER, &NoInput).await?;
@@ -85,7 +85,7 @@ async fn check_once(args: &OkToStopArgs) -> anyhow::Result<CompactString> {
 
     let mut health = cluster.health;
     let mut confirmed = Vec::new();
-    for report in reports {
+    for report in reports.nodes {
         if report.address == address
             && let Some(error) = report.encryption.and_then(|keys| keys.key_file_error)
         {

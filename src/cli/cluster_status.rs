@@ -33,7 +33,7 @@ pub(super) async fn run(StatusArgs { wide, target }: StatusArgs) -> anyhow::Resu
     let mut reports = Vec::new();
     if !target.json {
         match target.call(endpoints::LIST_NODES, &NoInput).await {
-            Ok(answer) => reports = answer,
+            Ok(list) => reports = list.nodes,
             Err(error) => warn(format_args!("the releases are unknown: {error:#}")),
         }
     }

@@ -23,7 +23,11 @@ pub(super) struct DoctorArgs {
 pub(super) async fn run(args: DoctorArgs) -> anyhow::Result<ExitCode> {
     let report = args
         .target
-        .call_within(TIMEOUT, endpoints::DOCTOR, &DoctorParams::default())
+        .call_within(
+            TIMEOUT,
+            endpoints::GET_DOCTOR_REPORT,
+            &DoctorParams::default(),
+        )
         .await?;
     args.target.report(&report, &describe(&report))?;
 

@@ -71,7 +71,7 @@ pub(super) async fn run(command: EncryptionCommand) -> anyhow::Result<ExitCode> 
 async fn status(target: &ApiArgs) -> anyhow::Result<ExitCode> {
     let cluster = target.call(endpoints::GET_CLUSTER, &NoInput).await?;
     let reports = target.call(endpoints::LIST_NODES, &NoInput).await?;
-    let nodes = reports_by_member(&cluster, &reports);
+    let nodes = reports_by_member(&cluster, &reports.nodes);
 
     let only_key = find_only_key(&nodes);
     let verdict = match only_key {

@@ -7,8 +7,8 @@ use roster_model::{ClusterFilter, HostPort, numeric_order};
 use roster_process::terminal::say;
 use roster_schema::{
     DeregistrationParams, DisabledListParams, ErrorCode, InstanceDetail, InstanceList,
-    InstanceListParams, InstancePageParams, ListedHost, OverridableValues, OverrideRequest,
-    OverrideResponse, RegistrationRequest, ServiceName, ServiceReference, ServiceSearchParams,
+    InstanceListParams, InstancePageParams, OverridableValues, OverrideRequest, OverrideResponse,
+    RegistrationRequest, ServiceInstance, ServiceName, ServiceReference, ServiceSearchParams,
     endpoints,
 };
 use serde::Serialize;
@@ -278,27 +278,20 @@ async fn list(args: ListArgs) -> anyhow::Result<ExitCode> {
     if !args.healthy {
         let clusters = ClusterFilter::parse(&args.clusters);
         disabled = read_disabled(params.service, &args.target).await?;
-        disabled.retain(|detail| clusters.matches(&detail.host.cluster_name));
+        disabled.retain(|detail| clusters.matches(&detail.instance.cluster));
     }
 
-    let mut rows = Vec::from_iter(list.hosts.iter().map(|listed| (listed.clone(), ENABLED)));
-    rows.sort_by_cached_key(|(ListedHost { host, .. }, _)| {
-        (host.healthy, numeric_order(&host.ip, host.port))
+    let mut rows = Vec::from_iter(list.instances.iter().map(|instance| (instance, ENABLED)));
+    rows.sort_by_cached_key(|(instance, _)| {
+        (instance.healthy, numeric_order(&instance.ip, instance.port))
     });
     for detail in &disabled {
-        let listed = ListedHost {
-            host: detail.host.clone(),
-            health_reason: detail.health_reason.clone(),
-            health_since: detail.health_since,
-            not_checked: detail.not_checked,
-        };
-        rows.push((
-            listed,
-            disabled_state(detail.in_maintenance, detail.drained),
-        ));
+        let state = disabled_state(detail.in_maintenance, detail.drained);
+        rows.push((&detail.instance, state));
     }
-    args.target
-        .report(&ListOutput { list, disabled }, &format_hosts(&rows))
+
+    let text = format_instances(&rows);
+    args.target.report(&ListOutput { list, disabled }, &text)
 }
 
 /// The instances of a service that are missing in the list that clients get. Says so if there are
@@ -309,7 +302,7 @@ async fn read_disabled(
 ) -> anyhow::Result<Vec<InstanceDetail>> {
     let mut params = InstancePageParams {
         service,
-        page_size: 1.into(),
+        limit: 1.into(),
         ..Default::default()
     };
     // A service that has only subscribers has no page.
@@ -323,15 +316,15 @@ async fn read_disabled(
 
     // In this order, the disabled instances come first.
     params.sort = "state".into();
-    params.page_size = count.into();
+    params.limit = count.into();
     let mut page = target.call(endpoints::LIST_ALL_INSTANCES, &params).await?;
-    page.instances.retain(|detail| !detail.host.enabled);
-    if page.page_size < count {
+    let listed = page.instances.len();
+    if listed < count && page.next.is_some() {
         say(format_args!(
-            "Only {} of {count} disabled instances are listed.",
-            page.page_size
+            "Only {listed} of {count} disabled instances are listed."
         ));
     }
+    page.instances.retain(|detail| !detail.instance.enabled);
     Ok(page.instances)
 }
 
@@ -403,27 +396,27 @@ async fn list_disabled(namespace: &str, target: &ApiArgs) -> anyhow::Result<Exit
 }
 
 /// The columns of each table of instances. The first two identify an instance.
-pub(super) const HOST_COLUMNS: [&str; 5] = ["ADDRESS", "CLUSTER", "WEIGHT", "HEALTHY", "METADATA"];
+pub(super) const INSTANCE_COLUMNS: [&str; 5] =
+    ["ADDRESS", "CLUSTER", "WEIGHT", "HEALTHY", "METADATA"];
 
-/// The cells of an instance for [`HOST_COLUMNS`].
-pub(super) fn host_cells(listed: &ListedHost) -> Vec<String> {
-    let host = &listed.host;
-    let labels: Vec<String> = host
+/// The cells of an instance for [`INSTANCE_COLUMNS`].
+pub(super) fn instance_cells(instance: &ServiceInstance) -> Vec<String> {
+    let labels: Vec<String> = instance
         .metadata
         .iter()
         .map(|(key, value)| format!("{key}={value}"))
         .collect();
     // The debug format keeps the decimal point: `1.0` instead of `1`.
-    let weight = format!("{:?}", host.weight);
-    let health = if listed.not_checked {
+    let weight = format!("{:?}", instance.weight);
+    let health = if instance.not_checked {
         "not checked".to_owned()
     } else {
-        host.healthy.to_string()
+        instance.healthy.to_string()
     };
 
     row(&[
-        &address(&host.ip, host.port),
-        &host.cluster_name,
+        &address(&instance.ip, instance.port),
+        &instance.cluster,
         &weight,
         &health,
         &labels.join(" "),
@@ -432,31 +425,31 @@ pub(super) fn host_cells(listed: &ListedHost) -> Vec<String> {
 
 /// A table of instances, each with its state. It has the states if any instance is not enabled, and
 /// the results of health checks if any has one.
-fn format_hosts(hosts: &[(ListedHost, &str)]) -> String {
+fn format_instances(rows: &[(&ServiceInstance, &str)]) -> String {
     // The state comes before the metadata, which may be very long.
-    let state_column = HOST_COLUMNS.len() - 1;
+    let state_column = INSTANCE_COLUMNS.len() - 1;
 
-    let mut heads = HOST_COLUMNS.to_vec();
-    let has_states = hosts.iter().any(|(_, state)| *state != ENABLED);
+    let mut heads = INSTANCE_COLUMNS.to_vec();
+    let has_states = rows.iter().any(|(_, state)| *state != ENABLED);
     if has_states {
         heads.insert(state_column, "STATE");
     }
-    let has_checks = hosts
+    let has_checks = rows
         .iter()
-        .any(|(listed, _)| listed.health_reason.is_some());
+        .any(|(instance, _)| instance.health_reason.is_some());
     if has_checks {
         heads.extend(["SINCE", "REASON"]);
     }
 
     let mut table = table(&heads);
-    for (listed, state) in hosts {
-        let mut cells = host_cells(listed);
+    for (instance, state) in rows {
+        let mut cells = instance_cells(instance);
         if has_states {
             cells.insert(state_column, (*state).to_owned());
         }
         if has_checks {
-            let since = listed.health_since.map(moment).unwrap_or_default();
-            let reason = listed.health_reason.as_deref().unwrap_or_default();
+            let since = instance.health_since.map(moment).unwrap_or_default();
+            let reason = instance.health_reason.as_deref().unwrap_or_default();
             cells.extend(row(&[&since, &reason]));
         }
         table.add_row(cells);
@@ -471,10 +464,10 @@ async fn list_unhealthy(namespace: &str, target: &ApiArgs) -> anyhow::Result<Exi
         unhealthy: true.into(),
         ..Default::default()
     };
-    let services = service::find(params, usize::MAX, target).await?.services;
+    let found = service::find(params, usize::MAX, target).await?;
 
     let mut table = table(&["NAMESPACE", "GROUP", "SERVICE", "ADDRESS", "CLUSTER"]);
-    for hit in &services {
+    for hit in &found.services {
         let ServiceName {
             namespace,
             group,
@@ -498,7 +491,7 @@ async fn list_unhealthy(namespace: &str, target: &ApiArgs) -> anyhow::Result<Exi
             ]));
         }
     }
-    target.report(&services, &table.to_string())
+    target.report(&found, &table.to_string())
 }
 
 /// Sends an operator's override for an instance, and prints the affected values before and after.

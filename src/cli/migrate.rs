@@ -200,6 +200,7 @@ async fn status(target: &ApiArgs, clients: bool) -> anyhow::Result<Option<Origin
     Ok(target
         .origins(clients)
         .await?
+        .origins
         .into_iter()
         .find(|status| status.name == Origin::NACOS))
 }

@@ -98,17 +98,17 @@ async fn remove(id: &str, plan: &PlanArgs, target: &ApiArgs) -> anyhow::Result<E
 
 /// Prints the namespaces in which the user may read something.
 async fn list(target: &ApiArgs) -> anyhow::Result<ExitCode> {
-    let namespaces = target.call(endpoints::LIST_NAMESPACES, &NoInput).await?;
+    let list = target.call(endpoints::LIST_NAMESPACES, &NoInput).await?;
 
     let mut table = table(&["ID", "NAME", "CREATED", "DESCRIPTION"]);
-    for entry in &namespaces {
+    for entry in &list.namespaces {
         let description = entry.description.as_deref().unwrap_or_default();
         table.add_row(row(&[&entry.id, &entry.name, &entry.created, &description]));
     }
-    if namespaces.len() >= LISTED_NAMESPACES {
+    if list.namespaces.len() >= LISTED_NAMESPACES {
         say(format_args!(
             "Of the namespaces that nobody created, only {LISTED_NAMESPACES} are listed."
         ));
     }
-    target.report(&namespaces, &table.to_string())
+    target.report(&list, &table.to_string())
 }

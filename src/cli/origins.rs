@@ -7,7 +7,7 @@ use clap::Args;
 use roster_model::{Language, Origin};
 use roster_ops::{
     endpoints::LIST_ORIGINS,
-    origins::{OriginState, OriginStatus, frozen_notice},
+    origins::{OriginList, OriginState, OriginStatus, frozen_notice},
 };
 use roster_schema::{
     BlockerWaiver, ChangeResponse, Endpoint, EndpointInput, OriginListParams, RemoteServers,
@@ -77,7 +77,7 @@ impl RemoteArgs {
 impl ApiArgs {
     /// Reads the status of all origins. With `clients` the node also finds out which clients still
     /// depend on them.
-    pub(super) async fn origins(&self, clients: bool) -> anyhow::Result<Vec<OriginStatus>> {
+    pub(super) async fn origins(&self, clients: bool) -> anyhow::Result<OriginList> {
         let params = OriginListParams {
             clients: clients.into(),
         };

@@ -3,11 +3,10 @@
 use std::process::ExitCode;
 
 use clap::Subcommand;
-use roster_model::limits;
 use roster_process::terminal::say;
 use roster_schema::{
     FoundService, ProtectionRequest, ServiceListParams, ServiceReference, ServiceSearchParams,
-    endpoints,
+    ServiceSearchResult, endpoints,
 };
 
 use crate::{
@@ -151,12 +150,13 @@ async fn set_protect_threshold(
 async fn list(namespace: &str, target: &ApiArgs) -> anyhow::Result<ExitCode> {
     let params = ServiceListParams {
         namespace: namespace.into(),
+        ..Default::default()
     };
-    let services = target.call(endpoints::LIST_SERVICES, &params).await?;
+    let list = target.call(endpoints::LIST_SERVICES, &params).await?;
 
     let mut table = table(&["GROUP", "NAME", "INSTANCES", "SUBSCRIBERS"]);
-    for entry in &services {
-        let subscribers = if entry.silent_nodes.is_empty() && entry.down_nodes.is_empty() {
+    for entry in &list.services {
+        let subscribers = if list.silent_nodes.is_empty() && list.down_nodes.is_empty() {
             entry.subscribers.to_string()
         } else {
             format!("at least {}", entry.subscribers)
@@ -169,39 +169,33 @@ async fn list(namespace: &str, target: &ApiArgs) -> anyhow::Result<ExitCode> {
         ]));
     }
 
-    if let Some(entry) = services.first() {
-        warn_of_missing_nodes(&entry.silent_nodes, &entry.down_nodes);
-    }
-    target.report(&services, &table.to_string())
+    warn_of_missing_nodes(&list.silent_nodes, &list.down_nodes);
+    target.report(&list, &table.to_string())
 }
 
-/// The services of several pages of a search.
-pub(super) struct CollectedServices {
-    pub(super) services: Vec<FoundService>,
-    has_more: bool,
-}
-
-/// Searches for services page by page, and returns up to `limit` of them.
+/// Searches for services page by page, and returns up to `limit` of them as one page.
 pub(super) async fn find(
     mut params: ServiceSearchParams,
     limit: usize,
     target: &ApiArgs,
-) -> anyhow::Result<CollectedServices> {
-    let mut services = Vec::new();
-    let mut has_more = true;
-    let mut is_filtered = false;
-    while has_more && services.len() < limit {
-        params.size = (limit - services.len()).min(limits::FOUND).into();
+) -> anyhow::Result<ServiceSearchResult> {
+    let mut found = ServiceSearchResult::default();
+    while found.services.len() < limit {
+        params.limit = (limit - found.services.len()).into();
+        params.after = found.next.take().into();
         let page = target.call(endpoints::SEARCH_SERVICES, &params).await?;
 
-        services.extend(page.services);
-        has_more = page.next.is_some();
-        is_filtered |= page.filtered_by_permissions;
-        params.after = page.next.into();
+        found.services.extend(page.services);
+        found.next = page.next;
+        found.totals = page.totals;
+        found.filtered_by_permissions |= page.filtered_by_permissions;
+        if found.next.is_none() {
+            break;
+        }
     }
 
-    warn_if_filtered(is_filtered);
-    Ok(CollectedServices { services, has_more })
+    warn_if_filtered(found.filtered_by_permissions);
+    Ok(found)
 }
 
 /// Prints up to `limit` matching services, with their health and what has matched.
@@ -210,10 +204,10 @@ async fn search(
     limit: usize,
     target: &ApiArgs,
 ) -> anyhow::Result<ExitCode> {
-    let CollectedServices { services, has_more } = find(params, limit, target).await?;
+    let found = find(params, limit, target).await?;
 
     let mut table = table(&["NAMESPACE", "GROUP", "NAME", "HEALTHY", "MATCHING"]);
-    for hit in &services {
+    for hit in &found.services {
         table.add_row(row(&[
             &hit.service.namespace,
             &hit.service.group,
@@ -223,12 +217,12 @@ async fn search(
         ]));
     }
 
-    if has_more {
+    if found.next.is_some() {
         say(format_args!(
             "There may be more. Use more words, or --limit."
         ));
     }
-    target.report(&services, &table.to_string())
+    target.report(&found, &table.to_string())
 }
 
 /// How many instances of a service are healthy, or why it has none.

@@ -133,14 +133,14 @@ async fn unlink(site: &str, waiver: &WaiverArgs, target: &ApiArgs) -> anyhow::Re
 
 /// Prints the status of all origins but Nacos, which `roster migrate status` shows.
 async fn show_status(target: &ApiArgs) -> anyhow::Result<ExitCode> {
-    let mut sites = target.origins(true).await?;
-    sites.retain(|status| status.name != Origin::NACOS);
-    if sites.is_empty() {
-        return target.report(&sites, "no site is linked");
+    let mut list = target.origins(true).await?;
+    list.origins.retain(|status| status.name != Origin::NACOS);
+    if list.origins.is_empty() {
+        return target.report(&list, "no site is linked");
     }
 
-    let sections: Vec<String> = sites.iter().map(describe).collect();
-    target.report(&sites, &sections.join("\n\n"))
+    let sections: Vec<String> = list.origins.iter().map(describe).collect();
+    target.report(&list, &sections.join("\n\n"))
 }
 
 /// Sets which sites the callers of a service get.

@@ -598,10 +598,10 @@ async fn list_roles(target: &ApiArgs) -> anyhow::Result<ExitCode> {
 /// missing credentials and permissions.
 async fn list_refused(target: &ApiArgs) -> anyhow::Result<ExitCode> {
     target.server.require_one()?;
-    let refusals = target.call(endpoints::LIST_REFUSALS, &NoInput).await?;
+    let list = target.call(endpoints::LIST_REFUSALS, &NoInput).await?;
 
     let mut table = table(&["FROM", "OPERATION", "FOR", "TIMES", "WHY"]);
-    for one in &refusals {
+    for one in &list.refusals {
         table.add_row(row(&[
             &one.from,
             &one.operation,
@@ -613,5 +613,5 @@ async fn list_refused(target: &ApiArgs) -> anyhow::Result<ExitCode> {
     say(format_args!(
         "These are the latest refusals of one node. `roster doctor` asks all nodes."
     ));
-    target.report(&refusals, &table.to_string())
+    target.report(&list, &table.to_string())
 }

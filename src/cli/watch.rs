@@ -21,7 +21,7 @@ use crate::{
     ApiArgs,
     client::{open_stream, reason_of},
     failover::RequestEffect,
-    instance::{HOST_COLUMNS, host_cells},
+    instance::{INSTANCE_COLUMNS, instance_cells},
 };
 
 /// A node sends something every 10 s. One that is silent for this long is left.
@@ -123,11 +123,11 @@ impl InstanceWatch<'_> {
                 Ok(list) => self.list = list,
                 Err(error) => match reason_of(&error) {
                     Some(ErrorCode::ServiceNotFound | ErrorCode::NamespaceNotFound) => {
-                        self.list.hosts.clear();
+                        self.list.instances.clear();
                     }
                     // A node that is cut off refuses each empty list. But its stream announces an
                     // empty service only after a real deregistration, and never after a timeout.
-                    Some(ErrorCode::CutOff) if has_changed => self.list.hosts.clear(),
+                    Some(ErrorCode::CutOff) if has_changed => self.list.instances.clear(),
                     Some(ErrorCode::CutOff) => {}
                     _ => return Err(error),
                 },
@@ -157,14 +157,14 @@ impl InstanceWatch<'_> {
     /// Prints how the list differs from the output so far. In JSON, that is the whole list.
     fn print_changes(&mut self) -> io::Result<()> {
         let mut rows = Rows::new();
-        for listed in &self.list.hosts {
-            let cells = host_cells(listed);
+        for instance in &self.list.instances {
+            let cells = instance_cells(instance);
             rows.insert((cells[0].clone(), cells[1].clone()), cells);
         }
 
         let mut lines: Vec<Vec<String>> = Vec::new();
         if self.printed.is_none() {
-            let heads = ["TIME", "EVENT"].into_iter().chain(HOST_COLUMNS);
+            let heads = ["TIME", "EVENT"].into_iter().chain(INSTANCE_COLUMNS);
             lines.push(heads.map(str::to_owned).collect());
         }
         lines.extend(describe_changes(

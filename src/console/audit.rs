@@ -1,7 +1,7 @@
 //! The audit trail: who changed what.
 
 use askama::Template;
-use roster_ops::{audit::AuditReport, endpoints::GET_AUDIT_TRAIL};
+use roster_ops::{audit::AuditReport, endpoints::LIST_AUDIT_ENTRIES};
 use roster_schema::{AuditParams, QueryNumber};
 
 use crate::{
@@ -48,7 +48,7 @@ pub(super) async fn show(visit: &Visit) -> PageResult {
         end_at: QueryNumber::unparsed(end_at),
         limit: MAX_ENTRIES.into(),
     };
-    let report = visit.ask(GET_AUDIT_TRAIL, &params).await?;
+    let report = visit.ask(LIST_AUDIT_ENTRIES, &params).await?;
 
     // The choices for `within`: a label, and the period in milliseconds.
     let periods = [

@@ -83,14 +83,14 @@ async fn read_chosen(visit: &Visit, service: &ServiceName) -> Result<InstancePag
     let params = InstancePageParams {
         service: service.reference(),
         address: addresses.join(",").into(),
-        page_size: MAX_PAGE_SIZE.into(),
+        limit: MAX_PAGE_SIZE.into(),
         ..Default::default()
     };
     let mut page = visit.ask(endpoints::LIST_ALL_INSTANCES, &params).await?;
 
     // The API matches parts of addresses, in any cluster.
     page.instances
-        .retain(|instance| keys.contains(&instance_key(&instance.host).as_str()));
+        .retain(|detail| keys.contains(&instance_key(&detail.instance).as_str()));
     Ok(page)
 }
 

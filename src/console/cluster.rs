@@ -200,7 +200,7 @@ pub(super) async fn show(visit: &Visit) -> PageResult {
     );
 
     let mut cluster = cluster?;
-    for report in reports? {
+    for report in reports?.nodes {
         if let Some(node) = cluster
             .nodes
             .iter_mut()

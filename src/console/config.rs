@@ -181,11 +181,14 @@ pub(super) async fn show(visit: &Visit) -> PageResult {
     let params = ConfigParams {
         config: config.clone(),
     };
-    (page.versions, page.listeners, page.shown) = tokio::try_join!(
+    let (history, listeners, shown) = tokio::try_join!(
         visit.ask(endpoints::LIST_CONFIG_VERSIONS, &params),
         read_listeners(visit, &config),
         read_document(visit, &config, revision),
     )?;
+    page.versions = history.versions;
+    page.listeners = listeners;
+    page.shown = shown;
 
     let compared_revision = visit.param("compare");
     if !compared_revision.is_empty() {

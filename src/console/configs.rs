@@ -51,7 +51,7 @@ pub(super) async fn selected(visit: &Visit) -> Result<Vec<ConfigVersion>, PageEr
         tags: visit.param("configTags").into(),
         ..Default::default()
     };
-    let mut configs = visit.ask(endpoints::LIST_CONFIGS, &params).await?;
+    let mut configs = visit.ask(endpoints::LIST_CONFIGS, &params).await?.configs;
 
     if visit.param("all") != "true" {
         let ids: Vec<u64> = visit.all("ids").filter_map(|id| id.parse().ok()).collect();
@@ -85,7 +85,8 @@ pub(super) async fn list(visit: &Visit) -> PageResult {
         tags: visit.param("tags").into(),
         ..Default::default()
     };
-    let mut configs = visit.ask(endpoints::LIST_CONFIGS, &params).await?;
+    let list = visit.ask(endpoints::LIST_CONFIGS, &params).await?;
+    let mut configs = list.configs;
     sort(&mut configs, &visit.sort_order());
 
     let filters = [
@@ -118,9 +119,7 @@ pub(super) async fn list(visit: &Visit) -> PageResult {
             ("appName", params.app.as_str()),
             ("configTags", params.tags.as_str()),
         ],
-        may_hide_configs: visit
-            .principal
-            .has_filtered_view(ResourceKind::Configs, Some(frame.namespace)),
+        may_hide_configs: list.filtered_by_permissions,
         may_write: visit.may_write_in(ResourceKind::Configs, frame.namespace),
         // The target of a clone may be any namespace, hence `None`.
         may_clone: visit

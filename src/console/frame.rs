@@ -67,7 +67,7 @@ impl Section {
             Self::None | Self::Overview | Self::Cluster | Self::Namespaces => true,
             Self::Services => visit.principal.may_read_some(ResourceKind::Services, None),
             Self::Configs => visit.principal.may_read_some(ResourceKind::Configs, None),
-            Self::Problems => visit.principal.may_examine(),
+            Self::Problems => visit.principal.may_get_doctor_report(),
             Self::Origins | Self::Users | Self::Audit => visit.is_admin,
         }
     }

@@ -88,7 +88,7 @@ pub(super) async fn show(visit: &Visit) -> PageResult {
     let params = OriginListParams {
         clients: true.into(),
     };
-    let mut origins = visit.ask(LIST_ORIGINS, &params).await?;
+    let mut origins = visit.ask(LIST_ORIGINS, &params).await?.origins;
 
     // The migration comes first.
     if let Some(position) = origins

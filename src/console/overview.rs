@@ -126,7 +126,7 @@ pub(super) async fn show(visit: &Visit) -> PageResult {
         namespace: namespace.into(),
         sort: visit.param("sort").into(),
         failing: true.into(),
-        size: 20.into(),
+        limit: 20.into(),
         ..Default::default()
     };
     let (losses, charts, cluster, failing, findings, events) = tokio::join!(
@@ -165,7 +165,7 @@ pub(super) async fn show(visit: &Visit) -> PageResult {
 /// The problems that this node finds without asking others. Only those see any who may read
 /// everything.
 async fn read_local_findings(visit: &Visit) -> Result<Vec<DoctorFinding>, PageError> {
-    if !visit.principal.may_examine() {
+    if !visit.principal.may_get_doctor_report() {
         return Ok(Vec::new());
     }
 
@@ -173,7 +173,10 @@ async fn read_local_findings(visit: &Visit) -> Result<Vec<DoctorFinding>, PageEr
         here: true.into(),
         recorded: false.into(),
     };
-    let mut findings = visit.ask(endpoints::DOCTOR, &params).await?.findings;
+    let mut findings = visit
+        .ask(endpoints::GET_DOCTOR_REPORT, &params)
+        .await?
+        .findings;
 
     // Services that nobody can call have their own list.
     findings.retain(|finding| finding.kind != "none_callable");

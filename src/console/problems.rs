@@ -21,7 +21,10 @@ struct ProblemsPage<'a> {
 /// because each request makes all nodes run their checks.
 pub(super) async fn show(visit: &Visit) -> PageResult {
     let params = DoctorParams::default();
-    let findings = visit.ask(endpoints::DOCTOR, &params).await?.findings;
+    let findings = visit
+        .ask(endpoints::GET_DOCTOR_REPORT, &params)
+        .await?
+        .findings;
     Ok(ProblemsPage {
         frame: visit.frame(Section::Problems, visit.t("problems")),
         findings,

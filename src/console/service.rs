@@ -2,8 +2,8 @@
 
 use askama::Template;
 use roster_schema::{
-    ErrorCode, Host, InstanceDetail, InstancePage, InstancePageParams, InstanceTotals, ServiceName,
-    ServiceParams, SubscriberList, endpoints,
+    ErrorCode, InstanceDetail, InstancePage, InstancePageParams, InstanceTotals, ServiceInstance,
+    ServiceName, ServiceParams, SubscriberList, endpoints,
 };
 
 use crate::{
@@ -20,8 +20,8 @@ use crate::{
 
 /// The text `ip:port/cluster`, which identifies an instance in its service. Forms send this text to
 /// name the selected instances.
-pub(super) fn instance_key(host: &Host) -> String {
-    format!("{}:{}/{}", host.ip, host.port, host.cluster_name)
+pub(super) fn instance_key(instance: &ServiceInstance) -> String {
+    format!("{}:{}/{}", instance.ip, instance.port, instance.cluster)
 }
 
 /// The state of an instance: disabled, unhealthy, not checked or healthy, whichever applies first.
@@ -43,10 +43,9 @@ pub(super) fn instance_state(
 pub(super) fn detailed_state(
     frame: &Frame<'_>,
     InstanceDetail {
-        host,
+        instance,
         drained,
         in_maintenance,
-        not_checked,
         ..
     }: &InstanceDetail,
 ) -> Badge {
@@ -55,7 +54,12 @@ pub(super) fn detailed_state(
     } else if *drained {
         Badge::idle(frame.t("drained"))
     } else {
-        instance_state(frame, host.enabled, host.healthy, *not_checked)
+        instance_state(
+            frame,
+            instance.enabled,
+            instance.healthy,
+            instance.not_checked,
+        )
     }
 }
 
@@ -90,9 +94,10 @@ pub(super) async fn show(visit: &Visit) -> PageResult {
     let page_params = InstancePageParams {
         service: service.reference(),
         address: address.into(),
-        page: page_number.into(),
-        page_size: PAGE_SIZE.into(),
+        limit: PAGE_SIZE.into(),
+        offset: (page_number - 1).saturating_mul(PAGE_SIZE).into(),
         sort: visit.param("sort").into(),
+        ..Default::default()
     };
     let service_params = ServiceParams {
         service: service.reference(),

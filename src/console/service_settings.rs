@@ -45,13 +45,13 @@ pub(super) async fn show(visit: &Visit) -> PageResult {
 
     let params = InstancePageParams {
         service: service.reference(),
-        page_size: MAX_PAGE_SIZE.into(),
+        limit: MAX_PAGE_SIZE.into(),
         ..Default::default()
     };
     let listing = visit.ask(endpoints::LIST_ALL_INSTANCES, &params).await?;
     let mut clusters = BTreeSet::new();
-    for instance in &listing.instances {
-        clusters.insert(instance.host.cluster_name.as_str());
+    for detail in &listing.instances {
+        clusters.insert(detail.instance.cluster.as_str());
     }
 
     // Only persistent instances have health checks.

@@ -8,7 +8,7 @@ use std::{
 use askama::Template;
 use roster_model::{Language, ResourceKind};
 use roster_schema::{
-    ClientSearchParams, ClientSearchResult, ConfigListParams, ConfigVersion, FoundService,
+    ClientSearchParams, ClientSearchResult, ConfigList, ConfigListParams, FoundService,
     InstanceTotals, ServiceName, ServiceSearchParams, ServiceSearchResult, endpoints,
 };
 
@@ -131,7 +131,7 @@ struct ServicesPage<'a> {
     is_empty: bool,
     figures: Vec<KeyFigure>,
     /// Configs that match the words.
-    configs: Vec<ConfigVersion>,
+    config_list: ConfigList,
     found: ServiceSearchResult,
     harmless: BTreeSet<ServiceName>,
     /// Clients that match the words.
@@ -161,8 +161,7 @@ impl<'a> SearchForm<'a> {
             sort: visit.param("sort"),
             failing: !visit.param("failing").is_empty(),
             unhealthy: !visit.param("unhealthy").is_empty(),
-            // Not `param`, which trims: the cursor may begin or end with a space.
-            after: visit.all("after").next().unwrap_or_default(),
+            after: visit.param("after"),
         }
     }
 
@@ -216,16 +215,15 @@ impl<'a> SearchForm<'a> {
         Ok(Some(result))
     }
 
-    async fn find_configs(&self, visit: &Visit) -> Result<Vec<ConfigVersion>, PageError> {
+    async fn find_configs(&self, visit: &Visit) -> Result<ConfigList, PageError> {
         if self.is_only_for_services() {
-            return Ok(Vec::new());
+            return Ok(ConfigList::default());
         }
 
         let params = ConfigListParams {
             namespace: self.namespace.into(),
             words: self.words.into(),
-            // One more shows that the list is cut.
-            limit: (CONFIGS + 1).into(),
+            limit: CONFIGS.into(),
             ..Default::default()
         };
         visit.ask(endpoints::LIST_CONFIGS, &params).await
@@ -269,7 +267,7 @@ pub(super) async fn show(visit: &Visit) -> PageResult {
         is_empty: has_no_service(&services) && search.words.is_empty(),
         figures: key_figures(visit, search.namespace, &services, &harmless),
         harmless,
-        configs: configs?,
+        config_list: configs?,
         first: first_page_url,
         next: services.next.as_ref().map(|next| search.page_url(next)),
         clients: clients?,

@@ -403,7 +403,8 @@ impl Visit {
         self.namespaces = self
             .ask(endpoints::LIST_NAMESPACES, &NoInput)
             .await
-            .unwrap_or_default();
+            .unwrap_or_default()
+            .namespaces;
         let mut ids = self.namespaces.iter().map(|one| one.id.as_str());
         if !ids.clone().any(|id| id == self.home) {
             let with_services = ids.clone().find(|id| {
@@ -522,6 +523,8 @@ pub(super) async fn serve(console: Arc<Console>, request: Request, render: Rende
 /// The page that says why the wanted one cannot be shown.
 fn render_error(visit: &Visit, error: &PageError) -> Response {
     let status = match error {
+        // The login has ended during the request. A page has no challenge that a 401 could name.
+        PageError::Api(ErrorResponse { code: 401, .. }) => StatusCode::FORBIDDEN,
         PageError::Api(refusal) => StatusCode::from_u16(refusal.code).unwrap_or_default(),
         PageError::Forbidden => StatusCode::FORBIDDEN,
         PageError::Page(_) => StatusCode::INTERNAL_SERVER_ERROR,

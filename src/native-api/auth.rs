@@ -8,7 +8,7 @@ use roster_model::Proposal;
 use roster_ops::audit::AuditReport;
 use roster_schema::{
     AuditParams, CHANGED, ChangeResponse, DeviceLogin, DevicePollRequest, DevicePollResponse,
-    ErrorCode, LoginRequest, LoginResponse, LogoutResponse, NoInput, RefusedRequests,
+    ErrorCode, LoginRequest, LoginResponse, LogoutResponse, NoInput, RefusalList, RefusedRequests,
     TokenKeyRequest,
 };
 
@@ -20,7 +20,7 @@ use crate::{
 
 /// `GET /roster/v1/access/refusals`: lists which requests were refused lately, the newest first.
 /// With `auth = observe`, these are the requests that would have been refused.
-pub(crate) async fn refusals(context: &Context, _: NoInput) -> ApiResult<Vec<RefusedRequests>> {
+pub(crate) async fn refusals(context: &Context, _: NoInput) -> ApiResult<RefusalList> {
     let refusals = context
         .api
         .authorizer
@@ -34,13 +34,18 @@ pub(crate) async fn refusals(context: &Context, _: NoInput) -> ApiResult<Vec<Ref
             count: refusal.count,
             last: refusal.last,
         });
-    Ok(refusals.collect())
+    Ok(RefusalList {
+        refusals: refusals.collect(),
+    })
 }
 
 /// `GET /roster/v1/access/audit?target=&user=&operation=&namespace=&within=&startAt=&endAt=&limit=`:
 /// lists changes that people and tools made, the newest first. Asks all nodes, and says what is
 /// missing.
-pub(crate) async fn changes(context: &Context, params: AuditParams) -> ApiResult<AuditReport> {
+pub(crate) async fn audit_entries(
+    context: &Context,
+    params: AuditParams,
+) -> ApiResult<AuditReport> {
     // As elsewhere, `*` stands for all namespaces.
     let namespace = params.namespace.non_empty().filter(|id| *id != "*");
     let filter = AuditFilter {

@@ -8,7 +8,7 @@ use roster_engine::{
 };
 use roster_model::{ClusterVersion, Incarnation};
 use roster_schema::{
-    ClusterHealth, ClusterStatus, LocalNodeStatus, NoInput, NodePhase, NodeReport, PeerNodeStatus,
+    ClusterHealth, ClusterStatus, LocalNodeStatus, NoInput, NodeList, NodePhase, PeerNodeStatus,
     PeerState, RaftGroupStatus, RaftMemberEntry, RaftMemberStatus, RaftProblem,
 };
 use roster_wire::peer::{MemberState, Phase};
@@ -132,8 +132,9 @@ pub(crate) async fn show(context: &Context, _: NoInput) -> ApiResult<ClusterStat
 
 /// `GET /roster/v1/cluster/nodes`: the version, the load and the progress of each node that
 /// answers.
-pub(crate) async fn nodes(context: &Context, _: NoInput) -> ApiResult<Vec<NodeReport>> {
-    Ok(context.api.node_reports().await)
+pub(crate) async fn nodes(context: &Context, _: NoInput) -> ApiResult<NodeList> {
+    let nodes = context.api.node_reports().await;
+    Ok(NodeList { nodes })
 }
 
 #[cfg(test)]

@@ -8,7 +8,7 @@ use roster_auth::Authorized;
 use roster_engine::acl::OperationId;
 use roster_model::{
     Audience, ChangedBy, Config, ConfigAttributes, ConfigError, ConfigFormat, ConfigKey,
-    ConfigOperation, Precondition, Proposal, RegistryError, WriteMode, limits,
+    ConfigOperation, Precondition, Proposal, RegistryError, ResourceKind, WriteMode, limits,
 };
 use roster_ops::{
     configs::{compare::compare, merge::merge, search::ConfigFilter, syntax},
@@ -16,13 +16,18 @@ use roster_ops::{
 };
 use roster_schema::{
     AppliedConfigList, AppliedConfigParams, CompareRequest, ConfigContentParams, ConfigDocument,
-    ConfigListParams, ConfigListenerList, ConfigParams, ConfigRemoval, ConfigVersion,
-    DraftComparison, ErrorCode, HistoricalVersion, MergeOutcome, PromoteRequest, PublishRequest,
-    PublishResponse, RemoveConfigParams, RemoveConfigResponse, RestoreConfigRequest,
-    RestoreConfigResponse, SyntaxError,
+    ConfigList, ConfigListParams, ConfigListenerList, ConfigParams, ConfigRemoval,
+    ConfigVersionList, DraftComparison, ErrorCode, HistoricalVersion, MergeOutcome, PromoteRequest,
+    PublishRequest, PublishResponse, RemoveConfigParams, RemoveConfigResponse,
+    RestoreConfigRequest, RestoreConfigResponse, SyntaxError,
 };
 
-use crate::{EncodedJson, not_blank, plans::Prepared, resolve};
+use crate::{
+    EncodedJson, not_blank,
+    paging::{decode_cursor, encode_cursor},
+    plans::Prepared,
+    resolve,
+};
 
 /// The gray name that selects the config itself, and none of its gray releases.
 pub(crate) const NO_GRAY: &str = "";
@@ -63,17 +68,18 @@ fn find_revision(api: &Api, key: &Authorized<ConfigKey>, revision: u64) -> ApiRe
 }
 
 /// `GET /roster/v1/configs`: lists the configs that match the filters and that the user may read,
-/// without their contents. The namespace `*` stands for all namespaces.
+/// without their contents. The namespace `*` stands for all namespaces. Without `limit` the first
+/// page has all.
 pub(crate) async fn list(
     context: &Context,
     params: ConfigListParams,
-) -> ApiResult<EncodedJson<Vec<ConfigVersion>>> {
+) -> ApiResult<EncodedJson<ConfigList>> {
     let api = &context.api;
-    resolve::namespace_or_all(context, &params.namespace).await?;
+    let namespace = resolve::namespace_or_all(context, &params.namespace).await?;
     let filter = config_filter(&params)?;
     let principal = context.defer_authorization();
-    let limit = params.limit.parse()?.unwrap_or(usize::MAX);
-    let (_, configs) = api.find_configs(&principal, filter, 0..limit).await?;
+    let limit = params.limit.parse_positive_or(usize::MAX)?;
+    let (configs, next) = api.list_configs(&principal, filter, limit).await?;
     if configs.is_empty() {
         resolve::config_filter(
             context,
@@ -84,9 +90,14 @@ pub(crate) async fn list(
         .await?;
     }
 
+    let list = ConfigList {
+        configs,
+        next: next.as_ref().map(encode_cursor),
+        filtered_by_permissions: principal
+            .has_filtered_view(ResourceKind::Configs, namespace.as_deref()),
+    };
     // The list may be too long to encode on a worker of the runtime.
-    let versions = api.describe_found(&principal, configs).await?;
-    let encoding = api.work_on_configs(&principal, move || EncodedJson::of(&versions));
+    let encoding = api.work_on_configs(&principal, move || EncodedJson::of(&list));
     Ok(encoding.await?)
 }
 
@@ -105,7 +116,7 @@ pub(crate) async fn applied(
     Ok(encoding.await?)
 }
 
-/// Converts the parameters of a list to a filter. Fails if the namespace is invalid.
+/// Converts the parameters of a list to a filter. Fails if the namespace or the cursor is invalid.
 fn config_filter(params: &ConfigListParams) -> ApiResult<ConfigFilter> {
     let whole_namespace = match params.namespace.as_str() {
         "*" => ConfigFilter {
@@ -127,6 +138,7 @@ fn config_filter(params: &ConfigListParams) -> ApiResult<ConfigFilter> {
         tags: params.tags.trim().into(),
         formats: params.format.trim().into(),
         content: params.text.trim().into(),
+        after: decode_cursor(&params.after)?,
         ..whole_namespace
     })
 }
@@ -152,7 +164,7 @@ pub(crate) async fn get(
 pub(crate) async fn history(
     context: &Context,
     params: ConfigParams,
-) -> ApiResult<Vec<HistoricalVersion>> {
+) -> ApiResult<ConfigVersionList> {
     let key = resolve::config(context, &params.config).await?;
     let history = context.api.versions(&key)?;
     let versions = history.into_iter().map(|(config, end)| HistoricalVersion {
@@ -163,7 +175,9 @@ pub(crate) async fn history(
             by: (&end.by).into(),
         }),
     });
-    Ok(versions.collect())
+    Ok(ConfigVersionList {
+        versions: versions.collect(),
+    })
 }
 
 /// `GET /roster/v1/configs/listeners`: lists the clients on all nodes that listen to a config.

@@ -29,6 +29,7 @@ mod naming;
 mod openapi;
 mod origins;
 mod overrides;
+mod paging;
 mod plans;
 mod probes;
 mod resolve;
@@ -44,6 +45,7 @@ use std::{
 };
 
 use axum::{body::Bytes, response::Response};
+pub use openapi::native_description;
 use roster_api::http::{
     ApiError, ApiResult, bad_request,
     context::Context,
@@ -72,8 +74,7 @@ impl<T: Serialize> ResponseBody<T> for T {
     }
 }
 
-/// The JSON of a `T` that is encoded already, because it is cached or too large to encode on a
-/// worker.
+/// The JSON of a `T` that is encoded already, because it may be too large to encode on a worker.
 struct EncodedJson<T>(Bytes, PhantomData<T>);
 
 impl<T: Serialize> EncodedJson<T> {

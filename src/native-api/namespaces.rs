@@ -8,7 +8,7 @@ use roster_model::{
 use roster_ops::names::Presence;
 use roster_schema::{
     CHANGED, ChangeResponse, CreateNamespaceRequest, DeleteNamespaceParams, ErrorCode,
-    NamespaceEntry, NoInput,
+    NamespaceEntry, NamespaceList, NoInput,
 };
 use uuid::Uuid;
 
@@ -16,8 +16,8 @@ use crate::{not_blank, plans::Prepared, resolve};
 
 /// `GET /roster/v1/namespaces`: lists the namespaces in which the user may read something, the
 /// default one first.
-pub(crate) async fn list(context: &Context, _: NoInput) -> ApiResult<Vec<NamespaceEntry>> {
-    let mut entries = Vec::new();
+pub(crate) async fn list(context: &Context, _: NoInput) -> ApiResult<NamespaceList> {
+    let mut namespaces = Vec::new();
     for (id, details) in context.api.visible_namespaces(&context.principal)? {
         let entry = match details {
             Some(namespace) => NamespaceEntry {
@@ -36,12 +36,12 @@ pub(crate) async fn list(context: &Context, _: NoInput) -> ApiResult<Vec<Namespa
         };
 
         if entry.id == DEFAULT_NAMESPACE {
-            entries.insert(0, entry);
+            namespaces.insert(0, entry);
         } else {
-            entries.push(entry);
+            namespaces.push(entry);
         }
     }
-    Ok(entries)
+    Ok(NamespaceList { namespaces })
 }
 
 /// `POST /roster/v1/namespaces`: creates a namespace, with a random id unless one is given.

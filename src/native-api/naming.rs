@@ -3,8 +3,10 @@
 //! An instance that is registered here needs no heartbeats and no connection. It stays until it is
 //! deregistered.
 
-use std::{collections::BTreeSet, marker::PhantomData};
+use std::collections::{BTreeMap, BTreeSet};
 
+use axum::http::StatusCode;
+use compact_str::CompactString;
 use roster_api::http::{ApiError, ApiResult, bad_request, context::Context};
 use roster_auth::Authorized;
 use roster_engine::{
@@ -19,41 +21,81 @@ use roster_ops::reads::AllServices;
 use roster_schema::{
     DeregistrationParams, DeregistrationResponse, ErrorCode, InstanceList, InstanceListParams,
     ProtectionRequest, ProtectionResponse, RegistrationRequest, RegistrationResponse,
-    ServiceListEntry, ServiceListParams, endpoints,
+    ServiceInstance, ServiceList, ServiceListEntry, ServiceListParams,
 };
-use roster_wire::ServiceInfo;
+use roster_wire::EncodedList;
+use serde::Deserialize;
 
-use crate::{EncodedJson, not_blank, plans::Prepared, probes, resolve};
+use crate::{
+    EncodedJson, not_blank,
+    paging::{decode_cursor, encode_cursor},
+    plans::Prepared,
+    probes, resolve,
+    service_instances::with_health_details,
+};
 
-/// `GET /roster/v1/services?namespace=`: lists all services of a namespace.
+/// A longer list of instances takes too long to convert on a worker of the runtime.
+const SMALL_LIST_BYTES: usize = 256 * 1024;
+
+/// An instance in a list that the engine has encoded for Nacos clients.
+#[derive(Deserialize)]
+#[serde(rename_all = "camelCase")]
+struct NacosHost {
+    ip: CompactString,
+    port: u16,
+    cluster_name: CompactString,
+    weight: f64,
+    healthy: bool,
+    enabled: bool,
+    ephemeral: bool,
+    metadata: BTreeMap<CompactString, CompactString>,
+}
+
+/// `GET /roster/v1/services?namespace=&limit=&after=`: lists the services of a namespace. Without
+/// `limit` the first page has all.
 pub(crate) async fn services(
     context: &Context,
     params: ServiceListParams,
-) -> ApiResult<Vec<ServiceListEntry>> {
+) -> ApiResult<ServiceList> {
     let namespace = resolve::namespace(context, &params.namespace).await?;
     let namespace = context.authorize(AllServices(Some(namespace)))?;
+    let limit = params.limit.parse_positive_or(usize::MAX)?;
+    let after: Option<(CompactString, CompactString)> = decode_cursor(&params.after)?;
 
     let (subscribers, missing) = context.api.subscriber_counts(&namespace).await?;
 
-    let mut entries = Vec::new();
+    let mut list = ServiceList {
+        silent_nodes: missing.silent,
+        down_nodes: missing.down,
+        ..ServiceList::default()
+    };
+    let mut previous = None;
     for service in context.api.services(&namespace)? {
-        let view = service.view();
-        if view.listed {
-            entries.push(ServiceListEntry {
-                service: (&*service.key).into(),
-                instances: view.local_instances(),
-                subscribers: subscribers.get(&*service.key).copied().unwrap_or_default(),
-                silent_nodes: missing.silent.clone(),
-                down_nodes: missing.down.clone(),
-            });
+        let position = Some((service.key.group.clone(), service.key.name.clone()));
+        if position <= after {
+            continue;
         }
+        let view = service.view();
+        if !view.listed {
+            continue;
+        }
+        if list.services.len() == limit {
+            list.next = previous.as_ref().map(encode_cursor);
+            break;
+        }
+
+        list.services.push(ServiceListEntry {
+            service: (&*service.key).into(),
+            instances: view.local_instances(),
+            subscribers: subscribers.get(&*service.key).copied().unwrap_or_default(),
+        });
+        previous = position;
     }
-    Ok(entries)
+    Ok(list)
 }
 
 /// `GET /roster/v1/instances?service=&group=&namespace=&clusters=&healthyOnly=&consistency=`: lists
-/// the instances of a service, as clients see them, and the suspected ones. An instance with a
-/// health status from probes also has `healthReason` and `healthSince`.
+/// the instances of a service, as clients see them, and the suspected ones.
 pub(crate) async fn instances(
     context: &Context,
     params: InstanceListParams,
@@ -81,49 +123,59 @@ pub(crate) async fn instances(
     let consumer = None;
     let list = api.query(&service, consumer, selection)?;
     api.check_list(list.count)?;
-    context.memory.add(list.hosts.len())?;
-    let encoded = ServiceInfo {
-        service: &service,
-        clusters,
-        list: &list,
-    }
-    .to_json();
 
-    // `encoded` has the format of Nacos. It lacks only the health statuses from probes, if any.
-    if let Some((_, view)) = api.service(&service)? {
-        let not_checked = api.not_checked(&view);
-        if view.has_statuses() || !not_checked.is_empty() {
-            // The list is decoded, and encoded again.
-            context.memory.add(2 * encoded.len())?;
-            return Ok(add_health_statuses(&encoded, &view, &not_checked));
-        }
+    // The list exists three times: as the engine has encoded it, decoded, and encoded again.
+    context.memory.add(3 * list.hosts.len())?;
+    let view = match api.service(&service)? {
+        Some((_, view)) => view,
+        None => ServiceView::empty(),
+    };
+    let not_checked = api.not_checked(&view);
+
+    let is_small = list.hosts.len() <= SMALL_LIST_BYTES;
+    let service = service.into_inner();
+    let convert = move || encode_list(service, &list, &view, &not_checked);
+    if is_small {
+        return convert();
     }
-    Ok(EncodedJson(encoded, PhantomData))
+    api.work_on_configs(&context.principal, convert).await?
 }
 
-/// Adds the results of probes to an encoded list of instances, and marks those without probes.
-fn add_health_statuses(
-    encoded: &[u8],
+/// Converts a list from the format of Nacos, and adds the reasons for the health of its instances.
+/// So the filters and the protection threshold have one implementation for all protocols.
+fn encode_list(
+    service: ServiceKey,
+    list: &EncodedList,
     view: &ServiceView,
     not_checked: &BTreeSet<Address>,
-) -> EncodedJson<InstanceList> {
-    let mut list = endpoints::LIST_INSTANCES
-        .decode(encoded)
-        .expect("both types describe the same JSON");
+) -> ApiResult<EncodedJson<InstanceList>> {
+    let hosts: Vec<NacosHost> = serde_json::from_slice(&list.hosts).map_err(|error| {
+        ApiError::new(StatusCode::INTERNAL_SERVER_ERROR, ErrorCode::Internal).because(error)
+    })?;
 
-    for listed in &mut list.hosts {
-        let address = Address {
-            ip: listed.host.ip.clone(),
-            port: listed.host.port,
-            cluster: listed.host.cluster_name.clone(),
+    let mut instances = Vec::with_capacity(hosts.len());
+    for host in hosts {
+        let instance = ServiceInstance {
+            ip: host.ip,
+            port: host.port,
+            cluster: host.cluster_name,
+            weight: host.weight,
+            healthy: host.healthy,
+            enabled: host.enabled,
+            ephemeral: host.ephemeral,
+            metadata: host.metadata,
+            ..ServiceInstance::default()
         };
-        listed.not_checked = not_checked.contains(&address);
-        if let Some(status) = view.status_at(&address) {
-            listed.health_reason = Some(status.reason.clone());
-            listed.health_since = Some(status.since.millis());
-        }
+        instances.push(with_health_details(instance, view, not_checked));
     }
-    EncodedJson::of(&list)
+
+    Ok(EncodedJson::of(&InstanceList {
+        namespace: service.namespace,
+        group: service.group,
+        service: service.name,
+        reach_protection_threshold: list.protected,
+        instances,
+    }))
 }
 
 /// Fails unless an instance may have this weight.

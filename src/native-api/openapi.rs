@@ -13,7 +13,7 @@ use roster_api::http::{
     ApiResult, ApiVersion,
     context::Context,
     json_bytes,
-    route::{Method, Param, ParamKind, Route, RouteHandler, RouteTable},
+    route::{Method, Param, ParamKind, Route, RouteHandler},
 };
 use roster_schema::{EXPECTED_PLAN, ErrorResponse, NoInput};
 use schemars::{Schema, SchemaGenerator, generate::SchemaSettings, json_schema};
@@ -40,7 +40,7 @@ static EXAMPLES: LazyLock<BTreeMap<String, Example>> = LazyLock::new(|| {
 pub(crate) async fn serve(context: &Context, _: NoInput) -> ApiResult<RawResponse> {
     let Context { api, .. } = context;
     let description = api.description.get_or_init(|| {
-        description(&api.routes, api.settings.context.prefix())
+        description(api.routes.iter(), api.settings.context.prefix())
             .to_string()
             .into()
     });
@@ -79,9 +79,28 @@ fn merge_constants(schema: &mut Schema) {
     });
 }
 
-/// Builds the OpenAPI document from the route tables. `prefix` is the context path of the Nacos
-/// API.
-fn description(routes: &RouteTable, prefix: &str) -> Value {
+/// The whole OpenAPI document, as a node serves it. `prefix` is the context path of the Nacos API.
+fn description(routes: impl Iterator<Item = &'static Route>, prefix: &str) -> Value {
+    let info = json!({
+        "title": "Roster over HTTP",
+        "version": env!("CARGO_PKG_VERSION"),
+        "description": "In the Nacos API, parameters may be in the query or in a form. \
+                        Console paths are also served at the root.",
+    });
+    let mut document = document(&info, routes, prefix);
+    document["components"]["schemas"]["Fault"] = fault();
+    document
+}
+
+/// The OpenAPI document of the native API alone. It does not name the release, so it changes only
+/// when the API does.
+pub fn native_description() -> Value {
+    let info = json!({"title": "The native API of Roster", "version": "1"});
+    document(&info, ROUTES.iter(), "")
+}
+
+/// Builds an OpenAPI document that has the operations of `routes`.
+fn document(info: &Value, routes: impl Iterator<Item = &'static Route>, prefix: &str) -> Value {
     let settings = SchemaSettings::draft2020_12()
         .with(|settings| settings.definitions_path = "/components/schemas".into());
     let mut generator = settings
@@ -90,7 +109,7 @@ fn description(routes: &RouteTable, prefix: &str) -> Value {
         .into_generator();
 
     let mut paths = Map::new();
-    for route in routes.iter() {
+    for route in routes {
         let (path, operation) = match route.handler {
             RouteHandler::Nacos(version, operation) => (
                 format!("{prefix}{}", route.path),
@@ -106,16 +125,10 @@ fn description(routes: &RouteTable, prefix: &str) -> Value {
         path_item[method(route.method)] = operation;
     }
 
-    let mut schemas = generator.take_definitions(true);
-    schemas.insert("Fault".into(), fault());
+    let schemas = generator.take_definitions(true);
     json!({
         "openapi": "3.1.0",
-        "info": {
-            "title": "Roster over HTTP",
-            "version": env!("CARGO_PKG_VERSION"),
-            "description": "In the Nacos API, parameters may be in the query or in a form. \
-                            Console paths are also served at the root.",
-        },
+        "info": info,
         "paths": paths,
         "components": {"schemas": schemas},
     })
@@ -145,20 +158,16 @@ fn method(method: Method) -> &'static str {
     }
 }
 
-/// The `operationId` of a route, from which generators name their functions. The first native route
-/// of an operation has just its name, such as `registerInstance`. All other routes add their paths.
+/// The `operationId` of a route, from which generators name their functions. A native route has the
+/// name of its operation, such as `registerInstance`. The routes of Nacos add their paths, because
+/// they share their operations with each other and with the native API.
 fn unique_name(route: &Route) -> String {
-    let first = ROUTES
-        .iter()
-        .find(|native| native.operation == route.operation);
-    match first.is_some_and(|first| first.path == route.path) {
-        true => route.operation.name().to_owned(),
-        false => format!(
-            "{}{}",
-            route.operation.name(),
-            route.path.replace(['/', '{', '}', '-', '.'], "_")
-        ),
+    let name = route.operation.name();
+    if let RouteHandler::Native(_) = route.handler {
+        return name.to_owned();
     }
+    let path = route.path.replace(['/', '{', '}', '-', '.'], "_");
+    format!("{name}{path}")
 }
 
 /// An OpenAPI operation object with the members that Nacos routes and native routes share.

@@ -9,7 +9,7 @@ use roster_model::{
     MetadataOperation, Migration, Millis, Origin, OriginOperation, Proposal, Remote, SiteLink,
     SitePolicy, limits,
 };
-use roster_ops::origins::{OriginStatus, StatusDepth, Waiver};
+use roster_ops::origins::{OriginList, StatusDepth, Waiver};
 use roster_schema::{
     BlockerWaiver, CHANGED, ChangeResponse, MigrationRequest, MigrationStartResponse,
     OriginListParams, RemoteServers, SiteLinkRequest, SitePolicyRequest, SwitchConfigsRequest,
@@ -187,10 +187,7 @@ async fn propose(context: &Context, operation: OriginOperation) -> ApiResult<Cha
 /// `GET /roster/v1/origins`: the status of all registries from which instances are imported,
 /// gathered from all nodes. With `clients` it also has their clients, failovers and blockers. Fails
 /// while this node does not have all data.
-pub(crate) async fn list(
-    context: &Context,
-    params: OriginListParams,
-) -> ApiResult<Vec<OriginStatus>> {
+pub(crate) async fn list(context: &Context, params: OriginListParams) -> ApiResult<OriginList> {
     // A node that is catching up may not know all origins.
     context.reader()?.complete()?;
     let depth = if params.clients.parse_or(false)? {
@@ -198,7 +195,8 @@ pub(crate) async fn list(
     } else {
         StatusDepth::Progress
     };
-    Ok(context.api.origin_statuses(depth).await)
+    let origins = context.api.origin_statuses(depth).await;
+    Ok(OriginList { origins })
 }
 
 /// `POST /roster/v1/migration/check`: reads what a migration would copy from Nacos, without

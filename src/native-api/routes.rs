@@ -113,7 +113,7 @@ routes! {
     PLAN_CHANGES => plans::plan, PlanChanges, body_bytes: CONFIG_BODY_BYTES, timeout: BATCH_TIMEOUT;
 
     GET_CLUSTER => cluster_status::show, GetCluster, while_loading: true;
-    LIST_NODES => cluster_status::nodes, GetCluster, while_loading: true;
+    LIST_NODES => cluster_status::nodes, ListNodes, while_loading: true;
     GET_CLUSTER_TREND => insight::cluster_trend, GetClusterTrend, while_loading: true;
     JOIN_CLUSTER => cluster_admin::join, JoinCluster,
         while_loading: true, timeout: OPERATION_REQUEST_TIMEOUT;
@@ -149,7 +149,7 @@ routes! {
         body_bytes: MEDIUM_BODY_BYTES, timeout: OPERATION_REQUEST_TIMEOUT;
     UNLINK_SITE => origins::unlink, UnlinkSite;
     SET_SITE_POLICY => origins::set_policy as Prepared, SetSitePolicy;
-    DOCTOR => diagnostics::doctor, Examine, while_loading: true;
+    GET_DOCTOR_REPORT => diagnostics::doctor, GetDoctorReport, while_loading: true;
 
     LIST_ACCOUNTS => accounts::list, ListUsers;
     CREATE_FIRST_ADMIN => accounts::create_first_admin, CreateFirstAdmin;
@@ -168,14 +168,14 @@ routes! {
     REVOKE_IDENTITY => identities::revoke as Prepared, RevokeIdentity;
     RESTORE_IDENTITY => identities::restore, RestoreIdentity;
     LIST_REFUSALS => auth::refusals, ListRefusals, while_loading: true;
-    GET_AUDIT_TRAIL => auth::changes, ListChanges, while_loading: true;
+    LIST_AUDIT_ENTRIES => auth::audit_entries, ListAuditEntries, while_loading: true;
     CHANGE_TOKEN_KEY => auth::change_key as Prepared, ChangeTokenKey, while_loading: true;
     LOGIN => auth::log_in, Login, while_loading: true, body_bytes: LOGIN_BYTES;
     BEGIN_DEVICE_LOGIN => auth::begin_device_login, BeginDeviceLogin, while_loading: true;
     POLL_DEVICE_LOGIN => auth::poll_device_login, PollDeviceLogin,
         while_loading: true, body_bytes: LOGIN_BYTES;
     LOGOUT => auth::log_out, Logout, while_loading: true;
-    GET_OPENAPI => openapi::serve, GetDescription, while_loading: true;
+    GET_OPENAPI => openapi::serve, GetOpenApi, while_loading: true;
 }
 
 /// The route of an endpoint, with the schemas of its bodies and the usual limits.

@@ -1,7 +1,7 @@
 //! `GET /roster/v1/services/search`: finds services for people, page by page.
 
 use compact_str::CompactString;
-use roster_api::http::{ApiError, ApiResult, context::Context};
+use roster_api::http::{ApiResult, context::Context};
 use roster_auth::Principal;
 use roster_engine::acl::OperationId;
 use roster_model::{Address, ResourceKind, limits};
@@ -11,16 +11,19 @@ use roster_ops::{
     search::{CursorError, SearchHit, SearchIndex, SearchQuery},
 };
 use roster_schema::{
-    AddressInCluster, ErrorCode, FoundService, ServiceSearchParams, ServiceSearchResult,
-    ServiceTotals, SortOrder,
+    AddressInCluster, FoundService, ServiceSearchParams, ServiceSearchResult, ServiceTotals,
+    SortOrder,
 };
 
-use crate::resolve;
+use crate::{
+    paging::{decode_cursor, encode_cursor, invalid_cursor},
+    resolve,
+};
 
 /// Services on a page, unless the request says otherwise.
 const PAGE: usize = 50;
 
-/// `GET /roster/v1/services/search?text=&namespace=&failing=&unhealthy=&after=&size=`: finds
+/// `GET /roster/v1/services/search?text=&namespace=&failing=&unhealthy=&limit=&after=`: finds
 /// services by the beginnings of words. Without `text` it lists all. The namespace `*` stands for
 /// all of them. The totals are those of the namespaces that the user may list.
 pub(crate) async fn search(
@@ -55,18 +58,16 @@ pub(crate) async fn search(
             };
             Ok(ServiceSearchResult {
                 services,
-                next,
+                next: next.as_ref().map(encode_cursor),
                 totals,
                 filtered_by_permissions,
             })
         });
-    search
-        .await?
-        .map_err(|CursorError| ApiError::invalid(ErrorCode::InvalidCursor))
+    search.await?.map_err(|CursorError| invalid_cursor())
 }
 
-/// Sorts all matches, and returns the page that the query asks for with the cursor of the next one.
-/// The cursor of a sorted list is the number of services before the page.
+/// Sorts all matches, and returns the page that the query asks for with the position of the next
+/// one. A position in a sorted list is the number of services before the page.
 fn sorted_page(
     mut services: Vec<FoundService>,
     order: &SortOrder,
@@ -93,7 +94,7 @@ fn sorted_page(
         }),
     }
 
-    let end = start.saturating_add(query.size);
+    let end = start.saturating_add(query.limit);
     let next = (end < services.len()).then(|| end.to_string());
     Ok((services.into_iter().take(end).skip(start).collect(), next))
 }
@@ -113,20 +114,15 @@ fn parse_query(
     params: &ServiceSearchParams,
     namespace: Option<CompactString>,
 ) -> ApiResult<SearchQuery> {
-    let query = SearchQuery {
+    Ok(SearchQuery {
         skipped: Default::default(),
         namespace,
         text: params.text.to_string(),
         failing: params.failing.parse_or(false)?,
         unhealthy: params.unhealthy.parse_or(false)?,
-        after: params.after.non_empty().map(str::to_owned),
-        size: params.size.parse()?.unwrap_or(PAGE),
-    };
-
-    if !(1..=limits::FOUND).contains(&query.size) {
-        return Err(ApiError::out_of_range("size", 1, limits::FOUND));
-    }
-    Ok(query)
+        after: decode_cursor(&params.after)?,
+        limit: params.limit.parse_positive_or(PAGE)?.min(limits::FOUND),
+    })
 }
 
 /// The totals of `namespace`, or of all namespaces, as far as the user may list them. `None` if

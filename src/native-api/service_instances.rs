@@ -3,10 +3,11 @@
 
 use std::{
     collections::{BTreeMap, BTreeSet},
+    net::IpAddr,
     sync::Arc,
 };
 
-use roster_api::http::{Api, ApiError, ApiResult, context::Context};
+use roster_api::http::{Api, ApiError, ApiResult, bad_request, context::Context};
 use roster_engine::{
     membership::Cluster,
     node::{Input, NodeError, Reply},
@@ -17,12 +18,16 @@ use roster_model::{
 };
 use roster_ops::losses::Departure;
 use roster_schema::{
-    ErrorCode, Host, InstanceDetail, InstancePage, InstancePageParams, InstanceTotals,
-    MissingInstance, SortOrder,
+    ErrorCode, InstanceDetail, InstancePage, InstancePageParams, InstanceTotals, MissingInstance,
+    ServiceInstance, SortOrder,
 };
 use roster_wire::SelectorJson;
+use serde::{Deserialize, Serialize};
 
-use crate::{resolve, transcode};
+use crate::{
+    paging::{decode_cursor, encode_cursor},
+    resolve, transcode,
+};
 
 /// The most instances on a page, and the default.
 const MAX_PAGE_SIZE: usize = 1_000;
@@ -35,20 +40,31 @@ struct PagedInstance {
     address: Address,
 }
 
+/// Where an instance is in the order of the list. No two instances have the same position, so a
+/// cursor skips none if others come or go between two pages.
+#[derive(PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+struct InstancePosition {
+    /// The value in the sorted column.
+    value: u64,
+    numeric_address: (Option<IpAddr>, Option<u16>),
+    address: Address,
+}
+
 /// Which instances a request asks for.
 struct InstancePageFilter<'a> {
     /// Texts of which `ip:port` must contain one. Empty for all instances.
     address_parts: Vec<&'a str>,
-    /// The number of the page, from 1.
-    page: usize,
-    page_size: usize,
-    /// Without an order, unhealthy instances come first.
-    order: Option<SortOrder>,
+    limit: usize,
+    after: Option<InstancePosition>,
+    offset: usize,
+    order: SortOrder,
 }
 
 /// The instances of one page, and the numbers of those around it.
 struct SelectedInstances {
     on_page: Vec<PagedInstance>,
+    /// The cursor of the next page.
+    next: Option<String>,
     /// The number of instances that match the filter, on all pages.
     matching: usize,
     totals: InstanceTotals,
@@ -56,17 +72,25 @@ struct SelectedInstances {
 
 impl<'a> InstancePageFilter<'a> {
     fn parse(params: &'a InstancePageParams) -> ApiResult<Self> {
+        let after: Option<InstancePosition> = decode_cursor(&params.after)?;
+        let offset = params.offset.parse()?.unwrap_or(0);
+        if after.is_some() && offset > 0 {
+            return Err(bad_request("give either after or offset"));
+        }
+
         let parts = params.address.split(',').map(str::trim);
+        let order = params
+            .sort
+            .parse_order(&["address", "state", "weight", "registered"])?;
         Ok(Self {
             address_parts: parts.filter(|part| !part.is_empty()).collect(),
-            page: params.page.parse_positive_or(1)?,
-            page_size: params
-                .page_size
+            limit: params
+                .limit
                 .parse_positive_or(DEFAULT_PAGE_SIZE)?
                 .min(MAX_PAGE_SIZE),
-            order: params
-                .sort
-                .parse_order(&["address", "state", "weight", "registered"])?,
+            after,
+            offset,
+            order: order.unwrap_or_else(|| SortOrder::new("healthy")),
         })
     }
 
@@ -78,54 +102,67 @@ impl<'a> InstancePageFilter<'a> {
         self.address_parts.iter().any(|part| address.contains(part))
     }
 
-    /// Counts all instances of a service, and picks those of the page. Unhealthy ones come first.
+    /// Whether an earlier page had the instance at `position`.
+    fn is_before_cursor(&self, position: &InstancePosition) -> bool {
+        match &self.after {
+            Some(last) if self.order.is_descending => position >= last,
+            Some(last) => position <= last,
+            None => false,
+        }
+    }
+
+    /// Counts all instances of a service, and picks those of the page.
     fn select(&self, view: &ServiceView) -> SelectedInstances {
-        let mut instances = Vec::from_iter(view.visible());
         let mut totals = InstanceTotals::default();
-        for (_, instance) in &instances {
+        let mut matches = Vec::new();
+        for (client, instance) in view.visible() {
             totals.instances += 1;
             totals.healthy += usize::from(instance.healthy);
             totals.enabled += usize::from(instance.enabled);
             totals.callable += usize::from(instance.is_callable());
+
+            if self.matches(&instance.ip, instance.port) {
+                let position = InstancePosition {
+                    value: sort_value(&self.order.column, view, &instance),
+                    numeric_address: numeric_order(&instance.ip, instance.port),
+                    address: address(&instance),
+                };
+                matches.push((position, client, instance));
+            }
         }
 
-        instances.retain(|(_, instance)| self.matches(&instance.ip, instance.port));
-        // Unhealthy instances come first, because `false` sorts before `true`.
-        instances.sort_by_cached_key(|(_, instance)| {
-            (instance.healthy, numeric_order(&instance.ip, instance.port))
-        });
-        if let Some(order) = &self.order {
-            order.sort(&mut instances, |(_, instance)| {
-                let value = sort_value(&order.column, view, instance);
-                (
-                    value,
-                    numeric_order(&instance.ip, instance.port),
-                    instance.ip.clone(),
-                )
-            });
+        matches.sort_unstable_by(|(a, ..), (b, ..)| a.cmp(b));
+        if self.order.is_descending {
+            matches.reverse();
         }
-        let matching = instances.len();
 
-        let skipped = (self.page - 1).saturating_mul(self.page_size);
+        let earlier = matches.partition_point(|(position, ..)| self.is_before_cursor(position));
+        let rest = matches.get(earlier + self.offset..).unwrap_or_default();
+        let (page, later) = rest.split_at(self.limit.min(rest.len()));
+        let next = match page.last() {
+            Some((position, ..)) if !later.is_empty() => Some(encode_cursor(position)),
+            _ => None,
+        };
+
         let mut on_page = Vec::new();
-        for (client, instance) in instances.into_iter().skip(skipped).take(self.page_size) {
+        for (position, client, instance) in page {
             on_page.push(PagedInstance {
-                client: client.clone(),
-                address: address(&instance),
-                instance: instance.into_owned(),
+                client: ClientId::clone(client),
+                address: position.address.clone(),
+                instance: Instance::clone(instance),
             });
         }
-
         SelectedInstances {
             on_page,
-            matching,
+            next,
+            matching: matches.len(),
             totals,
         }
     }
 
     /// Picks the lost instances to show, each with its reason. Only the first page has them.
     fn select_missing(&self, lost: Vec<(Departure, String)>) -> Vec<MissingInstance> {
-        if self.page > 1 {
+        if self.after.is_some() || self.offset > 0 {
             return Vec::new();
         }
 
@@ -135,7 +172,7 @@ impl<'a> InstancePageFilter<'a> {
                 missing.push(MissingInstance {
                     ip: address.ip,
                     port: address.port,
-                    cluster_name: address.cluster,
+                    cluster: address.cluster,
                     since: wall,
                     reason,
                 });
@@ -143,7 +180,7 @@ impl<'a> InstancePageFilter<'a> {
         }
 
         missing.sort_by_cached_key(|instance| numeric_order(&instance.ip, instance.port));
-        missing.truncate(self.page_size);
+        missing.truncate(self.limit);
         missing
     }
 }
@@ -151,6 +188,8 @@ impl<'a> InstancePageFilter<'a> {
 /// The value by which an instance is sorted in a column. Equal values are sorted by address.
 fn sort_value(column: &str, view: &ServiceView, instance: &Instance) -> u64 {
     match column {
+        // The default order, in which unhealthy instances come first.
+        "healthy" => u64::from(instance.healthy),
         "state" if instance.enabled => 1 + u64::from(instance.healthy),
         // The bits of numbers without a sign have the same order as the numbers.
         "weight" => instance.weight.abs().to_bits(),
@@ -187,7 +226,6 @@ pub(crate) async fn list(context: &Context, params: InstancePageParams) -> ApiRe
     let mut instances = Vec::new();
     for paged in &selected.on_page {
         instances.push(instance_detail(
-            &service,
             &view,
             &cluster,
             &owners,
@@ -211,17 +249,41 @@ pub(crate) async fn list(context: &Context, params: InstancePageParams) -> ApiRe
             ..selected.totals
         },
         count: selected.matching,
-        page_no: filter.page,
-        page_size: filter.page_size,
         instances,
+        next: selected.next,
         missing: filter.select_missing(lost),
     })
+}
+
+/// Adds the reasons for its health to an instance of the service in `view`.
+pub(crate) fn with_health_details(
+    instance: ServiceInstance,
+    view: &ServiceView,
+    not_checked: &BTreeSet<Address>,
+) -> ServiceInstance {
+    let address = Address {
+        ip: instance.ip.clone(),
+        port: instance.port,
+        cluster: instance.cluster.clone(),
+    };
+    let status = view.status_at(&address);
+    let suspected = !instance.healthy
+        && view
+            .instance(&address)
+            .is_some_and(|(_, shown)| view.is_ejected(&shown));
+
+    ServiceInstance {
+        health_reason: status.map(|status| status.reason.clone()),
+        health_since: status.map(|status| status.since.millis()),
+        suspected,
+        not_checked: not_checked.contains(&address),
+        ..instance
+    }
 }
 
 /// An instance with the details for operators: probe status, drain, client, registration time and
 /// owning node.
 fn instance_detail(
-    service: &ServiceKey,
     view: &ServiceView,
     cluster: &Cluster,
     owners: &BTreeMap<&ClientId, Incarnation>,
@@ -234,17 +296,17 @@ fn instance_detail(
         address,
     } = paged;
     let is_ephemeral = !client.is_persistent();
-    let status = view.status_at(address);
     let published_at = view
         .publisher_at(address)
         .map(|publisher| publisher.publication.published)
         .unwrap_or_default();
 
     InstanceDetail {
-        host: Host::new(service, instance, is_ephemeral),
-        health_reason: status.map(|status| status.reason.clone()),
-        health_since: status.map(|status| status.since.millis()),
-        not_checked: not_checked.contains(address),
+        instance: with_health_details(
+            ServiceInstance::new(instance, is_ephemeral),
+            view,
+            not_checked,
+        ),
         drained: view.is_drained(address),
         in_maintenance: view.maintenance_at(address).is_some(),
         client: client.as_str().into(),

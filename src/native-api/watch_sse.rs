@@ -6,10 +6,10 @@ use axum::response::{IntoResponse, Sse, sse::Event};
 use futures_util::stream;
 use roster_api::http::{ApiResult, bad_request, context::Context};
 use roster_engine::registry::WatchScope;
-use roster_model::{Address, Millis, ServiceKey};
+use roster_model::{Address, ServiceKey};
 use roster_ops::watch::{ServiceUpdate, WatchMessage, WatchStart};
-use roster_schema::WatchParams;
-use roster_wire::{HostJson, MetadataJson};
+use roster_schema::{AddressInCluster, ServiceInstance, WatchParams};
+use roster_wire::MetadataJson;
 use serde::Serialize;
 use serde_json::json;
 
@@ -39,33 +39,8 @@ struct ServiceUpdateJson<'a> {
     protect_threshold: Option<f64>,
     #[serde(skip_serializing_if = "Option::is_none")]
     metadata: Option<MetadataJson<'a>>,
-    hosts: Vec<WatchedHostJson<'a>>,
-    removed: Vec<RemovedHostJson<'a>>,
-}
-
-/// An instance as in lists, and its health status from probes.
-#[derive(Serialize)]
-#[serde(rename_all = "camelCase")]
-struct WatchedHostJson<'a> {
-    #[serde(flatten)]
-    host: HostJson<'a>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    health_reason: Option<&'a str>,
-    /// Milliseconds since 1970.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    health_since: Option<Millis>,
-    /// Whether it is unhealthy only because its client does not answer.
-    #[serde(skip_serializing_if = "std::ops::Not::not")]
-    suspected: bool,
-}
-
-/// An instance that is gone.
-#[derive(Serialize)]
-#[serde(rename_all = "camelCase")]
-struct RemovedHostJson<'a> {
-    ip: &'a str,
-    port: u16,
-    cluster_name: &'a str,
+    instances: Vec<ServiceInstance>,
+    removed: Vec<AddressInCluster>,
 }
 
 impl<'a> From<&'a ServiceKey> for ServiceNameJson<'a> {
@@ -92,7 +67,7 @@ impl<'a> From<&'a ServiceUpdate> for ServiceUpdateJson<'a> {
             ephemeral: None,
             protect_threshold: None,
             metadata: None,
-            hosts: Vec::with_capacity(update.instances.len()),
+            instances: Vec::with_capacity(update.instances.len()),
             removed: Vec::with_capacity(update.removed.len()),
         };
 
@@ -103,27 +78,17 @@ impl<'a> From<&'a ServiceUpdate> for ServiceUpdateJson<'a> {
         }
 
         for watched in &update.instances {
-            let instance = &watched.instance;
             let status = watched.status.as_ref();
-            json.hosts.push(WatchedHostJson {
-                host: HostJson::new(
-                    &update.service,
-                    instance,
-                    instance.healthy,
-                    watched.ephemeral,
-                ),
-                health_reason: status.map(|status| &*status.reason),
+            json.instances.push(ServiceInstance {
+                health_reason: status.map(|status| status.reason.clone()),
                 health_since: status.map(|status| status.since.millis()),
                 suspected: watched.suspected,
+                ..ServiceInstance::new(&watched.instance, watched.ephemeral)
             });
         }
 
-        for Address { ip, port, cluster } in &update.removed {
-            json.removed.push(RemovedHostJson {
-                ip,
-                port: *port,
-                cluster_name: cluster,
-            });
+        for Address { ip, port, cluster } in update.removed.iter().cloned() {
+            json.removed.push(AddressInCluster { ip, port, cluster });
         }
         json
     }

@@ -4,10 +4,10 @@
 use roster_bridge::nacos::check::SourceInventory;
 use roster_schema::{AuditParams, Endpoint, MigrationRequest, OriginListParams};
 
-use crate::{audit::AuditReport, origins::OriginStatus};
+use crate::{audit::AuditReport, origins::OriginList};
 
 /// Shows the registries from which instances are imported.
-pub static LIST_ORIGINS: Endpoint<OriginListParams, Vec<OriginStatus>> =
+pub static LIST_ORIGINS: Endpoint<OriginListParams, OriginList> =
     Endpoint::get("/roster/v1/origins");
 
 /// Reads what a migration would copy from Nacos.
@@ -15,5 +15,5 @@ pub static CHECK_MIGRATION: Endpoint<MigrationRequest, SourceInventory> =
     Endpoint::post("/roster/v1/migration/check");
 
 /// Reads the audit trail of the cluster.
-pub static GET_AUDIT_TRAIL: Endpoint<AuditParams, AuditReport> =
+pub static LIST_AUDIT_ENTRIES: Endpoint<AuditParams, AuditReport> =
     Endpoint::get("/roster/v1/access/audit");

@@ -304,6 +304,14 @@ pub struct LogoutResponse {
     pub logged_out: bool,
 }
 
+/// The requests that one node has refused lately.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct RefusalList {
+    /// The refusals, the newest first.
+    pub refusals: Vec<RefusedRequests>,
+}
+
 /// Requests of one kind that were refused lately, or would be with `auth = on`.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]

@@ -17,9 +17,9 @@ pub struct ClusterStatus {
     pub health: ClusterHealth,
     /// The node that was asked.
     pub node: LocalNodeStatus,
-    /// The other members.
+    /// The other members. Unstable: any release may change their details.
     pub members: Vec<PeerNodeStatus>,
-    /// The Raft group.
+    /// The Raft group. Unstable: any release may change it.
     pub raft: RaftGroupStatus,
 }
 
@@ -223,6 +223,14 @@ pub struct RaftMemberEntry {
     pub non_voter: bool,
     /// Only on the leader: the index of the last log entry that this member has.
     pub matched: Option<u64>,
+}
+
+/// What the nodes say about themselves.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct NodeList {
+    /// The report of each node that has answered.
+    pub nodes: Vec<NodeReport>,
 }
 
 /// What a node says about itself.

@@ -43,6 +43,18 @@ impl From<&ConfigKey> for ConfigReference {
     }
 }
 
+/// The configs that match a filter, or one page of them.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct ConfigList {
+    /// The current versions, sorted by namespace, group and `dataId`.
+    pub configs: Vec<ConfigVersion>,
+    /// The value of the parameter `after` for the next page. Null on the last page.
+    pub next: Option<String>,
+    /// Whether the user may not read all configs in the searched namespaces.
+    pub filtered_by_permissions: bool,
+}
+
 /// One version of a config or of a gray release, without its content.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
@@ -166,6 +178,14 @@ pub struct ConfigDocument {
     pub version: ConfigVersion,
     /// The content.
     pub content: String,
+}
+
+/// The history of a config and of its gray releases.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct ConfigVersionList {
+    /// The versions, the newest first.
+    pub versions: Vec<HistoricalVersion>,
 }
 
 /// A version in the history of a config.

@@ -79,7 +79,7 @@ pub struct RegisteredInstance {
     /// The port of the instance.
     pub port: u16,
     /// The cluster of the instance.
-    pub cluster_name: CompactString,
+    pub cluster: CompactString,
     /// Whether it is healthy.
     pub healthy: bool,
     /// True for a persistent instance that counts as healthy although no node probes it.
@@ -119,7 +119,7 @@ pub struct RecordedEvent {
     pub port: Option<u16>,
     /// The cluster of the instance.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub cluster_name: Option<CompactString>,
+    pub cluster: Option<CompactString>,
     /// The kind of event, such as `registered`.
     pub event: CompactString,
     /// The kind of its cause.
@@ -369,7 +369,7 @@ impl DependencyEntry {
     }
 }
 
-/// The instances of a service over time.
+/// The instances of a service over time. Unstable: any release may change it.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct ServiceTrendReport {
@@ -401,7 +401,7 @@ pub struct TrendMark {
     pub text: String,
 }
 
-/// The load of the cluster over time.
+/// The load of the cluster over time. Unstable: any release may change it.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct ClusterTrendReport {

@@ -4,7 +4,7 @@
 use crate::*;
 
 /// Lists the services of a namespace.
-pub static LIST_SERVICES: Endpoint<ServiceListParams, Vec<ServiceListEntry>> =
+pub static LIST_SERVICES: Endpoint<ServiceListParams, ServiceList> =
     Endpoint::get("/roster/v1/services");
 
 /// Finds services by the beginnings of words.
@@ -43,7 +43,7 @@ pub static GET_SERVICE_TREND: Endpoint<ServiceTrendParams, ServiceTrendReport> =
 pub static LIST_LOSSES: Endpoint<LossParams, IncidentList> = Endpoint::get("/roster/v1/losses");
 
 /// Lists the namespaces in which the user may read something.
-pub static LIST_NAMESPACES: Endpoint<NoInput, Vec<NamespaceEntry>> =
+pub static LIST_NAMESPACES: Endpoint<NoInput, NamespaceList> =
     Endpoint::get("/roster/v1/namespaces");
 
 /// Creates a namespace.
@@ -101,7 +101,7 @@ pub static FIND_CLIENTS: Endpoint<ClientSearchParams, ClientSearchResult> =
     Endpoint::get("/roster/v1/clients");
 
 /// Lists configs without their contents.
-pub static LIST_CONFIGS: Endpoint<ConfigListParams, Vec<ConfigVersion>> =
+pub static LIST_CONFIGS: Endpoint<ConfigListParams, ConfigList> =
     Endpoint::get("/roster/v1/configs");
 
 /// Lists what declarative writes last wrote to the configs of a namespace.
@@ -129,7 +129,7 @@ pub static PROMOTE_GRAY_RELEASE: Endpoint<PromoteRequest, PublishResponse> =
     Endpoint::post("/roster/v1/configs/promote");
 
 /// Lists the versions of a config, the newest first.
-pub static LIST_CONFIG_VERSIONS: Endpoint<ConfigParams, Vec<HistoricalVersion>> =
+pub static LIST_CONFIG_VERSIONS: Endpoint<ConfigParams, ConfigVersionList> =
     Endpoint::get("/roster/v1/configs/versions");
 
 /// Makes a former version the current one.
@@ -155,8 +155,7 @@ pub static PLAN_CHANGES: Endpoint<PlanRequest, ChangePlan> = Endpoint::post("/ro
 pub static GET_CLUSTER: Endpoint<NoInput, ClusterStatus> = Endpoint::get("/roster/v1/cluster");
 
 /// Collects what each node says about itself.
-pub static LIST_NODES: Endpoint<NoInput, Vec<NodeReport>> =
-    Endpoint::get("/roster/v1/cluster/nodes");
+pub static LIST_NODES: Endpoint<NoInput, NodeList> = Endpoint::get("/roster/v1/cluster/nodes");
 
 /// Shows the load of the cluster over time.
 pub static GET_CLUSTER_TREND: Endpoint<ClusterTrendParams, ClusterTrendReport> =
@@ -235,7 +234,8 @@ pub static SET_SITE_POLICY: Endpoint<SitePolicyRequest, ChangeResponse> =
     Endpoint::post("/roster/v1/services/sites");
 
 /// Tells what is wrong with the cluster, and what to do.
-pub static DOCTOR: Endpoint<DoctorParams, DoctorReport> = Endpoint::get("/roster/v1/doctor");
+pub static GET_DOCTOR_REPORT: Endpoint<DoctorParams, DoctorReport> =
+    Endpoint::get("/roster/v1/doctor");
 
 /// Lists all users, roles and permissions.
 pub static LIST_ACCOUNTS: Endpoint<NoInput, AccountList> =
@@ -302,7 +302,7 @@ pub static RESTORE_IDENTITY: Endpoint<RestoreIdentityParams, ChangeResponse> =
     Endpoint::delete("/roster/v1/access/revocations");
 
 /// Lists the requests that were refused lately.
-pub static LIST_REFUSALS: Endpoint<NoInput, Vec<RefusedRequests>> =
+pub static LIST_REFUSALS: Endpoint<NoInput, RefusalList> =
     Endpoint::get("/roster/v1/access/refusals");
 
 /// Signs tokens with another key from now on.

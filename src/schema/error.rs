@@ -69,6 +69,10 @@ pub enum ErrorCode {
     InvalidCursor,
     /// The body has more than `limit` bytes.
     BodyTooLarge,
+    /// No operation has the `path`.
+    PathNotFound,
+    /// The `path` has no operation with this `method`.
+    MethodNotAllowed,
     /// The login is missing, or the user or the password is wrong.
     NotLoggedIn,
     /// The token is invalid or was revoked.

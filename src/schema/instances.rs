@@ -3,22 +3,22 @@
 use std::collections::BTreeMap;
 
 use compact_str::CompactString;
-use roster_model::{Instance, Millis, ServiceKey};
+use roster_model::{Instance, Millis};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::{HostMaintenance, ServiceName, ServiceReference};
 
-/// An instance as Nacos clients see it.
+/// An instance of a service, in lists and in the events of a watch.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
-pub struct Host {
-    /// Its id.
-    pub instance_id: String,
+pub struct ServiceInstance {
     /// The IP address or host name of the instance.
     pub ip: CompactString,
     /// The port of the instance.
     pub port: u16,
+    /// The cluster of the instance.
+    pub cluster: CompactString,
     /// Its share of the calls, relative to the other instances.
     pub weight: f64,
     /// Whether it is healthy.
@@ -27,94 +27,54 @@ pub struct Host {
     pub enabled: bool,
     /// False for a persistent instance.
     pub ephemeral: bool,
-    /// The cluster of the instance.
-    pub cluster_name: CompactString,
-    /// Its service, as `group@@name`.
-    pub service_name: String,
     /// Its metadata, including what operators have set.
     pub metadata: BTreeMap<CompactString, CompactString>,
-    /// The milliseconds between two heartbeats over HTTP.
-    pub instance_heart_beat_interval: Millis,
-    /// The milliseconds without a heartbeat after which it is unhealthy.
-    pub instance_heart_beat_time_out: Millis,
-    /// The milliseconds without a heartbeat after which it is removed.
-    pub ip_delete_timeout: Millis,
-    /// How its id was generated, if its metadata says so.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub instance_id_generator: Option<CompactString>,
-}
-
-impl Host {
-    /// Describes an instance of `service`.
-    pub fn new(service: &ServiceKey, instance: &Instance, ephemeral: bool) -> Self {
-        let beat = instance.heart_beat();
-        Self {
-            instance_id: instance.display_id(service).to_string(),
-            ip: instance.ip.clone(),
-            port: instance.port,
-            weight: instance.weight,
-            healthy: instance.healthy,
-            enabled: instance.enabled,
-            ephemeral,
-            cluster_name: instance.cluster.clone(),
-            service_name: service.grouped().to_string(),
-            metadata: instance.metadata.to_map(),
-            instance_heart_beat_interval: beat.interval,
-            instance_heart_beat_time_out: beat.timeout,
-            ip_delete_timeout: beat.delete_timeout,
-            instance_id_generator: instance.id_generator().map(Into::into),
-        }
-    }
-
-    /// Whether clients may call the instance: it is healthy and enabled, and its weight is above 0.
-    pub fn is_callable(&self) -> bool {
-        self.healthy && self.enabled && self.weight > 0.0
-    }
-}
-
-/// The instances of a service as clients see them, and the suspected ones. It is the `ServiceInfo` of Nacos.
-#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
-#[serde(rename_all = "camelCase")]
-pub struct InstanceList {
-    /// The name of the service.
-    pub name: CompactString,
-    /// The group of the service.
-    pub group_name: CompactString,
-    /// The clusters that were asked for. Empty for all.
-    pub clusters: CompactString,
-    /// For how many milliseconds a client may use the list.
-    pub cache_millis: Millis,
-    /// The time of the list, in milliseconds since 1970. It never goes back.
-    pub last_ref_time: Millis,
-    /// Always empty, as in Nacos.
-    pub checksum: CompactString,
-    /// Always false, as in Nacos.
-    #[serde(rename = "allIPs")]
-    pub all_ips: bool,
-    /// Whether unhealthy instances are shown as healthy, because too few are healthy.
-    pub reach_protection_threshold: bool,
-    /// Always true, as in Nacos.
-    pub valid: bool,
-    /// The enabled instances.
-    pub hosts: Vec<ListedHost>,
-}
-
-/// An instance in an [`InstanceList`].
-#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
-#[serde(rename_all = "camelCase")]
-pub struct ListedHost {
-    /// The instance.
-    #[serde(flatten)]
-    pub host: Host,
     /// The result of its health check, if it has one.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub health_reason: Option<CompactString>,
     /// Since when the health check has this result, in milliseconds since 1970.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub health_since: Option<Millis>,
-    /// True for a persistent instance that counts as healthy although no node probes it.
+    /// True if it is unhealthy only because its client does not answer.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub suspected: bool,
+    /// True for a persistent instance that counts as healthy although no node probes it. A watch
+    /// does not tell this.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub not_checked: bool,
+}
+
+impl ServiceInstance {
+    /// Describes an instance, without the reasons for its health.
+    pub fn new(instance: &Instance, ephemeral: bool) -> Self {
+        Self {
+            ip: instance.ip.clone(),
+            port: instance.port,
+            cluster: instance.cluster.clone(),
+            weight: instance.weight,
+            healthy: instance.healthy,
+            enabled: instance.enabled,
+            ephemeral,
+            metadata: instance.metadata.to_map(),
+            ..Self::default()
+        }
+    }
+}
+
+/// The instances of a service as clients see them, and the suspected ones.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct InstanceList {
+    /// The id of the namespace.
+    pub namespace: CompactString,
+    /// The group.
+    pub group: CompactString,
+    /// The name of the service.
+    pub service: CompactString,
+    /// Whether unhealthy instances are shown as healthy, because too few are healthy.
+    pub reach_protection_threshold: bool,
+    /// The enabled instances.
+    pub instances: Vec<ServiceInstance>,
 }
 
 /// One page of the instances of a service for operators, the unhealthy ones first.
@@ -139,12 +99,10 @@ pub struct InstancePage {
     pub totals: InstanceTotals,
     /// The number of instances that match the filter, on all pages.
     pub count: usize,
-    /// The number of this page, from 1.
-    pub page_no: usize,
-    /// The most instances on a page.
-    pub page_size: usize,
     /// The instances of this page, including disabled ones.
     pub instances: Vec<InstanceDetail>,
+    /// The value of the parameter `after` for the next page. Null on the last page.
+    pub next: Option<String>,
     /// The instances that the service has lost. Only the first page has them.
     pub missing: Vec<MissingInstance>,
 }
@@ -191,14 +149,7 @@ pub struct InstanceTotals {
 pub struct InstanceDetail {
     /// The instance.
     #[serde(flatten)]
-    pub host: Host,
-    /// The result of its health check, if it has one.
-    pub health_reason: Option<CompactString>,
-    /// Since when the health check has this result, in milliseconds since 1970.
-    pub health_since: Option<Millis>,
-    /// True for a persistent instance that counts as healthy although no node probes it.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub not_checked: bool,
+    pub instance: ServiceInstance,
     /// Whether it was drained.
     pub drained: bool,
     /// Whether its host is in maintenance.
@@ -222,7 +173,7 @@ pub struct MissingInstance {
     /// The port of the instance.
     pub port: u16,
     /// The cluster of the instance.
-    pub cluster_name: CompactString,
+    pub cluster: CompactString,
     /// Since when it is missing, in milliseconds since 1970.
     pub since: Millis,
     /// Why it is missing, as a sentence.

@@ -10,6 +10,10 @@
 //! Start in `endpoints.rs`. `params.rs` has the queries, and the files named by topic have the
 //! bodies. `endpoint.rs` and `query.rs` encode and decode them.
 //!
+//! Each response is an object, so that it can get further members. A list with pages takes `limit`
+//! and `after`, and has `next`. `docs/reference/openapi.json` is a snapshot of the description, in
+//! which each change of the API shows.
+//!
 //! The API only grows. A new member of a response needs `#[serde(default)]` or an `Option`, so that
 //! the commands still work with a node of the previous release. Leave a new member out of a request
 //! unless it is set, because an older node refuses it.

@@ -20,6 +20,8 @@ const ANY_IP: QueryParam = param("ip", "10.0.0.1", "Only this IP address.");
 const WORDS: QueryParam = param("text", "10.0.", "Beginnings of words.");
 const WITHIN: QueryParam = param("within", "3600000", "Milliseconds until now.");
 const LIMIT: QueryParam = param("limit", "100", "The most entries.");
+const PAGE_LIMIT: QueryParam = param("limit", "100", "The most entries on the page.");
+const AFTER: QueryParam = param("after", "", "The value `next` of the page before.");
 const DATA_ID: QueryParam = param("dataId", "orders.yaml", "Name of the config.").required();
 const GRAY: QueryParam = param(
     "gray",
@@ -29,9 +31,11 @@ const GRAY: QueryParam = param(
 const ROLE: QueryParam = param("role", "team-b", "Name of a role.").required();
 
 queries! {
-    /// Names the namespace whose services are listed.
+    /// Asks for the services of a namespace, or for one page of them.
     struct ServiceListParams {
         namespace: QueryText = NAMESPACE;
+        limit: QueryNumber<usize> = PAGE_LIMIT;
+        after: QueryText = AFTER;
     }
 
     /// Asks for one page of a search for services.
@@ -41,8 +45,8 @@ queries! {
         failing: QueryFlag = param("failing", "false", "Only services that lack usable instances.");
         unhealthy: QueryFlag =
             param("unhealthy", "false", "Only services with unhealthy instances, which are named.");
-        after: QueryText = param("after", "", "The value `next` of the page before.");
-        size: QueryNumber<usize> = param("size", "50", "Entries per page.");
+        limit: QueryNumber<usize> = PAGE_LIMIT;
+        after: QueryText = AFTER;
         sort: QueryText = param(
             "sort",
             "name",
@@ -66,8 +70,10 @@ queries! {
         service: ServiceReference = NAMESPACE, GROUP, SERVICE;
         address: QueryText =
             param("address", "10.0.", "Parts of `ip:port` to look for, separated by commas.");
-        page: QueryNumber<usize> = param("pageNo", "1", "Page number, from 1.");
-        page_size: QueryNumber<usize> = param("pageSize", "10", "Entries per page.");
+        limit: QueryNumber<usize> = PAGE_LIMIT;
+        after: QueryText = AFTER;
+        offset: QueryNumber<usize> =
+            param("offset", "0", "Skips so many entries, for numbered pages. Not with `after`.");
         sort: QueryText = param(
             "sort",
             "address",
@@ -169,7 +175,8 @@ queries! {
             param("tags", "", "Its tags, separated by commas. A search needs one of them.");
         format: QueryText = param("format", "yaml", "Only these formats, separated by commas.");
         text: QueryText = param("text", "*", "Only this content. `*` stands for any text.");
-        limit: QueryNumber<usize> = LIMIT;
+        limit: QueryNumber<usize> = PAGE_LIMIT;
+        after: QueryText = AFTER;
     }
 
     /// Names the namespace whose applied contents are listed.

@@ -410,14 +410,14 @@ mod tests {
 
     #[test]
     fn a_malformed_number_is_named_when_it_is_parsed() {
-        let query = |name: &str| (name == "pageNo").then_some("x");
+        let query = |name: &str| (name == "limit").then_some("x");
         let params = InstancePageParams::decode(&query, &Default::default()).unwrap();
 
         assert!(params.address.required().is_err());
-        assert_eq!(params.page_size.parse_positive_or(7), Ok(7));
+        assert_eq!(params.offset.parse_positive_or(7), Ok(7));
         assert_eq!(
-            params.page.parse_positive_or(1).unwrap_err().0,
-            "pageNo must be a number from 1, not 'x'"
+            params.limit.parse_positive_or(1).unwrap_err().0,
+            "limit must be a number from 1, not 'x'"
         );
     }
 }

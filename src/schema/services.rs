@@ -62,6 +62,20 @@ impl From<&ServiceKey> for ServiceName {
     }
 }
 
+/// The services of a namespace, or one page of them.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct ServiceList {
+    /// The services, sorted by group and name.
+    pub services: Vec<ServiceListEntry>,
+    /// The value of the parameter `after` for the next page. Null on the last page.
+    pub next: Option<String>,
+    /// The nodes that are not down but did not answer, so that their subscribers are not counted.
+    pub silent_nodes: Vec<CompactString>,
+    /// The nodes that are down. A node that is only cut off may still have clients.
+    pub down_nodes: Vec<CompactString>,
+}
+
 /// A service in the list of a namespace.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
@@ -73,12 +87,6 @@ pub struct ServiceListEntry {
     pub instances: usize,
     /// The number of its subscribers on all nodes.
     pub subscribers: usize,
-    /// The nodes that are not down but did not answer, so that their subscribers are not counted.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub silent_nodes: Vec<CompactString>,
-    /// The nodes that are down. A node that is only cut off may still have clients.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub down_nodes: Vec<CompactString>,
 }
 
 /// One page of the services that a search has found.
@@ -292,6 +300,14 @@ pub struct ServiceSubscriber {
     pub polls: bool,
     /// For how many milliseconds it has lacked the newest list. Null if it has that list.
     pub late: Option<Millis>,
+}
+
+/// The namespaces in which the user may read something.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct NamespaceList {
+    /// The namespaces, the default one first.
+    pub namespaces: Vec<NamespaceEntry>,
 }
 
 /// A namespace in which the user may read something.

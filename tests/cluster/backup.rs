@@ -496,7 +496,7 @@ async fn check_restore_changes_only_what_the_backup_has(node: &Node, file: &Path
     ] {
         assert_eq!(config(node, name).await.1, content, "{name}");
     }
-    let hosts = node.hosts("db&namespace=shop").await.expect("answers");
+    let hosts = node.instances("db&namespace=shop").await.expect("answers");
     assert_eq!(hosts[0]["weight"], 7.0);
 
     let preview = restore_shop(node, file, &[]).expect("compares");

@@ -219,7 +219,7 @@ async fn waits_for_listeners_of_other_nodes(cluster: &Cluster, dir: &Path) {
     expect(
         &cluster.nodes[0],
         dir,
-        &format!("compare a.yaml {}", all[3]["revision"]),
+        &format!("compare a.yaml {}", all["versions"][3]["revision"]),
         true,
         &["@@ -1,1 +1,1 @@\n1   - a: 1\n  1 + a: 2"],
     )

@@ -229,7 +229,7 @@ async fn a_watch_shows_each_change_once_although_its_node_dies() {
     let expect_list = |length: usize| {
         let line = lists.recv_timeout(DEADLINE).expect("a list");
         let list: roster_schema::InstanceList = serde_json::from_str(&line).expect(&line);
-        assert_eq!(list.hosts.len(), length);
+        assert_eq!(list.instances.len(), length);
     };
     expect("EVENT ADDRESS");
     expect("added 127.0.0.5:1");

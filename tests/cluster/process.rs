@@ -300,8 +300,8 @@ fn commands_register_list_and_deregister_instances() {
         ["10.0.0.1:8080", "DEFAULT", "1.0", "true", "zone=a"]
     );
     let filtered = node.cli_json(&["instance", "list", "orders", "--clusters", "c2"]);
-    assert_eq!(filtered["hosts"].as_array().map(Vec::len), Some(1));
-    let services = node.cli_json(&["service", "list"]);
+    assert_eq!(filtered["instances"].as_array().map(Vec::len), Some(1));
+    let services = node.cli_json(&["service", "list"])["services"].take();
     assert_eq!(services[0]["name"], "orders");
     assert_eq!(services[0]["instances"], 2);
 
@@ -309,7 +309,7 @@ fn commands_register_list_and_deregister_instances() {
     assert_eq!(node.cli_json(&gone)["deregistered"], true);
     assert!(!node.cli(&gone).status.success());
     assert_eq!(
-        node.cli_json(&["instance", "list", "orders"])["hosts"]
+        node.cli_json(&["instance", "list", "orders"])["instances"]
             .as_array()
             .map(Vec::len),
         Some(1)
@@ -450,7 +450,9 @@ fn commands_print_the_errors_of_the_node() {
         );
     }
     assert_eq!(
-        node.cli_json(&["service", "list"]).as_array().map(Vec::len),
+        node.cli_json(&["service", "list"])["services"]
+            .as_array()
+            .map(Vec::len),
         Some(0),
         "nothing changed"
     );
@@ -483,7 +485,7 @@ fn a_protected_service_reports_when_its_threshold_is_reached() {
 fn list_timestamps_grow_after_a_kill() {
     let data = data();
     let stamp = |node: &RunningNode| {
-        let (_, list) = node.ask("GET", "/roster/v1/instances?service=orders");
+        let (_, list) = node.ask("GET", "/nacos/v1/ns/instance/list?serviceName=orders");
         serde_json::from_str::<serde_json::Value>(&list).expect("JSON")["lastRefTime"]
             .as_u64()
             .expect("a stamp")

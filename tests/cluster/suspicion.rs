@@ -45,6 +45,18 @@ async fn wait_for_lists(node: &Node, targets: &[&str], ports: impl Into<Ports>) 
     }
 }
 
+/// Waits until the native API marks exactly these instances of `orders` as suspected.
+async fn wait_for_suspected(node: &Node, ports: impl Into<Ports>) {
+    let ports = ports.into();
+    until(&format!("{ports:?} are suspected"), DEADLINE, async || {
+        let mut instances = node.instances("orders").await?;
+        let list = instances.as_array_mut()?;
+        list.retain(|instance| instance["suspected"] == true);
+        (shown(&instances) == ports).then_some(())
+    })
+    .await;
+}
+
 async fn wait_for_push(subscriber: &RawClient, ports: Ports) {
     eventually(&format!("{ports:?} are pushed"), async || {
         subscriber.lists().last() == Some(&ports)
@@ -100,6 +112,7 @@ async fn a_frozen_provider_is_left_out_on_all_nodes_until_it_answers() {
         wait_for_explanation(node, "alone", "counts as healthy although").await;
         wait_for_client_lists(node, [2, 3, 4].into()).await;
         wait_for_lists(node, &OPERATOR_READS, [1, 2, 3, 4]).await;
+        wait_for_suspected(node, [1]).await;
     }
     wait_for_push(&caller, [2, 3, 4].into()).await;
 

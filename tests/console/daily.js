@@ -137,7 +137,7 @@ async function resolveConflict(session) {
   must((await session.content("orders.yaml")) === lines("port: 2222"), "nothing is replaced unseen");
   await session.dialog.getByLabel("Discard their change").check();
   await session.pressAndLoad("Publish mine anyway");
-  const [mine, theirs] = await session.get("/configs/versions", { dataId: "orders.yaml" });
+  const [mine, theirs] = (await session.get("/configs/versions", { dataId: "orders.yaml" })).versions;
   must((await session.content("orders.yaml")) === lines("port: 7070") && mine.description === "theirs", "my content, and their description");
   must((await session.get("/configs/content", { dataId: "orders.yaml", revision: theirs.revision })).content === lines("port: 2222"), "theirs is kept");
 }
@@ -236,7 +236,7 @@ async function changeSeveralConfigs(session) {
     await session.open("configs", { group: "DEFAULT_GROUP" });
     await page.getByLabel("Select all").check();
   };
-  const names = async () => (await session.get("/configs")).map(({ group, dataId }) => `${group}/${dataId}`).join();
+  const names = async () => (await session.get("/configs")).configs.map(({ group, dataId }) => `${group}/${dataId}`).join();
   await selectAll();
   const [download] = await Promise.all([page.waitForEvent("download"), press(page, "Export")]);
   const zip = await download.path();

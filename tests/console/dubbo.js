@@ -228,8 +228,8 @@ export async function runDubbo(browser, node, pictures, lookAtAll) {
   await step("a reader is offered no rollback", async () => readOnlyUser(await openPage(browser), node));
 
   await page.goto("about:blank");
-  node.revisions = (await node.get("/configs/versions", { dataId: "orders.yaml" })).map(({ revision }) => revision);
-  node.configIds = (await node.get("/configs", { words: "cart", limit: 4 })).map(({ id }) => id);
+  node.revisions = (await node.get("/configs/versions", { dataId: "orders.yaml" })).versions.map(({ revision }) => revision);
+  node.configIds = (await node.get("/configs", { words: "cart", limit: 4 })).configs.map(({ id }) => id);
   const change = `/console/service/change?service=${CART}&instance=127.0.2.2:${PORTS.cart}/DEFAULT`;
   await lookAtAll({
     service: `/console/service?service=${CART}`,

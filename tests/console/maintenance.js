@@ -6,7 +6,7 @@ import { inspect, logInAs, must, openPage, press, step } from "./steps.js";
 
 const HOST = "10.0.0.5";
 
-const listed = async (node, service) => (await node.get("/instances", { service })).hosts.map(({ ip }) => ip).sort().join();
+const listed = async (node, service) => (await node.get("/instances", { service })).instances.map(({ ip }) => ip).sort().join();
 const maintenance = (page) => page.getByRole("region", { name: "In maintenance" });
 
 async function drainHost(page, node, pictures) {

@@ -95,7 +95,7 @@ export class RosterNode {
       const text = await response.text();
       if (response.ok) return text;
       // The first admin is created after the start, and a cluster first elects a leader.
-      if (!text.includes("user not found") && response.status !== 503) throw new Error(`${method} ${path}: ${response.status} ${text}`);
+      if (!text.includes("user not found") && ![401, 503].includes(response.status)) throw new Error(`${method} ${path}: ${response.status} ${text}`);
     }
   }
 
@@ -154,8 +154,8 @@ export class RosterNode {
     for (const [dataId, content, description] of CONFIGS) await this.ask("POST", "/roster/v1/configs/content", { dataId, content, description });
     await this.ask("POST", "/v3/auth/role?role=shop&username=ann");
     await this.ask("POST", `/v3/auth/permission?${new URLSearchParams({ role: "shop", resource: "public:*:*", action: "rw" })}`);
-    this.revisions = (await this.get("/configs/versions", { dataId: "orders.yaml" })).map(({ revision }) => revision);
-    this.configIds = (await this.get("/configs")).map(({ id }) => id);
+    this.revisions = (await this.get("/configs/versions", { dataId: "orders.yaml" })).versions.map(({ revision }) => revision);
+    this.configIds = (await this.get("/configs")).configs.map(({ id }) => id);
   }
 
   /** The URL of a page. `path` may be a function of this node, for the ids that `fill` has got. */

@@ -81,7 +81,7 @@ export async function migrate(browser, program, pictures) {
 /** Waits for a status of the migration. */
 async function until(node, holds) {
   for (const end = Date.now() + 30_000; ; await new Promise((resolve) => setTimeout(resolve, 100))) {
-    const status = JSON.parse(await node.ask("GET", "/roster/v1/origins?clients=true")).find(({ name }) => name === "nacos");
+    const status = JSON.parse(await node.ask("GET", "/roster/v1/origins?clients=true")).origins.find(({ name }) => name === "nacos");
     if (holds(status)) return;
     if (Date.now() > end) throw new Error(JSON.stringify(status));
   }

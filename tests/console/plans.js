@@ -43,7 +43,7 @@ async function cloneOverProduction(session, others) {
   await session.results("Undone", 12);
   await session.results("somebody else has changed", 1);
   for (const [number, host] of [[0, "prod"], [1, "later"], [5, "hotfix"]]) must((await prod.content(NAMES[number])) === settings(host), `${host} is there`);
-  must((await prod.get("/configs")).length === 12, "the new copy is removed");
+  must((await prod.get("/configs")).configs.length === 12, "the new copy is removed");
 }
 
 async function mergeEdits(session) {

@@ -23,7 +23,7 @@ async function startProvider(node, app, ip, password) {
   return client;
 }
 
-const countInstances = async (node, service) => (await node.get("/instances", { service })).hosts.length;
+const countInstances = async (node, service) => (await node.get("/instances", { service })).instances.length;
 const oldPasswords = (page) => page.getByRole("region", { name: "Old passwords" });
 
 /** Waits until the question shows `warning`, and presses one of its buttons. */

@@ -70,18 +70,20 @@ class Deployment:
 
     def health_for_clients(self, port):
         """The health of a provider in each list of Nacos clients that has it."""
-        return self._health(port, "/nacos/v1/ns/instance/list", "namespaceId", "serviceName")
+        return self._health(
+            port, "/nacos/v1/ns/instance/list", "namespaceId", "serviceName", "hosts"
+        )
 
     def health_for_operators(self, port):
         """The health of a provider in each list of operators that has it."""
-        return self._health(port, "/roster/v1/instances", "namespace", "service")
+        return self._health(port, "/roster/v1/instances", "namespace", "service", "instances")
 
-    def _health(self, port, path, namespace_key, service_key):
+    def _health(self, port, path, namespace_key, service_key, list_key):
         health = []
         for service in self.application.services:
             query = urlencode({namespace_key: self.application.namespace, service_key: service})
             body = wait_until(partial(self.node.get, f"{path}?{query}"), STEP, f"{path}?{query}")
-            hosts = json.loads(body)["hosts"]
+            hosts = json.loads(body)[list_key]
             health += [host["healthy"] for host in hosts if host["port"] == int(port)]
         return health
 

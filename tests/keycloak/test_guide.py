@@ -128,7 +128,7 @@ def test_the_java_client_logs_in_by_itself_and_its_token_is_stored_nowhere(stage
 def test_a_token_for_another_application_is_refused_and_doctor_warns_of_accepting_it(realm, node):
     token = realm.program(scopes=["basic", "roles"]).token()
     status, text = node.request("GET", SERVICES, token)
-    assert status == 403
+    assert status == 401
     assert r"aud: \"account\"" in text
 
     admin = {"ROSTER_SERVER": node.address, "ROSTER_LOGIN": f"nacos:{PASSWORD}"}

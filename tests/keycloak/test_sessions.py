@@ -38,7 +38,7 @@ def publish(stage, node, env):
 
 
 def outlast(node, token):
-    wait_until(lambda: node.request("GET", SERVICES, token)[0] == 403, 180, "the token's end")
+    wait_until(lambda: node.request("GET", SERVICES, token)[0] == 401, 180, "the token's end")
 
 
 def watch(node, token, revision=""):
@@ -115,5 +115,5 @@ def test_a_logout_ends_both_tokens_of_an_exchange(realm, node, sender):
     tokens["exchanged"] = log_in(node, "any", tokens["original"])
 
     assert node.request("POST", "/roster/v1/access/logout", tokens[sender])[0] == 200
-    assert [node.request("GET", SERVICES, token)[0] for token in tokens.values()] == [403, 403]
+    assert [node.request("GET", SERVICES, token)[0] for token in tokens.values()] == [401, 401]
     assert node.request("GET", SERVICES, account.token())[0] == 200

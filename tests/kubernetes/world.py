@@ -76,7 +76,7 @@ class Watch:
     def _apply(self, event, change):
         if event != "service" or change["replace"]:
             self.hosts.clear()
-        for host in change.get("hosts", []):
+        for host in change.get("instances", []):
             self.hosts[host["ip"], host["port"]] = host
         for host in change.get("removed", []):
             self.hosts.pop((host["ip"], host["port"]), None)
@@ -164,7 +164,8 @@ class World:
         raise RequestError(f"Roster refuses {method} {path} {query}")
 
     def status(self, node=None):
-        return next(iter(json.loads(self.ask("/roster/v1/origins", node=node))), {})
+        origins = json.loads(self.ask("/roster/v1/origins", node=node))["origins"]
+        return next(iter(origins), {})
 
     def wait_for_state(self, state, node=None):
         eventually(lambda: self.status(node).get("state"), state)

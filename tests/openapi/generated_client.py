@@ -1,4 +1,4 @@
-"""Registers, lists and drains an instance with the package that openapi-python-client generates.
+"""Pages through configs and drains an instance with the package of openapi-python-client.
 
 The argument is the URL of a node.
 """
@@ -6,15 +6,44 @@ The argument is the URL of a node.
 import sys
 
 from roster_client import Client
-from roster_client.api.roster import drain_instance, list_instances, register_instance
+from roster_client.api.roster import (
+    drain_instance,
+    list_configs,
+    list_instances,
+    list_nodes,
+    publish_config,
+    register_instance,
+)
 from roster_client.models import (
     DrainInstanceBody,
     ErrorResponse,
+    PublishConfigBody,
+    PublishResponse,
     RegisterInstanceBody,
     RegisterInstanceBodyMetadata,
 )
 
 client = Client(base_url=sys.argv[1])
+assert len(list_nodes.sync(client=client).nodes) == 1
+
+for name in "abcd":
+    body = PublishConfigBody(data_id=f"{name}.yaml", content="port: 80")
+    published = publish_config.sync(client=client, body=body)
+    assert isinstance(published, PublishResponse), published
+
+
+def pages_of_configs(limit):
+    """The names on each page. The generator calls `next` `next_`, because Python has that name."""
+    pages = [list_configs.sync(client=client, limit=limit)]
+    while pages[-1].next_ is not None:
+        assert len(pages) < 4, pages
+        pages.append(list_configs.sync(client=client, limit=limit, after=pages[-1].next_))
+    return [[config.data_id for config in page.configs] for page in pages]
+
+
+assert pages_of_configs(2) == [["a.yaml", "b.yaml"], ["c.yaml", "d.yaml"]], pages_of_configs(2)
+assert pages_of_configs(3) == [["a.yaml", "b.yaml", "c.yaml"], ["d.yaml"]], pages_of_configs(3)
+
 metadata = RegisterInstanceBodyMetadata.from_dict({"zone": "a"})
 for ip in ["127.0.0.5", "127.0.0.6"]:
     body = RegisterInstanceBody(service="billing", ip=ip, port=8080, metadata=metadata)
@@ -22,7 +51,7 @@ for ip in ["127.0.0.5", "127.0.0.6"]:
 
 
 def listed():
-    instances = list_instances.sync(client=client, service="billing").hosts
+    instances = list_instances.sync(client=client, service="billing").instances
     return sorted((instance.ip, instance.port, instance.metadata["zone"]) for instance in instances)
 
 

@@ -77,7 +77,7 @@ class Cluster:
 
     def status(self):
         """The status of the only origin. It is empty without an origin."""
-        [origin] = self.read("/roster/v1/origins") or [{}]
+        [origin] = self.read("/roster/v1/origins").get("origins") or [{}]
         return origin
 
     def wait_for_status(self, **expected):

@@ -117,7 +117,7 @@ async fn doctor_needs_the_permission_to_read_all_services_and_all_configs() {
         let (_, menu) = page(&node, "/console/cluster", &token).await;
         assert_eq!(menu.contains("/console/problems"), status == 200, "{name}");
     }
-    assert_eq!(ask(&node, "GET", DOCTOR, "", None).await.0, 403);
+    assert_eq!(ask(&node, "GET", DOCTOR, "", None).await.0, 401);
     node.stop().await;
 }
 

@@ -10,7 +10,7 @@ use crate::{
         HttpRequest, Node, Session,
         auth::{
             ADMIN, EXPIRED_TOKEN, RECORDED_KEY, ask, auth_on, call_signed, closed, done, log_in,
-            post_json, read, signed, user,
+            post_json, read, signed, start_as_recorded, user,
         },
         data_directory, named,
         openapi::{self, Described},
@@ -70,9 +70,17 @@ impl Users {
     ) {
         for (who, token, may) in &self.0 {
             let (status, text) = ask(node, method, target, token, body).await;
+
+            // Only Roster's own API tells a missing login from a missing permission.
+            let lacks_login = ["nobody", "a wrong token"].contains(who);
+            let refusal = if lacks_login && target.starts_with("/roster/") {
+                401
+            } else {
+                403
+            };
             assert_eq!(
-                status != 403,
-                may(needs),
+                matches!(status, 401 | 403).then_some(status),
+                (!may(needs)).then_some(refusal),
                 "{who}, {method} {target} needs {needs}: {status} {text}"
             );
         }
@@ -152,6 +160,37 @@ async fn each_http_operation_needs_its_permission_and_a_refused_one_changes_noth
     }
 
     assert_eq!(state(&node, &admin).await, before);
+    node.stop().await;
+}
+
+#[tokio::test]
+async fn only_a_request_to_rosters_own_api_without_a_valid_login_is_challenged() {
+    let (node, admin) = start_as_recorded(ADMIN).await;
+    let ann = user(&node, &admin, "ann", "public:*:*", "r").await;
+
+    let accounts = "/roster/v1/access/accounts";
+    let of_nacos = "/nacos/v1/ns/instance/list?serviceName=orders";
+    for (target, token, status, reason) in [
+        (accounts, "", 401, json!("not-logged-in")),
+        (accounts, "wrong", 401, json!("token-invalid")),
+        (accounts, EXPIRED_TOKEN, 401, json!("token-expired")),
+        (accounts, ann.as_str(), 403, json!("permission-denied")),
+        (accounts, admin.as_str(), 200, Value::Null),
+        (of_nacos, "", 403, Value::Null),
+        (of_nacos, EXPIRED_TOKEN, 403, Value::Null),
+    ] {
+        let request = HttpRequest::new("GET", target).headers(&[("accessToken", token)]);
+        let answer = request.to(&node).await;
+        let text = answer.text();
+
+        assert_eq!(answer.status, status, "{target}: {text}");
+        assert_eq!(parsed(&text)["reason"], reason, "{target}: {text}");
+        assert_eq!(
+            answer.header("www-authenticate"),
+            (status == 401).then_some(r#"Bearer realm="roster""#),
+            "{target}: {text}"
+        );
+    }
     node.stop().await;
 }
 
@@ -435,7 +474,7 @@ async fn observing_refuses_nothing_and_lists_who_would_be_refused() {
         .await;
     }
     let refusals = node.get("/roster/v1/access/refusals").await;
-    let first = &refusals[1];
+    let first = &refusals["refusals"][1];
     let shown = json!([
         first["operation"],
         first["target"],

@@ -32,7 +32,12 @@ async fn call(session: &Session, kind: &str, members: Value) -> Value {
 async fn names(node: &Node, token: &str) -> Vec<String> {
     let all = parsed(&ask(node, "GET", "/roster/v1/configs", token, None).await.1);
     let name = |one: &Value| format!("{}/{}", one["group"], one["dataId"]).replace('"', "");
-    all.as_array().expect("a list").iter().map(name).collect()
+    all["configs"]
+        .as_array()
+        .expect("a list")
+        .iter()
+        .map(name)
+        .collect()
 }
 
 /// Publishes the config `a` over gRPC, with this `additionMap`.

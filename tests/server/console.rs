@@ -485,6 +485,8 @@ async fn the_api_accepts_the_cookie_only_from_pages_of_the_console() {
             let answer = ask(&node, method, target, &[("Cookie", &cookie), header], None).await;
             let expected = if method == "POST" && status == 200 {
                 answer.status
+            } else if status == 403 && target.starts_with("/roster/") {
+                401
             } else {
                 status
             };

@@ -53,7 +53,7 @@ async fn ask(node: &Node, mut body: Value) -> Value {
 
 async fn count(node: &Node) -> usize {
     let list = node.get("/roster/v1/instances?service=orders").await;
-    list["hosts"].as_array().map_or(0, Vec::len)
+    list["instances"].as_array().expect("a list").len()
 }
 
 #[tokio::test]

@@ -43,7 +43,7 @@ async fn users_learn_only_of_services_that_they_may_read() {
     )
     .await;
     assert_eq!(status, 403);
-    assert_eq!(node.http("GET", HERE).await.0, 403, "without a login");
+    assert_eq!(node.http("GET", HERE).await.0, 401, "without a login");
     let lately = async |login| {
         parsed(&ask(&node, "GET", "/roster/v1/explain", login, None).await.1)["events"].take()
     };

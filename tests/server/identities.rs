@@ -103,7 +103,7 @@ async fn a_revocation_cuts_off_one_identity_and_its_old_tokens_stay_invalid() {
     assert_eq!(ports(&node, &admin).await, [3]);
     for token in [&old, &exchanged, &issuer.token("job", "platform")] {
         let (status, body) = verdict(&node, token).await;
-        assert!(status == 403 && body.contains("has revoked"), "{body}");
+        assert!(status == 401 && body.contains("has revoked"), "{body}");
     }
 
     done(
@@ -116,8 +116,8 @@ async fn a_revocation_cuts_off_one_identity_and_its_old_tokens_stay_invalid() {
     let new = issuer.token("job", "shop-team");
     let new_exchanged = log_in(&node, "any", &new).await;
     for (token, expected) in [
-        (old, 403),
-        (exchanged, 403),
+        (old, 401),
+        (exchanged, 401),
         (new, 200),
         (new_exchanged, 200),
     ] {
@@ -146,7 +146,7 @@ async fn an_unknown_identity_is_revoked_only_by_force() {
     assert_eq!(revoke(&node, &admin, forced).await, 200);
     assert_eq!(
         verdict(&node, &issuer.token("nacos", "platform")).await.0,
-        403
+        401
     );
     assert_eq!(status(&node, SERVICES, &admin).await, 200, "a local user");
     node.stop().await;
@@ -216,7 +216,7 @@ async fn a_logout_with_either_token_of_an_exchange_ends_both() {
         let tokens = [log_in(&node, "any", &original).await, original];
         done(&node, "POST", "/roster/v1/access/logout", &tokens[sender]).await;
         for token in &tokens {
-            assert_eq!(status(&node, SERVICES, token).await, 403, "{lifetime}");
+            assert_eq!(status(&node, SERVICES, token).await, 401, "{lifetime}");
         }
     }
     assert_eq!(status(&node, SERVICES, &unrelated).await, 200);
@@ -292,7 +292,7 @@ async fn a_client_with_an_expired_token_keeps_its_instance_and_is_named_but_not_
         (answer.body["resultCode"] == 200 && register(&stuck, 2, &token).await).then_some(token)
     })
     .await;
-    eventually(async || (status(&node, SERVICES, &expired).await == 403).then_some(())).await;
+    eventually(async || (status(&node, SERVICES, &expired).await == 401).then_some(())).await;
 
     let findings = async || {
         let (_, report) = ask(&node, "GET", "/roster/v1/doctor", &admin, None).await;

@@ -169,7 +169,7 @@ async fn a_team_sees_only_the_losses_and_callers_of_its_namespace() {
 
     assert_eq!(
         parsed(&read(&node, "/roster/v1/namespaces", &bea).await),
-        json!([{"id": "b", "name": "b", "description": null, "created": false}])
+        json!({"namespaces": [{"id": "b", "name": "b", "description": null, "created": false}]})
     );
     node.stop().await;
 }

@@ -36,6 +36,7 @@ mod openapi;
 mod operator;
 mod overrides;
 mod pages;
+mod paging;
 mod persistent;
 mod plans;
 mod probes;

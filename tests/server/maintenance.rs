@@ -60,9 +60,10 @@ impl<'a> Caller<'a> {
     /// How many instances of a service its callers get.
     async fn count(&self, namespace: &str, service: &str) -> usize {
         let path = format!("instances?namespace={namespace}&service={service}");
-        self.get(&path).await["hosts"]
+        self.get(&path).await["instances"]
             .as_array()
-            .map_or(0, Vec::len)
+            .expect("a list")
+            .len()
     }
 }
 

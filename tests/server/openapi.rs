@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 use serde_json::{Map, Value, json};
 
 use crate::support::{
-    HttpRequest, Node, Session, auth,
+    HttpRequest, Node, Session, Watch, auth,
     openapi::{Described, all, by_tag},
     parsed,
     zip::{unzipped, upload},
@@ -249,13 +249,65 @@ async fn the_responses_of_rosters_own_api_match_their_schemas() {
 }
 
 #[tokio::test]
-async fn the_encoded_list_of_instances_has_exactly_the_members_of_its_type() {
+async fn lists_and_watches_show_an_instance_in_the_same_form() {
     let node = Node::start().await;
-    prepare(&node).await;
-    let encoded = node.get("/roster/v1/instances?service=orders").await;
-    let list: roster_schema::InstanceList =
-        serde_json::from_value(encoded.clone()).expect("a list");
-    assert_eq!(json!(list), encoded);
+    let mut instance = json!({"ip": "10.0.0.1", "port": 80, "cluster": "blue", "weight": 2.5,
+        "healthy": false, "enabled": true, "ephemeral": true, "metadata": {"zone": "a"}});
+    let expected = instance.clone();
+    instance["service"] = "orders".into();
+    let registered = auth::post_json(&node, "/roster/v1/instances", "", &instance).await;
+    assert_eq!(registered, 200);
+
+    assert_eq!(
+        node.get("/roster/v1/instances?service=orders").await,
+        json!({"namespace": "public", "group": "DEFAULT_GROUP", "service": "orders",
+            "reachProtectionThreshold": false, "instances": [expected]})
+    );
+
+    let page = node
+        .get("/roster/v1/services/instances?service=orders")
+        .await;
+    for (name, value) in expected.as_object().expect("an object") {
+        assert_eq!(page["instances"][0][name], *value, "{name} in {page}");
+    }
+
+    let mut watch = Watch::open(node.http_port(), "service=orders", "").await;
+    assert_eq!(watch.next().await.expect("an event").0, "reset");
+    let (_, service) = watch.next().await.expect("an event");
+    assert_eq!(service["instances"], json!([expected]));
+    drop(watch);
+    node.stop().await;
+}
+
+#[tokio::test]
+async fn a_wrong_path_or_method_gets_the_error_of_its_api() {
+    let node = Node::start().await;
+    for (method, path, status, reason) in [
+        ("GET", "/roster/v1/instance", 404, "path-not-found"),
+        ("GET", "/roster/v1/instances/", 404, "path-not-found"),
+        ("POST", "/roster/v1", 404, "path-not-found"),
+        ("GET", "/nacos/roster/v1/instance", 404, "path-not-found"),
+        ("PUT", "/roster/v1/instances", 405, "method-not-allowed"),
+        ("GET", "/nacos/roster/v1/plans", 405, "method-not-allowed"),
+    ] {
+        let target = format!("{path}?accessToken=secret");
+        let answer = HttpRequest::new(method, &target).to(&node).await;
+        let error = parsed(&answer.text());
+
+        assert_eq!(answer.status, status, "{method} {path}: {error}");
+        assert_eq!(error["code"], status, "{error}");
+        assert_eq!(error["reason"], reason, "{error}");
+        assert_eq!(error["details"]["path"], path, "{error}");
+        if status == 405 {
+            let allowed = answer.header("allow").unwrap_or_default();
+            assert!(allowed.contains("POST"), "{path} allows {allowed}");
+        }
+    }
+
+    for (method, path, status) in [("GET", "/roster/v10", 404), ("PUT", "/metrics", 405)] {
+        let (_, body) = node.http(method, path).await;
+        assert_eq!(parsed(&body)["status"], status, "as in Nacos: {body}");
+    }
     node.stop().await;
 }
 

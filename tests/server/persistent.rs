@@ -182,7 +182,7 @@ async fn operators_see_the_owner_and_the_kind_of_an_instance() {
     let numbers = ["persistentIpPortClientCount", "ephemeralIpPortClientCount"]
         .map(|name| &numbers["data"][name]);
     assert_eq!(numbers, [1, 0]);
-    let services = node.get("/roster/v1/services").await;
+    let services = node.get("/roster/v1/services").await["services"].take();
     assert_eq!(
         (
             services[0]["name"].as_str(),

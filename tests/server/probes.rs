@@ -81,7 +81,7 @@ async fn until_instance(node: &Node, service: &str, port: u16, holds: fn(&Value)
     let waiting = async {
         loop {
             seen = node.get(&path).await;
-            let mut hosts = seen["hosts"].as_array().into_iter().flatten();
+            let mut hosts = seen["instances"].as_array().into_iter().flatten();
             if let Some(host) = hosts.find(|host| host["port"] == port && holds(host)) {
                 return host.clone();
             }
@@ -327,14 +327,10 @@ enum Probing {
 async fn assert_shown_as(node: &Node, probing: Probing) {
     let expected = probing == Probing::NotChecked;
 
-    for (path, list) in [
-        ("instances", "hosts"),
-        ("services/instances", "instances"),
-        ("explain", "instances"),
-    ] {
+    for path in ["instances", "services/instances", "explain"] {
         let response = node.get(&format!("/roster/v1/{path}?service=ledger")).await;
         assert_eq!(
-            response[list][0]["notChecked"] == true,
+            response["instances"][0]["notChecked"] == true,
             expected,
             "{response}"
         );

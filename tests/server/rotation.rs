@@ -326,7 +326,7 @@ async fn an_old_password_ends_at_its_time_and_does_not_return() {
 
 /// The names of the operations that only read, although they need an admin or the own account. A
 /// new operation must be refused to old passwords, or be added here.
-const READS_OF_ADMINS: &str = "examine checkMigration hasPermission getConnectionCounts \
+const READS_OF_ADMINS: &str = "getDoctorReport checkMigration hasPermission getConnectionCounts \
     updateNodes setLookup leaveCluster";
 
 #[test]

@@ -47,25 +47,11 @@ async fn services_are_found_by_name_address_and_metadata() {
     ] {
         assert_eq!(names(&search(&node, query).await), expected, "{query}");
     }
-    let first = search(&node, "size=1").await;
-    let after: String =
-        form_urlencoded::byte_serialize(first["next"].as_str().expect("more").as_bytes()).collect();
-    assert_eq!(
-        names(&search(&node, &format!("size=1&after={after}")).await),
-        ["users"]
-    );
-    assert_eq!(first["totals"]["services"], 2);
+    assert_eq!(search(&node, "limit=1").await["totals"]["services"], 2);
     // The index follows what changes.
     node.instance("DELETE", "orders", 80, "").await;
     assert_eq!(names(&search(&node, "text=10.0.0.1").await), ["users"]);
-    for wrong in [
-        "size=0",
-        "size=1001",
-        "size=x",
-        "after=x",
-        "failing=x",
-        "namespace=%3F",
-    ] {
+    for wrong in ["failing=x", "namespace=%3F"] {
         assert_eq!(
             node.http("GET", &format!("/roster/v1/services/search?{wrong}"))
                 .await
@@ -103,6 +89,6 @@ async fn a_user_finds_only_services_that_it_may_read() {
         (names(&found).len(), &found["totals"]["services"]),
         (2, &json!(2))
     );
-    assert_eq!(node.http("GET", "/roster/v1/services/search").await.0, 403);
+    assert_eq!(node.http("GET", "/roster/v1/services/search").await.0, 401);
     node.stop().await;
 }

@@ -145,8 +145,14 @@ async fn each_fault_of_a_token_is_refused_with_its_reason() {
         (unsigned, "not a JWT that the provider has signed"),
     ] {
         let (status, body) = verdict(&node, &token).await;
+        // A valid token without a role gets 403, because a new token would not help.
+        let expected = if body.contains("has no role") {
+            403
+        } else {
+            401
+        };
         assert!(
-            status == 403 && body.contains(reason),
+            status == expected && body.contains(reason),
             "{reason}: {status} {body}"
         );
     }
@@ -199,7 +205,7 @@ async fn a_nacos_login_takes_a_token_as_its_password_and_does_not_outlive_it() {
             status(&node, SERVICES, token).await,
             status(&node, SERVICES, &other).await
         ),
-        (403, 200)
+        (401, 200)
     );
     node.stop().await;
 }
@@ -251,7 +257,7 @@ async fn a_logout_or_a_revoked_key_ends_the_watch_of_a_providers_token() {
             .await
             .expect("it ends");
     }
-    assert_eq!(status(&node, SERVICES, &first).await, 403);
+    assert_eq!(status(&node, SERVICES, &first).await, 401);
     node.stop().await;
 }
 
@@ -276,7 +282,7 @@ async fn a_session_counts_only_while_its_provider_is_configured() {
             status(&node, SERVICES, &session).await,
             status(&other, SERVICES, &session).await
         ),
-        (200, 403)
+        (200, 401)
     );
     tokio::join!(node.stop(), other.stop());
 }
@@ -297,7 +303,7 @@ async fn a_node_starts_without_the_provider_follows_its_keys_and_keeps_them_whil
         verdict(&node, &issuer.token("ann", "platform")).await.0,
         200
     );
-    assert_eq!(verdict(&node, &old).await.0, 403, "its key was withdrawn");
+    assert_eq!(verdict(&node, &old).await.0, 401, "its key was withdrawn");
 
     issuer.go_down();
     assert_eq!(
@@ -338,7 +344,7 @@ async fn a_node_that_restarts_while_the_provider_is_down_uses_the_stored_keys() 
     issuer.rotate_key();
     issuer.come_back();
     let node = start().await;
-    assert_eq!(verdict(&node, &token).await.0, 403, "its key was withdrawn");
+    assert_eq!(verdict(&node, &token).await.0, 401, "its key was withdrawn");
     node.stop().await;
 }
 

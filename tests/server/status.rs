@@ -205,6 +205,8 @@ async fn each_report_says_whether_permissions_may_have_shortened_it() {
         ("/roster/v1/losses?namespace=prod", true),
         ("/roster/v1/services/search?namespace=*", false),
         ("/roster/v1/services/search?namespace=prod", true),
+        ("/roster/v1/configs?namespace=*", false),
+        ("/roster/v1/configs?namespace=prod", true),
         ("/roster/v1/explain", false),
         ("/roster/v1/explain?ip=10.0.0.1", false),
         ("/roster/v1/clients?ip=127.0.0.1", false),

@@ -187,7 +187,7 @@ async fn a_watch_needs_a_login_over_both_protocols() {
     let (node, admin, ann) = start_with_ann().await;
     let_ann_read(&node, &admin, "bills").await;
 
-    assert_eq!(node.http("GET", "/roster/v1/watch").await.0, 403);
+    assert_eq!(node.http("GET", "/roster/v1/watch").await.0, 401);
     let refused = over_grpc(&node, "", "").await.expect_err("no login");
     assert_eq!(refused.code(), tonic::Code::Unauthenticated);
 

@@ -55,7 +55,7 @@ async fn update(providers: &[NamingService], step: &str, node: &Node) {
         &format!("{} shows the step `{step}`", node.address),
         DEADLINE,
         async || {
-            let hosts = node.hosts("orders").await?;
+            let hosts = node.instances("orders").await?;
             let updated = hosts
                 .as_array()?
                 .iter()

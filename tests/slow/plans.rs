@@ -297,7 +297,7 @@ async fn check_plans_of_config_edits(node: &Node, operator: &Operator<'_>) {
         .get("/roster/v1/configs?group=g")
         .await
         .expect("a list");
-    let revision = &configs[0]["revision"];
+    let revision = &configs["configs"][0]["revision"];
     let restore = format!("config restore a --group g --revision {revision}");
 
     let commands = [
@@ -434,7 +434,7 @@ async fn a_merge_is_shown_for_confirmation() {
     publish_with_retries(&node, "a", "theirs%0Atwo").await;
     let set = format!(
         "config set a draft --group g --base-revision {}",
-        base[0]["revision"]
+        base["configs"][0]["revision"]
     );
 
     operator.write("draft", "mine\ntwo");
@@ -489,5 +489,5 @@ async fn the_preview_of_a_restore_has_the_refusals_of_the_real_run() {
         reasons("cluster restore-namespace file public --apply"),
         previewed
     );
-    assert_eq!(target.hosts("ledger").await.unwrap()[0]["weight"], 3.0);
+    assert_eq!(target.instances("ledger").await.unwrap()[0]["weight"], 3.0);
 }

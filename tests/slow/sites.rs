@@ -82,7 +82,7 @@ async fn site(node: &Node, words: &str) -> String {
 async fn status(node: &Node, field: &str, value: impl Into<Value>) -> Value {
     let value = value.into();
     let look = async || {
-        Some(node.get("/roster/v1/origins").await?[0].clone())
+        Some(node.get("/roster/v1/origins").await?["origins"][0].clone())
             .filter(|status| status[field] == value)
     };
     until(&format!("{field} is {value}"), DEADLINE, look).await
@@ -413,7 +413,7 @@ async fn check_unused_reserve_is_imported_but_not_counted(east: &Node, remote: &
     eventually("all is written", async || writes(east).await == 10.0).await;
 
     let services = east.get("/roster/v1/services").await.expect("services");
-    assert_eq!(services[0]["instances"], 1);
+    assert_eq!(services["services"][0]["instances"], 1);
 }
 
 async fn check_callers_fail_over(callers: &mut Callers<'_>) {

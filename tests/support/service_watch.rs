@@ -101,7 +101,8 @@ impl Watch {
                         ports.clear();
                     }
 
-                    let (hosts, removed) = (ports_in(&data["hosts"]), ports_in(&data["removed"]));
+                    let (hosts, removed) =
+                        (ports_in(&data["instances"]), ports_in(&data["removed"]));
                     let changed: BTreeSet<u64> = hosts.iter().copied().chain(removed).collect();
                     ports.retain(|known| !changed.contains(known));
                     ports.extend(hosts);

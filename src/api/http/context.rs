@@ -436,8 +436,8 @@ impl Context {
         Ok(self.api.group.propose(proposal).await?)
     }
 
-    /// The response to a failed authentication or authorization, usually with status 403. In all
-    /// versions of the Nacos API it has the JSON form of Spring Boot, as in Nacos.
+    /// The response to a failed authentication or authorization. In all versions of the Nacos API
+    /// it usually has status 403, and the JSON form of Spring Boot, as in Nacos.
     pub(crate) fn refusal(&self, why: AuthError) -> Response {
         if self.is_native {
             ApiError::from(why).response(self.language())

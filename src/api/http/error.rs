@@ -8,7 +8,7 @@
 use std::fmt::Display;
 
 use axum::{
-    http::StatusCode,
+    http::{HeaderValue, StatusCode, header::WWW_AUTHENTICATE},
     response::{IntoResponse, Response},
 };
 use compact_str::CompactString;
@@ -34,6 +34,9 @@ pub type ApiResult<T> = Result<T, ApiError>;
 const MESSAGE: &str = "message";
 /// The detail with the name that the sender may have meant.
 const SUGGESTION: &str = "suggestion";
+/// The challenge in a response with status 401. It does not offer `Basic`, which is accepted too,
+/// because a browser would then open its own dialog for a password over the console.
+const CHALLENGE: HeaderValue = HeaderValue::from_static("Bearer realm=\"roster\"");
 
 /// An error of Roster's own API.
 #[derive(Debug)]
@@ -151,7 +154,11 @@ impl ApiError {
 
     /// The response, with the message in `language`.
     pub(crate) fn response(self, language: Language) -> Response {
-        (self.status, json_response(&self.body(language))).into_response()
+        let mut response = (self.status, json_response(&self.body(language))).into_response();
+        if response.status() == StatusCode::UNAUTHORIZED {
+            response.headers_mut().insert(WWW_AUTHENTICATE, CHALLENGE);
+        }
+        response
     }
 }
 
@@ -342,12 +349,14 @@ impl From<PasswordError> for ApiError {
 
 impl From<AuthError> for ApiError {
     fn from(error: AuthError) -> Self {
+        // Status 401 tells a client to log in, or to get a new token. After 403 that would not help.
+        let unauthorized = |code| Self::new(StatusCode::UNAUTHORIZED, code);
         let forbidden = |code| Self::new(StatusCode::FORBIDDEN, code);
         match error {
-            AuthError::NoLogin => forbidden(ErrorCode::NotLoggedIn),
-            AuthError::Token(TokenError::Invalid) => forbidden(ErrorCode::TokenInvalid),
+            AuthError::NoLogin => unauthorized(ErrorCode::NotLoggedIn),
+            AuthError::Token(TokenError::Invalid) => unauthorized(ErrorCode::TokenInvalid),
             AuthError::Token(TokenError::Expired) | AuthError::Oidc(OidcError::Expired) => {
-                forbidden(ErrorCode::TokenExpired)
+                unauthorized(ErrorCode::TokenExpired)
             }
             AuthError::Denied(user) => {
                 forbidden(ErrorCode::PermissionDenied).with("user", user.name().clone())
@@ -357,7 +366,10 @@ impl From<AuthError> for ApiError {
             }
             AuthError::Oidc(OidcError::Off) => Self::not_found(ErrorCode::SingleSignOnOff),
             AuthError::Oidc(OidcError::Unavailable(_)) => Self::unavailable(error),
-            AuthError::Oidc(_) => forbidden(ErrorCode::SingleSignOnRefused).because(error),
+            AuthError::Oidc(
+                OidcError::Unsupported | OidcError::Refused(_) | OidcError::NoRole(_),
+            ) => forbidden(ErrorCode::SingleSignOnRefused).because(error),
+            AuthError::Oidc(_) => unauthorized(ErrorCode::SingleSignOnRefused).because(error),
             AuthError::Password(error) => error.into(),
             AuthError::Group(error) => error.into(),
             AuthError::Node(error) => error.into(),

@@ -228,7 +228,7 @@ pub fn json_bytes(body: impl Into<Body>) -> Response {
     response
 }
 
-/// The HTTP status for a failed authentication or authorization.
+/// The HTTP status for a failed authentication or authorization in the Nacos API.
 pub(super) fn status_of(why: &AuthError) -> StatusCode {
     match why {
         AuthError::Password(PasswordError::Length | PasswordError::Short) => {

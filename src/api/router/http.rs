@@ -3,7 +3,11 @@
 
 use std::sync::Arc;
 
-use axum::{Router, http::StatusCode, response::Response};
+use axum::{
+    Router,
+    http::{Method, StatusCode},
+    response::Response,
+};
 use roster_engine::{acl::Need, serving::Clients};
 use roster_model::{ContextPath, Language};
 use roster_runtime::metrics::UNKNOWN;
@@ -26,6 +30,9 @@ use crate::{
 
 /// Metrics label for paths that do not belong to a version of the Nacos API.
 const NO_API_VERSION: &str = "none";
+
+/// The beginning of the paths of Roster's own API.
+const NATIVE_ROOT: &str = "/roster/v1";
 
 /// All routes of the HTTP API, for [`Api::new`]. The caller passes those of Roster's own API,
 /// because their crate depends on this one.
@@ -58,8 +65,8 @@ pub fn http_router(api: &Arc<Api>) -> Router {
 
     // Without `with_state`, axum would turn the handler into a service for each request.
     router
-        .fallback(fallback(api, nacos::unknown))
-        .method_not_allowed_fallback(fallback(api, nacos::unknown_method))
+        .fallback(fallback(api, unknown_path))
+        .method_not_allowed_fallback(fallback(api, unknown_method))
         .with_state(())
 }
 
@@ -186,6 +193,36 @@ fn refuse_while_loading(api: &Api, route: &Route) -> ApiResult<()> {
             "this node has not joined its cluster yet; `roster doctor` says what it waits for"
         }
     }))
+}
+
+/// Whether the path of a request belongs to Roster's own API, with or without the context path.
+fn has_native_path(api: &Api, request: &Request) -> bool {
+    let path = request.uri().path();
+    let path = api.settings.context.strip(path).unwrap_or(path);
+    path.strip_prefix(NATIVE_ROOT)
+        .is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
+}
+
+/// The response to an unknown path, in the form of the API that the path belongs to.
+fn unknown_path(api: &Api, request: &Request) -> Response {
+    if !has_native_path(api, request) {
+        return nacos::unknown(api, request);
+    }
+    ApiError::not_found(ErrorCode::PathNotFound)
+        .with("path", request.uri().path())
+        .response(language(request.headers()))
+}
+
+/// The same for a known path with a wrong method. `OPTIONS` succeeds in all APIs, and the router
+/// adds the header `Allow`.
+fn unknown_method(api: &Api, request: &Request) -> Response {
+    if !has_native_path(api, request) || *request.method() == Method::OPTIONS {
+        return nacos::unknown_method(api, request);
+    }
+    ApiError::new(StatusCode::METHOD_NOT_ALLOWED, ErrorCode::MethodNotAllowed)
+        .with("path", request.uri().path())
+        .with("method", request.method())
+        .response(language(request.headers()))
 }
 
 /// The handler for requests with an unknown path or method. It answers with `respond` unless the

@@ -85,7 +85,8 @@ impl ExportArgs {
             group: group.into(),
             ..Default::default()
         };
-        let configs = self.target.call(endpoints::LIST_CONFIGS, &params).await?;
+        let list = self.target.call(endpoints::LIST_CONFIGS, &params).await?;
+        let configs = list.configs;
         ensure!(
             !configs.is_empty(),
             "there are no configs to export; check the namespace, the group and your permissions"
@@ -196,7 +197,8 @@ impl ImportArgs {
         let namespaces = self
             .target
             .call(endpoints::LIST_NAMESPACES, &NoInput)
-            .await?;
+            .await?
+            .namespaces;
 
         // A dump would create a misspelt namespace, so let the node resolve the name first.
         let params = ConfigListParams {

@@ -463,8 +463,8 @@ impl DirectoryArgs {
             namespace: self.namespace.as_str().into(),
             ..Default::default()
         };
-        let versions = self.target.call(endpoints::LIST_CONFIGS, &params).await?;
-        if versions.is_empty() {
+        let list = self.target.call(endpoints::LIST_CONFIGS, &params).await?;
+        if list.configs.is_empty() {
             say(format_args!(
                 "the namespace {} has no configs yet, or none that you may read; check its name",
                 self.namespace
@@ -472,7 +472,7 @@ impl DirectoryArgs {
         }
 
         let mut by_key = BTreeMap::new();
-        for version in versions {
+        for version in list.configs {
             let names = &version.config;
             // Skip a config with an invalid name: `read_files` accepts no file for it.
             if let Ok(key) = ConfigKey::new(&self.namespace, &names.group, &names.data_id) {

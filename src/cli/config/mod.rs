@@ -30,7 +30,7 @@ use crate::{
     cluster_health::lacks_quorum,
     grammar, joined, moment,
     plan::PlanArgs,
-    printable, row, table,
+    printable, row, table, warn_if_filtered,
     wrong_names::{CreateFlag, IgnoreNotFound},
 };
 
@@ -525,20 +525,22 @@ async fn list(args: ListConfigsArgs) -> anyhow::Result<ExitCode> {
         text: args.containing.map(|text| format!("*{text}*")).into(),
         ..Default::default()
     };
-    let versions = args.target.call(endpoints::LIST_CONFIGS, &params).await?;
+    let list = args.target.call(endpoints::LIST_CONFIGS, &params).await?;
     warn_without_quorum(&args.target).await;
+    warn_if_filtered(list.filtered_by_permissions);
 
     let has_all_namespaces = params.namespace.as_str() == "*";
     let mut columns = VERSION_COLUMNS.to_vec();
     columns.extend(has_all_namespaces.then_some("NAMESPACE"));
     columns.extend(["GROUP", "DATA ID", "APP"]);
-    let has_gray_releases = versions
+    let has_gray_releases = list
+        .configs
         .iter()
         .any(|version| !version.gray_releases.is_empty());
     columns.extend(has_gray_releases.then_some("GRAY RELEASES"));
 
     let mut table = table(&columns);
-    for version in &versions {
+    for version in &list.configs {
         let names = &version.config;
         let mut cells = version_cells(version);
         if has_all_namespaces {
@@ -550,7 +552,7 @@ async fn list(args: ListConfigsArgs) -> anyhow::Result<ExitCode> {
         }
         table.add_row(cells);
     }
-    args.target.report(&versions, &table.to_string())
+    args.target.report(&list, &table.to_string())
 }
 
 /// Runs `roster config history`: prints the versions of a config and of its gray releases.
@@ -565,7 +567,7 @@ async fn history(config: &ConfigArgs) -> anyhow::Result<ExitCode> {
     warn_without_quorum(&config.target).await;
 
     let mut table = table(&[&VERSION_COLUMNS[..], &["FOR", "MESSAGE", "STATE"]].concat());
-    for entry in &history {
+    for entry in &history.versions {
         let version = &entry.version;
         let clients = if version.gray.is_empty() {
             "all".into()

@@ -172,8 +172,8 @@ async function* watchEvents(signal) {
 function altersPage(event) {
   const isShown = () => main.querySelector(`[data-key="${CSS.escape(`${event.namespace}@@${event.group}@@${event.service}`)}"]`);
   const { onlyShown, ip } = main.dataset;
-  const isAbout = () => [...(event.hosts ?? []), ...(event.removed ?? [])].some((host) => host.ip === ip);
-  return event.replace || !event.hosts || (ip === undefined || isAbout()) && (onlyShown === undefined || isShown());
+  const isAbout = () => [...(event.instances ?? []), ...(event.removed ?? [])].some((instance) => instance.ip === ip);
+  return event.replace || !event.instances || (ip === undefined || isAbout()) && (onlyShown === undefined || isShown());
 }
 
 let watch;

@@ -327,7 +327,7 @@ operations! {
     ListVisibleNamespaces "listVisibleNamespaces" Login;
     /// Returns what is wrong with the cluster and its clients, and what to do. The user must also
     /// be allowed to read all configs.
-    Examine "examine" Read(Everything);
+    GetDoctorReport "getDoctorReport" Read(Everything);
     /// Watches services and their changes. Services that the user may not read are left out.
     WatchServices "watchServices" Login;
     /// Finds clients, and what they subscribe to. Services that the user may not read are left out.
@@ -390,7 +390,7 @@ operations! {
     /// Returns the metrics of the node for Prometheus.
     GetMetricsPage "getMetricsPage" Nothing;
     /// Returns the OpenAPI description.
-    GetDescription "getDescription" Nothing;
+    GetOpenApi "getOpenApi" Nothing;
     /// Returns the state of the cluster and of its Raft group.
     GetCluster "getCluster" Login;
     /// Adds a node to the cluster.
@@ -473,7 +473,7 @@ operations! {
     /// Lists which requests were refused.
     ListRefusals "listRefusals" Admin;
     /// Lists the changes in the audit trail.
-    ListChanges "listChanges" Admin;
+    ListAuditEntries "listAuditEntries" Admin;
     /// Sets another key for tokens.
     ChangeTokenKey "changeTokenKey" Admin, Audited;
 }

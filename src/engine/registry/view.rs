@@ -101,11 +101,6 @@ impl ServiceView {
         healthy.map(|(publisher, instance)| (instance, publisher.publication.published))
     }
 
-    /// Whether probes have stored a health status for any instance of the service.
-    pub fn has_statuses(&self) -> bool {
-        !self.statuses.is_empty()
-    }
-
     /// For each address, the instance of the publisher with the highest [`Publisher::order`],
     /// without overrides. Unused standby sites are left out.
     fn newest(&self) -> BTreeMap<InstanceAddress<'_>, (&Publisher, &Instance)> {

@@ -32,6 +32,8 @@ pub struct ConfigFilter {
     pub content: CompactString,
     /// Any of these serial numbers, sorted.
     pub serials: Vec<u64>,
+    /// Only the configs whose names sort after these, for a later page.
+    pub after: Option<ConfigKey>,
 }
 
 impl ConfigFilter {
@@ -45,27 +47,25 @@ impl ConfigFilter {
     }
 
     /// The configs that match and that the principal may read, sorted by name.
-    fn select<'a>(&self, configs: &'a Configs, principal: &Principal) -> Vec<&'a Config> {
-        let mut matches = Vec::new();
-        for namespace in configs.namespaces() {
-            if self.namespace != "*" && self.namespace != *namespace {
-                continue;
-            }
-
-            for config in configs.of_namespace(namespace) {
-                // The content comes last, because it is costly to search.
-                if self.matches_name(&config.key)
+    fn select<'a>(
+        &'a self,
+        configs: &'a Configs,
+        principal: &'a Principal,
+    ) -> impl Iterator<Item = &'a Config> {
+        configs
+            .namespaces()
+            .filter(move |namespace| self.namespace == "*" || self.namespace == **namespace)
+            .flat_map(move |namespace| configs.of_namespace(namespace))
+            .skip_while(move |config| self.after.as_ref().is_some_and(|last| config.key <= *last))
+            // The content comes last, because it is costly to search.
+            .filter(move |config| {
+                self.matches_name(&config.key)
                     && self.matches_attributes(config)
                     && principal
                         .filter(OperationId::GetConfig, &config.key)
                         .is_some()
                     && self.matches_content(config)
-                {
-                    matches.push(config);
-                }
-            }
-        }
-        matches
+            })
     }
 
     /// Whether the group and the `dataId` match their patterns, and contain all words.
@@ -118,7 +118,7 @@ impl Ops {
         let configs = self.all_configs()?;
         let reader = principal.clone();
         self.work_on_configs(principal, move || {
-            let matches = filter.select(&configs, &reader);
+            let matches = Vec::from_iter(filter.select(&configs, &reader));
             let total = matches.len();
             let on_page = matches.into_iter().take(page.end).skip(page.start);
             (total, on_page.cloned().collect())
@@ -126,22 +126,31 @@ impl Ops {
         .await
     }
 
-    /// Describes configs for a list, each with the names of its running gray releases. The
-    /// principal must have got them from [`Ops::find_configs`].
-    pub async fn describe_found(
+    /// Like [`Ops::find_configs`], but stops after `limit` matches, and describes each with the
+    /// names of its running gray releases. If there are more, it also returns the
+    /// [`ConfigFilter::after`] that finds them.
+    pub async fn list_configs(
         &self,
         principal: &Principal,
-        found: Vec<Config>,
-    ) -> Result<Vec<ConfigVersion>, OpsError> {
+        filter: ConfigFilter,
+        limit: usize,
+    ) -> Result<(Vec<ConfigVersion>, Option<ConfigKey>), OpsError> {
         let configs = self.all_configs()?;
+        let reader = principal.clone();
         self.work_on_configs(principal, move || {
-            found
-                .iter()
-                .map(|config| ConfigVersion {
+            let mut matches = filter.select(&configs, &reader).fuse();
+            let mut versions = Vec::new();
+            let mut last = None;
+            for config in matches.by_ref().take(limit) {
+                versions.push(ConfigVersion {
                     gray_releases: configs.gray_names(&config.key),
                     ..ConfigVersion::from(config)
-                })
-                .collect()
+                });
+                last = Some(&config.key);
+            }
+
+            let has_more = matches.next().is_some();
+            (versions, last.filter(|_| has_more).cloned())
         })
         .await
     }

@@ -447,7 +447,7 @@ fn explain_command(service: &ServiceKey, address: &str) -> String {
 fn check_failing_services(language: Language, search: &SearchIndex, views: &Views) -> Vec<Finding> {
     let query = SearchQuery {
         failing: true,
-        size: SOUGHT_PER_KIND,
+        limit: SOUGHT_PER_KIND,
         ..SearchQuery::default()
     };
     let page = search.find(&query, |key| is_in_use(key, views));

@@ -37,6 +37,13 @@ use crate::{Gathered, Ops, scatter_gather::OtherNodes};
 /// How long a status waits for Nacos to name its clients.
 const CLIENTS_TIMEOUT: Duration = Duration::from_secs(5);
 
+/// The registries from which instances are imported.
+#[derive(Debug, Default, Serialize, Deserialize, JsonSchema)]
+pub struct OriginList {
+    /// The migration, the linked sites and the bridge to Kubernetes, as far as they exist.
+    pub origins: Vec<OriginStatus>,
+}
+
 /// An origin, for operators. Times are in milliseconds.
 #[derive(Debug, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]

@@ -49,7 +49,7 @@ pub struct SearchQuery {
     /// Where the page begins: [`SearchPage::next`] of the page before. None for the first one.
     pub after: Option<String>,
     /// The most services on a page.
-    pub size: usize,
+    pub limit: usize,
 }
 
 /// A service that was found.
@@ -228,7 +228,7 @@ impl SearchIndex {
             Some(cursor) => Some(IndexEntry::parse(cursor).ok_or(CursorError)?),
             None => None,
         };
-        let size = query.size.clamp(1, limits::FOUND);
+        let limit = query.limit.clamp(1, limits::FOUND);
 
         // The first word, which is the longest, selects the candidates. Drop the unreadable ones
         // before the loop: any entry in it may become the next cursor, which reveals its name.
@@ -237,21 +237,24 @@ impl SearchIndex {
             .filter(|entry| may_read(&entry.service));
 
         let mut page = SearchPage::default();
+        let mut previous = None;
         for (scanned, entry) in readable.enumerate() {
             let is_match = self.matches_words(&entry, &words)
                 && (!query.failing || self.is_failing(&entry.service))
                 && (!query.unhealthy || self.index.is_unhealthy(&entry.service));
+
+            // A full page ends only at a further match, so that the last page has no cursor. A
+            // query with few matches gets a short page, so that the work per request is bounded.
+            let lacks_room = is_match && page.found.len() == limit;
+            if lacks_room || scanned == limits::SEARCHED {
+                page.next = previous.as_ref().map(IndexEntry::to_string);
+                break;
+            }
+
             if is_match {
                 page.found.push(self.build_hit(&entry, query));
             }
-
-            // A query with few matches gets a short page, so that the work per request is bounded.
-            let is_page_full = page.found.len() == size;
-            let is_scan_limit_reached = scanned + 1 == limits::SEARCHED;
-            if is_page_full || is_scan_limit_reached {
-                page.next = Some(entry.to_string());
-                break;
-            }
+            previous = Some(entry);
         }
         Ok(page)
     }
@@ -317,7 +320,7 @@ impl SearchIndex {
         may_read: &dyn Fn(&ServiceKey) -> bool,
     ) -> Vec<SearchHit> {
         query.after = None;
-        query.size = limits::FOUND;
+        query.limit = limits::FOUND;
 
         let mut hits = Vec::new();
         loop {

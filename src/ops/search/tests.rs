@@ -64,7 +64,11 @@ fn all(search: &SearchIndex, query: &SearchQuery) -> Vec<SearchHit> {
     let (mut query, mut found) = (query.clone(), Vec::new());
     loop {
         let page = search.find(&query, |_| true).expect("a known place");
-        assert!(page.found.len() <= query.size);
+        assert!(page.found.len() <= query.limit);
+        assert!(
+            query.after.is_none() || !page.found.is_empty(),
+            "the last page had a cursor: {query:?}"
+        );
         found.extend(page.found);
         query.after = page.next;
         if query.after.is_none() {
@@ -131,7 +135,7 @@ fn random_query(rng: &mut fastrand::Rng) -> SearchQuery {
         unhealthy: rng.u8(..4) == 0,
         after: None,
         skipped: BTreeSet::new(),
-        size: rng.usize(1..5),
+        limit: rng.usize(1..5),
     }
 }
 
@@ -179,7 +183,7 @@ fn the_totals_are_the_sums_of_all_services() {
     }
 
     let everything = SearchQuery {
-        size: 7,
+        limit: 7,
         ..SearchQuery::default()
     };
     let hits = all(&search, &everything);
@@ -215,7 +219,7 @@ fn a_request_looks_at_a_limited_number_of_entries() {
     search.follow(registry.views());
 
     let query = SearchQuery {
-        size: 100,
+        limit: 100,
         text: "s".into(),
         failing: true,
         ..SearchQuery::default()
@@ -267,7 +271,7 @@ fn a_large_service_of_others_is_in_no_cursor_and_hides_nothing() {
     search.follow(registry.views());
     let query = SearchQuery {
         text: "127".into(),
-        size: 10,
+        limit: 10,
         ..SearchQuery::default()
     };
     let page = search

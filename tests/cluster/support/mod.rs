@@ -98,7 +98,7 @@ pub async fn same_hosts(nodes: &[&Node], service: &str, within: Duration) {
     loop {
         let mut all: Vec<Option<Value>> = Vec::new();
         for node in nodes {
-            all.push(node.hosts(service).await);
+            all.push(node.instances(service).await);
         }
         if all.iter().all(|hosts| hosts.is_some() && *hosts == all[0]) {
             return;

@@ -188,17 +188,17 @@ impl Node {
 
     /// The ports of the instances of a service. `None` if the node does not answer.
     pub async fn ports(&self, service: &str) -> Option<Ports> {
-        Some(shown(&self.hosts(service).await?))
+        Some(shown(&self.instances(service).await?))
     }
 
     /// All instances of a service, sorted by address.
-    pub async fn hosts(&self, service: &str) -> Option<Value> {
+    pub async fn instances(&self, service: &str) -> Option<Value> {
         let mut view = self
             .get(&format!("/roster/v1/instances?service={service}"))
             .await?;
-        let hosts = view["hosts"].as_array_mut()?;
-        hosts.sort_by_key(|host| (host["ip"].to_string(), host["port"].as_u64()));
-        Some(Value::Array(std::mem::take(hosts)))
+        let instances = view["instances"].as_array_mut()?;
+        instances.sort_by_key(|instance| (instance["ip"].to_string(), instance["port"].as_u64()));
+        Some(Value::Array(std::mem::take(instances)))
     }
 
     /// Starts a fault of the disk or the clock.

@@ -325,7 +325,7 @@ async fn check_http_route(scene: &Scene, target: &Target) {
         if let Some(limit) = target.body_bytes {
             let status = scene.send(target, token, limit + 1, b"").await;
             assert!(
-                matches!(status, 403 | 413),
+                matches!(status, 401 | 403 | 413),
                 "{status}: {caller}, {target:?}"
             );
         }

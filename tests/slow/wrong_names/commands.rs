@@ -163,7 +163,7 @@ async fn no_command_succeeds_with_a_wrong_name() {
     let shop = Shop::open().await;
     let before = shop.state().await;
     let configs = shop.node.get("/roster/v1/configs?namespace=prod").await;
-    let revision = configs.expect("listed")[0]["revision"].to_string();
+    let revision = configs.expect("listed")["configs"][0]["revision"].to_string();
 
     let mut root = OperatorCommand::augment_subcommands(Command::new("roster"));
     root.build();

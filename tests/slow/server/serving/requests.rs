@@ -201,7 +201,7 @@ impl<'a> Caller<'a> {
             }
             Request::NativeList => {
                 let target = format!("/roster/v1/instances?service={name}");
-                self.list(SCRIPT, &target, "hosts").await
+                self.list(SCRIPT, &target, "instances").await
             }
             Request::SdkNames => self.names(JAVA, name).await,
             Request::ScriptNames => self.names(SCRIPT, name).await,

@@ -549,7 +549,8 @@ impl Change {
             "reset" | "gone" => Self::Gone,
             "revision" => Self::Revision,
             "service" => {
-                let lists = ["hosts", "removed"].map(|list| data[list].as_array().expect("a list"));
+                let lists =
+                    ["instances", "removed"].map(|list| data[list].as_array().expect("a list"));
                 let port =
                     |it: &Value| (it["port"].as_u64().expect("a port"), it["healthy"] == true);
                 Self::Update {
