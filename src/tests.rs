@@ -228,6 +228,21 @@ fn all_error_reasons_are_documented() {
     check_page("errors.md", &lines);
 }
 
+/// The snapshot makes each change of the native API show in a review.
+#[test]
+fn the_snapshot_of_the_openapi_description_is_current() {
+    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("docs/reference/openapi.json");
+    let expected = format!("{:#}\n", roster_native_api::native_description());
+    if env::var_os("WRITE_REFERENCE").is_some() {
+        fs::write(path, expected).expect("the snapshot is writable");
+    } else {
+        assert!(
+            fs::read_to_string(path).is_ok_and(|snapshot| snapshot == expected),
+            "openapi.json is outdated. Run: WRITE_REFERENCE=1 cargo test --bin roster"
+        );
+    }
+}
+
 #[test]
 fn no_command_has_two_arguments_with_one_name() {
     Cli::command().debug_assert();

@@ -27,6 +27,8 @@ mod insight;
 mod namespaces;
 mod naming;
 mod openapi;
+#[cfg(test)]
+mod openapi_rules;
 mod origins;
 mod overrides;
 mod paging;
