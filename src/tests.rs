@@ -7,7 +7,7 @@ use std::{collections::BTreeSet, env, fs, path::Path};
 
 use clap::{Arg, Command, CommandFactory};
 use roster_engine::acl::OperationId;
-use roster_runtime::metrics::names::{self, MetricDescription};
+use roster_runtime::metrics::names::{self, MetricDescription, MetricKind};
 
 use crate::Cli;
 
@@ -189,6 +189,122 @@ fn all_metrics_are_documented() {
         ));
     }
     check_page("metrics.md", &lines);
+}
+
+/// The first naming convention of Prometheus that a metric breaks.
+fn broken_convention(metric: &MetricDescription) -> Option<&'static str> {
+    const BASE_UNITS: [&str; 3] = ["seconds", "bytes", "ratio"];
+    const OTHER_UNITS: [&str; 9] = [
+        "ms",
+        "millis",
+        "milliseconds",
+        "micros",
+        "minutes",
+        "hours",
+        "kb",
+        "mb",
+        "percent",
+    ];
+    const TYPE_WORDS: [&str; 7] = [
+        "total",
+        "count",
+        "sum",
+        "bucket",
+        "counter",
+        "gauge",
+        "histogram",
+    ];
+    const RESERVED_LABELS: [&str; 4] = ["job", "instance", "le", "quantile"];
+
+    let MetricDescription {
+        name,
+        kind,
+        labels,
+        help,
+    } = *metric;
+    let is_snake_case = |text: &str| {
+        text.split('_')
+            .all(|word| !word.is_empty() && word.chars().all(|c| c.is_ascii_lowercase()))
+    };
+
+    if !name.starts_with("roster_") && !name.starts_with("process_") {
+        return Some("a name has the prefix of its program");
+    }
+    if !is_snake_case(name) || !labels.iter().all(|label| is_snake_case(label)) {
+        return Some("names and labels are in snake case");
+    }
+    if labels.iter().any(|label| RESERVED_LABELS.contains(label)) {
+        return Some("Prometheus reserves this label");
+    }
+    if name.ends_with("_total") != (kind == MetricKind::Counter) {
+        return Some("counters, and only they, end in _total");
+    }
+
+    let stem = name.strip_suffix("_total").unwrap_or(name);
+    let words: Vec<&str> = stem.split('_').collect();
+    let (last_word, other_words) = words.split_last().expect("a word");
+    if words.iter().any(|word| TYPE_WORDS.contains(word)) {
+        return Some("a name has no type, and no suffix of a histogram");
+    }
+    if words.iter().any(|word| OTHER_UNITS.contains(word)) {
+        return Some("units are base units");
+    }
+    if other_words.iter().any(|word| BASE_UNITS.contains(word)) {
+        return Some("the unit comes last");
+    }
+
+    let has_quantity =
+        kind == MetricKind::Histogram || help.contains("in seconds") || help.contains("in bytes");
+    if has_quantity && !BASE_UNITS.contains(last_word) {
+        return Some("a quantity has its unit in its name");
+    }
+
+    // The client libraries of Prometheus have made `start_time_seconds` a standard.
+    let is_timestamp =
+        name.ends_with("_timestamp_seconds") || name.ends_with("_start_time_seconds");
+    if is_timestamp != help.contains("since 1970") {
+        return Some("points in time, and only they, end in _timestamp_seconds");
+    }
+    None
+}
+
+#[test]
+fn all_metrics_follow_the_naming_conventions_of_prometheus() {
+    let mut seen = BTreeSet::new();
+    for metric in names::ALL {
+        let name = metric.name;
+        assert!(seen.insert(name), "two metrics are named {name}");
+        assert_eq!(broken_convention(metric), None, "{name}");
+    }
+}
+
+#[test]
+fn each_naming_convention_notices_what_it_forbids() {
+    use MetricKind::{Counter, Gauge, Histogram};
+
+    let wrong_metrics: [(&str, MetricKind, &[&str], &str); 9] = [
+        ("clients", Gauge, &[], ""),
+        ("roster_clients", Gauge, &["dataId"], ""),
+        ("roster_clients", Gauge, &["instance"], ""),
+        ("roster_pushes", Counter, &[], ""),
+        ("roster_client_count", Gauge, &[], ""),
+        ("roster_delay_millis", Gauge, &[], ""),
+        ("roster_delay_seconds_max", Gauge, &[], ""),
+        ("roster_delay", Histogram, &[], ""),
+        ("roster_expiry_seconds", Gauge, &[], "since 1970"),
+    ];
+
+    let mut broken = BTreeSet::new();
+    for (name, kind, labels, help) in wrong_metrics {
+        let wrong = MetricDescription {
+            name,
+            kind,
+            labels,
+            help,
+        };
+        let convention = broken_convention(&wrong).expect(name);
+        assert!(broken.insert(convention), "{wrong:?} breaks another one");
+    }
 }
 
 #[test]

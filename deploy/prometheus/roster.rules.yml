@@ -17,7 +17,7 @@ groups:
     annotations:
       summary: "{{ $labels.instance }} was restarted {{ $value }} times in 30 min"
       description: Read the end of its log before each start, and check whether its memory limit is too low.
-  - alert: RosterMemoryLow
+  - alert: RosterMemoryLimitTooLow
     # The working set swings while a node writes. Without the average, each dip would restart the wait.
     expr: avg_over_time(roster_memory_required_bytes[1m]) > roster_memory_limit_bytes
     for: 1m
@@ -40,38 +40,38 @@ groups:
       summary: "{{ $labels.instance }} has been overloaded for 2 min"
       description: roster doctor names the heaviest callers. Slow them down, or give the node more CPU.
   - alert: RosterMemberDown
-    expr: max by (job) (roster_members{state="down"}) > 0
+    expr: max by (job) (roster_peers{state="down"}) > 0
     for: 2m
     labels: {severity: critical}
     annotations:
       summary: "{{ $value }} members are down"
       description: roster cluster status shows which ones. The instances of their clients expire if these do not reconnect.
   - alert: RosterMemberSuspect
-    expr: roster_members{state="suspect"} > 0
+    expr: roster_peers{state="suspect"} > 0
     for: 5m
     labels: {severity: warning}
     annotations:
       summary: "{{ $labels.instance }} has seen {{ $value }} members as suspect for 5 min"
       description: The network fails in one direction, or one of the nodes hangs. The cluster port is the main port + 1001.
-  - alert: RosterLinkDown
-    expr: roster_peer_link == 0
+  - alert: RosterPeerDisconnected
+    expr: roster_peer_connected == 0
     for: 5m
     labels: {severity: warning}
     annotations:
       summary: "{{ $labels.instance }} has no stream to {{ $labels.peer }}"
       description: "Its log says why: a firewall, another peer secret, or another cluster name."
-  - alert: RosterClockAhead
-    expr: roster_members_clock_skewed > 0
+  - alert: RosterClockSkew
+    expr: roster_peers_clock_skewed > 0
     for: 5m
     labels: {severity: warning}
     annotations:
-      summary: "{{ $labels.instance }} sees {{ $value }} clocks that are too far ahead"
+      summary: "{{ $labels.instance }} sees {{ $value }} clocks that differ too much from its own"
       description: roster cluster status shows which ones. Correct these clocks.
   - alert: RosterCertificateExpires
-    expr: roster_certificate_expiry_seconds - time() < 14 * 86400
+    expr: roster_certificate_expiration_timestamp_seconds - time() < 14 * 86400
     labels: {severity: warning}
     annotations:
-      summary: "the certificate of {{ $labels.instance }} for {{ $labels.users }} expires in {{ $value | humanizeDuration }}"
+      summary: "the certificate of {{ $labels.instance }} for {{ $labels.listener }} expires in {{ $value | humanizeDuration }}"
       description: After that clients with TLS or other nodes cannot connect. Renew its files; the node needs no restart.
 
 - name: roster-consensus
@@ -84,7 +84,7 @@ groups:
       summary: "read-only: no quorum"
       description: Too few voters run, reach each other and can write to their disks. roster cluster status shows which ones.
   - alert: RosterNoFailureTolerance
-    expr: max by (job) (roster_failure_tolerance) == 0 and max by (job) (roster_raft_members{votes="yes"}) >= 3
+    expr: max by (job) (roster_failure_tolerance) == 0 and max by (job) (roster_raft_members{suffrage="voter"}) >= 3
     for: 10m
     labels: {severity: warning}
     annotations:
@@ -104,49 +104,49 @@ groups:
     annotations:
       summary: "{{ $labels.instance }} has not been healthy for 5 min"
       description: Its persistent data may be old. roster cluster status shows its state, and roster doctor says what to do.
-  - alert: RosterOldKey
-    expr: roster_raft_problem{kind="old_key"} == 1
+  - alert: RosterKeyRotationFailed
+    expr: roster_raft_problem{kind="old-key"} == 1
     for: 1m
     labels: {severity: warning}
     annotations:
       summary: "the store of {{ $labels.instance }} does not have the new key"
       description: Keep the old key. Make room for a copy of the store, and restart the node.
   - alert: RosterNoLeader
-    expr: sum by (job) (roster_raft_leader) == 0
+    expr: sum by (job) (roster_raft_is_leader) == 0
     for: 30s
     labels: {severity: critical}
     annotations:
       summary: there is no Raft leader
       description: Persistent instances cannot be changed, because most nodes are down or cannot reach each other. Ephemeral instances work.
   - alert: RosterStoreBroken
-    expr: roster_raft_part{part="broken"} == 1
+    expr: roster_raft_state{state="broken"} == 1
     labels: {severity: critical}
     annotations:
       summary: "the store of {{ $labels.instance }} failed"
       description: It does not take part in the Raft group until it is repaired and restarted. roster cluster status says why.
   - alert: RosterNotAMember
-    expr: roster_raft_part{part=~"waiting|removed"} == 1
+    expr: roster_raft_state{state=~"waiting|removed"} == 1
     for: 5m
     labels: {severity: warning}
     annotations:
-      summary: "{{ $labels.instance }} is not a member of the Raft group ({{ $labels.part }})"
+      summary: "{{ $labels.instance }} is not a member of the Raft group ({{ $labels.state }})"
       description: roster cluster status says what it waits for. A new cluster needs all nodes in --peers.
   - alert: RosterBackupOld
     # The metric appears with the first scheduled backup. A node that lags may not know of the newest one.
-    expr: min by (job) (roster_backup_age_seconds) > 26 * 3600
+    expr: time() - max by (job) (roster_backup_last_success_timestamp_seconds) > 26 * 3600
     labels: {severity: warning}
     annotations:
       summary: "the last good backup is {{ $value | humanizeDuration }} old"
       description: Read the log of roster-backup.service, or of the CronJob.
   - alert: RosterWritesFail
-    expr: sum by (job, instance, result) (rate(roster_proposals_total{result=~"unavailable|unknown|busy"}[5m])) > 0
+    expr: sum by (job, instance, result) (rate(roster_raft_proposals_total{result=~"unavailable|unknown|busy"}[5m])) > 0
     for: 2m
     labels: {severity: critical}
     annotations:
       summary: "persistent writes through {{ $labels.instance }} fail ({{ $labels.result }})"
       description: "unavailable: nothing was changed. unknown: the change may have been made. busy: there are too many writes at once."
   - alert: RosterWritesSlow
-    expr: histogram_quantile(0.99, sum by (job, instance, le) (rate(roster_proposal_seconds_bucket[5m]))) > 1
+    expr: histogram_quantile(0.99, sum by (job, instance, le) (rate(roster_raft_proposal_duration_seconds_bucket[5m]))) > 1
     for: 10m
     labels: {severity: warning}
     annotations:
@@ -158,36 +158,36 @@ groups:
     annotations:
       summary: "{{ $value }} elections in 30 min"
       description: A disk, a processor or the network is too slow for the setting raft_election.
-  - alert: RosterBehind
+  - alert: RosterRaftLagging
     expr: >-
-      max by (job) (roster_raft_index{up_to="committed"})
-      - on (job) group_right () max by (job, instance) (roster_raft_index{up_to="applied"}) > 1000
+      max by (job) (roster_raft_commit_index)
+      - on (job) group_right () max by (job, instance) (roster_raft_applied_index) > 1000
     for: 5m
     labels: {severity: warning}
     annotations:
       summary: "{{ $labels.instance }} has not applied {{ $value }} committed log entries"
       description: It is too slow, or cut off from the other nodes.
   - alert: RosterVotersEven
-    expr: (roster_raft_members{votes="yes"} > 0) % 2 == 0
+    expr: (roster_raft_members{suffrage="voter"} > 0) % 2 == 0
     for: 1h
     labels: {severity: warning}
     annotations:
       summary: "the Raft group has {{ $value }} voters"
       description: An even number is no safer than the odd number below it. Remove nodes that are gone for good, or promote or demote one.
-  - alert: RosterStatesDiffer
-    expr: roster_raft_problem{kind=~"diverged|states_differ"} == 1
+  - alert: RosterDataDiverged
+    expr: roster_raft_problem{kind=~"diverged|states-differ"} == 1
     labels: {severity: critical}
     annotations:
       summary: "the persistent data of {{ $labels.instance }} differs from that of other members"
       description: It does not serve this data. Keep its data directory. roster doctor says what to do.
   - alert: RosterSeparateCluster
-    expr: roster_raft_problem{kind=~"separate_cluster|foreign_nodes|wrong_address"} == 1
+    expr: roster_raft_problem{kind=~"separate-cluster|foreign-nodes|wrong-address"} == 1
     labels: {severity: critical}
     annotations:
       summary: "peers of {{ $labels.instance }} belong to another cluster"
       description: A node was restored, recovered, moved, copied or started alone. roster doctor says what to do.
   - alert: RosterDiskNearlyFull
-    expr: roster_raft_problem{kind="disk_nearly_full"} == 1
+    expr: roster_raft_problem{kind="disk-nearly-full"} == 1
     for: 5m
     labels: {severity: warning}
     annotations:
@@ -229,8 +229,8 @@ groups:
       description: The time from a change to the acknowledgement of a subscriber. Slow subscribers may be the reason; see RosterPushesFail too.
   - alert: RosterPushesFail
     expr: >-
-      sum by (job, instance) (rate(roster_pushes_total{result=~"refused|timed_out|oversized"}[5m]))
-      > 0.05 * sum by (job, instance) (rate(roster_pushes_total{result="sent"}[5m]))
+      sum by (job, instance) (rate(roster_pushes_total{result=~"refused|timed-out|oversized"}[5m]))
+      > 0.05 * sum by (job, instance) (rate(roster_pushes_sent_total[5m]))
     for: 10m
     labels: {severity: warning}
     annotations:
@@ -247,13 +247,13 @@ groups:
     expr: >-
       sum by (job) (increase(roster_expired_instances_total{to="removed"}[10m])) > 10
       and on (job) sum by (job) (increase(roster_expired_instances_total{to="removed"}[10m]))
-      > 0.1 * sum by (job) (roster_beating_instances)
+      > 0.1 * sum by (job) (roster_heartbeat_instances)
     labels: {severity: warning}
     annotations:
       summary: "{{ $value | humanize }} instances without heartbeats were removed in 10 min"
       description: This is more than a tenth of all instances with heartbeats. Check their network, their proxy and their last release.
   - alert: RosterClientsLost
-    expr: sum by (job, instance) (increase(roster_distro_leases_over_total[10m])) > 10
+    expr: sum by (job, instance) (increase(roster_leases_expired_total[10m])) > 10
     labels: {severity: warning}
     annotations:
       summary: "{{ $value | humanize }} clients of dead nodes did not reconnect"
@@ -261,7 +261,7 @@ groups:
   - alert: RosterSyncBehind
     expr: >-
       min_over_time(roster_distro_pending[5m]) > 0
-      unless on (job, instance) roster_members{state="down"} > 0
+      unless on (job, instance) roster_peers{state="down"} > 0
     for: 5m
     labels: {severity: warning}
     annotations:

@@ -101,7 +101,7 @@ pub async fn run(session: &BenchSession, args: &HoldWorkload) -> Result<RunResul
     report_memory(&mut run, args, &memory);
     report_loading_cost(&mut run, args, &load_usage);
     report_idle_cost(&mut run, args, &idle_usage);
-    let longest_lock_hold = session.metric(0, "roster_lock_hold_seconds_max").await;
+    let longest_lock_hold = session.metric(0, "roster_lock_hold_max_seconds").await;
     run.count_if_known(
         "longest_lock_hold_us",
         longest_lock_hold.map(|seconds| (seconds * 1e6) as u64),

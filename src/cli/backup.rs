@@ -58,7 +58,7 @@ pub(super) struct BackupArgs {
     /// File to create. With --keep: the directory of the backups.
     file: PathBuf,
     /// For scheduled backups: name the file by the time, check it, keep only the newest N, and
-    /// reset the metric roster_backup_age_seconds.
+    /// set the metric roster_backup_last_success_timestamp_seconds.
     #[arg(long, value_name = "N")]
     keep: Option<NonZeroUsize>,
     /// With --keep: accept that the directory has only backups of other clusters, as it does after

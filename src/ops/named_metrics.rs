@@ -70,7 +70,7 @@ impl Ops {
         for (name, counts) in [
             (names::SERVICES, &stats.sizes.services),
             (names::INSTANCES, &stats.sizes.distinct_instances),
-            (names::SUBSCRIBERS, &stats.sizes.subscribers),
+            (names::SUBSCRIPTIONS, &stats.sizes.subscribers),
         ] {
             page.push_str(&render_by_namespace(name, counts, |namespace| {
                 filter.shows_services_of(namespace)

@@ -16,8 +16,8 @@ use rustix::process::{Pid, Signal, kill_process};
 
 use crate::support::{
     Cluster, DEADLINE, LONG_WRITE_DEADLINE, Launch, Node, Ports, RunningNode, WriteOutcome,
-    all_show, config, eventually, group, leader, path, publish_with_retries, put, put_done, roster,
-    run_cluster, same_state, until, voters,
+    all_show, config, eventually, group, leader, metric, path, publish_with_retries, put, put_done,
+    roster, run_cluster, same_state, until, voters,
 };
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -80,7 +80,7 @@ async fn scheduled_backups_keep_the_newest_and_only_a_good_one_counts() {
     let dir = tempfile::tempdir().expect("a directory");
     let mut cluster = Cluster::start_with(&["--write-deadline", "5s"]).await;
     publish_with_retries(&cluster.nodes[0], "db", "secret").await;
-    assert_eq!(backup_age(&cluster.nodes[0]).await, None);
+    assert_eq!(last_backup_at(&cluster.nodes[0]).await, None);
     eventually("the cluster has its version", async || {
         let raft = group(&cluster.nodes[0]).await;
         raft.is_some_and(|raft| raft["version"] != 1)
@@ -88,23 +88,24 @@ async fn scheduled_backups_keep_the_newest_and_only_a_good_one_counts() {
     .await;
 
     check_only_old_backups_of_this_cluster_are_removed(&cluster.nodes[0], dir.path());
-    let age = check_age_is_known_after_a_restart(&mut cluster).await;
+    let last_success = check_time_is_known_after_a_restart(&mut cluster).await;
 
     cluster.nodes[1..].iter_mut().for_each(Node::kill);
     check_unconfirmed_backup_removes_nothing(&cluster.nodes[0], dir.path());
-    assert!(
-        backup_age(&cluster.nodes[0]).await > Some(age),
-        "an unconfirmed backup does not reset the age"
+    assert_eq!(
+        last_backup_at(&cluster.nodes[0]).await,
+        Some(last_success),
+        "an unconfirmed backup is no success"
     );
 }
 
-/// The seconds since the last good backup, if there was one.
-async fn backup_age(node: &Node) -> Option<f64> {
+/// The time of the last good backup in seconds since 1970, if there was one.
+async fn last_backup_at(node: &Node) -> Option<f64> {
     let metrics = node.metrics().await;
-    let age = metrics
+    let seconds = metrics
         .lines()
-        .find_map(|line| line.strip_prefix("roster_backup_age_seconds "))?;
-    age.parse().ok()
+        .find_map(|line| line.strip_prefix("roster_backup_last_success_timestamp_seconds "))?;
+    seconds.parse().ok()
 }
 
 /// Makes one attempt at a scheduled backup.
@@ -151,22 +152,25 @@ fn check_only_old_backups_of_this_cluster_are_removed(node: &Node, dir: &Path) {
     assert_eq!(names.len(), to_keep.len() + 1, "one is new: {names:?}");
 }
 
-/// Returns an age of at least a second that the last backup has reached.
-async fn check_age_is_known_after_a_restart(cluster: &mut Cluster) -> f64 {
+/// Returns the time of the last good backup.
+async fn check_time_is_known_after_a_restart(cluster: &mut Cluster) -> f64 {
     cluster.nodes[1].kill();
     cluster.nodes[1].start_again();
     cluster.wait_until_whole().await;
 
-    let restarted = &cluster.nodes[1];
-    let age = until("a restarted node knows the age", DEADLINE, async || {
-        backup_age(restarted).await
+    let (first, restarted) = (&cluster.nodes[0], &cluster.nodes[1]);
+    let last_success = until("a restarted node knows the time", DEADLINE, async || {
+        let expected = last_backup_at(first).await?;
+        last_backup_at(restarted).await.filter(|at| *at == expected)
     })
     .await;
-    eventually("the age grows", async || {
-        backup_age(restarted).await > Some(age + 1.0)
-    })
-    .await;
-    age + 1.0
+
+    let started = metric(&first.metrics().await, "roster_start_time_seconds", "");
+    assert!(
+        (last_success - started).abs() < 3_600.0,
+        "{last_success} is a point in time, like {started}"
+    );
+    last_success
 }
 
 fn check_unconfirmed_backup_removes_nothing(node: &Node, dir: &Path) {

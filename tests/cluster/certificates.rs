@@ -70,7 +70,11 @@ async fn check_ephemeral_writes_are_replicated(cluster: &Cluster) {
 
 async fn check_expiry_is_a_metric(node: &Node) {
     let metrics = node.metrics().await;
-    let expiry = metric(&metrics, "roster_certificate_expiry_seconds", "nodes");
+    let expiry = metric(
+        &metrics,
+        "roster_certificate_expiration_timestamp_seconds",
+        "nodes",
+    );
     assert!(expiry > 1e9, "{expiry}");
 }
 

@@ -146,7 +146,9 @@ fn labels() -> BTreeMap<String, BTreeSet<String>> {
     {
         let own = owned(labels);
         if kind == names::MetricKind::Histogram {
-            all.insert(format!("{name}_bucket"), owned(&["le"]));
+            let mut of_buckets = own.clone();
+            of_buckets.insert("le".to_owned());
+            all.insert(format!("{name}_bucket"), of_buckets);
             all.insert(format!("{name}_sum"), own.clone());
             all.insert(format!("{name}_count"), own);
         } else {
@@ -221,14 +223,16 @@ fn a_node_has_the_labels_and_values_that_alerts_use() {
             values.entry((name, label)).or_default().insert(value);
         }
     }
+    check_values_are_in_kebab_case(&values);
+
     // These series exist from the start with all their values. Others appear with the first event.
     let complete = [
         names::PHASE,
-        names::MEMBERS,
+        names::PEERS,
         names::PUSHES,
         names::EXPIRED,
-        names::RAFT_PART,
-        names::RAFT_INDEX,
+        names::RAFT_STATE,
+        names::RAFT_MEMBERS,
         names::RAFT_PROBLEM,
     ];
     for (name, labels) in alert_expressions()
@@ -242,6 +246,27 @@ fn a_node_has_the_labels_and_values_that_alerts_use() {
                 "{name} has no {label} {wanted}: {there:?}"
             );
         }
+    }
+}
+
+/// Checks the values of each label of each metric, unless they are names or numbers.
+fn check_values_are_in_kebab_case(values: &BTreeMap<(&str, &str), BTreeSet<&str>>) {
+    let no_enums = [
+        "le",
+        "operation",
+        "type",
+        "version",
+        "namespace",
+        "group",
+        "service",
+    ];
+    let is_allowed = |c: char| c.is_ascii_lowercase() || c.is_ascii_digit() || c == '-';
+    for ((name, label), values) in values {
+        let is_kebab_case = values.iter().all(|value| value.chars().all(is_allowed));
+        assert!(
+            is_kebab_case || no_enums.contains(label),
+            "{label} of {name} is not in kebab-case: {values:?}"
+        );
     }
 }
 

@@ -7,8 +7,8 @@ tests:
 # The leader changes, which takes one scrape. Later there is no leader for longer.
 - interval: 15s
   input_series:
-  - {series: 'roster_raft_leader{job="roster",instance="a"}', values: '1 1 0 0 0 0 0 0 0 0'}
-  - {series: 'roster_raft_leader{job="roster",instance="b"}', values: '0 0 0 1 1 0 0 0 0 0'}
+  - {series: 'roster_raft_is_leader{job="roster",instance="a"}', values: '1 1 0 0 0 0 0 0 0 0'}
+  - {series: 'roster_raft_is_leader{job="roster",instance="b"}', values: '0 0 0 1 1 0 0 0 0 0'}
   alert_rule_test:
   - {eval_time: 45s, alertname: RosterNoLeader, exp_alerts: []}
   - eval_time: 135s
@@ -38,7 +38,7 @@ tests:
 - interval: 1m
   input_series:
   - {series: 'roster_failure_tolerance{job="roster",instance="a"}', values: '0x30'}
-  - {series: 'roster_raft_members{job="roster",instance="a",votes="yes"}', values: '1x14 3x15'}
+  - {series: 'roster_raft_members{job="roster",instance="a",suffrage="voter"}', values: '1x14 3x15'}
   alert_rule_test:
   - {eval_time: 14m, alertname: RosterNoFailureTolerance, exp_alerts: []}
   - eval_time: 27m
@@ -95,13 +95,13 @@ tests:
     values: '134217728x9'
   alert_rule_test:
   - eval_time: 2m
-    alertname: RosterMemoryLow
+    alertname: RosterMemoryLimitTooLow
     exp_alerts:
     - exp_labels: {severity: warning, job: roster, instance: a}
       exp_annotations:
         summary: "a may run out of memory: a peak can need 144MiB"
         description: Its limit leaves no room for a burst of writes or a snapshot. Raise it on all nodes; roster doctor says how far.
-  - {eval_time: 3m, alertname: RosterMemoryLow, exp_alerts: []}
+  - {eval_time: 3m, alertname: RosterMemoryLimitTooLow, exp_alerts: []}
 
 # One node has found that its data differs.
 - interval: 1m
@@ -111,7 +111,7 @@ tests:
   - {series: 'roster_raft_problem{job="roster",instance="b",kind="quarantine"}', values: '1x15'}
   alert_rule_test:
   - eval_time: 15m
-    alertname: RosterStatesDiffer
+    alertname: RosterDataDiverged
     exp_alerts:
     - exp_labels: {severity: critical, job: roster, instance: a, kind: diverged}
       exp_annotations:
@@ -121,13 +121,13 @@ tests:
 # One of three nodes is behind.
 - interval: 1m
   input_series:
-  - {series: 'roster_raft_index{job="roster",instance="a",up_to="committed"}', values: '5000x10'}
-  - {series: 'roster_raft_index{job="roster",instance="a",up_to="applied"}', values: '5000x10'}
-  - {series: 'roster_raft_index{job="roster",instance="b",up_to="committed"}', values: '20x10'}
-  - {series: 'roster_raft_index{job="roster",instance="b",up_to="applied"}', values: '20x10'}
+  - {series: 'roster_raft_commit_index{job="roster",instance="a"}', values: '5000x10'}
+  - {series: 'roster_raft_applied_index{job="roster",instance="a"}', values: '5000x10'}
+  - {series: 'roster_raft_commit_index{job="roster",instance="b"}', values: '20x10'}
+  - {series: 'roster_raft_applied_index{job="roster",instance="b"}', values: '20x10'}
   alert_rule_test:
   - eval_time: 10m
-    alertname: RosterBehind
+    alertname: RosterRaftLagging
     exp_alerts:
     - exp_labels: {severity: warning, job: roster, instance: b}
       exp_annotations:
@@ -138,9 +138,9 @@ tests:
 - interval: 1m
   input_series:
   - {series: 'roster_distro_pending{job="roster",instance="a"}', values: '9x20'}
-  - {series: 'roster_members{job="roster",instance="a",state="down"}', values: '1x20'}
+  - {series: 'roster_peers{job="roster",instance="a",state="down"}', values: '1x20'}
   - {series: 'roster_distro_pending{job="roster",instance="b"}', values: '9x20'}
-  - {series: 'roster_members{job="roster",instance="b",state="down"}', values: '0x20'}
+  - {series: 'roster_peers{job="roster",instance="b",state="down"}', values: '0x20'}
   alert_rule_test:
   - eval_time: 20m
     alertname: RosterSyncBehind
@@ -260,11 +260,11 @@ tests:
         description: Its last list stays, also with instances that have ended. roster doctor shows the reason.
   - {eval_time: 8m, alertname: RosterOriginStale, exp_alerts: []}
 
-# Node b lags, and knows only an old backup. Then the backups stop.
+# Node b lags, and knows only an old backup. Then the backups stop. The clock of a test starts at 0.
 - interval: 1m
   input_series:
-  - {series: 'roster_backup_age_seconds{job="roster",instance="a"}', values: '86400x4 97200x4'}
-  - {series: 'roster_backup_age_seconds{job="roster",instance="b"}', values: '200000x9'}
+  - {series: 'roster_backup_last_success_timestamp_seconds{job="roster",instance="a"}', values: '-93300x9'}
+  - {series: 'roster_backup_last_success_timestamp_seconds{job="roster",instance="b"}', values: '-200000x9'}
   alert_rule_test:
   - {eval_time: 3m, alertname: RosterBackupOld, exp_alerts: []}
   - eval_time: 8m
@@ -272,5 +272,37 @@ tests:
     exp_alerts:
     - exp_labels: {severity: warning, job: roster}
       exp_annotations:
-        summary: the last good backup is 1d 3h 0m 0s old
+        summary: the last good backup is 1d 2h 3m 0s old
         description: Read the log of roster-backup.service, or of the CronJob.
+
+# Each node sends 100 pushes a minute. Of those of node a 6 fail, and of those of node b 4.
+- interval: 1m
+  input_series:
+  - {series: 'roster_pushes_sent_total{job="roster",instance="a"}', values: '0+100x15'}
+  - {series: 'roster_pushes_total{job="roster",instance="a",result="acked"}', values: '0+94x15'}
+  - {series: 'roster_pushes_total{job="roster",instance="a",result="timed-out"}', values: '0+6x15'}
+  - {series: 'roster_pushes_sent_total{job="roster",instance="b"}', values: '0+100x15'}
+  - {series: 'roster_pushes_total{job="roster",instance="b",result="acked"}', values: '0+96x15'}
+  - {series: 'roster_pushes_total{job="roster",instance="b",result="timed-out"}', values: '0+4x15'}
+  alert_rule_test:
+  - eval_time: 15m
+    alertname: RosterPushesFail
+    exp_alerts:
+    - exp_labels: {severity: warning, job: roster, instance: a}
+      exp_annotations:
+        summary: more than 5 % of pushes of a fail
+        description: They are repeated. The clients or the network to them are too slow.
+
+# The certificate for clients has 10 days left, and that for nodes 20.
+- interval: 1m
+  input_series:
+  - {series: 'roster_certificate_expiration_timestamp_seconds{job="roster",instance="a",listener="clients"}', values: '864060x1'}
+  - {series: 'roster_certificate_expiration_timestamp_seconds{job="roster",instance="a",listener="nodes"}', values: '1728060x1'}
+  alert_rule_test:
+  - eval_time: 1m
+    alertname: RosterCertificateExpires
+    exp_alerts:
+    - exp_labels: {severity: warning, job: roster, instance: a, listener: clients}
+      exp_annotations:
+        summary: the certificate of a for clients expires in 10d 0h 0m 0s
+        description: After that clients with TLS or other nodes cannot connect. Renew its files; the node needs no restart.

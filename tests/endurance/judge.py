@@ -27,9 +27,9 @@ RATES = {
 }
 # The same as each node counts it.
 NODE_RATES = {
-    'roster_changes_total{change="service_removed"}': 5,
-    'roster_changes_total{change="config_forgotten"}': 4,
-    'roster_raft_index{up_to="applied"}': 8,
+    'roster_changes_total{change="service-removed"}': 5,
+    'roster_changes_total{change="config-forgotten"}': 4,
+    "roster_raft_applied_index": 8,
 }
 LEAST_SHARE = 0.8
 MOST_FAILURES = 0.01  # as a share of the applications
@@ -46,7 +46,7 @@ TOLERANCES = {
     "disk: snapshots": MIB / 2,
     "disk: recorder": MIB / 2,
     "disk: other": MIB / 8,
-    "roster_raft_pairs": 40,
+    "roster_raft_keys": 40,
     "roster_distro_records": 400,
 }
 # sled and tokio add threads to their pools when the machine is slow. The allocator holds about
@@ -58,7 +58,7 @@ CAPS = {"disk: audit": 32.25 * MIB, "disk: audit merge": 16 * MIB}
 MOST_UNCLOSED_FILES = 4  # after the last client. A node may be writing a snapshot or its journal
 # These gauges return to 0 when all clients have left.
 LIVE_GAUGES = (
-    "roster_beating_instances",
+    "roster_heartbeat_instances",
     "roster_clients",
     "roster_config_bytes",
     "roster_config_listeners",
@@ -66,12 +66,12 @@ LIVE_GAUGES = (
     "roster_connections",
     "roster_distro_orphans",
     "roster_distro_pending",
-    "roster_encoded_bytes",
+    "roster_list_cache_bytes",
     "roster_instances",
     "roster_probed_instances",
     "roster_push_pending",
     "roster_services",
-    "roster_subscribers",
+    "roster_subscriptions",
     "roster_watches",
 )
 

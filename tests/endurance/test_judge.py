@@ -64,7 +64,7 @@ def test_new_threads_explain_only_their_own_memory(samples, minute, megabytes, h
         ("disk: snapshots", 100, "configs"),
         ("disk: recorder", 100, "services"),
         ("disk: other", 20, "services"),
-        ("roster_raft_pairs", 1, "tenants"),
+        ("roster_raft_keys", 1, "tenants"),
         ("roster_distro_records", 0.1, "services"),
     ],
 )

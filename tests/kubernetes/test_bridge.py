@@ -537,7 +537,7 @@ def activity(world):
         "writes of the bridge": world.metric("roster_origin_writes_total"),
         "interruptions": [text.count("cannot follow") for text in logs],
         "revisions": [watch.revisions for watch in world.watches.values()],
-        "Raft entries": world.metric('roster_raft_index{up_to="applied"'),
+        "Raft entries": world.metric("roster_raft_applied_index"),
     }
 
 

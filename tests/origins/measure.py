@@ -63,7 +63,7 @@ class Source(Cluster):
         self.idle_rate = self.request_rate(5)  # the generator checks its connections
 
     def requests(self):
-        return self.metric("roster_requests_total", "roster_http_requests_total")
+        return self.metric("roster_grpc_requests_total", "roster_http_requests_total")
 
     def request_rate(self, seconds):
         """Requests per second, without the request for the metrics."""

@@ -105,7 +105,7 @@ async fn a_long_answer_is_cut_over_udp_and_complete_over_tcp() {
     let metrics = node.http("GET", "/metrics").await.1;
     for line in [
         r#"roster_dns_queries_total{result="answered"}"#,
-        r#"roster_dns_cut_answers_total{transport="udp"}"#,
+        r#"roster_dns_truncated_responses_total{transport="udp"}"#,
     ] {
         assert!(metrics.contains(line), "{line}");
     }

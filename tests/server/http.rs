@@ -82,19 +82,19 @@ async fn both_metrics_pages_count_instances_and_clients() {
         "roster_clients",
         "roster_services",
         "roster_instances",
-        "roster_subscribers",
+        "roster_subscriptions",
     ] {
         assert!(gauge(name), "no {name} in\n{page}");
     }
     assert!(
-        page.contains(r#"roster_requests_total{"#) && page.contains("InstanceRequest"),
+        page.contains(r#"roster_grpc_requests_total{"#) && page.contains("InstanceRequest"),
         "{page}"
     );
     node.stop().await;
 }
 
 #[tokio::test]
-async fn requests_are_counted_by_operation_version_and_status() {
+async fn requests_are_counted_by_operation_api_and_status() {
     let node = Node::start().await;
     let register = "serviceName=counted&ip=10.0.0.1&port=80";
     for (method, path) in [
@@ -113,15 +113,15 @@ async fn requests_are_counted_by_operation_version_and_status() {
     }
     let (_, page) = node.http("GET", "/metrics").await;
     for series in [
-        r#"operation="registerInstance",generation="v1",status="2xx""#,
-        r#"operation="registerInstance",generation="v2",status="4xx""#,
-        r#"operation="beatInstance",generation="v1",status="4xx""#,
-        r#"operation="isLive",generation="v1",status="2xx""#,
-        r#"operation="unknown",generation="none",status="4xx""#,
-        r#"operation="unknown",generation="none",status="5xx""#,
-        r#"operation="native",generation="none",status="2xx""#,
-        r#"operation="page",generation="none",status="2xx""#,
-        r#"operation="refused",generation="v1",status="5xx""#,
+        r#"operation="registerInstance",api="v1",status="2xx""#,
+        r#"operation="registerInstance",api="v2",status="4xx""#,
+        r#"operation="beatInstance",api="v1",status="4xx""#,
+        r#"operation="isLive",api="v1",status="2xx""#,
+        r#"operation="unknown",api="none",status="4xx""#,
+        r#"operation="unknown",api="none",status="5xx""#,
+        r#"operation="listServices",api="native",status="2xx""#,
+        r#"operation="isReady",api="none",status="2xx""#,
+        r#"operation="refused",api="v1",status="5xx""#,
     ] {
         assert!(
             page.contains(&format!("roster_http_requests_total{{{series}}}")),

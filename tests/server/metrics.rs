@@ -1,4 +1,4 @@
-//! Metrics with the names of Nacos, for Prometheus and for dashboards.
+//! The metrics for Prometheus and for dashboards: Roster's own, and those with the names of Nacos.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -213,6 +213,62 @@ async fn both_pages_have_rosters_own_metrics_but_only_one_those_of_nacos() {
             "{name}"
         );
     }
+    node.stop().await;
+}
+
+#[tokio::test]
+async fn the_durations_of_requests_are_histograms_by_type_or_operation() {
+    let node = Node::start().await;
+    let _session = use_all(&node).await;
+    node.ok("GET", "/roster/v1/cluster").await;
+    let page = node.ok("GET", "/metrics").await;
+    let all = samples(&page);
+
+    let grpc = "roster_grpc_request_duration_seconds";
+    let http = "roster_http_request_duration_seconds";
+    for (name, labels, count) in [
+        (grpc, vec![("type", "SubscribeServiceRequest")], 1.0),
+        (grpc, vec![("type", "InstanceRequest")], 2.0),
+        (
+            http,
+            vec![("operation", "listInstances"), ("api", "v1")],
+            3.0,
+        ),
+        (http, vec![("operation", "unknown"), ("api", "none")], 2.0),
+    ] {
+        let count_name = format!("{name}_count");
+        assert_eq!(panel(&all, &count_name, &labels), Some(count), "{page}");
+
+        let unbounded = [labels.as_slice(), &[("le", "+Inf")]].concat();
+        let bucket_name = format!("{name}_bucket");
+        assert_eq!(panel(&all, &bucket_name, &unbounded), Some(count), "{page}");
+    }
+
+    let native = [("operation", "getCluster"), ("api", "native")];
+    assert!(panel(&all, &format!("{http}_sum"), &native) > Some(0.0));
+    assert!(panel(&all, &format!("{grpc}_sum"), &[]) > Some(0.0));
+    node.stop().await;
+}
+
+#[tokio::test]
+async fn a_node_reports_its_release_its_lock_time_and_its_sent_pushes() {
+    let node = Node::start().await;
+    let _session = use_all(&node).await;
+    let page = node.ok("GET", "/metrics").await;
+    let all = samples(&page);
+
+    let release = [("version", env!("CARGO_PKG_VERSION"))];
+    assert_eq!(panel(&all, "roster_build_info", &release), Some(1.0));
+
+    assert!(page.contains("# TYPE roster_lock_held_seconds_total counter\n"));
+    assert!(panel(&all, "roster_lock_held_seconds_total", &[]) > Some(0.0));
+
+    // Otherwise the sum over all results would count a push twice.
+    assert_eq!(
+        panel(&all, "roster_pushes_total", &[("result", "sent")]),
+        None
+    );
+    assert!(panel(&all, "roster_pushes_sent_total", &[]).is_some());
     node.stop().await;
 }
 

@@ -188,7 +188,7 @@ async fn a_list_that_is_too_large_for_a_datagram_does_not_delay_others() {
     assert_eq!(push.list()["name"], "DEFAULT_GROUP@@s");
     let (_, page) = node.http("GET", "/metrics").await;
     assert!(
-        page.contains(r#"roster_udp_pushes_total{result="too_large"}"#),
+        page.contains(r#"roster_udp_pushes_total{result="oversized"}"#),
         "{page}"
     );
     node.stop().await;

@@ -70,7 +70,7 @@ async fn check_forwards_persistent_writes(node: &Node) {
     assert!(why.contains("raft"), "{why}");
     println!("{}: {why}", node.address);
     assert_eq!(
-        metric(&node.metrics().await, "roster_raft_part", "broken"),
+        metric(&node.metrics().await, "roster_raft_state", "broken"),
         1.0
     );
 

@@ -179,7 +179,13 @@ async fn a_non_voter_is_promoted_and_the_leader_is_demoted() {
 async fn a_removed_non_voter_leaves_no_metric_series() {
     let (cluster, non_voters, _data) = start(1).await;
     let voter = &cluster.nodes[0];
-    let count_links = async || voter.metrics().await.matches("roster_peer_link{").count();
+    let count_links = async || {
+        voter
+            .metrics()
+            .await
+            .matches("roster_peer_connected{")
+            .count()
+    };
     eventually("each link has a series", async || count_links().await == 3).await;
 
     cluster_command(voter, &["remove", &non_voters[0].address])

@@ -181,14 +181,15 @@ impl Responder {
             outcomes: [
                 "answered",
                 "empty",
-                "unknown_name",
+                "unknown-name",
                 "unavailable",
                 "refused",
                 "invalid",
             ]
             .map(count),
             limited: count("limited"),
-            cut: ["udp", "tcp"].map(|transport| counter!(names::DNS_CUT, "transport" => transport)),
+            cut: ["udp", "tcp"]
+                .map(|transport| counter!(names::DNS_TRUNCATED, "transport" => transport)),
         }
     }
 

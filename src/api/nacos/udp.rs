@@ -94,7 +94,7 @@ impl UdpPusher {
             self.added.notify_one();
         } else {
             tracing::debug!(udp = true, "push dropped: the queue is full");
-            count("no_room");
+            count("dropped");
         }
     }
 
@@ -120,7 +120,7 @@ impl UdpPusher {
     }
 
     /// Sends one push as a datagram, and returns the label for the metric: `sent`, `failed`,
-    /// `too_large` or `no_room`. `warned` has the services whose oversized list was logged already.
+    /// `oversized` or `dropped`. `warned` has the services whose oversized list was logged already.
     async fn send_one(&self, push: &Push, warned: &mut BTreeSet<ServiceKey>) -> &'static str {
         // UDP needs a client with an IP address and port, and carries only lists of instances.
         let Some((address, info)) = push.client.udp_address().zip(push.info()) else {
@@ -139,7 +139,7 @@ impl UdpPusher {
                         "not pushed over UDP; subscribers poll"
                     );
                 }
-                return "too_large";
+                return "oversized";
             }
         };
 
@@ -151,7 +151,7 @@ impl UdpPusher {
                 "failed"
             }
             // The send buffer of the socket stayed full.
-            Err(_timed_out) => "no_room",
+            Err(_timed_out) => "dropped",
         }
     }
 
@@ -185,7 +185,7 @@ impl UdpPusher {
     /// counted as ignored.
     fn handle_ack(&self, datagram: &[u8], from: IpAddr) {
         let Some(number) = wire::decode_udp_ack(datagram) else {
-            return count("ignored");
+            return count_ignored();
         };
 
         let push = PushNo(number);
@@ -194,7 +194,7 @@ impl UdpPusher {
                 tracing::debug!(%from, push = number, udp = true, "push acked");
                 self.metrics.push_delay(delay);
             }
-            _ => count("ignored"),
+            _ => count_ignored(),
         }
     }
 }
@@ -202,6 +202,11 @@ impl UdpPusher {
 /// Increments the metric of UDP pushes with this result.
 fn count(result: &'static str) {
     ::metrics::counter!(names::UDP_PUSHES, "result" => result).increment(1);
+}
+
+/// Counts a datagram that is no expected ack.
+fn count_ignored() {
+    ::metrics::counter!(names::UDP_IGNORED).increment(1);
 }
 
 /// Binds a UDP socket to a free port of `host`. On `::` it serves IPv4 too.

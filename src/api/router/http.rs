@@ -24,8 +24,8 @@ use crate::{
     pages,
 };
 
-/// Metrics label for paths that do not belong to a version of the Nacos API.
-const NO_API_VERSION: &str = "none";
+/// The label `api` in the metrics of paths that are in neither the Nacos API nor the native API.
+const NO_API: &str = "none";
 
 /// All routes of the HTTP API, for [`Api::new`]. The caller passes those of Roster's own API,
 /// because their crate depends on this one.
@@ -86,13 +86,14 @@ fn full_paths(route: &Route, context: &ContextPath) -> Vec<String> {
 /// Wraps [`serve`] for one route with the guard of the Nacos API, the timeout and the request
 /// metrics.
 fn handler(api: &Arc<Api>, route: &'static Route) -> BoxHandler {
-    let (operation_label, version_label) = match route.handler {
-        RouteHandler::Nacos(version, _) => (route.operation.name(), version.name()),
-        RouteHandler::Native(_) => ("native", NO_API_VERSION),
-        RouteHandler::Public(_) if route.path == pages::METRICS => ("metrics", NO_API_VERSION),
-        RouteHandler::Public(_) => ("page", NO_API_VERSION),
+    let api_label = match route.handler {
+        RouteHandler::Nacos(version, _) => version.name(),
+        RouteHandler::Native(_) => "native",
+        RouteHandler::Public(_) => NO_API,
     };
-    let counter = api.metrics.http(operation_label, version_label, route.path);
+    let counter = api
+        .metrics
+        .http(route.operation.name(), api_label, route.path);
     let time_limit = api.settings.timeout.max(route.timeout);
 
     let api = api.clone();
@@ -191,7 +192,7 @@ fn refuse_while_loading(api: &Api, route: &Route) -> ApiResult<()> {
 /// The handler for requests with an unknown path or method. It answers with `respond` unless the
 /// guard of the Nacos API refuses first, and counts the request.
 fn fallback(api: &Arc<Api>, respond: fn(&Api, &Request) -> Response) -> BoxHandler {
-    let counter = api.metrics.http("unknown", NO_API_VERSION, UNKNOWN);
+    let counter = api.metrics.http("unknown", NO_API, UNKNOWN);
     let api = api.clone();
     BoxHandler::new(move |request| {
         let response = nacos::refusal(&api, &request).unwrap_or_else(|| {

@@ -347,7 +347,7 @@ impl<'a> Fleet<'a> {
         for node in &self.live_nodes {
             lock_seconds += self
                 .session
-                .metric(*node, "roster_lock_held_seconds")
+                .metric(*node, "roster_lock_held_seconds_total")
                 .await
                 .unwrap_or(f64::NAN);
         }

@@ -33,26 +33,26 @@ pub struct ForwardedReply {
 pub enum ForwardError {
     /// There is no stream to that node. The write did not happen.
     #[error("this node is not connected to node {0}")]
-    NotLinked(NodeId),
+    NotConnected(NodeId),
     /// No answer came in time. The write may have happened, or may still happen.
     #[error("the responsible node did not answer within {0:?}")]
-    Late(Duration),
+    TimedOut(Duration),
     /// The request failed. The write may have happened.
     #[error("the request to the responsible node failed: {0}")]
     Failed(String),
     /// The answer cannot be decoded. The write happened.
     #[error("the answer of the responsible node cannot be decoded: {0}")]
-    Illegible(#[from] MessageError),
+    Malformed(#[from] MessageError),
 }
 
 impl ForwardError {
     /// The name of the error in metrics.
     pub(super) fn name(&self) -> &'static str {
         match self {
-            ForwardError::NotLinked(_) => "not_linked",
-            ForwardError::Late(_) => "late",
+            ForwardError::NotConnected(_) => "not-connected",
+            ForwardError::TimedOut(_) => "timed-out",
             ForwardError::Failed(_) => "failed",
-            ForwardError::Illegible(_) => "illegible",
+            ForwardError::Malformed(_) => "malformed",
         }
     }
 }

@@ -162,7 +162,7 @@ impl PeerLink {
     /// Sets the metric of this link: 1 if it is up, 0 if it is down, and NaN if the member was
     /// removed.
     fn set_link_metric(&self, up: f64) {
-        ::metrics::gauge!(names::PEER_LINK, "peer" => self.address.to_string()).set(up);
+        ::metrics::gauge!(names::PEER_CONNECTED, "peer" => self.address.to_string()).set(up);
     }
 
     /// The incarnation of the node to which this link last had a stream, even if that has ended.

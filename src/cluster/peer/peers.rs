@@ -261,7 +261,7 @@ impl Peers {
         let reason = match offered {
             Some(Ok(())) => return,
             Some(Err(DropReason::Full)) => "full",
-            Some(Err(DropReason::Ended)) | None => "unlinked",
+            Some(Err(DropReason::Ended)) | None => "not-connected",
         };
 
         // Only `Sync`, which replicates publications, is logged at the level `debug`. Heartbeats
@@ -306,7 +306,7 @@ impl Peers {
         deadline: Duration,
     ) -> Result<ForwardedReply, ForwardError> {
         let client = self.links().iter().find_map(|link| link.client(to));
-        let mut client = client.ok_or(ForwardError::NotLinked(to))?;
+        let mut client = client.ok_or(ForwardError::NotConnected(to))?;
 
         // After the deadline this node does the write itself, so the other node must not apply it
         // any more. The write expires a third earlier, in case the other clock is behind.
@@ -318,10 +318,10 @@ impl Peers {
 
         let answer = timeout(deadline, client.forward(request))
             .await
-            .map_err(|_| ForwardError::Late(deadline))?;
+            .map_err(|_| ForwardError::TimedOut(deadline))?;
         let answer = answer.map_err(|status| match status.code() {
             // tonic reports the timeout of a request as `Cancelled`.
-            Code::DeadlineExceeded | Code::Cancelled => ForwardError::Late(deadline),
+            Code::DeadlineExceeded | Code::Cancelled => ForwardError::TimedOut(deadline),
             _ => ForwardError::Failed(status.message().to_owned()),
         })?;
         Ok(decode_answer(answer.into_inner())?)

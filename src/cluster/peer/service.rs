@@ -265,7 +265,7 @@ impl PeerService {
         let message = match decode(frame) {
             Ok(message) => message,
             Err(illegal) => {
-                count_dropped("illegible");
+                count_dropped("malformed");
                 let problem = format!("{} {illegal}", caller.incarnation.node);
                 if self.illegible.is_new(&problem) {
                     tracing::warn!(%peer, %illegal, "cannot decode a message of a member");

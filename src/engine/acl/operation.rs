@@ -409,7 +409,7 @@ operations! {
     WriteSnapshot "writeSnapshot" Admin, Audited;
     /// Returns all persistent data, with the hashes of passwords and the keys for tokens.
     DownloadBackup "downloadBackup" Admin, Audited;
-    /// Records that a backup was checked and stored, for the metric of its age.
+    /// Records that a backup was checked and stored, for the metric of the last success.
     ConfirmBackup "confirmBackup" Admin, Audited;
     /// Compares values of a namespace from a backup with the cluster, and writes them if asked to.
     RestoreNamespace "restoreNamespace" Admin, Audited;

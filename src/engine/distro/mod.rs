@@ -76,7 +76,7 @@ pub struct DistroCounts {
     /// Digests that differed although the contents did not.
     pub repaired_nothing: u64,
     /// Publications whose lease ran out before their client had registered them again.
-    pub leases_over: u64,
+    pub leases_expired: u64,
     /// Publications of HTTP clients that this node took over from other nodes.
     pub claimed: u64,
 }

@@ -368,7 +368,7 @@ impl Distro {
                 removed_instances += publisher.instances().len();
                 // The old publication of a client that has moved expires too, but nothing is lost.
                 let has_moved = Self::find_successor(service, &publisher, registry).is_some();
-                self.counts.leases_over += u64::from(!has_moved);
+                self.counts.leases_expired += u64::from(!has_moved);
             }
             let cause = lease.cause.expiry(owner);
             let id = self.end_lease(now, number, cause.clone().into(), members);

@@ -22,7 +22,7 @@ pub(crate) struct ChangeBatch {
 
 /// One change. The names of the variants are labels of a metric.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, strum::EnumDiscriminants, strum::VariantNames)]
-#[strum(serialize_all = "snake_case")]
+#[strum(serialize_all = "kebab-case")]
 #[expect(missing_docs, reason = "the fields are named after their types")]
 pub enum Change {
     /// A client was added.

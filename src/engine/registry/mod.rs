@@ -137,7 +137,7 @@ pub struct RegistrySize {
     /// Pairs of a client and a config that it listens to.
     pub listeners: usize,
     /// Bytes of encoded lists.
-    pub encoded_bytes: usize,
+    pub list_cache_bytes: usize,
 }
 
 /// Three numbers of [`RegistrySize`] for each namespace. A clone takes constant time.
@@ -252,7 +252,7 @@ impl Registry {
             services: self.namespace_sizes.services.total(),
             distinct_instances: self.namespace_sizes.distinct_instances.total(),
             subscribers: self.namespace_sizes.subscribers.total(),
-            encoded_bytes: self.views.encodings.bytes(),
+            list_cache_bytes: self.views.encodings.bytes(),
             ..self.size
         }
     }

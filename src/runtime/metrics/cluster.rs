@@ -9,18 +9,18 @@ use crate::metrics::names;
 
 /// Copies the engine's numbers about members and Distro into the metrics recorder, before a scrape.
 pub(super) fn publish(stats: &Stats, cluster: &Cluster) {
-    publish_members(cluster);
+    publish_peers(cluster);
     publish_distro(stats);
 }
 
 /// Publishes the phase of this node, and how it sees the other members.
-fn publish_members(cluster: &Cluster) {
+fn publish_peers(cluster: &Cluster) {
     gauge!(names::START_TIME).set(cluster.this.since as f64 / 1_000.0);
 
     let phases = [
-        ("loading", Phase::Loading),
+        ("starting", Phase::Loading),
         ("serving", Phase::Serving),
-        ("leaving", Phase::Leaving),
+        ("stopping", Phase::Leaving),
     ];
     for (name, phase) in phases {
         gauge!(names::PHASE, "phase" => name).set(f64::from(u8::from(cluster.phase == phase)));
@@ -36,11 +36,11 @@ fn publish_members(cluster: &Cluster) {
             .iter()
             .filter(|peer| peer.state == state)
             .count();
-        gauge!(names::MEMBERS, "state" => name).set(count as f64);
+        gauge!(names::PEERS, "state" => name).set(count as f64);
     }
 
     let skewed = cluster.peers.iter().filter(|peer| peer.skewed).count();
-    gauge!(names::MEMBERS_SKEWED).set(skewed as f64);
+    gauge!(names::PEERS_SKEWED).set(skewed as f64);
 }
 
 /// Publishes the numbers about the replication of ephemeral instances.
@@ -69,7 +69,7 @@ fn publish_distro(stats: &Stats) {
         (names::DISTRO_DIFFERENCES, distro.differences),
         (names::DISTRO_REPAIRED, distro.repaired),
         (names::DISTRO_REPAIRED_NOTHING, distro.repaired_nothing),
-        (names::DISTRO_LEASES_OVER, distro.leases_over),
+        (names::LEASES_EXPIRED, distro.leases_expired),
         (names::DISTRO_CLAIMED, distro.claimed),
     ];
     for (name, value) in counters {
@@ -127,7 +127,7 @@ mod tests {
             differences: 109,
             repaired: 110,
             repaired_nothing: 111,
-            leases_over: 112,
+            leases_expired: 112,
             claimed: 113,
         };
 
@@ -141,13 +141,13 @@ mod tests {
     fn all_cluster_metrics_are_rendered_with_a_description() {
         let expected = [
             "roster_start_time_seconds 1.5",
-            "roster_phase{phase=\"loading\"} 1",
+            "roster_phase{phase=\"starting\"} 1",
             "roster_phase{phase=\"serving\"} 0",
-            "roster_phase{phase=\"leaving\"} 0",
-            "roster_members{state=\"up\"} 2",
-            "roster_members{state=\"suspect\"} 1",
-            "roster_members{state=\"down\"} 0",
-            "roster_members_clock_skewed 2",
+            "roster_phase{phase=\"stopping\"} 0",
+            "roster_peers{state=\"up\"} 2",
+            "roster_peers{state=\"suspect\"} 1",
+            "roster_peers{state=\"down\"} 0",
+            "roster_peers_clock_skewed 2",
             "roster_distro_records 101",
             "roster_distro_orphans 102",
             "roster_distro_tombstones 103",
@@ -159,7 +159,7 @@ mod tests {
             "roster_distro_differences_total 109",
             "roster_distro_repaired_total 110",
             "roster_distro_repaired_nothing_total 111",
-            "roster_distro_leases_over_total 112",
+            "roster_leases_expired_total 112",
             "roster_distro_claimed_total 113",
         ];
 

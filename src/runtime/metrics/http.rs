@@ -1,5 +1,5 @@
-//! Counts and times HTTP requests, by operation, API version and class of status, and also by path,
-//! method and status.
+//! Counts and times HTTP requests, by operation, API and class of status, and also by path, method
+//! and status.
 //!
 //! A label combination appears after its first request. Clients cannot create new label values.
 
@@ -12,7 +12,7 @@ use metrics::{Counter, counter};
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
-use crate::metrics::{names, timer::Timer};
+use crate::metrics::{duration::DurationHistogram, names, text::PrometheusText, timer::Timer};
 
 /// The classes of status codes. `none` means that there was no response.
 const CLASSES: [&str; 5] = ["2xx", "3xx", "4xx", "5xx", "none"];
@@ -31,8 +31,25 @@ pub(super) struct Exchange {
     pub(super) status: u16,
 }
 
-/// The durations of requests.
-pub(super) type Exchanges = Arc<Mutex<BTreeMap<Exchange, Timer>>>;
+/// The durations of the requests to all routes of a node.
+#[derive(Default)]
+pub(super) struct HttpDurations {
+    /// For the metrics with the names of Nacos.
+    pub(super) exchanges: Mutex<BTreeMap<Exchange, Timer>>,
+    /// By operation and API. A route looks up its histogram only once, when it is built.
+    histograms: Mutex<BTreeMap<(&'static str, &'static str), Arc<DurationHistogram>>>,
+}
+
+impl HttpDurations {
+    /// Adds the histograms of the operations that have had requests.
+    pub(super) fn render(&self, page: &mut PrometheusText) {
+        page.begin(names::HTTP_REQUEST_DURATION);
+        for ((operation, api), histogram) in self.histograms.lock().iter() {
+            let labels = format!("operation=\"{operation}\",api=\"{api}\"");
+            histogram.render(page, names::HTTP_REQUEST_DURATION, &labels);
+        }
+    }
+}
 
 /// Counts the requests to one operation at one path.
 #[derive(Clone)]
@@ -40,10 +57,11 @@ pub struct HttpCounter(Arc<Series>);
 
 struct Series {
     operation: &'static str,
-    generation: &'static str,
+    api: &'static str,
     path: &'static str,
     classes: [OnceLock<Counter>; CLASSES.len()],
-    exchanges: Exchanges,
+    histogram: Arc<DurationHistogram>,
+    durations: Arc<HttpDurations>,
 }
 
 /// A request in progress. It is counted once when it is dropped: with its status, or without one if
@@ -56,20 +74,27 @@ pub struct RequestGuard<'a> {
 }
 
 impl HttpCounter {
-    /// Creates the counter for one route. `generation` is its API version. `exchanges` is the table
-    /// of durations that all routes share.
+    /// Creates the counter for one route. Routes of the same operation and API share their series.
     pub(super) fn new(
         operation: &'static str,
-        generation: &'static str,
+        api: &'static str,
         path: &'static str,
-        exchanges: Exchanges,
+        durations: Arc<HttpDurations>,
     ) -> Self {
+        let histogram = Arc::clone(
+            durations
+                .histograms
+                .lock()
+                .entry((operation, api))
+                .or_default(),
+        );
         Self(Arc::new(Series {
             operation,
-            generation,
+            api,
             path,
             classes: Default::default(),
-            exchanges,
+            histogram,
+            durations,
         }))
     }
 
@@ -109,10 +134,11 @@ impl Drop for RequestGuard<'_> {
     fn drop(&mut self) {
         let Series {
             operation,
-            generation,
+            api,
             path,
             classes,
-            exchanges,
+            histogram,
+            durations,
         } = self.series;
 
         let class = class_index(self.status);
@@ -120,23 +146,26 @@ impl Drop for RequestGuard<'_> {
             counter!(
                 names::HTTP_REQUESTS,
                 "operation" => *operation,
-                "generation" => *generation,
+                "api" => *api,
                 "status" => CLASSES[class],
             )
         });
         counter.increment(1);
 
         let now = Instant::now();
+        let took = now.duration_since(self.since);
+        histogram.record(took);
+
         let exchange = Exchange {
             path,
             method: self.method,
             status: self.status,
         };
-        let mut exchanges = exchanges.lock();
+        let mut exchanges = durations.exchanges.lock();
         exchanges
             .entry(exchange)
             .or_insert_with(|| Timer::new(now))
-            .record(now, now.duration_since(self.since));
+            .record(now, took);
     }
 }
 
@@ -145,7 +174,7 @@ mod tests {
     use super::*;
 
     fn class(end: impl FnOnce(RequestGuard<'_>)) -> Vec<usize> {
-        let counter = HttpCounter::new("test", "v1", "/test", Exchanges::default());
+        let counter = HttpCounter::new("test", "v1", "/test", Arc::default());
         end(counter.begin("GET"));
         (0..CLASSES.len())
             .filter(|class| counter.0.classes[*class].get().is_some())
@@ -179,16 +208,42 @@ mod tests {
 
     #[test]
     fn unknown_methods_are_counted_together() {
-        let exchanges = Exchanges::default();
-        let counter = HttpCounter::new("test", "v1", "/test", exchanges.clone());
+        let durations = Arc::new(HttpDurations::default());
+        let counter = HttpCounter::new("test", "v1", "/test", durations.clone());
         for method in ["GET", "BREW", "get", "WHEN"] {
             counter.begin(method).answered(200);
         }
-        let seen: Vec<_> = exchanges
+        let seen: Vec<_> = durations
+            .exchanges
             .lock()
             .iter()
             .map(|(key, timer)| (key.method, timer.all().count))
             .collect();
         assert_eq!(seen, [("GET", 1), (UNKNOWN, 3)]);
+    }
+
+    #[test]
+    fn the_routes_of_an_operation_share_one_histogram_for_each_api() {
+        let durations = Arc::new(HttpDurations::default());
+        let route = |api, path| HttpCounter::new("test", api, path, durations.clone());
+        route("v1", "/a").begin("GET").answered(200);
+        route("v1", "/b").begin("POST").answered(404);
+        route("v2", "/c").begin("GET").answered(200);
+        let _never_requested = route("v3", "/d");
+
+        let mut page = PrometheusText(String::new());
+        durations.render(&mut page);
+        let counts: Vec<&str> = page
+            .0
+            .lines()
+            .filter_map(|line| line.strip_prefix("roster_http_request_duration_seconds_count"))
+            .collect();
+        assert_eq!(
+            counts,
+            [
+                r#"{operation="test",api="v1"} 2"#,
+                r#"{operation="test",api="v2"} 1"#
+            ]
+        );
     }
 }

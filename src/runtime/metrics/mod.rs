@@ -7,6 +7,7 @@
 #[cfg(target_os = "linux")]
 mod cgroup;
 mod cluster;
+mod duration;
 mod http;
 mod machine;
 mod nacos;
@@ -30,7 +31,10 @@ use tokio::time::Instant;
 
 use crate::{
     memory::MemoryLimit,
-    metrics::{http::Exchanges, machine::Machine, text::PrometheusText, timer::Timer},
+    metrics::{
+        duration::DurationHistogram, http::HttpDurations, machine::Machine, text::PrometheusText,
+        timer::Timer,
+    },
     write_queue::QueueKind,
 };
 
@@ -64,14 +68,34 @@ pub enum RequestResult {
 pub struct Metrics {
     prometheus: PrometheusHandle,
     push_delay: Histogram,
-    requests: Vec<[Counter; 3]>,
+    /// In the order of [`TYPES`], followed by the series for all other types.
+    requests: Vec<GrpcSeries>,
     machine: Machine,
-    /// Durations of HTTP requests.
-    exchanges: Exchanges,
+    http_durations: Arc<HttpDurations>,
     /// Durations of unary requests, by type and error code.
     calls: Mutex<BTreeMap<(&'static str, i32), Timer>>,
     /// Delays of pushes.
     pushes: Mutex<Timer>,
+}
+
+/// The metrics of one type of unary gRPC request.
+struct GrpcSeries {
+    kind: &'static str,
+    /// In the order of [`RequestResult`].
+    results: [Counter; 3],
+    durations: DurationHistogram,
+}
+
+impl GrpcSeries {
+    fn new(kind: &'static str) -> Self {
+        let results = ["ok", "refused", "error"]
+            .map(|result| counter!(names::GRPC_REQUESTS, "type" => kind, "result" => result));
+        Self {
+            kind,
+            results,
+            durations: DurationHistogram::default(),
+        }
+    }
 }
 
 /// Request types with their own metrics. All others are counted as `other`, because clients choose
@@ -97,16 +121,17 @@ impl Metrics {
     pub fn install() -> Result<Arc<Self>, BuildError> {
         const NO_ERROR_CODE: i32 = 0;
         let prometheus = install_recorder()?;
+        gauge!(names::BUILD_INFO, "version" => env!("CARGO_PKG_VERSION")).set(1.0);
 
         let mut requests = Vec::new();
         let mut request_timers = BTreeMap::new();
         for kind in TYPES {
-            requests.push(request_counters(kind.name()));
+            requests.push(GrpcSeries::new(kind.name()));
             // Each timer exists before its first request. Otherwise a dashboard that adds up gRPC
             // and HTTP requests would show nothing.
             request_timers.insert((kind.name(), NO_ERROR_CODE), Timer::new(Instant::now()));
         }
-        requests.push(request_counters("other"));
+        requests.push(GrpcSeries::new("other"));
 
         // These counters start at zero, or Prometheus would not see their first increase.
         for &output in QueueKind::VARIANTS {
@@ -118,7 +143,7 @@ impl Metrics {
             push_delay: histogram!(names::PUSH_DELAY),
             requests,
             machine: Machine::new(),
-            exchanges: Exchanges::default(),
+            http_durations: Arc::default(),
             calls: Mutex::new(request_timers),
             pushes: Mutex::new(Timer::new(Instant::now())),
         }))
@@ -134,29 +159,35 @@ impl Metrics {
         code: i32,
         since: Instant,
     ) {
+        let now = Instant::now();
+        let took = now.duration_since(since);
+
         let row = TYPES
             .iter()
             .position(|known| Some(*known) == kind)
             .unwrap_or(TYPES.len());
-        self.requests[row][outcome as usize].increment(1);
+        let series = &self.requests[row];
+        series.results[outcome as usize].increment(1);
+        series.durations.record(took);
+
         let class = kind.map_or(UNKNOWN, RequestType::name);
-        let now = Instant::now();
         let mut calls = self.calls.lock();
         calls
             .entry((class, code))
             .or_insert_with(|| Timer::new(now))
-            .record(now, now.duration_since(since));
+            .record(now, took);
     }
 
-    /// The counter for requests to an operation in one API version (`generation`). `path` is the
-    /// path of the route without the context path, with the names of its parameters in braces.
+    /// The counter for requests to an operation in one API. `path` is the path of the route without
+    /// the context path, with the names of its parameters in braces. Creating a counter allocates,
+    /// so keep it for all requests.
     pub fn http(
         &self,
         operation: &'static str,
-        generation: &'static str,
+        api: &'static str,
         path: &'static str,
     ) -> HttpCounter {
-        HttpCounter::new(operation, generation, path, self.exchanges.clone())
+        HttpCounter::new(operation, api, path, self.http_durations.clone())
     }
 
     /// Records the time from a change to the ack of a subscriber.
@@ -184,7 +215,21 @@ impl Metrics {
     pub fn render(&self, stats: &Stats, cluster: &Cluster, connections: usize) -> String {
         publish(stats, connections);
         cluster::publish(stats, cluster);
-        without_removed_peers(&self.prometheus.render())
+        let mut page = PrometheusText(without_removed_peers(&self.prometheus.render()));
+
+        // The counters of the recorder have no fractions.
+        page.begin(names::LOCK_HELD);
+        page.sample(names::LOCK_HELD, "", stats.total_hold.as_secs_f64());
+
+        page.begin(names::GRPC_REQUEST_DURATION);
+        for series in &self.requests {
+            let labels = format!("type=\"{}\"", series.kind);
+            series
+                .durations
+                .render(&mut page, names::GRPC_REQUEST_DURATION, &labels);
+        }
+        self.http_durations.render(&mut page);
+        page.0
     }
 
     /// Reads the memory limit of this process's cgroup. `None` without a limit.
@@ -216,18 +261,21 @@ impl Metrics {
     }
 
     /// When the TLS certificates of this node expire, as times since 1970, for `roster doctor`.
-    /// Each comes with the name of those who check it: `clients` or `nodes`. Renders all metrics to
-    /// read these values. Empty without TLS.
+    /// Each comes with the name of its listener: `clients` or `nodes`. Renders all metrics to read
+    /// these values. Empty without TLS.
     pub fn certificate_expiries(&self) -> Vec<(&'static str, Duration)> {
         let page = self.prometheus.render();
-        let expiry = |users: &'static str| {
-            let start = format!("{}{{users=\"{users}\"}} ", names::CERTIFICATE_EXPIRY);
+        let expiry = |listener: &'static str| {
+            let start = format!(
+                "{}{{listener=\"{listener}\"}} ",
+                names::CERTIFICATE_EXPIRATION
+            );
             let value = page
                 .lines()
                 .find_map(|line| line.strip_prefix(&start))?
                 .parse()
                 .ok()?;
-            Some((users, Duration::try_from_secs_f64(value).ok()?))
+            Some((listener, Duration::try_from_secs_f64(value).ok()?))
         };
         ["clients", "nodes"]
             .into_iter()
@@ -246,7 +294,7 @@ impl Metrics {
 /// and non-voters may come and go with ever new addresses.
 fn without_removed_peers(page: &str) -> String {
     page.split_inclusive('\n')
-        .filter(|line| !(line.starts_with(names::PEER_LINK) && line.ends_with(" NaN\n")))
+        .filter(|line| !(line.starts_with(names::PEER_CONNECTED) && line.ends_with(" NaN\n")))
         .collect()
 }
 
@@ -275,7 +323,7 @@ fn install_recorder() -> Result<PrometheusHandle, BuildError> {
     let histograms: [(&str, &[f64]); 3] = [
         (names::PUSH_DELAY, &PUSH_DELAY_BUCKETS),
         (names::PROBE_DELAY, &PROBE_DELAY_BUCKETS),
-        (names::PROPOSAL_DELAY, &PROPOSAL_BUCKETS),
+        (names::RAFT_PROPOSAL_DURATION, &PROPOSAL_BUCKETS),
     ];
     let mut builder = PrometheusBuilder::new();
     for (name, buckets) in histograms {
@@ -288,12 +336,6 @@ fn install_recorder() -> Result<PrometheusHandle, BuildError> {
     Ok(handle)
 }
 
-/// The counters for one type of gRPC request, in the order of [`RequestResult`].
-fn request_counters(kind: &'static str) -> [Counter; 3] {
-    ["ok", "refused", "error"]
-        .map(|result| counter!(names::REQUESTS, "type" => kind, "result" => result))
-}
-
 /// Copies the engine's numbers about the registry, pushes and health into the metrics recorder,
 /// before a scrape.
 fn publish(stats: &Stats, connections: usize) {
@@ -303,17 +345,16 @@ fn publish(stats: &Stats, connections: usize) {
         (names::CLIENTS, size.clients),
         (names::CONFIG_BYTES, stats.config_bytes),
         (names::LISTENERS, size.listeners),
-        (names::ENCODED_BYTES, size.encoded_bytes),
+        (names::LIST_CACHE_BYTES, size.list_cache_bytes),
         (names::PUSH_PENDING, stats.pending_pushes),
-        (names::BEATING, stats.health.beating),
+        (names::HEARTBEAT_INSTANCES, stats.health.beating),
         (names::PROBED, stats.probes.instances),
         (names::LARGE_LISTS, stats.pushes.large_lists),
     ];
     for (name, value) in gauges {
         gauge!(name).set(value as f64);
     }
-    gauge!(names::LOCK_HOLD).set(stats.longest_hold);
-    gauge!(names::LOCK_HELD).set(stats.total_hold);
+    gauge!(names::LOCK_HOLD_MAX).set(stats.longest_hold);
 
     for (kind, value) in Change::VARIANTS.iter().copied().zip(stats.changes) {
         counter!(names::CHANGES, "change" => kind).absolute(value);
@@ -322,14 +363,15 @@ fn publish(stats: &Stats, connections: usize) {
     publish_health(stats);
 }
 
-/// Publishes the number of pushes by their result.
+/// Publishes how many pushes were sent, and how many ended with each result.
 fn publish_pushes(stats: &Stats) {
     let pushes = stats.pushes;
+    counter!(names::PUSHES_SENT).absolute(pushes.sent);
+
     let results = [
-        ("sent", pushes.sent),
         ("acked", pushes.acked),
         ("refused", pushes.refused),
-        ("timed_out", pushes.timed_out),
+        ("timed-out", pushes.timed_out),
         ("unchanged", pushes.unchanged),
         ("oversized", pushes.oversized),
     ];

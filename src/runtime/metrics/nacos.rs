@@ -24,6 +24,7 @@ pub fn render(metrics: &Metrics, stats: &Stats, connections: usize, leads: bool)
     }
 
     let http = metrics
+        .http_durations
         .exchanges
         .lock()
         .iter()

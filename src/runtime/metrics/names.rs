@@ -1,4 +1,7 @@
 //! The names, types and descriptions of all metrics.
+//!
+//! The names follow the conventions of Prometheus, which a test in `src/tests.rs` checks. Values of
+//! labels that Roster chooses are in kebab-case, like the enums of the native API.
 
 /// The type of a metric.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, strum::IntoStaticStr)]
@@ -45,6 +48,8 @@ macro_rules! metrics {
 }
 
 metrics! {
+    /// Always 1. The label is the release of Roster that this node runs.
+    pub(crate) BUILD_INFO: Gauge "roster_build_info" ["version"];
     /// gRPC clients that are connected to this node.
     pub(crate) CONNECTIONS: Gauge "roster_connections" [];
     /// Closed client connections, by reason.
@@ -61,7 +66,7 @@ metrics! {
     pub LOSSES: Gauge "roster_services_with_losses"
         ["lost", "subscribed", "reason", "namespace", "group", "service"];
     /// Subscriptions (pairs of client and service).
-    pub SUBSCRIBERS: Gauge "roster_subscribers" ["namespace"];
+    pub SUBSCRIPTIONS: Gauge "roster_subscriptions" ["namespace"];
     /// Open xDS streams.
     pub XDS_STREAMS: Gauge "roster_xds_streams" [];
     /// Open watches over HTTP and gRPC, without xDS.
@@ -81,35 +86,50 @@ metrics! {
     /// Pairs of a client and a config that it listens to.
     pub(crate) LISTENERS: Gauge "roster_config_listeners" [];
     /// Size of the cache for encoded instance lists, in bytes.
-    pub(crate) ENCODED_BYTES: Gauge "roster_encoded_bytes" [];
+    pub(crate) LIST_CACHE_BYTES: Gauge "roster_list_cache_bytes" [];
     /// Services whose instance list is larger than half of the message limit of a subscriber.
     pub(crate) LARGE_LISTS: Gauge "roster_large_lists" [];
     /// Requests and responses refused because of a memory limit or overload, by budget.
     pub REFUSED_MESSAGES: Counter "roster_refused_messages_total" ["budget"];
-    /// When a TLS certificate of this node expires, in seconds since 1970.
-    pub CERTIFICATE_EXPIRY: Gauge "roster_certificate_expiry_seconds" ["users"];
+    /// When a TLS certificate of this node expires, in seconds since 1970. The listener is that for
+    /// `clients` or that for `nodes`.
+    pub CERTIFICATE_EXPIRATION: Gauge "roster_certificate_expiration_timestamp_seconds"
+        ["listener"];
     /// Services and subscribers that wait for a push.
     pub(crate) PUSH_PENDING: Gauge "roster_push_pending" [];
-    /// Pushes, by result.
+    /// Pushes that were sent, including retries.
+    pub(crate) PUSHES_SENT: Counter "roster_pushes_sent_total" [];
+    /// Finished pushes, by result: `acked`, `refused` or `timed-out` if they were sent, and
+    /// otherwise `unchanged` or `oversized`.
     pub PUSHES: Counter "roster_pushes_total" ["result"];
     /// Seconds from a change to the acknowledgement by a subscriber.
     pub(crate) PUSH_DELAY: Histogram "roster_push_delay_seconds" [];
-    /// Pushes over UDP, and unexpected acknowledgements, by result.
+    /// Pushes over UDP, by result: `sent`, `failed`, `oversized` or `dropped`.
     pub UDP_PUSHES: Counter "roster_udp_pushes_total" ["result"];
+    /// Datagrams that were no expected acknowledgement of a push over UDP.
+    pub UDP_IGNORED: Counter "roster_udp_ignored_datagrams_total" [];
     /// DNS queries, by result.
     pub DNS_QUERIES: Counter "roster_dns_queries_total" ["result"];
-    /// DNS answers without room for all records, by transport.
-    pub DNS_CUT: Counter "roster_dns_cut_answers_total" ["transport"];
+    /// DNS responses without room for all records, by transport.
+    pub DNS_TRUNCATED: Counter "roster_dns_truncated_responses_total" ["transport"];
     /// Unary gRPC requests, by type and result.
-    pub REQUESTS: Counter "roster_requests_total" ["type", "result"];
-    /// HTTP requests, by operation, API version (generation) and class of status.
-    pub HTTP_REQUESTS: Counter "roster_http_requests_total" ["operation", "generation", "status"];
+    pub GRPC_REQUESTS: Counter "roster_grpc_requests_total" ["type", "result"];
+    /// Seconds that this node took to answer unary gRPC requests, by type.
+    pub(crate) GRPC_REQUEST_DURATION: Histogram "roster_grpc_request_duration_seconds" ["type"];
+    /// HTTP requests, by operation, API and class of status.
+    pub HTTP_REQUESTS: Counter "roster_http_requests_total" ["operation", "api", "status"];
+    /// Seconds until this node began to send its HTTP responses, by operation and API. Long polls
+    /// and drains include their wait.
+    pub(crate) HTTP_REQUEST_DURATION: Histogram "roster_http_request_duration_seconds"
+        ["operation", "api"];
     /// Changes of the registry, by kind.
     pub CHANGES: Counter "roster_changes_total" ["change"];
     /// Instances that need heartbeats.
-    pub(crate) BEATING: Gauge "roster_beating_instances" [];
+    pub(crate) HEARTBEAT_INSTANCES: Gauge "roster_heartbeat_instances" [];
     /// Instances without heartbeats that became unhealthy or were removed.
     pub EXPIRED: Counter "roster_expired_instances_total" ["to"];
+    /// Publications whose lease expired before their client had registered them again.
+    pub(crate) LEASES_EXPIRED: Counter "roster_leases_expired_total" [];
     /// Instances that some node of the cluster checks.
     pub(crate) PROBED: Gauge "roster_probed_instances" [];
     /// Health checks of this node, by result.
@@ -119,7 +139,7 @@ metrics! {
     /// Instances whose health was changed by checks of this node.
     pub PROBE_CHANGES: Counter "roster_probe_changes_total" ["to"];
     /// 1 while this node has a stream to the peer.
-    pub PEER_LINK: Gauge "roster_peer_link" ["peer"];
+    pub PEER_CONNECTED: Gauge "roster_peer_connected" ["peer"];
     /// Messages between nodes, by direction.
     pub PEER_MESSAGES: Counter "roster_peer_messages_total" ["direction"];
     /// Bytes of messages between nodes, by direction.
@@ -132,7 +152,7 @@ metrics! {
     pub(crate) DROPPED_ENTRIES: Counter "roster_dropped_entries_total" ["output"];
     /// When this node started, in seconds since 1970 by the clock of the cluster.
     pub(crate) START_TIME: Gauge "roster_start_time_seconds" [];
-    /// 1 for the current phase of this node: loading, serving or leaving.
+    /// 1 for the current phase of this node: starting, serving or stopping.
     pub PHASE: Gauge "roster_phase" ["phase"];
     /// 1 for the health state of this node.
     pub NODE_HEALTH: Gauge "roster_node_health" ["state"];
@@ -141,9 +161,9 @@ metrics! {
     /// How many more voters can fail without the loss of the quorum, as this node sees it.
     pub FAILURE_TOLERANCE: Gauge "roster_failure_tolerance" [];
     /// Other nodes, by state.
-    pub MEMBERS: Gauge "roster_members" ["state"];
+    pub PEERS: Gauge "roster_peers" ["state"];
     /// Other nodes whose clock differs by more than clock_skew_max.
-    pub(crate) MEMBERS_SKEWED: Gauge "roster_members_clock_skewed" [];
+    pub(crate) PEERS_SKEWED: Gauge "roster_peers_clock_skewed" [];
     /// Publications (one client's instances of one service), including removed ones that are
     /// remembered.
     pub(crate) DISTRO_RECORDS: Gauge "roster_distro_records" [];
@@ -163,43 +183,50 @@ metrics! {
     pub(crate) DISTRO_REPAIRED: Counter "roster_distro_repaired_total" [];
     /// Comparisons after differing digests that found no difference.
     pub(crate) DISTRO_REPAIRED_NOTHING: Counter "roster_distro_repaired_nothing_total" [];
-    /// Publications whose lease expired before their client had registered them again.
-    pub(crate) DISTRO_LEASES_OVER: Counter "roster_distro_leases_over_total" [];
     /// Publications of HTTP clients that this node took over.
     pub(crate) DISTRO_CLAIMED: Counter "roster_distro_claimed_total" [];
     /// 1 for how this node takes part in Raft: as a member, waiting, broken or removed.
-    pub RAFT_PART: Gauge "roster_raft_part" ["part"];
+    pub RAFT_STATE: Gauge "roster_raft_state" ["state"];
     /// 1 for each problem that this node has found with its persistent data.
     pub RAFT_PROBLEM: Gauge "roster_raft_problem" ["kind"];
     /// 1 if this node is the Raft leader.
-    pub RAFT_LEADER: Gauge "roster_raft_leader" [];
+    pub RAFT_IS_LEADER: Gauge "roster_raft_is_leader" [];
     /// 1 if this node is the Raft leader or follows one.
     pub RAFT_HAS_LEADER: Gauge "roster_raft_has_leader" [];
     /// Newest Raft term that this node knows.
     pub RAFT_TERM: Gauge "roster_raft_term" [];
-    /// Raft log indexes: last entry, committed, applied, in a snapshot, purged.
-    pub RAFT_INDEX: Gauge "roster_raft_index" ["up_to"];
-    /// Members of the Raft group, by whether they vote: yes, no while they join, or non-voter.
-    pub RAFT_MEMBERS: Gauge "roster_raft_members" ["votes"];
+    /// Index of the last entry in the Raft log of this node.
+    pub RAFT_LAST_LOG_INDEX: Gauge "roster_raft_last_log_index" [];
+    /// Index of the last Raft entry that this node knows to be committed.
+    pub RAFT_COMMIT_INDEX: Gauge "roster_raft_commit_index" [];
+    /// Index of the last Raft entry that this node has applied.
+    pub RAFT_APPLIED_INDEX: Gauge "roster_raft_applied_index" [];
+    /// Index of the last Raft entry in the newest snapshot of this node.
+    pub RAFT_SNAPSHOT_INDEX: Gauge "roster_raft_snapshot_index" [];
+    /// Index of the last Raft entry that this node has purged from its log.
+    pub RAFT_PURGED_INDEX: Gauge "roster_raft_purged_index" [];
+    /// Members of the Raft group, by suffrage: `voter`, `non-voter`, or `learner` until a new voter
+    /// has caught up.
+    pub RAFT_MEMBERS: Gauge "roster_raft_members" ["suffrage"];
     /// The cluster version that this node has applied.
     pub CLUSTER_VERSION: Gauge "roster_cluster_version" [];
-    /// Seconds since `roster cluster backup --keep` last stored a good backup of the cluster.
-    /// Absent before the first.
-    pub BACKUP_AGE: Gauge "roster_backup_age_seconds" [];
+    /// When `roster cluster backup --keep` last stored a good backup of the cluster, in seconds
+    /// since 1970. Absent before the first.
+    pub BACKUP_LAST_SUCCESS: Gauge "roster_backup_last_success_timestamp_seconds" [];
     /// Keys in the applied Raft state.
-    pub RAFT_PAIRS: Gauge "roster_raft_pairs" [];
+    pub RAFT_KEYS: Gauge "roster_raft_keys" [];
     /// Upper half of the hash of the applied Raft state; equal on nodes that applied the same
     /// entries.
     pub RAFT_HASH: Gauge "roster_raft_state_hash" [];
     /// Changes of persistent data proposed through this node, by result.
-    pub PROPOSALS: Counter "roster_proposals_total" ["result"];
+    pub RAFT_PROPOSALS: Counter "roster_raft_proposals_total" ["result"];
     /// Seconds that changes of persistent data through this node took.
-    pub PROPOSAL_DELAY: Histogram "roster_proposal_seconds" [];
+    pub RAFT_PROPOSAL_DURATION: Histogram "roster_raft_proposal_duration_seconds" [];
     /// Longest time that the node's lock was held since the start, in seconds.
-    pub(crate) LOCK_HOLD: Gauge "roster_lock_hold_seconds_max" [];
+    pub(crate) LOCK_HOLD_MAX: Gauge "roster_lock_hold_max_seconds" [];
     /// Total time that the node's lock was held since the start, in seconds. It can grow by one
     /// second each second at most.
-    pub(crate) LOCK_HELD: Gauge "roster_lock_held_seconds" [];
+    pub(crate) LOCK_HELD: Counter "roster_lock_held_seconds_total" [];
     /// Longest recent wait of a connection for its turn, in seconds; 0 unless the node is
     /// saturated.
     pub(crate) QUEUE_DELAY: Gauge "roster_queue_delay_seconds" [];

@@ -17,9 +17,7 @@ impl GaugeText {
     /// Begins one of the gauges in [`names`].
     pub fn new(name: &'static str) -> Self {
         let mut page = PrometheusText(String::new());
-        if let Some(metric) = names::ALL.iter().find(|metric| metric.name == name) {
-            page.metric(name, metric.kind.into(), metric.help);
-        }
+        page.begin(name);
         Self { name, page }
     }
 
@@ -49,6 +47,13 @@ impl PrometheusText {
     /// Writes the `HELP` and `TYPE` lines of a metric, which must come before its samples.
     pub(super) fn metric(&mut self, name: &str, kind: &str, help: &str) {
         self.write(format_args!("# HELP {name} {help}\n# TYPE {name} {kind}\n"));
+    }
+
+    /// Writes the `HELP` and `TYPE` lines of one of the metrics in [`names`].
+    pub(super) fn begin(&mut self, name: &str) {
+        if let Some(metric) = names::ALL.iter().find(|metric| metric.name == name) {
+            self.metric(name, metric.kind.into(), metric.help);
+        }
     }
 
     /// Adds a sample. The caller must have escaped the label values that clients can choose.

@@ -165,9 +165,10 @@ impl CertificateWatch {
     fn announce(&mut self, credentials: &TlsCredentials) {
         self.expires = credentials.expires();
         self.warned = None;
-        let users = self.port.label();
-        gauge!(names::CERTIFICATE_EXPIRY, "users" => users).set(self.expires.as_secs_f64());
-        tracing::info!(expires = %date(self.expires), "loaded the certificate for {users}");
+        let listener = self.port.label();
+        gauge!(names::CERTIFICATE_EXPIRATION, "listener" => listener)
+            .set(self.expires.as_secs_f64());
+        tracing::info!(expires = %date(self.expires), "loaded the certificate for {listener}");
         let Port::Clients { address, .. } = &self.port else {
             return;
         };

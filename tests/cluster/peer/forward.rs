@@ -147,7 +147,7 @@ async fn a_forwarded_write_has_a_timeout() {
         .forward(NodeId(2), &register(), deadline)
         .await
         .expect_err("late");
-    assert_eq!(late, ForwardError::Late(deadline));
+    assert_eq!(late, ForwardError::TimedOut(deadline));
 }
 
 #[tokio::test]
@@ -158,12 +158,12 @@ async fn nothing_is_forwarded_to_a_node_without_a_stream() {
         .forward(NodeId(3), &register(), FORWARD_DEADLINE)
         .await
         .expect_err("unknown");
-    assert_eq!(refused, ForwardError::NotLinked(NodeId(3)));
+    assert_eq!(refused, ForwardError::NotConnected(NodeId(3)));
     one.stop_dialling().await;
     let refused = one
         .peers
         .forward(two.life().node, &register(), FORWARD_DEADLINE)
         .await
         .expect_err("gone");
-    assert_eq!(refused, ForwardError::NotLinked(NodeId(2)));
+    assert_eq!(refused, ForwardError::NotConnected(NodeId(2)));
 }

@@ -8,7 +8,6 @@ use axum::{
 };
 use roster_engine::serving::Clients;
 use roster_model::{ServerStatus, Switches};
-use roster_runtime::metrics::UNKNOWN;
 
 use crate::{
     http::{Api, Request, caller},
@@ -39,8 +38,7 @@ pub(crate) fn refusal(api: &Api, request: &Request) -> Option<Response> {
         let path = request.uri().path();
         refused_while(clients, api.settings.context.strip(path).unwrap_or(path))?
     };
-    let counter = api.metrics.http("refused", version.name(), UNKNOWN);
-    counter
+    api.refusal_counters[version as usize]
         .begin(request.method().as_str())
         .answered(refusal.status().as_u16());
     Some(refusal)

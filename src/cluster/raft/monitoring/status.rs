@@ -24,8 +24,8 @@ pub struct Status {
     pub member: Option<MemberStatus>,
     /// What this node has found wrong.
     pub problems: Vec<GroupProblem>,
-    /// Milliseconds since the last scheduled backup was confirmed. None if there never was one.
-    pub backup_age: Option<Millis>,
+    /// When the last scheduled backup was confirmed. None if there never was one.
+    pub last_backup_at: Option<Millis>,
     /// Roughly the memory of the applied state.
     pub state_bytes: u64,
     /// Whether this node can write to its store.
@@ -143,7 +143,7 @@ impl Group {
             why,
             member,
             problems,
-            backup_age: self.backup_age(),
+            last_backup_at: self.last_backup_at(),
             state_bytes: self
                 .applied()
                 .map_or(0, |applied| applied.current().state.bytes() as u64),
@@ -159,13 +159,13 @@ impl Group {
         }
     }
 
-    /// The time since the last scheduled backup. `None` if there was none.
-    fn backup_age(&self) -> Option<Millis> {
+    /// When the last scheduled backup was confirmed. `None` if there was none.
+    fn last_backup_at(&self) -> Option<Millis> {
         let state = self.applied()?.current().state;
         let CommittedValue::LastBackup(at) = state.get(&CommittedKey::LastBackup)? else {
             return None;
         };
-        Some(self.runtime.clock().now().wall.saturating_sub(at))
+        Some(at)
     }
 
     /// Returns `AddressChanged` if the group has stored another main address for this node than the

@@ -49,7 +49,7 @@ fn leases_are_as_long_as_each_sdk_needs() {
     );
     let counts = side.counts();
     assert_eq!(
-        (counts.leases_over, counts.records, counts.tombstones),
+        (counts.leases_expired, counts.records, counts.tombstones),
         (6, 6, 6),
         "nothing older brings them back"
     );

@@ -37,7 +37,7 @@ fn only_clients_that_have_not_moved_count_as_lost_with_their_node() {
 
     for node in [1, 2] {
         let distro = nodes.stats(node).distro;
-        assert_eq!((distro.orphans, distro.leases_over), (0, 1));
+        assert_eq!((distro.orphans, distro.leases_expired), (0, 1));
         assert_eq!(nodes.count(node, "s"), 1);
     }
 }

@@ -186,13 +186,13 @@ fn beat_for(duration: Millis, instances: usize, replaced: usize) {
     let mut world = World::new(instances);
     // Warm up until the number of silent instances has reached its maximum.
     (0..SILENCE).for_each(|_| world.interval(replaced));
-    let (before, encoded) = (world.sizes(), world.node.stats().size.encoded_bytes);
+    let (before, encoded) = (world.sizes(), world.node.stats().size.list_cache_bytes);
     while world.now.tick.0 < duration {
         world.interval(replaced);
     }
     assert_eq!(world.sizes(), before);
     assert!(before.beating >= instances, "{before:?}");
-    let kept = world.node.stats().size.encoded_bytes;
+    let kept = world.node.stats().size.list_cache_bytes;
     assert!(
         kept <= encoded + encoded / 4,
         "encoded lists grew from {encoded} to {kept} bytes"

@@ -105,7 +105,7 @@ fn filters_that_select_the_same_instances_share_their_bytes() {
     let service = fill(&mut registry, "s", 100);
     let (first, bytes) = (
         read(&registry, service, "c1"),
-        registry.size().encoded_bytes,
+        registry.size().list_cache_bytes,
     );
     for number in 0..100 {
         assert_eq!(
@@ -116,7 +116,7 @@ fn filters_that_select_the_same_instances_share_their_bytes() {
         );
     }
     assert!(
-        registry.size().encoded_bytes < bytes + first.hosts.len(),
+        registry.size().list_cache_bytes < bytes + first.hosts.len(),
         "and only a few filters are kept"
     );
 }
@@ -195,11 +195,11 @@ fn nothing_is_counted_after_concurrent_readers_have_left() {
     registry
         .views
         .forget_unread(Tick(limits::ENCODING_IDLE_MILLIS - 1));
-    assert!(registry.size().encoded_bytes > 0);
+    assert!(registry.size().list_cache_bytes > 0);
     registry
         .views
         .forget_unread(Tick(limits::ENCODING_IDLE_MILLIS));
-    assert_eq!(registry.size().encoded_bytes, 0);
+    assert_eq!(registry.size().list_cache_bytes, 0);
 }
 
 #[test]
@@ -219,9 +219,9 @@ fn a_list_is_compressed_once_and_only_for_readers_that_accept_gzip() {
         list.expect("of any length").compressed
     };
     assert!(read(&registry, long, "").compressed.is_none());
-    let bytes = registry.size().encoded_bytes;
+    let bytes = registry.size().list_cache_bytes;
     let first = compressed(&registry, long, "").expect("long enough");
-    assert!(registry.size().encoded_bytes >= bytes + first.blocks().len());
+    assert!(registry.size().list_cache_bytes >= bytes + first.blocks().len());
     for same_instances in ["", "c0,c1,c2,c3,c4,c5,c6,c7,c8,c9"] {
         assert!(Arc::ptr_eq(
             &compressed(&registry, long, same_instances).expect("long enough"),
@@ -234,7 +234,7 @@ fn a_list_is_compressed_once_and_only_for_readers_that_accept_gzip() {
     let changed = read(&registry, long, "");
     assert!(changed.compressed.is_none());
     assert!(
-        registry.size().encoded_bytes > bytes + first.plain().len(),
+        registry.size().list_cache_bytes > bytes + first.plain().len(),
         "the previous list is kept, and counted"
     );
     assert_eq!(
