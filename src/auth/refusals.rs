@@ -49,7 +49,7 @@ impl Refusal {
             target = self.target,
             count = self.count,
             // As a text, so that the log escapes what came from the caller.
-            why = self.why.to_string(),
+            reason = self.why.to_string(),
             "a client has no permission"
         );
     }

@@ -149,6 +149,6 @@ impl OtherNodes {
     }
 }
 
-fn log_missing_answer(member: &str, error: &str) {
-    tracing::warn!(%member, error, "a node does not respond; its data is missing in the response");
+fn log_missing_answer(peer: &str, error: &str) {
+    tracing::warn!(%peer, error, "a node does not respond; its data is missing in the response");
 }

@@ -180,7 +180,7 @@ impl Ops {
         for (member, response) in self.other_nodes().gather(request).await {
             if response.cut {
                 tracing::warn!(
-                    %member,
+                    peer = %member,
                     "a node has too many subscribers for one response; some are missing"
                 );
             }

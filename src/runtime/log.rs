@@ -4,6 +4,8 @@
 //! header with a login, or the text of a refusal, which may quote any of these. Text that a client
 //! has chosen goes through [`Quoted`]. The events with [`AUDIT_TARGET`] are the exception.
 //!
+//! In the fields of an event, another node is `peer`, and a cause is `reason` or `error`.
+//!
 //! Standard error can block, so only the thread of a [`WriteQueue`] writes to it. Messages for the
 //! terminal and panics take the same way as events, which keeps all lines in their order.
 

@@ -67,7 +67,7 @@ async fn serve(app: Arc<App>, tls: Option<Arc<ClientTls>>, stream: TcpStream, pe
     };
     let Some(_socket) = app.sockets.take(Party::Address(peer.ip().into()), 1) else {
         tracing::debug!(
-            %peer,
+            client = %peer,
             "refused a connection: this address has its share of the limit for open files"
         );
         return;
@@ -75,7 +75,7 @@ async fn serve(app: Arc<App>, tls: Option<Arc<ClientTls>>, stream: TcpStream, pe
 
     // Without this, a small response could wait for the TCP ack of the response before it.
     if let Err(error) = stream.set_nodelay(true) {
-        tracing::debug!(%peer, %error, "cannot set TCP_NODELAY");
+        tracing::debug!(client = %peer, %error, "cannot set TCP_NODELAY");
     }
 
     let stream = match tls {

@@ -267,9 +267,9 @@ impl Peers {
         // Only `Sync`, which replicates publications, is logged at the level `debug`. Heartbeats
         // to a member that is down would flood that level.
         if is_sync {
-            tracing::debug!(%to, kind, reason, "dropped a message to a member");
+            tracing::debug!(peer = %to, kind, reason, "dropped a message to a member");
         } else {
-            tracing::trace!(%to, kind, reason, "dropped a message to a member");
+            tracing::trace!(peer = %to, kind, reason, "dropped a message to a member");
         }
         count_dropped(reason);
     }
@@ -292,7 +292,7 @@ impl Peers {
                 Err(error) => error.name(),
             };
             ::metrics::counter!(names::FORWARDS, "result" => result).increment(1);
-            tracing::debug!(%to, result, "forwarded a write");
+            tracing::debug!(peer = %to, result, "forwarded a write");
             answered
         })
     }

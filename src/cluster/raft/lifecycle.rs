@@ -316,7 +316,7 @@ impl Group {
     /// Logs and records that Raft has failed on this node until its next restart.
     fn set_broken(&self, failure: Arc<RaftFailure>) {
         tracing::error!(
-            why = failure.to_string(),
+            reason = failure.to_string(),
             "persistent instances cannot be changed through this node any more; ephemeral \
              instances are not affected"
         );

@@ -146,7 +146,7 @@ impl ClientTls {
         let tls_error = error.get_ref().and_then(|cause| cause.downcast_ref());
         match tls_error.and_then(Problem::of) {
             Some(problem) => problem.report(&self.failures, peer, Some(error)),
-            None => tracing::debug!(%peer, %error, "a TLS handshake failed"),
+            None => tracing::debug!(client = %peer, %error, "a TLS handshake failed"),
         }
     }
 

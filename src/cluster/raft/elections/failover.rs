@@ -405,7 +405,7 @@ impl RunningRaft {
     }
 
     async fn campaign_against(&self, vote: Vote, fault: LeaderFault) {
-        tracing::warn!(why = %fault, "the leader does not serve a quorum; starting an election");
+        tracing::warn!(reason = %fault, "the leader does not serve a quorum; starting an election");
         // Openraft ignores this if the vote has changed meanwhile.
         let transfer = TransferLeaderRequest::new(vote, self.identity.id, None);
         let result = self.raft.handle_transfer_leader(transfer).await;

@@ -60,7 +60,7 @@ impl Group {
 
         let removed = (operation == OperationId::RemoveNode).then_some(address);
         if let Err(error) = self.record_member_change(request, removed).await {
-            tracing::warn!(address, %error, "a change of the members has no audit record");
+            tracing::warn!(peer = address, %error, "a change of the members has no audit record");
         }
     }
 }

@@ -209,7 +209,10 @@ impl Group {
             match self.next_step(running.as_deref()).await {
                 BootstrapStep::Wait(why) => {
                     if why != logged {
-                        tracing::info!(why, "this node is not a member of a raft group yet");
+                        tracing::info!(
+                            reason = why,
+                            "this node is not a member of a raft group yet"
+                        );
                         logged.clone_from(&why);
                     }
                     if running.is_none() {
@@ -397,7 +400,7 @@ impl Group {
             .request_change(at, change, None, Instant::now() + OPERATION_TIMEOUT)
             .await
         {
-            tracing::info!(at, %why, "this node could not join the group yet");
+            tracing::info!(peer = at, reason = %why, "this node could not join the group yet");
             if let Err(NotRunning::Joining(_)) = self.running() {
                 let why = format!("this node cannot join at {at}: {why}");
                 self.set_participation(Err(NotRunning::Joining(why)));

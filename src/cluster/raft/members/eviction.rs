@@ -138,11 +138,11 @@ impl Group {
         for (id, member) in running.dead_non_voters(timeout) {
             let address = member.address.clone();
             if let Err(error) = self.evict(running, id, member).await {
-                tracing::debug!(%address, %error, "a dead non-voter is not removed yet");
+                tracing::debug!(peer = %address, %error, "a dead non-voter is not removed yet");
                 return;
             }
             tracing::warn!(
-                %address,
+                peer = %address,
                 id,
                 "removed a non-voter that does not answer; it joins again by itself if it returns"
             );

@@ -118,10 +118,10 @@ impl Group {
         });
         let transfer = self.change_as_leader(to_any, None, Instant::now() + HAND_OVER_TIMEOUT);
         match timeout(HAND_OVER_TIMEOUT, transfer).await {
-            Ok(Ok(to)) => tracing::info!(to, "another member leads now"),
+            Ok(Ok(to)) => tracing::info!(peer = to, "another member leads now"),
             Ok(Err(MemberChangeError::NotLeader)) => {}
-            Ok(Err(why)) => {
-                tracing::debug!(why = why.to_string(), "leadership was not handed over");
+            Ok(Err(error)) => {
+                tracing::debug!(reason = error.to_string(), "leadership was not handed over");
             }
             Err(_) => tracing::warn!(
                 "no other member took over the leadership in time; there will be an election"
@@ -271,7 +271,7 @@ impl Group {
             running.commit_members(add_voter).await?;
         }
 
-        tracing::info!(address, id, ?suffrage, "a member joined");
+        tracing::info!(peer = address, id, ?suffrage, "a member joined");
         Ok(id)
     }
 
@@ -342,7 +342,7 @@ impl Group {
         let id = match existing {
             Some((old, _)) if replaces_non_voter => {
                 tracing::info!(
-                    address,
+                    peer = address,
                     old,
                     "replacing the non-voter at this address: its directory was emptied"
                 );
@@ -355,7 +355,7 @@ impl Group {
             Some((old, _)) => {
                 self.check_quorum_without(running, old).await?;
                 tracing::info!(
-                    address,
+                    peer = address,
                     old,
                     "removing the old member at this address: its directory was emptied"
                 );
@@ -451,7 +451,7 @@ impl Group {
             ..member
         };
         running.set_suffrage(id, voter).await?;
-        tracing::info!(address, id, "a member was promoted to a voter");
+        tracing::info!(peer = address, id, "a member was promoted to a voter");
         Ok(id)
     }
 
@@ -476,7 +476,7 @@ impl Group {
             ..member
         };
         running.set_suffrage(id, non_voter).await?;
-        tracing::info!(address, id, "a member was demoted to a non-voter");
+        tracing::info!(peer = address, id, "a member was demoted to a non-voter");
         Ok(id)
     }
 
@@ -569,7 +569,7 @@ impl Group {
 
         self.prepare_to_end_vote(running, id).await?;
         running.remove(id).await?;
-        tracing::info!(address, id, "a member left");
+        tracing::info!(peer = address, id, "a member left");
         Ok(id)
     }
 

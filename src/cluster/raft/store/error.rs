@@ -182,8 +182,12 @@ fn install_panic_hook() {
         panic::set_hook(Box::new(move |info| {
             if IS_CONTAINING.get() {
                 let location = info.location().map(tracing::field::display);
-                let why = info.payload_as_str();
-                tracing::error!(why, location, "the database of the raft group has failed");
+                let reason = info.payload_as_str();
+                tracing::error!(
+                    reason,
+                    location,
+                    "the database of the raft group has failed"
+                );
             } else {
                 previous_hook(info);
             }

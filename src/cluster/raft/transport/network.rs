@@ -219,15 +219,15 @@ impl MemberConnection {
             Ok(proto::AssignAnswer { refused }) => {
                 if !refused.is_empty() && refused != self.refused {
                     tracing::warn!(
-                        member = %self.member.address,
-                        refused,
+                        peer = %self.member.address,
+                        reason = refused,
                         "a node refuses to become this member"
                     );
                 }
                 self.refused = refused;
             }
             Err(status) => {
-                tracing::debug!(member = %self.member.address, %status, "a node got no identity");
+                tracing::debug!(peer = %self.member.address, %status, "a node got no identity");
             }
         }
     }
