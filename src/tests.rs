@@ -5,7 +5,7 @@
 
 use std::{collections::BTreeSet, env, fs, path::Path};
 
-use clap::{Arg, Command, CommandFactory};
+use clap::{Arg, Args, Command, CommandFactory};
 use roster_engine::acl::OperationId;
 use roster_runtime::metrics::names::{self, MetricDescription};
 
@@ -64,29 +64,85 @@ fn visible_arguments(command: &Command) -> impl Iterator<Item = &Arg> {
         .filter(|argument| !argument.is_hide_set() && argument.get_id() != "help")
 }
 
+/// The settings that releases keep. The others begin with `unstable_`.
+fn stable_settings() -> Vec<Arg> {
+    let command = roster_settings::RawSettings::augment_args(Command::new("server"));
+    visible_arguments(&command).cloned().collect()
+}
+
+/// The placeholder for the value of a setting, such as `TIME`. It follows from the Rust type.
+fn kind_of(setting: &Arg) -> &str {
+    setting.get_value_names().expect("a placeholder")[0].as_str()
+}
+
 #[test]
 fn all_settings_are_documented() {
     let mut lines = Vec::new();
     let mut section = None;
-    for setting in
-        <roster_settings::RawSettings as clap::Args>::augment_args(Command::new("server"))
-            .get_arguments()
-    {
+    let settings = stable_settings();
+    for setting in &settings {
         let heading = setting.get_help_heading().unwrap_or("Basics");
         if section.replace(heading) != Some(heading) {
             lines.push(format!(
-                "\n## {heading}\n\n| Setting | Default | Meaning |\n|---|---|---|"
+                "\n## {heading}\n\n| Setting | Value | Default | Meaning |\n|---|---|---|---|"
             ));
         }
         let help = escape(&help_of(setting));
         let (meaning, default) = help.split_once(" [default: ").unwrap_or((&help, "none"));
         lines.push(format!(
-            "| `{}` | {} | {meaning} |",
+            "| `{}` | {} | {} | {meaning} |",
             setting.get_id(),
+            kind_of(setting),
             default.trim_end_matches(']')
         ));
     }
     check_page("settings.md", &lines);
+}
+
+/// Whether the name of a setting says what its value is. `kind` is the result of [`kind_of`].
+fn setting_says_what_it_is(name: &str, kind: &str) -> bool {
+    let is_limit = name.starts_with("max_");
+    let (_, last_word) = name.rsplit_once('_').unwrap_or(("", name));
+    match (kind, last_word) {
+        ("TIME", "timeout" | "interval" | "lease" | "period" | "retention" | "ttl" | "window")
+        | ("N", "port")
+        | ("PATH", "file") => true,
+        ("SIZE", "bytes") => is_limit,
+        // These words promise another kind of value.
+        (_, "timeout" | "interval" | "port" | "file" | "bytes") | ("SIZE", _) => false,
+        ("TIME" | "N", _) => is_limit,
+        // These two directories are among the short basic flags.
+        ("PATH", _) => matches!(name, "data" | "certificates"),
+        _ => !is_limit,
+    }
+}
+
+#[test]
+fn the_name_of_each_setting_says_what_it_is() {
+    for setting in &stable_settings() {
+        let (name, kind) = (setting.get_id().as_str(), kind_of(setting));
+        assert!(
+            setting_says_what_it_is(name, kind),
+            "`{name}` takes a {kind}: call it max_…, …_timeout, …_interval, …_file or …_port, \
+             whichever is true, or unstable_… if only tests need it"
+        );
+    }
+}
+
+#[test]
+fn the_rule_for_settings_notices_unclear_names() {
+    for (name, kind) in [
+        ("sweep", "TIME"),
+        ("body_bytes", "SIZE"),
+        ("max_body", "SIZE"),
+        ("metrics", "N"),
+        ("max_login_timeout", "N"),
+        ("signing_key", "PATH"),
+        ("token_file", "TEXT"),
+        ("max_age", "TEXT"),
+    ] {
+        assert!(!setting_says_what_it_is(name, kind), "{name}");
+    }
 }
 
 /// The row of an argument in the table of its command.

@@ -31,7 +31,7 @@ groups:
     labels: {severity: warning}
     annotations:
       summary: "{{ $labels.instance }} has not been ready for 2 min"
-      description: A starting node waits for the instances of the others for at most loading_limit. Until then it refuses clients.
+      description: A starting node waits for the instances of the others for at most startup_sync_timeout. Until then it refuses clients.
   - alert: RosterOverloaded
     expr: roster_queue_delay_seconds > 0.1
     for: 2m
@@ -157,7 +157,7 @@ groups:
     labels: {severity: warning}
     annotations:
       summary: "{{ $value }} elections in 30 min"
-      description: A disk, a processor or the network is too slow for the setting raft_election.
+      description: A disk, a processor or the network is too slow for the setting raft_election_timeout.
   - alert: RosterBehind
     expr: >-
       max by (job) (roster_raft_index{up_to="committed"})

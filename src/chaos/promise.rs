@@ -14,10 +14,10 @@ pub(crate) const PUSH_DEADLINE: f64 = 2.0;
 pub(crate) const WRITE_DEADLINE: f64 = 10.0;
 /// What a ghost's deadline adds to the detection time and the lease.
 pub(crate) const GHOST_MARGIN: f64 = 5.0;
-/// `node_lease` and `reconnect_lease` of the Java SDK, whose name the dying providers have.
-pub(crate) const NODE_LEASE: f64 = 30.0;
+/// `node_down_lease` and `reconnect_lease` of the Java SDK, whose name the dying providers have.
+pub(crate) const NODE_DOWN_LEASE: f64 = 30.0;
 const RECONNECT_LEASE: f64 = 10.0;
-/// `connection_idle`, `connection_scan` and `connection_detection_timeout`.
+/// `keepalive_interval`, `unstable_connection_scan` and `unstable_connection_detection_timeout`.
 const SILENCE_DETECTION: f64 = 20.0 + 3.0 + 5.0;
 /// Until an instance without heartbeats is unhealthy, and the same while a node is silent.
 pub(crate) const HEARTBEAT_TIMEOUT: f64 = 15.0;
@@ -26,7 +26,8 @@ pub(crate) const HEARTBEAT_LEASE: f64 = 65.0;
 pub(crate) const LONGEST_HEARTBEAT_HOLD: f64 = 150.0;
 /// How long a cut-off node keeps the instances of the other nodes.
 pub(crate) const CUT_OFF_HOLD: f64 = 180.0;
-/// `suspicion_timeout`, and the wait of a node with few clients until it has heard another one.
+/// `provider_suspect_timeout`, and the wait of a node with few clients until it has heard another
+/// one.
 const SUSPICION: f64 = 8.0 + 4.0;
 /// Until a node has noticed that a suspected provider answers again.
 const SUSPICION_SCAN: f64 = 1.0;

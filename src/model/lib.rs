@@ -115,7 +115,7 @@ pub use proposal::{
     ExpiredValue, MetadataOperation, Outcome, PersistentOperation, Proposal, ProposalId,
 };
 pub use publication::{Publication, PublicationId, PublicationState, SuspicionTime, Version};
-pub use quota::{NamespaceQuotas, QuotaTable};
+pub use quota::{NamespaceQuotas, QuotaTable, QuotaTableError};
 pub use raft_role::RaftRole;
 pub use raft_status::{ProblemKind, RaftPart};
 pub use sdk::{MoveMethod, Sdk, SdkProfile};

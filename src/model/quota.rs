@@ -52,6 +52,28 @@ impl NamespaceQuotas {
 pub struct QuotaTable(BTreeMap<CompactString, usize>);
 
 impl QuotaTable {
+    /// Reads a table whose limits are written as `parse_limit` expects them, for example with a
+    /// unit.
+    pub fn parse_with(
+        text: &str,
+        parse_limit: impl Fn(&str) -> Option<usize>,
+    ) -> Result<Self, QuotaTableError> {
+        let mut table = BTreeMap::new();
+        let entries = text.split(',').map(str::trim);
+        for entry in entries.filter(|entry| !entry.is_empty()) {
+            let illegal = || QuotaTableError(entry.to_owned());
+            let (namespace, limit) = entry.split_once('=').ok_or_else(illegal)?;
+            let limit = parse_limit(limit.trim()).ok_or_else(illegal)?;
+
+            let namespace = namespace.trim();
+            if namespace.is_empty() || table.contains_key(namespace) {
+                return Err(illegal());
+            }
+            table.insert(CompactString::from(namespace), limit);
+        }
+        Ok(Self(table))
+    }
+
     /// The limit of a namespace: its own entry, or else that of `*`. `None` means unlimited.
     pub fn of(&self, namespace: &str) -> Option<usize> {
         self.0.get(namespace).or_else(|| self.0.get("*")).copied()
@@ -69,19 +91,6 @@ impl FromStr for QuotaTable {
     type Err = QuotaTableError;
 
     fn from_str(text: &str) -> Result<Self, Self::Err> {
-        let mut table = BTreeMap::new();
-        let entries = text.split(',').map(str::trim);
-        for entry in entries.filter(|entry| !entry.is_empty()) {
-            let illegal = || QuotaTableError(entry.to_owned());
-            let (namespace, limit) = entry.split_once('=').ok_or_else(illegal)?;
-            let limit = limit.trim().parse().map_err(|_| illegal())?;
-
-            let namespace = namespace.trim();
-            if namespace.is_empty() || table.contains_key(namespace) {
-                return Err(illegal());
-            }
-            table.insert(CompactString::from(namespace), limit);
-        }
-        Ok(Self(table))
+        Self::parse_with(text, |limit| limit.parse().ok())
     }
 }

@@ -38,7 +38,7 @@ pub enum MoveMethod {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct SdkProfile {
     /// The default lease after the client's node is down, in milliseconds.
-    pub node_lease: Millis,
+    pub node_down_lease: Millis,
     /// The default lease after a running node lost the client's connection, in milliseconds.
     pub reconnect_lease: Millis,
     /// How the client is moved. `None` if there is no way that keeps its instances registered.
@@ -72,7 +72,7 @@ pub struct SdkProfile {
 
 /// A client about which nothing is known. A request to move does no harm if it is ignored.
 const UNKNOWN: SdkProfile = SdkProfile {
-    node_lease: 35_000,
+    node_down_lease: 35_000,
     reconnect_lease: 35_000,
     moves_by: Some(MoveMethod::Reset),
     moves_reliably: true,
@@ -88,7 +88,7 @@ const UNKNOWN: SdkProfile = SdkProfile {
 };
 
 const JAVA: SdkProfile = SdkProfile {
-    node_lease: 30_000,
+    node_down_lease: 30_000,
     reconnect_lease: 10_000,
     resets_cleanly: true,
     sends_health_checks: true,
@@ -98,7 +98,7 @@ const JAVA: SdkProfile = SdkProfile {
 };
 
 const GO: SdkProfile = SdkProfile {
-    node_lease: 20_000,
+    node_down_lease: 20_000,
     reconnect_lease: 10_000,
     resets_cleanly: true,
     needs_reset_target: true,
@@ -114,7 +114,7 @@ const GO: SdkProfile = SdkProfile {
 
 /// From version 3.2. It ignores a `ConnectResetRequest`, and registers again only every 30 s.
 const PYTHON: SdkProfile = SdkProfile {
-    node_lease: 55_000,
+    node_down_lease: 55_000,
     reconnect_lease: 40_000,
     moves_by: Some(MoveMethod::Close),
     sends_health_checks: true,
@@ -133,7 +133,7 @@ const PYTHON_BEFORE_3_2: SdkProfile = SdkProfile {
 /// Version 0.8.3 ignores a `ConnectResetRequest`. It has no timeout for connecting, so it waits for
 /// minutes for each machine that is switched off.
 const RUST: SdkProfile = SdkProfile {
-    node_lease: 40_000,
+    node_down_lease: 40_000,
     reconnect_lease: 25_000,
     moves_by: Some(MoveMethod::Close),
     moves_reliably: false,

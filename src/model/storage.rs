@@ -18,7 +18,7 @@ pub struct StorageLimits {
 }
 
 impl StorageLimits {
-    /// The default of the setting `storage_bytes`. It is sized for a node with 1 GiB of memory.
+    /// The default of the setting `max_storage_bytes`. It is sized for a node with 1 GiB of memory.
     pub const DEFAULT_TOTAL: usize = 256 * 1024 * 1024;
 
     /// The bytes that drains may take beyond the total, so that a full cluster can still deploy.
@@ -53,16 +53,16 @@ impl StorageScope {
     fn advice(&self) -> &'static str {
         match self {
             Self::Cluster | Self::Share(_) => {
-                "remove some data, or raise the setting `storage_bytes` of the nodes"
+                "remove some data, or raise the setting `max_storage_bytes` of the nodes"
             }
             Self::Quota(_) => "remove some data, or raise the setting `storage_quota` of the nodes",
             Self::Drains(_) => {
-                "drain fewer instances and hosts at a time, or raise the setting `storage_bytes` \
-                 of the nodes"
+                "drain fewer instances and hosts at a time, or raise the setting \
+                 `max_storage_bytes` of the nodes"
             }
             Self::Logouts => {
-                "ask an admin to revoke the identity, or to raise the setting `storage_bytes` of \
-                 the nodes"
+                "ask an admin to revoke the identity, or to raise the setting `max_storage_bytes` \
+                 of the nodes"
             }
         }
     }

@@ -149,7 +149,9 @@ pub enum OpsError {
     #[error(transparent)]
     Auth(#[from] AuthError),
     /// The operation needs the flight recorder, which is switched off.
-    #[error("the flight recorder of this node is off; turn it on with the setting recorder_bytes")]
+    #[error(
+        "the flight recorder of this node is off; turn it on with the setting max_recorder_bytes"
+    )]
     RecorderOff,
     /// What could not be read from the disk, and why.
     #[error("cannot read {0}: {1}")]

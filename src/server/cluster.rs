@@ -1,6 +1,6 @@
 //! The parts of a node that communicate with the other nodes.
 
-use std::{io, sync::Arc};
+use std::{collections::BTreeMap, io, sync::Arc};
 
 use compact_str::{CompactString, ToCompactString};
 use roster_api::nacos::udp::UdpPusher;
@@ -15,7 +15,7 @@ use roster_engine::{
 };
 use roster_model::{Address, ClientId, HostPort, InstanceHealth, PEER_OFFSET, limits};
 use roster_runtime::{DataDir, Runtime, connection::Connections, probe::Prober};
-use roster_settings::{RoutedMember, ServerSettings};
+use roster_settings::ServerSettings;
 use roster_wire::peer::Phase;
 use tokio::net::TcpListener;
 use tokio_util::sync::CancellationToken;
@@ -50,14 +50,6 @@ pub(super) fn create_peers(
         );
     }
 
-    let routes = cluster.routes.iter().map(|route| {
-        let member = match &route.member {
-            RoutedMember::Node(id) => id.to_string(),
-            RoutedMember::Address(address) => address.to_string(),
-        };
-        (member, route.at.to_string())
-    });
-
     let peer_settings = peer::PeerSettings {
         cluster: cluster.name.to_compact_string(),
         secret: cluster
@@ -74,7 +66,7 @@ pub(super) fn create_peers(
         unprotected: !settings.host.is_loopback() && !cluster.is_protected(),
         members,
         offset: PEER_OFFSET,
-        routes: routes.collect(),
+        routes: BTreeMap::new(),
     };
     Ok((Peers::new(runtime.clone(), &peer_settings)?, certificate))
 }

@@ -353,7 +353,7 @@ impl Server {
             parts,
             signals,
             tasks,
-            grace: settings.shutdown_grace,
+            grace: settings.shutdown_grace_period,
         })
     }
 

@@ -19,7 +19,7 @@ const RELOADABLE: [&str; 7] = [
     "instance_quota",
     "config_quota",
     "storage_quota",
-    "storage_bytes",
+    "max_storage_bytes",
     "max_connections",
     "max_connections_per_ip",
 ];

@@ -147,7 +147,7 @@ impl App {
             cors: http::cors(&settings.http.browsers.origins),
             timeouts: HttpTimeouts {
                 request: settings.http.timeout,
-                idle: settings.http_idle,
+                idle: settings.http_idle_timeout,
             },
             trusted_proxies: settings.trusted_proxies.clone(),
             sockets: Quota::new(OpenFileShares::of_process().clients(settings.dns.is_some())),

@@ -53,8 +53,8 @@ impl NodeFiles {
     }
 }
 
-/// Combines `peer_certificate`, `peer_key` and `peer_ca`. `None` if none is set. If only some are,
-/// the error has the name of one that is set, and says which is missing.
+/// Combines `peer_certificate_file`, `peer_key_file` and `peer_ca_file`. `None` if none is set. If
+/// only some are, the error has the name of one that is set, and says which is missing.
 pub(crate) fn peer_files(files: RawTlsFiles) -> Result<Option<TlsFiles>, (&'static str, String)> {
     let (setting, missing) = match (files.certificate, files.key, files.client_ca) {
         (None, None, None) => return Ok(None),
@@ -66,20 +66,20 @@ pub(crate) fn peer_files(files: RawTlsFiles) -> Result<Option<TlsFiles>, (&'stat
             }));
         }
         (Some(_), None, _) => (
-            "peer_certificate",
-            "peer_key, the file with its private key",
+            "peer_certificate_file",
+            "peer_key_file, the file with its private key",
         ),
         (Some(_), _, None) => (
-            "peer_certificate",
-            "peer_ca, the file with the CA of all nodes",
+            "peer_certificate_file",
+            "peer_ca_file, the file with the CA of all nodes",
         ),
         (None, Some(_), _) => (
-            "peer_key",
-            "peer_certificate, the file with the certificate",
+            "peer_key_file",
+            "peer_certificate_file, the file with the certificate",
         ),
         (None, None, Some(_)) => (
-            "peer_ca",
-            "peer_certificate and peer_key, the certificate of this node",
+            "peer_ca_file",
+            "peer_certificate_file and peer_key_file, the certificate of this node",
         ),
     };
 
@@ -184,8 +184,8 @@ mod tests {
         assert_eq!(settings.cluster.tls, Some(files(Some(ca))));
 
         let other = RawSettings {
-            tls_certificate: path(Path::new("a")),
-            tls_key: path(Path::new("b")),
+            tls_certificate_file: path(Path::new("a")),
+            tls_key_file: path(Path::new("b")),
             ..given
         };
         let settings = other.load(None).expect("protected");
@@ -216,11 +216,15 @@ mod tests {
             (Ok(false), Ok(true))
         );
         for given in ["certificate", "certificate key", "certificate ca"] {
-            assert_eq!(wrong(given), Err("peer_certificate"));
+            assert_eq!(wrong(given), Err("peer_certificate_file"));
         }
         assert_eq!(
             (wrong("key"), wrong("key ca"), wrong("ca")),
-            (Err("peer_key"), Err("peer_key"), Err("peer_ca"))
+            (
+                Err("peer_key_file"),
+                Err("peer_key_file"),
+                Err("peer_ca_file")
+            )
         );
     }
 }

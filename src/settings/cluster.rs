@@ -2,7 +2,7 @@
 
 use std::{fmt, marker::PhantomData, net::IpAddr, str::FromStr};
 
-use roster_model::{HostPort, NodeId, PEER_OFFSET, Suffrage};
+use roster_model::{HostPort, PEER_OFFSET, Suffrage};
 use roster_net::tls::TlsFiles;
 use serde::{Deserialize, Deserializer, de};
 use thiserror::Error;
@@ -35,8 +35,6 @@ pub struct ClusterSettings {
     pub previous_secret: Option<SecretSetting>,
     /// While certificates are introduced: nodes without one are accepted if they know the secret.
     pub is_tls_optional: bool,
-    /// Members whose cluster port is reached through another address. Only tests set this.
-    pub routes: Vec<MemberRoute>,
 }
 
 impl ClusterSettings {
@@ -130,58 +128,6 @@ impl FromStr for SecretSetting {
 impl fmt::Debug for SecretSetting {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         out.write_str("Secret(…)")
-    }
-}
-
-/// The member that a [`MemberRoute`] is for.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum RoutedMember {
-    /// The member with this id.
-    Node(NodeId),
-    /// The member with this main address.
-    Address(HostPort),
-}
-
-/// `ID=host:port` or `host:port=host:port`: a member, and the address where its cluster port is
-/// reached. Tests use this to put a proxy between two nodes.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct MemberRoute {
-    /// The member.
-    pub member: RoutedMember,
-    /// The address that other nodes connect to instead.
-    pub at: HostPort,
-}
-
-/// The text is not a route.
-#[derive(Clone, Debug, PartialEq, Eq, Error)]
-#[error("`{0}` is no route; write ID=host:port or host:port=host:port")]
-pub struct RouteError(String);
-
-impl FromStr for MemberRoute {
-    type Err = RouteError;
-
-    fn from_str(text: &str) -> Result<Self, Self::Err> {
-        let parsed = text.split_once('=').and_then(|(member, at)| {
-            let member = member.trim();
-            let member = match member.parse() {
-                Ok(id) => RoutedMember::Node(id),
-                Err(_) => RoutedMember::Address(member.parse().ok()?),
-            };
-            Some(Self {
-                member,
-                at: at.parse().ok()?,
-            })
-        });
-        parsed.ok_or_else(|| RouteError(text.to_owned()))
-    }
-}
-
-impl fmt::Display for MemberRoute {
-    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match &self.member {
-            RoutedMember::Node(id) => write!(out, "{id}={}", self.at),
-            RoutedMember::Address(address) => write!(out, "{address}={}", self.at),
-        }
     }
 }
 
@@ -279,22 +225,6 @@ pub(crate) fn check_addresses(addresses: &[HostPort]) -> Result<(), String> {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn a_route_names_a_member_by_id_or_address() {
-        let id = "000000000000000000000000000000ff";
-        for text in [&format!("{id}=127.0.0.1:9000"), "a:1=b:2"] {
-            assert_eq!(
-                text.parse::<MemberRoute>()
-                    .map(|route| route.to_string())
-                    .as_deref(),
-                Ok(text)
-            );
-        }
-        for text in ["", "a:1", "a:1=", "a=b:1", "=b:1"] {
-            assert!(text.parse::<MemberRoute>().is_err(), "{text}");
-        }
-    }
 
     #[test]
     fn a_secret_is_not_shown() {

@@ -22,7 +22,7 @@ impl RawDnsSettings {
         if self.namespaces.is_empty() {
             return Err((
                 "dns_namespaces",
-                "must not be empty; set dns to 0 to turn DNS off".to_owned(),
+                "must not be empty; set dns_port to 0 to turn DNS off".to_owned(),
             ));
         }
         for namespace in &self.namespaces {

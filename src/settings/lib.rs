@@ -11,6 +11,7 @@ mod dns;
 mod duration_setting;
 mod lease;
 mod raw;
+mod size_setting;
 mod sources;
 #[cfg(test)]
 mod tests;
@@ -18,9 +19,7 @@ mod tls;
 
 use std::{net::IpAddr, path::PathBuf, sync::Arc, time::Duration};
 
-pub use cluster::{
-    ClusterSettings, MemberRoute, RouteError, RoutedMember, SecretError, SecretSetting,
-};
+pub use cluster::{ClusterSettings, SecretError, SecretSetting};
 pub(crate) use cluster::{ListSetting, OptionalSetting};
 pub use raw::{LogFormat, RawSettings};
 use roster_api::{dns::DnsSettings, http};
@@ -80,11 +79,11 @@ pub struct ServerSettings {
     /// The networks of proxies whose headers name the client.
     pub trusted_proxies: Vec<ipnet::IpNet>,
     /// How long an HTTP/1.1 connection may be idle, or not read a response, before it is closed.
-    pub http_idle: Duration,
+    pub http_idle_timeout: Duration,
     /// The DNS server, if it is on.
     pub dns: Option<DnsSettings>,
     /// When the node stops, it closes its connections gradually over this time.
-    pub shutdown_grace: Duration,
+    pub shutdown_grace_period: Duration,
     /// How many instances and configs each namespace may have.
     pub quotas: Arc<NamespaceQuotas>,
     /// The pause between two rounds of automatic rebalancing. None if it is off.

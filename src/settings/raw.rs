@@ -44,12 +44,13 @@ use serde::Deserialize;
 
 use super::lease::{SdkLeaseSetting, override_leases};
 use crate::{
-    ClusterSettings, ListSetting, MemberRoute, OptionalSetting, SecretSetting, ServerSettings,
-    SettingsError, TlsMode, TlsSettings,
+    ClusterSettings, ListSetting, OptionalSetting, SecretSetting, ServerSettings, SettingsError,
+    TlsMode, TlsSettings,
     certificates::{NodeFiles, peer_files},
     cluster::check_addresses,
     dns::RawDnsSettings,
     duration_setting::{DurationSetting, POSITIVE, SHORT, SHORT_POSITIVE},
+    size_setting::{KIB, MIB, SizeSetting, StorageQuotaSetting},
     sources::{SettingSources, refuse_if},
     tls::RawTlsFiles,
 };
@@ -65,9 +66,11 @@ pub enum LogFormat {
 }
 
 /// For limits of memory. With 0 everything would be refused.
-const BYTES: RangeInclusive<usize> = 1..=usize::MAX / 4;
+const POSITIVE_SIZE: RangeInclusive<SizeSetting> = SizeSetting(1)..=SizeSetting(usize::MAX / 4);
+/// For the content of one config, whose limit can only be lowered.
+const CONFIG_SIZE: RangeInclusive<SizeSetting> = SizeSetting(1)..=SizeSetting(limits::CONFIG_BYTES);
 /// For the persistent data. The reserves for drains and logouts are fractions of it.
-const STORAGE_BYTES: RangeInclusive<usize> = 1024 * 1024..=usize::MAX / 4;
+const STORAGE_SIZE: RangeInclusive<SizeSetting> = SizeSetting(MIB)..=*POSITIVE_SIZE.end();
 
 /// The placeholder in `--help`, such as `TIME` or `PATH`, for a setting whose Rust type is spelled
 /// `kind`.
@@ -75,6 +78,7 @@ fn value_name(kind: &str) -> &'static str {
     let names = [
         ("List", "LIST"),
         ("Duration", "TIME"),
+        ("Size", "SIZE"),
         ("PathBuf", "PATH"),
         ("bool", "BOOL"),
         ("Mode", "MODE"),
@@ -88,7 +92,7 @@ fn value_name(kind: &str) -> &'static str {
 
 /// Each setting is `name: type = default`, and then the range of its values, unless all values of
 /// the type work. `[heading]` begins a section of `--help`. `-h` shows only the settings without a
-/// heading.
+/// heading. Settings whose name begins with `unstable_` are hidden.
 macro_rules! settings {
     ($([$heading:expr] $(
         $(#[doc = $help:literal])+ $(#[arg($($shown:tt)+)])?
@@ -99,7 +103,8 @@ macro_rules! settings {
         pub struct RawSettings {
             $($($(#[doc = $help])+
             #[arg(
-                long, help_heading = $heading, value_name = value_name(stringify!($kind))
+                long, help_heading = $heading, value_name = value_name(stringify!($kind)),
+                hide = stringify!($name).starts_with("unstable_")
                 $(, $($shown)+)?
             )]
             pub $name: Option<$kind>,)*)*
@@ -177,22 +182,22 @@ settings! {
     tls: OptionalSetting<TlsMode> = OptionalSetting(None);
     /// PEM file with the certificate of this node and those of its issuers; turns on TLS for
     /// clients [default: none]
-    tls_certificate: OptionalSetting<PathBuf> = OptionalSetting(None);
+    tls_certificate_file: OptionalSetting<PathBuf> = OptionalSetting(None);
     /// PEM file with the private key of the certificate [default: none]
-    tls_key: OptionalSetting<PathBuf> = OptionalSetting(None);
+    tls_key_file: OptionalSetting<PathBuf> = OptionalSetting(None);
     /// PEM file with the CAs for certificates of clients; a client may have none, but not one of
     /// another CA [default: none]
-    tls_client_ca: OptionalSetting<PathBuf> = OptionalSetting(None);
+    tls_client_ca_file: OptionalSetting<PathBuf> = OptionalSetting(None);
     /// Refuse clients without a certificate; the Rust SDK cannot have one [default: false]
     tls_client_certificate_required: bool = false;
     /// PEM file with the certificate of this node for other nodes; turns on TLS between nodes, with
     /// certificates for both sides [default: none]
-    peer_certificate: OptionalSetting<PathBuf> = OptionalSetting(None);
-    /// PEM file with the private key of peer_certificate [default: none]
-    peer_key: OptionalSetting<PathBuf> = OptionalSetting(None);
+    peer_certificate_file: OptionalSetting<PathBuf> = OptionalSetting(None);
+    /// PEM file with the private key of peer_certificate_file [default: none]
+    peer_key_file: OptionalSetting<PathBuf> = OptionalSetting(None);
     /// PEM file with the CA of all nodes; nodes without a certificate of this CA are refused
     /// [default: none]
-    peer_ca: OptionalSetting<PathBuf> = OptionalSetting(None);
+    peer_ca_file: OptionalSetting<PathBuf> = OptionalSetting(None);
     /// While the secret changes: also accept nodes with this one; use ROSTER_PEER_PREVIOUS_SECRET
     /// or the file [default: none]
     peer_previous_secret: OptionalSetting<SecretSetting> = OptionalSetting(None);
@@ -224,7 +229,7 @@ settings! {
     oidc_audiences: ListSetting<String> = ListSetting::default();
     /// PEM file with the CA of the provider's certificate [default: the CAs that this machine
     /// trusts]
-    oidc_ca: OptionalSetting<PathBuf> = OptionalSetting(None);
+    oidc_ca_file: OptionalSetting<PathBuf> = OptionalSetting(None);
 
     [Some("Cluster")]
     /// With join: join as a non-voter, which serves clients but does not count towards the quorum
@@ -238,41 +243,29 @@ settings! {
     #[arg(num_args = 0..=1, default_missing_value = "true")]
     join_unencrypted: bool = false;
     /// Name of the cluster; nodes with another cluster name are refused [default: roster]
-    cluster: String = "roster".to_owned();
-    /// Connect to the cluster port of a node through another address: ID=HOST:PORT or
-    /// HOST:PORT=HOST:PORT, separated by commas
-    #[arg(hide = true)]
-    peer_route: ListSetting<MemberRoute> = ListSetting::default();
-    /// Collect changes for this long before they are sent to other nodes [default: 50ms]
-    sync_window: DurationSetting = DurationSetting(Duration::from_millis(50)), SHORT;
+    cluster_name: String = "roster".to_owned();
     /// Report a node as skewed when its clock differs by more than this [default: 1m]
-    clock_skew_max: DurationSetting = DurationSetting(Duration::from_secs(60)), POSITIVE;
-    /// Interval between heartbeats to other nodes [default: 500ms]
-    peer_heartbeat: DurationSetting = DurationSetting(Duration::from_millis(500)), SHORT_POSITIVE;
+    max_clock_skew: DurationSetting = DurationSetting(Duration::from_secs(60)), POSITIVE;
     /// Suspect a node after this long without a heartbeat [default: 2s]
-    peer_suspect: DurationSetting = DurationSetting(Duration::from_secs(2)), SHORT_POSITIVE;
+    peer_suspect_timeout: DurationSetting = DurationSetting(Duration::from_secs(2)), SHORT_POSITIVE;
     /// While starting, wait at most this long for the instances that other nodes know [default:
     /// 55s]
-    loading_limit: DurationSetting = DurationSetting(Duration::from_secs(55));
+    startup_sync_timeout: DurationSetting = DurationSetting(Duration::from_secs(55));
     /// Timeout for changes of persistent instances; SDKs give up after 3s [default: 2500ms]
-    write_deadline: DurationSetting = DurationSetting(Duration::from_millis(2_500)), SHORT_POSITIVE;
+    write_timeout: DurationSetting = DurationSetting(Duration::from_millis(2_500)), SHORT_POSITIVE;
     /// Interval between heartbeats of the Raft leader [default: 200ms]
-    raft_heartbeat: DurationSetting = DurationSetting(Duration::from_millis(200)), SHORT_POSITIVE;
+    raft_heartbeat_interval: DurationSetting =
+        DurationSetting(Duration::from_millis(200)), SHORT_POSITIVE;
     /// Raft election timeout; each node adds up to half as much at random [default: 650ms]
-    raft_election: DurationSetting = DurationSetting(Duration::from_millis(650)), SHORT_POSITIVE;
-    /// Write a Raft snapshot after this many log entries, and proportionally more if the persistent
-    /// data exceeds 24 MiB [default: 20000]
-    snapshot_entries: u64 = 20_000, 1..=1_000_000_000;
-    /// How long a restarted node looks for a leader before it serves its stored data, which may be
-    /// outdated [default: 5s]
-    recovery_limit: DurationSetting = DurationSetting(Duration::from_secs(5));
+    raft_election_timeout: DurationSetting =
+        DurationSetting(Duration::from_millis(650)), SHORT_POSITIVE;
 
     [Some("Registry and pushes")]
     /// How long instances stay after the node of their client is down, by SDK [default:
-    /// java=30s,go=20s,python=55s,rust=40s, csharp=35s,other=35s]
-    node_lease: ListSetting<SdkLeaseSetting> = ListSetting::default();
+    /// java=30s,go=20s,python=55s,rust=40s,csharp=35s,other=35s]
+    node_down_lease: ListSetting<SdkLeaseSetting> = ListSetting::default();
     /// How long instances stay after a node or a proxy ended their connection, by SDK; at most
-    /// node_lease [default: java=10s,go=10s, python=40s,rust=25s,csharp=35s,other=35s]
+    /// node_down_lease [default: java=10s,go=10s,python=40s,rust=25s,csharp=35s,other=35s]
     reconnect_lease: ListSetting<SdkLeaseSetting> = ListSetting::default();
     /// How long an instance over HTTP may miss heartbeats while a node is silent or most are down,
     /// unless it sets its own timeouts [default: 65s]
@@ -282,43 +275,21 @@ settings! {
     /// [default: all if host is a loopback address, otherwise remote]
     probe_targets: OptionalSetting<ProbeTargets> = OptionalSetting(None);
     /// Bridge the Services with the label roster/bridge=true in these Kubernetes namespaces; * for
-    /// all. pay=prod+test maps one to
-/// namespaces of Roster [default: none]
+    /// all. pay=prod+test maps one to namespaces of Roster [default: none]
     kubernetes_namespaces: OptionalSetting<KubernetesScope> = OptionalSetting(None);
     /// Remove a service from lists after it had no instances for this long [default: 1m]
-    empty_service_expiry: DurationSetting = DurationSetting(Duration::from_secs(60));
+    empty_service_retention: DurationSetting = DurationSetting(Duration::from_secs(60));
     /// After a push, wait this long and send all further changes of the service as one push; Nacos
     /// waits 500ms [default: 100ms]
     push_window: DurationSetting = DurationSetting(Duration::from_millis(100)), SHORT;
-    /// Longest push window, used when a service causes too much push traffic [default: 1s]
-    push_window_max: DurationSetting = DurationSetting(Duration::from_secs(1)), SHORT;
-    /// When pushes of one service exceed this many bytes per window, wait longer and merge more
-    /// changes [default: 262144]
-    push_storm_bytes: u64 = 256 * 1024;
-    /// Timeout for the client's ack of a push [default: 5s]
-    push_ack_timeout: DurationSetting = DurationSetting(Duration::from_secs(5)), POSITIVE;
-    /// Wait this long before retrying a failed push; doubles with each failure [default: 1s]
-    push_retry: DurationSetting = DurationSetting(Duration::from_secs(1)), POSITIVE;
-    /// Longest wait before a push is retried [default: 30s]
-    push_retry_max: DurationSetting = DurationSetting(Duration::from_secs(30)), POSITIVE;
 
     [Some("Connections")]
-    /// Interval between checks for silent clients [default: 3s]
-    connection_scan: DurationSetting = DurationSetting(Duration::from_secs(3)), POSITIVE;
     /// Probe a client after it was silent for this long [default: 20s]
-    connection_idle: DurationSetting = DurationSetting(Duration::from_secs(20)), POSITIVE;
-    /// Disconnect a probed client that does not respond within this time [default: 5s]
-    connection_detection_timeout: DurationSetting =
-        DurationSetting(Duration::from_secs(5)), POSITIVE;
+    keepalive_interval: DurationSetting = DurationSetting(Duration::from_secs(20)), POSITIVE;
     /// Mark the instances of a gRPC provider as unhealthy after it was silent for this long; a
     /// pause below a third of it changes nothing; 0s for never [default: 8s]
-    suspicion_timeout: DurationSetting =
+    provider_suspect_timeout: DurationSetting =
         DurationSetting(Duration::from_millis(SuspicionDetector::DEFAULT_TIMEOUT_MILLIS)), SHORT;
-    /// When a request arrives before its connection is set up, wait up to this long for the set-up
-    /// [default: 300ms]
-    setup_hold: DurationSetting = DurationSetting(Duration::from_millis(300)), SHORT;
-    /// Close a gRPC connection that is not set up within this time [default: 1m]
-    setup_deadline: DurationSetting = DurationSetting(Duration::from_secs(60)), POSITIVE;
     /// Limit for client connections; 0 for no limit [default: 0]
     max_connections: usize = 0;
     /// Limit for client connections from one IP address; 0 for no limit [default: 0]
@@ -327,45 +298,37 @@ settings! {
     /// for never [default: 30s]
     rebalance_interval: DurationSetting = DurationSetting(Duration::from_secs(30));
     /// When the node stops, close its connections gradually over this long [default: 1s]
-    shutdown_grace: DurationSetting = DurationSetting(Duration::from_secs(1)), SHORT;
+    shutdown_grace_period: DurationSetting = DurationSetting(Duration::from_secs(1)), SHORT;
 
     [Some("Size limits")]
-    /// Disconnect a client when more than this many bytes of pushes wait for it; one list has at
-    /// most 10 MiB [default: 67108864]
-    push_connection_bytes: usize = 64 * 1024 * 1024, BYTES;
-    /// Limit for requests and responses in progress on one connection, in bytes; more are refused
-    /// [default: 67108864]
-    request_connection_bytes: usize = 64 * 1024 * 1024, BYTES;
-    /// Limit for requests and responses in progress and xDS streams on all connections, in bytes;
-    /// more are refused [default: 536870912]
-    request_bytes: usize = 512 * 1024 * 1024, BYTES;
-    /// Limit for the instances and subscriptions of one gRPC client, in bytes; more are refused
-    /// [default: 67108864]
-    client_bytes: usize = 64 * 1024 * 1024, BYTES;
-    /// Limit for the metadata of one instance, in bytes of UTF-8 (keys and values); Nacos allows
-    /// 1024 characters [default: 65536]
-    metadata_bytes: usize = 64 * 1024, BYTES;
-    /// Limit for the content of one config, in bytes; at most 1048576 [default: 1048576]
-    config_bytes: usize = limits::CONFIG_BYTES, 1..=limits::CONFIG_BYTES;
-    /// Limit for all persistent data, in bytes; a namespace gets three quarters of what the others
-    /// leave [default: 268435456]
-    storage_bytes: usize = StorageLimits::DEFAULT_TOTAL, STORAGE_BYTES;
+    /// Limit for requests and responses in progress and xDS streams on all connections; more are
+    /// refused [default: 512MiB]
+    max_inflight_bytes: SizeSetting = SizeSetting(512 * MIB), POSITIVE_SIZE;
+    /// Limit for the instances and subscriptions of one gRPC client; more are refused [default:
+    /// 64MiB]
+    max_client_bytes: SizeSetting = SizeSetting(64 * MIB), POSITIVE_SIZE;
+    /// Limit for the metadata of one instance, as UTF-8 (keys and values); Nacos allows 1024
+    /// characters [default: 64KiB]
+    max_metadata_bytes: SizeSetting = SizeSetting(64 * KIB), POSITIVE_SIZE;
+    /// Limit for the content of one config; at most 1MiB [default: 1MiB]
+    max_config_bytes: SizeSetting = SizeSetting(limits::CONFIG_BYTES), CONFIG_SIZE;
+    /// Limit for all persistent data; a namespace gets three quarters of what the others leave
+    /// [default: 256MiB]
+    max_storage_bytes: SizeSetting = SizeSetting(StorageLimits::DEFAULT_TOTAL), STORAGE_SIZE;
     /// Limits for the instances of namespaces, such as shop=50000,*=10000; * is each other
     /// namespace [default: none]
     instance_quota: OptionalSetting<QuotaTable> = OptionalSetting(None);
     /// Limits for the configs of namespaces, in the same form [default: none]
     config_quota: OptionalSetting<QuotaTable> = OptionalSetting(None);
-    /// Limits for the persistent data of namespaces, in bytes and in the same form [default: none]
-    storage_quota: OptionalSetting<QuotaTable> = OptionalSetting(None);
-    /// Size of the cache for encoded instance lists, in bytes [default: 67108864]
-    encoded_bytes: usize = 64 * 1024 * 1024;
+    /// Limits for the persistent data of namespaces, such as shop=128MiB,*=16MiB [default: none]
+    storage_quota: OptionalSetting<StorageQuotaSetting> = OptionalSetting(None);
 
     [Some("HTTP")]
     /// Timeout for HTTP requests [default: 30s]
     http_timeout: DurationSetting = DurationSetting(Duration::from_secs(30)), POSITIVE;
     /// Close an HTTP/1.1 connection that sends no request, or does not read a response, for this
     /// long [default: 1m]
-    http_idle: DurationSetting = DurationSetting(Duration::from_secs(60)), POSITIVE;
+    http_idle_timeout: DurationSetting = DurationSetting(Duration::from_secs(60)), POSITIVE;
     /// Serve the instances as Prometheus targets below /nacos/prometheus [default: true]
     prometheus_discovery: bool = true;
     /// Name all namespaces and services in the metrics, also to a scraper that may not read them
@@ -382,7 +345,7 @@ settings! {
 
     [Some("DNS")]
     /// Port for DNS, over UDP and TCP, such as 8853; 0 turns DNS off [default: 0]
-    dns: u16 = 0;
+    dns_port: u16 = 0;
     /// Namespaces that DNS serves to everybody, separated by commas; names without a namespace use
     /// the first [default: public]
     dns_namespaces: ListSetting<CompactString> = ListSetting(vec![DEFAULT_NAMESPACE.into()]);
@@ -392,15 +355,54 @@ settings! {
     dns_ttl: DurationSetting = DurationSetting(Duration::from_secs(1));
     /// Limit for DNS queries over UDP from one IP address per second; more get no answer; 0 for no
     /// limit [default: 20000]
-    dns_queries_per_ip: u32 = 20_000;
+    max_dns_queries_per_ip: u32 = 20_000;
 
     [Some("Log and flight recorder")]
     /// Format of log lines [default: text]
     log_format: LogFormat = LogFormat::Text;
-    /// Size of the files for `roster explain`, in bytes; 0 for none [default: 67108864]
-    recorder_bytes: u64 = 64 * 1024 * 1024;
+    /// Size of the files for `roster explain`; 0 for none [default: 64MiB]
+    max_recorder_bytes: SizeSetting = SizeSetting(64 * MIB);
     /// How long events are kept for `roster explain`; 0s for not at all [default: 1d]
-    recorder_age: DurationSetting = DurationSetting(Duration::from_secs(24 * 3_600));
+    recorder_retention: DurationSetting = DurationSetting(Duration::from_secs(24 * 3_600));
+
+    // Tests need these. The prefix hides them from the help and the reference, and any release may
+    // change or remove them.
+    [Some("Unstable")]
+    /// Collect changes for this long before they are sent to other nodes [default: 50ms]
+    unstable_sync_window: DurationSetting = DurationSetting(Duration::from_millis(50)), SHORT;
+    /// Interval between heartbeats to other nodes [default: 500ms]
+    unstable_peer_heartbeat: DurationSetting =
+        DurationSetting(Duration::from_millis(500)), SHORT_POSITIVE;
+    /// Write a Raft snapshot after this many log entries, and proportionally more if the persistent
+    /// data exceeds 24 MiB [default: 20000]
+    unstable_snapshot_entries: u64 = 20_000, 1..=1_000_000_000;
+    /// How long a restarted node looks for a leader before it serves its stored data, which may be
+    /// outdated [default: 5s]
+    unstable_recovery_limit: DurationSetting = DurationSetting(Duration::from_secs(5));
+    /// The push window grows up to this when a service causes too much push traffic [default: 1s]
+    unstable_push_window_max: DurationSetting = DurationSetting(Duration::from_secs(1)), SHORT;
+    /// Timeout for the client's ack of a push [default: 5s]
+    unstable_push_ack_timeout: DurationSetting = DurationSetting(Duration::from_secs(5)), POSITIVE;
+    /// Wait this long before retrying a failed push; doubles with each failure [default: 1s]
+    unstable_push_retry: DurationSetting = DurationSetting(Duration::from_secs(1)), POSITIVE;
+    /// Longest wait before a push is retried [default: 30s]
+    unstable_push_retry_max: DurationSetting = DurationSetting(Duration::from_secs(30)), POSITIVE;
+    /// Interval between checks for silent clients [default: 3s]
+    unstable_connection_scan: DurationSetting = DurationSetting(Duration::from_secs(3)), POSITIVE;
+    /// Disconnect a probed client that does not respond within this time [default: 5s]
+    unstable_connection_detection_timeout: DurationSetting =
+        DurationSetting(Duration::from_secs(5)), POSITIVE;
+    /// When a request arrives before its connection is set up, wait up to this long for the set-up
+    /// [default: 300ms]
+    unstable_setup_hold: DurationSetting = DurationSetting(Duration::from_millis(300)), SHORT;
+    /// Close a gRPC connection that is not set up within this time [default: 1m]
+    unstable_setup_deadline: DurationSetting = DurationSetting(Duration::from_secs(60)), POSITIVE;
+    /// Disconnect a client when more pushes than this wait for it; one list has at most 10 MiB
+    /// [default: 64MiB]
+    unstable_push_connection_bytes: SizeSetting = SizeSetting(64 * MIB), POSITIVE_SIZE;
+    /// Limit for requests and responses in progress on one connection; more are refused [default:
+    /// 64MiB]
+    unstable_request_connection_bytes: SizeSetting = SizeSetting(64 * MIB), POSITIVE_SIZE;
 }
 
 impl RawSettings {
@@ -474,29 +476,24 @@ impl CompleteSettings {
         )?;
 
         refuse_if(
-            self.push_window_max.0 < self.push_window.0,
-            "push_window_max",
-            "must not be below push_window",
+            self.unstable_push_retry_max.0 < self.unstable_push_retry.0,
+            "unstable_push_retry_max",
+            "must not be below unstable_push_retry",
         )?;
         refuse_if(
-            self.push_retry_max.0 < self.push_retry.0,
-            "push_retry_max",
-            "must not be below push_retry",
-        )?;
-        refuse_if(
-            self.http_timeout.0 <= self.write_deadline.0,
+            self.http_timeout.0 <= self.write_timeout.0,
             "http_timeout",
-            "must be longer than write_deadline; otherwise a request times out before its write \
+            "must be longer than write_timeout; otherwise a request times out before its write \
              has failed or succeeded",
         )?;
 
         let leases = self.leases();
         // Each SDK has its own leases. Capping changes them only if one of them is too long.
-        let exceeds_node_lease = leases.reconnect.at_most(&leases.node) != leases.reconnect;
+        let exceeds_node_down_lease = leases.reconnect.at_most(&leases.node) != leases.reconnect;
         refuse_if(
-            exceeds_node_lease,
+            exceeds_node_down_lease,
             "reconnect_lease",
-            "must not be longer than node_lease of the same SDK",
+            "must not be longer than node_down_lease of the same SDK",
         )?;
 
         let origins = &self.cors_origins.0;
@@ -520,21 +517,22 @@ impl CompleteSettings {
             "must be the port of this node's entry in peers, not 0",
         )?;
         refuse_if(
-            self.cluster.trim().is_empty(),
-            "cluster",
+            self.cluster_name.trim().is_empty(),
+            "cluster_name",
             "must not be empty",
         )?;
 
+        let heartbeat = self.unstable_peer_heartbeat;
         refuse_if(
-            self.peer_suspect.0 <= self.peer_heartbeat.0,
-            "peer_suspect",
-            "must be longer than peer_heartbeat",
+            self.peer_suspect_timeout <= heartbeat,
+            "peer_suspect_timeout",
+            &format!("must be longer than the interval between heartbeats, {heartbeat}"),
         )?;
         refuse_if(
-            self.raft_election.0 < self.raft_heartbeat.0 * 3,
-            "raft_election",
-            "must be at least three times raft_heartbeat; otherwise one late heartbeat causes an \
-             election",
+            self.raft_election_timeout.0 < self.raft_heartbeat_interval.0 * 3,
+            "raft_election_timeout",
+            "must be at least three times raft_heartbeat_interval; otherwise one late heartbeat \
+             causes an election",
         )?;
 
         self.check_join()
@@ -565,30 +563,30 @@ impl CompleteSettings {
     }
 
     /// Fills in the TLS files from the directory `certificates`, if that is set: those for clients
-    /// unless `tls_certificate` or `tls_key` is set, and those for nodes unless `peer_certificate`,
-    /// `peer_key` or `peer_ca` is set.
+    /// unless `tls_certificate_file` or `tls_key_file` is set, and those for nodes unless
+    /// `peer_certificate_file`, `peer_key_file` or `peer_ca_file` is set.
     fn find_certificates(&mut self) -> Result<(), (&'static str, String)> {
         let Some(dir) = self.certificates.0.take() else {
             return Ok(());
         };
 
-        let for_clients = self.tls_certificate.0.is_none() && self.tls_key.0.is_none();
-        let for_nodes = self.peer_certificate.0.is_none()
-            && self.peer_key.0.is_none()
-            && self.peer_ca.0.is_none();
+        let for_clients = self.tls_certificate_file.0.is_none() && self.tls_key_file.0.is_none();
+        let for_nodes = self.peer_certificate_file.0.is_none()
+            && self.peer_key_file.0.is_none()
+            && self.peer_ca_file.0.is_none();
         if !for_clients && !for_nodes {
             return Ok(());
         }
 
         let files = NodeFiles::find(&dir).map_err(|problem| ("certificates", problem))?;
         if for_clients {
-            self.tls_certificate.0 = Some(files.certificate.clone());
-            self.tls_key.0 = Some(files.key.clone());
+            self.tls_certificate_file.0 = Some(files.certificate.clone());
+            self.tls_key_file.0 = Some(files.key.clone());
         }
         if for_nodes {
-            self.peer_certificate.0 = Some(files.certificate);
-            self.peer_key.0 = Some(files.key);
-            self.peer_ca.0 = Some(files.ca);
+            self.peer_certificate_file.0 = Some(files.certificate);
+            self.peer_key_file.0 = Some(files.key);
+            self.peer_ca_file.0 = Some(files.ca);
         }
         Ok(())
     }
@@ -597,9 +595,9 @@ impl CompleteSettings {
     /// An error names the setting and its problem.
     fn tls(&mut self) -> Result<Option<TlsSettings>, (&'static str, String)> {
         let files = RawTlsFiles {
-            certificate: self.tls_certificate.0.take(),
-            key: self.tls_key.0.take(),
-            client_ca: self.tls_client_ca.0.take(),
+            certificate: self.tls_certificate_file.0.take(),
+            key: self.tls_key_file.0.take(),
+            client_ca: self.tls_client_ca_file.0.take(),
         };
         TlsSettings::new(files, self.tls.0, self.tls_client_certificate_required)
     }
@@ -608,21 +606,20 @@ impl CompleteSettings {
     /// complete and keep strangers out. An error names the setting and its problem.
     fn cluster(&mut self) -> Result<ClusterSettings, (&'static str, String)> {
         let files = RawTlsFiles {
-            certificate: self.peer_certificate.0.take(),
-            key: self.peer_key.0.take(),
-            client_ca: self.peer_ca.0.take(),
+            certificate: self.peer_certificate_file.0.take(),
+            key: self.peer_key_file.0.take(),
+            client_ca: self.peer_ca_file.0.take(),
         };
         let cluster = ClusterSettings {
             peers: std::mem::take(&mut self.peers.0),
             join: std::mem::take(&mut self.join.0),
             suffrage: Suffrage::from_non_voter(self.non_voter),
             advertise: self.advertise.0.take(),
-            name: std::mem::take(&mut self.cluster),
+            name: std::mem::take(&mut self.cluster_name),
             secret: self.peer_secret.0.take(),
             tls: peer_files(files)?,
             previous_secret: self.peer_previous_secret.0.take(),
             is_tls_optional: self.peer_tls_optional,
-            routes: std::mem::take(&mut self.peer_route.0),
         };
 
         cluster.check_protection(self.host)?;
@@ -634,11 +631,11 @@ impl CompleteSettings {
     /// names the setting and its problem.
     fn dns(&mut self) -> Result<Option<DnsSettings>, (&'static str, String)> {
         let given = RawDnsSettings {
-            port: self.dns,
+            port: self.dns_port,
             namespaces: std::mem::take(&mut self.dns_namespaces.0),
             zone: self.dns_zone.clone(),
             ttl: self.dns_ttl,
-            queries_per_ip: self.dns_queries_per_ip,
+            queries_per_ip: self.max_dns_queries_per_ip,
         };
         given.check()
     }
@@ -716,7 +713,7 @@ impl CompleteSettings {
             scopes: self.oidc_scopes.0.clone(),
             roles_claim: self.oidc_roles_claim.clone(),
             roles: self.oidc_roles.0.clone(),
-            ca: self.oidc_ca.0.clone(),
+            ca: self.oidc_ca_file.0.clone(),
         }))
     }
 
@@ -732,25 +729,25 @@ impl CompleteSettings {
     /// The settings of the flight recorder. `None` if it is off, because its size or its age is 0.
     fn recorder(&self) -> Option<RecorderSettings> {
         let settings = RecorderSettings {
-            bytes: self.recorder_bytes,
-            age: self.recorder_age.0,
+            bytes: self.max_recorder_bytes.0 as u64,
+            age: self.recorder_retention.0,
         };
         Some(settings).filter(|settings| settings.bytes > 0 && !settings.age.is_zero())
     }
 
     fn registry(&self) -> registry::RegistryLimits {
         registry::RegistryLimits {
-            empty_service_expiry: millis(self.empty_service_expiry),
-            encodings: self.encoded_bytes,
-            client: self.client_bytes,
-            metadata: self.metadata_bytes,
+            empty_service_retention: millis(self.empty_service_retention),
+            client: self.max_client_bytes.0,
+            metadata: self.max_metadata_bytes.0,
+            ..node::NodeSettings::DEFAULT.registry
         }
     }
 
     /// The default leases of each SDK, overridden by the configured ones. A default reconnect lease
     /// is capped at the node lease; a configured one is not.
     fn leases(&self) -> LeaseSettings {
-        let node = override_leases(LeaseSettings::DEFAULT.node, &self.node_lease.0);
+        let node = override_leases(LeaseSettings::DEFAULT.node, &self.node_down_lease.0);
         let reconnect = override_leases(
             LeaseSettings::DEFAULT.reconnect.at_most(&node),
             &self.reconnect_lease.0,
@@ -762,14 +759,18 @@ impl CompleteSettings {
         }
     }
 
-    /// The Raft settings. The election timeout ranges from `raft_election` to 1.5 times that.
+    /// The Raft settings. The election timeout ranges from `raft_election_timeout` to 1.5 times
+    /// that.
     fn raft(&self) -> raft::RaftSettings {
         raft::RaftSettings {
-            write_deadline: self.write_deadline.0,
-            heartbeat: self.raft_heartbeat.0,
-            election: (self.raft_election.0, self.raft_election.0.mul_f64(1.5)),
-            snapshot_entries: self.snapshot_entries,
-            recovery: self.recovery_limit.0,
+            write_timeout: self.write_timeout.0,
+            heartbeat: self.raft_heartbeat_interval.0,
+            election: (
+                self.raft_election_timeout.0,
+                self.raft_election_timeout.0.mul_f64(1.5),
+            ),
+            snapshot_entries: self.unstable_snapshot_entries,
+            recovery: self.unstable_recovery_limit.0,
             non_voter_timeout: self.non_voter_timeout.0,
             join_unencrypted: self.join_unencrypted,
             ..raft::RaftSettings::DEFAULT
@@ -781,22 +782,22 @@ impl CompleteSettings {
         node::NodeSettings {
             registry: self.registry(),
             member: MemberSettings {
-                heartbeat: millis(self.peer_heartbeat),
-                suspect: millis(self.peer_suspect),
-                skew: millis(self.clock_skew_max),
-                sync_window: millis(self.sync_window),
+                heartbeat: millis(self.unstable_peer_heartbeat),
+                suspect: millis(self.peer_suspect_timeout),
+                skew: millis(self.max_clock_skew),
+                sync_window: millis(self.unstable_sync_window),
             },
-            config_bytes: self.config_bytes,
+            max_config_bytes: self.max_config_bytes.0,
             leases: self.leases(),
-            loading_limit: millis(self.loading_limit),
+            startup_sync_timeout: millis(self.startup_sync_timeout),
             trace: self.recorder().is_some(),
             push: push::PushSettings {
                 window: millis(self.push_window),
-                window_max: millis(self.push_window_max),
-                storm_bytes: self.push_storm_bytes,
-                ack_timeout: millis(self.push_ack_timeout),
-                retry: millis(self.push_retry),
-                retry_max: millis(self.push_retry_max),
+                window_max: millis(self.unstable_push_window_max).max(millis(self.push_window)),
+                ack_timeout: millis(self.unstable_push_ack_timeout),
+                retry: millis(self.unstable_push_retry),
+                retry_max: millis(self.unstable_push_retry_max),
+                ..push::PushSettings::default()
             },
         }
     }
@@ -805,22 +806,22 @@ impl CompleteSettings {
     fn connection(&self) -> connection::ConnectionSettings {
         connection::ConnectionSettings {
             liveness: Liveness {
-                scan: millis(self.connection_scan),
-                idle: millis(self.connection_idle),
-                detection_timeout: millis(self.connection_detection_timeout),
-                suspicion_timeout: Some(millis(self.suspicion_timeout))
+                scan: millis(self.unstable_connection_scan),
+                idle: millis(self.keepalive_interval),
+                detection_timeout: millis(self.unstable_connection_detection_timeout),
+                provider_suspect_timeout: Some(millis(self.provider_suspect_timeout))
                     .filter(|timeout| *timeout > 0),
             },
             limits: Limits {
                 total: limit(self.max_connections),
                 per_ip: limit(self.max_connections_per_ip),
             },
-            setup_hold: self.setup_hold.0,
-            setup_deadline: self.setup_deadline.0,
-            push_budget: self.push_connection_bytes,
-            connection_budget: self.request_connection_bytes,
-            node_budget: self.request_bytes,
-            metadata: self.metadata_bytes,
+            setup_hold: self.unstable_setup_hold.0,
+            setup_deadline: self.unstable_setup_deadline.0,
+            push_budget: self.unstable_push_connection_bytes.0,
+            connection_budget: self.unstable_request_connection_bytes.0,
+            node_budget: self.max_inflight_bytes.0,
+            metadata: self.max_metadata_bytes.0,
         }
     }
 
@@ -862,21 +863,21 @@ impl CompleteSettings {
                     is_loopback: self.host.is_loopback(),
                 },
                 timeout: self.http_timeout.0,
-                config_bytes: self.config_bytes,
+                max_config_bytes: self.max_config_bytes.0,
             },
             trusted_proxies: self.trusted_proxies.0,
-            http_idle: self.http_idle.0,
+            http_idle_timeout: self.http_idle_timeout.0,
             // Placeholders: `validate` sets these.
             anonymous: None,
             dns: None,
             oidc: None,
             encryption_keys: KeyRing::default(),
-            shutdown_grace: self.shutdown_grace.0,
+            shutdown_grace_period: self.shutdown_grace_period.0,
             quotas: Arc::new(NamespaceQuotas {
                 instances: self.instance_quota.0.unwrap_or_default(),
                 configs: self.config_quota.0.unwrap_or_default(),
-                storage: self.storage_quota.0.unwrap_or_default(),
-                storage_total: self.storage_bytes,
+                storage: self.storage_quota.0.unwrap_or_default().0,
+                storage_total: self.max_storage_bytes.0,
             }),
             rebalance_interval: Some(self.rebalance_interval.0)
                 .filter(|interval| !interval.is_zero()),

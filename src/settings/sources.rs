@@ -122,6 +122,28 @@ fn parse_typed_or_text<T: DeserializeOwned>(
     }
 }
 
+/// Whether a variable is one that Kubernetes sets in each pod for a Service called `roster` or
+/// `roster-…`. `name` is in lower case, and lacks the prefix.
+///
+/// The settings `port` and `dns_port` have the names of such variables. Only the value tells them
+/// apart: a service link has a URL such as `tcp://10.96.0.7:8848`.
+fn is_service_link(name: &str, text: &str) -> bool {
+    let words: Vec<&str> = name.split('_').collect();
+    let scheme = text.split_once("://").map(|(scheme, _)| scheme);
+    let is_url = words.ends_with(&["port"]) && matches!(scheme, Some("tcp" | "udp" | "sctp"));
+
+    // Such as ROSTER_SERVICE_HOST and ROSTER_SERVICE_PORT_GRPC.
+    let describes_service = words
+        .windows(2)
+        .any(|part| matches!(part, ["service", "host" | "port"]));
+    // Such as ROSTER_PORT_8848_TCP_ADDR.
+    let describes_port = words
+        .windows(3)
+        .any(|part| matches!(part, ["port", _, "tcp" | "udp" | "sctp"]));
+
+    is_url || describes_service || describes_port
+}
+
 impl SettingSources {
     /// Adds the values of a TOML settings file. Fails if it cannot be read or parsed; names and
     /// types are checked later.
@@ -147,17 +169,21 @@ impl SettingSources {
     }
 
     /// Adds each variable `ROSTER_NAME` as the setting `name`, in place of a value from the file.
-    /// Skips the variables of other commands.
+    /// Skips the variables of other commands, and those of service links.
     pub(crate) fn add_environment(&mut self) {
         for (variable, text) in env::vars_os() {
             let variable = variable.to_string_lossy();
             let text = text.to_string_lossy();
-            let name = variable.strip_prefix(ENVIRONMENT).map(str::to_lowercase);
-            if let Some(name) = name.filter(|name| !OF_COMMANDS.contains(&name.as_str())) {
-                let origin = format!("the environment variable {variable}");
-                self.0
-                    .insert(name, (Some(GivenValue::Text(text.into_owned())), origin));
+            let Some(name) = variable.strip_prefix(ENVIRONMENT).map(str::to_lowercase) else {
+                continue;
+            };
+            if OF_COMMANDS.contains(&name.as_str()) || is_service_link(&name, &text) {
+                continue;
             }
+
+            let origin = format!("the environment variable {variable}");
+            self.0
+                .insert(name, (Some(GivenValue::Text(text.into_owned())), origin));
         }
     }
 
@@ -245,8 +271,14 @@ fn error(setting: &str, origin: &str, problem: &dyn Display) -> SettingsError {
 
 #[cfg(test)]
 mod tests {
+    use clap::{Args, Command};
+
     use super::*;
-    use crate::cluster::{ListSetting, OptionalSetting};
+    use crate::{
+        RawSettings,
+        cluster::{ListSetting, OptionalSetting},
+        size_setting::SizeSetting,
+    };
 
     fn parse<T: DeserializeOwned>(text: &str) -> T {
         GivenValue::Text(text.into()).parse().expect(text)
@@ -281,5 +313,43 @@ mod tests {
             (7, true, "12".into())
         );
         assert_eq!(parse::<ListSetting<String>>("['a', 'b']"), parse("a,b"));
+        assert_eq!(parse::<SizeSetting>("2KiB"), parse("2048"));
+    }
+
+    #[test]
+    fn the_variables_of_service_links_are_recognized() {
+        for (name, text) in [
+            ("port", "tcp://10.96.0.7:8848"),
+            ("service_host", "10.96.0.7"),
+            ("service_port", "8848"),
+            ("service_port_grpc", "9848"),
+            ("port_8848_tcp", "tcp://10.96.0.7:8848"),
+            ("port_8848_tcp_proto", "tcp"),
+            ("port_8848_tcp_port", "8848"),
+            ("port_8848_tcp_addr", "10.96.0.7"),
+            // These belong to a Service called `roster-dns`.
+            ("dns_port", "udp://[fd00::7]:53"),
+            ("dns_service_host", "fd00::7"),
+            ("dns_port_53_udp_port", "53"),
+        ] {
+            assert!(is_service_link(name, text), "{name}");
+        }
+    }
+
+    #[test]
+    fn neither_a_setting_nor_a_mistake_passes_for_a_service_link() {
+        let command = RawSettings::augment_args(Command::new("server"));
+        for setting in command.get_arguments() {
+            let name = setting.get_id().as_str();
+            assert!(!is_service_link(name, "8848"), "{name}");
+        }
+
+        for (name, text) in [
+            ("prot", "8848"),
+            ("port", "http://n1:8848"),
+            ("advertise", "tcp://n1:8848"),
+        ] {
+            assert!(!is_service_link(name, text), "{name}");
+        }
     }
 }

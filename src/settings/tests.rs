@@ -45,11 +45,10 @@ fn cluster_settings_are_read_from_flags_and_file() {
     let flags = RawSettings {
         advertise: "N1:8848".parse().ok(),
         peer_secret: "mellon".parse().ok(),
-        peer_route: "n2:8848=127.0.0.1:9".parse().ok(),
         ..RawSettings::default()
     };
     assert!(!format!("{flags:?}").contains("mellon"));
-    let settings = loaded(flags, "cluster = 'c'\nsync_window = '0s'").expect("legal");
+    let settings = loaded(flags, "cluster_name = 'c'\nunstable_sync_window = '0s'").expect("legal");
     assert_eq!(settings.node.member.sync_window, 0);
     let cluster = settings.cluster;
     assert_eq!(text(cluster.advertise.as_slice()), ["n1:8848"]);
@@ -57,14 +56,13 @@ fn cluster_settings_are_read_from_flags_and_file() {
         cluster.secret.as_ref().map(SecretSetting::reveal),
         Some("mellon")
     );
-    assert_eq!(text(&cluster.routes), ["n2:8848=127.0.0.1:9"]);
     assert_eq!(cluster.name, "c");
     assert!(!format!("{cluster:?}").contains("mellon"));
     let ServerSettings { cluster, node, .. } = loaded(RawSettings::default(), "").expect("legal");
     assert_eq!((cluster.peers, cluster.advertise), (Vec::new(), None));
     let recommended = node::NodeSettings::DEFAULT;
     assert_eq!(node.member, recommended.member);
-    assert_eq!(node.loading_limit, recommended.loading_limit);
+    assert_eq!(node.startup_sync_timeout, recommended.startup_sync_timeout);
     assert_eq!((cluster.name.as_str(), cluster.secret), ("roster", None));
 }
 
@@ -92,12 +90,11 @@ fn a_wrong_address_is_refused() {
 
     assert_refused("advertise = 'n1:65535'", "at most 64534");
     assert_refused("port = 0\npeers = 'n1:1'", "not 0");
-    assert_refused("peer_route = 'n1=n2'", "`n1=n2` is no route");
 }
 
 #[test]
 fn incomplete_credentials_of_a_node_are_refused() {
-    assert_refused("cluster = ' '", "must not be empty");
+    assert_refused("cluster_name = ' '", "must not be empty");
     assert_refused("peer_secret = ''", "must not be empty");
     assert_refused("peer_previous_secret = 'old'", "the new peer_secret");
     assert_refused("peer_tls_optional = true", "needs certificates");
@@ -124,16 +121,53 @@ fn a_secret_without_quotes_is_refused_and_not_printed() {
 #[test]
 fn wrong_settings_of_failure_detection_are_refused() {
     assert_refused(
-        "peer_suspect = '500ms'",
-        "must be longer than peer_heartbeat",
+        "peer_suspect_timeout = '500ms'",
+        "must be longer than the interval between heartbeats, 500ms",
     );
-    assert_refused("peer_heartbeat = '0s'", "at least 1ms");
+    assert_refused("unstable_peer_heartbeat = '0s'", "at least 1ms");
 
-    assert_refused("node_lease = 'kotlin=5s'", "`kotlin=5s` is no lease");
-    assert_refused("node_lease = 'java=5m'", "at most 240s");
-    assert_refused("reconnect_lease = 'go=1m'", "not be longer than node_lease");
+    assert_refused("node_down_lease = 'kotlin=5s'", "`kotlin=5s` is no lease");
+    assert_refused("node_down_lease = 'java=5m'", "at most 240s");
+    assert_refused(
+        "reconnect_lease = 'go=1m'",
+        "not be longer than node_down_lease",
+    );
 
-    assert_refused("snapshot_entries = 1000000001", "at most 1000000000");
+    assert_refused(
+        "unstable_snapshot_entries = 1000000001",
+        "at most 1000000000",
+    );
+}
+
+#[test]
+fn sizes_may_have_a_unit() {
+    let file = "max_config_bytes = '512KiB'\nmax_metadata_bytes = 2048\n\
+                storage_quota = 'shop=2MiB, *=1000'";
+    let settings = loaded(RawSettings::default(), file).expect("legal");
+
+    assert_eq!(settings.node.max_config_bytes, 524_288);
+    assert_eq!(settings.node.registry.metadata, 2_048);
+    assert_eq!(settings.quotas.storage.of("shop"), Some(2_097_152));
+    assert_eq!(settings.quotas.storage.of("other"), Some(1_000));
+}
+
+#[test]
+fn a_wrong_size_is_refused() {
+    assert_refused("max_config_bytes = '2MiB'", "at least 1B and at most 1MiB");
+    assert_refused("max_client_bytes = '64M'", "`64M` is not a size");
+    assert_refused("max_client_bytes = -1", "`-1` is not a size");
+    assert_refused("max_client_bytes = 1.5", "whole number of bytes");
+
+    assert_refused("storage_quota = 'shop=5s'", "`shop=5s` is no quota");
+    assert_refused("instance_quota = 'shop=5KiB'", "`shop=5KiB` is no quota");
+}
+
+#[test]
+fn a_long_push_window_needs_no_unstable_setting() {
+    let settings = loaded(RawSettings::default(), "push_window = '2s'").expect("legal");
+
+    let push = settings.node.push;
+    assert_eq!((push.window, push.window_max), (2_000, 2_000));
 }
 
 #[test]

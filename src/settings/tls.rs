@@ -97,7 +97,7 @@ fn check_client_certificates(
     refuse_if(
         files.client_ca.is_none(),
         "tls_client_certificate_required",
-        "needs tls_client_ca, the CAs for certificates of clients",
+        "needs tls_client_ca_file, the CAs for certificates of clients",
     )?;
     refuse_if(
         mode != Some(TlsMode::Only),
@@ -116,24 +116,24 @@ fn check_complete(
     let has_key = files.key.is_some();
     refuse_if(
         has_certificate && !has_key,
-        "tls_certificate",
-        "needs tls_key, the file with its private key",
+        "tls_certificate_file",
+        "needs tls_key_file, the file with its private key",
     )?;
     refuse_if(
         has_key && !has_certificate,
-        "tls_key",
-        "needs tls_certificate, the file with the certificate",
+        "tls_key_file",
+        "needs tls_certificate_file, the file with the certificate",
     )?;
 
     refuse_if(
         files.client_ca.is_some() && !has_certificate,
-        "tls_client_ca",
-        "needs tls_certificate and tls_key, because it is for TLS",
+        "tls_client_ca_file",
+        "needs tls_certificate_file and tls_key_file, because it is for TLS",
     )?;
     refuse_if(
         matches!(mode, Some(TlsMode::Both | TlsMode::Only)) && !has_certificate,
         "tls",
-        "needs tls_certificate and tls_key; `roster cert` creates both files",
+        "needs tls_certificate_file and tls_key_file; `roster cert` creates both files",
     )
 }
 
@@ -193,9 +193,12 @@ mod tests {
 
     #[test]
     fn settings_that_protect_nothing_are_refused() {
-        assert_eq!(new("certificate", None, Optional), Err("tls_certificate"));
-        assert_eq!(new("key", None, Optional), Err("tls_key"));
-        assert_eq!(new("ca", None, Optional), Err("tls_client_ca"));
+        assert_eq!(
+            new("certificate", None, Optional),
+            Err("tls_certificate_file")
+        );
+        assert_eq!(new("key", None, Optional), Err("tls_key_file"));
+        assert_eq!(new("ca", None, Optional), Err("tls_client_ca_file"));
         assert_eq!(new("", Some("only"), Optional), Err("tls"));
         assert_eq!(
             new("certificate key", Some("only"), Required),

@@ -157,7 +157,7 @@ class World:
         self.stage = stage
         self.applications = []
         # A shorter lease only shortens the wait after the death of a node.
-        settings = ["--auth", "on", "--admin-password", PASSWORD, "--node-lease", "java=10s"]
+        settings = ["--auth", "on", "--admin-password", PASSWORD, "--node-down-lease", "java=10s"]
         self.nodes = stage.start_cluster(WAIT, *settings)
         self.wait_until_healthy()
 

@@ -23,7 +23,7 @@ def assert_missed(report, event, deadline):
 def test_slow_pushes_break_fresh_and_leave_ghosts_over_http(stage):
     # No setting lengthens the heartbeat timeout. But the list that is pushed after 39 s has
     # providers whose heartbeats have just stopped, and subscribers keep it for another 39 s.
-    report = run_control(stage, f"{HARMLESS}@15s", push_window="39s", push_window_max="39s")
+    report = run_control(stage, f"{HARMLESS}@15s", push_window="39s")
 
     assert {"fresh", "no-ghosts"} <= promises(report, "broken").keys()
     assert_missed(report, "ephemeral-push", 2)
@@ -31,7 +31,7 @@ def test_slow_pushes_break_fresh_and_leave_ghosts_over_http(stage):
 
 
 def test_refused_configs_break_available_and_honest(stage):
-    report = run_control(stage, f"{HARMLESS}@0s", config_bytes="1")
+    report = run_control(stage, f"{HARMLESS}@0s", max_config_bytes="1")
 
     assert {"available", "honest"} <= promises(report, "broken").keys()
     assert_missed(report, "config-write", 10)
@@ -45,14 +45,14 @@ def test_a_freeze_without_the_heartbeat_lease_breaks_callable(stage):
 
 def test_late_detection_leaves_ghosts_over_grpc(stage):
     # The first provider freezes after 1 s, and the run must outlast its deadline.
-    report = run_control(stage, f"{HARMLESS}@10s", connection_idle="5m")
+    report = run_control(stage, f"{HARMLESS}@10s", keepalive_interval="5m")
 
     assert "no-ghosts" in promises(report, "broken")
     assert_missed(report, "frozen", 43)
 
 
 def test_frozen_providers_stay_healthy_without_suspicion(stage):
-    report = run_control(stage, f"{HARMLESS}@0s", suspicion_timeout="0s")
+    report = run_control(stage, f"{HARMLESS}@0s", provider_suspect_timeout="0s")
 
     assert "no-ghosts" in promises(report, "broken")
     assert_missed(report, "suspected", 17)

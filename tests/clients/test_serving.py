@@ -19,7 +19,7 @@ ID = "config.txt"
 SECRET = {"ROSTER_PEER_SECRET": "the secret of the cluster"}
 OTHER_SECRET = {"ROSTER_PEER_SECRET": "another secret of a cluster"}
 # A node that reaches no peer gives up waiting for their data after so long.
-SHORT_LIMITS = ("--loading-limit", "1s", "--recovery-limit", "1s")
+SHORT_LIMITS = ("--startup-sync-timeout", "1s", "--unstable-recovery-limit", "1s")
 # Seconds for which a node is watched. By then its limits are over, and its clients have tried it.
 OBSERVATION = 8
 # Seconds until a listener has found a node that serves. One long poll takes 30 s.
@@ -82,7 +82,7 @@ def test_an_empty_node_that_reaches_no_peer_denies_nothing(stage):
     shutil.rmtree(replaced.directory / "data")
     dns_port = free_port()
     replaced.env = OTHER_SECRET
-    replaced.launch("--dns", str(dns_port), *SHORT_LIMITS)
+    replaced.launch("--dns-port", str(dns_port), *SHORT_LIMITS)
     wait_until(lambda: replaced.get("/v3/console/health/liveness"), START, "the empty node")
 
     end = time.monotonic() + OBSERVATION

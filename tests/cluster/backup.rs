@@ -15,7 +15,7 @@ use roster_process::{ChildProcess, free_ports};
 use rustix::process::{Pid, Signal, kill_process};
 
 use crate::support::{
-    Cluster, DEADLINE, LONG_WRITE_DEADLINE, Launch, Node, Ports, RunningNode, WriteOutcome,
+    Cluster, DEADLINE, LONG_WRITE_TIMEOUT, Launch, Node, Ports, RunningNode, WriteOutcome,
     all_show, config, eventually, group, leader, path, publish_with_retries, put, put_done, roster,
     run_cluster, same_state, until, voters,
 };
@@ -78,7 +78,7 @@ async fn a_restored_backup_is_a_new_cluster() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn scheduled_backups_keep_the_newest_and_only_a_good_one_counts() {
     let dir = tempfile::tempdir().expect("a directory");
-    let mut cluster = Cluster::start_with(&["--write-deadline", "5s"]).await;
+    let mut cluster = Cluster::start_with(&["--write-timeout", "5s"]).await;
     publish_with_retries(&cluster.nodes[0], "db", "secret").await;
     assert_eq!(backup_age(&cluster.nodes[0]).await, None);
     eventually("the cluster has its version", async || {
@@ -383,7 +383,7 @@ async fn a_backup_file_appears_only_when_it_is_complete() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_single_remaining_node_recovers_and_the_others_join_it() {
-    let mut cluster = Cluster::start_with(LONG_WRITE_DEADLINE).await;
+    let mut cluster = Cluster::start_with(LONG_WRITE_TIMEOUT).await;
     leader(&cluster.nodes).await;
     put_done(&cluster.nodes[0], "ledger", 1, 1).await;
     all_show(&cluster.all(), "ledger", &Ports::from([1]), DEADLINE).await;

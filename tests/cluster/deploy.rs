@@ -274,13 +274,13 @@ fn loaded(file: &str) -> String {
 fn needs_more(line: &str) -> bool {
     [
         "certificates",
-        "peer_certificate",
-        "peer_key",
-        "peer_ca",
+        "peer_certificate_file",
+        "peer_key_file",
+        "peer_ca_file",
         "encryption_key_file",
         "oidc_issuer",
         "oidc_roles ",
-        "oidc_ca",
+        "oidc_ca_file",
     ]
     .iter()
     .any(|name| line.starts_with(name))
@@ -470,16 +470,8 @@ fn the_health_check_of_the_image_finds_a_node_at_another_port() {
     image_health_check(&elsewhere).expect("ROSTER_SERVER has priority");
 }
 
-/// For a service with the name `roster`, Kubernetes would set ROSTER_PORT and other variables,
-/// which a node refuses.
 #[test]
-fn pods_get_no_service_variables_and_images_have_the_version_of_the_program() {
-    for file in [
-        "deploy/kubernetes.yaml",
-        "deploy/helm/roster/templates/statefulset.yaml",
-    ] {
-        assert!(text(file).contains("enableServiceLinks: false"), "{file}");
-    }
+fn images_have_the_version_of_the_program() {
     let image = format!("roster:{}", env!("CARGO_PKG_VERSION"));
     for file in [
         "deploy/kubernetes.yaml",

@@ -8,9 +8,9 @@ const OTHER_SECRET: &str = "the secret of the cluster (peer_secret) differs from
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn nodes_with_another_cluster_name_or_secret_are_refused_with_the_reason() {
-    let soon = ["--loading-limit", "1s"];
-    let [other, mellon] =
-        [["--cluster", "other"], ["--peer-secret", "mellon"]].map(|more| [more, soon].concat());
+    let soon = ["--startup-sync-timeout", "1s"];
+    let [other, mellon] = [["--cluster-name", "other"], ["--peer-secret", "mellon"]]
+        .map(|more| [more, soon].concat());
     let cluster = Cluster::launch(&[&soon, &other, &mellon]);
 
     let says = async |node: usize, words: &str| {

@@ -140,9 +140,9 @@ fn errors_name_the_wrong_setting_and_where_it_came_from() {
         bad.starts_with("setting `push_window` from the file") && bad.contains(&here),
         "{bad}"
     );
-    let related = from_file("push_window = \"2s\"\npush_window_max = \"1s\"");
+    let related = from_file("write_timeout = \"2s\"\nhttp_timeout = \"1s\"");
     assert!(
-        related.starts_with("setting `push_window_max` from the file"),
+        related.starts_with("setting `http_timeout` from the file"),
         "{related}"
     );
     let syntax = from_file("push_window = ");
@@ -153,10 +153,14 @@ fn errors_name_the_wrong_setting_and_where_it_came_from() {
         unknown.starts_with("setting `prot` from the environment variable ROSTER_PROT"),
         "{unknown}"
     );
-    let bad = error_of(roster().arg("server").env("ROSTER_CONNECTION_IDLE", "soon"));
+    let bad = error_of(
+        roster()
+            .arg("server")
+            .env("ROSTER_KEEPALIVE_INTERVAL", "soon"),
+    );
     assert!(
         bad.starts_with(
-            "setting `connection_idle` from the environment variable ROSTER_CONNECTION_IDLE"
+            "setting `keepalive_interval` from the environment variable ROSTER_KEEPALIVE_INTERVAL"
         ),
         "{bad}"
     );
@@ -174,7 +178,7 @@ fn errors_name_the_wrong_setting_and_where_it_came_from() {
 #[test]
 fn the_check_reads_the_ca_of_the_identity_provider() {
     let command = "server --check --auth on --oidc-issuer https://127.0.0.1:1 \
-                   --oidc-client-id a --oidc-roles a=ROLE_ADMIN --oidc-ca /nowhere.pem";
+                   --oidc-client-id a --oidc-roles a=ROLE_ADMIN --oidc-ca-file /nowhere.pem";
     let error = error_of(roster().args(command.split_whitespace()));
     assert!(error.contains("/nowhere.pem"), "{error}");
 }
@@ -259,6 +263,32 @@ fn flags_override_the_environment_and_the_environment_overrides_the_file() {
         with(Some("65002"), &["--port", "65003"])
             .starts_with("setting `port` from the flag --port")
     );
+}
+
+#[test]
+fn the_variables_of_service_links_are_no_settings() {
+    let links = [
+        ("ROSTER_PORT", "tcp://10.96.0.7:8848"),
+        ("ROSTER_PORT_8848_TCP_ADDR", "10.96.0.7"),
+        ("ROSTER_SERVICE_HOST", "10.96.0.7"),
+        ("ROSTER_DNS_PORT", "udp://10.96.0.8:53"),
+    ];
+    let data = data();
+    let file = data.path().join("roster.toml");
+    let check = |settings: &str| {
+        std::fs::write(&file, settings).expect("writes");
+        let mut command = roster();
+        command.args(["server", "--check", "--config"]).arg(&file);
+        command.envs(links);
+        command
+    };
+
+    let output = check("").output().expect("runs");
+    assert!(output.status.success(), "{output:?}");
+
+    // The link does not hide the port in the file.
+    let error = error_of(&mut check("port = 65001"));
+    assert!(error.starts_with("setting `port` from the file"), "{error}");
 }
 
 #[test]
@@ -567,9 +597,9 @@ fn commands_use_tls_and_the_log_says_why_a_client_is_refused() {
     let settings = [
         "--tls=only",
         "--advertise=n1.example:8848",
-        "--tls-certificate",
+        "--tls-certificate-file",
         &certificate,
-        "--tls-key",
+        "--tls-key-file",
         &key,
     ];
     let node = RunningNode::start(&data.path().join("node"), &settings);

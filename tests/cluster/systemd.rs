@@ -59,7 +59,7 @@ impl Service {
         let mut launcher = NodeLauncher::new(roster(), port, &data);
         launcher
             .command
-            .args(["--write-deadline", "10s", "--config"])
+            .args(["--write-timeout", "10s", "--config"])
             .arg(file)
             .env("NOTIFY_SOCKET", notify)
             .env("JOURNAL_STREAM", format!("{}:{}", stat.dev(), stat.ino()))
@@ -168,8 +168,8 @@ fn free_port() -> u16 {
 async fn a_node_names_the_peer_that_it_waits_for_and_is_ready_only_with_it() {
     let ports = free_ports(2).expect("free ports");
     let settings = format!(
-        "peers = '127.0.0.1:{}, 127.0.0.1:{}'\nauth = 'on'\nloading_limit = '0s'\n\
-         recovery_limit = '0s'",
+        "peers = '127.0.0.1:{}, 127.0.0.1:{}'\nauth = 'on'\nstartup_sync_timeout = '0s'\n\
+         unstable_recovery_limit = '0s'",
         ports[0], ports[1]
     );
     let mut first = Service::start(ports[0], &settings, |_| {});
@@ -287,8 +287,8 @@ async fn a_reload_applies_all_changes_or_none() {
 async fn a_reload_names_the_settings_that_need_a_restart() {
     let mut service = Service::ready("peer_secret = 'old'").await;
 
-    // A flag overrides `port`, and `http_idle` has its default.
-    let changed = "peer_secret = 'mellon'\npush_window = '1s'\nport = 1\nhttp_idle = '60s'";
+    // A flag overrides `port`, and `http_idle_timeout` has its default.
+    let changed = "peer_secret = 'mellon'\npush_window = '1s'\nport = 1\nhttp_idle_timeout = '60s'";
     for _ in 0..2 {
         service
             .reload(changed, "restart: peer_secret, push_window\n")

@@ -17,9 +17,9 @@ CLEAN_UP = 300  # seconds until all that the clients left behind has expired
 SETTINGS = (
     *("--auth", "on", "--admin-password", PASSWORD),
     # With the defaults, these two would not reach their steady state within an hour.
-    *("--recorder-bytes", str(8 << 20), "--snapshot-entries", "250"),
+    *("--max-recorder-bytes", str(8 << 20), "--unstable-snapshot-entries", "250"),
     # A busy machine should delay writes, and not have them repeated.
-    *("--write-deadline", "20s"),
+    *("--write-timeout", "20s"),
     # The gateways must keep their connections.
     *("--rebalance-interval", "0s"),
 )

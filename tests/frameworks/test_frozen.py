@@ -15,7 +15,7 @@ PARAMS = [
 @pytest.mark.parametrize("application", PARAMS)
 def test_a_suspected_provider_gets_no_calls(stage, application):
     # The node never removes the provider, so only the suspicion can end its calls.
-    node = stage.node("--connection-idle", "1h")
+    node = stage.node("--keepalive-interval", "1h")
     node.start()
     deployment = Deployment(stage, node, application)
     port, _ = deployment.ports

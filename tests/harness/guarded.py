@@ -23,7 +23,7 @@ class GuardedNode(Node):
     def __init__(self, binary, directory, files=None):
         self.files = files or directory / "tls"
         certificate, key = self.files / f"{HOST}.pem", self.files / f"{HOST}.key"
-        tls = ["--tls", "only", "--tls-certificate", certificate, "--tls-key", key]
+        tls = ["--tls", "only", "--tls-certificate-file", certificate, "--tls-key-file", key]
         super().__init__(binary, directory, "--auth", "on", *tls)
 
         self.env = {"ROSTER_ADMIN_PASSWORD": PASSWORD}

@@ -41,7 +41,7 @@ class Cluster:
             node.trust = self.entry.trust
             if len(self.nodes) > 1:
                 node.settings += ("--peers", peers, "--advertise", node.address)
-                node.settings += ("--dns", str(self.dns_ports[node]))
+                node.settings += ("--dns-port", str(self.dns_ports[node]))
             node.launch()
 
         for node in self.nodes:

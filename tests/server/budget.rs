@@ -11,8 +11,9 @@ const MIB: usize = 1024 * 1024;
 
 async fn start(connection: usize, node: usize) -> Node {
     Node::start_with(|settings| {
-        settings.request_connection_bytes = Some(connection);
-        settings.request_bytes = Some(node);
+        settings.unstable_request_connection_bytes =
+            Some(connection.to_string().parse().expect("a size"));
+        settings.max_inflight_bytes = Some(node.to_string().parse().expect("a size"));
     })
     .await
 }
@@ -137,8 +138,11 @@ async fn bytes_that_are_only_announced_cost_nothing() {
 #[tokio::test]
 async fn callers_without_a_login_take_no_memory_from_users() {
     let node = Node::start_with(|raw| {
-        (raw.auth, raw.admin_password, raw.request_bytes) =
-            ("on".parse().ok(), "an admin".parse().ok(), Some(MIB));
+        (raw.auth, raw.admin_password, raw.max_inflight_bytes) = (
+            "on".parse().ok(),
+            "an admin".parse().ok(),
+            "1MiB".parse().ok(),
+        );
     })
     .await;
     let token = auth::log_in(&node, "nacos", "an admin").await;

@@ -200,7 +200,7 @@ async fn a_listener_is_outdated_until_it_reads_and_is_gone_with_its_connection()
 #[tokio::test]
 async fn a_bad_zip_imports_nothing() {
     let node = Node::start_with(|raw| {
-        raw.config_bytes = Some(1_000);
+        raw.max_config_bytes = Some("1kB".parse().expect("a size"));
         raw.storage_quota = "*=8000".parse().ok();
     })
     .await;

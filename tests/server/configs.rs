@@ -97,7 +97,7 @@ async fn a_listener_is_told_of_each_change_and_reads_it() {
 #[tokio::test]
 async fn a_refused_publication_changes_nothing() {
     let node = Node::start_with(|raw| {
-        raw.config_bytes = Some(1_000);
+        raw.max_config_bytes = Some("1kB".parse().expect("a size"));
         raw.storage_quota = "*=8000".parse().ok();
     })
     .await;

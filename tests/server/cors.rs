@@ -106,7 +106,7 @@ async fn pages_of_allowed_origins_may_call_the_node_and_read_errors() {
 async fn a_page_can_read_a_timeout_error() {
     let node = Node::start_with(|settings| {
         settings.cors_origins = Some(OPS.parse().expect("legal"));
-        settings.write_deadline = Some("10ms".parse().expect("legal"));
+        settings.write_timeout = Some("10ms".parse().expect("legal"));
         settings.http_timeout = Some("20ms".parse().expect("legal"));
     })
     .await;

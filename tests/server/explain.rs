@@ -91,10 +91,13 @@ async fn wrong_questions_are_refused_and_an_unknown_instance_is_none() {
     );
     node.stop().await;
 
-    let off = Node::start_with(|settings| settings.recorder_bytes = Some(0)).await;
+    let off = Node::start_with(|settings| {
+        settings.max_recorder_bytes = Some("0".parse().expect("a size"));
+    })
+    .await;
     let (status, body) = off.http("GET", HERE).await;
     assert!(
-        status == 404 && body.contains("recorder_bytes"),
+        status == 404 && body.contains("max_recorder_bytes"),
         "{status} {body}"
     );
     off.stop().await;

@@ -22,10 +22,10 @@ const BOUND: Duration = Duration::from_secs(1);
 async fn node_with_short_timeouts() -> Node {
     let bound = || Some("1s".parse().expect("a span"));
     Node::start_with(|settings| {
-        settings.write_deadline = Some("500ms".parse().expect("a span"));
+        settings.write_timeout = Some("500ms".parse().expect("a span"));
         settings.http_timeout = bound();
-        settings.http_idle = bound();
-        settings.setup_deadline = bound();
+        settings.http_idle_timeout = bound();
+        settings.unstable_setup_deadline = bound();
     })
     .await
 }
@@ -264,7 +264,7 @@ async fn the_number_of_clusters_is_limited_in_all_versions() {
 #[tokio::test]
 async fn a_client_that_sends_headers_too_slowly_is_disconnected() {
     let node = Node::start_with(|settings| {
-        settings.setup_deadline = Some("200ms".parse().expect("a span"));
+        settings.unstable_setup_deadline = Some("200ms".parse().expect("a span"));
     })
     .await;
 
@@ -357,7 +357,7 @@ async fn a_client_that_does_not_read_is_disconnected() {
 #[tokio::test]
 async fn a_change_of_members_may_take_longer_than_other_requests() {
     let node = Node::start_with(|settings| {
-        settings.write_deadline = Some("100ms".parse().expect("a span"));
+        settings.write_timeout = Some("100ms".parse().expect("a span"));
         settings.http_timeout = Some("200ms".parse().expect("a span"));
     })
     .await;

@@ -111,7 +111,10 @@ async fn all_registrations_accept_long_metadata() {
 
 #[tokio::test]
 async fn the_limit_for_metadata_can_be_set() {
-    let node = Node::start_with(|settings| settings.metadata_bytes = Some(100)).await;
+    let node = Node::start_with(|settings| {
+        settings.max_metadata_bytes = Some("100".parse().expect("a size"));
+    })
+    .await;
     assert_eq!(post(&node, "s", &metadata(101)).await, 400);
     assert_eq!(post(&node, "s", &metadata(100)).await, 200);
     node.stop().await;

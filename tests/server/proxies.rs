@@ -189,7 +189,8 @@ async fn a_stranger_learns_that_the_admin_exists_and_sets_no_password() {
 
 #[tokio::test]
 async fn the_server_state_and_the_connections_have_true_values() {
-    let node = Node::start_with(|raw| raw.config_bytes = Some(5_000)).await;
+    let node =
+        Node::start_with(|raw| raw.max_config_bytes = Some("5kB".parse().expect("a size"))).await;
     let state = node.get("/nacos/v1/console/server/state").await;
     assert_eq!(state.get("function_mode"), Some(&Value::Null));
     assert_eq!(state["maxContent"], "5000");

@@ -162,7 +162,8 @@ async fn clients_need_a_certificate_if_the_settings_say_so() {
     );
     for required in [false, true] {
         let node = node(&certificates, "only", |settings| {
-            settings.tls_client_ca = certificates.path("ca.pem").to_string_lossy().parse().ok();
+            settings.tls_client_ca_file =
+                certificates.path("ca.pem").to_string_lossy().parse().ok();
             settings.tls_client_certificate_required = Some(required);
         });
         let node = node.await;
@@ -231,7 +232,7 @@ async fn a_renewed_certificate_is_used_and_no_connection_closes() {
 async fn a_client_that_stops_sending_is_closed_in_time() {
     let certificates = Certificates::create(&["n1"]);
     let node = node(&certificates, "both", |settings| {
-        settings.setup_deadline = "100ms".parse().ok();
+        settings.unstable_setup_deadline = "100ms".parse().ok();
     })
     .await;
 

@@ -267,7 +267,10 @@ async fn try_stream(node: &Node, request: &DiscoveryRequest) -> (Stream, Code) {
 
 #[tokio::test]
 async fn the_streams_of_a_caller_share_its_memory_budget() {
-    let node = Node::start_with(|settings| settings.request_bytes = Some(1 << 20)).await;
+    let node = Node::start_with(|settings| {
+        settings.max_inflight_bytes = Some("1MiB".parse().expect("a size"));
+    })
+    .await;
     let asking = |type_url: &str, names: usize| DiscoveryRequest {
         type_url: type_url.into(),
         resource_names: (0..names).map(|number| number.to_string()).collect(),

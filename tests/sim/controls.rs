@@ -90,7 +90,7 @@ fn a_suspicion_that_is_early_late_or_endless_fails() {
 }
 
 #[test]
-fn a_node_lease_that_is_too_long_fails() {
+fn a_node_down_lease_that_is_too_long_fails() {
     let (plan, host) = one_provider(Kind::Java);
     for loss in [Fault::Crash { host }, Fault::Pause { host }] {
         let mut plan = plan.clone();

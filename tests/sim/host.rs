@@ -199,7 +199,7 @@ impl Host {
             bug.misconfigure(&mut settings);
         }
         let node = Node::new(settings, membership, self.now(now), self.disk.ceiling);
-        let suspicion_timeout = match bug {
+        let provider_suspect_timeout = match bug {
             Some(DeliberateBug::SuspectsEarly) => 3_000,
             Some(DeliberateBug::SuspectsLate) => 20_000,
             _ => SuspicionDetector::DEFAULT_TIMEOUT_MILLIS,
@@ -207,7 +207,7 @@ impl Host {
         self.incarnation += 1;
         self.process = Some(Process {
             node,
-            detector: SuspicionDetector::new(self.now(now).tick, suspicion_timeout),
+            detector: SuspicionDetector::new(self.now(now).tick, provider_suspect_timeout),
             alarm: None,
             ceiling: self.disk.ceiling,
             keeps: false,

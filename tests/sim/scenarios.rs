@@ -242,7 +242,7 @@ fn one_of_two_clients_with_the_same_address_deregisters() {
     });
 }
 
-/// Without the relay, the node waits for `loading_limit` and then serves incomplete lists. A
+/// Without the relay, the node waits for `startup_sync_timeout` and then serves incomplete lists. A
 /// shorter cut hides that.
 #[test]
 fn a_node_that_restarts_during_a_long_cut_gets_the_instances_from_a_third_node() {
@@ -267,7 +267,7 @@ fn a_node_that_restarts_during_a_long_cut_gets_the_instances_from_a_third_node()
         plan.ends_at = plan.heal_at + SETTLES;
         plan
     };
-    let limit = NodeSettings::DEFAULT.loading_limit * MILLI;
+    let limit = NodeSettings::DEFAULT.startup_sync_timeout * MILLI;
     let (short, long) = (cut_for(limit - 10 * SECOND), cut_for(limit + 10 * SECOND));
     assert_eq!(run::run(&long).failure, None);
     assert_eq!(

@@ -410,10 +410,10 @@ fn write_reborn(plan: &mut Plan, chance: &mut Chance) {
     // Before the host ends, or while it is down.
     let cut = gone + chance.below(lasts) - chance.below(10 * SECOND);
     let mut until = (ends + chance.within(SECOND, 60 * SECOND)).min(plan.heal_at);
-    // A node that gets no relay still waits for `loading_limit`. Only a longer cut shows that it
-    // then serves without the data.
+    // A node that gets no relay still waits for `startup_sync_timeout`. Only a longer cut shows
+    // that it then serves without the data.
     if Chance::new(plan.seed, 9).percent(30) {
-        until = ends + NodeSettings::DEFAULT.loading_limit * MILLI + 10 * SECOND;
+        until = ends + NodeSettings::DEFAULT.startup_sync_timeout * MILLI + 10 * SECOND;
         plan.heal_at = plan.heal_at.max(until);
     }
 

@@ -6,7 +6,7 @@ use std::fs;
 use serde_json::{Value, json};
 
 use crate::support::{
-    Cluster, DEADLINE, LONG_WRITE_DEADLINE, Node, eventually, leader, publish_with_retries, run_at,
+    Cluster, DEADLINE, LONG_WRITE_TIMEOUT, Node, eventually, leader, publish_with_retries, run_at,
     run_cluster, same_state, until, wait_for_voters,
 };
 
@@ -65,7 +65,7 @@ async fn make_changes(node: &Node) {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn accepted_changes_outlive_a_node_that_is_replaced_with_an_empty_directory() {
-    let mut cluster = Cluster::start_with(LONG_WRITE_DEADLINE).await;
+    let mut cluster = Cluster::start_with(LONG_WRITE_TIMEOUT).await;
     let led = leader(&cluster.nodes).await;
     let (lost, other) = ((led + 1) % 3, (led + 2) % 3);
     let lost_address = cluster.nodes[lost].address.clone();

@@ -11,9 +11,9 @@ use roster_chaos::shim::{self, ShimFault};
 use tokio::task::JoinSet;
 
 use crate::support::{
-    Cluster, DEADLINE, LONG_WRITE_DEADLINE, Node, Ports, WriteOutcome, all_show, config,
-    eventually, group, has_config, leader, metric, publish, publish_with_retries, put, put_done,
-    random_text, read, same_state, until,
+    Cluster, DEADLINE, LONG_WRITE_TIMEOUT, Node, Ports, WriteOutcome, all_show, config, eventually,
+    group, has_config, leader, metric, publish, publish_with_retries, put, put_done, random_text,
+    read, same_state, until,
 };
 
 const SERVICE: &str = "ledger";
@@ -112,7 +112,7 @@ async fn check_serves_everything_else(node: &Node, others: &[&Node], port: u16) 
 async fn a_broken_disk_only_takes_the_vote_of_its_own_node() {
     let dir = tempfile::tempdir().expect("a directory");
     let shim = shim::install(dir.path()).expect("a library");
-    let mut cluster = Cluster::launch_with(&[LONG_WRITE_DEADLINE; 3], Some(&shim));
+    let mut cluster = Cluster::launch_with(&[LONG_WRITE_TIMEOUT; 3], Some(&shim));
     cluster.wait_until_whole().await;
     let mut from = 0;
     for (round, (how, leads)) in ROUNDS.iter().enumerate() {
@@ -168,7 +168,7 @@ async fn a_broken_disk_only_takes_the_vote_of_its_own_node() {
 async fn a_node_whose_disk_hangs_takes_writes_and_serves_current_configs() {
     let dir = tempfile::tempdir().expect("a directory");
     let shim = shim::install(dir.path()).expect("a library");
-    let cluster = Cluster::launch_with(&[LONG_WRITE_DEADLINE; 3], Some(&shim));
+    let cluster = Cluster::launch_with(&[LONG_WRITE_TIMEOUT; 3], Some(&shim));
     cluster.wait_until_whole().await;
 
     // First the leader, and then a follower. The second round needs the vote of the first node.

@@ -53,7 +53,7 @@ async fn a_lagging_node_catches_up_before_it_refuses_or_lists() {
 async fn without_a_quorum_one_request_waits_and_none_of_an_sdk() {
     const GAVE_UP: &str = "cannot catch up; requests get";
     // An attempt that waited for this deadline would outlast the client.
-    let settings = ["--log", "info,roster_api=debug", "--write-deadline", "20s"];
+    let settings = ["--log", "info,roster_api=debug", "--write-timeout", "20s"];
     let cluster = Cluster::start_with(&settings).await;
     let (node, others) = cluster.nodes.split_first().expect("three nodes");
     let service = "/nacos/v1/ns/service?serviceName=orders";

@@ -4,7 +4,7 @@
 use roster_chaos::shim::{self, ShimFault};
 
 use crate::support::{
-    Cluster, DEADLINE, LONG_WRITE_DEADLINE, WriteOutcome, all_show, leader, put, same_state,
+    Cluster, DEADLINE, LONG_WRITE_TIMEOUT, WriteOutcome, all_show, leader, put, same_state,
 };
 
 const DAY: i64 = 24 * 3_600;
@@ -14,7 +14,7 @@ const DAY: i64 = 24 * 3_600;
 async fn every_node_takes_persistent_writes_while_a_clock_is_wrong() {
     let library = tempfile::tempdir().expect("a directory");
     let built = shim::install(library.path()).expect("a library");
-    let cluster = Cluster::launch_with(&[LONG_WRITE_DEADLINE; 3], Some(&built));
+    let cluster = Cluster::launch_with(&[LONG_WRITE_TIMEOUT; 3], Some(&built));
     cluster.wait_until_whole().await;
     let leads = leader(&cluster.nodes).await;
     let mut port = 0;

@@ -23,7 +23,7 @@ async fn a_running_cluster_changes_its_secret_and_then_moves_to_certificates() {
         // This stranger has no secret, like the nodes with a certificate.
         (
             format!("{files} --peer-tls-optional true --peer-previous-secret new"),
-            "--cluster roster",
+            "--cluster-name roster",
         ),
         (files.clone(), "--peer-secret new"),
     ];

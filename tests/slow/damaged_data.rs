@@ -200,7 +200,7 @@ async fn recover_loses_nothing_if_the_log_is_intact() {
 async fn a_rolled_back_follower_keeps_its_copy_and_rejoins_as_a_new_member() {
     // Only the leader that got the acknowledgements can notice, so a busy machine must not cause an
     // election.
-    let mut cluster = Cluster::start_with(&["--raft-election", "5s"]).await;
+    let mut cluster = Cluster::start_with(&["--raft-election-timeout", "5s"]).await;
     publish_with_retries(&cluster.nodes[0], "app", "first").await;
     same_state(&cluster.all(), DEADLINE).await;
     let follower = (leader(&cluster.nodes).await + 1) % 3;
@@ -303,7 +303,7 @@ async fn a_node_with_a_full_disk_or_a_damaged_store_serves_current_data() {
 
     let dir = tempfile::tempdir().expect("a directory");
     let mut cluster = Cluster::launch_with(
-        &[LONG_WRITE_DEADLINE; 3],
+        &[LONG_WRITE_TIMEOUT; 3],
         Some(&shim::install(dir.path()).expect("a library")),
     );
     cluster.wait_until_whole().await;

@@ -83,10 +83,10 @@ async fn a_trace_log_has_each_kind_of_event_and_no_secret() {
 /// Starts three nodes with authentication. The first one also serves DNS.
 async fn start_cluster(dns_port: u16) -> Cluster {
     let settings = format!(
-        "--log roster=trace --write-deadline 10s --auth on --admin-password {PASSWORD} \
+        "--log roster=trace --write-timeout 10s --auth on --admin-password {PASSWORD} \
          --peer-secret {CLUSTER_SECRET}"
     );
-    let with_dns = format!("{settings} --dns {dns_port}");
+    let with_dns = format!("{settings} --dns-port {dns_port}");
     let settings: Vec<&str> = settings.split(' ').collect();
     let with_dns: Vec<&str> = with_dns.split(' ').collect();
 
@@ -246,7 +246,7 @@ async fn proposals_and_sync_messages_are_logged_without_their_content() {
     let flags = [
         "--log",
         "info,roster_cluster=trace",
-        "--write-deadline",
+        "--write-timeout",
         "10s",
     ];
     let cluster = Cluster::start_with(&flags).await;

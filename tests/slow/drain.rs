@@ -38,7 +38,7 @@ const SERVICE: &str = "orders";
 async fn start(settings: &[&str]) -> Cluster {
     let cluster = Cluster::start_with(
         &[
-            &["--write-deadline", "20s", "--raft-election", "3s"],
+            &["--write-timeout", "20s", "--raft-election-timeout", "3s"],
             settings,
         ]
         .concat(),
@@ -231,7 +231,7 @@ async fn no_call_within_the_grace_period_fails_when_instances_are_drained_and_st
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_node_drains_an_instance_before_it_hears_that_it_started_again() {
     // Registrations that follow each other reach the other nodes late.
-    let cluster = start(&["--sync-window", "2s"]).await;
+    let cluster = start(&["--unstable-sync-window", "2s"]).await;
     let (owner, asked) = (&cluster.nodes[0], &cluster.nodes[1]);
     let client = owner.connect("both").await;
     client.subscribe(SERVICE).await;

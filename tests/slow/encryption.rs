@@ -15,7 +15,7 @@ use rustix::process::Signal;
 use serde_json::json;
 
 use crate::support::{
-    Cluster, DEADLINE, LONG_WRITE_DEADLINE, Launch, Node, eventually, group, has_config, path,
+    Cluster, DEADLINE, LONG_WRITE_TIMEOUT, Launch, Node, eventually, group, has_config, path,
     publish_with_retries, random_text, roster, run_cluster, run_command, same_state, until,
 };
 
@@ -173,7 +173,7 @@ struct Secrets {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_running_cluster_is_encrypted_and_rotated_node_by_node_until_no_file_has_a_secret() {
-    let mut cluster = Cluster::start_with(LONG_WRITE_DEADLINE).await;
+    let mut cluster = Cluster::start_with(LONG_WRITE_TIMEOUT).await;
     let first_data = cluster.nodes[0].launch.data.clone();
     let root = first_data.parent().expect("a directory");
     let secrets = store_secrets(&cluster.nodes[0]).await;

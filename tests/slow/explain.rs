@@ -71,7 +71,7 @@ async fn all_blame(nodes: &[&Node], service: &str, cause: &str, words: &str) {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn each_node_names_the_cause_of_an_incident() {
-    let (mut cluster, links) = Cluster::start_linked_with(&["--node-lease", "go=3s"]).await;
+    let (mut cluster, links) = Cluster::start_linked_with(&["--node-down-lease", "go=3s"]).await;
 
     // The instance expires while the next step runs.
     register_without_heartbeats(&cluster.nodes[1], "silent").await;

@@ -79,7 +79,12 @@ async fn a_list_says_when_a_limit_has_cut_it() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn instances_that_return_after_a_restart_of_their_node_count_once() {
-    let leases = ["--node-lease", "java=4m", "--reconnect-lease", "java=4m"];
+    let leases = [
+        "--node-down-lease",
+        "java=4m",
+        "--reconnect-lease",
+        "java=4m",
+    ];
     let mut cluster = Cluster::start_with(&leases).await;
     let ports = Ports::from([80, 81, 82]);
 

@@ -11,7 +11,7 @@ use crate::{
 };
 
 async fn cluster_with_config() -> Cluster {
-    let cluster = Cluster::start_with(LONG_WRITE_DEADLINE).await;
+    let cluster = Cluster::start_with(LONG_WRITE_TIMEOUT).await;
     publish_with_retries(&cluster.nodes[0], "app", "first").await;
     same_state(&cluster.all(), DEADLINE).await;
     cluster

@@ -30,7 +30,12 @@ async fn write(address: String, stop: Arc<AtomicBool>) -> u16 {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn no_write_fails_while_a_node_joins_and_the_leader_leaves() {
     // The log is so short that the new node needs a snapshot.
-    let often: &[&str] = &["--snapshot-entries", "50", "--write-deadline", "10s"];
+    let often: &[&str] = &[
+        "--unstable-snapshot-entries",
+        "50",
+        "--write-timeout",
+        "10s",
+    ];
     let cluster = Cluster::launch(&[often, often, often]);
     cluster.wait_until_whole().await;
     let led = leader(&cluster.nodes).await;

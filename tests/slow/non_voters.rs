@@ -6,8 +6,8 @@ use roster_process::free_ports;
 use tempfile::TempDir;
 
 use crate::support::{
-    Cluster, DEADLINE, LONG_WRITE_DEADLINE, Launch, Node, Ports, WriteOutcome, all_show,
-    eventually, group, leader, put, put_done, read, roster, run_command, same_state, voters,
+    Cluster, DEADLINE, LONG_WRITE_TIMEOUT, Launch, Node, Ports, WriteOutcome, all_show, eventually,
+    group, leader, put, put_done, read, roster, run_command, same_state, voters,
 };
 
 pub fn start_non_voter(cluster: &Cluster, data: &Path) -> Node {
@@ -16,7 +16,7 @@ pub fn start_non_voter(cluster: &Cluster, data: &Path) -> Node {
     let more = ["--join", &members, "--non-voter", "--advertise", &address];
     let more = more
         .iter()
-        .chain(LONG_WRITE_DEADLINE)
+        .chain(LONG_WRITE_TIMEOUT)
         .map(|argument| (*argument).to_owned())
         .collect();
     Node::start(Launch {
@@ -30,7 +30,7 @@ pub fn start_non_voter(cluster: &Cluster, data: &Path) -> Node {
 /// Three voters, and `count` non-voters that all nodes see as up. The directory has the data of the
 /// non-voters.
 async fn start(count: usize) -> (Cluster, Vec<Node>, TempDir) {
-    let cluster = Cluster::start_with(LONG_WRITE_DEADLINE).await;
+    let cluster = Cluster::start_with(LONG_WRITE_TIMEOUT).await;
     let data = tempfile::tempdir().expect("a directory");
     let mut non_voters = Vec::new();
     for _ in 0..count {

@@ -8,7 +8,7 @@ use serde_json::json;
 use tokio::net::TcpListener;
 
 use crate::support::{
-    LONG_WRITE_DEADLINE, Node, call, eventually, has_config, metric, publish_with_retries, roster,
+    LONG_WRITE_TIMEOUT, Node, call, eventually, has_config, metric, publish_with_retries, roster,
 };
 
 /// Sets the soft limit of a running node. Files that are open stay so.
@@ -23,7 +23,7 @@ fn limit_files(node: &Node, files: Option<u64>) {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_store_waits_until_it_can_open_files_again() {
     let dir = tempfile::tempdir().expect("a directory");
-    let settings = ["--snapshot-entries", "5"];
+    let settings = ["--unstable-snapshot-entries", "5"];
     let node = Node::start_single(dir.path().join("data"), &settings).await;
     publish_with_retries(&node, "first", "1").await;
     let client = node.connect("Nacos-Java-Client:v2.5.1").await;
@@ -61,7 +61,7 @@ async fn probes_that_hang_leave_files_for_the_store_and_for_other_namespaces() {
         .args(["-c", &format!(r#"ulimit -n {FILES} && exec "$0" "$@""#)])
         .arg(roster().get_program());
     let mut launcher = NodeLauncher::new(limited, port, dir.path());
-    launcher.command.args(LONG_WRITE_DEADLINE);
+    launcher.command.args(LONG_WRITE_TIMEOUT);
     let child = launcher.start().expect("starts");
 
     let address = format!("127.0.0.1:{port}");

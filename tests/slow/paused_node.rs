@@ -14,16 +14,16 @@ use crate::support::{
 };
 
 /// How long the instances of the Rust SDK stay after their node is down.
-const NODE_LEASE: Duration = Duration::from_millis(LeaseSettings::DEFAULT.node.of(Sdk::Rust));
+const NODE_DOWN_LEASE: Duration = Duration::from_millis(LeaseSettings::DEFAULT.node.of(Sdk::Rust));
 /// Longer than the lease of these clients, the failure detection, and the keep-alive of connections
 /// between nodes.
-const PAUSE: Duration = NODE_LEASE.saturating_add(Duration::from_secs(20));
+const PAUSE: Duration = NODE_DOWN_LEASE.saturating_add(Duration::from_secs(20));
 /// For how long the test checks that the resumed node does not take the others for dead. Longer
 /// than the failure detection.
 const WATCHED: Duration = Duration::from_secs(8);
 /// For how long the instances must stay after that. Longer than a lease that the resumed node may
 /// have started by mistake.
-const AFTERWARDS: Duration = NODE_LEASE.saturating_add(Duration::from_secs(5));
+const AFTERWARDS: Duration = NODE_DOWN_LEASE.saturating_add(Duration::from_secs(5));
 
 /// The instance of the client that stays connected to the paused node.
 const STAYING_PORT: u16 = 999;

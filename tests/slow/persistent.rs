@@ -6,7 +6,7 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 use crate::support::{
-    Cluster, DEADLINE, LONG_WRITE_DEADLINE, Ports, TIMEOUT_FACTOR, WriteOutcome, all_show, call,
+    Cluster, DEADLINE, LONG_WRITE_TIMEOUT, Ports, TIMEOUT_FACTOR, WriteOutcome, all_show, call,
     client, delete, eventually, group, leader, metric, put, put_done, read, same_state, subscribe,
     until, voters,
 };
@@ -54,7 +54,7 @@ async fn acknowledged_writes_are_on_all_nodes_and_survive_killing_all() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_write_waits_for_the_next_leader_instead_of_failing() {
-    let mut cluster = Cluster::launch(&[LONG_WRITE_DEADLINE; 3]);
+    let mut cluster = Cluster::launch(&[LONG_WRITE_TIMEOUT; 3]);
     cluster.wait_until_whole().await;
     let led = leader(&cluster.nodes).await;
     for number in 1..=3 {
@@ -149,7 +149,7 @@ async fn a_node_with_an_emptied_disk_joins_as_a_new_member() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_node_that_is_catching_up_never_says_that_something_does_not_exist() {
-    let mut cluster = Cluster::launch(&[LONG_WRITE_DEADLINE; 3]);
+    let mut cluster = Cluster::launch(&[LONG_WRITE_TIMEOUT; 3]);
     cluster.wait_until_whole().await;
     put_done(&cluster.nodes[0], "ledger", 1, 1).await;
     cluster.nodes[2].kill();

@@ -18,7 +18,7 @@ use tokio::{io::AsyncReadExt, time::timeout};
 use crate::{
     rotation,
     support::{
-        Cluster, DEADLINE, LONG_WRITE_DEADLINE, Launch, Node, Ports, RawClient, all_show, config,
+        Cluster, DEADLINE, LONG_WRITE_TIMEOUT, Launch, Node, Ports, RawClient, all_show, config,
         publish_with_retries, roster, run_command,
     },
 };
@@ -156,7 +156,7 @@ async fn single_node(data: &Path, settings: &[&str]) -> Node {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn commands_ask_before_they_hurt_the_clients_of_any_node() {
-    let mut cluster = Cluster::start_with(LONG_WRITE_DEADLINE).await;
+    let mut cluster = Cluster::start_with(LONG_WRITE_TIMEOUT).await;
     let server = cluster.nodes[0].address.clone();
     let dir = tempfile::tempdir().unwrap();
     let operator = Operator {
@@ -394,7 +394,7 @@ async fn a_command_asks_before_a_new_password_disconnects_clients() {
     launch.more = rotation::SETTINGS.map(str::to_owned).into();
     launch
         .more
-        .extend(LONG_WRITE_DEADLINE.iter().map(ToString::to_string));
+        .extend(LONG_WRITE_TIMEOUT.iter().map(ToString::to_string));
     let node = Node::start(launch);
     let password = rotation::create_application_user(&node).await;
     let _provider = rotation::provider(&node, &password, 1).await;

@@ -3,7 +3,7 @@
 use serde_json::{Value, json};
 
 use crate::support::{
-    Cluster, DEADLINE, LONG_WRITE_DEADLINE, Node, Ports, RawClient, call, eventually, metric,
+    Cluster, DEADLINE, LONG_WRITE_TIMEOUT, Node, Ports, RawClient, call, eventually, metric,
     roster, run_command, shown, until,
 };
 
@@ -91,7 +91,7 @@ struct Shop {
 
 impl Shop {
     async fn open() -> Self {
-        let settings = [&SETTINGS[..], LONG_WRITE_DEADLINE].concat();
+        let settings = [&SETTINGS[..], LONG_WRITE_TIMEOUT].concat();
         let cluster = Cluster::launch(&[&settings[..]; 3]);
         let password = create_application_user(&cluster.nodes[0]).await;
 

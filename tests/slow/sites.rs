@@ -32,8 +32,8 @@ use tokio_util::io::InspectReader;
 use tonic::Streaming;
 
 use crate::support::{
-    Cluster, DEADLINE, FreezableClient, LONG_WRITE_DEADLINE, Launch, Listener, MACHINE, Node,
-    Ports, RawClient, SUSPICION_SETTINGS, all_show, client, eventually, metric, roster, same_state,
+    Cluster, DEADLINE, FreezableClient, LONG_WRITE_TIMEOUT, Launch, Listener, MACHINE, Node, Ports,
+    RawClient, SUSPICION_SETTINGS, all_show, client, eventually, metric, roster, same_state,
     subscribe, until, wait_for_healthy,
 };
 
@@ -42,7 +42,7 @@ const AGENT: &str = "Nacos-Java-Client:v3.1.1";
 /// A site of one node.
 async fn start(data: &TempDir, settings: &str) -> Node {
     let port = free_ports(1).expect("a free port")[0];
-    let more = LONG_WRITE_DEADLINE
+    let more = LONG_WRITE_TIMEOUT
         .iter()
         .copied()
         .chain(settings.split_whitespace())
@@ -286,7 +286,7 @@ async fn a_suspicion_reaches_dns_and_xds_but_changes_no_choice_of_a_site() {
     let data = tempdir().expect("a directory");
     let dns = free_ports(1).expect("a free port")[0];
     let settings = SUSPICION_SETTINGS.join(" ");
-    let east = start(&data, &format!("--dns {dns} {settings}")).await;
+    let east = start(&data, &format!("--dns-port {dns} {settings}")).await;
     let west = start(&data, &settings).await;
     let frozen_east = FreezableClient::connect(&east, AGENT).await;
     let frozen_west = FreezableClient::connect(&west, AGENT).await;
@@ -375,7 +375,7 @@ impl<'a> Callers<'a> {
 async fn all_protocols_get_the_reserve_in_one_step_and_return() {
     let data = tempdir().expect("a directory");
     let dns = free_ports(1).expect("a free port")[0];
-    let east = start(&data, &format!("--dns {dns}")).await;
+    let east = start(&data, &format!("--dns-port {dns}")).await;
     let west = start(&data, "").await;
     let local = provider(&east, [1]).await;
     let remote = provider(&west, [11]).await;
@@ -533,7 +533,9 @@ async fn a_link_uses_tls_and_gets_what_its_login_may_read() {
     let create = format!("cert 127.0.0.1 --dir {certs}");
     run(&east, &create, &[]).await.expect("certificates");
 
-    let tls = format!("--tls-certificate {certs}/127.0.0.1.pem --tls-key {certs}/127.0.0.1.key");
+    let tls = format!(
+        "--tls-certificate-file {certs}/127.0.0.1.pem --tls-key-file {certs}/127.0.0.1.key"
+    );
     let settings = format!("{tls} --auth on --admin-password of-the-admin");
     let west = start(&data, &settings).await;
     let token = admin_token(&west).await;
@@ -734,7 +736,7 @@ async fn large_services_are_replaced_without_a_gap_and_stay_within_the_budget() 
 async fn another_node_takes_over_a_link_without_a_gap() {
     let data = tempdir().expect("a directory");
     let (mut east, west) = (
-        Cluster::start_with(LONG_WRITE_DEADLINE).await,
+        Cluster::start_with(LONG_WRITE_TIMEOUT).await,
         start(&data, "").await,
     );
     let remote = provider(&west, [11, 12]).await;

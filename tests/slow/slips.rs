@@ -104,7 +104,7 @@ async fn restored_nodes_beside_each_other_raise_an_alert_and_stop_no_healthy_clu
     first_finding(&cluster.nodes[0], "foreign_nodes").await;
     cluster.nodes[..2].iter_mut().for_each(Node::kill);
     for healthy in &mut cluster.nodes[..2] {
-        restart_with(healthy, &["--loading-limit", "10m"]);
+        restart_with(healthy, &["--startup-sync-timeout", "10m"]);
     }
     cluster.nodes[0].wait_until_ready().await;
 

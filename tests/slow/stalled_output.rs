@@ -10,8 +10,8 @@ use rustix::process::Signal;
 use serde_json::Value;
 
 use crate::support::{
-    Cluster, DEADLINE, LONG_WRITE_DEADLINE, Node, call, call_within, eventually, has_config,
-    leader, metric, publish_with_retries, random_text, roster, run_at, send_lines, until,
+    Cluster, DEADLINE, LONG_WRITE_TIMEOUT, Node, call, call_within, eventually, has_config, leader,
+    metric, publish_with_retries, random_text, roster, run_at, send_lines, until,
 };
 
 /// A request that logs one line, which contains [`LOGGED_TEXT`].
@@ -113,7 +113,7 @@ async fn a_node_stops_although_nobody_reads_its_log() {
 /// files in it.
 async fn start_cluster(dir: &Path, folder: &str) -> Cluster {
     let shim = shim::install(dir).expect("a library");
-    let mut cluster = Cluster::launch_with(&[LONG_WRITE_DEADLINE; 3], Some(&shim));
+    let mut cluster = Cluster::launch_with(&[LONG_WRITE_TIMEOUT; 3], Some(&shim));
     cluster.wait_until_whole().await;
 
     for node in &mut cluster.nodes {

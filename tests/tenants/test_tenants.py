@@ -248,7 +248,7 @@ class Inputs:
     def large_configs(self):
         counts = numbered(279, lambda n: self.publish(f"large-{n}", random_text(MIB)), threads=1)
         assert counts[200] > 150, "one namespace gets most of the room"
-        assert "storage_bytes" in self.publish("one-more", random_text(MIB))[1]
+        assert "max_storage_bytes" in self.publish("one-more", random_text(MIB))[1]
 
         for namespace in GREEDY_NAMESPACES[1:]:
             for number in itertools.count():

@@ -77,7 +77,7 @@ pub struct HttpSettings {
     /// Timeout of a request, with its body. Some routes have a longer one.
     pub timeout: Duration,
     /// The size limit of a config in bytes, which the server state reports.
-    pub config_bytes: usize,
+    pub max_config_bytes: usize,
 }
 
 /// The state of the HTTP API. Handlers reach the node through it, because it dereferences to

@@ -80,7 +80,7 @@ impl StreamMemory {
         account.memory.add(growth).map_err(|error| {
             Status::resource_exhausted(format!(
                 "{error}. xDS streams count with their names and messages; see the setting \
-                 `request_bytes`"
+                 `max_inflight_bytes`"
             ))
         })
     }

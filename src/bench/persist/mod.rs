@@ -70,7 +70,10 @@ impl PersistWorkload {
             format!("{}/", context.prefix()),
         ];
         if let Some(entries) = self.snapshot_entries {
-            more.extend(["--snapshot-entries".to_owned(), entries.to_string()]);
+            more.extend([
+                "--unstable-snapshot-entries".to_owned(),
+                entries.to_string(),
+            ]);
         }
         TemporaryCluster::start(binary, ClusterSize::voters(NODES), &self.load.dir(), &more)
     }

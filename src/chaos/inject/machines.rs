@@ -18,7 +18,7 @@ use crate::{
     fault::NON_VOTER_TIMEOUT,
     journal::OutageGuard,
     judge::Effect,
-    promise::{NODE_LEASE, Promise},
+    promise::{NODE_DOWN_LEASE, Promise},
     target::{READINESS_PATH, READY},
     wait::retry,
 };
@@ -31,7 +31,7 @@ const LATE_REMOVAL: Duration = Duration::from_secs(25);
 /// normal deadline.
 const AFTER_REMOVAL: Duration = Duration::from_secs(35);
 /// How long a copy runs. If it replaced its original, the leases of that node would end meanwhile.
-const COPY_RUNS: Duration = Duration::from_secs(NODE_LEASE as u64 + 10);
+const COPY_RUNS: Duration = Duration::from_secs(NODE_DOWN_LEASE as u64 + 10);
 
 impl Injector {
     /// Loses a voter, and replaces it when a non-voter would have been removed. Fails if the

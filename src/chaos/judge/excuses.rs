@@ -4,7 +4,7 @@
 use super::{Absence, Delay, Effect, FaultHistory, Ghost, Outage, Period};
 use crate::promise::{
     CUT_OFF_HOLD, Deadline, Excuse, GHOST_MARGIN, HEARTBEAT_LEASE, HEARTBEAT_TIMEOUT,
-    LONGEST_HEARTBEAT_HOLD, NODE_LEASE, WRITE_DEADLINE,
+    LONGEST_HEARTBEAT_HOLD, NODE_DOWN_LEASE, WRITE_DEADLINE,
 };
 
 /// How long nodes may need to connect to each other again after a repair.
@@ -174,7 +174,7 @@ fn is_lone_crash(history: &FaultHistory, outage: &Outage) -> bool {
 fn lease_of(ghost: &Ghost) -> f64 {
     let deadline = ghost.death.deadline.seconds();
     match ghost.death.owner {
-        Some(_) => deadline.max(NODE_LEASE + JOURNAL_INTERVAL + GHOST_MARGIN),
+        Some(_) => deadline.max(NODE_DOWN_LEASE + JOURNAL_INTERVAL + GHOST_MARGIN),
         None => HEARTBEAT_LEASE + GHOST_MARGIN,
     }
 }
@@ -224,7 +224,7 @@ fn extension_by(history: &FaultHistory, third: &Outage, ghost: &Ghost) -> Option
         return None;
     }
 
-    let latest_end = third.period.from.max(ghost.death.at) + lease_of(ghost) + NODE_LEASE;
+    let latest_end = third.period.from.max(ghost.death.at) + lease_of(ghost) + NODE_DOWN_LEASE;
     Some(Period::new(
         third.period.from,
         latest_end.min(third.period.until + GHOST_MARGIN),
@@ -234,7 +234,7 @@ fn extension_by(history: &FaultHistory, third: &Outage, ghost: &Ghost) -> Option
 /// Why a living provider may be missing or unhealthy.
 pub(super) fn excuse_absence(history: &FaultHistory, absence: &Absence) -> Option<Excuse> {
     let lease = match absence.owner {
-        Some(_) => NODE_LEASE,
+        Some(_) => NODE_DOWN_LEASE,
         None => HEARTBEAT_LEASE,
     };
     if absence.at - absence.last_contact >= lease {

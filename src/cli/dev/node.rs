@@ -13,7 +13,7 @@ use tokio::{
 use super::{PORT_STEP, directory::DevDirectory};
 use crate::{client, node_address::NodeAddress};
 
-/// How long to wait for a node to become ready. It is longer than `loading_limit`.
+/// How long to wait for a node to become ready. It is longer than `startup_sync_timeout`.
 const READY_TIMEOUT: Duration = Duration::from_secs(80);
 /// Interval between readiness checks.
 const READY_POLL: Duration = Duration::from_millis(100);
@@ -86,7 +86,7 @@ impl DevNode {
             .log_to(&dir.log(number))?;
         let mut command = Command::from(launcher.command);
         if let Some(dns) = dns_port(number) {
-            command.args(["--dns", &dns.to_string()]);
+            command.args(["--dns-port", &dns.to_string()]);
         }
         // Ctrl-C must reach only this process. It then stops all nodes.
         use_own_process_group(command.as_std_mut());
@@ -109,11 +109,11 @@ impl DevNode {
     }
 }
 
-/// The DNS port of the node `number`, which counts from 1. `None` unless `ROSTER_DNS` names a port.
-/// The nodes cannot share a port, so the first node gets that port, and each further node a port
-/// that is `PORT_STEP` higher.
+/// The DNS port of the node `number`, which counts from 1. `None` unless `ROSTER_DNS_PORT` names a
+/// port. The nodes cannot share a port, so the first node gets that port, and each further node a
+/// port that is `PORT_STEP` higher.
 fn dns_port(number: usize) -> Option<u16> {
-    let first: u16 = std::env::var("ROSTER_DNS").ok()?.parse().ok()?;
+    let first: u16 = std::env::var("ROSTER_DNS_PORT").ok()?.parse().ok()?;
     let above = PORT_STEP.checked_mul(u16::try_from(number - 1).ok()?)?;
     first.checked_add(above).filter(|_| first > 0)
 }

@@ -73,8 +73,8 @@ pub(crate) enum HandshakeError {
     Tls(#[from] PeerTlsError),
     /// This node has nothing that distinguishes other nodes from strangers.
     #[error(
-        "this node lets other machines connect, but has neither peer_secret nor peer_certificate, \
-         so it refuses all nodes; set one of them and restart it"
+        "this node lets other machines connect, but has neither peer_secret nor \
+         peer_certificate_file, so it refuses all nodes; set one of them and restart it"
     )]
     Unprotected,
     /// The secrets of the two nodes differ.

@@ -89,7 +89,7 @@ pub struct PeerSettings {
     /// Distance between the main port and the cluster port of each node.
     pub offset: u16,
     /// Where nodes are dialled instead of at their own addresses, for example through a proxy. Maps
-    /// a main address or a node id to `host:port`.
+    /// a main address or a node id to `host:port`. Only tests set this.
     pub routes: BTreeMap<String, String>,
 }
 

@@ -26,8 +26,8 @@ pub(super) type PeerSocket<S> = BufReader<Pin<Box<TimeoutStream<S>>>>;
 pub(crate) enum PeerTlsError {
     /// Only one of the two nodes uses TLS.
     #[error(
-        "one of the two nodes uses TLS and the other does not; all nodes need peer_certificate, \
-         peer_key and peer_ca, or none"
+        "one of the two nodes uses TLS and the other does not; all nodes need \
+         peer_certificate_file, peer_key_file and peer_ca_file, or none"
     )]
     OneSided,
     /// The other side has no certificate.
@@ -35,8 +35,7 @@ pub(crate) enum PeerTlsError {
     NoCertificate,
     /// The certificate comes from another CA.
     #[error(
-        "the certificate of the other side does not come from a CA in the file peer_ca of this \
-         node"
+        "the certificate of the other side does not come from a CA in peer_ca_file of this node"
     )]
     OtherCa,
     /// The certificate has expired, or is not valid yet.

@@ -63,7 +63,7 @@ const COMMIT_AWAITED: Duration = Duration::from_millis(100);
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RaftSettings {
     /// How long a caller waits for a write. SDKs give up after 3 s.
-    pub write_deadline: Duration,
+    pub write_timeout: Duration,
     /// Pause between the leader's heartbeats.
     pub heartbeat: Duration,
     /// Election timeout. Each follower draws a random one between these two.
@@ -91,7 +91,7 @@ pub struct RaftSettings {
 impl RaftSettings {
     /// The recommended settings. The group replaces a silent leader within about 2 s.
     pub const DEFAULT: Self = Self {
-        write_deadline: Duration::from_millis(2_500),
+        write_timeout: Duration::from_millis(2_500),
         heartbeat: Duration::from_millis(200),
         election: (Duration::from_millis(650), Duration::from_millis(975)),
         snapshot_entries: 20_000,

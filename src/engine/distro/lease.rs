@@ -167,7 +167,7 @@ impl LeaseSettings {
         let mut index = 0;
         while index < Sdk::VARIANTS.len() {
             let sdk = Sdk::VARIANTS[index];
-            node = node.with(sdk, sdk.profile().node_lease);
+            node = node.with(sdk, sdk.profile().node_down_lease);
             reconnect = reconnect.with(sdk, sdk.profile().reconnect_lease);
             index += 1;
         }

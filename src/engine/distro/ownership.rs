@@ -29,14 +29,14 @@ pub(crate) enum LeaseAction {
 impl Distro {
     /// The milliseconds for which the publications of a client stay after its node is gone. It
     /// depends on the client's SDK, because SDKs need different times to reconnect.
-    pub(crate) fn node_lease(&self, client: &Attributes) -> Millis {
+    pub(crate) fn node_down_lease(&self, client: &Attributes) -> Millis {
         self.leases.node.of(client.sdk())
     }
 
     /// The milliseconds for which a received state may stay without an owner: the rest of its
     /// lease, or a whole lease if that has not begun. Never more than this node would give.
     pub(super) fn remaining_lease(&self, state: &PublicationState) -> Millis {
-        let whole = self.node_lease(&state.attributes);
+        let whole = self.node_down_lease(&state.attributes);
         state.lease.map_or(whole, |rest| rest.min(whole))
     }
 
@@ -142,7 +142,7 @@ impl Distro {
                 self.reconcile(now, number, cluster, |_, _| None);
             } else {
                 self.reconcile(now, number, cluster, |distro, record| {
-                    let end = distro.node_lease_end(now, record, registry)?;
+                    let end = distro.node_down_lease_end(now, record, registry)?;
                     Some((LeaseCause::of_replica(record.owner(), None), end))
                 });
                 self.queue_lease_for_trace(now, number);
@@ -162,14 +162,14 @@ impl Distro {
 
     /// When the lease of a dead owner's publication ends. It counts from when this node learned of
     /// the death. `None` for a tombstone.
-    fn node_lease_end(
+    fn node_down_lease_end(
         &self,
         now: Tick,
         record: &PublicationRecord,
         registry: &Registry,
     ) -> Option<Tick> {
         let (_, client) = record.location?;
-        let lease = self.node_lease(registry.client(client).attributes());
+        let lease = self.node_down_lease(registry.client(client).attributes());
         #[cfg(feature = "failpoints")]
         let lease = if crate::failpoints::Bug::ForgetLease.is_planted() {
             0

@@ -34,7 +34,9 @@ impl Node {
         // A node that joins a cluster waits for the others from when they let it in. It may be the
         // only one that is left.
         if let Some(loading) = &mut self.loading {
-            loading.until.get_or_insert(now.tick + self.loading_limit);
+            loading
+                .until
+                .get_or_insert(now.tick + self.startup_sync_timeout);
         }
     }
 

@@ -135,7 +135,7 @@ pub enum Input {
     /// such input the node assumes so.
     QuorumWithoutThisNode(bool),
     /// Whether this node may connect to the other members. A starting node does that only when it
-    /// has read them from its store, and `loading_limit` counts from then.
+    /// has read them from its store, and `startup_sync_timeout` counts from then.
     Dialing(bool),
     /// A subscriber answered a push. Without a number it is the oldest that has no answer yet.
     Acked {

@@ -58,7 +58,7 @@ impl Node {
         };
         loading.is_dialing = is_dialing;
         if is_dialing {
-            loading.until = loading.until.map(|_| now + self.loading_limit);
+            loading.until = loading.until.map(|_| now + self.startup_sync_timeout);
             if loading.journal.is_some() {
                 loading.grace_until = now + limits::TOGETHER_MILLIS;
             }
@@ -147,7 +147,7 @@ impl Node {
 
     /// What `downtime` has left of the lease of a state from the journal. `None` if it is over.
     fn lease_after_downtime(&self, state: &PublicationState, downtime: Millis) -> Option<Millis> {
-        let full_lease = self.distro.node_lease(&state.attributes);
+        let full_lease = self.distro.node_down_lease(&state.attributes);
         // A connected client may have stayed for one more period after the journal was written.
         let lease = state
             .lease
@@ -172,8 +172,8 @@ impl Node {
     }
 
     /// Advances the start of the node: replays the journal when it may, and begins to serve when
-    /// all data is there or `loading_limit` is over. `elapsed` is the time since the last poll,
-    /// without pauses.
+    /// all data is there or `startup_sync_timeout` is over. `elapsed` is the time since the last
+    /// poll, without pauses.
     ///
     /// While no other node serves, it also postpones all leases by `elapsed`, because clients have
     /// no node to return to.
@@ -222,7 +222,7 @@ impl Node {
     ///
     /// While no member is known to serve, a replay gives each publication a full lease. That is
     /// wrong if a silent member did serve, and only the network of this node is late. So a silent
-    /// member is awaited for the first half of `loading_limit`. The second half is left for
+    /// member is awaited for the first half of `startup_sync_timeout`. The second half is left for
     /// exchanging journals with the other starting nodes.
     fn may_replay_journal(&self, now: Tick) -> bool {
         let Some(loading) = &self.loading else {
@@ -262,7 +262,7 @@ impl Node {
     /// Whether more than half of the time limit for loading is left.
     fn is_in_first_half(&self, now: Tick, loading: &Loading) -> bool {
         match loading.until {
-            Some(until) => now + self.loading_limit / 2 < until,
+            Some(until) => now + self.startup_sync_timeout / 2 < until,
             // The time limit begins only when the cluster has admitted this node.
             None => true,
         }

@@ -73,11 +73,11 @@ pub struct NodeSettings {
     /// Times for members.
     pub member: MemberSettings,
     /// The most bytes of the content of one config.
-    pub config_bytes: usize,
+    pub max_config_bytes: usize,
     /// How long instances stay while their clients reconnect.
     pub leases: LeaseSettings,
     /// The longest time that a starting node waits for the data of the others.
-    pub loading_limit: Millis,
+    pub startup_sync_timeout: Millis,
     /// Whether the node notes what happens, for [`Node::take_trace`].
     pub trace: bool,
 }
@@ -86,17 +86,17 @@ impl NodeSettings {
     /// The recommended settings.
     pub const DEFAULT: Self = Self {
         registry: RegistryLimits {
-            empty_service_expiry: 60_000,
+            empty_service_retention: 60_000,
             encodings: 64 << 20,
             client: 64 << 20,
             metadata: 64 << 10,
         },
         push: PushSettings::DEFAULT,
         member: MemberSettings::DEFAULT,
-        config_bytes: limits::CONFIG_BYTES,
+        max_config_bytes: limits::CONFIG_BYTES,
         leases: LeaseSettings::DEFAULT,
         // A shorter wait would leave out clients that may still come back.
-        loading_limit: LeaseSettings::DEFAULT.node.longest(),
+        startup_sync_timeout: LeaseSettings::DEFAULT.node.longest(),
         trace: false,
     };
 }
@@ -183,7 +183,7 @@ pub struct Node {
     address_reuse: AddressReuse,
     /// None once this node serves.
     loading: Option<Loading>,
-    loading_limit: Millis,
+    startup_sync_timeout: Millis,
     pause: PauseDetector,
     evacuator: Evacuator,
     /// Held clients whose subscriptions are still being removed.
@@ -239,7 +239,7 @@ impl Node {
         } else if peers.is_empty() {
             None
         } else {
-            let until = now.tick + settings.loading_limit;
+            let until = now.tick + settings.startup_sync_timeout;
             Some(Loading::new(Some(until), now.tick))
         };
 
@@ -247,7 +247,7 @@ impl Node {
             policy: Arc::default(),
             raft_facts: RaftFacts::default(),
             has_quorum_without_this_node: true,
-            loading_limit: settings.loading_limit,
+            startup_sync_timeout: settings.startup_sync_timeout,
             members: Members::new(settings.member, this, address, &peers, joins),
             distro: Distro::new(this, settings.leases),
             address_reuse: AddressReuse::default(),
@@ -263,7 +263,7 @@ impl Node {
             reader: Arc::new(Reader::new(
                 registry.views().clone(),
                 clock.clone(),
-                settings.config_bytes,
+                settings.max_config_bytes,
             )),
             registry,
             push: PushEngine::new(settings.push),

@@ -95,7 +95,7 @@ impl ListSnapshot {
 impl Reader {
     /// A reader of the registry's `views`, with default switches and without namespaces, users or
     /// configs. It refuses no reads until `set_policy` is called.
-    pub(super) fn new(views: Arc<Views>, clock: SharedClock, config_bytes: usize) -> Self {
+    pub(super) fn new(views: Arc<Views>, clock: SharedClock, max_config_bytes: usize) -> Self {
         Self {
             views,
             clock,
@@ -103,7 +103,7 @@ impl Reader {
             namespaces: RwLock::default(),
             origins: RwLock::default(),
             access: RwLock::default(),
-            configs: RwLock::new(Configs::new(config_bytes)),
+            configs: RwLock::new(Configs::new(max_config_bytes)),
             policy: RwLock::default(),
             serves_everything: AtomicBool::new(true),
             watched: Arc::new(()),

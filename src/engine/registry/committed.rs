@@ -120,7 +120,7 @@ impl Registry {
         }
         self.service(number).lock().ephemeral = ephemeral;
         self.commit(number, |commit| commit.set_listed(true));
-        let expiry = self.now + self.limits.empty_service_expiry;
+        let expiry = self.now + self.limits.empty_service_retention;
         self.empty_services.add(number, (), expiry);
     }
 

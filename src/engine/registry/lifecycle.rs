@@ -60,7 +60,7 @@ impl Registry {
                 break;
             };
             if self.keeps_timed_out_services && self.service(number).lock().has_timed_out {
-                let next_check = self.now + self.limits.empty_service_expiry.max(1_000);
+                let next_check = self.now + self.limits.empty_service_retention.max(1_000);
                 self.empty_services.add(number, (), next_check);
                 continue;
             }

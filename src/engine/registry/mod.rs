@@ -99,7 +99,7 @@ use crate::{
 pub struct RegistryLimits {
     /// How long lists show a service without instances
     /// (`nacos.naming.clean.empty-service.expired-time`).
-    pub empty_service_expiry: Millis,
+    pub empty_service_retention: Millis,
     /// Bytes of encoded lists that are kept for readers.
     pub encodings: usize,
     /// About how many bytes one connection may publish and subscribe to.

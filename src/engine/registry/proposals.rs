@@ -149,7 +149,7 @@ impl Registry {
             let view = service.view();
             if let Some(record) = &view.record {
                 let idle = !view.listed
-                    && now.since(record.idle_since) >= self.limits.empty_service_expiry;
+                    && now.since(record.idle_since) >= self.limits.empty_service_retention;
                 record.find_expired(&service.key, now, idle, &mut keys);
             }
         }

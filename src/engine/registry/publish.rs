@@ -183,7 +183,7 @@ impl Registry {
         self.changes.ended.push((number, withdrawn));
         if self.service(number).lock().publications.is_empty() {
             self.empty_services
-                .add(number, (), self.now + self.limits.empty_service_expiry);
+                .add(number, (), self.now + self.limits.empty_service_retention);
             self.changes.events.push(Change::ServiceDisappeared(number));
         }
     }

@@ -22,7 +22,7 @@ plan-unreadable = The preview leaves out changes of what you may not read.
 
 ## `roster doctor`: what each node finds
 
-all-nodes-need-same = All nodes need compatible releases, the same `cluster` and `peer_secret`, and valid certificates from one CA. `roster cert` uses the CA in its --dir, and creates a new one if there is none.
+all-nodes-need-same = All nodes need compatible releases, the same `cluster_name` and `peer_secret`, and valid certificates from one CA. `roster cert` uses the CA in its --dir, and creates a new one if there is none.
 new-certificate-refused = the new certificate for { $users } is refused: { $why }
 correct-files-node-still = Correct its files. The node still uses the former certificate, but would not start again.
 never-responded = has never responded
@@ -108,7 +108,7 @@ storage-low-cluster = the persistent data of the cluster takes { $percent } % of
 storage-low-namespace = the persistent data of namespace { $namespace } takes { $percent } % of the { $limit } bytes that it may have
 storage-low-drains = the drains of namespace { $namespace } take { $percent } % of the { $limit } bytes that they may have
 storage-low-logouts = the logouts of single sign-on take { $percent } % of the { $limit } bytes that they may have
-raise-storage-bytes = At the limit, changes that need more room are refused. Remove what is not used, or give all nodes more memory and raise storage_bytes; see docs/concepts/overload.md.
+raise-storage-bytes = At the limit, changes that need more room are refused. Remove what is not used, or give all nodes more memory and raise max_storage_bytes; see docs/concepts/overload.md.
 raise-storage-quota = At the limit, changes that need more room are refused. Remove what is not used, or raise storage_quota on all nodes; see docs/concepts/overload.md.
 shared-audience = Single sign-on accepts the audience `account`. Keycloak puts it into the tokens for all applications, so each of them can act in Roster as its users.
 add-audience-mapper = Give the clients of Roster an audience mapper, and remove `account` from oidc_audiences; see docs/guides/single-sign-on.md.

@@ -22,7 +22,7 @@ plan-unreadable = 预览不包含你无权读取的内容的修改。
 
 ## `roster doctor`: what each node finds
 
-all-nodes-need-same = 所有节点需要相互兼容的版本、相同的 `cluster` 和 `peer_secret`，以及由同一 CA 签发的有效证书。`roster cert` 使用 --dir 中的 CA，如果没有则会新建一个。
+all-nodes-need-same = 所有节点需要相互兼容的版本、相同的 `cluster_name` 和 `peer_secret`，以及由同一 CA 签发的有效证书。`roster cert` 使用 --dir 中的 CA，如果没有则会新建一个。
 new-certificate-refused = 用于 { $users } 的新证书被拒绝：{ $why }
 correct-files-node-still = 请更正证书文件。节点仍在使用旧证书，但将无法再次启动。
 never-responded = 从未响应
@@ -108,7 +108,7 @@ storage-low-cluster = 集群的持久化数据已占用上限 { $limit } 字节�
 storage-low-namespace = 命名空间 { $namespace } 的持久化数据已占用上限 { $limit } 字节的 { $percent }%
 storage-low-drains = 命名空间 { $namespace } 的排空记录已占用上限 { $limit } 字节的 { $percent }%
 storage-low-logouts = 单点登录的退出记录已占用上限 { $limit } 字节的 { $percent }%
-raise-storage-bytes = 达到上限后，需要更多空间的变更会被拒绝。请删除不再使用的数据，或为所有节点增加内存并提高 storage_bytes；参见 docs/concepts/overload.md。
+raise-storage-bytes = 达到上限后，需要更多空间的变更会被拒绝。请删除不再使用的数据，或为所有节点增加内存并提高 max_storage_bytes；参见 docs/concepts/overload.md。
 raise-storage-quota = 达到上限后，需要更多空间的变更会被拒绝。请删除不再使用的数据，或在所有节点上提高 storage_quota；参见 docs/concepts/overload.md。
 shared-audience = 单点登录接受受众 `account`。Keycloak 会把它写入所有应用的令牌，因此任何应用都能以其用户的身份操作 Roster。
 add-audience-mapper = 请为 Roster 的客户端添加受众映射器，并从 oidc_audiences 中删除 `account`；参见 docs/guides/single-sign-on.md。

@@ -146,7 +146,7 @@ pub enum NodeCertificateError {
     )]
     NotForNodes,
     /// It comes from another CA.
-    #[error("it does not come from a CA in the file peer_ca")]
+    #[error("it does not come from a CA in peer_ca_file")]
     OtherCa,
     /// Something else is wrong.
     #[error(transparent)]

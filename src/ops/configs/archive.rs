@@ -33,7 +33,7 @@ pub struct ArchiveLimits {
 }
 
 impl ArchiveLimits {
-    /// For an upload to a node. It fits into a namespace with the default of `storage_bytes`.
+    /// For an upload to a node. It fits into a namespace with the default of `max_storage_bytes`.
     pub const UPLOAD: Self = Self {
         files: 20_000,
         bytes: 256 << 20,

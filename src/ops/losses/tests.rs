@@ -46,7 +46,7 @@ impl Fleet {
     /// These instances have run for an hour.
     fn of(services: &[&str], hosts: &[u8]) -> Self {
         let limits = RegistryLimits {
-            empty_service_expiry: 1,
+            empty_service_retention: 1,
             encodings: 0,
             client: usize::MAX,
             metadata: 0,

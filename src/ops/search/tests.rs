@@ -33,7 +33,7 @@ const WORDS: [&str; 10] = [
 
 fn registry() -> Registry {
     Registry::new(RegistryLimits {
-        empty_service_expiry: 1,
+        empty_service_retention: 1,
         encodings: 0,
         client: usize::MAX,
         metadata: 0,

@@ -16,7 +16,7 @@ pub struct Liveness {
     /// A client that then sends nothing within this time is disconnected.
     pub detection_timeout: Millis,
     /// A provider is suspected after this long without a message from it. `None` for never.
-    pub suspicion_timeout: Option<Millis>,
+    pub provider_suspect_timeout: Option<Millis>,
 }
 
 /// What to do with a connection.
@@ -57,7 +57,7 @@ mod tests {
         scan: 3_000,
         idle: 20_000,
         detection_timeout: 5_000,
-        suspicion_timeout: None,
+        provider_suspect_timeout: None,
     };
 
     #[test]

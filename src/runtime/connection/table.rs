@@ -470,8 +470,7 @@ impl Connections {
             tracing::warn!(
                 connection = %connection.id,
                 budget = self.settings.push_budget,
-                "disconnected a client that is too slow: more pushes wait for it than \
-                 `push_connection_bytes` allows"
+                "disconnected a client that is too slow: too many pushes wait for it"
             );
             self.close(&connection, CloseReason::TooSlow);
         }
@@ -686,7 +685,7 @@ impl Connections {
         let clock = self.runtime.clock();
         let liveness = self.settings.liveness;
         let mut detector = liveness
-            .suspicion_timeout
+            .provider_suspect_timeout
             .map(|timeout| SuspicionDetector::new(clock.tick(), timeout));
         let mut next_idle_check = clock.tick();
 

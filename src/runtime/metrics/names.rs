@@ -142,7 +142,7 @@ metrics! {
     pub FAILURE_TOLERANCE: Gauge "roster_failure_tolerance" [];
     /// Other nodes, by state.
     pub MEMBERS: Gauge "roster_members" ["state"];
-    /// Other nodes whose clock differs by more than clock_skew_max.
+    /// Other nodes whose clock differs by more than max_clock_skew.
     pub(crate) MEMBERS_SKEWED: Gauge "roster_members_clock_skewed" [];
     /// Publications (one client's instances of one service), including removed ones that are
     /// remembered.

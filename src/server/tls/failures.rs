@@ -70,7 +70,7 @@ impl Problem {
             }
             Self::WrongCertificate => {
                 "its certificate is not valid. Give it one that comes from a CA in the file \
-                 `tls_client_ca`"
+                 `tls_client_ca_file`"
             }
             Self::Incompatible => {
                 "it has no version of TLS in common with this node, which needs TLS 1.2 or 1.3"

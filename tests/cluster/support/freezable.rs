@@ -12,7 +12,12 @@ use tokio::{
 use super::{DEADLINE, Node, Ports, RawClient, until};
 
 /// A short timeout for suspicions, and one for removals that no test reaches.
-pub const SUSPICION_SETTINGS: [&str; 4] = ["--suspicion-timeout", "3s", "--connection-idle", "1h"];
+pub const SUSPICION_SETTINGS: [&str; 4] = [
+    "--provider-suspect-timeout",
+    "3s",
+    "--keepalive-interval",
+    "1h",
+];
 
 /// A client behind a relay that can hold back all bytes, as if the client were frozen.
 pub struct FreezableClient {

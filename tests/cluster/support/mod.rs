@@ -23,7 +23,7 @@ pub use commands::{doctor, first_finding, path, run_at, run_cluster, run_command
 pub use configs::{config, has_config, publish, publish_with_retries, random_text};
 pub use freezable::{FreezableClient, SUSPICION_SETTINGS, wait_for_healthy};
 pub use http::{call, call_within, metric, shown};
-pub use nodes::{Cluster, LONG_WRITE_DEADLINE, Launch, Node};
+pub use nodes::{Cluster, LONG_WRITE_TIMEOUT, Launch, Node};
 pub use persistent::{
     WriteOutcome, delete, group, leader, put, put_done, read, same_state, voters, wait_for_voters,
 };

@@ -26,7 +26,7 @@ use super::{
 const SHOWN_LINES: usize = 40;
 
 /// Settings with which a slow machine does not make writes fail.
-pub const LONG_WRITE_DEADLINE: &[&str] = &["--write-deadline", "10s"];
+pub const LONG_WRITE_TIMEOUT: &[&str] = &["--write-timeout", "10s"];
 
 /// How a node is started.
 #[derive(Clone, Debug, Default)]
@@ -95,7 +95,7 @@ impl Node {
     /// Starts a cluster of one node with more arguments, and waits until it leads.
     pub async fn start_single(data: PathBuf, more: &[&str]) -> Self {
         let mut launch = Launch::single(data);
-        let arguments = LONG_WRITE_DEADLINE.iter().chain(more);
+        let arguments = LONG_WRITE_TIMEOUT.iter().chain(more);
         launch.more = arguments.map(|argument| (*argument).to_owned()).collect();
 
         let node = Self::start(launch);
@@ -379,8 +379,8 @@ impl Cluster {
             let Some(cluster) = node.cluster().await else {
                 return false;
             };
-            // A restarted node that finds no leader within `recovery_limit` is ready, but refuses
-            // reads again while it catches up.
+            // A restarted node that finds no leader within `unstable_recovery_limit` is ready, but
+            // refuses reads again while it catches up.
             let own_state = cluster["health"]["nodes"][0]["state"].as_str();
             if matches!(own_state, Some("joining" | "no-leader" | "catching-up")) {
                 return false;

@@ -57,7 +57,14 @@ class Cluster:
         for node in self.nodes:
             dns_port = free_port()
             self.dns_servers.append(f"{HOST}:{dns_port}")
-            node.settings = ("--peers", peers, "--advertise", node.address, "--dns", str(dns_port))
+            node.settings = (
+                "--peers",
+                peers,
+                "--advertise",
+                node.address,
+                "--dns-port",
+                str(dns_port),
+            )
             node.launch()
         for node in self.nodes:
             node.wait_until_ready(START)

@@ -44,7 +44,7 @@ def test_no_call_fails_while_the_node_replays_a_disable(stage):
         node.kill()
 
     # The node finds no leader, so it serves what it has.
-    behind.launch("--loading-limit", "1s")
+    behind.launch("--startup-sync-timeout", "1s")
     behind.wait_until_ready(START)
     bootstrap = run(stage.roster, "xds", "bootstrap", "--server", behind.address, timeout=START)
     client = start_client(stage, GRPC_JS, "xds:///orders", bootstrap)

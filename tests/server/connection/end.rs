@@ -38,9 +38,9 @@ async fn the_end_of_the_stream_removes_a_client_whose_transport_is_open() {
 async fn only_clients_that_do_not_answer_probes_are_disconnected() {
     let node = Node::start_with(|settings| {
         settings.reconnect_lease = Some("java=100ms,other=100ms".parse().expect("leases"));
-        settings.connection_scan = Some("20ms".parse().expect("a span"));
-        settings.connection_idle = Some("50ms".parse().expect("a span"));
-        settings.connection_detection_timeout = Some("400ms".parse().expect("a span"));
+        settings.unstable_connection_scan = Some("20ms".parse().expect("a span"));
+        settings.keepalive_interval = Some("50ms".parse().expect("a span"));
+        settings.unstable_connection_detection_timeout = Some("400ms".parse().expect("a span"));
     })
     .await;
     let observer = Session::connect(&node).await;
@@ -143,8 +143,8 @@ async fn a_stopping_node_ends_streams_with_an_error_so_that_sdks_reconnect() {
 #[tokio::test]
 async fn a_moved_client_keeps_its_instance_until_it_deregisters_over_its_next_connection() {
     let node = Node::start_with(|settings| {
-        settings.node_lease = Some("other=4m".parse().expect("a lease"));
-        settings.reconnect_lease = settings.node_lease.clone();
+        settings.node_down_lease = Some("other=4m".parse().expect("a lease"));
+        settings.reconnect_lease = settings.node_down_lease.clone();
     })
     .await;
     let observer = Session::connect(&node).await;

@@ -7,9 +7,10 @@ use crate::support::{Node, RawClient, SETUP, Session, instance};
 
 #[tokio::test]
 async fn a_request_that_arrives_before_the_setup_waits_for_it() {
-    let node =
-        Node::start_with(|settings| settings.setup_hold = Some("8s".parse().expect("a span")))
-            .await;
+    let node = Node::start_with(|settings| {
+        settings.unstable_setup_hold = Some("8s".parse().expect("a span"));
+    })
+    .await;
     let client = RawClient::open(node.grpc_port()).await;
     let (answer, stream) = tokio::join!(client.register("raced", instance(1)), async {
         let stream = client.stream().await;
@@ -23,9 +24,10 @@ async fn a_request_that_arrives_before_the_setup_waits_for_it() {
 
 #[tokio::test]
 async fn a_request_without_a_setup_is_refused_after_a_while() {
-    let node =
-        Node::start_with(|settings| settings.setup_hold = Some("30ms".parse().expect("a span")))
-            .await;
+    let node = Node::start_with(|settings| {
+        settings.unstable_setup_hold = Some("30ms".parse().expect("a span"));
+    })
+    .await;
     let client = RawClient::open(node.grpc_port()).await;
     let answer = client.register("early", instance(1)).await;
     assert_eq!(
@@ -39,7 +41,7 @@ async fn a_request_without_a_setup_is_refused_after_a_while() {
 #[tokio::test]
 async fn a_connection_without_a_setup_is_closed() {
     let node = Node::start_with(|settings| {
-        settings.setup_deadline = Some("50ms".parse().expect("a span"));
+        settings.unstable_setup_deadline = Some("50ms".parse().expect("a span"));
     })
     .await;
     let Session { client, stream } = Session::open(&node).await;

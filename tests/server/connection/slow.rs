@@ -11,9 +11,9 @@ use crate::support::{
 
 async fn quick_to_retry() -> Node {
     Node::start_with(|settings| {
-        settings.push_retry = Some("20ms".parse().expect("a span"));
-        settings.push_retry_max = Some("40ms".parse().expect("a span"));
-        settings.push_ack_timeout = Some("100ms".parse().expect("a span"));
+        settings.unstable_push_retry = Some("20ms".parse().expect("a span"));
+        settings.unstable_push_retry_max = Some("40ms".parse().expect("a span"));
+        settings.unstable_push_ack_timeout = Some("100ms".parse().expect("a span"));
     })
     .await
 }
@@ -78,9 +78,9 @@ async fn a_push_without_an_ack_is_repeated() {
 #[tokio::test]
 async fn a_client_that_does_not_read_is_disconnected_without_an_effect_on_others() {
     let node = Node::start_with(|settings| {
-        settings.push_connection_bytes = Some(64 * 1024);
+        settings.unstable_push_connection_bytes = Some("64KiB".parse().expect("a size"));
         // If there is no ack, the next change is pushed after this time.
-        settings.push_ack_timeout = Some("50ms".parse().expect("a span"));
+        settings.unstable_push_ack_timeout = Some("50ms".parse().expect("a span"));
     })
     .await;
     let stuck = RawClient::open(node.grpc_port()).await;

@@ -54,8 +54,8 @@ impl Certificates {
                 .parse()
                 .ok()
         };
-        settings.tls_certificate = path("pem");
-        settings.tls_key = path("key");
+        settings.tls_certificate_file = path("pem");
+        settings.tls_key_file = path("key");
         settings.tls = Some(mode.parse().expect("a mode"));
     }
 

@@ -43,7 +43,7 @@ impl Node {
     ) -> Self {
         // The setting cannot choose a free port, because 0 turns DNS off.
         let on = |settings: &mut RawSettings| {
-            settings.dns = Some(1);
+            settings.dns_port = Some(1);
             change(settings);
         };
         Self::launch(on, |settings| {
@@ -77,7 +77,7 @@ impl Node {
         // machine.
         raw.probe_targets = Some("loopback".parse().expect("legal"));
         // No other node takes the clients, so closing their connections in groups only takes time.
-        raw.shutdown_grace = Some("0s".parse().expect("a span"));
+        raw.shutdown_grace_period = Some("0s".parse().expect("a span"));
         // Tests wait for the push of one change before they make the next, so nothing would merge.
         raw.push_window = Some("10ms".parse().expect("a span"));
         change(&mut raw);

@@ -77,9 +77,9 @@ struct Hold {
 impl Hold {
     fn after(world: &World, connection: &Connection, end: Micros) -> Self {
         let kind = world.clients[connection.client].kind;
-        let node_lease = WorstCase::NodeLost.bound(kind);
+        let node_down_lease = WorstCase::NodeLost.bound(kind);
         let length = match connection.close_reason {
-            None => node_lease,
+            None => node_down_lease,
             Some(CloseReason::TransportEnded) => 0,
             Some(CloseReason::ProxiedTransportBroke) if count_resets(world) == 1 => PROXY_WAIT,
             Some(CloseReason::Moved) if connection.is_evacuated => kind.lease(),
@@ -89,8 +89,8 @@ impl Hold {
         let until = end + length;
         match connection.closed_in_pause {
             Some(paused_at) => Self {
-                length: node_lease,
-                until: until.max(paused_at + node_lease),
+                length: node_down_lease,
+                until: until.max(paused_at + node_down_lease),
             },
             None => Self { length, until },
         }

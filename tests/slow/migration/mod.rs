@@ -15,7 +15,7 @@ use tokio::{process::Command, time::timeout};
 
 use self::nacos::{PASSWORD, ScriptedNacos, TOKEN};
 use crate::support::{
-    DEADLINE, LONG_WRITE_DEADLINE, Launch, Node, all_show, eventually, metric, roster,
+    DEADLINE, LONG_WRITE_TIMEOUT, Launch, Node, all_show, eventually, metric, roster,
 };
 
 /// The password of Roster's admin.
@@ -148,7 +148,7 @@ async fn with_versions(
         let node = Node::start(Launch {
             port: roster_process::free_ports(1).expect("a free port")[0],
             data: data.path().join("node"),
-            more: LONG_WRITE_DEADLINE
+            more: LONG_WRITE_TIMEOUT
                 .iter()
                 .chain(more)
                 .map(|word| (*word).to_owned())

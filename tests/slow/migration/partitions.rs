@@ -12,7 +12,7 @@ use super::{
     rehearsal::{balance, link},
     with_both_versions,
 };
-use crate::support::{Cluster, DEADLINE, LONG_WRITE_DEADLINE, RawClient, eventually, until};
+use crate::support::{Cluster, DEADLINE, LONG_WRITE_TIMEOUT, RawClient, eventually, until};
 
 const AGENT: &str = "Nacos-Java-Client:v2.5.1";
 
@@ -67,7 +67,7 @@ async fn peers_list(nacos: &ScriptedNacos, cut_off: u16, service: &str, ports: &
 async fn two_exporters_keep_to_different_members_behind_a_balancer() {
     let mut nacos = ScriptedNacos::start("2.5.1").await;
     three_members(&mut nacos).await;
-    let cluster = Cluster::start_with(LONG_WRITE_DEADLINE).await;
+    let cluster = Cluster::start_with(LONG_WRITE_TIMEOUT).await;
     // This balancer gives all connections to one member.
     let port = free_port();
     let _balancer = link(port, nacos.port).await;

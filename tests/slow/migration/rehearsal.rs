@@ -17,7 +17,7 @@ use tokio::{
 
 use super::{Operator, nacos::ScriptedNacos};
 use crate::support::{
-    Cluster, DEADLINE, LONG_WRITE_DEADLINE, Listener, MACHINE, Node, Ports, client, eventually,
+    Cluster, DEADLINE, LONG_WRITE_TIMEOUT, Listener, MACHINE, Node, Ports, client, eventually,
     subscribe, until,
 };
 
@@ -283,7 +283,7 @@ async fn lists_all(registry: &str, apps: &Applications) {
 
 async fn rehearse(mut source: Source) {
     let (mut cluster, port) = (
-        Cluster::start_with(LONG_WRITE_DEADLINE).await,
+        Cluster::start_with(LONG_WRITE_TIMEOUT).await,
         free_ports(1).expect("a free port")[0],
     );
     let (mut line, old) = (

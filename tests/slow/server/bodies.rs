@@ -77,8 +77,8 @@ impl Scene {
         let data = tempfile::tempdir().expect("a directory");
         let mut launch = Launch::single(data.path().join("node"));
         let arguments = format!(
-            "--auth on --admin-password {PASSWORD} --request-connection-bytes 131072 \
-             --write-deadline 10s"
+            "--auth on --admin-password {PASSWORD} --unstable-request-connection-bytes 131072 \
+             --write-timeout 10s"
         );
         launch.more = arguments.split(' ').map(str::to_owned).collect();
         let node = Node::start(launch);

@@ -82,7 +82,7 @@ async fn zero_and_the_largest_value_of_each_setting_work_or_are_refused() {
         .filter_map(|argument| argument.get_long());
     // Texts have no largest value, and tests use no fixed ports.
     for flag in
-        flags.filter(|flag| parse(flag, "text").is_none() && !["port", "dns"].contains(flag))
+        flags.filter(|flag| parse(flag, "text").is_none() && !["port", "dns-port"].contains(flag))
     {
         for values in [ZERO, LARGEST] {
             let accepted =

@@ -59,7 +59,7 @@ impl TestClient {
                 scan: 3_000,
                 idle: 20_000,
                 detection_timeout: 5_000,
-                suspicion_timeout: None,
+                provider_suspect_timeout: None,
             },
             limits: Limits::default(),
             setup_hold: Duration::ZERO,

@@ -105,7 +105,7 @@ fn state(call: &NacosCall<'_>) -> Value {
         "cluster"
     };
     let needs_login = (call.api.authorizer.mode() == AuthMode::On).to_string();
-    let config_bytes = call.api.settings.config_bytes.to_string();
+    let max_config_bytes = call.api.settings.max_config_bytes.to_string();
 
     json!({
         "version": call.version.release(),
@@ -126,11 +126,11 @@ fn state(call: &NacosCall<'_>) -> Value {
         "defaultGroupQuota": "200",
         "defaultMaxAggrCount": "10000",
         "defaultMaxAggrSize": "1024",
-        "defaultMaxSize": config_bytes,
+        "defaultMaxSize": max_config_bytes,
         "isCapacityLimitCheck": "false",
         "isHealthCheck": "true",
         "isManageCapacity": "false",
-        "maxContent": config_bytes,
+        "maxContent": max_config_bytes,
         "maxHealthCheckFailCount": "12",
         "notifyConnectTimeout": "100",
         "notifySocketTimeout": "200",

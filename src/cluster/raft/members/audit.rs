@@ -25,7 +25,7 @@ impl Group {
         };
         let record = Proposal::RecordMemberChange(Box::new(request.bounded()));
 
-        let deadline = Instant::now() + self.settings.write_deadline;
+        let deadline = Instant::now() + self.settings.write_timeout;
         match self.commit(&record, deadline).await {
             Ok(_) => Ok(()),
             Err(error) => Err(MemberChangeError::Unknown(format!(

@@ -174,7 +174,7 @@ impl Group {
         &self,
         operation: EvictionOperation,
     ) -> Result<(), MemberChangeError> {
-        let deadline = Instant::now() + self.settings.write_deadline;
+        let deadline = Instant::now() + self.settings.write_timeout;
         match self.commit(&Proposal::Eviction(operation), deadline).await {
             Ok(_) => Ok(()),
             Err(error) => Err(MemberChangeError::Unknown(error.to_string())),

@@ -160,7 +160,7 @@ pub(crate) enum WaitReason<'a> {
     SeveralGroups(&'a str, &'a str),
     #[error(
         "{0} has data of this cluster, so no new cluster is founded. To join it, set `join` to \
-         {0}. To found another cluster, set another name in `cluster`"
+         {0}. To found another cluster, set another name in `cluster_name`"
     )]
     DataElsewhere(&'a str),
     #[error("none of the nodes in `join` is a member of a group")]

@@ -67,7 +67,7 @@ impl Group {
                 continue;
             }
 
-            let deadline = Instant::now() + self.settings.write_deadline;
+            let deadline = Instant::now() + self.settings.write_timeout;
             if let Err(error) = self.commit(&Proposal::Forget(expired), deadline).await {
                 tracing::debug!(
                     %error,
@@ -99,7 +99,7 @@ impl Group {
 
             for batch in expired.chunks(BATCH) {
                 let forget = Proposal::Forget(batch.to_vec());
-                let deadline = Instant::now() + self.settings.write_deadline;
+                let deadline = Instant::now() + self.settings.write_timeout;
                 if let Err(error) = self.commit(&forget, deadline).await {
                     tracing::debug!(%error, "unneeded settings are not removed yet; trying again");
                     return;

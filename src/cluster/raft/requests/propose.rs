@@ -223,10 +223,10 @@ impl Consensus for Group {
 
 impl Group {
     /// Waits until this node has applied all that was committed before the call. Retries until
-    /// `write_deadline`, and then fails. Also fails if the local state differs from that of the
+    /// `write_timeout`, and then fails. Also fails if the local state differs from that of the
     /// leader.
     async fn confirm_current(&self) -> Result<(), Attempt> {
-        let deadline = Instant::now() + self.settings.write_deadline;
+        let deadline = Instant::now() + self.settings.write_timeout;
         let mut pause = FIRST_PAUSE;
         loop {
             // Concurrent readers share one request to the leader.
@@ -279,7 +279,7 @@ impl Group {
     /// Waits until this node has caught up after its start, has the engine validate the proposal,
     /// and commits it. A proposal that would change nothing gets no log entry.
     async fn check_and_propose(&self, proposal: Proposal) -> Result<Reply, GroupError> {
-        let deadline = Instant::now() + self.settings.write_deadline;
+        let deadline = Instant::now() + self.settings.write_timeout;
 
         // The validation needs current data.
         if timeout_at(deadline, self.wait_for_recovery())
@@ -476,7 +476,7 @@ impl Group {
             .hedged(&route.address, |mut client| async move {
                 client.read_index(request).await
             });
-        let answer = match timeout(self.settings.write_deadline, call).await {
+        let answer = match timeout(self.settings.write_timeout, call).await {
             Ok(Ok(answer)) => answer,
             Ok(Err(status)) => {
                 self.peers.connection_failed.notify_one();

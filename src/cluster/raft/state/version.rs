@@ -225,7 +225,7 @@ impl Group {
 
     /// Commits a raise, and waits until this node has applied it.
     async fn raise_version(&self, version: ClusterVersion) -> Result<(), GroupError> {
-        let deadline = Instant::now() + self.settings.write_deadline;
+        let deadline = Instant::now() + self.settings.write_timeout;
         self.commit(&Proposal::RaiseVersion(version), deadline)
             .await
             .map(drop)

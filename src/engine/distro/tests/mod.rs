@@ -126,7 +126,7 @@ impl Side {
     /// A node whose two members are up, but have no stream yet.
     pub(super) fn new() -> Self {
         let registry = Registry::new(RegistryLimits {
-            empty_service_expiry: 60_000,
+            empty_service_retention: 60_000,
             encodings: 0,
             client: 64 << 20,
             metadata: 64 << 10,

@@ -18,7 +18,7 @@ struct Scene {
 impl Scene {
     fn new() -> Self {
         let limits = RegistryLimits {
-            empty_service_expiry: 60_000,
+            empty_service_retention: 60_000,
             encodings: 0,
             client: 64 << 20,
             metadata: 64 << 10,

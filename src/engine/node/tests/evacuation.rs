@@ -221,7 +221,7 @@ fn alone_with_absent_provider() -> Nodes {
 
 /// The client may have been moved again at the last moment, and need a whole lease to register.
 #[test]
-fn members_that_restart_keep_an_evacuated_provider_for_a_node_lease() {
+fn members_that_restart_keep_an_evacuated_provider_for_a_node_down_lease() {
     let mut nodes = alone_with_absent_provider();
     nodes.kill(1);
     nodes.kill(2);

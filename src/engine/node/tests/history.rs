@@ -22,7 +22,7 @@ use crate::{
 const SETTINGS: NodeSettings = NodeSettings {
     // So few bytes that encodings are dropped, and so small a budget that windows grow.
     registry: RegistryLimits {
-        empty_service_expiry: 60_000,
+        empty_service_retention: 60_000,
         encodings: 3_000,
         client: 64 << 20,
         metadata: 64 << 10,
@@ -619,7 +619,7 @@ impl World {
         }
         let counts = self.node.stats().pushes;
         self.pass(
-            SETTINGS.registry.empty_service_expiry * 2,
+            SETTINGS.registry.empty_service_retention * 2,
             Subscribers::Acknowledge,
         );
         assert_eq!(

@@ -217,19 +217,19 @@ fn a_relay_is_repeated_after_its_stream_ends() {
 }
 
 #[test]
-fn a_cut_off_node_does_not_serve_before_the_loading_limit() {
+fn a_cut_off_node_does_not_serve_before_the_startup_sync_timeout() {
     let (mut nodes, _) = served();
     start_without(&mut nodes, &[1, 2]);
     for _ in 0..10 {
         (1..3).for_each(|index| beat(&mut nodes, index));
-        nodes.pass((SETTINGS.loading_limit - 100) / 10);
+        nodes.pass((SETTINGS.startup_sync_timeout - 100) / 10);
     }
     assert_eq!(nodes.cluster(0).phase, Phase::Loading);
     let (mut cut_off, _) = served();
     start_without(&mut cut_off, &[1, 2]);
     let took = until_served(&mut cut_off);
     assert!(
-        took.abs_diff(SETTINGS.loading_limit) <= 20,
+        took.abs_diff(SETTINGS.startup_sync_timeout) <= 20,
         "and then it does, after {took}"
     );
 
@@ -317,26 +317,26 @@ fn a_member_that_becomes_reachable_needs_no_relay() {
 }
 
 #[test]
-fn a_pause_does_not_count_towards_the_loading_limit() {
+fn a_pause_does_not_count_towards_the_startup_sync_timeout() {
     let (mut nodes, _) = served();
     start_without(&mut nodes, &[1, 2]);
     nodes.pass(5_000);
-    nodes.tick = nodes.tick + SETTINGS.loading_limit;
+    nodes.tick = nodes.tick + SETTINGS.startup_sync_timeout;
     let took = until_served(&mut nodes);
     assert!(
-        took.abs_diff(SETTINGS.loading_limit - 5_000) <= limits::MIN_PAUSE_MILLIS,
+        took.abs_diff(SETTINGS.startup_sync_timeout - 5_000) <= limits::MIN_PAUSE_MILLIS,
         "{took}"
     );
 }
 
-/// Reading a large Raft store may take longer than `loading_limit`.
+/// Reading a large Raft store may take longer than `startup_sync_timeout`.
 #[test]
 fn the_limit_of_loading_counts_from_when_the_node_begins_to_dial() {
     let (mut nodes, _) = served();
     start_without(&mut nodes, &[1, 2]);
     nodes.handle(0, Input::Dialing(false));
-    nodes.pass(2 * SETTINGS.loading_limit);
+    nodes.pass(2 * SETTINGS.startup_sync_timeout);
     assert_eq!(nodes.cluster(0).phase, Phase::Loading);
     nodes.handle(0, Input::Dialing(true));
-    assert!(until_served(&mut nodes) >= SETTINGS.loading_limit);
+    assert!(until_served(&mut nodes) >= SETTINGS.startup_sync_timeout);
 }

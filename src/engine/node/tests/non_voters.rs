@@ -136,8 +136,8 @@ fn a_starting_voter_does_not_serve_before_it_has_the_instances_of_the_non_voters
 }
 
 #[test]
-fn a_voter_that_never_learns_the_members_serves_after_the_loading_limit() {
+fn a_voter_that_never_learns_the_members_serves_after_the_startup_sync_timeout() {
     let mut nodes = restart_with_only_the_voters();
-    nodes.pass(SETTINGS.loading_limit);
+    nodes.pass(SETTINGS.startup_sync_timeout);
     assert_eq!(nodes.cluster(0).phase, Phase::Serving);
 }

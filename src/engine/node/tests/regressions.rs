@@ -305,7 +305,7 @@ fn leases_do_not_run_while_no_node_serves() {
     nodes.run(OWNER);
     nodes.miss(OWNER, REPLICA, ConnectError::TimedOut);
     nodes.miss(OWNER, THIRD, ConnectError::TimedOut);
-    nodes.pass(SETTINGS.loading_limit + 1_000);
+    nodes.pass(SETTINGS.startup_sync_timeout + 1_000);
     assert_eq!(nodes.count(OWNER, "s"), 1);
 }
 

@@ -179,7 +179,7 @@ fn a_service_that_times_out_in_a_cut_stays_listed_and_is_pushed_only_after_it() 
     cut_off(&mut nodes);
     let dies = Input::Disconnect("provider".into(), CloseReason::StreamEnded);
     nodes.handle(1, dies);
-    nodes.pass(ALONE_MILLIS + 2 * SETTINGS.registry.empty_service_expiry);
+    nodes.pass(ALONE_MILLIS + 2 * SETTINGS.registry.empty_service_retention);
     assert_eq!((nodes.count(0, "s"), empty_pushes(&nodes)), (0, 0));
     assert_eq!(nodes.stats(0).size.services, 1);
 
@@ -187,7 +187,7 @@ fn a_service_that_times_out_in_a_cut_stays_listed_and_is_pushed_only_after_it() 
     nodes.pass(5_000);
     assert_eq!(empty_pushes(&nodes), 1);
 
-    nodes.pass(SETTINGS.registry.empty_service_expiry);
+    nodes.pass(SETTINGS.registry.empty_service_retention);
     assert_eq!(nodes.stats(0).size.services, 0);
 }
 

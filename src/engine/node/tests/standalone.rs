@@ -672,7 +672,7 @@ fn watchers_hear_of_a_service_that_lists_do_not_show_any_more() {
     let mut outputs = Vec::new();
     scene.node.poll_and_encode(scene.now(), &mut outputs);
     outputs.clear();
-    scene.tick = scene.tick + SETTINGS.registry.empty_service_expiry;
+    scene.tick = scene.tick + SETTINGS.registry.empty_service_retention;
     scene.node.poll_and_encode(scene.now(), &mut outputs);
     assert!(
         matches!(&outputs[..], [Output::ServiceChanged(service)] if **service == key("a")),

@@ -532,7 +532,7 @@ fn restored(journal: &[PublicationState], wall: Millis) -> Counted {
 fn no_hold_of_the_lock_grows_with_the_registry() {
     let mut node = Counted::new(SETTINGS, EPOCH);
     node.link();
-    node.pass(SETTINGS.loading_limit + 1_000);
+    node.pass(SETTINGS.startup_sync_timeout + 1_000);
     assert_eq!(node.node.cluster().phase, Phase::Serving);
 
     node.begin("100,000 instances come");

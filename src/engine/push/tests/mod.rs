@@ -49,7 +49,7 @@ impl Scene {
         clock.lock().raise_ceiling(u64::MAX / 2);
         Self {
             registry: Registry::new(RegistryLimits {
-                empty_service_expiry: 60_000,
+                empty_service_retention: 60_000,
                 encodings: 64 << 20,
                 client: 64 << 20,
                 metadata: 64 << 10,

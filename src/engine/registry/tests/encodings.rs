@@ -10,7 +10,7 @@ use crate::{task::steps, test_support::newest_publication};
 
 fn registry(budget: usize) -> Registry {
     Registry::new(RegistryLimits {
-        empty_service_expiry: 1,
+        empty_service_retention: 1,
         encodings: budget,
         client: 1 << 30,
         metadata: 1 << 10,

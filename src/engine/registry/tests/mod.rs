@@ -21,7 +21,7 @@ use super::*;
 use crate::test_support::{StandaloneMachine, newest_publication};
 
 const LIMITS: RegistryLimits = RegistryLimits {
-    empty_service_expiry: 60_000,
+    empty_service_retention: 60_000,
     encodings: 2_000,
     client: 64 << 20,
     metadata: 64 << 10,

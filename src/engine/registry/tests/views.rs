@@ -35,7 +35,7 @@ impl Scene {
     fn new() -> Self {
         let mut scene = Self {
             registry: Registry::new(RegistryLimits {
-                empty_service_expiry: 60_000,
+                empty_service_retention: 60_000,
                 encodings: 0,
                 client: 64 << 20,
                 metadata: 64 << 10,

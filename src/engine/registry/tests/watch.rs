@@ -10,7 +10,7 @@ use crate::{
 
 fn registry() -> Registry {
     Registry::new(RegistryLimits {
-        empty_service_expiry: 1,
+        empty_service_retention: 1,
         encodings: 0,
         client: usize::MAX,
         metadata: 0,

@@ -35,7 +35,7 @@ impl Scene {
     fn new() -> Self {
         Self {
             machine: StandaloneMachine::default(),
-            configs: Configs::new(NodeSettings::DEFAULT.config_bytes),
+            configs: Configs::new(NodeSettings::DEFAULT.max_config_bytes),
         }
     }
 

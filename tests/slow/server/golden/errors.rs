@@ -88,9 +88,9 @@ impl Connections {
         // Short timeouts make the test fast, and do not change the responses.
         let node = Node::start_with(|settings| {
             settings.push_window = Some("20ms".parse().expect("a span"));
-            settings.push_window_max = Some("20ms".parse().expect("a span"));
-            settings.setup_hold = Some("50ms".parse().expect("a span"));
-            settings.metadata_bytes = Some(1_024);
+            settings.unstable_push_window_max = Some("20ms".parse().expect("a span"));
+            settings.unstable_setup_hold = Some("50ms".parse().expect("a span"));
+            settings.max_metadata_bytes = Some("1KiB".parse().expect("a size"));
         })
         .await;
         let main = Session::connect(&node).await;

@@ -57,9 +57,9 @@ impl<'a> Replay<'a> {
     async fn new(name: &str, fields: &'a Fields) -> Self {
         let node = Node::start_with(|settings| {
             let span = |text: &str| Some(text.parse().expect("a span"));
-            settings.push_window_max = span("10ms");
+            settings.unstable_push_window_max = span("10ms");
             // The test waits for each setup, but some connections never send one.
-            settings.setup_hold = span("10ms");
+            settings.unstable_setup_hold = span("10ms");
         })
         .await;
         let lines = lines(name);

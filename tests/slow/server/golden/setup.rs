@@ -364,9 +364,10 @@ async fn end_stream(
 
 async fn race(case: &Case) -> Differences {
     // Longer than any test, so that only the setup can release the waiting request.
-    let node =
-        Node::start_with(|settings| settings.setup_hold = Some("10s".parse().expect("a span")))
-            .await;
+    let node = Node::start_with(|settings| {
+        settings.unstable_setup_hold = Some("10s".parse().expect("a span"));
+    })
+    .await;
     let mut codes = Vec::new();
     for _ in 0..10 {
         let Session { client, stream } = Session::open(&node).await;

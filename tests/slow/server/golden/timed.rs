@@ -52,13 +52,13 @@ pub async fn drive(connections: &mut Connections, case: &Case) -> Differences {
 async fn quick(ack_timeout: &str, detection_timeout: &str) -> Node {
     let span = |text: &str| Some(text.parse().expect("a span"));
     Node::start_with(|settings: &mut RawSettings| {
-        settings.push_ack_timeout = span(ack_timeout);
-        settings.push_retry = span("10ms");
-        settings.push_retry_max = span("40ms");
-        settings.setup_hold = span(LONG);
-        settings.connection_scan = span("20ms");
-        settings.connection_idle = span("200ms");
-        settings.connection_detection_timeout = span(detection_timeout);
+        settings.unstable_push_ack_timeout = span(ack_timeout);
+        settings.unstable_push_retry = span("10ms");
+        settings.unstable_push_retry_max = span("40ms");
+        settings.unstable_setup_hold = span(LONG);
+        settings.unstable_connection_scan = span("20ms");
+        settings.keepalive_interval = span("200ms");
+        settings.unstable_connection_detection_timeout = span(detection_timeout);
     })
     .await
 }

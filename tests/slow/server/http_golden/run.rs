@@ -66,7 +66,10 @@ pub async fn run(cases: &[Arc<Case>]) -> Vec<Ran> {
     let (guarded, open): (Vec<_>, Vec<_>) =
         numbered.partition(|(_, case)| case.needs_permissions());
     // The servers had this limit when the cases were recorded.
-    let node = Node::start_with(|settings| settings.metadata_bytes = Some(1_024)).await;
+    let node = Node::start_with(|settings| {
+        settings.max_metadata_bytes = Some("1KiB".parse().expect("a size"));
+    })
+    .await;
     let (guarding, _) = auth::start_as_recorded("nacos").await;
     let (mut ran, guarded) = tokio::join!(
         run_on(node, open, AT_ONCE),

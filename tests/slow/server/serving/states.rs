@@ -244,8 +244,8 @@ impl Fixture {
 
 /// A busy machine must not turn a serving peer into a silent one.
 fn tolerate_delays(settings: &mut RawSettings) {
-    settings.peer_heartbeat = Some("100ms".parse().expect("a span"));
-    settings.peer_suspect = Some("20s".parse().expect("a span"));
+    settings.unstable_peer_heartbeat = Some("100ms".parse().expect("a span"));
+    settings.peer_suspect_timeout = Some("20s".parse().expect("a span"));
 }
 
 fn join(settings: &mut RawSettings, member: &str) {

@@ -1,0 +1,124 @@
+//! Sizes in bytes, with or without a unit: `65536`, `512KiB`, `2GB`.
+
+use std::{fmt, str::FromStr};
+
+use roster_model::{QuotaTable, QuotaTableError};
+use serde::{Deserialize, Deserializer, de};
+use thiserror::Error;
+use toml::Value;
+
+pub(crate) const KIB: usize = 1 << 10;
+pub(crate) const MIB: usize = 1 << 20;
+
+/// The units and their bytes. A size is printed with the first that divides it.
+const UNITS: [(&str, usize); 7] = [
+    ("GiB", 1 << 30),
+    ("MiB", MIB),
+    ("KiB", KIB),
+    ("B", 1),
+    ("kB", 1_000),
+    ("MB", 1_000_000),
+    ("GB", 1_000_000_000),
+];
+
+/// A number of bytes in a setting.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd)]
+pub struct SizeSetting(pub usize);
+
+/// A text is no [`SizeSetting`].
+#[derive(Debug, Error)]
+#[error(
+    "`{0}` is not a size such as 512KiB; write a whole number of bytes, or of KiB, MiB, GiB, kB, \
+     MB or GB"
+)]
+pub struct SizeError(String);
+
+impl FromStr for SizeSetting {
+    type Err = SizeError;
+
+    fn from_str(text: &str) -> Result<Self, Self::Err> {
+        let illegal = || SizeError(text.to_owned());
+        let number = text.trim_end_matches(|c: char| c.is_ascii_alphabetic());
+        let unit = match &text[number.len()..] {
+            "" => "B",
+            unit => unit,
+        };
+
+        let number: usize = number.trim().parse().map_err(|_| illegal())?;
+        let (_, factor) = UNITS
+            .into_iter()
+            .find(|(name, _)| name.eq_ignore_ascii_case(unit))
+            .ok_or_else(illegal)?;
+        number.checked_mul(factor).map(Self).ok_or_else(illegal)
+    }
+}
+
+impl fmt::Display for SizeSetting {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let (unit, factor) = UNITS
+            .into_iter()
+            .find(|(_, factor)| self.0 >= *factor && self.0.is_multiple_of(*factor))
+            .unwrap_or(("B", 1));
+        write!(out, "{}{unit}", self.0 / factor)
+    }
+}
+
+impl<'de> Deserialize<'de> for SizeSetting {
+    fn deserialize<D: Deserializer<'de>>(from: D) -> Result<Self, D::Error> {
+        let text = match Value::deserialize(from)? {
+            Value::String(text) => text,
+            Value::Integer(bytes) => bytes.to_string(),
+            _ => {
+                return Err(de::Error::custom(
+                    "is neither a whole number of bytes nor a size such as \"512KiB\"",
+                ));
+            }
+        };
+        text.parse().map_err(de::Error::custom)
+    }
+}
+
+/// A size for some namespaces, written like `shop=256MiB,*=16MiB`.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct StorageQuotaSetting(pub QuotaTable);
+
+impl FromStr for StorageQuotaSetting {
+    type Err = QuotaTableError;
+
+    fn from_str(text: &str) -> Result<Self, Self::Err> {
+        let parse_size = |size: &str| size.parse::<SizeSetting>().ok().map(|size| size.0);
+        QuotaTable::parse_with(text, parse_size).map(Self)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_size_is_read_with_or_without_a_unit() {
+        for (text, bytes, printed) in [
+            ("0", 0, "0B"),
+            ("65536", 65_536, "64KiB"),
+            ("7B", 7, "7B"),
+            ("512KiB", 524_288, "512KiB"),
+            ("3 MiB", 3_145_728, "3MiB"),
+            ("1gib", 1_073_741_824, "1GiB"),
+            ("5KB", 5_000, "5000B"),
+            ("2MB", 2_000_000, "2000000B"),
+            ("1GB", 1_000_000_000, "1000000000B"),
+        ] {
+            let size: SizeSetting = text.parse().expect(text);
+            assert_eq!(size.0, bytes, "{text}");
+            assert_eq!(size.to_string(), printed);
+        }
+    }
+
+    #[test]
+    fn an_unclear_or_overflowing_size_is_refused() {
+        let too_large = format!("{}KiB", usize::MAX);
+        for text in ["", "MiB", "-1", "1.5MiB", "5M", "5s", "五", &too_large] {
+            assert!(text.parse::<SizeSetting>().is_err(), "{text}");
+        }
+    }
+}
