@@ -156,11 +156,11 @@ spec:
       automountServiceAccountToken: true
       terminationGracePeriodSeconds: 30
       securityContext:
-        runAsNonRoot: true
-        runAsUser: 8848
-        runAsGroup: 8848
         fsGroup: 8848
         fsGroupChangePolicy: OnRootMismatch
+        runAsGroup: 8848
+        runAsNonRoot: true
+        runAsUser: 8848
         seccompProfile:
           type: RuntimeDefault
       affinity:

@@ -38,7 +38,7 @@ CHART_ONLY = (
 # Values that reach the other branches of the templates.
 OTHER_VALUES = [
     "antiAffinity=preferred",
-    "storage.className=fast",
+    "persistence.storageClass=fast",
     "replicas=5",
     "maxVoters=3",
     "service.type=LoadBalancer",
@@ -49,13 +49,30 @@ OTHER_VALUES = [
     "imagePullSecrets[0].name=registry",
     "tolerations[0].operator=Exists",
     "service.annotations.a=b",
-    'settings=tls = "only"',
+    "settings.tls=only",
     "bridge.namespaces={a,b}",
     "bridge.writeSlices=true",
-    "encryptionKeys=keys",
+    "encryption.existingSecret=keys",
     "backup.enabled=true",
-    "backup.storage.className=slow",
+    "backup.persistence.storageClass=slow",
 ]
+SSD = {"matchExpressions": [{"key": "ssd", "operator": "Exists"}]}
+# Values that adapt the pods. `None` removes a default.
+POD_VALUES = {
+    "auth": {"existingSecret": "logins"},
+    "tls": {"existingSecret": "pems"},
+    "podLabels": {"team": "platform"},
+    "affinity": {
+        "nodeAffinity": {
+            "requiredDuringSchedulingIgnoredDuringExecution": {"nodeSelectorTerms": [SSD]}
+        }
+    },
+    "podSecurityContext": {"runAsUser": 1000680000, "fsGroup": None},
+    "extraEnv": [{"name": "TZ", "value": "UTC"}],
+    "extraVolumes": [{"name": "provider", "configMap": {"name": "provider-ca"}}],
+    "extraVolumeMounts": [{"name": "provider", "mountPath": "/etc/provider"}],
+    "backup": {"enabled": True},
+}
 # The highest exposure that `systemd-analyze security` may report. 0 is best.
 EXPOSURE = 20
 
@@ -78,6 +95,15 @@ def helm(*arguments):
 
 def render_chart(*values, release="roster"):
     return helm("template", release, CHART, *(f"--set={value}" for value in values))
+
+
+def render_files(*files):
+    """Renders the chart with a file for each dictionary of values. Returns the objects by kind."""
+    flags = []
+    for number, values in enumerate(files):
+        flags.append(f"--values={scratch_file(f'values-{number}.yaml', json.dumps(values))}")
+    text = helm("template", "roster", CHART, *flags)
+    return {item["kind"]: item for item in yaml.safe_load_all(text) if item}
 
 
 def validate_objects(text, versions=KUBERNETES_VERSIONS):
@@ -187,9 +213,71 @@ def test_chart_grants_access_only_for_the_bridge(value, has_bridge):
 
 
 @pytest.mark.needs(HELM)
-def test_chart_refuses_an_unknown_value():
-    with pytest.raises(CommandError):
-        render_chart("a=b", release="other")
+def test_chart_merges_the_settings_of_several_files():
+    first = {"max_connections": 20_000_000, "auth": "on", "dns_zone": "a"}
+    second = {"cors_origins": ["*"], "public_metric_names": True, "oidc_client_id": 'a"b'}
+    objects = render_files({"settings": first}, {"settings": second | {"dns_zone": None}})
+
+    assert objects["ConfigMap"]["data"]["roster.toml"].splitlines() == [
+        'auth = "on"',
+        'cors_origins = ["*"]',
+        'log_format = "json"',
+        "max_connections = 20000000",
+        r'oidc_client_id = "a\"b"',
+        "public_metric_names = true",
+    ]
+
+
+@pytest.mark.needs(HELM, PYTHON_TOOLS)
+def test_chart_adapts_the_pods():
+    objects = render_files(POD_VALUES)
+    validate_objects(yaml.safe_dump_all(objects.values()))
+
+    template = objects["StatefulSet"]["spec"]["template"]
+    node = template["spec"]
+    container = node["containers"][0]
+    assert template["metadata"]["labels"]["team"] == "platform"
+    assert "podAntiAffinity" in node["affinity"], "the chart's own rule stays"
+    assert POD_VALUES["extraEnv"][0] in container["env"]
+    assert POD_VALUES["extraVolumeMounts"][0] in container["volumeMounts"]
+    volumes = {volume["name"]: volume for volume in node["volumes"]}
+    assert volumes["provider"] == POD_VALUES["extraVolumes"][0]
+    assert volumes["certificates"]["secret"]["secretName"] == "pems"
+
+    backup = objects["CronJob"]["spec"]["jobTemplate"]["spec"]["template"]["spec"]
+    for pod in (node, backup):
+        assert pod["affinity"]["nodeAffinity"] == POD_VALUES["affinity"]["nodeAffinity"]
+        assert pod["securityContext"]["runAsUser"] == 1000680000
+        assert pod["securityContext"]["runAsNonRoot"]
+        assert "fsGroup" not in pod["securityContext"]
+        env = {variable["name"]: variable for variable in pod["containers"][0]["env"]}
+        assert env["ROSTER_ADMIN_PASSWORD"]["valueFrom"]["secretKeyRef"]["name"] == "logins"
+
+
+@pytest.mark.needs(HELM)
+def test_a_given_anti_affinity_replaces_that_of_the_chart():
+    term = {"topologyKey": "rack", "labelSelector": {}}
+    affinity = {"podAntiAffinity": {"requiredDuringSchedulingIgnoredDuringExecution": [term]}}
+    objects = render_files({"affinity": affinity})
+
+    assert objects["StatefulSet"]["spec"]["template"]["spec"]["affinity"] == affinity
+
+
+@pytest.mark.needs(HELM)
+@pytest.mark.parametrize(
+    ("values", "message"),
+    [
+        ({"replica": 3}, "replica"),
+        ({"auth": {"password": "secret"}}, "password"),
+        ({"settings": {"auth": True}}, "auth"),  # YAML reads `on` without quotes like this
+        ({"settings": {"kubernetes_namespaces": "a"}}, "bridge.namespaces"),
+        ({"podLabels": {"app.kubernetes.io/name": "a"}}, "podLabels cannot change"),
+    ],
+    ids=["unknown", "secret-itself", "unquoted-on", "bridge-without-roles", "selector"],
+)
+def test_chart_refuses_a_wrong_value(values, message):
+    with pytest.raises(CommandError, match=message):
+        render_files(values)
 
 
 def test_nginx_config():

@@ -337,7 +337,9 @@ def test_upgrade_and_rollback(release):
 def test_probes_commands_and_backups_with_only_tls_and_encryption(release):
     release.sh("roster encryption add-key encryption.keys")
     release.kubectl("create secret generic roster-encryption --from-file=encryption.keys")
-    release.install("replicas=1", "encryptionKeys=roster-encryption", 'settings=tls = "only"')
+    release.install(
+        "replicas=1", "encryption.existingSecret=roster-encryption", "settings.tls=only"
+    )
 
     release.kubectl("exec roster-0 -- roster instance register ledger 127.0.0.9:5432 --persistent")
     release.run_backup_job()

@@ -100,7 +100,7 @@ def test_single_node_bootstraps_alone(single):
 
 def test_degraded_cluster_refuses_updates_but_can_grow(degraded):
     healthy_pod = degraded.pod(2)["metadata"]["uid"]
-    for value in ("image.tag=v2", 'settings=log_format = "text"'):
+    for value in ("image.tag=v2", "settings.log_format=text"):
         with pytest.raises(CommandError, match=ONE_IS_DOWN):
             degraded.upgrade(value)
 
@@ -110,7 +110,7 @@ def test_degraded_cluster_refuses_updates_but_can_grow(degraded):
 
 
 def test_update_replaces_all_pods(healthy):
-    healthy.upgrade("image.tag=v2", 'settings=tls = "only"')
+    healthy.upgrade("image.tag=v2", "settings.tls=only")
     healthy.settle(3)
 
     container = healthy.container()
@@ -121,7 +121,7 @@ def test_update_replaces_all_pods(healthy):
 
 def test_probes_cannot_have_a_client_certificate(healthy):
     with pytest.raises(CommandError, match="no client certificate"):
-        healthy.upgrade("settings=tls_client_certificate_required = true")
+        healthy.upgrade("settings.tls_client_certificate_required=true")
 
 
 def test_repair_can_be_forced_once(degraded):

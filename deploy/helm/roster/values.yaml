@@ -18,16 +18,19 @@ image:
   pullPolicy: IfNotPresent
 imagePullSecrets: []
 
-# Settings of all nodes, as lines of roster.toml.
-settings: |
-  log_format = "json"
+# Settings of all nodes, by their names in roster.toml (docs/reference/settings.md). Put "on" and "off" in quotes.
+settings:
+  log_format: json
 
-# Name of a secret with the keys peer-secret and admin-password. If empty, the name of the release. The pods wait until it exists.
-secret: ""
-# Name of a secret with the certificates. If empty, the name of the release and -certificates. The secret need not exist.
-certificates: ""
-# Name of a secret with the key encryption.keys. It turns on the encryption of stored data (docs/guides/encryption.md).
-encryptionKeys: ""
+auth:
+  # Name of a secret with the keys peer-secret and admin-password. If empty, the name of the release. The pods wait until it exists.
+  existingSecret: ""
+tls:
+  # Name of a secret with the certificates. If empty, the name of the release and -certificates. The secret need not exist.
+  existingSecret: ""
+encryption:
+  # Name of a secret with the key encryption.keys. It turns on the encryption of stored data (docs/guides/encryption.md).
+  existingSecret: ""
 
 # The bridge to Services with the label roster/bridge=true (docs/guides/kubernetes-services.md).
 bridge:
@@ -44,12 +47,31 @@ service:
 
 # required, or preferred if several nodes may run on one machine.
 antiAffinity: required
+# Further rules for the pods of the nodes. Only a podAntiAffinity replaces the rule above. Backups follow the nodeAffinity too.
+affinity: {}
 nodeSelector: {}
 tolerations: []
 priorityClassName: ""
 
+# For the nodes and the backups. If the platform assigns the ids, as OpenShift does, set runAsUser, runAsGroup and fsGroup to
+# null. Make the same changes in ../../kubernetes-restore.yaml.
+podSecurityContext:
+  runAsNonRoot: true
+  runAsUser: 8848
+  runAsGroup: 8848
+  fsGroup: 8848
+  fsGroupChangePolicy: OnRootMismatch
+  seccompProfile:
+    type: RuntimeDefault
+
+# Additions to the pods of the nodes, in the syntax of Kubernetes. For example, mount the file that oidc_ca_file names.
+extraEnv: []
+extraVolumes: []
+extraVolumeMounts: []
+podLabels: {}
+
 # A job that follows these annotations has no login. For alerts that name namespaces and services, add
-# `public_metric_names = true` to the settings, and give the job `honor_labels: true`. See docs/guides/monitor.md.
+# `public_metric_names: true` to the settings, and give the job `honor_labels: true`. See docs/guides/monitor.md.
 podAnnotations:
   prometheus.io/scrape: "true"
   prometheus.io/port: "8848"
@@ -64,10 +86,10 @@ resources:
   limits:
     memory: 1Gi
 
-storage:
+persistence:
   size: 2Gi
   # If empty, the default class of the Kubernetes cluster.
-  className: ""
+  storageClass: ""
 
 networkPolicy:
   enabled: true
@@ -78,7 +100,7 @@ backup:
   schedule: "17 3 * * *"
   # The number of backups that are kept.
   keep: 14
-  storage:
+  persistence:
     size: 5Gi
     # If empty, the default class of the Kubernetes cluster.
-    className: ""
+    storageClass: ""

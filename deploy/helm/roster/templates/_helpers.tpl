@@ -24,12 +24,29 @@ helm.sh/chart: {{ printf "%s-%s" .Chart.Name .Chart.Version }}
 {{- join "," $all -}}
 {{- end -}}
 
+{{- define "roster.authSecret" -}}
+{{- .Values.auth.existingSecret | default (include "roster.name" .) -}}
+{{- end -}}
+
+{{- define "roster.tlsSecret" -}}
+{{- .Values.tls.existingSecret | default (printf "%s-certificates" (include "roster.name" .)) -}}
+{{- end -}}
+
+{{/* The lines of roster.toml. The values are written as JSON, which is TOML too: toToml would turn 10 into 10.0. */}}
+{{- define "roster.settings" -}}
+{{- range $name, $value := .Values.settings -}}
+{{- if not (kindIs "invalid" $value) -}}
+{{ $name }} = {{ toRawJson $value }}
+{{ end -}}
+{{- end -}}
+{{- end -}}
+
 {{/* Not empty if the nodes accept clients only with TLS. */}}
 {{- define "roster.onlyTls" -}}
-{{- if regexMatch `(?m)^\s*tls_client_certificate_required\s*=\s*true` .Values.settings -}}
+{{- if (.Values.settings).tls_client_certificate_required -}}
 {{- fail "the probes of Kubernetes have no client certificate, so tls_client_certificate_required cannot be used" -}}
 {{- end -}}
-{{- regexFind `(?m)^\s*tls\s*=\s*["']only["']` .Values.settings -}}
+{{- if eq (toString (.Values.settings).tls) "only" }}true{{ end -}}
 {{- end -}}
 
 {{/* Changes when an upgrade may replace the pods. */}}

@@ -1,8 +1,6 @@
-{{- if (.Values.backup).enabled }}
+{{- if .Values.backup.enabled }}
 {{- $name := include "roster.name" . }}
 {{- $onlyTls := include "roster.onlyTls" . }}
-{{- /* With --reuse-values, a release of an older chart has only the values that were set. */}}
-{{- $storage := .Values.backup.storage | default dict }}
 apiVersion: v1
 kind: PersistentVolumeClaim
 metadata:
@@ -12,12 +10,12 @@ metadata:
     helm.sh/resource-policy: keep
 spec:
   accessModes: [ReadWriteOnce]
-  {{- with $storage.className }}
+  {{- with .Values.backup.persistence.storageClass }}
   storageClassName: {{ . }}
   {{- end }}
   resources:
     requests:
-      storage: {{ $storage.size | default "5Gi" }}
+      storage: {{ .Values.backup.persistence.size }}
 ---
 apiVersion: batch/v1
 kind: CronJob
@@ -26,7 +24,7 @@ metadata:
   labels:
     {{- include "roster.labels" . | nindent 4 }}
 spec:
-  schedule: {{ .Values.backup.schedule | default "17 3 * * *" | quote }}
+  schedule: {{ .Values.backup.schedule | quote }}
   concurrencyPolicy: Forbid
   jobTemplate:
     spec:
@@ -42,14 +40,15 @@ spec:
           restartPolicy: Never
           enableServiceLinks: false
           automountServiceAccountToken: false
+          {{- with .Values.podSecurityContext }}
           securityContext:
-            runAsNonRoot: true
-            runAsUser: 8848
-            runAsGroup: 8848
-            fsGroup: 8848
-            fsGroupChangePolicy: OnRootMismatch
-            seccompProfile:
-              type: RuntimeDefault
+            {{- toYaml . | nindent 12 }}
+          {{- end }}
+          {{- with (.Values.affinity).nodeAffinity }}
+          affinity:
+            nodeAffinity:
+              {{- toYaml . | nindent 14 }}
+          {{- end }}
           {{- with pick .Values "nodeSelector" "tolerations" "imagePullSecrets" }}
           {{- toYaml . | nindent 10 }}
           {{- end }}
@@ -57,20 +56,20 @@ spec:
           - name: backup
             image: {{ printf "%s:%s" .Values.image.repository (.Values.image.tag | default .Chart.AppVersion) }}
             imagePullPolicy: {{ .Values.image.pullPolicy }}
-            args: [cluster, backup, /backups, --keep, {{ .Values.backup.keep | default 14 | quote }}]
+            args: [cluster, backup, /backups, --keep, {{ .Values.backup.keep | quote }}]
             env:
             - name: ROSTER_SERVER
               value: {{ if $onlyTls }}https://{{ end }}{{ $name }}.{{ .Release.Namespace }}:8848
             - name: ROSTER_ADMIN_PASSWORD
               valueFrom:
                 secretKeyRef:
-                  name: {{ .Values.secret | default $name }}
+                  name: {{ include "roster.authSecret" . }}
                   key: admin-password
             {{- if $onlyTls }}
             - name: ROSTER_CA
               value: /etc/roster-certificates/ca.pem
             {{- end }}
-            {{- if .Values.encryptionKeys }}
+            {{- if .Values.encryption.existingSecret }}
             - name: ROSTER_ENCRYPTION_KEY_FILE
               value: /etc/roster-encryption/encryption.keys
             {{- end }}
@@ -87,11 +86,11 @@ spec:
             {{- if $onlyTls }}
             - {name: ca, mountPath: /etc/roster-certificates, readOnly: true}
             {{- end }}
-            {{- if .Values.encryptionKeys }}
+            {{- if .Values.encryption.existingSecret }}
             - {name: encryption, mountPath: /etc/roster-encryption, readOnly: true}
             {{- end }}
           volumes:
-          {{- with .Values.encryptionKeys }}
+          {{- with .Values.encryption.existingSecret }}
           - name: encryption
             secret:
               secretName: {{ . }}
@@ -103,7 +102,7 @@ spec:
           {{- if $onlyTls }}
           - name: ca
             secret:
-              secretName: {{ .Values.certificates | default (printf "%s-certificates" $name) }}
+              secretName: {{ include "roster.tlsSecret" . }}
               items:
               - {key: ca.pem, path: ca.pem}
           {{- end }}

@@ -1,4 +1,4 @@
-{{- if (.Values.bridge).enabled }}
+{{- if .Values.bridge.enabled }}
 {{- $account := include "roster.name" . }}
 apiVersion: v1
 kind: ServiceAccount

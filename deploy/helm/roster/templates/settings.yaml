@@ -6,4 +6,4 @@ metadata:
     {{- include "roster.labels" . | nindent 4 }}
 data:
   roster.toml: |
-    {{- .Values.settings | nindent 4 }}
+    {{- include "roster.settings" . | trim | nindent 4 }}

@@ -1,6 +1,9 @@
 {{- include "roster.requireAllAvailable" . }}
-{{- if regexMatch `(?m)^\s*kubernetes_namespaces\s*=` .Values.settings }}
+{{- if (.Values.settings).kubernetes_namespaces }}
 {{- fail "set the value bridge.namespaces instead of kubernetes_namespaces, so that the nodes get the roles" }}
+{{- end }}
+{{- if pick (.Values.podLabels | default dict) "app.kubernetes.io/name" "app.kubernetes.io/instance" }}
+{{- fail "podLabels cannot change app.kubernetes.io/name or app.kubernetes.io/instance, by which the Services find the nodes" }}
 {{- end }}
 {{- $onlyTls := include "roster.onlyTls" . }}
 {{- $ownName := printf "localhost.%s-headless.%s" (include "roster.name" .) .Release.Namespace }}
@@ -31,9 +34,12 @@ spec:
     metadata:
       labels:
         {{- include "roster.selector" . | nindent 8 }}
+        {{- with .Values.podLabels }}
+        {{- toYaml . | nindent 8 }}
+        {{- end }}
       annotations:
         # Changed settings restart the nodes, one by one.
-        checksum/settings: {{ .Values.settings | sha256sum }}
+        checksum/settings: {{ include "roster.settings" . | sha256sum }}
         {{- if $onlyTls }}
         prometheus.io/scheme: https
         {{- end }}
@@ -41,12 +47,12 @@ spec:
         {{- toYaml . | nindent 8 }}
         {{- end }}
     spec:
-      # Otherwise Kubernetes sets ROSTER_PORT and others for a service called roster, and nodes refuse unknown settings.
+      # Nodes find each other by DNS, and need no variables for the Services of the namespace.
       enableServiceLinks: false
-      {{- if (.Values.bridge).enabled }}
+      {{- if .Values.bridge.enabled }}
       serviceAccountName: {{ include "roster.name" . }}
       {{- end }}
-      automountServiceAccountToken: {{ (.Values.bridge).enabled | default false }}
+      automountServiceAccountToken: {{ .Values.bridge.enabled }}
       {{- if $onlyTls }}
       # Commands in the pod need a name that the certificate covers. DNS may not know the pod's own name yet, or its old address.
       hostAliases:
@@ -54,15 +60,15 @@ spec:
       {{- end }}
       # 5 s before the signal, and up to 10 s after it.
       terminationGracePeriodSeconds: 30
+      {{- with .Values.podSecurityContext }}
       securityContext:
-        runAsNonRoot: true
-        runAsUser: 8848
-        runAsGroup: 8848
-        fsGroup: 8848
-        fsGroupChangePolicy: OnRootMismatch
-        seccompProfile:
-          type: RuntimeDefault
+        {{- toYaml . | nindent 8 }}
+      {{- end }}
       affinity:
+        {{- with .Values.affinity }}
+        {{- toYaml . | nindent 8 }}
+        {{- end }}
+        {{- if not (hasKey (.Values.affinity | default dict) "podAntiAffinity") }}
         podAntiAffinity:
           # If two of three nodes ran on one machine, its failure would end the majority.
           {{- if eq .Values.antiAffinity "required" }}
@@ -80,6 +86,7 @@ spec:
                 matchLabels:
                   {{- include "roster.selector" . | nindent 18 }}
           {{- end }}
+        {{- end }}
       topologySpreadConstraints:
       - topologyKey: topology.kubernetes.io/zone
         maxSkew: 1
@@ -120,31 +127,31 @@ spec:
         - name: PEERS
           value: {{ include "roster.peers" . }}
         - name: MAX_VOTERS
-          value: {{ .Values.maxVoters | default 5 | quote }}
+          value: {{ .Values.maxVoters | quote }}
         - name: ROSTER_PEER_SECRET
           valueFrom:
             secretKeyRef:
-              name: {{ .Values.secret | default (include "roster.name" .) }}
+              name: {{ include "roster.authSecret" . }}
               key: peer-secret
         - name: ROSTER_PEER_PREVIOUS_SECRET
           valueFrom:
             secretKeyRef:
-              name: {{ .Values.secret | default (include "roster.name" .) }}
+              name: {{ include "roster.authSecret" . }}
               key: peer-previous-secret
               optional: true
         - name: ROSTER_OIDC_CLIENT_SECRET
           valueFrom:
             secretKeyRef:
-              name: {{ .Values.secret | default (include "roster.name" .) }}
+              name: {{ include "roster.authSecret" . }}
               key: oidc-client-secret
               optional: true
         # The password of the first admin, `nacos`. Commands in this container log in with it.
         - name: ROSTER_ADMIN_PASSWORD
           valueFrom:
             secretKeyRef:
-              name: {{ .Values.secret | default (include "roster.name" .) }}
+              name: {{ include "roster.authSecret" . }}
               key: admin-password
-        {{- if (.Values.bridge).enabled }}
+        {{- if .Values.bridge.enabled }}
         - name: ROSTER_KUBERNETES_NAMESPACES
           {{- if .Values.bridge.namespaces }}
           value: {{ join "," .Values.bridge.namespaces | quote }}
@@ -154,7 +161,7 @@ spec:
               fieldPath: metadata.namespace
           {{- end }}
         {{- end }}
-        {{- if .Values.encryptionKeys }}
+        {{- if .Values.encryption.existingSecret }}
         - name: ROSTER_ENCRYPTION_KEY_FILE
           value: /etc/roster-encryption/encryption.keys
         {{- end }}
@@ -164,6 +171,9 @@ spec:
           value: https://{{ $ownName }}:8848
         - name: ROSTER_CA
           value: /etc/roster-certificates/ca.pem
+        {{- end }}
+        {{- with .Values.extraEnv }}
+        {{- toYaml . | nindent 8 }}
         {{- end }}
         # The first pods bootstrap the cluster together, and later ones join it, beyond MAX_VOTERS as non-voters. The address
         # of a node is the name of its pod, which never changes, although the IP address does. Names and probes lead to
@@ -236,11 +246,14 @@ spec:
         - {name: data, mountPath: /var/lib/roster}
         - {name: settings, mountPath: /etc/roster, readOnly: true}
         - {name: certificates, mountPath: /etc/roster-certificates, readOnly: true}
-        {{- if .Values.encryptionKeys }}
+        {{- if .Values.encryption.existingSecret }}
         - {name: encryption, mountPath: /etc/roster-encryption, readOnly: true}
         {{- end }}
+        {{- with .Values.extraVolumeMounts }}
+        {{- toYaml . | nindent 8 }}
+        {{- end }}
       volumes:
-      {{- with .Values.encryptionKeys }}
+      {{- with .Values.encryption.existingSecret }}
       - name: encryption
         secret:
           secretName: {{ . }}
@@ -249,12 +262,15 @@ spec:
       # Nodes use TLS if this secret exists when they start; see docs/guides/kubernetes.md.
       - name: certificates
         secret:
-          secretName: {{ .Values.certificates | default (printf "%s-certificates" (include "roster.name" .)) }}
+          secretName: {{ include "roster.tlsSecret" . }}
           optional: true
           defaultMode: 0440
       - name: settings
         configMap:
           name: {{ include "roster.name" . }}
+      {{- with .Values.extraVolumes }}
+      {{- toYaml . | nindent 6 }}
+      {{- end }}
   volumeClaimTemplates:
   - metadata:
       name: data
@@ -262,9 +278,9 @@ spec:
         {{- include "roster.selector" . | nindent 8 }}
     spec:
       accessModes: [ReadWriteOnce]
-      {{- with .Values.storage.className }}
+      {{- with .Values.persistence.storageClass }}
       storageClassName: {{ . }}
       {{- end }}
       resources:
         requests:
-          storage: {{ .Values.storage.size }}
+          storage: {{ .Values.persistence.size }}
