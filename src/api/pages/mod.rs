@@ -43,7 +43,7 @@ pub(super) const ROUTES: &[Route] = &[
     Route::new(
         Get,
         "/actuator",
-        OperationId::GetServerState,
+        OperationId::ListActuatorPages,
         Public(|_, head| Box::pin(ready(actuator(head)))),
     ),
     Route::new(

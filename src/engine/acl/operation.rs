@@ -389,6 +389,8 @@ operations! {
     RestoreConfig "restoreConfig" Write(Config), Audited GetConfig;
     /// Returns the metrics of the node for Prometheus.
     GetMetricsPage "getMetricsPage" Nothing;
+    /// Lists the pages below `/actuator`.
+    ListActuatorPages "listActuatorPages" Nothing;
     /// Returns the OpenAPI description.
     GetOpenApi "getOpenApi" Nothing;
     /// Returns the state of the cluster and of its Raft group.
