@@ -59,8 +59,9 @@ const TRIM_OPERATION: &str = "trim";
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct AuditEntry {
     /// Identifies the request in the whole cluster. Counted refusals and changes that the cluster
-    /// has made by itself have none.
+    /// has made by itself have none. The API calls it `requestId`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(skip)]
     pub id: Option<u64>,
     /// Wall clock time in milliseconds since 1970.
     pub at: Millis,

@@ -7,7 +7,7 @@ use clap::Args;
 use roster_model::{Language, Origin};
 use roster_ops::{
     endpoints::LIST_ORIGINS,
-    origins::{CopyProgress, OriginState, OriginStatus, frozen_notice},
+    origins::{CopyProgress, OriginList, OriginState, OriginStatus, frozen_notice},
 };
 use roster_schema::{
     BlockerWaiver, ChangeResponse, Endpoint, EndpointInput, OriginListParams, RemoteServers,
@@ -87,7 +87,7 @@ impl RemoteArgs {
 impl ApiArgs {
     /// Reads the status of all origins. With `detailed` the node also finds out which clients still
     /// depend on them.
-    pub(super) async fn origins(&self, detailed: bool) -> anyhow::Result<Vec<OriginStatus>> {
+    pub(super) async fn origins(&self, detailed: bool) -> anyhow::Result<OriginList> {
         let params = OriginListParams {
             detailed: detailed.into(),
         };

@@ -50,6 +50,7 @@ pub struct AuditReport {
 
 /// An entry in the audit trail, with its node.
 #[derive(Debug, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
 pub struct NodeAuditEntry {
     /// The main address of the node that got the request.
     pub node: CompactString,
@@ -57,9 +58,25 @@ pub struct NodeAuditEntry {
     /// before and after, and long parameters.
     #[serde(default)]
     pub partial: bool,
+    /// Identifies the request in the whole cluster. Counted refusals and changes that the cluster
+    /// has made by itself have none.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub request_id: Option<u64>,
     /// The entry.
     #[serde(flatten)]
     pub entry: AuditEntry,
+}
+
+impl NodeAuditEntry {
+    /// Moves the stored `id` of `entry` to `request_id`, because an `id` in the API is a text.
+    fn new(node: CompactString, mut entry: AuditEntry) -> Self {
+        Self {
+            node,
+            partial: false,
+            request_id: entry.id.take(),
+            entry,
+        }
+    }
 }
 
 /// A part of the audit trail that is missing.
@@ -139,11 +156,7 @@ impl Excerpt {
                     .gaps
                     .push((GapReason::EntriesTrimmed(node), entry.at));
             } else {
-                excerpt.changes.push(NodeAuditEntry {
-                    node,
-                    partial: false,
-                    entry,
-                });
+                excerpt.changes.push(NodeAuditEntry::new(node, entry));
             }
         }
         excerpt
@@ -174,9 +187,8 @@ impl Excerpt {
             let entry = AuditEntry::from(request);
             if filter.matches(now, &entry) {
                 excerpt.changes.push(NodeAuditEntry {
-                    node,
                     partial: true,
-                    entry,
+                    ..NodeAuditEntry::new(node, entry)
                 });
             }
         }
@@ -187,14 +199,14 @@ impl Excerpt {
     /// error, because it proves that the change, or a step of it, was made all the same.
     fn add_records(&mut self, records: Self) {
         let mut succeeded = BTreeSet::<u64>::new();
-        for NodeAuditEntry { entry, .. } in &self.changes {
-            if entry.status < 400 {
-                succeeded.extend(entry.id);
+        for change in &self.changes {
+            if change.entry.status < 400 {
+                succeeded.extend(change.request_id);
             }
         }
 
         for record in records.changes {
-            if record.entry.id.is_none_or(|id| !succeeded.contains(&id)) {
+            if record.request_id.is_none_or(|id| !succeeded.contains(&id)) {
                 self.changes.push(record);
             }
         }

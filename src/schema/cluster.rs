@@ -17,9 +17,9 @@ pub struct ClusterStatus {
     pub health: ClusterHealth,
     /// The node that was asked.
     pub local_node: LocalNodeStatus,
-    /// The other members.
+    /// The other members. Unstable: any release may change their details.
     pub peers: Vec<PeerNodeStatus>,
-    /// The Raft group.
+    /// The Raft group. Unstable: any release may change it.
     pub raft: RaftGroupStatus,
 }
 
@@ -241,6 +241,14 @@ pub struct RaftMemberEntry {
     pub suffrage: MemberSuffrage,
     /// Only on the leader: the index of the last log entry that this member has.
     pub match_index: Option<u64>,
+}
+
+/// What the nodes say about themselves.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct NodeList {
+    /// The report of each node that has answered.
+    pub nodes: Vec<NodeReport>,
 }
 
 /// What a node says about itself.

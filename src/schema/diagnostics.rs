@@ -181,7 +181,7 @@ pub struct RegisteredInstance {
     /// The port of the instance.
     pub port: u16,
     /// The cluster of the instance.
-    pub cluster_name: CompactString,
+    pub cluster: CompactString,
     /// Whether it is healthy.
     pub healthy: bool,
     /// True for a persistent instance that counts as healthy although no node probes it.
@@ -221,7 +221,7 @@ pub struct RecordedEvent {
     pub port: Option<u16>,
     /// The cluster of the instance.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub cluster_name: Option<CompactString>,
+    pub cluster: Option<CompactString>,
     /// The kind of event, such as `registered`.
     #[schemars(schema_with = "event_kinds")]
     pub event: CompactString,
@@ -497,7 +497,7 @@ impl DependencyEntry {
     }
 }
 
-/// The instances of a service over time.
+/// The instances of a service over time. Unstable: any release may change it.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct ServiceTrendReport {
@@ -529,7 +529,7 @@ pub struct TrendMark {
     pub message: String,
 }
 
-/// The load of the cluster over time.
+/// The load of the cluster over time. Unstable: any release may change it.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct ClusterTrendReport {

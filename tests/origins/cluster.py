@@ -41,7 +41,7 @@ class Cluster:
             node.trust = self.entry.trust
             if len(self.nodes) > 1:
                 node.settings += ("--peers", peers, "--advertise", node.address)
-                node.settings += ("--dns", str(self.dns_ports[node]))
+                node.settings += ("--dns-port", str(self.dns_ports[node]))
             node.launch()
 
         for node in self.nodes:
@@ -77,7 +77,7 @@ class Cluster:
 
     def status(self):
         """The status of the only origin. It is empty without an origin."""
-        [origin] = self.read("/roster/v1/origins") or [{}]
+        [origin] = self.read("/roster/v1/origins").get("origins") or [{}]
         return origin
 
     def wait_for_status(self, **expected):

@@ -32,7 +32,12 @@ async fn call(session: &Session, kind: &str, members: Value) -> Value {
 async fn names(node: &Node, token: &str) -> Vec<String> {
     let all = parsed(&ask(node, "GET", "/roster/v1/configs", token, None).await.1);
     let name = |one: &Value| format!("{}/{}", one["group"], one["dataId"]).replace('"', "");
-    all.as_array().expect("a list").iter().map(name).collect()
+    all["configs"]
+        .as_array()
+        .expect("a list")
+        .iter()
+        .map(name)
+        .collect()
 }
 
 /// Publishes the config `a` over gRPC, with this `additionMap`.
@@ -232,7 +237,7 @@ async fn a_listener_is_outdated_until_it_reads_and_is_gone_with_its_connection()
 #[tokio::test]
 async fn a_bad_zip_imports_nothing() {
     let node = Node::start_with(|raw| {
-        raw.config_bytes = Some(1_000);
+        raw.max_config_bytes = Some("1kB".parse().expect("a size"));
         raw.storage_quota = "*=8000".parse().ok();
     })
     .await;

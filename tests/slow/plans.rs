@@ -18,7 +18,7 @@ use tokio::{io::AsyncReadExt, time::timeout};
 use crate::{
     rotation,
     support::{
-        Cluster, DEADLINE, LONG_WRITE_DEADLINE, Launch, Node, Ports, RawClient, all_show, config,
+        Cluster, DEADLINE, LONG_WRITE_TIMEOUT, Launch, Node, Ports, RawClient, all_show, config,
         publish_with_retries, roster, run_command,
     },
 };
@@ -156,7 +156,7 @@ async fn single_node(data: &Path, settings: &[&str]) -> Node {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn commands_ask_before_they_hurt_the_clients_of_any_node() {
-    let mut cluster = Cluster::start_with(LONG_WRITE_DEADLINE).await;
+    let mut cluster = Cluster::start_with(LONG_WRITE_TIMEOUT).await;
     let server = cluster.nodes[0].address.clone();
     let dir = tempfile::tempdir().unwrap();
     let operator = Operator {
@@ -297,7 +297,7 @@ async fn check_plans_of_config_edits(node: &Node, operator: &Operator<'_>) {
         .get("/roster/v1/configs?group=g")
         .await
         .expect("a list");
-    let revision = &configs[0]["revision"];
+    let revision = &configs["configs"][0]["revision"];
     let restore = format!("config restore a --group g --revision {revision}");
 
     let commands = [
@@ -394,7 +394,7 @@ async fn a_command_asks_before_a_new_password_disconnects_clients() {
     launch.more = rotation::SETTINGS.map(str::to_owned).into();
     launch
         .more
-        .extend(LONG_WRITE_DEADLINE.iter().map(ToString::to_string));
+        .extend(LONG_WRITE_TIMEOUT.iter().map(ToString::to_string));
     let node = Node::start(launch);
     let password = rotation::create_application_user(&node).await;
     let _provider = rotation::provider(&node, &password, 1).await;
@@ -434,7 +434,7 @@ async fn a_merge_is_shown_for_confirmation() {
     publish_with_retries(&node, "a", "theirs%0Atwo").await;
     let set = format!(
         "config set a draft --group g --base-revision {}",
-        base[0]["revision"]
+        base["configs"][0]["revision"]
     );
 
     operator.write("draft", "mine\ntwo");
@@ -489,5 +489,5 @@ async fn the_preview_of_a_restore_has_the_refusals_of_the_real_run() {
         reasons("cluster restore-namespace file public --apply"),
         previewed
     );
-    assert_eq!(target.hosts("ledger").await.unwrap()[0]["weight"], 3.0);
+    assert_eq!(target.instances("ledger").await.unwrap()[0]["weight"], 3.0);
 }

@@ -327,7 +327,7 @@ operations! {
     ListVisibleNamespaces "listVisibleNamespaces" Login;
     /// Returns what is wrong with the cluster and its clients, and what to do. The user must also
     /// be allowed to read all configs.
-    Examine "examine" Read(Everything);
+    GetDoctorReport "getDoctorReport" Read(Everything);
     /// Watches services and their changes. Services that the user may not read are left out.
     WatchServices "watchServices" Login;
     /// Finds clients, and what they subscribe to. Services that the user may not read are left out.
@@ -389,8 +389,10 @@ operations! {
     RestoreConfig "restoreConfig" Write(Config), Audited GetConfig;
     /// Returns the metrics of the node for Prometheus.
     GetMetricsPage "getMetricsPage" Nothing;
+    /// Lists the pages below `/actuator`.
+    ListActuatorPages "listActuatorPages" Nothing;
     /// Returns the OpenAPI description.
-    GetDescription "getDescription" Nothing;
+    GetOpenApi "getOpenApi" Nothing;
     /// Returns the state of the cluster and of its Raft group.
     GetCluster "getCluster" Login;
     /// Adds a node to the cluster.
@@ -409,7 +411,7 @@ operations! {
     WriteSnapshot "writeSnapshot" Admin, Audited;
     /// Returns all persistent data, with the hashes of passwords and the keys for tokens.
     DownloadBackup "downloadBackup" Admin, Audited;
-    /// Records that a backup was checked and stored, for the metric of its age.
+    /// Records that a backup was checked and stored, for the metric of the last success.
     ConfirmBackup "confirmBackup" Admin, Audited;
     /// Compares values of a namespace from a backup with the cluster, and writes them if asked to.
     RestoreNamespace "restoreNamespace" Admin, Audited;
@@ -473,7 +475,7 @@ operations! {
     /// Lists which requests were refused.
     ListRefusals "listRefusals" Admin;
     /// Lists the changes in the audit trail.
-    ListChanges "listChanges" Admin;
+    ListAuditEntries "listAuditEntries" Admin;
     /// Sets another key for tokens.
     ChangeTokenKey "changeTokenKey" Admin, Audited;
 }

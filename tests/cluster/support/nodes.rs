@@ -26,7 +26,7 @@ use super::{
 const SHOWN_LINES: usize = 40;
 
 /// Settings with which a slow machine does not make writes fail.
-pub const LONG_WRITE_DEADLINE: &[&str] = &["--write-deadline", "10s"];
+pub const LONG_WRITE_TIMEOUT: &[&str] = &["--write-timeout", "10s"];
 
 /// How a node is started.
 #[derive(Clone, Debug, Default)]
@@ -95,7 +95,7 @@ impl Node {
     /// Starts a cluster of one node with more arguments, and waits until it leads.
     pub async fn start_single(data: PathBuf, more: &[&str]) -> Self {
         let mut launch = Launch::single(data);
-        let arguments = LONG_WRITE_DEADLINE.iter().chain(more);
+        let arguments = LONG_WRITE_TIMEOUT.iter().chain(more);
         launch.more = arguments.map(|argument| (*argument).to_owned()).collect();
 
         let node = Self::start(launch);
@@ -188,17 +188,17 @@ impl Node {
 
     /// The ports of the instances of a service. `None` if the node does not answer.
     pub async fn ports(&self, service: &str) -> Option<Ports> {
-        Some(shown(&self.hosts(service).await?))
+        Some(shown(&self.instances(service).await?))
     }
 
     /// All instances of a service, sorted by address.
-    pub async fn hosts(&self, service: &str) -> Option<Value> {
+    pub async fn instances(&self, service: &str) -> Option<Value> {
         let mut view = self
             .get(&format!("/roster/v1/instances?service={service}"))
             .await?;
-        let hosts = view["hosts"].as_array_mut()?;
-        hosts.sort_by_key(|host| (host["ip"].to_string(), host["port"].as_u64()));
-        Some(Value::Array(std::mem::take(hosts)))
+        let instances = view["instances"].as_array_mut()?;
+        instances.sort_by_key(|instance| (instance["ip"].to_string(), instance["port"].as_u64()));
+        Some(Value::Array(std::mem::take(instances)))
     }
 
     /// Starts a fault of the disk or the clock.
@@ -379,8 +379,8 @@ impl Cluster {
             let Some(cluster) = node.cluster().await else {
                 return false;
             };
-            // A restarted node that finds no leader within `recovery_limit` is ready, but refuses
-            // reads again while it catches up.
+            // A restarted node that finds no leader within `unstable_recovery_limit` is ready, but
+            // refuses reads again while it catches up.
             let own_state = cluster["health"]["nodes"][0]["state"].as_str();
             if matches!(own_state, Some("joining" | "no-leader" | "catching-up")) {
                 return false;
