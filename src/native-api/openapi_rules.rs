@@ -37,6 +37,9 @@ const SYNONYMS: [(&str, &str); 15] = [
 /// The durations that OAuth defines, in seconds.
 const OAUTH_DURATIONS: [&str; 2] = ["expiresIn", "interval"];
 
+/// A number where all other ids are texts. The files of the audit trail store it under this name.
+const STORED_ID: (&str, &str) = ("NodeAuditEntry", "id");
+
 /// Where a name is used.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Usage {
@@ -303,6 +306,9 @@ impl<'a> Document<'a> {
     fn check_types(self, fields: &[Field<'a>]) -> Vec<String> {
         let mut owners = BTreeMap::<&str, BTreeMap<&str, BTreeSet<&str>>>::new();
         for field in fields {
+            if (field.owner, field.name) == STORED_ID {
+                continue;
+            }
             for kind in self.types(field.schema) {
                 let by_type = owners.entry(field.name).or_default();
                 by_type.entry(kind).or_default().insert(field.owner);
