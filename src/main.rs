@@ -8,13 +8,14 @@ mod tests;
 
 use std::{ffi::c_long, path::PathBuf, process::ExitCode, time::Duration};
 
-use clap::{CommandFactory, FromArgMatches, Parser, Subcommand};
+use clap::{ArgMatches, CommandFactory, FromArgMatches, Parser, Subcommand};
 #[cfg(not(feature = "load"))]
 use not_built::{self as bench, IgnoredArgs as BenchArgs};
 use roster::server::command::{self as server, ServerArgs};
 #[cfg(feature = "load")]
 use roster_bench::{self as bench, BenchArgs};
 use roster_cli::OperatorCommand;
+use roster_process::terminal::print;
 
 /// Chosen by measurement (`docs/design/load.md`).
 #[global_allocator]
@@ -73,6 +74,8 @@ enum Subcommands {
         /// The shell.
         shell: clap_complete::Shell,
     },
+    /// Print the release of this program. `roster cluster status` shows those of the nodes.
+    Version,
     /// Write a man page for each command.
     #[command(hide = true)]
     Manual { directory: PathBuf },
@@ -81,16 +84,21 @@ enum Subcommands {
 fn main() -> ExitCode {
     configure_allocator();
 
-    // `make release` names the commit. Only this file reads it, so a new commit does not compile
-    // the library again.
-    let commit = option_env!("BUILD_COMMIT").unwrap_or("development build");
-    let version: &str = format!("{} ({commit})", env!("CARGO_PKG_VERSION")).leak();
+    let version: &str = release().leak();
     let matches = roster_cli::parse_arguments(Cli::command().version(version));
     let cli = Cli::from_arg_matches(&matches).unwrap_or_else(|error| error.exit());
 
-    let exit_code = run(cli).unwrap_or_else(|error| fail(&error));
+    let exit_code = run(cli, &matches).unwrap_or_else(|error| fail(&error));
     roster_runtime::write_queue::flush_write_queues();
     exit_code
+}
+
+/// The release of this program, with its commit.
+fn release() -> String {
+    // `make release` names the commit. Only this file reads it, so a new commit does not compile
+    // the library again.
+    let commit = option_env!("BUILD_COMMIT").unwrap_or("development build");
+    format!("{} ({commit})", env!("CARGO_PKG_VERSION"))
 }
 
 /// Limits the free memory that mimalloc keeps. Call this before any thread is started.
@@ -110,7 +118,7 @@ fn configure_allocator() {
     option_set(sys::mi_option_page_max_reclaim, 0);
 }
 
-fn run(cli: Cli) -> anyhow::Result<ExitCode> {
+fn run(cli: Cli, matches: &ArgMatches) -> anyhow::Result<ExitCode> {
     let runtime = tokio::runtime::Builder::new_multi_thread()
         .on_thread_park(roster_runtime::release_memory)
         .thread_keep_alive(BLOCKING_THREAD_KEEP_ALIVE)
@@ -122,11 +130,14 @@ fn run(cli: Cli) -> anyhow::Result<ExitCode> {
             runtime.shutdown_timeout(BLOCKING_TASKS_TIMEOUT);
             result
         }
-        Subcommands::Operator(command) => runtime.block_on(roster_cli::run(*command)),
+        Subcommands::Operator(command) => Ok(runtime.block_on(roster_cli::run(*command, matches))),
         Subcommands::Bench(args) => runtime.block_on(bench::run(*args)),
         #[cfg(unix)]
         Subcommands::Chaos(args) => runtime.block_on(roster_chaos::run(*args)),
         Subcommands::Completions { shell } => manual::completions(shell),
+        Subcommands::Version => {
+            print(format_args!("roster {}", release())).map(|()| ExitCode::SUCCESS)
+        }
         Subcommands::Manual { directory } => manual::pages(&directory),
     }
 }

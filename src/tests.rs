@@ -136,6 +136,9 @@ fn describe_subcommands(parent: &Command, path: &str, shared: &[String], lines: 
             "#".repeat(path.split(' ').count()),
             escape(about.trim_end_matches('.'))
         ));
+        for alias in command.get_visible_aliases() {
+            lines.push(format!("\nAlias: `{alias}`."));
+        }
         // These have pages of their own.
         if matches!(path.as_str(), "roster server" | "roster bench") {
             continue;

@@ -38,12 +38,12 @@ jobs:
       run: |
         roster=target/debug/roster
         $roster server &
-        $roster health --ready --wait 60s
+        $roster health --ready --wait --timeout 60s
         echo 'port: 80' | $roster config set shop.yaml -
         kill -9 $!
         wait || true
         $roster server &
-        $roster health --ready --wait 60s
+        $roster health --ready --wait --timeout 60s
         $roster config get shop.yaml | grep 'port: 80'
         kill -9 $!
     # The tests send Unix signals, so they do not run on Windows.

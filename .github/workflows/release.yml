@@ -94,7 +94,7 @@ jobs:
         for arch in amd64 arm64; do
           "${build[@]}" --platform "linux/$arch" --load
           docker run --detach --name "$arch" --platform "linux/$arch" "$IMAGE"
-          docker exec "$arch" roster health --ready --wait 120s || { docker logs "$arch"; exit 1; }
+          docker exec "$arch" roster health --ready --wait --timeout 120s || { docker logs "$arch"; exit 1; }
         done
         "${build[@]}" --platform linux/amd64,linux/arm64 --push
     - name: Draft the release

@@ -10,7 +10,7 @@ use std::{
     time::{Duration, SystemTime},
 };
 
-use anyhow::{Context, anyhow, bail, ensure};
+use anyhow::{Context, bail, ensure};
 use base64::prelude::{BASE64_STANDARD, Engine};
 use clap::Args;
 use roster_cluster::{
@@ -37,6 +37,7 @@ use crate::{
     client::{DownloadedFile, download, is_tls_failure},
     encryption::KeyFileArgs,
     failover::RequestEffect,
+    failure::CommandError,
     plan::PlanArgs,
     printable, success_if,
 };
@@ -68,7 +69,7 @@ pub(super) struct BackupArgs {
     /// With --keep: try again for this long while no node answers, or the cluster has no leader.
     #[arg(long, requires = "keep", default_value = "5m", value_name = "DURATION")]
     #[arg(value_parser = humantime::parse_duration)]
-    retry_for: Duration,
+    timeout: Duration,
     #[command(flatten)]
     keys: KeyFileArgs,
     #[command(flatten)]
@@ -81,9 +82,6 @@ pub(super) struct RestoreNamespaceArgs {
     file: PathBuf,
     /// Id of the namespace.
     namespace: String,
-    /// Make the changes. Without this flag they are only shown.
-    #[arg(long, conflicts_with = "dry_run")]
-    apply: bool,
     #[command(flatten)]
     keys: KeyFileArgs,
     #[command(flatten)]
@@ -124,6 +122,13 @@ fn report_saved(target: &ApiArgs, file: &Path, backup: &DownloadedFile) -> anyho
 #[derive(Debug)]
 struct TransientError(anyhow::Error);
 
+impl TransientError {
+    /// A transient failure although each request has succeeded.
+    fn new(text: String) -> Self {
+        Self(CommandError::unavailable(text).into())
+    }
+}
+
 impl fmt::Display for TransientError {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(out, "{:#}", self.0)
@@ -146,7 +151,7 @@ fn mark_if_transient(error: anyhow::Error) -> anyhow::Error {
     }
 }
 
-/// Repeats `attempt` after each [`TransientError`], until `--retry-for` has passed since `started`.
+/// Repeats `attempt` after each [`TransientError`], until `--timeout` has passed since `started`.
 async fn with_retries(
     args: &BackupArgs,
     started: Instant,
@@ -155,10 +160,15 @@ async fn with_retries(
     let mut pause = FIRST_RETRY_PAUSE;
     loop {
         match attempt().await {
-            Err(error) if error.is::<TransientError>() && started.elapsed() < args.retry_for => {
-                warn(format_args!("{error:#}; trying again in {pause:?}"));
+            Ok(()) => return Ok(()),
+            Err(error) => {
+                // The exit code depends on the type of the cause.
+                let TransientError(cause) = error.downcast::<TransientError>()?;
+                if started.elapsed() >= args.timeout {
+                    return Err(cause);
+                }
+                warn(format_args!("{cause:#}; trying again in {pause:?}"));
             }
-            result => return result,
         }
 
         tokio::time::sleep(pause).await;
@@ -235,7 +245,7 @@ async fn add_to_directory(
         .context("the backup has not passed its check, so it does not count")?;
     ensure!(
         backup.is_current,
-        TransientError(anyhow!(
+        TransientError::new(format!(
             "{} may be outdated, so it does not count",
             unconfirmed.display()
         ))
@@ -246,7 +256,7 @@ async fn add_to_directory(
     let known = raft.unwrap_or_default().voters;
     ensure!(
         members.any(|(_, member)| known.iter().any(|one| one.node == member.node.to_string())),
-        TransientError(anyhow!(
+        TransientError::new(format!(
             "the cluster of {} is uncertain, so it does not count; ask a healthy member",
             unconfirmed.display()
         ))
@@ -431,10 +441,9 @@ pub(super) fn check(file: &Path, keys: &KeyRing) -> anyhow::Result<()> {
     print(format_args!("{}", BackupContents::of(&state)))
 }
 
-/// Sends the values of one namespace from a backup to a running cluster, in batches. Without
-/// `--apply` the node only reports what would change. The exit code is a failure if any value has
-/// failed.
-pub(super) async fn restore_namespace(mut args: RestoreNamespaceArgs) -> anyhow::Result<ExitCode> {
+/// Sends the values of one namespace from a backup to a running cluster, in batches. The exit code
+/// is a failure if any value has failed.
+pub(super) async fn restore_namespace(args: RestoreNamespaceArgs) -> anyhow::Result<ExitCode> {
     let values = read_namespace(&args.file, &args.keys.load()?, &args.namespace)?;
     let endpoint = endpoints::RESTORE_NAMESPACE;
     let mut requests = Vec::new();
@@ -447,9 +456,7 @@ pub(super) async fn restore_namespace(mut args: RestoreNamespaceArgs) -> anyhow:
         }));
     }
 
-    args.plan.dry_run = !args.apply;
     let Some(requests) = args.plan.review(&args.target, requests).await? else {
-        say(format_args!("--apply restores the values that differ."));
         return Ok(ExitCode::SUCCESS);
     };
 

@@ -1,4 +1,4 @@
-//! The command `roster cert`: certificates for people who have no CA.
+//! The command `roster cert create`: certificates for people who have no CA.
 
 use std::{
     collections::BTreeSet,
@@ -9,7 +9,7 @@ use std::{
 };
 
 use anyhow::{Context, bail};
-use clap::Args;
+use clap::{Args, Subcommand};
 use rcgen::{
     BasicConstraints, Certificate, CertificateParams, DnType, ExtendedKeyUsagePurpose, IsCa,
     Issuer, KeyPair, KeyUsagePurpose,
@@ -32,11 +32,16 @@ const NODE_VALIDITY: Duration = DAY.saturating_mul(730);
 /// Each certificate has these names, so that commands on the machine of a node can use TLS.
 const LOCAL_NAMES: [&str; 3] = ["localhost", "127.0.0.1", "::1"];
 
-/// Create certificates for nodes, and first a CA if the directory has none.
-///
-/// Nodes need ca.pem and their own two files: `roster server --certificates DIR` uses them for
-/// clients and between nodes. Clients need only ca.pem. Keep ca.key, which is needed to create more
-/// certificates, away from the nodes. No file is ever overwritten.
+#[derive(Subcommand)]
+pub(super) enum CertCommand {
+    /// Create certificates for nodes, and first a CA if the directory has none.
+    ///
+    /// Nodes need ca.pem and their own two files: `roster server --certificates DIR` uses them for
+    /// clients and between nodes. Clients need only ca.pem. Keep ca.key, which is needed to create
+    /// more certificates, away from the nodes. No file is ever overwritten.
+    Create(CertArgs),
+}
+
 #[derive(Args)]
 pub(super) struct CertArgs {
     /// The host names and IP addresses of a node, as clients use them, separated by commas. One
@@ -116,9 +121,10 @@ impl PlannedFile {
     }
 }
 
-/// Runs `roster cert`: creates a key and a certificate for each node or client, and a CA if needed.
-/// Writes nothing if any of the new files exists.
-pub(super) async fn run(args: CertArgs) -> anyhow::Result<ExitCode> {
+/// Runs `roster cert create`: creates a key and a certificate for each node or client, and a CA if
+/// needed. Writes nothing if any of the new files exists.
+pub(super) async fn run(command: CertCommand) -> anyhow::Result<ExitCode> {
+    let CertCommand::Create(args) = command;
     let files = plan_files(&args)?;
 
     // Check all paths before the first file is written.

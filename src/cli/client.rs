@@ -18,6 +18,7 @@ use tokio_rustls::rustls::{self, CertificateError};
 use crate::{
     ApiArgs,
     failover::{RequestEffect, with_failover},
+    failure::CommandError,
     new_file::{FileAccess, NewFile},
     node_address::NodeAddress,
 };
@@ -112,7 +113,7 @@ impl ApiArgs {
                 .header(CONTENT_TYPE, "application/json")
                 .body(request.body.clone());
 
-            let (status, body) = exchange(timeout, &self.server, request).await?;
+            let (status, body) = exchange(effect, timeout, &self.server, request).await?;
             if !status.is_success() {
                 return Err(refusal_error(status, &body));
             }
@@ -128,26 +129,31 @@ fn undecodable(server: &NodeAddress, error: serde_json::Error) -> anyhow::Error 
 
 /// Builds the error for a failed response.
 fn refusal_error(status: StatusCode, body: &[u8]) -> anyhow::Error {
-    match serde_json::from_slice(body) {
-        Ok(refusal) => refused(refusal),
-        Err(_) => anyhow!(
-            "the node answered {status}: {}",
-            super::printable(String::from_utf8_lossy(body).trim())
-        ),
+    if let Ok(refusal) = serde_json::from_slice::<ErrorResponse>(body) {
+        // In the bodies of the Nacos API and of proxies, `code` is not the status.
+        return refused(ErrorResponse {
+            code: status.as_u16(),
+            ..refusal
+        });
     }
+
+    let text = format!(
+        "the node answered {status}: {}",
+        super::printable(String::from_utf8_lossy(body).trim())
+    );
+    // A proxy answers like this if its node is down or slow.
+    if status.is_server_error() || status == StatusCode::REQUEST_TIMEOUT {
+        return CommandError::unavailable(text).into();
+    }
+    anyhow!(text)
 }
 
 /// Builds the error for a refusal from the node's message. If authentication is the cause, it
 /// advises on `ROSTER_LOGIN`, because the node's own text is meant for applications.
 pub(super) fn refused(refusal: ErrorResponse) -> anyhow::Error {
-    let ErrorResponse {
-        reason,
-        message,
-        details,
-        ..
-    } = refusal;
+    let message = &refusal.message;
     let has_login_variable = login_of_commands().is_some();
-    let text = match reason {
+    let text = match refusal.reason {
         ErrorCode::NotLoggedIn if !has_login_variable => {
             "user not found! This node needs a login: run `roster login`, or set ROSTER_LOGIN to \
              user:password"
@@ -165,7 +171,7 @@ pub(super) fn refused(refusal: ErrorResponse) -> anyhow::Error {
         ErrorCode::OldPasswordWrong => {
             format!("{message}: set ROSTER_LOGIN to user:password for this command")
         }
-        ErrorCode::SimilarName => format!("{message} If not, add --create"),
+        ErrorCode::SimilarName => format!("{message} If not, add --allow-similar"),
         ErrorCode::ApplyConflict | ErrorCode::PromoteConflict => {
             format!("{message} with --force-conflicts")
         }
@@ -173,22 +179,20 @@ pub(super) fn refused(refusal: ErrorResponse) -> anyhow::Error {
             format!("{message} (see `roster namespace list` and `roster namespace add`)")
         }
         ErrorCode::ServiceIsPersistent => format!("{message}; add --persistent"),
-        _ => message,
+        _ => message.clone(),
     };
     anyhow::Error::msg(RefusedRequest {
-        reason,
+        response: refusal,
         text,
-        has_silent_nodes: details.contains_key(ErrorResponse::SILENT_NODES),
     })
 }
 
 /// An error that the node has answered with.
 #[derive(Debug)]
 pub(super) struct RefusedRequest {
-    pub(super) reason: ErrorCode,
+    pub(super) response: ErrorResponse,
+    /// The message of the response, with advice for the command line.
     pub(super) text: String,
-    /// Whether a name that was not found may exist at a node that did not answer.
-    pub(super) has_silent_nodes: bool,
 }
 
 impl fmt::Display for RefusedRequest {
@@ -201,7 +205,21 @@ impl fmt::Display for RefusedRequest {
 pub(super) fn reason_of(error: &anyhow::Error) -> Option<ErrorCode> {
     error
         .downcast_ref()
-        .map(|refused: &RefusedRequest| refused.reason)
+        .map(|refused: &RefusedRequest| refused.response.reason)
+}
+
+/// Appends a sentence to a refusal for this `reason`. Other errors stay as they are.
+pub(super) fn with_advice(
+    mut error: anyhow::Error,
+    reason: ErrorCode,
+    advice: &str,
+) -> anyhow::Error {
+    if let Some(refusal) = error.downcast_mut::<RefusedRequest>()
+        && refusal.response.reason == reason
+    {
+        refusal.text = format!("{}. {advice}", refusal.text);
+    }
+    error
 }
 
 /// The error for a request without a response. It names the flag that helps if TLS is the cause.
@@ -216,7 +234,13 @@ fn unreachable_error(server: &NodeAddress, error: reqwest::Error) -> anyhow::Err
         }
         _ => "",
     };
-    error.context(format!("cannot reach a node at {server}{remedy}"))
+    let text = format!("cannot reach a node at {server}{remedy}");
+
+    // A wrong certificate is no outage: it does not end by itself.
+    if is_tls_failure(&error) {
+        return error.context(text);
+    }
+    error.context(CommandError::unavailable(text))
 }
 
 /// Whether a request has failed because of a certificate, or a file with one.
@@ -279,7 +303,11 @@ pub(super) async fn open_stream(
         let request = server.request(Method::GET, path)?.query(query);
         let response = tokio::time::timeout(timeout, request.send())
             .await
-            .with_context(|| format!("the node at {server} did not answer within {timeout:?}"))?
+            .with_context(|| {
+                CommandError::unavailable(format!(
+                    "the node at {server} did not answer within {timeout:?}"
+                ))
+            })?
             .map_err(|error| unreachable_error(server, error))?;
 
         let status = response.status();
@@ -294,12 +322,14 @@ pub(super) async fn open_stream(
 /// Writes the body of `response` to `out`, and returns its length. The timeout is for each chunk,
 /// so a large file may take any time, as long as it keeps coming.
 async fn copy_body(response: &mut reqwest::Response, out: &mut NewFile) -> anyhow::Result<u64> {
+    let stopped = || CommandError::unavailable("the node stopped sending");
+
     let mut length = 0;
     loop {
         let chunk = tokio::time::timeout(TIMEOUT, response.chunk())
             .await
-            .context("the node stopped sending")?;
-        let Some(bytes) = chunk.context("the node stopped sending")? else {
+            .with_context(stopped)?;
+        let Some(bytes) = chunk.with_context(stopped)? else {
             return Ok(length);
         };
         length += bytes.len() as u64;
@@ -313,7 +343,7 @@ pub(super) async fn probe(server: &NodeAddress, probe: &str) -> anyhow::Result<b
     // Nodes serve this path without a context path too, so the command need not know the context
     // path.
     let request = server.anonymous_request(Method::GET, &format!("/v2/console/health/{probe}"))?;
-    let (status, body) = exchange(PROBE_TIMEOUT, server, request).await?;
+    let (status, body) = exchange(RequestEffect::Read, PROBE_TIMEOUT, server, request).await?;
     if status.is_client_error() {
         Err(refusal_error(status, &body))
     } else {
@@ -325,7 +355,7 @@ pub(super) async fn probe(server: &NodeAddress, probe: &str) -> anyhow::Result<b
 /// This reads the node's metrics, because they need no login.
 pub(super) async fn is_healthy(server: &NodeAddress) -> anyhow::Result<bool> {
     let request = server.anonymous_request(Method::GET, "/metrics")?;
-    let (_, page) = exchange(PROBE_TIMEOUT, server, request).await?;
+    let (_, page) = exchange(RequestEffect::Read, PROBE_TIMEOUT, server, request).await?;
 
     let sample = format!("{NODE_HEALTH}{{state=\"{}\"}} 1", HealthState::Healthy);
     Ok(String::from_utf8_lossy(&page)
@@ -336,6 +366,7 @@ pub(super) async fn is_healthy(server: &NodeAddress) -> anyhow::Result<bool> {
 /// Sends a request, and returns status and body. If a change gets no answer, the error warns that
 /// it may still take effect.
 async fn exchange(
+    effect: RequestEffect,
     timeout: Duration,
     server: &NodeAddress,
     request: RequestBuilder,
@@ -343,7 +374,7 @@ async fn exchange(
     let (client, request) = request.build_split();
     let request = request
         .with_context(|| format!("{server} is not the address of a node; write HOST:PORT"))?;
-    let caution = if request.method() == Method::GET {
+    let caution = if effect == RequestEffect::Read {
         ""
     } else {
         "; the change may still happen, check before you repeat it"
@@ -357,12 +388,14 @@ async fn exchange(
     tokio::time::timeout(timeout, exchange)
         .await
         .with_context(|| {
-            format!("the node at {server} did not answer within {timeout:?}{caution}")
+            let text = format!("the node at {server} did not answer within {timeout:?}{caution}");
+            CommandError::unavailable(text)
         })?
         .map_err(|error: reqwest::Error| {
             if error.is_connect() || caution.is_empty() {
                 return unreachable_error(server, error);
             }
-            unreachable_error(server, error).context(format!("the connection broke{caution}"))
+            let text = format!("the connection broke{caution}");
+            unreachable_error(server, error).context(CommandError::unavailable(text))
         })
 }

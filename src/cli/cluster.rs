@@ -33,7 +33,7 @@ pub(super) enum ClusterCommand {
     /// can. The command stops nothing itself.
     OkToStop(OkToStopArgs),
     /// Add a new node to the cluster. Start it first, with `--join` and an empty data directory.
-    Join {
+    Add {
         /// Main address of the new node.
         address: HostPort,
         #[command(flatten)]
@@ -46,6 +46,7 @@ pub(super) enum ClusterCommand {
         target: ApiArgs,
     },
     /// Remove a node that will not come back.
+    #[command(visible_alias = "delete")]
     Remove {
         /// Main address of the member.
         address: HostPort,
@@ -86,8 +87,9 @@ pub(super) enum ClusterCommand {
         #[command(flatten)]
         target: ApiArgs,
     },
-    /// Write a Raft snapshot on the node at --server, so that it can delete old log entries.
-    Snapshot {
+    /// Let the node at --server write a Raft snapshot, so that it can delete old log entries. This
+    /// makes no backup.
+    Compact {
         #[command(flatten)]
         target: ApiArgs,
     },
@@ -100,8 +102,8 @@ pub(super) enum ClusterCommand {
         #[command(flatten)]
         keys: KeyFileArgs,
     },
-    /// Restore one namespace of a backup into the running cluster. Shows a preview, unless --apply
-    /// is given.
+    /// Restore one namespace of a backup into the running cluster. Values that are not in the
+    /// backup stay.
     RestoreNamespace(backup::RestoreNamespaceArgs),
     /// Restore a backup into an empty data directory, on one machine only. Then start a node with
     /// it, and let other nodes join.
@@ -141,7 +143,7 @@ pub(super) async fn run(command: ClusterCommand) -> anyhow::Result<ExitCode> {
     match command {
         ClusterCommand::Status(args) => return cluster_status::run(args).await,
         ClusterCommand::OkToStop(args) => return wait_until_ok_to_stop(args).await,
-        ClusterCommand::Join { address, target } => {
+        ClusterCommand::Add { address, target } => {
             let member = change_member(&target, endpoints::JOIN_CLUSTER, &address)
                 .await
                 .with_context(|| format!("cannot add {address}"))?;
@@ -168,12 +170,12 @@ pub(super) async fn run(command: ClusterCommand) -> anyhow::Result<ExitCode> {
         }
         ClusterCommand::FinishUpgrade { target } => return finish_upgrade(&target).await,
         ClusterCommand::Rebalance { target } => rebalance(&target).await?,
-        ClusterCommand::Snapshot { target } => {
+        ClusterCommand::Compact { target } => {
             target.server.require_one()?;
             let answer = target
                 .call_within(SLOW_CALL_TIMEOUT, endpoints::WRITE_SNAPSHOT, &NoInput)
                 .await?;
-            target.report(&answer, "the node writes a snapshot")?;
+            target.report(&answer, "the node writes a snapshot to compact its log")?;
         }
         ClusterCommand::Backup(args) => backup::save(args).await?,
         ClusterCommand::CheckBackup { file, keys } => backup::check(&file, &keys.load()?)?,

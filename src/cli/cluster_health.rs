@@ -25,7 +25,7 @@ pub(super) struct OkToStopArgs {
     address: Option<HostPort>,
     /// Give up after this time.
     #[arg(long, default_value = "2m", value_parser = humantime::parse_duration, value_name = "DURATION")]
-    wait: Duration,
+    timeout: Duration,
     #[command(flatten)]
     target: ApiArgs,
 }
@@ -48,7 +48,7 @@ pub(super) async fn wait_until_ok_to_stop(args: OkToStopArgs) -> anyhow::Result<
             }
             Err(error) => error,
         };
-        if began.elapsed() >= args.wait || is_permanent(&error) {
+        if began.elapsed() >= args.timeout || is_permanent(&error) {
             return Err(error);
         }
 

@@ -8,12 +8,12 @@ use roster_model::{DEFAULT_NAMESPACE, HostPort};
 use roster_schema::{ExplainParams, ExplainResponse, RecordedEvent, endpoints};
 
 use crate::{
-    ApiArgs, ServiceGroup, address, millis, printable, success_if, warn_if_filtered,
+    ApiArgs, ServiceGroup, address, failure::FailureKind, millis, printable, warn_if_filtered,
     warn_of_missing_nodes,
 };
 
 /// Tell why an instance is missing or unhealthy, since when, and what happened to it before. Asks
-/// all nodes. The exit code is 1 if they know nothing of the service or the address.
+/// all nodes. The exit code is 4 if they know nothing of the service or the address.
 #[derive(Args)]
 #[command(after_help = "Examples:
   roster explain orders 10.0.0.5:8080    what happened to an instance
@@ -107,7 +107,10 @@ pub(super) async fn run(args: ExplainArgs) -> anyhow::Result<ExitCode> {
     let is_known = subject.host.is_empty()
         || !story.instances.is_empty()
         || story.events.iter().any(|event| event.ip.is_some());
-    Ok(success_if(is_known))
+    if is_known {
+        return Ok(ExitCode::SUCCESS);
+    }
+    Ok(FailureKind::of_missing_name(story.silent_nodes.is_empty()).into())
 }
 
 /// Formats the answer, and below it the events.

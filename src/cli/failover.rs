@@ -9,6 +9,7 @@ use roster_schema::ErrorCode;
 
 use crate::{
     client::{probe, reason_of},
+    failure::note_possible_change,
     node_address::NodeAddress,
 };
 
@@ -35,6 +36,12 @@ impl RequestEffect {
             None => self == Self::Read || is_unreachable(error),
         }
     }
+
+    /// Whether a request may have changed something, although it has failed with `error`.
+    fn may_have_changed_despite(self, error: &anyhow::Error) -> bool {
+        // These are the failures after which only a read can go to another node.
+        Self::Read.may_repeat_after(error) && !self.may_repeat_after(error)
+    }
 }
 
 /// Whether a request was not sent, because there was no connection.
@@ -55,7 +62,16 @@ pub(super) async fn with_failover<T>(
         let position = untried.remove(find_ready(server, &untried).await);
         server.select(position);
 
-        match attempt().await {
+        let result = attempt().await;
+        let may_have_changed = match &result {
+            Ok(_) => effect != RequestEffect::Read,
+            Err(error) => effect.may_have_changed_despite(error),
+        };
+        if may_have_changed {
+            note_possible_change();
+        }
+
+        match result {
             Err(error) if !untried.is_empty() && effect.may_repeat_after(&error) => {
                 warn(format_args!("{error:#}; trying another node"));
                 if reason_of(&error).is_some() {

@@ -85,12 +85,25 @@ fn is_option(word: &str) -> bool {
     word.starts_with('-') && !matches!(word, "-h" | "--help")
 }
 
-/// The namespace of the command, if it comes from the environment.
-fn namespace_from_variable(mut matches: &ArgMatches) -> Option<&str> {
+/// The arguments of the command that runs, without those of its parents.
+fn innermost(mut matches: &ArgMatches) -> &ArgMatches {
     while let Some((_, inner)) = matches.subcommand() {
         matches = inner;
     }
+    matches
+}
 
+/// Whether the command was given `--json`.
+pub(super) fn asks_for_json(matches: &ArgMatches) -> bool {
+    matches!(
+        innermost(matches).try_get_one::<bool>("json"),
+        Ok(Some(true))
+    )
+}
+
+/// The namespace of the command, if it comes from the environment.
+fn namespace_from_variable(matches: &ArgMatches) -> Option<&str> {
+    let matches = innermost(matches);
     let namespace: &String = matches.try_get_one("namespace").ok()??;
     match matches.value_source("namespace")? {
         ValueSource::EnvVariable => Some(namespace),

@@ -7,7 +7,7 @@ use roster_schema::{ErrorCode, HostDrainRequest, HostParams, endpoints};
 
 use crate::{
     ApiArgs,
-    client::reason_of,
+    client::with_advice,
     drain::{WaitArgs, describe_outcome, name_services},
     failover::RequestEffect,
     grammar, millis, moment,
@@ -77,11 +77,9 @@ fn host_without_port(text: &str) -> Result<String, &'static str> {
 /// Runs a subcommand of `roster host`.
 pub(super) async fn run(command: HostCommand) -> anyhow::Result<ExitCode> {
     match command {
-        HostCommand::Drain(args) => drain(args).await.map_err(|error| match reason_of(&error) {
-            Some(ErrorCode::AddressNotFound) => {
-                anyhow::anyhow!("{error}. If the host is down, add --allow-empty")
-            }
-            _ => error,
+        HostCommand::Drain(args) => drain(args).await.map_err(|error| {
+            let advice = "If the host is down, add --allow-empty";
+            with_advice(error, ErrorCode::AddressNotFound, advice)
         }),
         HostCommand::Enable { host, missing } => enable(host, missing).await,
     }

@@ -43,10 +43,10 @@ fn rollback_command(change: &SuspectedChange) -> Option<String> {
     let mut action = match change.rollback.as_ref()? {
         ConfigRollback::Restore { revision } => format!("restore {name} --revision {revision}"),
         ConfigRollback::Remove { .. } if change.gray.is_empty() => format!("remove {name}"),
-        ConfigRollback::Remove { .. } => format!("stop {name}"),
+        ConfigRollback::Remove { .. } => format!("gray stop {name}"),
     };
     if let Some(tag) = change.gray.strip_prefix(Audience::TAG_PREFIX) {
-        action += &format!(" --tag {}", shell_quote(tag));
+        action += &format!(" --gray-tag {}", shell_quote(tag));
     }
     if config.group != DEFAULT_GROUP {
         action += &format!(" --group {}", shell_quote(&config.group));

@@ -15,11 +15,13 @@ use serde::Serialize;
 
 use crate::{
     ApiArgs, ServiceGroup, address,
-    client::reason_of,
-    drain, grammar, moment,
+    client::with_advice,
+    drain,
+    failure::CommandError,
+    grammar, moment,
     plan::PlanArgs,
     row, service, table, watch,
-    wrong_names::{CreateFlag, IgnoreNotFound},
+    wrong_names::{AllowSimilar, IgnoreNotFound},
 };
 
 #[derive(Subcommand)]
@@ -47,7 +49,7 @@ pub(super) enum InstanceCommand {
     },
     /// Set the weight of an instance. It replaces the weight that its client publishes. Dubbo and
     /// the default load balancer of Spring Cloud ignore weights.
-    Weight {
+    SetWeight {
         #[command(flatten)]
         instance: OverrideArgs,
         /// Its share of the traffic, relative to the other instances. 0 to 10000.
@@ -58,14 +60,14 @@ pub(super) enum InstanceCommand {
     /// Take an instance out of all lists, until it is enabled or its client deregisters it. So it
     /// is back after an orderly restart. Only `roster host drain` outlasts all restarts.
     Disable(OverrideArgs),
-    /// Take back `weight`, `enable` and `disable`. What the client publishes counts again.
+    /// Take back `set-weight`, `enable` and `disable`. What the client publishes counts again.
     Reset(OverrideArgs),
     /// Register an instance that needs no heartbeats. It stays until it is deregistered.
     Register {
         #[command(flatten)]
         args: Box<RegisterArgs>,
         #[command(flatten)]
-        create: CreateFlag,
+        similar: AllowSimilar,
     },
     /// Take an instance out of all lists, and wait until no client uses it any more. Then it can be
     /// stopped.
@@ -215,7 +217,7 @@ pub(super) async fn run(command: InstanceCommand) -> anyhow::Result<ExitCode> {
         InstanceCommand::Unhealthy { namespace, target } => {
             list_unhealthy(&namespace, &target).await
         }
-        InstanceCommand::Weight { instance, weight } => {
+        InstanceCommand::SetWeight { instance, weight } => {
             anyhow::ensure!(weight.is_finite(), "the weight must be a number");
             override_instance(instance, OverrideChange::Weight(weight)).await
         }
@@ -228,7 +230,7 @@ pub(super) async fn run(command: InstanceCommand) -> anyhow::Result<ExitCode> {
         InstanceCommand::Reset(instance) => {
             override_instance(instance, OverrideChange::Reset).await
         }
-        InstanceCommand::Register { args, create } => create.around(register(*args)).await,
+        InstanceCommand::Register { args, similar } => similar.around(register(*args)).await,
         InstanceCommand::Drain { args, missing } => {
             // An instance that another service has may still get calls, so it is not excused.
             missing.excuse(
@@ -574,11 +576,9 @@ async fn register(args: RegisterArgs) -> anyhow::Result<ExitCode> {
         .plan
         .call(&args.target, endpoints::REGISTER_INSTANCE, &request);
     // A deregistration gets the same refusal, but has no such flag.
-    let result = call.await.map_err(|error| match reason_of(&error) {
-        Some(ErrorCode::InstanceHasOwner) => {
-            anyhow::anyhow!("{error}. To register it a second time, add --create")
-        }
-        _ => error,
+    let result = call.await.map_err(|error| {
+        let advice = "To register it a second time, add --allow-similar";
+        with_advice(error, ErrorCode::InstanceHasOwner, advice)
     });
     let Some(answer) = result? else {
         return Ok(ExitCode::SUCCESS);
@@ -605,10 +605,10 @@ async fn deregister(args: DeregisterArgs) -> anyhow::Result<ExitCode> {
         return Ok(ExitCode::SUCCESS);
     };
 
-    anyhow::ensure!(
-        answer.deregistered,
-        "{service} has no such instance {address}"
-    );
+    if !answer.deregistered {
+        let text = format!("{service} has no such instance {address}");
+        return Err(CommandError::new(ErrorCode::InstanceNotFound, text).into());
+    }
     let done = format!("deregistered {address} from {service}");
     args.target.report(&answer, &done)
 }

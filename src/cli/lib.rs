@@ -9,7 +9,7 @@
 //! `--json`, and returns the exit code.
 //!
 //! - `grammar.rs` has what the arguments of all commands share, and `failover.rs` chooses among the
-//!   nodes of `--server`.
+//!   nodes of `--server`. `failure.rs` turns an error into an exit code.
 //! - `dev/` runs a cluster on this machine.
 //! - `service.rs`, `instance.rs`, `config/`, `cluster.rs`, `users.rs` and most others call the
 //!   native API of a running node through `client.rs`, and print the response as a table or as
@@ -33,6 +33,7 @@ mod drain;
 mod encryption;
 mod explain;
 mod failover;
+mod failure;
 mod grammar;
 mod health;
 mod host;
@@ -57,7 +58,7 @@ mod xds;
 
 use std::{process::ExitCode, time::Duration};
 
-use clap::{Args, Subcommand};
+use clap::{ArgMatches, Args, Subcommand};
 use compact_str::CompactString;
 use futures_util::future::LocalBoxFuture;
 pub use grammar::parse_arguments;
@@ -121,7 +122,9 @@ pub enum OperatorCommand {
     #[command(subcommand)]
     Identity(identities::IdentityCommand),
     Audit(audit::AuditArgs),
-    Cert(cert::CertArgs),
+    /// Create certificates for TLS.
+    #[command(subcommand)]
+    Cert(cert::CertCommand),
     /// Create and rotate the keys that encrypt stored data and backups.
     #[command(subcommand)]
     Encryption(encryption::EncryptionCommand),
@@ -145,6 +148,7 @@ impl ApiArgs {
         } else {
             print(format_args!("{text}"))?;
         }
+        failure::note_printed_result();
         Ok(ExitCode::SUCCESS)
     }
 }
@@ -172,10 +176,22 @@ impl ServiceGroup {
     }
 }
 
-/// Runs a command. The future is boxed so that this crate compiles it, and not the caller
-/// (`docs/design/build.md`).
-pub fn run(command: OperatorCommand) -> LocalBoxFuture<'static, anyhow::Result<ExitCode>> {
-    Box::pin(execute(command))
+/// Runs the command that was parsed from `matches`, and prints its error. The future is boxed so
+/// that this crate compiles it, and not the caller (`docs/design/build.md`).
+pub fn run(command: OperatorCommand, matches: &ArgMatches) -> LocalBoxFuture<'static, ExitCode> {
+    let prints_json = grammar::asks_for_json(matches);
+    let general_failure = match command {
+        // As with diff(1), scripts must be able to tell an error from a difference.
+        OperatorCommand::Config(config::ConfigCommand::Diff { .. }) => ExitCode::from(2),
+        _ => ExitCode::FAILURE,
+    };
+
+    Box::pin(async move {
+        match execute(command).await {
+            Ok(exit_code) => exit_code,
+            Err(error) => failure::report(&error, prints_json).map_or(general_failure, Into::into),
+        }
+    })
 }
 
 /// Dispatches a command to its module.
@@ -200,7 +216,7 @@ async fn execute(command: OperatorCommand) -> anyhow::Result<ExitCode> {
         OperatorCommand::Role(command) => users::run_role(command).await,
         OperatorCommand::Identity(command) => identities::run(command).await,
         OperatorCommand::Audit(args) => audit::run(args).await,
-        OperatorCommand::Cert(args) => cert::run(args).await,
+        OperatorCommand::Cert(command) => cert::run(command).await,
         OperatorCommand::Encryption(command) => encryption::run(command).await,
     }
 }

@@ -16,6 +16,7 @@ use tokio::time::{Instant, sleep};
 use crate::{
     ApiArgs,
     client::SLOW_CALL_TIMEOUT,
+    failover::RequestEffect,
     millis,
     origins::{FULL_READ_TIMEOUT, RemoteArgs, WaiverArgs, describe, format_counted_list},
     printable,
@@ -28,8 +29,8 @@ const MAX_ERROR_DURATION: Duration = Duration::from_secs(15);
 pub(super) enum MigrateCommand {
     /// Show what a Nacos has, and what cannot move. Changes nothing.
     Check(MigrationArgs),
-    /// Copy everything, and then keep both sides equal. Run it again to continue, or to replace the
-    /// settings.
+    /// Copy everything, and then keep both sides equal. Run it again to continue, or to replace all
+    /// settings: options that are left out get their defaults.
     Start {
         #[command(flatten)]
         args: MigrationArgs,
@@ -161,10 +162,15 @@ async fn start(args: &MigrationArgs, waiver: &WaiverArgs) -> anyhow::Result<Exit
 /// Runs `roster migrate check`: prints how much data Nacos has, and what cannot be copied.
 async fn check(args: &MigrationArgs) -> anyhow::Result<ExitCode> {
     let waived_blockers = String::new();
-    let request = args.request(waived_blockers)?;
+    let request = CHECK_MIGRATION.request(&args.request(waived_blockers)?);
     let inventory = args
         .target
-        .call_within(FULL_READ_TIMEOUT, CHECK_MIGRATION, &request)
+        .call_encoded(
+            RequestEffect::Read,
+            FULL_READ_TIMEOUT,
+            CHECK_MIGRATION,
+            request,
+        )
         .await?;
 
     let mut heading = printable(&inventory.source);

@@ -11,7 +11,7 @@ use crate::{
     ApiArgs,
     plan::PlanArgs,
     row, table,
-    wrong_names::{CreateFlag, IgnoreNotFound},
+    wrong_names::{AllowSimilar, IgnoreNotFound},
 };
 
 #[derive(Subcommand)]
@@ -22,6 +22,7 @@ pub(super) enum NamespaceCommand {
         target: ApiArgs,
     },
     /// Create a namespace.
+    #[command(visible_alias = "create")]
     Add {
         /// The id that clients use.
         id: String,
@@ -36,9 +37,10 @@ pub(super) enum NamespaceCommand {
         #[command(flatten)]
         target: ApiArgs,
         #[command(flatten)]
-        similar: CreateFlag,
+        similar: AllowSimilar,
     },
     /// Remove a namespace. It must be empty, and no client may use it.
+    #[command(visible_alias = "delete")]
     Remove {
         /// The id that clients use.
         id: String,

@@ -2,17 +2,21 @@
 
 use std::process::ExitCode;
 
+use anyhow::ensure;
 use clap::Args;
 use compact_str::CompactString;
 use roster_schema::{
-    HealthCheckParams, HealthCheckRequest, HealthCheckSettings, HealthCheckType, endpoints,
+    ClusterHealthCheck, HealthCheckParams, HealthCheckRequest, HealthCheckSettings,
+    HealthCheckType, endpoints,
 };
+use roster_wire::MASK;
 use serde_json::{Map, Value};
 
 use crate::{ApiArgs, ServiceGroup, plan::PlanArgs, printable};
 
 /// Show or set how the persistent instances of a cluster are checked. Without one of --tcp, --http,
-/// --mysql and --none, the command shows the current check.
+/// --mysql and --none, the command shows the current check. Options that are left out keep their
+/// values, unless they belong to another type of check.
 #[derive(Args)]
 pub(super) struct CheckArgs {
     /// Name of the service, without its group.
@@ -40,7 +44,7 @@ pub(super) struct CheckArgs {
     recoveries: Option<u32>,
     /// HTTP status of a healthy instance [default: 200]
     #[arg(long, requires = "http")]
-    expect: Option<u16>,
+    expected_status: Option<u16>,
     /// Header of the HTTP request. Repeat the option for more headers.
     #[arg(long, requires = "http", value_name = "NAME:VALUE", value_parser = header)]
     header: Vec<String>,
@@ -51,6 +55,9 @@ pub(super) struct CheckArgs {
     /// Send this query to MySQL after the login.
     #[arg(long, requires = "user")]
     query: Option<CompactString>,
+    /// Replace the whole check: options that are left out get their defaults.
+    #[arg(long, requires = "CheckTypeArgs")]
+    replace: bool,
     #[command(flatten)]
     place: ServiceGroup,
     #[command(flatten)]
@@ -114,7 +121,7 @@ impl CheckArgs {
             kind,
             path: self.kind.http.clone(),
             headers,
-            expected_response_code: self.expect,
+            expected_response_code: self.expected_status,
             user: self.user.clone(),
             pwd: password,
             cmd: self.query.clone(),
@@ -133,12 +140,16 @@ pub(super) async fn run(args: CheckArgs) -> anyhow::Result<ExitCode> {
         return show(&args).await;
     };
 
-    let request = HealthCheckRequest {
+    let mut request = HealthCheckRequest {
         service: args.place.reference(&args.service),
         cluster: Some(args.cluster.as_str().into()),
         checker,
         port: args.port,
     };
+    if !args.replace {
+        keep_omitted_settings(&mut request, fetch_check(&args).await?)?;
+    }
+
     let call = args
         .plan
         .call(&args.target, endpoints::SET_HEALTH_CHECK, &request);
@@ -153,17 +164,52 @@ pub(super) async fn run(args: CheckArgs) -> anyhow::Result<ExitCode> {
     args.target.report(&answer, &done)
 }
 
-/// Prints the current health check of a cluster, one setting per line, under the names that the API
-/// has.
-async fn show(args: &CheckArgs) -> anyhow::Result<ExitCode> {
+/// Fills in what a request leaves out from the `current` check, because the request replaces all of
+/// it. Fails if that needs a secret which the node does not show.
+fn keep_omitted_settings(
+    request: &mut HealthCheckRequest,
+    current: ClusterHealthCheck,
+) -> anyhow::Result<()> {
+    request.port = request.port.or(current.port);
+
+    let (new, old) = (&mut request.checker, current.checker);
+    new.interval = new.interval.take().or(old.interval);
+    new.timeout = new.timeout.take().or(old.timeout);
+    new.failures = new.failures.or(old.failures);
+    new.recoveries = new.recoveries.or(old.recoveries);
+    if new.kind != old.kind {
+        return Ok(());
+    }
+
+    ensure!(
+        new.headers.is_some() || old.headers.as_deref() != Some(MASK),
+        "only admins can read the headers of the check; repeat them, or drop them with --replace"
+    );
+    ensure!(
+        new.pwd.is_some() || old.user.is_none(),
+        "nobody can read the password of the check; repeat it in ROSTER_CHECK_PASSWORD, or drop \
+         the login with --replace"
+    );
+    new.headers = new.headers.take().or(old.headers);
+    new.expected_response_code = new.expected_response_code.or(old.expected_response_code);
+    new.user = new.user.take().or(old.user);
+    new.cmd = new.cmd.take().or(old.cmd);
+    Ok(())
+}
+
+/// Reads the current health check of the cluster.
+async fn fetch_check(args: &CheckArgs) -> anyhow::Result<ClusterHealthCheck> {
     let params = HealthCheckParams {
         service: args.place.reference(&args.service),
         cluster: args.cluster.as_str().into(),
     };
-    let check = args
-        .target
-        .call(endpoints::GET_HEALTH_CHECK, &params)
-        .await?;
+    args.target.call(endpoints::GET_HEALTH_CHECK, &params).await
+}
+
+/// Prints the current health check of a cluster, one setting per line, under the names that the API
+/// has.
+async fn show(args: &CheckArgs) -> anyhow::Result<ExitCode> {
+    let check = fetch_check(args).await?;
 
     // The detour through JSON turns the fields into a map with the names of the API.
     let mut settings: Map<String, Value> =

@@ -6,9 +6,10 @@ use clap::Subcommand;
 use roster_model::limits;
 use roster_process::terminal::say;
 use roster_schema::{
-    FoundService, ProtectionRequest, ServiceListParams, ServiceReference, ServiceSearchParams,
-    endpoints,
+    FoundService, InstancePageParams, ProtectionRequest, ServiceListParams, ServiceReference,
+    ServiceSearchParams, endpoints,
 };
+use serde_json::json;
 
 use crate::{
     ApiArgs, ServiceGroup, grammar, insight,
@@ -66,15 +67,17 @@ pub(super) enum ServiceCommand {
         #[command(flatten)]
         target: ApiArgs,
     },
-    /// Set the protection threshold of a service. When too few instances are healthy, clients see
-    /// all of them as healthy.
+    /// Show or set the protection threshold of a service. When too few instances are healthy,
+    /// clients see all of them as healthy. Without --threshold or --off, the command only shows it.
     Protect {
         /// Name of the service, without its group.
         service: String,
-        /// Protect the service when this share of its instances or less is healthy, 0 to 1
-        /// [default: no protection]
+        /// Protect the service when this share of its instances or less is healthy, 0 to 1.
         #[arg(long)]
         threshold: Option<f64>,
+        /// Remove the threshold.
+        #[arg(long, conflicts_with = "threshold")]
+        off: bool,
         #[command(flatten)]
         place: ServiceGroup,
         #[command(flatten)]
@@ -114,11 +117,38 @@ pub(super) async fn run(command: ServiceCommand) -> anyhow::Result<ExitCode> {
         ServiceCommand::Protect {
             service,
             threshold,
+            off,
             place,
             target,
             plan,
-        } => set_protect_threshold(place.reference(&service), threshold, &plan, &target).await,
+        } => {
+            let service = place.reference(&service);
+            if threshold.is_none() && !off {
+                return show_protect_threshold(service, &target).await;
+            }
+            set_protect_threshold(service, threshold, &plan, &target).await
+        }
     }
+}
+
+/// Prints the protection threshold of a service.
+async fn show_protect_threshold(
+    service: ServiceReference,
+    target: &ApiArgs,
+) -> anyhow::Result<ExitCode> {
+    let params = InstancePageParams {
+        service,
+        page_size: 1.into(),
+        ..Default::default()
+    };
+    let page = target.call(endpoints::LIST_ALL_INSTANCES, &params).await?;
+
+    let name = &params.service.service;
+    let text = match page.protect_threshold {
+        Some(threshold) => format!("protection threshold of {name}: {threshold}"),
+        None => format!("{name} has no protection threshold"),
+    };
+    target.report(&json!({"threshold": page.protect_threshold}), &text)
 }
 
 /// Sets the protection threshold of a service, or removes it.
@@ -141,8 +171,8 @@ async fn set_protect_threshold(
 
     let name = &request.service.service;
     let done = match threshold {
-        Some(threshold) => format!("protection threshold of {name}: {threshold}"),
-        None => format!("{name} is not protected"),
+        Some(threshold) => format!("set the protection threshold of {name} to {threshold}"),
+        None => format!("removed the protection threshold of {name}"),
     };
     target.report(&answer, &done)
 }

@@ -18,7 +18,7 @@ use crate::{
 #[derive(Subcommand)]
 pub(super) enum SiteCommand {
     /// Follow another cluster, and use its instances when this one has too few. Run it again to
-    /// replace the settings.
+    /// replace all settings: options that are left out get their defaults.
     Link {
         /// A name for the other site. Its instances get it as the metadata roster.site.
         site: String,
@@ -58,7 +58,7 @@ pub(super) enum SiteCommand {
     /// Show the age of the data of each site, and of Kubernetes.
     Status(ApiArgs),
     /// Set which sites the callers of a service get.
-    Policy {
+    SetPolicy {
         /// Name of the service.
         service: String,
         /// reserve: the first site with a healthy instance; reserve:N: with N of them; local: only
@@ -111,7 +111,7 @@ pub(super) async fn run(command: SiteCommand) -> anyhow::Result<ExitCode> {
             unlink(&site, &waiver, &target).await,
         ),
         SiteCommand::Status(target) => show_status(&target).await,
-        SiteCommand::Policy {
+        SiteCommand::SetPolicy {
             service,
             policy,
             place,

@@ -24,10 +24,11 @@ use tokio::time::{sleep, timeout};
 use crate::{
     ApiArgs,
     encryption::KeyFileArgs,
+    failure::FailureKind,
     millis,
     plan::PlanArgs,
     printable, rotations, row, table,
-    wrong_names::{CreateFlag, IgnoreNotFound},
+    wrong_names::{AllowSimilar, IgnoreNotFound},
 };
 
 #[derive(Subcommand)]
@@ -38,13 +39,14 @@ pub(super) enum UserCommand {
         target: ApiArgs,
     },
     /// Create a user.
+    #[command(visible_alias = "create")]
     Add {
         /// Name of the user.
         name: String,
         #[command(flatten)]
         password: PasswordSource,
         #[command(flatten)]
-        create: CreateFlag,
+        similar: AllowSimilar,
         #[command(flatten)]
         plan: PlanArgs,
         #[command(flatten)]
@@ -52,7 +54,7 @@ pub(super) enum UserCommand {
     },
     /// Set the password of a user. Without --keep-old, this ends its logins and disconnects its
     /// clients.
-    Password {
+    SetPassword {
         /// Name of the user.
         name: String,
         #[command(flatten)]
@@ -108,6 +110,7 @@ pub(super) enum UserCommand {
         password: PasswordSource,
     },
     /// Delete a user and take away its roles.
+    #[command(visible_alias = "delete")]
     Remove {
         /// Name of the user.
         name: String,
@@ -125,12 +128,12 @@ pub(super) enum UserCommand {
         target: ApiArgs,
     },
     /// Sign tokens with another key. Old tokens stay valid until they expire.
-    TokenKey {
+    RotateTokenKey {
         /// Read the key from standard input, in Base64:
         /// `nacos.core.auth.plugin.nacos.token.secret.key` of a Nacos cluster, so that its tokens
         /// are valid here. Without this flag the key is random.
         #[arg(long)]
-        stdin: bool,
+        key_stdin: bool,
         /// End all old tokens at once. All clients are disconnected, and must log in again.
         #[arg(long)]
         revoke: bool,
@@ -147,14 +150,14 @@ pub(super) enum UserCommand {
 pub(super) struct PasswordSource {
     /// Read the password from standard input. Without this flag it is random, and is printed.
     #[arg(long)]
-    stdin: bool,
+    password_stdin: bool,
 }
 
 impl PasswordSource {
     /// Reads the new password from standard input, or generates one. Fails if it breaks the rules
     /// for passwords.
     fn read(&self) -> anyhow::Result<String> {
-        let password = if self.stdin {
+        let password = if self.password_stdin {
             read_line()?
         } else {
             Authorizer::random_password()?
@@ -166,7 +169,7 @@ impl PasswordSource {
     /// How the output refers to the password. A generated password is spelled out, because nobody
     /// knows it yet.
     fn describe(&self, password: &str) -> String {
-        if self.stdin {
+        if self.password_stdin {
             "the given password".to_owned()
         } else {
             format!("the password {password}")
@@ -176,7 +179,7 @@ impl PasswordSource {
     /// Prints the success message `what`, with the password if it was generated.
     fn report(&self, target: &ApiArgs, what: &str, password: &str) -> anyhow::Result<ExitCode> {
         let which = self.describe(password);
-        let json = json!({"changed": true, "password": (!self.stdin).then_some(password)});
+        let json = json!({"changed": true, "password": (!self.password_stdin).then_some(password)});
         target.report(&json, &format!("{} {which}", printable(what)))
     }
 }
@@ -189,7 +192,7 @@ pub(super) enum RoleCommand {
         target: ApiArgs,
     },
     /// Give a role to a user. Users with the role ROLE_ADMIN may do everything.
-    Add {
+    Assign {
         /// Name of the role.
         role: String,
         /// Name of the user.
@@ -199,10 +202,10 @@ pub(super) enum RoleCommand {
         #[command(flatten)]
         target: ApiArgs,
         #[command(flatten)]
-        create: CreateFlag,
+        similar: AllowSimilar,
     },
     /// Take a role from a user.
-    Remove {
+    Unassign {
         /// Name of the role.
         role: String,
         /// Name of the user.
@@ -215,11 +218,11 @@ pub(super) enum RoleCommand {
         missing: IgnoreNotFound,
     },
     /// Let the users of a role read or change services. The role keeps its other permissions.
-    Allow {
+    Grant {
         #[command(flatten)]
         args: PermissionArgs,
         #[command(flatten)]
-        create: CreateFlag,
+        similar: AllowSimilar,
     },
     /// Take a permission from a role.
     Revoke {
@@ -293,13 +296,13 @@ pub(super) async fn run_user(command: UserCommand) -> anyhow::Result<ExitCode> {
             password,
             plan,
             target,
-            create,
+            similar,
         } => {
-            create
+            similar
                 .around(create_user(&name, &password, &plan, &target))
                 .await
         }
-        UserCommand::Password {
+        UserCommand::SetPassword {
             name,
             password,
             keep_old,
@@ -338,13 +341,13 @@ pub(super) async fn run_user(command: UserCommand) -> anyhow::Result<ExitCode> {
             password,
         } => reset_admin(&name, &data, &keys, &password).await,
         UserCommand::Refused { target } => list_refused(&target).await,
-        UserCommand::TokenKey {
-            stdin,
+        UserCommand::RotateTokenKey {
+            key_stdin,
             revoke,
             plan,
             target,
         } => {
-            let key = if stdin { Some(read_line()?) } else { None };
+            let key = if key_stdin { Some(read_line()?) } else { None };
             let request = TokenKeyRequest { key, revoke };
             let call = plan.call(&target, endpoints::CHANGE_TOKEN_KEY, &request);
             let Some(answer) = call.await? else {
@@ -454,7 +457,7 @@ async fn reset_admin(
              withdraw this, remove {}",
             request_file.display()
         ))?;
-        return Ok(ExitCode::FAILURE);
+        return Ok(FailureKind::OutcomeUnknown.into());
     }
 
     print(format_args!("{name} is an admin, and has {password_text}"))?;
@@ -465,14 +468,18 @@ async fn reset_admin(
 pub(super) async fn run_role(command: RoleCommand) -> anyhow::Result<ExitCode> {
     match command {
         RoleCommand::List { target } => list_roles(&target).await,
-        RoleCommand::Add {
+        RoleCommand::Assign {
             role,
             user,
             plan,
             target,
-            create,
-        } => create.around(add_role(&role, &user, &plan, &target)).await,
-        RoleCommand::Remove {
+            similar,
+        } => {
+            similar
+                .around(assign_role(&role, &user, &plan, &target))
+                .await
+        }
+        RoleCommand::Unassign {
             role,
             user,
             plan,
@@ -484,18 +491,18 @@ pub(super) async fn run_role(command: RoleCommand) -> anyhow::Result<ExitCode> {
                 ErrorCode::RoleNotFound,
                 ErrorCode::RoleNotAssigned,
             ],
-            remove_role(&role, &user, &plan, &target).await,
+            unassign_role(&role, &user, &plan, &target).await,
         ),
-        RoleCommand::Allow { args, create } => create.around(add_permission(args)).await,
+        RoleCommand::Grant { args, similar } => similar.around(grant_permission(args)).await,
         RoleCommand::Revoke { args, missing } => missing.excuse(
             &[ErrorCode::RoleNotFound, ErrorCode::PermissionNotFound],
-            remove_permission(args).await,
+            revoke_permission(args).await,
         ),
     }
 }
 
 /// Gives a role to a user.
-async fn add_role(
+async fn assign_role(
     role: &str,
     user: &str,
     plan: &PlanArgs,
@@ -513,7 +520,7 @@ async fn add_role(
 }
 
 /// Takes a role from a user.
-async fn remove_role(
+async fn unassign_role(
     role: &str,
     user: &str,
     plan: &PlanArgs,
@@ -532,7 +539,7 @@ async fn remove_role(
 }
 
 /// Gives a permission to a role.
-async fn add_permission(args: PermissionArgs) -> anyhow::Result<ExitCode> {
+async fn grant_permission(args: PermissionArgs) -> anyhow::Result<ExitCode> {
     let request = RolePermission {
         role: args.role.as_str().into(),
         resource: args.resource.as_str().into(),
@@ -548,7 +555,7 @@ async fn add_permission(args: PermissionArgs) -> anyhow::Result<ExitCode> {
 }
 
 /// Takes a permission from a role.
-async fn remove_permission(args: PermissionArgs) -> anyhow::Result<ExitCode> {
+async fn revoke_permission(args: PermissionArgs) -> anyhow::Result<ExitCode> {
     let params = RemovePermissionParams {
         role: args.role.as_str().into(),
         resource: args.resource.as_str().into(),

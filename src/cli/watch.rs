@@ -21,6 +21,7 @@ use crate::{
     ApiArgs,
     client::{open_stream, reason_of},
     failover::RequestEffect,
+    failure::CommandError,
     instance::{HOST_COLUMNS, host_cells},
 };
 
@@ -142,8 +143,9 @@ impl InstanceWatch<'_> {
 
             let event = timeout(SILENCE_TIMEOUT, events.chunk()).await;
             let event = event
-                .context("the node is silent")??
-                .context("the node has ended the watch")?;
+                .with_context(|| CommandError::unavailable("the node is silent"))?
+                .with_context(|| CommandError::unavailable("the connection broke"))?
+                .with_context(|| CommandError::unavailable("the node has ended the watch"))?;
             has_changed = announces_change(&event);
             let further_events = async {
                 while let Ok(Some(event)) = events.chunk().await {

@@ -6,7 +6,7 @@ use std::process::ExitCode;
 use clap::Args;
 use reqwest::RequestBuilder;
 use roster_process::terminal::say;
-use roster_schema::{ErrorCode, STRICT_HANDLING};
+use roster_schema::{ErrorCode, ErrorResponse, STRICT_HANDLING};
 
 use crate::client::RefusedRequest;
 
@@ -29,19 +29,23 @@ pub(super) fn prefer_strict(request: RequestBuilder) -> RequestBuilder {
 
 /// The flag of the commands that may create a name.
 #[derive(Args, Clone, Copy)]
-pub(super) struct CreateFlag {
+pub(super) struct AllowSimilar {
     /// Accept a new name although it resembles one that exists.
     #[arg(long)]
-    create: bool,
+    allow_similar: bool,
 }
 
-impl CreateFlag {
+impl AllowSimilar {
     /// For names that nobody has typed, such as those in a dump, or that were checked already.
-    pub(super) const GIVEN: Self = Self { create: true };
+    pub(super) const GIVEN: Self = Self {
+        allow_similar: true,
+    };
 
     /// Runs a command, all of whose requests obey the flag.
     pub(super) async fn around<T>(self, command: impl Future<Output = T>) -> T {
-        ALLOWS_SIMILAR_NAMES.scope(self.create, command).await
+        ALLOWS_SIMILAR_NAMES
+            .scope(self.allow_similar, command)
+            .await
     }
 }
 
@@ -65,8 +69,11 @@ impl IgnoreNotFound {
         if self.ignore_not_found
             && let Err(error) = &result
             && let Some(refusal) = error.downcast_ref::<RefusedRequest>()
-            && reasons.contains(&refusal.reason)
-            && !refusal.has_silent_nodes
+            && reasons.contains(&refusal.response.reason)
+            && !refusal
+                .response
+                .details
+                .contains_key(ErrorResponse::SILENT_NODES)
         {
             say(format_args!("nothing to do: {}", refusal.text));
             return Ok(ExitCode::SUCCESS);

@@ -10,7 +10,7 @@ use roster_net::tls::TlsFiles;
 
 use crate::tls::RawTlsFiles;
 
-/// The files for this node that `roster cert` created.
+/// The files for this node that `roster cert create` created.
 pub(crate) struct NodeFiles {
     pub(crate) certificate: PathBuf,
     pub(crate) key: PathBuf,
@@ -40,8 +40,8 @@ impl NodeFiles {
                 ca: dir.join("ca.pem"),
             }),
             [] => Err(format!(
-                "{} has no key of a node; `roster cert` creates NAME.key, NAME.pem and ca.pem, \
-                 which belong there",
+                "{} has no key of a node; `roster cert create` creates NAME.key, NAME.pem and \
+                 ca.pem, which belong there",
                 dir.display()
             )),
             _ => Err(format!(
@@ -83,7 +83,7 @@ pub(crate) fn peer_files(files: RawTlsFiles) -> Result<Option<TlsFiles>, (&'stat
         ),
     };
 
-    let problem = format!("needs {missing}; `roster cert` creates all files");
+    let problem = format!("needs {missing}; `roster cert create` creates all files");
     Err((setting, problem))
 }
 
@@ -142,7 +142,7 @@ mod tests {
                 .to_string();
             assert!(
                 error.contains("setting `host` from the flag --host")
-                    && error.contains("roster cert"),
+                    && error.contains("roster cert create"),
                 "{error}"
             );
             assert!(

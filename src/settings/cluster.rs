@@ -90,8 +90,8 @@ impl ClusterSettings {
         if has_others && !self.is_protected() {
             let problem = format!(
                 "{host} lets other machines connect, so the nodes must recognize each other: give \
-                 each node a certificate (`roster cert` creates them, and --certificates names \
-                 their directory), or set the same peer_secret on all nodes"
+                 each node a certificate (`roster cert create` creates them, and --certificates \
+                 names their directory), or set the same peer_secret on all nodes"
             );
             return Err(("host", problem));
         }

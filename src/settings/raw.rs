@@ -151,7 +151,7 @@ settings! {
     advertise: OptionalSetting<HostPort> = OptionalSetting(None);
     /// HOST:PORT of members of a running cluster to join
     join: ListSetting<HostPort> = ListSetting::default();
-    /// Directory with files from `roster cert`; turns on TLS
+    /// Directory with files from `roster cert create`; turns on TLS
     certificates: OptionalSetting<PathBuf> = OptionalSetting(None);
     /// Authorization: off, observe or on [default: on, but off on loopback]
     #[arg(hide_possible_values = true)]

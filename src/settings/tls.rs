@@ -133,7 +133,7 @@ fn check_complete(
     refuse_if(
         matches!(mode, Some(TlsMode::Both | TlsMode::Only)) && !has_certificate,
         "tls",
-        "needs tls_certificate and tls_key; `roster cert` creates both files",
+        "needs tls_certificate and tls_key; `roster cert create` creates both files",
     )
 }
 

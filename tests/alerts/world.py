@@ -168,9 +168,9 @@ class World:
             ("shop", "*:*:*", "rw"),
             ("accounting", "prod:*:*", "rw"),
         ]:
-            self.command("user", "add", user, "--stdin", input=PASSWORD)
-            self.command("role", "add", user, user)
-            self.command("role", "allow", user, resource, action)
+            self.command("user", "add", user, "--password-stdin", input=PASSWORD)
+            self.command("role", "assign", user, user)
+            self.command("role", "grant", user, resource, action)
         self.prometheus = Prometheus(stage, self.nodes)
 
     def command(self, *words, input="", server=None):

@@ -43,7 +43,15 @@ fn start(nodes: usize) -> TemporaryCluster {
     .unwrap();
     for address in cluster.addresses() {
         let health = Command::new(ROSTER)
-            .args(["health", "--ready", "--wait", "60s", "--server", &address])
+            .args([
+                "health",
+                "--ready",
+                "--wait",
+                "--timeout",
+                "60s",
+                "--server",
+                &address,
+            ])
             .output()
             .unwrap();
         assert!(health.status.success(), "{health:?}");

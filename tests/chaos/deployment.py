@@ -31,7 +31,7 @@ class Deployment:
 
         self.ca = self.directory / "certs/ca.pem"
         addresses = [host.address for host in self.hosts.values()]
-        run(stage.roster, "cert", "--dir", self.ca.parent, *addresses)
+        run(stage.roster, "cert", "create", "--dir", self.ca.parent, *addresses)
 
         self.events_file = self.directory / "events"
         self.events_file.touch()

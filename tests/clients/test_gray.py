@@ -54,12 +54,12 @@ def test_gray_release_and_maintainer(stage, cluster, listeners):
     assert read_md5(other, ID) == md5("old")
     check_release(node, chosen, other, "newer")
 
-    roster_config(node, "stop", ID)
+    roster_config(node, "gray", "stop", ID)
     chosen.expect(f"CHANGED {ID} {md5('old')}", HEARD)
 
     # A promotion is a change only for the other client.
     check_release(node, chosen, other, "newest")
-    roster_config(node, "promote", ID)
+    roster_config(node, "gray", "promote", ID)
     other.expect(f"CHANGED {ID} {md5('newest')}", HEARD)
     chosen.is_quiet(1)
 
@@ -70,7 +70,7 @@ def test_gray_release_and_maintainer(stage, cluster, listeners):
 
 def check_release(node, chosen, other, content):
     """Starts a gray release, which must reach only the chosen client."""
-    output = roster_config(node, "set", ID, "-", "--beta-ips", CHOSEN_IP, content=content)
+    output = roster_config(node, "set", ID, "-", "--gray-ips", CHOSEN_IP, content=content)
     assert "2 of 2 listeners" in output
 
     chosen.expect(f"CHANGED {ID} {md5(content)}", HEARD)

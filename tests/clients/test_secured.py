@@ -28,7 +28,7 @@ def test_clients_recover_with_auth_and_tls(stage, select_sdks):
     for app in apps:
         app.wait_until_ready()
 
-    node.command("user", "token-key")
+    node.command("user", "rotate-token-key")
     check_all(apps, "other token key", App.keeps_instance, App.hears_change, App.writes_config)
 
     node.renew_certificate()

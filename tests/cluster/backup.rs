@@ -111,7 +111,7 @@ async fn backup_age(node: &Node) -> Option<f64> {
 fn back_up_into(dir: &Path, node: &Node, keep: usize) -> Result<String, String> {
     let keep = format!("--keep={keep}");
     let server = format!("--server={}", node.address);
-    run_cluster(&["backup", path(dir), &keep, "--retry-for=0s", &server])
+    run_cluster(&["backup", path(dir), &keep, "--timeout=0s", &server])
 }
 
 fn file_names(dir: &Path) -> BTreeSet<String> {
@@ -250,7 +250,7 @@ async fn the_retries_of_a_backup_end_in_time_or_at_a_signal() {
         "backup",
         path(&dir),
         "--keep=1",
-        "--retry-for=1s",
+        "--timeout=1s",
         "--server=127.0.0.1:1",
     ])
     .expect_err("no node");
@@ -472,7 +472,7 @@ fn check_backup_has_shop(node: &Node, file: &Path) {
 }
 
 async fn check_preview_changes_nothing(node: &Node, file: &Path) {
-    let preview = restore_shop(node, file, &[]).expect("compares");
+    let preview = restore_shop(node, file, &["--dry-run"]).expect("compares");
     for line in [
         "replace  config shop:g:changed",
         "create   config shop:g:deleted",
@@ -486,7 +486,7 @@ async fn check_preview_changes_nothing(node: &Node, file: &Path) {
 }
 
 async fn check_restore_changes_only_what_the_backup_has(node: &Node, file: &Path) {
-    restore_shop(node, file, &["--apply"]).expect("restores");
+    restore_shop(node, file, &[]).expect("restores");
 
     for (name, content) in [
         ("changed&tenant=shop", "old"),
@@ -499,7 +499,7 @@ async fn check_restore_changes_only_what_the_backup_has(node: &Node, file: &Path
     let hosts = node.hosts("db&namespace=shop").await.expect("answers");
     assert_eq!(hosts[0]["weight"], 7.0);
 
-    let preview = restore_shop(node, file, &[]).expect("compares");
+    let preview = restore_shop(node, file, &["--dry-run"]).expect("compares");
     let empty_plan = "Plan: 0 to create, 0 to replace, 0 to remove";
     assert!(preview.contains(empty_plan), "{preview}");
 }

@@ -122,9 +122,9 @@ async fn keeps_attributes_with_their_versions(node: &Node, dir: &Path) {
         .expect("it is there");
     run("set c.json one", false, &["invalid json"]).await;
     for (clients, error) in [
-        ("--tag \t", "blank"),
-        ("--beta-ips \t", "IP addresses"),
-        ("--beta-ips x", "IP addresses"),
+        ("--gray-tag \t", "blank"),
+        ("--gray-ips \t", "IP addresses"),
+        ("--gray-ips x", "IP addresses"),
     ] {
         run(
             &format!("set c.json one --skip-check {clients}"),
@@ -134,12 +134,12 @@ async fn keeps_attributes_with_their_versions(node: &Node, dir: &Path) {
         .await;
     }
     run(
-        "set c.json one --tag blue --format yaml --app shop",
+        "set c.json one --gray-tag blue --format yaml --app shop",
         true,
-        &[],
+        &["started the gray release of c.json for blue"],
     )
     .await;
-    run("promote c.json --tag blue", true, &[]).await;
+    run("gray promote c.json --gray-tag blue", true, &[]).await;
     run(
         "get c.json --json",
         true,
@@ -198,17 +198,17 @@ async fn waits_for_listeners_of_other_nodes(cluster: &Cluster, dir: &Path) {
     };
     tokio::select! {
         () = reads => {}
-        () = run("set a.yaml two --tag blue --wait", false, &["1 of 1 listeners have", "is for 0 of them"]) => {}
+        () = run("set a.yaml two --gray-tag blue --wait", false, &["1 of 1 listeners have", "is for 0 of them"]) => {}
     }
     run(
-        "set a.yaml one --beta-ips 127.0.0.1 --wait",
+        "set a.yaml one --gray-ips 127.0.0.1 --wait",
         true,
         &["1 of 1"],
     )
     .await;
-    run("stop a.yaml", true, &[]).await;
+    run("gray stop a.yaml", true, &[]).await;
     run("get a.yaml", true, &["a: 1"]).await;
-    run("promote a.yaml --tag blue -m works", true, &[]).await;
+    run("gray promote a.yaml --gray-tag blue -m works", true, &[]).await;
     run("history a.yaml", true, &["first", "tag_blue", "works"]).await;
     let all: serde_json::Value = serde_json::from_str(
         &config(&cluster.nodes[0], dir, "history a.yaml --json")

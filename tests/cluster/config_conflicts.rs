@@ -282,29 +282,29 @@ async fn a_promotion_does_not_bring_an_old_password_back() {
     let db = |password: &str, pool: u8| {
         format!("password: {password}\nhost: db\nport: 1\npool: {pool}\n")
     };
-    let promote = "config promote db --group g --tag blue";
+    let promote = "config gray promote db --group g --gray-tag blue";
     let refusal = [
         "127.0.0.1 has changed public:g:db during the gray release tag_blue",
         "--force-conflicts",
     ];
 
     shop.set("db", &db("first", 1), "").await;
-    shop.set("db", &db("first", 2), "--tag blue").await;
+    shop.set("db", &db("first", 2), "--gray-tag blue").await;
     shop.set("db", &db("second", 1), "").await;
     shop.run(promote, 1, &refusal).await;
 
     // An edit of the gray release helps only if it has the new password.
-    shop.set("db", &db("first", 3), "--tag blue").await;
+    shop.set("db", &db("first", 3), "--gray-tag blue").await;
     shop.run(promote, 1, &refusal).await;
     assert_eq!(shop.content("db").await, db("second", 1));
-    shop.set("db", &db("second", 3), "--tag blue").await;
+    shop.set("db", &db("second", 3), "--gray-tag blue").await;
     shop.run(promote, 0, &[]).await;
     assert_eq!(shop.content("db").await, db("second", 3));
 
     // The config is rolled back after the gray release has taken over its change.
-    shop.set("db", &db("second", 4), "--tag blue").await;
+    shop.set("db", &db("second", 4), "--gray-tag blue").await;
     shop.set("db", &db("third", 3), "").await;
-    shop.set("db", &db("third", 4), "--tag blue").await;
+    shop.set("db", &db("third", 4), "--gray-tag blue").await;
     shop.set("db", &db("second", 3), "").await;
     shop.run(promote, 1, &refusal).await;
     shop.run(&format!("{promote} --force-conflicts"), 0, &[])
@@ -312,7 +312,7 @@ async fn a_promotion_does_not_bring_an_old_password_back() {
     assert_eq!(shop.content("db").await, db("third", 4));
 
     // A new description is no conflict.
-    shop.set("db", &db("third", 5), "--tag blue").await;
+    shop.set("db", &db("third", 5), "--gray-tag blue").await;
     shop.set("db", &db("third", 4), "--description database")
         .await;
     shop.run(promote, 0, &[]).await;
@@ -330,16 +330,20 @@ async fn lists_diffs_and_plans_show_a_running_gray_release() {
         ("config apply repo --dry-run", 0),
     ];
 
-    shop.set("db", "gray", "--tag blue").await;
+    shop.set("db", "gray", "--gray-tag blue").await;
     for (words, code) in commands {
         shop.run(words, code, &["tag_blue"]).await;
     }
     let promotion = shop
-        .run("config promote db --group g --tag blue --dry-run", 0, &[])
+        .run(
+            "config gray promote db --group g --gray-tag blue --dry-run",
+            0,
+            &[],
+        )
         .await;
     assert!(!promotion.contains("running gray"), "{promotion}");
 
-    shop.run("config stop db --group g --tag blue", 0, &[])
+    shop.run("config gray stop db --group g --gray-tag blue", 0, &[])
         .await;
     for (words, code) in commands {
         let printed = shop.run(words, code, &[]).await;
@@ -467,7 +471,8 @@ async fn an_unpacked_export_keeps_its_types() {
     zip.extract(shop.dir.path().join("repo")).expect("unpacked");
 
     shop.run("namespace add copy", 0, &[]).await;
-    shop.run("config apply repo -n copy --create", 0, &[]).await;
+    shop.run("config apply repo -n copy --allow-similar", 0, &[])
+        .await;
     let rules = shop.version("rules&namespace=copy").await;
     assert_eq!(rules["format"], "json");
     assert_eq!(rules["description"], "limits");

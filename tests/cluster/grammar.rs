@@ -1,4 +1,5 @@
-//! What all commands share: lists of servers, the place of options, namespaces, JSON and `--watch`.
+//! What all commands share: lists of servers, the place of options, namespaces, JSON, exit codes
+//! and `--watch`.
 
 use std::{
     io::{BufRead, BufReader, Read, Write},
@@ -8,7 +9,9 @@ use std::{
 };
 
 use roster_process::ChildProcess;
+use roster_schema::{ErrorCode, ErrorResponse, RemoveConfigResponse};
 use serde_json::{Value, json};
+use strum::VariantArray;
 use tempfile::TempDir;
 
 use crate::support::{Cluster, DEADLINE, RunningNode, eventually, roster, run_command, send_lines};
@@ -35,30 +38,40 @@ fn assert_fails(result: Result<String, String>, words: &str) {
 fn start(settings: &[&str]) -> (TempDir, RunningNode) {
     let data = tempfile::tempdir().expect("a directory");
     let node = RunningNode::start(data.path(), settings);
-    run(&node.address, "health --ready --wait 30s").expect("gets ready");
+    run(&node.address, "health --ready --wait --timeout 30s").expect("gets ready");
     (data, node)
 }
 
-/// Starts a server that passes for ready and makes empty plans, but refuses each other request with
-/// `reason`, or closes the connection without one. Returns its address.
+/// Starts a server that refuses requests with `reason`, or closes the connection without one.
 fn failing_node(reason: Option<&'static str>) -> String {
+    scripted_node(move |_| reason.map(refusal))
+}
+
+/// The status and the body of a refusal.
+fn refusal(reason: &str) -> (u16, String) {
+    let body = json!({"reason": reason, "message": reason});
+    (503, body.to_string())
+}
+
+/// Starts a server that passes for ready and makes empty plans. For each other request line,
+/// `answer` gives the status and the body, or `None` to close the connection. Returns its address.
+fn scripted_node(mut answer: impl FnMut(&str) -> Option<(u16, String)> + Send + 'static) -> String {
     let listener = TcpListener::bind("127.0.0.1:0").expect("a port");
     let address = listener.local_addr().expect("bound").to_string();
     std::thread::spawn(move || {
         for mut stream in listener.incoming().flatten() {
             let mut line = String::new();
             let _ = BufReader::new(&stream).read_line(&mut line);
-            let (status, body) = match reason {
-                _ if line.contains("/readiness") => (200, String::new()),
-                _ if line.contains("/plans") => {
-                    (200, json!(roster_schema::ChangePlan::default()).to_string())
-                }
-                Some(reason) => (
-                    503,
-                    json!({"reason": reason, "message": reason}).to_string(),
-                ),
-                None => continue,
+            let (status, body) = if line.contains("/readiness") {
+                (200, String::new())
+            } else if line.contains("/plans") {
+                (200, json!(roster_schema::ChangePlan::default()).to_string())
+            } else if let Some(response) = answer(&line) {
+                response
+            } else {
+                continue;
             };
+
             let length = body.len();
             let head = format!("connection: close\r\ncontent-length: {length}");
             let _ = write!(stream, "HTTP/1.1 {status} -\r\n{head}\r\n\r\n{body}");
@@ -108,7 +121,7 @@ fn a_command_about_one_node_does_not_fail_over() {
     let servers = format!("{DEAD},{}", node.address);
     for words in [
         "cluster leave",
-        "cluster snapshot",
+        "cluster compact",
         "cluster ok-to-stop",
         "user refused",
     ] {
@@ -168,7 +181,7 @@ fn the_namespace_variable_replaces_only_the_default_namespace() {
     assert_fails(with("", "config remove a"), "is empty");
     assert_fails(with("*", "config apply . --prune"), "one namespace");
     assert_fails(
-        with("prod", "-n prod cluster snapshot"),
+        with("prod", "-n prod cluster compact"),
         "unexpected argument",
     );
 }
@@ -184,7 +197,7 @@ fn json_is_that_of_the_native_api() {
     json("user add ann");
     let (_, accounts) = node.ask("GET", roster_schema::endpoints::LIST_ACCOUNTS.path);
     assert_eq!(json("user list"), accounts.parse::<Value>().unwrap());
-    assert_eq!(json("cluster snapshot"), json!({"begun": true}));
+    assert_eq!(json("cluster compact"), json!({"begun": true}));
     let backup = format!("cluster backup {}/backup", data.path().display());
     assert!(json(&backup)["bytes"].is_u64());
     for verb in ["promote", "transfer-leader"] {
@@ -193,6 +206,202 @@ fn json_is_that_of_the_native_api() {
             json!({"id": 1})
         );
     }
+}
+
+/// Runs a command with `--json`. Returns its exit code, and the one document that it has printed.
+#[track_caller]
+fn outcome(servers: &str, words: &str) -> (i32, Value) {
+    let output = command(servers, words)
+        .arg("--json")
+        .output()
+        .expect("runs");
+    let Ok(printed) = serde_json::from_slice(&output.stdout) else {
+        panic!("{words}: {output:?}");
+    };
+    (output.status.code().expect("it exits"), printed)
+}
+
+/// Checks the exit code of a command, and the reason of the error that it prints as JSON.
+#[track_caller]
+fn assert_ends_with(servers: &str, words: &str, code: i32, reason: &str) {
+    let (actual, error) = outcome(servers, words);
+    assert_eq!(
+        (actual, error["reason"].as_str()),
+        (code, Some(reason)),
+        "{words}: {error}"
+    );
+    serde_json::from_value::<ErrorResponse>(error).expect("an error of the native API");
+}
+
+#[test]
+fn only_a_missing_name_has_the_exit_code_for_not_found() {
+    let (_data, node) = start(&[]);
+    // After a persistent write, the node surely has a quorum.
+    for words in ["namespace add dev", "instance register orders 127.0.0.5:80"] {
+        run(&node.address, words).expect(words);
+    }
+
+    for (words, code, reason) in [
+        ("config get missing", 4, "config-not-found"),
+        ("config list -n missing", 4, "namespace-not-found"),
+        ("user remove missing", 4, "user-not-found"),
+        ("host drain 127.0.0.6 --reason test", 4, "address-not-found"),
+        ("service protect orders --threshold 2", 1, "out-of-range"),
+        ("config set a no-such-file", 1, "command-failed"),
+        ("config diff no-such-directory", 2, "command-failed"),
+    ] {
+        assert_ends_with(&node.address, words, code, reason);
+    }
+
+    // These have printed a result, so no second document follows.
+    for (words, member) in [
+        ("user remove missing --dry-run", "steps"),
+        ("explain 127.0.0.6", "events"),
+    ] {
+        let (code, printed) = outcome(&node.address, words);
+        assert!(code == 4 && printed[member].is_array(), "{code}: {printed}");
+    }
+}
+
+#[test]
+fn a_command_that_reaches_no_node_says_that_nothing_was_changed() {
+    let dir = tempfile::tempdir().expect("a directory");
+    std::fs::create_dir(dir.path().join("SHOP")).expect("created");
+    let diff = format!("config diff {}", dir.path().display());
+    let backup = format!(
+        "cluster backup {} --keep 1 --timeout 0s",
+        dir.path().display()
+    );
+
+    for words in [
+        "config get a",
+        "config remove a --ignore-not-found",
+        "instance drain orders 127.0.0.5:80",
+        "doctor",
+        &diff,
+        &backup,
+    ] {
+        assert_ends_with(DEAD, words, 5, "unavailable");
+    }
+    assert_eq!(outcome(DEAD, "health"), (1, json!({"alive": false})));
+}
+
+#[test]
+fn the_exit_code_says_whether_a_failed_request_may_have_changed_something() {
+    let page = |status: u16, body: &str| Some((status, body.to_owned()));
+    let unconfirmed = json!({"reason": "service-not-found", "message": "",
+        "details": {ErrorResponse::SILENT_NODES: "n2:8848"}});
+
+    // The codes are those of a read, of a change, and of a change with several steps.
+    for (answer, codes) in [
+        (Some(refusal("no-quorum")), [5, 5, 6]),
+        (Some(refusal("unavailable")), [5, 5, 6]),
+        (Some(refusal("cut-off")), [5, 5, 6]),
+        (Some(refusal("outcome-unknown")), [5, 6, 6]),
+        (None, [5, 6, 6]),
+        (page(502, "Bad Gateway"), [5, 6, 6]),
+        (page(504, r#"{"message": "timeout"}"#), [5, 6, 6]),
+        (
+            page(500, r#"{"reason": "internal", "message": ""}"#),
+            [1, 6, 6],
+        ),
+        (page(404, "Not Found"), [1, 1, 1]),
+        (page(404, &unconfirmed.to_string()), [5, 5, 5]),
+        (Some(refusal("permission-denied")), [1, 1, 1]),
+        (Some(refusal("instance-elsewhere")), [1, 1, 1]),
+    ] {
+        let case = format!("{answer:?}");
+        let node = scripted_node(move |_| answer.clone());
+        let commands = ["namespace list", "namespace add dev", "cluster rebalance"];
+        for (words, expected) in commands.into_iter().zip(codes) {
+            let (code, error) = outcome(&node, words);
+            assert_eq!(code, expected, "{words} after {case}");
+            assert!(code != 6 || error["reason"] == "outcome-unknown", "{error}");
+        }
+    }
+}
+
+#[test]
+fn each_reason_for_a_missing_name_has_the_exit_code_for_not_found() {
+    for code in ErrorCode::VARIANTS {
+        let reason: &'static str = code.into();
+        if reason.ends_with("-not-found") {
+            assert_ends_with(&failing_node(Some(reason)), "namespace list", 4, reason);
+        }
+    }
+}
+
+#[test]
+fn an_outage_after_a_change_does_not_say_that_nothing_was_changed() {
+    let mut is_removed = false;
+    let node = scripted_node(move |line| {
+        if line.starts_with("DELETE") {
+            is_removed = true;
+            return Some((200, json!(RemoveConfigResponse::default()).to_string()));
+        }
+        Some(refusal(if is_removed {
+            "unavailable"
+        } else {
+            "config-not-found"
+        }))
+    });
+
+    assert_eq!(outcome(&node, "config remove a --wait").0, 6);
+    // Now the same command fails before its change.
+    assert_ends_with(&node, "config remove a --wait", 5, "unavailable");
+}
+
+#[test]
+fn the_usual_verbs_of_other_tools_work_too() {
+    let (_data, node) = start(&[]);
+    for words in [
+        "namespace create dev",
+        "namespace delete dev",
+        "user create ann",
+        "user delete ann",
+        "config delete missing --ignore-not-found",
+    ] {
+        run(&node.address, words).expect(words);
+    }
+    assert_ends_with(
+        &node.address,
+        "config rollback missing --revision 1",
+        4,
+        "config-not-found",
+    );
+
+    let [by_command, by_flag] =
+        ["version", "--version"].map(|word| run_command(roster().arg(word)).expect(word));
+    assert_eq!(by_command, by_flag);
+}
+
+#[test]
+fn a_health_check_keeps_the_options_that_are_left_out() {
+    let (_data, node) = start(&[]);
+    let check = |options: &str| {
+        run(&node.address, &format!("service check db {options}"))?;
+        run(&node.address, "service check db")
+    };
+    let kept = |shown: String| ["8081", "17s", "Bearer"].map(|value| shown.contains(value));
+    run(
+        &node.address,
+        "instance register db 127.0.0.5:1 --persistent",
+    )
+    .expect("registers");
+
+    let first = check("--http /a --port 8081 --interval 17s --header Authorization:Bearer");
+    assert_eq!(kept(first.unwrap()), [true, true, true]);
+    assert_eq!(kept(check("--http /b").unwrap()), [true, true, true]);
+    assert_eq!(
+        kept(check("--mysql --user app").unwrap()),
+        [true, true, false]
+    );
+
+    assert_fails(check("--mysql"), "ROSTER_CHECK_PASSWORD");
+    assert_eq!(
+        kept(check("--mysql --replace").unwrap()),
+        [false, false, false]
+    );
 }
 
 /// Starts `instance list orders` with `options`. Returns the lines of its standard output.
@@ -240,7 +449,7 @@ async fn a_watch_shows_each_change_once_although_its_node_dies() {
     expect("added 127.0.0.5:2");
     expect_list(2);
 
-    change("instance weight orders 127.0.0.5:2 3").await;
+    change("instance set-weight orders 127.0.0.5:2 3").await;
     expect("changed 127.0.0.5:2 DEFAULT 3.0");
     for address in ["127.0.0.5:1", "127.0.0.5:2"] {
         change(&format!("instance deregister orders {address}")).await;

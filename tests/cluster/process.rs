@@ -328,7 +328,7 @@ fn commands_succeed_without_a_reader_of_their_output() {
     let data = data();
     let node = start(data.path());
     // With this instance, the removal of the other one gets no warning.
-    node.cli_text(&["health", "--ready", "--wait", "30s"]);
+    node.cli_text(&["health", "--ready", "--wait", "--timeout", "30s"]);
     node.cli_text(&["instance", "register", "orders", "10.0.0.2:8080"]);
     let instance = ["orders", "10.0.0.1:8080"];
     for args in [
@@ -339,7 +339,7 @@ fn commands_succeed_without_a_reader_of_their_output() {
         &["instance", "list", "orders"],
         &[&["instance", "deregister"], &instance[..]].concat(),
         &["cluster", "status"],
-        &["cluster", "snapshot"],
+        &["cluster", "compact"],
         &["health"],
     ] {
         let mut command = roster();
@@ -379,7 +379,7 @@ fn a_node_keeps_running_without_a_reader_of_its_log() {
         log: sync_channel(0).1,
         address: format!("127.0.0.1:{port}"),
     };
-    node.cli_text(&["health", "--ready", "--wait", "30s"]);
+    node.cli_text(&["health", "--ready", "--wait", "--timeout", "30s"]);
     node.child.signal(Signal::TERM).expect("a process");
     assert_eq!(node.child.0.wait().expect("ends").code(), Some(0));
 
@@ -420,7 +420,7 @@ async fn cluster_status_shows_the_node() {
 fn commands_print_the_errors_of_the_node() {
     let data = data();
     let node = start(data.path());
-    node.cli_text(&["health", "--ready", "--wait", "30s"]);
+    node.cli_text(&["health", "--ready", "--wait", "--timeout", "30s"]);
     let long_address = format!("{}:1", "a".repeat(200));
     for (args, words) in [
         (
@@ -475,8 +475,15 @@ fn a_protected_service_reports_when_its_threshold_is_reached() {
     assert!(!reached(&node));
     node.cli_text(&["service", "protect", "orders", "--threshold", "1"]);
     assert!(reached(&node));
-    node.cli_text(&["service", "protect", "orders"]);
+
+    let shown = node.cli_text(&["service", "protect", "orders"]);
+    assert_eq!(shown.trim_end(), "protection threshold of orders: 1");
+    assert!(reached(&node), "showing the threshold keeps it");
+
+    node.cli_text(&["service", "protect", "orders", "--off"]);
     assert!(!reached(&node));
+    let shown = node.cli_text(&["service", "protect", "orders"]);
+    assert_eq!(shown.trim_end(), "orders has no protection threshold");
 }
 
 #[test]
@@ -514,14 +521,14 @@ fn operators_can_change_the_log_level() {
     assert!(line.to_lowercase().contains("level=info"), "{line}");
 }
 
-/// `roster cert` with the usual umask. Other tests open data directories, which changes the umask
-/// of this process.
+/// `roster cert create` with the usual umask. Other tests open data directories, which changes
+/// the umask of this process.
 fn cert_command(dir: &Path, names: &str) -> Command {
     let mut command = Command::new("sh");
     command
         .args(["-c", r#"umask 022 && exec "$0" "$@""#])
         .arg(roster().get_program());
-    command.args(["cert", names, "--dir"]).arg(dir);
+    command.args(["cert", "create", names, "--dir"]).arg(dir);
     command
 }
 

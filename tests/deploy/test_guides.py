@@ -147,7 +147,7 @@ class Reader:
         proxy = f"{SUBNET}{NUMBERS['proxy']}:8848"
         self.hosts["client"].sh(
             f"""
-            roster health --ready --wait 20s --server {proxy}
+            roster health --ready --wait --timeout 20s --server {proxy}
             # The proxies notice one after the other that the nodes are ready.
             sleep 3
             roster instance list ledger --server {proxy} | grep 127.0.0.9

@@ -31,7 +31,7 @@ def test_the_compiled_node_serves_and_stops(machine):
     sh(f"test -s {CA_BUNDLE}")
     node = machine.start(*inside, *config["Entrypoint"], *config["Cmd"])
     try:
-        sh("roster health --ready --wait 120s")
+        sh("roster health --ready --wait --timeout 120s")
         sh("roster instance register ledger 127.0.0.9:5432 --persistent")
         assert "127.0.0.9" in sh("roster instance list ledger")
         assert machine.sh("ps -o uid= -C roster").split() == ["8848"]

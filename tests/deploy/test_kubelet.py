@@ -55,7 +55,7 @@ class Release(ContainerCluster):
     def __enter__(self):
         self.follow("kubernetes", "create namespace")
         self.kubectl("label namespace registry pod-security.kubernetes.io/enforce=restricted")
-        self.follow("kubernetes", "roster cert")
+        self.follow("kubernetes", "roster cert create")
         return self
 
     def __exit__(self, *_):

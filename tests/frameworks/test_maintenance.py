@@ -172,7 +172,7 @@ def restart_a_host(site):
     first, second = site.hosts
     for weight in range(2, CHANGES + 2):
         site.until_calls(2)
-        site.roster("instance", "weight", INTERFACE, second.dubbo_address, str(weight))
+        site.roster("instance", "set-weight", INTERFACE, second.dubbo_address, str(weight))
 
     result = json.loads(site.roster("host", "drain", first.name, "--reason", "reboot", "--json"))
     drained_at = time.monotonic()

@@ -47,11 +47,11 @@ class GuardedNode(Node):
         """Creates the files of the node, and a CA if there is none."""
         for kind in ("pem", "key"):
             (self.files / f"{HOST}.{kind}").unlink(missing_ok=True)
-        self.command("cert", "--dir", self.files, HOST)
+        self.command("cert", "create", "--dir", self.files, HOST)
 
     def make_files(self):
         self.certify()
-        self.command("cert", "--dir", self.files, "client")
+        self.command("cert", "create", "--dir", self.files, "client")
         if shutil.which("keytool"):  # only Java needs a trust store
             subprocess.run(
                 ["keytool", "-importcert", "-noprompt", "-alias", "ca", "-file", "ca.pem"]
@@ -65,8 +65,8 @@ class GuardedNode(Node):
     def set_up(self):
         self.make_files()
         self.start()
-        self.command("user", "add", USER, "--stdin", text=PASSWORD)
-        self.command("role", "add", USER, USER)
+        self.command("user", "add", USER, "--password-stdin", text=PASSWORD)
+        self.command("role", "assign", USER, USER)
         self.allow()
 
     def start(self):
@@ -76,7 +76,7 @@ class GuardedNode(Node):
         wait_until(lambda: self.get(users), START, "the login of the admin")
 
     def allow(self):
-        self.command("role", "allow", USER, SERVICES, "rw")
+        self.command("role", "grant", USER, SERVICES, "rw")
 
     def deny(self):
         self.command("role", "revoke", USER, SERVICES, "rw")

@@ -147,9 +147,9 @@ class Sites:
 
     def link(self):
         """East links west with a login that may only read."""
-        self.west.entry.command("user", "add", "reader", "--stdin", text=PASSWORD)
-        self.west.run("role", "add", "reader", "reader")
-        self.west.run("role", "allow", "reader", "public:*:*", "r")
+        self.west.entry.command("user", "add", "reader", "--password-stdin", text=PASSWORD)
+        self.west.run("role", "assign", "reader", "reader")
+        self.west.run("role", "grant", "reader", "public:*:*", "r")
 
         urls = [f"https://{relay.address}" for relay in self.relays]
         flags = ["--services", "public:*:*", "--hold", f"{FAILBACK_DELAY}s"]

@@ -398,14 +398,14 @@ async fn a_key_file_without_the_key_in_use_is_refused_while_the_node_runs() {
                 .args(flag),
         )
     };
-    let ok_to_stop = |wait| {
+    let ok_to_stop = |timeout| {
         run_cluster(&[
             "ok-to-stop",
             &node.address,
             "--server",
             &other.address,
-            "--wait",
-            wait,
+            "--timeout",
+            timeout,
         ])
     };
 
@@ -569,7 +569,7 @@ async fn a_node_without_a_key_joins_only_if_its_operator_says_so() {
         plain.log().contains("has no key")
     })
     .await;
-    let refused = run_cluster(&["join", &plain.address, "--server", &encrypted.address])
+    let refused = run_cluster(&["add", &plain.address, "--server", &encrypted.address])
         .expect_err("the leader refuses it too");
     assert!(refused.contains("encryption_key_file"), "{refused}");
     assert_in_no_file(dir.path(), &secret);

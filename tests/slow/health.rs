@@ -46,12 +46,12 @@ async fn wait_for_status(node: &Node, start: &str) {
     .await;
 }
 
-fn ok_to_stop(asked: &Node, address: &str, wait: &str) -> Result<String, String> {
+fn ok_to_stop(asked: &Node, address: &str, timeout: &str) -> Result<String, String> {
     run_cluster(&[
         "ok-to-stop",
         address,
-        "--wait",
-        wait,
+        "--timeout",
+        timeout,
         "--server",
         &asked.address,
     ])
@@ -152,7 +152,7 @@ async fn the_node_between_the_ends_of_a_broken_link_knows_that_it_must_not_stop(
         .await;
         assert!(node.is_ready().await);
     }
-    run_cluster(&["ok-to-stop", "--wait", "0s", "--server", &middle.address])
+    run_cluster(&["ok-to-stop", "--timeout", "0s", "--server", &middle.address])
         .expect_err("connects the others");
 }
 

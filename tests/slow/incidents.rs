@@ -149,7 +149,7 @@ async fn changes_name_their_author_and_both_values_on_all_nodes() {
 
 async fn check_overrides_are_explained(one: &Node, other: &Node) {
     says(one, "instance register orders 127.0.0.5:80 --weight 2", &[]).await;
-    let weight = "instance weight orders 127.0.0.5:80 100";
+    let weight = "instance set-weight orders 127.0.0.5:80 100";
     says(one, weight, &["weight was 2.0, and is 100.0"]).await;
     let disable = "instance disable orders 127.0.0.5:80";
     says(one, disable, &["enabled was true, and is false"]).await;
@@ -173,8 +173,11 @@ async fn check_reset_restores_the_registered_values(one: &Node, other: &Node) {
 
 async fn check_wrong_weights_are_refused(node: &Node) {
     for (words, error) in [
-        ("instance weight orders 127.0.0.6:80 1", "no instance"),
-        ("instance weight orders 127.0.0.5:80 10001", "between 0 and"),
+        ("instance set-weight orders 127.0.0.6:80 1", "no instance"),
+        (
+            "instance set-weight orders 127.0.0.5:80 10001",
+            "between 0 and",
+        ),
     ] {
         let (succeeded, said) = roster(node, words).await;
         assert!(!succeeded && said.contains(error), "{said}");
@@ -195,7 +198,7 @@ async fn check_audit_has_changes_and_refusals(one: &Node, other: &Node) {
 async fn check_instance_is_found_in_its_cluster(node: &Node) {
     let register = "instance register far 127.0.0.5:80 --cluster west";
     says(node, register, &[]).await;
-    says(node, "instance weight far 127.0.0.5:80 5", &["is 5.0"]).await;
+    says(node, "instance set-weight far 127.0.0.5:80 5", &["is 5.0"]).await;
 }
 
 /// The namespace `implicit` exists only because a client writes to it.

@@ -74,7 +74,7 @@ async fn a_follower_without_a_link_to_the_leader_is_current_but_no_durable_copy(
     check_matrix(&[(0, 1), (1, 0)], async |[_, follower, third]| {
         wait_for_state(third, follower, "read-replica").await;
         assert!(follower.is_ready().await);
-        run_cluster(&["ok-to-stop", "--wait", "0s", "--server", &third.address])
+        run_cluster(&["ok-to-stop", "--timeout", "0s", "--server", &third.address])
             .expect_err("the leader would be alone");
     })
     .await;

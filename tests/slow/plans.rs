@@ -205,7 +205,7 @@ async fn asks_about_configs(cluster: &Cluster, operator: &Operator<'_>) {
     assert_eq!(config(node, "used").await.1, "new");
 
     // Somebody changes one of the configs while the question is open.
-    let import = "config import all.zip --existing overwrite";
+    let import = "config import all.zip --overwrite";
     let dialogue = operator.start(import).await;
     publish_with_retries(&cluster.nodes[1], "used", "hotfix").await;
     let outdated = dialogue
@@ -245,7 +245,7 @@ async fn asks_about_instances(cluster: &Cluster, operator: &Operator<'_>) {
         .await;
     let warning = ["1 -> 0; subscribers: 2", "No instance of"];
     for words in [
-        "instance weight cart 10.0.0.1:2 0",
+        "instance set-weight cart 10.0.0.1:2 0",
         "instance drain cart 10.0.0.1:2",
     ] {
         let dialogue = operator.start(words).await;
@@ -304,13 +304,16 @@ async fn check_plans_of_config_edits(node: &Node, operator: &Operator<'_>) {
         ("config set a new --group g", "+ new"),
         (restore.as_str(), "+ old"),
         (
-            "config set a new --group g --tag x",
+            "config set a new --group g --gray-tag x",
             "create   gray-release",
         ),
-        ("config stop a --group g --tag x", "remove   gray-release"),
-        ("config set a new --group g --tag y", "- old"),
         (
-            "config promote a --group g --tag y",
+            "config gray stop a --group g --gray-tag x",
+            "remove   gray-release",
+        ),
+        ("config set a new --group g --gray-tag y", "- old"),
+        (
+            "config gray promote a --group g --gray-tag y",
             "1 to replace, 1 to remove",
         ),
     ];
@@ -337,7 +340,7 @@ async fn check_plans_of_ephemeral_instances(operator: &Operator<'_>) {
     let commands = [
         ("instance register cart 127.0.0.9:1", "cart: 0 -> 1"),
         ("instance register cart 127.0.0.9:2", "cart: 1 -> 2"),
-        ("instance weight cart 127.0.0.9:1 3", "weight: 1 -> 3"),
+        ("instance set-weight cart 127.0.0.9:1 3", "weight: 1 -> 3"),
         ("instance disable cart 127.0.0.9:1", "cart: 2 -> 1"),
         ("instance reset cart 127.0.0.9:1", "cart: 1 -> 2"),
         ("instance drain cart 127.0.0.9:1", "cart: 2 -> 1"),
@@ -349,7 +352,7 @@ async fn check_plans_of_ephemeral_instances(operator: &Operator<'_>) {
         ("host drain 127.0.0.8 --reason reboot", "cart: 2 -> 1"),
         ("host enable 127.0.0.8", "cart: 1 -> 2"),
         ("service protect cart --threshold 0.5", "(none) -> 0.5"),
-        ("site policy cart local", "(none) -> local"),
+        ("site set-policy cart local", "(none) -> local"),
     ];
     check_plans(operator, &commands).await;
 }
@@ -372,16 +375,19 @@ async fn check_plans_of_persistent_instances(operator: &Operator<'_>) {
 async fn check_plans_of_users_and_roles(operator: &Operator<'_>) {
     let commands = [
         ("user add ann", "create   user ann"),
-        ("role add shop ann", "create   role-assignment shop ann"),
+        ("role assign shop ann", "create   role-assignment shop ann"),
         (
-            "role allow shop *:*:* rw",
+            "role grant shop *:*:* rw",
             "create   permission shop *:*:* rw",
         ),
         (
             "role revoke shop *:*:* rw",
             "remove   permission shop *:*:* rw",
         ),
-        ("role remove shop ann", "remove   role-assignment shop ann"),
+        (
+            "role unassign shop ann",
+            "remove   role-assignment shop ann",
+        ),
         ("user remove ann", "remove   user ann"),
     ];
     check_plans(operator, &commands).await;
@@ -409,12 +415,12 @@ async fn a_command_asks_before_a_new_password_disconnects_clients() {
     };
 
     let warning = ["This ends 1 connection with 1 instance"];
-    for words in ["user password app", "role remove shop app"] {
+    for words in ["user set-password app", "role unassign shop app"] {
         let declined = start(words).await.answer(&warning, "").await;
         assert_has(&declined.expect_err("Enter means no"), &["cancelled"]);
     }
 
-    let rotated = start("user password app --keep-old 1h").await;
+    let rotated = start("user set-password app --keep-old 1h").await;
     assert!(!rotated.shown.contains(QUESTION), "{}", rotated.shown);
     assert_has(&rotated.shown, &["The old password ends in 1h"]);
     let dialogue = start("user finish-rotation app").await;
@@ -460,10 +466,10 @@ async fn the_preview_of_a_restore_has_the_refusals_of_the_real_run() {
     }
     for words in [
         "instance register cart 127.0.0.9:1",
-        "instance weight cart 127.0.0.9:1 3",
+        "instance set-weight cart 127.0.0.9:1 3",
         "instance register db 127.0.0.9:2 --persistent",
         "instance register ledger 127.0.0.9:3 --persistent",
-        "instance weight ledger 127.0.0.9:3 3",
+        "instance set-weight ledger 127.0.0.9:3 3",
         "cluster backup file",
     ] {
         at_source.run(words).unwrap();
@@ -479,15 +485,12 @@ async fn the_preview_of_a_restore_has_the_refusals_of_the_real_run() {
             .map(|line| line.split_once(": ").unwrap().1.to_owned())
             .collect()
     };
-    let previewed = reasons("cluster restore-namespace file public");
+    let previewed = reasons("cluster restore-namespace file public --dry-run");
     assert_eq!(previewed.len(), 3, "{previewed:?}");
     assert_has(
         &previewed.concat(),
         &["ephemeral", "has no instances", "may have 2 configs"],
     );
-    assert_eq!(
-        reasons("cluster restore-namespace file public --apply"),
-        previewed
-    );
+    assert_eq!(reasons("cluster restore-namespace file public"), previewed);
     assert_eq!(target.hosts("ledger").await.unwrap()[0]["weight"], 3.0);
 }

@@ -68,7 +68,7 @@ async fn ports(client: &RawClient) -> Option<Ports> {
 pub async fn create_application_user(node: &Node) -> String {
     connect_as_admin(node).await;
     let password = new_password(node, "user add app");
-    for words in ["role add shop app", "role allow shop public:*:* rw"] {
+    for words in ["role assign shop app", "role grant shop public:*:* rw"] {
         run(node, words).expect(words);
     }
     password
@@ -143,11 +143,11 @@ async fn no_instance_is_lost_in_a_rotation_under_traffic() {
     observer.subscribe("orders").await;
 
     eventually("the plan counts the clients of all nodes", async || {
-        let plan = run(node, "user password app --dry-run").expect("plans");
+        let plan = run(node, "user set-password app --dry-run").expect("plans");
         plan.contains("This ends 3 connections with 3 instances")
     })
     .await;
-    let new = new_password(node, "user password app --keep-old 1h");
+    let new = new_password(node, "user set-password app --keep-old 1h");
     shop.wait_for_old_instances(3).await;
 
     // A process that restarts with the old password still gets in.
@@ -209,11 +209,11 @@ async fn a_password_that_ends_at_once_is_a_loss_on_all_nodes() {
     let first = &shop.cluster.nodes[0];
 
     // Permissions add up, so this takes nothing away, and must not claim to.
-    let printed = run(first, "role allow shop public:*:* r").expect("allows");
+    let printed = run(first, "role grant shop public:*:* r").expect("allows");
     assert!(printed.contains("still has rw on public:*:*"), "{printed}");
     assert!(!printed.contains("now has"), "{printed}");
 
-    new_password(first, "user password app");
+    new_password(first, "user set-password app");
     shop.wait_for(&[]).await;
 
     for node in &shop.cluster.nodes {
@@ -238,7 +238,7 @@ async fn a_password_that_ends_at_once_is_a_loss_on_all_nodes() {
 async fn an_old_password_ends_at_its_time_without_a_quorum() {
     let mut shop = Shop::open().await;
     let (node, others) = shop.cluster.nodes.split_first_mut().expect("three nodes");
-    let new = new_password(node, "user password app --keep-old 3s");
+    let new = new_password(node, "user set-password app --keep-old 3s");
     others.iter_mut().for_each(Node::kill);
 
     eventually("only the new password works", async || {

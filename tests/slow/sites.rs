@@ -294,7 +294,7 @@ async fn a_suspicion_reaches_dns_and_xds_but_changes_no_choice_of_a_site() {
     publish(&frozen_west.client, "orders", [11]).await;
     let living_east = provider(&east, [2]).await;
     let living_west = provider(&west, [12]).await;
-    site(&east, "policy orders reserve:2").await;
+    site(&east, "set-policy orders reserve:2").await;
     link(&east, &west.address, "").await;
 
     frozen_east.freeze();
@@ -481,13 +481,13 @@ async fn check_callers_return_after_the_hold_time(callers: &mut Callers<'_>, wes
 }
 
 async fn check_callers_follow_the_policy(callers: &mut Callers<'_>) {
-    site(callers.node, "policy orders merge").await;
+    site(callers.node, "set-policy orders merge").await;
     callers.get(&[2, 11, 12]).await;
 
-    site(callers.node, "policy orders local").await;
+    site(callers.node, "set-policy orders local").await;
     callers.get(&[2]).await;
 
-    site(callers.node, "policy orders reserve:2").await;
+    site(callers.node, "set-policy orders reserve:2").await;
     callers.get(&[11, 12]).await;
 }
 
@@ -516,7 +516,7 @@ async fn check_wrong_site_commands_are_refused(east: &Node) {
     let link_to_itself = format!("site link west {}", east.address);
     for wrong in [
         "site unlink west",
-        "site policy orders reserve:0",
+        "site set-policy orders reserve:0",
         &link_to_itself,
     ] {
         run(east, wrong, &[]).await.expect_err(wrong);
@@ -530,7 +530,7 @@ async fn a_link_uses_tls_and_gets_what_its_login_may_read() {
     let data = tempdir().expect("a directory");
     let east = start(&data, "").await;
     let certs = data.path().display();
-    let create = format!("cert 127.0.0.1 --dir {certs}");
+    let create = format!("cert create 127.0.0.1 --dir {certs}");
     run(&east, &create, &[]).await.expect("certificates");
 
     let tls = format!("--tls-certificate {certs}/127.0.0.1.pem --tls-key {certs}/127.0.0.1.key");
@@ -583,8 +583,8 @@ async fn add_reader_of_the_default_group(node: &Node, admin_token: &str) {
 
     let as_admin = [("ROSTER_LOGIN", "nacos:of-the-admin")];
     for words in [
-        "role add readers reader",
-        "role allow readers public:DEFAULT_GROUP:* r",
+        "role assign readers reader",
+        "role grant readers public:DEFAULT_GROUP:* r",
     ] {
         run(node, words, &as_admin).await.expect(words);
     }
@@ -625,7 +625,7 @@ async fn a_ring_of_three_sites_has_no_loops_and_no_ghosts() {
     );
     for (node, port) in ring.iter().zip(1..) {
         providers.push(provider(node, [port]).await);
-        site(node, "policy orders merge").await;
+        site(node, "set-policy orders merge").await;
         link(node, &ring[usize::from(port) % 3].address, "").await;
     }
     for expected in [
@@ -790,7 +790,7 @@ async fn each_site_restarts_without_the_other() {
     east.wait_until_ready().await;
     assert_eq!(east.ports("orders").await, Some([11].into()));
     let _local = provider(&east, [1]).await;
-    site(&east, "policy orders local").await;
+    site(&east, "set-policy orders local").await;
     lists(&east, "orders", [1]).await;
 }
 
@@ -805,7 +805,7 @@ async fn a_quiet_site_is_heard_and_a_hanging_one_is_left() {
     let local = provider(&east, [1]).await;
     publish(&local, "busy", [1]).await;
     lists(&west, "busy", [1]).await;
-    site(&west, "policy busy local").await;
+    site(&west, "set-policy busy local").await;
     // The west keeps changing, but only in what it does not pass on.
     let (mut port, mut oldest, before) = (1, 0, line.received.load(Relaxed));
     eventually("the west says that it lives", async || {

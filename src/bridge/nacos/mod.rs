@@ -161,7 +161,8 @@ impl NacosServer {
         if !self.has_gray_history {
             blockers.push(BlockerKind::UncheckedGrayReleases.because(
                 "Nacos before 2.5 does not show gray releases by tag; look in the table \
-                 config_info_tag of its database, and repeat them with `roster config set --tag`",
+                 config_info_tag of its database, and repeat them with \
+                 `roster config set --gray-tag`",
             ));
         }
         if !self.has_client_list {

@@ -4,7 +4,7 @@ use std::{path::PathBuf, process::ExitCode};
 
 use anyhow::{Context, anyhow, ensure};
 use base64::prelude::{BASE64_STANDARD, Engine};
-use clap::{Args, ValueEnum};
+use clap::Args;
 use roster_model::{
     ChangedBy, Config, ConfigError, DEFAULT_NAMESPACE, Namespace,
     limits::{BATCH_TIMEOUT, CONFIG_BODY_BYTES, CONFIG_BYTES},
@@ -24,7 +24,7 @@ use super::{
 };
 use crate::{
     ApiArgs, client::download, failover::RequestEffect, grammar, plan::PlanArgs, printable,
-    wrong_names::CreateFlag,
+    wrong_names::AllowSimilar,
 };
 
 /// The export of the Nacos API. Nodes serve it without a context path too, so the command need not
@@ -55,11 +55,11 @@ pub(crate) struct ImportArgs {
     #[arg(long, short, default_value = DEFAULT_NAMESPACE)]
     #[arg(env = grammar::NAMESPACE_VARIABLE, value_parser = grammar::one_namespace)]
     namespace: String,
-    /// What happens to a config that exists.
-    #[arg(long, value_enum, default_value = "skip")]
-    existing: ExistingConfigs,
+    /// Replace the configs that exist. Without this flag they are skipped.
+    #[arg(long)]
+    overwrite: bool,
     #[command(flatten)]
-    create: CreateFlag,
+    similar: AllowSimilar,
     /// The database that a dump is written for [default: detected]
     #[arg(long, value_enum)]
     dialect: Option<SqlDialect>,
@@ -67,12 +67,6 @@ pub(crate) struct ImportArgs {
     plan: PlanArgs,
     #[command(flatten)]
     target: ApiArgs,
-}
-
-#[derive(Clone, Copy, PartialEq, ValueEnum)]
-enum ExistingConfigs {
-    Skip,
-    Overwrite,
 }
 
 impl ExportArgs {
@@ -178,11 +172,11 @@ impl ImportArgs {
     }
 
     /// A dump names its own namespaces, so nobody can have forgotten or misspelt one.
-    pub(super) fn create_flag(&self) -> CreateFlag {
+    pub(super) fn allow_similar(&self) -> AllowSimilar {
         if self.is_dump() {
-            CreateFlag::GIVEN
+            AllowSimilar::GIVEN
         } else {
-            self.create
+            self.similar
         }
     }
 
@@ -271,7 +265,7 @@ impl ImportArgs {
                 // All configs of a part are in one namespace.
                 namespace: part[0].key.namespace.clone(),
                 content: BASE64_STANDARD.encode(archive::write(part, IndexFormat::Yaml)?),
-                overwrite: self.existing == ExistingConfigs::Overwrite,
+                overwrite: self.overwrite,
             };
             requests.push(endpoints::IMPORT_CONFIGS.request(&request));
         }

@@ -29,7 +29,7 @@ use roster_ops::configs::{
 use roster_process::terminal::{say, warn};
 use roster_schema::{
     AppliedConfigEntry, AppliedConfigParams, ConfigContentParams, ConfigListParams,
-    ConfigReference, ConfigVersion, EndpointRequest, NoInput, PlanAction, PlannedChange,
+    ConfigReference, ConfigVersion, EndpointRequest, ErrorCode, NoInput, PlanAction, PlannedChange,
     PublishRequest, RemoveConfigParams, endpoints,
 };
 use serde_json::json;
@@ -38,10 +38,11 @@ use super::{ChangeOptions, NO_QUORUM, format_diff, listeners::AwaitedConfig, rea
 use crate::{
     ApiArgs,
     cluster_health::lacks_quorum,
+    failure::CommandError,
     grammar, joined, moment,
     plan::{check_all, describe_gray_releases},
     printable, success_if,
-    wrong_names::CreateFlag,
+    wrong_names::AllowSimilar,
 };
 
 #[derive(Args)]
@@ -545,10 +546,10 @@ impl DirectoryArgs {
     /// quorum, because what it has shown may then be outdated.
     async fn seen_file(&self) -> anyhow::Result<PathBuf> {
         let cluster = self.target.call(endpoints::GET_CLUSTER, &NoInput).await?;
-        ensure!(
-            !lacks_quorum(&cluster.raft),
-            "{NO_QUORUM}; nothing was changed"
-        );
+        if lacks_quorum(&cluster.raft) {
+            let text = format!("{NO_QUORUM}; nothing was changed");
+            return Err(CommandError::new(ErrorCode::NoQuorum, text).into());
+        }
 
         let raft_group = cluster.raft.member.unwrap_or_default().group;
         let name = format!("{raft_group} {}", self.namespace);
@@ -654,7 +655,7 @@ impl DirectoryArgs {
 
         let mut made = 0;
         for (write, request) in writes.into_iter().zip(requests) {
-            let sending = CreateFlag::GIVEN.around(self.target.send_change(request));
+            let sending = AllowSimilar::GIVEN.around(self.target.send_change(request));
             if let Err(error) = sending.await {
                 // The next `apply` must not take the changes so far for somebody else's.
                 save_seen(&seen_file, &stored_md5s);

@@ -18,7 +18,7 @@ use compact_str::CompactString;
 use listeners::{AwaitedConfig, WaitOption};
 use roster_model::{Audience, DEFAULT_GROUP, DEFAULT_NAMESPACE};
 use roster_ops::configs::compare::compare;
-use roster_process::terminal::{say, warn};
+use roster_process::terminal::warn;
 use roster_schema::{
     ConfigContentParams, ConfigDocument, ConfigListParams, ConfigParams, ConfigReference,
     ConfigVersion, ContentDiff, ErrorCode, NoInput, PromoteRequest, PublishRequest,
@@ -27,11 +27,13 @@ use roster_schema::{
 
 use crate::{
     ApiArgs,
+    client::reason_of,
     cluster_health::lacks_quorum,
+    failure::{CommandError, is_not_found},
     grammar, joined, moment,
     plan::PlanArgs,
     printable, row, table,
-    wrong_names::{CreateFlag, IgnoreNotFound},
+    wrong_names::{AllowSimilar, IgnoreNotFound},
 };
 
 const NO_QUORUM: &str = "the node has no quorum, so its configs may be outdated";
@@ -46,30 +48,19 @@ pub(super) enum ConfigCommand {
         #[arg(long)]
         revision: Option<u64>,
     },
-    /// Create a config or replace its content. With --beta-ips or --tag, start a gray release.
+    /// Create a config or replace its content. With --gray-ips or --gray-tag, start a gray release.
     Set {
         #[command(flatten)]
         args: Box<SetConfigArgs>,
         #[command(flatten)]
-        create: CreateFlag,
+        similar: AllowSimilar,
     },
-    /// Give the content of a gray release to all clients, and stop it.
-    Promote {
-        #[command(flatten)]
-        args: GrayReleaseArgs,
-        /// Promote it even if that undoes a change of the config during the gray release.
-        #[arg(long)]
-        force_conflicts: bool,
-    },
-    /// Stop a gray release. Its clients get the content of the config again.
-    Stop {
-        #[command(flatten)]
-        args: GrayReleaseArgs,
-        #[command(flatten)]
-        missing: IgnoreNotFound,
-    },
+    /// End a gray release: promote it, or stop it. `roster config set` starts one.
+    #[command(subcommand)]
+    Gray(GrayCommand),
     /// Remove a config with its gray releases. Its versions stay, and `roster config restore`
     /// brings it back.
+    #[command(visible_alias = "delete")]
     Remove {
         #[command(flatten)]
         config: ConfigArgs,
@@ -92,6 +83,7 @@ pub(super) enum ConfigCommand {
         to: Option<u64>,
     },
     /// Roll a config back to an earlier version.
+    #[command(visible_alias = "rollback")]
     Restore {
         #[command(flatten)]
         config: ConfigArgs,
@@ -104,7 +96,7 @@ pub(super) enum ConfigCommand {
     /// List the clients that listen to a config, and whether they have its content.
     Listeners(ConfigArgs),
     /// Show how the files DIR/GROUP/dataId differ from the configs. The exit code is 1 if they do,
-    /// and 2 after an error.
+    /// and higher after an error.
     Diff {
         #[command(flatten)]
         directory: directory::DirectoryArgs,
@@ -122,13 +114,32 @@ pub(super) enum ConfigCommand {
         #[command(flatten)]
         change: ChangeOptions,
         #[command(flatten)]
-        create: CreateFlag,
+        similar: AllowSimilar,
     },
     /// Write the configs of a namespace to a zip file, which Nacos can import.
     Export(archive::ExportArgs),
     /// Create configs from a zip file of Nacos or Roster, or from a dump of the MySQL or PostgreSQL
     /// database of Nacos.
     Import(archive::ImportArgs),
+}
+
+#[derive(Subcommand)]
+pub(super) enum GrayCommand {
+    /// Give the content of a gray release to all clients, and stop it.
+    Promote {
+        #[command(flatten)]
+        args: GrayReleaseArgs,
+        /// Promote it even if that undoes a change of the config during the gray release.
+        #[arg(long)]
+        force_conflicts: bool,
+    },
+    /// Stop a gray release. Its clients get the content of the config again.
+    Stop {
+        #[command(flatten)]
+        args: GrayReleaseArgs,
+        #[command(flatten)]
+        missing: IgnoreNotFound,
+    },
 }
 
 /// Names one config, and the node to ask.
@@ -173,10 +184,10 @@ pub(super) struct SetConfigArgs {
     skip_check: bool,
     /// Change the config only if it has this MD5; "" if it must not exist.
     #[arg(long, value_name = "MD5")]
-    expected: Option<CompactString>,
+    expected_md5: Option<CompactString>,
     /// The revision from which the file was edited. Later changes of other lines are kept, and
     /// those of the same lines are an error.
-    #[arg(long, value_name = "REVISION", conflicts_with = "expected")]
+    #[arg(long, value_name = "REVISION", conflicts_with = "expected_md5")]
     base_revision: Option<u64>,
     /// What the config is for.
     #[arg(long)]
@@ -187,17 +198,19 @@ pub(super) struct SetConfigArgs {
     /// Up to five words for searches, separated by commas.
     #[arg(long)]
     tags: Option<CompactString>,
-    /// Give the content only to the clients at these addresses, separated by commas.
+    /// Start a gray release: give the content only to the clients at these addresses, separated by
+    /// commas.
     #[arg(
         long,
         value_name = "IPS",
-        conflicts_with = "tag",
+        conflicts_with = "gray_tag",
         value_parser = clap::builder::NonEmptyStringValueParser::new()
     )]
-    beta_ips: Option<String>,
-    /// Give the content only to the clients with this tag (Nacos Vipserver-Tag).
-    #[arg(long, value_parser = clap::builder::NonEmptyStringValueParser::new())]
-    tag: Option<String>,
+    gray_ips: Option<String>,
+    /// Start a gray release: give the content only to the clients with this tag (Nacos
+    /// Vipserver-Tag).
+    #[arg(long, value_name = "TAG", value_parser = clap::builder::NonEmptyStringValueParser::new())]
+    gray_tag: Option<String>,
     #[command(flatten)]
     change: ChangeOptions,
 }
@@ -207,8 +220,8 @@ pub(super) struct GrayReleaseArgs {
     #[command(flatten)]
     config: ConfigArgs,
     /// The gray release for this tag [default: the one for some addresses]
-    #[arg(long)]
-    tag: Option<String>,
+    #[arg(long, value_name = "TAG")]
+    gray_tag: Option<String>,
     #[command(flatten)]
     change: ChangeOptions,
 }
@@ -254,7 +267,8 @@ impl ConfigArgs {
             revision: revision.into(),
             ..Default::default()
         };
-        self.target.call(endpoints::GET_CONFIG, &params).await
+        let result = self.target.call(endpoints::GET_CONFIG, &params).await;
+        confirm_absence(&self.target, result).await
     }
 
     /// With `--wait`, counts the listeners of this config before it changes.
@@ -318,9 +332,9 @@ impl ConfigArgs {
 }
 
 impl GrayReleaseArgs {
-    /// The name of the gray release in the API: that for `--tag`, or else the beta.
+    /// The name of the gray release in the API: that for `--gray-tag`, or else the beta.
     fn name(&self) -> String {
-        self.tag.as_ref().map_or_else(
+        self.gray_tag.as_ref().map_or_else(
             || Audience::BETA.into(),
             |tag| Audience::Tag(tag.into()).gray_name().into(),
         )
@@ -331,12 +345,12 @@ impl GrayReleaseArgs {
 pub(super) async fn run(command: ConfigCommand) -> anyhow::Result<ExitCode> {
     match command {
         ConfigCommand::Get { config, revision } => get(&config, revision).await,
-        ConfigCommand::Set { args, create } => create.around(set(*args)).await,
-        ConfigCommand::Promote {
+        ConfigCommand::Set { args, similar } => similar.around(set(*args)).await,
+        ConfigCommand::Gray(GrayCommand::Promote {
             args,
             force_conflicts,
-        } => promote(&args, force_conflicts).await,
-        ConfigCommand::Stop { args, missing } => missing.excuse(
+        }) => promote(&args, force_conflicts).await,
+        ConfigCommand::Gray(GrayCommand::Stop { args, missing }) => missing.excuse(
             &[ErrorCode::ConfigNotFound, ErrorCode::GrayReleaseNotFound],
             args.config.remove(&args.name(), &args.change).await,
         ),
@@ -363,36 +377,49 @@ pub(super) async fn run(command: ConfigCommand) -> anyhow::Result<ExitCode> {
         ConfigCommand::Diff {
             directory,
             name_only,
-        } => Ok(directory.diff(name_only).await.unwrap_or_else(|error| {
-            // As with diff(1), scripts must be able to tell an error from a difference.
-            say(format_args!("roster: {error:#}"));
-            ExitCode::from(2)
-        })),
+        } => directory.diff(name_only).await,
         ConfigCommand::Apply {
             directory,
             checks,
             change,
-            create,
-        } => create.around(directory.apply(checks, &change)).await,
+            similar,
+        } => similar.around(directory.apply(checks, &change)).await,
         ConfigCommand::Export(args) => args.run().await,
-        ConfigCommand::Import(args) => args.create_flag().around(args.run()).await,
+        ConfigCommand::Import(args) => args.allow_similar().around(args.run()).await,
     }
 }
 
-/// Warns on standard error if the node that has just answered a read has no quorum.
-async fn warn_without_quorum(target: &ApiArgs) {
+/// Whether the node that has just answered a read has a quorum.
+async fn has_quorum(target: &ApiArgs) -> anyhow::Result<bool> {
     // A failover would get the status of another node.
     let node = ApiArgs {
         server: target.server.only(&[target.server.position()]),
         json: target.json,
     };
-    match node.call(endpoints::GET_CLUSTER, &NoInput).await {
-        Ok(cluster) if lacks_quorum(&cluster.raft) => warn(format_args!("{NO_QUORUM}")),
-        Ok(_) => {}
-        Err(error) => warn(format_args!(
-            "cannot tell whether the node has a quorum: {error:#}"
-        )),
+    let status = node.call(endpoints::GET_CLUSTER, &NoInput).await;
+    let cluster = status.context("cannot tell whether the node has a quorum")?;
+    Ok(!lacks_quorum(&cluster.raft))
+}
+
+/// Warns on standard error if the node that has just answered a read has no quorum.
+async fn warn_without_quorum(target: &ApiArgs) {
+    match has_quorum(target).await {
+        Ok(true) => {}
+        Ok(false) => warn(format_args!("{NO_QUORUM}")),
+        Err(error) => warn(format_args!("{error:#}")),
     }
+}
+
+/// Passes on the result of a read, but lets "not found" stand only if the node has a quorum. The
+/// other nodes may have the config, and a script that creates a missing one would overwrite it.
+async fn confirm_absence<T>(target: &ApiArgs, result: anyhow::Result<T>) -> anyhow::Result<T> {
+    if let Err(error) = &result
+        && reason_of(error).is_some_and(is_not_found)
+        && !has_quorum(target).await?
+    {
+        return result.context(CommandError::new(ErrorCode::NoQuorum, NO_QUORUM));
+    }
+    result
 }
 
 /// Runs `roster config get`: prints the content of a version.
@@ -408,7 +435,7 @@ async fn get(config: &ConfigArgs, revision: Option<u64>) -> anyhow::Result<ExitC
     Ok(ExitCode::SUCCESS)
 }
 
-/// Runs `roster config promote`: gives the content of a gray release to all clients.
+/// Runs `roster config gray promote`: gives the content of a gray release to all clients.
 async fn promote(args: &GrayReleaseArgs, force_conflicts: bool) -> anyhow::Result<ExitCode> {
     let GrayReleaseArgs { config, change, .. } = args;
     let request = PromoteRequest {
@@ -478,8 +505,11 @@ async fn restore(
 /// Runs `roster config set`: publishes a file as the content of a config or of a gray release.
 async fn set(args: SetConfigArgs) -> anyhow::Result<ExitCode> {
     let config = &args.config;
-    let done = match args.beta_ips.as_ref().or(args.tag.as_ref()) {
-        Some(clients) => format!("set {} for {clients}", config.data_id),
+    let done = match args.gray_ips.as_ref().or(args.gray_tag.as_ref()) {
+        Some(clients) => format!(
+            "started the gray release of {} for {clients}",
+            config.data_id
+        ),
         None => format!("set {}", config.data_id),
     };
 
@@ -490,10 +520,10 @@ async fn set(args: SetConfigArgs) -> anyhow::Result<ExitCode> {
         description: args.description,
         app: args.app,
         tags: args.tags,
-        beta_ips: args.beta_ips.unwrap_or_default().into(),
-        tag: args.tag.unwrap_or_default().into(),
+        beta_ips: args.gray_ips.unwrap_or_default().into(),
+        tag: args.gray_tag.unwrap_or_default().into(),
         skip_check: args.skip_check,
-        expected_md5: args.expected,
+        expected_md5: args.expected_md5,
         base_revision: args.base_revision,
         overwrite: false,
         declarative: false,
@@ -558,10 +588,11 @@ async fn history(config: &ConfigArgs) -> anyhow::Result<ExitCode> {
     let params = ConfigParams {
         config: config.reference(),
     };
-    let history = config
+    let result = config
         .target
         .call(endpoints::LIST_CONFIG_VERSIONS, &params)
-        .await?;
+        .await;
+    let history = confirm_absence(&config.target, result).await?;
     warn_without_quorum(&config.target).await;
 
     let mut table = table(&[&VERSION_COLUMNS[..], &["FOR", "MESSAGE", "STATE"]].concat());

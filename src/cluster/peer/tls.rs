@@ -31,7 +31,7 @@ pub(crate) enum PeerTlsError {
     )]
     OneSided,
     /// The other side has no certificate.
-    #[error("the other side has no certificate; `roster cert` creates one for each node")]
+    #[error("the other side has no certificate; `roster cert create` creates one for each node")]
     NoCertificate,
     /// The certificate comes from another CA.
     #[error(
@@ -48,7 +48,7 @@ pub(crate) enum PeerTlsError {
     /// The certificate is for a client or another server.
     #[error(
         "the certificate of the other side is not for a node, because it lacks the subject \
-         alternative name {NODE_NAME}; `roster cert` creates one"
+         alternative name {NODE_NAME}; `roster cert create` creates one"
     )]
     NotForNodes,
     /// Something else is wrong.

@@ -280,7 +280,7 @@ operations! {
     /// Lists the addresses of all nodes.
     ListNodeAddresses "listNodeAddresses" Login;
     /// Returns whether the given nodes are all members, and changes nothing. The nodes are in a
-    /// JSON body or a form. To add a node, use `roster cluster join`.
+    /// JSON body or a form. To add a node, use `roster cluster add`.
     UpdateNodes "updateNodes" Admin;
     /// Accepts `file` and changes nothing: nodes find each other by their settings.
     SetLookup "setLookup" Admin;

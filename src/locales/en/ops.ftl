@@ -22,7 +22,7 @@ plan-unreadable = The preview leaves out changes of what you may not read.
 
 ## `roster doctor`: what each node finds
 
-all-nodes-need-same = All nodes need compatible releases, the same `cluster` and `peer_secret`, and valid certificates from one CA. `roster cert` uses the CA in its --dir, and creates a new one if there is none.
+all-nodes-need-same = All nodes need compatible releases, the same `cluster` and `peer_secret`, and valid certificates from one CA. `roster cert create` uses the CA in its --dir, and creates a new one if there is none.
 new-certificate-refused = the new certificate for { $users } is refused: { $why }
 correct-files-node-still = Correct its files. The node still uses the former certificate, but would not start again.
 never-responded = has never responded
@@ -34,7 +34,7 @@ check-network-between-nodes = Check the network between the nodes, and the load 
 clock-differs-much-clock = the clock of { $address } differs much from the clock of this node
 set-clocks-all-machines = Set the clocks of all machines with NTP.
 if-disk-full-or = If the disk is full or has failed, repair it and restart the node. Keep the data directory (docs/guides/recover.md).
-node-removed-cluster-stop = This node was removed from the cluster. Stop it, or let it join again with `roster cluster join`.
+node-removed-cluster-stop = This node was removed from the cluster. Stop it, or let it join again with `roster cluster add`.
 first-start-all-nodes = At the first start, all nodes in `peers` must run and reach each other. To join later, a node needs a leader.
 cluster-no-leader-persistent = the cluster has no leader, so persistent instances, configs and settings cannot be changed
 node-outside-group = this node does not take part in the Raft group: { $why }

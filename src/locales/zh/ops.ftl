@@ -22,7 +22,7 @@ plan-unreadable = 预览不包含你无权读取的内容的修改。
 
 ## `roster doctor`: what each node finds
 
-all-nodes-need-same = 所有节点需要相互兼容的版本、相同的 `cluster` 和 `peer_secret`，以及由同一 CA 签发的有效证书。`roster cert` 使用 --dir 中的 CA，如果没有则会新建一个。
+all-nodes-need-same = 所有节点需要相互兼容的版本、相同的 `cluster` 和 `peer_secret`，以及由同一 CA 签发的有效证书。`roster cert create` 使用 --dir 中的 CA，如果没有则会新建一个。
 new-certificate-refused = 用于 { $users } 的新证书被拒绝：{ $why }
 correct-files-node-still = 请更正证书文件。节点仍在使用旧证书，但将无法再次启动。
 never-responded = 从未响应
@@ -34,7 +34,7 @@ check-network-between-nodes = 检查节点之间的网络和那台机器的负�
 clock-differs-much-clock = { $address } 的时钟与本节点相差很大
 set-clocks-all-machines = 使用 NTP 同步所有机器的时钟。
 if-disk-full-or = 如果磁盘已满或故障，请修复后重启节点。请保留数据目录（docs/guides/recover.md）。
-node-removed-cluster-stop = 此节点已从集群中移除。请停止它，或用 `roster cluster join` 重新加入。
+node-removed-cluster-stop = 此节点已从集群中移除。请停止它，或用 `roster cluster add` 重新加入。
 first-start-all-nodes = 首次启动时，`peers` 中的所有节点必须运行并能互相访问。之后加入则需要有主节点。
 cluster-no-leader-persistent = 集群没有主节点，因此无法修改持久实例、配置和设置
 node-outside-group = 此节点没有参与 Raft 组：{ $why }

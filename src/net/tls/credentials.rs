@@ -142,7 +142,7 @@ pub enum NodeCertificateError {
     /// It is for a client or for another server.
     #[error(
         "it is not for a node, because it lacks the subject alternative name {NODE_NAME}; `roster \
-         cert` creates one"
+         cert create` creates one"
     )]
     NotForNodes,
     /// It comes from another CA.

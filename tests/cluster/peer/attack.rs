@@ -104,7 +104,7 @@ async fn neither_the_secret_nor_a_hash_of_it_is_sent() {
 async fn with_certificates_nothing_can_be_read() {
     let dir = tempfile::tempdir().expect("a directory");
     let created = roster()
-        .args(["cert", "n1", "--dir"])
+        .args(["cert", "create", "n1", "--dir"])
         .arg(dir.path())
         .output()
         .expect("runs");

@@ -1,13 +1,13 @@
-//! Creates certificates with `roster cert`.
+//! Creates certificates with `roster cert create`.
 
 use std::{fs, path::Path};
 
 use super::roster;
 
-/// Runs `roster cert` with these arguments, which must succeed.
+/// Runs `roster cert create` with these arguments, which must succeed.
 pub fn create(dir: &Path, arguments: &[&str]) {
     let output = roster()
-        .arg("cert")
+        .args(["cert", "create"])
         .args(arguments)
         .arg("--dir")
         .arg(dir)

@@ -1,4 +1,4 @@
-//! Certificates that `roster cert` creates.
+//! Certificates that `roster cert create` creates.
 
 use std::{
     fs,
@@ -24,7 +24,7 @@ impl Certificates {
     pub fn add(&self, names: &[&str]) {
         let mut command = super::roster();
         let output = command
-            .arg("cert")
+            .args(["cert", "create"])
             .args(names)
             .arg("--dir")
             .arg(self.0.path())

@@ -46,9 +46,9 @@ async fn finish_names_what_only_nacos_has() {
         }
 
         cli.ok("migrate switch-config --back", &[]).await;
-        cli.set_config("app --tag blue", "other").await;
+        cli.set_config("app --gray-tag blue", "other").await;
         cli.refused("migrate finish", "tag_blue").await;
-        cli.set_config("app --tag blue", "trial").await;
+        cli.set_config("app --gray-tag blue", "trial").await;
         cli.until("migrate finish", "finished").await;
         cli.ok("config get mapping", &["by Dubbo"]).await;
     })

@@ -180,7 +180,7 @@ async fn a_second_roster_is_a_source() {
     for (name, content) in [
         ("app", "first"),
         ("app", "second"),
-        ("app --beta-ips 127.0.0.1", "trial"),
+        ("app --gray-ips 127.0.0.1", "trial"),
     ] {
         theirs.set_config(name, content).await;
     }
@@ -314,12 +314,12 @@ async fn configs_change_their_direction() {
             [&kept["type"], &kept["desc"], &kept["configTags"]],
             ["yaml", "why", "red"]
         );
-        cli.set_config("old --beta-ips 127.9.9.9", "trial").await;
+        cli.set_config("old --gray-ips 127.9.9.9", "trial").await;
         eventually("the beta arrives", async || nacos.state().betas.len() == 1).await;
         cli.ok("config remove old", &[]).await;
         arrives("old", Value::Null).await;
         eventually("the beta ends", async || nacos.state().betas.is_empty()).await;
-        cli.set_config("lone --beta-ips 127.9.9.9", "trial").await;
+        cli.set_config("lone --gray-ips 127.9.9.9", "trial").await;
         eventually("a beta without a config arrives", async || {
             nacos.state().betas.len() == 1
         })

@@ -430,7 +430,7 @@ async fn the_largest_plan_import_restore_and_batch_work() {
     scene.run(&["cluster", "backup", path(&backup)]);
     let empty = Scene::new().await;
     let restore = ["cluster", "restore-namespace", path(&backup), "public"];
-    empty.run(&[&restore[..], &["--apply", "--yes"]].concat());
+    empty.run(&[&restore[..], &["--yes"]].concat());
     let target = format!("/roster/v1/configs?accessToken={}", empty.admin);
     let listed = empty.node.ok("GET", &target, "").await;
     assert_eq!(

@@ -20,9 +20,9 @@ enum Meaning {
 use Meaning::{Free, Name, Reference};
 
 /// Arguments that are numbers, times, choices, texts to store, or texts to search for.
-const NO_NAMES: &str = "app beta_ips budget containing description existing expect expected \
-    failures format grace grpc_tls header hold http interval keep limit message metadata port \
-    priority query rate recoveries services since tags threshold timeout until wait waive words";
+const NO_NAMES: &str = "app budget containing description expected_md5 expected_status failures \
+    format grace gray_ips grpc_tls header hold http interval keep limit message metadata port \
+    priority query rate recoveries services since tags threshold timeout until waive words";
 
 /// All commands share these, so they are tried only once.
 const CONNECTION: [&str; 4] = ["server", "ca", "client_certificate", "client_key"];
@@ -31,7 +31,7 @@ fn meaning(command: &str, argument: &str) -> Option<Meaning> {
     let family = command.split(' ').next()?;
     Some(match (command, argument) {
         // These talk to no node, and create what they name.
-        ("dev" | "cert" | "xds bootstrap" | "encryption add-key", _) => Free(""),
+        ("dev" | "cert create" | "xds bootstrap" | "encryption add-key", _) => Free(""),
         ("doctor", "server") => Reference("", "127.0.0.1:1"),
         _ if CONNECTION.contains(&argument) => Free(""),
 
@@ -39,12 +39,12 @@ fn meaning(command: &str, argument: &str) -> Option<Meaning> {
         | ("cluster backup" | "config export", "file")
         | ("cluster restore", "data")
         | ("site link", "site")
-        | ("config set", "tag")
+        | ("config set", "gray_tag")
         | ("service check" | "login", "user") => Free("new"),
         ("instance register", "address") => Reference("127.0.0.6:80", "127.0.0.6:80:80"),
         // This needs a provider, so the tests of single sign-on try it.
         (_, "identity") => Free(""),
-        (_, "dialect" | "retry_for") => Free(""),
+        (_, "dialect") => Free(""),
         ("dev restart", "node") => Free("1"),
         (_, "advertise") => Free("127.0.0.1:1"),
         (_, "weight") => Free("2"),
@@ -58,19 +58,19 @@ fn meaning(command: &str, argument: &str) -> Option<Meaning> {
         (_, "service") | ("explain", "what") => Name("cart"),
         (_, "cluster" | "clusters") => Name("west"),
         (_, "data_id") => Name("orders.yaml"),
-        (_, "user") | ("user password" | "user remove", "name") => Name("alice"),
+        (_, "user") | ("user set-password" | "user remove", "name") => Name("alice"),
         ("user extend-rotation" | "user finish-rotation", "name") => Name("alice"),
         (_, "role") => Name("sellers"),
         (_, "site") => Name("north"),
         (_, "operation") => Name("createUser"),
-        ("role allow", "resource") => Reference("prod:*:*", "prdo:*:*"),
+        ("role grant", "resource") => Reference("prod:*:*", "prdo:*:*"),
         (_, "resource") => Name("prod:*:*"),
 
         (_, "address") if family == "instance" => Reference("127.0.0.5:80", "127.0.0.5:81"),
         (_, "ip") if family == "host" => Reference("127.0.0.5", "127.0.0.77"),
         (_, "address") if family == "cluster" => Reference("", "127.0.0.1:1"),
         (_, "urls") => Reference("http://127.0.0.1:1", "http://127.0.0.1:1"),
-        (_, "tag") => Reference("blue", "bleu"),
+        (_, "gray_tag") => Reference("blue", "bleu"),
         (_, "revision" | "base_revision" | "from" | "to") => Reference("REVISION", "99999"),
         ("config set", "file") => Reference("draft", "missing"),
         ("config import", "file") => Reference("all.zip", "missing"),

@@ -52,10 +52,10 @@ impl Shop {
             "namespace add prod --name live",
             "instance register cart 127.0.0.5:80 -n prod --group SHOP --cluster west --persistent",
             "config set orders.yaml draft -n prod --group SHOP",
-            "config set orders.yaml draft -n prod --group SHOP --tag blue",
+            "config set orders.yaml draft -n prod --group SHOP --gray-tag blue",
             "user add alice",
-            "role add sellers alice",
-            "role allow sellers prod:*:* r",
+            "role assign sellers alice",
+            "role grant sellers prod:*:* r",
             "site link north http://127.0.0.1:1 --force",
             "config export all.zip -n prod",
             "cluster backup saved",
@@ -151,7 +151,7 @@ const CONFIG_SLIPS: &[(&str, &str)] = &[
     ),
     ("config import all.zip", "in the namespace prod"),
     (
-        "config set a.yaml draft -n prdo --wait --create",
+        "config set a.yaml draft -n prdo --wait --allow-similar",
         "mean prod?",
     ),
     (
@@ -161,7 +161,7 @@ const CONFIG_SLIPS: &[(&str, &str)] = &[
     ("config set a.yaml draft -n prod --group SHPO", "group SHOP"),
     (
         "config set orders.yml draft -n prod --group SHOP",
-        "--create",
+        "--allow-similar",
     ),
     (
         "config set draft orders.yaml -n prod --group SHOP",
@@ -173,7 +173,7 @@ const CONFIG_SLIPS: &[(&str, &str)] = &[
         "mean prod?",
     ),
     (
-        "config stop orders.yaml -n prod --group SHOP",
+        "config gray stop orders.yaml -n prod --group SHOP",
         "gray release beta",
     ),
 ];
@@ -190,11 +190,11 @@ const NAMESPACE_SLIPS: &[(&str, &str)] = &[
 /// Users, roles and permissions that would have no effect.
 const ACCESS_SLIPS: &[(&str, &str)] = &[
     ("user add Alice", "mean alice?"),
-    ("role add alice sellers", "no such user"),
-    ("role add role_admin alice", "mean ROLE_ADMIN?"),
-    ("role allow sellers live:*:* r", "the id of \"live\""),
-    ("role allow sellers prod:*:cart r", "naming/service"),
-    ("role allow sellers prod:*:naming/crat r", "mean cart"),
+    ("role assign alice sellers", "no such user"),
+    ("role assign role_admin alice", "mean ROLE_ADMIN?"),
+    ("role grant sellers live:*:* r", "the id of \"live\""),
+    ("role grant sellers prod:*:cart r", "naming/service"),
+    ("role grant sellers prod:*:naming/crat r", "mean cart"),
     ("role revoke sellers prod:*:* rw", "mean prod:*:* r?"),
 ];
 
@@ -214,7 +214,7 @@ async fn other_slips_are_refused_with_advice() {
     let client = shop.node.connect("Nacos-Java-Client:v2.5.1").await;
     client.register("cart", 81).await;
 
-    let gray = "config set orders.yaml draft -n prod --group SHOP --tag bleu --wait";
+    let gray = "config set orders.yaml draft -n prod --group SHOP --gray-tag bleu --wait";
     assert_refused(shop.run(gray), "no listener gets it");
 
     // The program has moved from `public` to `prod` a moment ago, and is disabled there.
@@ -257,11 +257,11 @@ async fn check_instance_of_a_client_is_protected(shop: &Shop, port: u16) {
     let slips = [
         (deregister.as_str(), "connected client"),
         (duplicate.as_str(), "connected client"),
-        (duplicate.as_str(), "add --create"),
+        (duplicate.as_str(), "add --allow-similar"),
     ];
     check_slips_change_nothing(shop, &slips).await;
 
-    shop.run(&format!("{duplicate} --create"))
+    shop.run(&format!("{duplicate} --allow-similar"))
         .expect("follows the advice");
 }
 
@@ -286,12 +286,12 @@ async fn what_is_meant_is_not_refused() {
     shop.node.ok("POST", by_a_client, "").await;
     for words in [
         "config import all.zip -n used",
-        "config import all.zip --create",
-        "user add Alice --create",
+        "config import all.zip --allow-similar",
+        "user add Alice --allow-similar",
         "instance register db 127.0.0.9:1 --metadata methods=get,put --metadata dn=cn=a,ou=b",
         "config set orders.yaml draft -n prod --group prod",
         "instance register db 127.0.0.1.example:5432",
-        "config set orders.yml draft -n prod --group SHOP --create",
+        "config set orders.yml draft -n prod --group SHOP --allow-similar",
         "config set orders.yml draft -n prod --group SHOP",
         "config set orders-2.yaml draft -n prod --group SHOP",
         "namespace add dev",
@@ -300,9 +300,9 @@ async fn what_is_meant_is_not_refused() {
         "config remove orders.yaml -n dev --group SHOP",
         "config history orders.yaml -n dev --group SHOP",
         "namespace remove dev",
-        "role allow sellers prod:*:naming/cart w",
-        "role allow sellers prod:PAY:naming/not-started-yet w",
-        "role allow sellers team-*:*:* r",
+        "role grant sellers prod:*:naming/cart w",
+        "role grant sellers prod:PAY:naming/not-started-yet w",
+        "role grant sellers team-*:*:* r",
         "instance register db DB.example:5432",
         "instance register db [::1]:5432",
         "instance deregister db [::1]:5432",
@@ -317,11 +317,11 @@ async fn what_is_meant_is_not_refused() {
         "instance deregister db [::1]:5432",
         "instance deregister gone 127.0.0.1:1",
         "config remove gone",
-        "config stop orders.yaml -n prod --group SHOP",
+        "config gray stop orders.yaml -n prod --group SHOP",
         "namespace remove dev",
         "user remove gone",
         "user finish-rotation alice",
-        "role remove gone alice",
+        "role unassign gone alice",
         "role revoke sellers gone:*:* r",
         "site unlink gone",
     ] {
@@ -412,11 +412,12 @@ async fn a_suggestion_reveals_nothing_that_the_user_may_not_read() {
         shop.node
             .ok("POST", "/roster/v1/access/users", &body.to_string())
             .await;
-        shop.run(&format!("role add {user} {user}")).expect("added");
-        shop.run(&format!("role allow {user} {resource} {action}"))
+        shop.run(&format!("role assign {user} {user}"))
+            .expect("added");
+        shop.run(&format!("role grant {user} {resource} {action}"))
             .expect("allowed");
     }
-    shop.run("role add ROLE_ADMIN alice").expect("added");
+    shop.run("role assign ROLE_ADMIN alice").expect("added");
     shop.run("namespace add vault").expect("added");
     shop.node.stop().await;
     shop.node.launch.more = vec!["--auth".into(), "on".into()];
@@ -500,7 +501,7 @@ async fn a_node_that_has_lost_its_data_displaces_no_backup() {
 async fn a_name_that_a_client_listens_to_is_no_slip() {
     let shop = Shop::open().await;
     let set = "config set orders.yaml draft";
-    assert_refused(shop.run(set), "--create");
+    assert_refused(shop.run(set), "--allow-similar");
 
     let client = shop.node.connect("Nacos-Java-Client:v2.5.1").await;
     let listen = json!({"configListenContexts": [{"dataId": "orders.yaml", "md5": ""}]});
@@ -576,6 +577,11 @@ async fn commands_name_the_lack_of_a_quorum() {
         &survivor.address,
     ];
     assert_eq!(roster().args(get).output().expect("runs").stdout, b"write");
+
+    // The other nodes may have a config that this one lacks.
+    let mut missing = roster();
+    missing.args(["config", "get", "late", "--server", &survivor.address]);
+    assert_eq!(missing.output().expect("runs").status.code(), Some(5));
 
     let words = format!("config remove a --server {},127.0.0.1:1", survivor.address);
     assert_refused(run(survivor, dir.path(), &words), "roster: refused");

@@ -83,7 +83,7 @@ fn raft(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
         "removePeer" => MemberChange::Remove(parse_member(value)?),
         disabled if DISABLED.contains(&disabled) => {
             let text = format!(
-                "{disabled} is not supported; use `roster cluster join` and `roster cluster \
+                "{disabled} is not supported; use `roster cluster add` and `roster cluster \
                  remove`"
             );
             return Err(NacosError::disabled(&text));

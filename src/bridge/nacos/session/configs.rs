@@ -216,7 +216,7 @@ impl MigrationSession<'_> {
             };
             if !is_repeated {
                 let advice = "stop it in Nacos, or repeat its content with `roster config set` \
-                              and --tag or --beta-ips";
+                              and --gray-tag or --gray-ips";
                 differences.push(BlockerKind::GrayReleases.because(format_args!(
                     "its gray release {name} cannot move; {advice}"
                 )));
