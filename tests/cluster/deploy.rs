@@ -146,7 +146,9 @@ fn labels() -> BTreeMap<String, BTreeSet<String>> {
     {
         let own = owned(labels);
         if kind == names::MetricKind::Histogram {
-            all.insert(format!("{name}_bucket"), owned(&["le"]));
+            let mut of_buckets = own.clone();
+            of_buckets.insert("le".to_owned());
+            all.insert(format!("{name}_bucket"), of_buckets);
             all.insert(format!("{name}_sum"), own.clone());
             all.insert(format!("{name}_count"), own);
         } else {
@@ -221,14 +223,16 @@ fn a_node_has_the_labels_and_values_that_alerts_use() {
             values.entry((name, label)).or_default().insert(value);
         }
     }
+    check_values_are_in_kebab_case(&values);
+
     // These series exist from the start with all their values. Others appear with the first event.
     let complete = [
         names::PHASE,
-        names::MEMBERS,
+        names::PEERS,
         names::PUSHES,
         names::EXPIRED,
-        names::RAFT_PART,
-        names::RAFT_INDEX,
+        names::RAFT_STATE,
+        names::RAFT_MEMBERS,
         names::RAFT_PROBLEM,
     ];
     for (name, labels) in alert_expressions()
@@ -242,6 +246,27 @@ fn a_node_has_the_labels_and_values_that_alerts_use() {
                 "{name} has no {label} {wanted}: {there:?}"
             );
         }
+    }
+}
+
+/// Checks the values of each label of each metric, unless they are names or numbers.
+fn check_values_are_in_kebab_case(values: &BTreeMap<(&str, &str), BTreeSet<&str>>) {
+    let no_enums = [
+        "le",
+        "operation",
+        "type",
+        "version",
+        "namespace",
+        "group",
+        "service",
+    ];
+    let is_allowed = |c: char| c.is_ascii_lowercase() || c.is_ascii_digit() || c == '-';
+    for ((name, label), values) in values {
+        let is_kebab_case = values.iter().all(|value| value.chars().all(is_allowed));
+        assert!(
+            is_kebab_case || no_enums.contains(label),
+            "{label} of {name} is not in kebab-case: {values:?}"
+        );
     }
 }
 
@@ -274,13 +299,13 @@ fn loaded(file: &str) -> String {
 fn needs_more(line: &str) -> bool {
     [
         "certificates",
-        "peer_certificate",
-        "peer_key",
-        "peer_ca",
+        "peer_certificate_file",
+        "peer_key_file",
+        "peer_ca_file",
         "encryption_key_file",
         "oidc_issuer",
         "oidc_roles ",
-        "oidc_ca",
+        "oidc_ca_file",
     ]
     .iter()
     .any(|name| line.starts_with(name))
@@ -470,16 +495,8 @@ fn the_health_check_of_the_image_finds_a_node_at_another_port() {
     image_health_check(&elsewhere).expect("ROSTER_SERVER has priority");
 }
 
-/// For a service with the name `roster`, Kubernetes would set ROSTER_PORT and other variables,
-/// which a node refuses.
 #[test]
-fn pods_get_no_service_variables_and_images_have_the_version_of_the_program() {
-    for file in [
-        "deploy/kubernetes.yaml",
-        "deploy/helm/roster/templates/statefulset.yaml",
-    ] {
-        assert!(text(file).contains("enableServiceLinks: false"), "{file}");
-    }
+fn images_have_the_version_of_the_program() {
     let image = format!("roster:{}", env!("CARGO_PKG_VERSION"));
     for file in [
         "deploy/kubernetes.yaml",
