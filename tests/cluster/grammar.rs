@@ -326,7 +326,14 @@ fn each_reason_for_a_missing_name_has_the_exit_code_for_not_found() {
     for code in ErrorCode::VARIANTS {
         let reason: &'static str = code.into();
         if reason.ends_with("-not-found") {
-            assert_ends_with(&failing_node(Some(reason)), "namespace list", 4, reason);
+            // A node that lacks an operation has said nothing about the name.
+            let exit_code = if reason == "path-not-found" { 1 } else { 4 };
+            assert_ends_with(
+                &failing_node(Some(reason)),
+                "namespace list",
+                exit_code,
+                reason,
+            );
         }
     }
 }

@@ -22,7 +22,6 @@ plan-unreadable = The preview leaves out changes of what you may not read.
 
 ## `roster doctor`: what each node finds
 
-all-nodes-need-same = All nodes need compatible releases, the same `cluster` and `peer_secret`, and valid certificates from one CA. `roster cert create` uses the CA in its --dir, and creates a new one if there is none.
 all-nodes-need-same = All nodes need compatible releases, the same `cluster_name` and `peer_secret`, and valid certificates from one CA. `roster cert create` uses the CA in its --dir, and creates a new one if there is none.
 new-certificate-refused = the new certificate for { $users } is refused: { $why }
 correct-files-node-still = Correct its files. The node still uses the former certificate, but would not start again.

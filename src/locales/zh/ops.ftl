@@ -22,7 +22,6 @@ plan-unreadable = 预览不包含你无权读取的内容的修改。
 
 ## `roster doctor`: what each node finds
 
-all-nodes-need-same = 所有节点需要相互兼容的版本、相同的 `cluster` 和 `peer_secret`，以及由同一 CA 签发的有效证书。`roster cert create` 使用 --dir 中的 CA，如果没有则会新建一个。
 all-nodes-need-same = 所有节点需要相互兼容的版本、相同的 `cluster_name` 和 `peer_secret`，以及由同一 CA 签发的有效证书。`roster cert create` 使用 --dir 中的 CA，如果没有则会新建一个。
 new-certificate-refused = 用于 { $users } 的新证书被拒绝：{ $why }
 correct-files-node-still = 请更正证书文件。节点仍在使用旧证书，但将无法再次启动。
