@@ -133,7 +133,7 @@ fn check_complete(
     refuse_if(
         matches!(mode, Some(TlsMode::Both | TlsMode::Only)) && !has_certificate,
         "tls",
-        "needs tls_certificate_file and tls_key_file; `roster cert` creates both files",
+        "needs tls_certificate_file and tls_key_file; `roster cert create` creates both files",
     )
 }
 
