@@ -46,13 +46,13 @@ impl ApplicationLosses {
     /// Adds a sighting. It continues the service's last loss if that was seen at most `gap` seconds
     /// before. Returns whether it begins a new one.
     pub(crate) fn note(&mut self, at: f64, gap: f64, affected: &AffectedService) -> bool {
-        let expected = affected.lost + affected.left;
+        let expected = affected.lost_count + affected.remaining_count;
         if let Some(&index) = self.newest.get(&affected.service)
             && at - self.all[index].period.until <= gap
         {
             let loss = &mut self.all[index];
             loss.period.until = at;
-            loss.lost = loss.lost.max(affected.lost);
+            loss.lost = loss.lost.max(affected.lost_count);
             loss.expected = loss.expected.max(expected);
             return false;
         }
@@ -69,7 +69,7 @@ impl ApplicationLosses {
         self.all.push(ApplicationLoss {
             service: format!("{namespace}:{group}:{name}"),
             period: Period::new(at, at),
-            lost: affected.lost,
+            lost: affected.lost_count,
             expected,
         });
         true
@@ -109,7 +109,7 @@ fn new_losses<'a>(list: &'a IncidentList, earlier: &LossTimes) -> Vec<&'a Affect
         .iter()
         .filter(|incident| incident.severity != Severity::Info)
         .flat_map(|incident| &incident.services)
-        .filter(|affected| affected.lost > 0)
+        .filter(|affected| affected.lost_count > 0)
         .filter(|affected| earlier.get(&affected.service) < Some(&affected.at))
         .collect()
 }
@@ -169,8 +169,8 @@ mod tests {
                 group: "g".into(),
                 name: name.into(),
             },
-            lost,
-            left: 3 - lost,
+            lost_count: lost,
+            remaining_count: 3 - lost,
             at,
             ..AffectedService::default()
         }

@@ -29,7 +29,7 @@ const SYNONYMS: [(&str, &str); 15] = [
     ("pageNo", "offset"),
     ("cursor", "after"),
     ("cut", "truncated"),
-    ("unresponsiveNodes", "unresponsiveNodes"),
+    ("silentNodes", "unresponsiveNodes"),
     ("why", "message"),
     ("problem", "message"),
 ];

@@ -9,7 +9,7 @@ use std::{
 };
 
 use roster_process::ChildProcess;
-use roster_schema::{ErrorCode, ErrorResponse, RemoveConfigResponse};
+use roster_schema::{ErrorCode, ErrorResponse};
 use serde_json::{Value, json};
 use strum::VariantArray;
 use tempfile::TempDir;
@@ -344,7 +344,7 @@ fn an_outage_after_a_change_does_not_say_that_nothing_was_changed() {
     let node = scripted_node(move |line| {
         if line.starts_with("DELETE") {
             is_removed = true;
-            return Some((200, json!(RemoveConfigResponse::default()).to_string()));
+            return Some((200, "{}".to_owned()));
         }
         Some(refusal(if is_removed {
             "unavailable"

@@ -181,7 +181,7 @@ fn the_losses_of_applications_are_in_the_cost_and_the_verdict_or_are_called_unkn
     assert!(!without.headline().contains("applications"));
 
     let affected = AffectedService {
-        lost: 11,
+        lost_count: 11,
         ..AffectedService::default()
     };
     let losses = records.application_losses.get_or_insert_default();

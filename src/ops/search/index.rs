@@ -168,7 +168,7 @@ impl TermIndex {
         self.totals
             .entry(service.namespace.clone())
             .or_default()
-            .services += 1;
+            .service_count += 1;
         if self.has_terms {
             self.replace_terms(service, &[], terms::of_name(service));
         }

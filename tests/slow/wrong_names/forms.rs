@@ -34,11 +34,14 @@ const NO_NAMES: &str = "action address after app ca consistency content descript
     expectedMd5 expectedPlan format gray grayTag identity ip key lastRevision message name \
     oldPassword password policy query reason replacedMd5 servicePattern sort target toDataId";
 
-/// Operations whose names need not exist: they create them, wait for them, or must not reveal them.
-const EXEMPT: [&str; 6] = [
+/// Operations whose names need not exist: they create them, wait for them, must not reveal them, or
+/// pass them to another registry.
+const EXEMPT: [&str; 8] = [
     "post /roster/v1/namespaces",
     "post /roster/v1/access/users",
     "post /roster/v1/sites",
+    "post /roster/v1/migration/check",
+    "post /roster/v1/migration/start",
     "post /roster/v1/namespaces/restore",
     "get /roster/v1/watch",
     "post /roster/v1/access/login",
