@@ -23,6 +23,9 @@ pub const KEY_BYTES: usize = 32;
 
 /// Limit for the number of cached tokens.
 const MAX_CACHED_TOKENS: usize = 10_000;
+/// The cache is emptied after this time, because clients replace their tokens long before those
+/// expire. A token that is still in use is checked once more.
+const CACHE_MILLIS: Millis = 10 * 60_000;
 /// Longer tokens are not cached.
 const REMEMBERED_BYTES: usize = 4_096;
 
@@ -101,6 +104,8 @@ struct TokenCache<K> {
     /// The keys with which they were checked.
     keys: Option<Arc<K>>,
     sessions: HashMap<String, (Session, Millis)>,
+    /// When `sessions` was last emptied because of its size or age, by the wall clock.
+    emptied_at: Millis,
 }
 
 impl<K> TokenCache<K> {
@@ -121,10 +126,14 @@ impl<K> TokenCache<K> {
     }
 
     /// Remembers a token that was verified with `keys`, unless the keys have changed meanwhile.
-    fn insert(&mut self, keys: &Arc<K>, token: &str, verified: &(Session, Millis)) {
-        if self.sessions.len() >= MAX_CACHED_TOKENS {
+    fn insert(&mut self, keys: &Arc<K>, token: &str, verified: &(Session, Millis), now: Millis) {
+        // The clock may have been set back.
+        let is_old = now.abs_diff(self.emptied_at) >= CACHE_MILLIS;
+        if is_old || self.sessions.len() >= MAX_CACHED_TOKENS {
             self.sessions.clear();
+            self.emptied_at = now;
         }
+
         if token.len() <= REMEMBERED_BYTES && self.is_for(keys) {
             self.sessions.insert(token.to_owned(), verified.clone());
         }
@@ -136,14 +145,15 @@ impl<K> Default for VerifiedTokens<K> {
         Self(Mutex::new(TokenCache {
             keys: None,
             sessions: HashMap::new(),
+            emptied_at: 0,
         }))
     }
 }
 
 impl<K> VerifiedTokens<K> {
     /// Returns the session of a token and its end, as `check` finds them with `keys`. A valid token
-    /// is cached until it expires or the keys change. The caller must still check whether the
-    /// session was revoked.
+    /// is cached, at most until it expires or the keys change. The caller must still check whether
+    /// the session was revoked.
     pub(super) fn verify<E>(
         &self,
         keys: &Arc<K>,
@@ -158,7 +168,7 @@ impl<K> VerifiedTokens<K> {
 
         // The check runs without the lock, so that it delays no other request.
         let verified = check()?;
-        self.0.lock().insert(keys, token, &verified);
+        self.0.lock().insert(keys, token, &verified, now);
         Ok(verified)
     }
 }
@@ -309,6 +319,25 @@ mod tests {
                 expected.map(CompactString::from),
                 "{now}"
             );
+        }
+    }
+
+    #[test]
+    fn the_cache_has_only_recent_tokens() {
+        let keys = keys(&[1; 32], &[]);
+        let tokens = VerifiedTokens::default();
+        for (user, now, cached) in [
+            ("ann", NOW, 1),
+            ("bob", NOW + CACHE_MILLIS - 1, 2),
+            ("eve", NOW + CACHE_MILLIS, 1),
+            ("joe", NOW + CACHE_MILLIS + 1, 2),
+            // The clock is set back.
+            ("kim", NOW, 1),
+        ] {
+            let token = issue(&keys, user, now).expect("issued");
+            let check = || super::verify(&keys, &token, now);
+            tokens.verify(&keys, &token, now, check).expect("valid");
+            assert_eq!(tokens.0.lock().sessions.len(), cached, "{user}");
         }
     }
 

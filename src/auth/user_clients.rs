@@ -63,7 +63,26 @@ struct HttpClient {
 
 /// The clients over HTTP that have logged in at this node.
 #[derive(Default)]
-pub(super) struct HttpClients(Mutex<HashMap<HttpClientKey, HttpClient>>);
+pub(super) struct HttpClients(Mutex<HttpClientTable>);
+
+#[derive(Default)]
+struct HttpClientTable {
+    clients: HashMap<HttpClientKey, HttpClient>,
+    /// When [`Self::sweep`] last scanned the clients.
+    swept_at: Tick,
+}
+
+impl HttpClientTable {
+    /// Forgets the clients that have stopped and whose session has ended, such as those of deleted
+    /// users, because no report lists them. Scans the table at most once in [`RUNNING_MILLIS`].
+    fn sweep(&mut self, now: Tick, is_valid: impl Fn(&Session) -> bool) {
+        if now.since(self.swept_at) >= RUNNING_MILLIS {
+            self.swept_at = now;
+            self.clients
+                .retain(|_, client| client.is_running(now) || is_valid(&client.session));
+        }
+    }
+}
 
 fn is_write(operation: OperationId) -> bool {
     matches!(operation.need(), Need::Write(_))
@@ -172,7 +191,7 @@ impl Principal {
         };
 
         let mut table = self.authorizer.http_clients.0.lock();
-        if let Some(client) = table.get_mut(&key)
+        if let Some(client) = table.clients.get_mut(&key)
             && client.is_running(now)
         {
             client.session.clone_from(session);
@@ -180,13 +199,16 @@ impl Principal {
             return client.remember(operation, target);
         }
 
-        // After a long pause, another program may have the address.
-        if table.len() >= limits::HTTP_CLIENTS {
-            make_room(&mut table);
+        let rules = self.authorizer.rules();
+        table.sweep(now, |session| rules.is_valid(session));
+        if table.clients.len() >= limits::HTTP_CLIENTS {
+            make_room(&mut table.clients);
         }
+
+        // After a long pause, another program may have the address.
         let mut client = HttpClient::new(session, Attributes::new(agent, app), now);
         client.remember(operation, target);
-        table.insert(key, client);
+        table.clients.insert(key, client);
     }
 }
 
@@ -235,7 +257,7 @@ impl Authorizer {
         }
 
         let now = self.runtime.clock().now();
-        for (key, client) in self.http_clients.0.lock().iter() {
+        for (key, client) in &self.http_clients.0.lock().clients {
             if !key.is_interactive
                 && client.is_running(now.tick)
                 && client.loses_access(&before, &after)
@@ -269,7 +291,7 @@ impl Authorizer {
         }
 
         let now = self.runtime.clock().now();
-        for (key, client) in self.http_clients.0.lock().iter() {
+        for (key, client) in &self.http_clients.0.lock().clients {
             if rules.old_password_of(&client.session).is_some() && rules.is_valid(&client.session) {
                 clients.push(client.describe(key.address, &rules, now));
             }
@@ -364,23 +386,50 @@ mod tests {
         HttpClient::new(&session, Attributes::default(), Tick(last_seen))
     }
 
-    #[test]
-    fn a_full_table_forgets_the_idle_clients_of_the_user_with_the_most() {
-        let mut table = HashMap::new();
-        for (user, at) in [("bob", 0), ("ann", 1), ("ann", 2), ("ann", 3), ("ann", 4)] {
+    /// A table with one client for each pair of a user and the time of its last request.
+    fn table_of(clients: &[(&str, u8)]) -> HttpClientTable {
+        let mut table = HttpClientTable::default();
+        for &(user, at) in clients {
             let key = HttpClientKey {
                 user: user.into(),
                 password: None,
                 address: Ipv4Addr::new(127, 0, 0, at).into(),
                 is_interactive: false,
             };
-            table.insert(key, client(user, at.into()));
+            table.clients.insert(key, client(user, at.into()));
         }
+        table
+    }
 
-        make_room(&mut table);
-        let mut kept: Vec<u64> = table.values().map(|client| client.last_seen.0).collect();
-        kept.sort_unstable();
-        assert_eq!(kept, [0, 3, 4]);
+    /// The times of the clients' last requests, sorted.
+    fn last_requests(table: &HttpClientTable) -> Vec<u64> {
+        let clients = table.clients.values();
+        let mut times: Vec<u64> = clients.map(|client| client.last_seen.0).collect();
+        times.sort_unstable();
+        times
+    }
+
+    #[test]
+    fn a_full_table_forgets_the_idle_clients_of_the_user_with_the_most() {
+        let mut table = table_of(&[("bob", 0), ("ann", 1), ("ann", 2), ("ann", 3), ("ann", 4)]);
+        make_room(&mut table.clients);
+        assert_eq!(last_requests(&table), [0, 3, 4]);
+    }
+
+    #[test]
+    fn a_client_is_forgotten_when_it_has_stopped_and_its_session_has_ended() {
+        let mut table = table_of(&[("ann", 0), ("deleted", 1), ("deleted", 2)]);
+        let is_valid = |session: &Session| session.user.name().as_str() == "ann";
+
+        table.sweep(Tick(RUNNING_MILLIS + 2), is_valid);
+        assert_eq!(last_requests(&table), [0, 2]);
+
+        // The last client has stopped too, but the next scan is not due yet.
+        table.sweep(Tick(RUNNING_MILLIS + 3), is_valid);
+        assert_eq!(last_requests(&table), [0, 2]);
+
+        table.sweep(Tick(2 * RUNNING_MILLIS + 2), is_valid);
+        assert_eq!(last_requests(&table), [0]);
     }
 
     #[test]
