@@ -1,5 +1,7 @@
 //! The program `roster`.
 
+#[cfg(feature = "heap-metric")]
+mod heap_metric;
 mod manual;
 #[cfg(not(feature = "load"))]
 mod not_built;
@@ -17,6 +19,7 @@ use roster_bench::{self as bench, BenchArgs};
 use roster_cli::OperatorCommand;
 
 /// Chosen by measurement (`docs/design/load.md`).
+#[cfg(not(feature = "heap-metric"))]
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
@@ -118,6 +121,8 @@ fn run(cli: Cli) -> anyhow::Result<ExitCode> {
         .build()?;
     match cli.command {
         Subcommands::Server(args) => {
+            #[cfg(feature = "heap-metric")]
+            runtime.spawn(heap_metric::publish_regularly());
             let result = runtime.block_on(server::run(*args));
             runtime.shutdown_timeout(BLOCKING_TASKS_TIMEOUT);
             result

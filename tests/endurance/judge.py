@@ -1,9 +1,11 @@
 """Judges the samples of an endurance run: `python3 tests/endurance/judge.py SAMPLES`.
 
-The first half of a run fills the bounded stores of a node. After that nothing may grow, so the
-last quarter is compared with the third. docs/development/testing.md lists these stores.
+The first half of a run fills the bounded stores of a node. After that nothing may grow: the heap is
+judged by its slope in the second half, and the other resources by comparing the last quarter with
+the third. docs/development/testing.md lists these stores.
 """
 
+import itertools
 import json
 import statistics
 import sys
@@ -33,6 +35,15 @@ NODE_RATES = {
 }
 LEAST_SHARE = 0.8
 MOST_FAILURES = 0.01  # as a share of the applications
+
+# The bytes that a node has allocated and not freed. Unlike "memory", which is resident memory, they
+# do not depend on the allocator.
+HEAP = "roster_heap_live_bytes"
+# Bytes in an hour. It leaves room for the few small stores that still fill in the second half.
+MOST_HEAP_SLOPE = MIB
+# For a slope, each quarter is cut into windows. In the shortest run a window has ten minutes, so
+# that it spans a whole cycle of the snapshots, and of the stores that drop entries in batches.
+WINDOWS = 3
 
 # By how much the level of the last quarter may exceed that of the third.
 TOLERANCES = {
@@ -93,7 +104,15 @@ def problems(samples):
     yield from missing_work("first half", parts[0][0], parts[2][0])
     yield from missing_work("third quarter", parts[2][0], parts[3][0])
     yield from missing_work("last quarter", parts[3][0], parts[3][-1])
+    yield from heap_growth(parts[2], parts[3])
     yield from growth(parts[2], parts[3])
+
+
+def heap_growth(earlier, later):
+    for index in range(len(later[0]["nodes"])):
+        rate = slope([earlier, later], index, HEAP)
+        if rate > MOST_HEAP_SLOPE:
+            yield f"node {index + 1}: the heap grew by {show(HEAP, rate)} an hour"
 
 
 def growth(earlier, later):
@@ -165,7 +184,7 @@ def level(part, index, name):
     The level is the median, except for memory. Temporary buffers raise many samples of memory,
     but a leak raises all samples. So the first decile shows a leak with less noise.
     """
-    if name == "memory":
+    if name in ("memory", HEAP):
         return first_decile(part, index, name)
     return statistics.median(sample["nodes"][index][name] for sample in part)
 
@@ -174,23 +193,49 @@ def first_decile(part, index, name):
     return sorted(sample["nodes"][index][name] for sample in part)[len(part) // 10]
 
 
+def slope(parts, index, name):
+    """By how much the level of a node grows in an hour, over consecutive parts of the run.
+
+    This is the estimator of Theil and Sen: the median of the slopes between all pairs of windows.
+    So one unusual window hardly changes it.
+    """
+    points = []
+    for part, number in itertools.product(parts, range(WINDOWS)):
+        window = part[number * len(part) // WINDOWS : (number + 1) * len(part) // WINDOWS]
+        hour = statistics.mean(sample["seconds"] for sample in window) / 3600
+        points.append((hour, level(window, index, name)))
+
+    pairs = itertools.combinations(points, 2)
+    return statistics.median((new - old) / (end - start) for (start, old), (end, new) in pairs)
+
+
 def show(name, value):
-    is_bytes = name.startswith(("memory", "disk"))
+    is_bytes = name.startswith((HEAP, "memory", "disk"))
     return f"{value / MIB:.2f} MiB" if is_bytes else f"{value:.0f}"
+
+
+def print_trends(parts):
+    nodes = range(len(parts[0][0]["nodes"]))
+
+    print("The level in each quarter of the run:")
+    for name, index in itertools.product([HEAP, *TOLERANCES, *CAPS], nodes):
+        levels = (f"{show(name, level(part, index, name)):>12}" for part in parts)
+        print(f"{name:22} node {index + 1}", *levels)
+
+    print("The slope in the second half:")
+    for name, index in itertools.product([HEAP, "memory"], nodes):
+        print(f"{name:22} node {index + 1} {show(name, slope(parts[2:], index, name)):>12} an hour")
 
 
 def main(path):
     samples = [json.loads(line) for line in Path(path).read_text().splitlines()]
-    if all(parts := quarters(samples)):
-        print("The level in each quarter of the run:")
-        for name in [*TOLERANCES, *CAPS]:
-            for index in range(len(samples[0]["nodes"])):
-                levels = (f"{show(name, level(part, index, name)):>12}" for part in parts)
-                print(f"{name:22} node {index + 1}", *levels)
+    parts = quarters(samples)
+    if min(map(len, parts)) >= WINDOWS:
+        print_trends(parts)
     print(f"The work in {samples[-1]['seconds']:.0f} s: {samples[-1]['work']}")
 
     reasons = [f"failed: {problem}" for problem in problems(samples)]
-    print("\n".join(reasons) or "passed: the work was done, and all resources have levelled off")
+    print("\n".join(reasons) or "passed: the work was done, and nothing grew more than it may")
     return 1 if reasons else 0
 
 

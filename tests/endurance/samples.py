@@ -1,4 +1,4 @@
-"""Measures a node. Memory, files and disk come from Linux, so that a node cannot misreport them."""
+"""Measures a node. Resident memory, files and disk come from Linux, the rest from its metrics."""
 
 import os
 import re

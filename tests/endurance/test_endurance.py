@@ -11,6 +11,7 @@ from endurance import judge
 from endurance.samples import measure
 from endurance.workload import Workload
 from harness.guarded import PASSWORD
+from harness.waiting import wait_until
 
 INTERVAL = 15  # seconds between two samples
 CLEAN_UP = 300  # seconds until all that the clients left behind has expired
@@ -49,6 +50,11 @@ def record_run(stage, nodes, seconds, file):
         print(json.dumps(sample), file=file)
         return sample
 
+    wait_until(
+        lambda: all(judge.HEAP in measure(node) for node in nodes),
+        INTERVAL,
+        "the size of the heap, which needs a build with `--features heap-metric`",
+    )
     record("before", {})
     workload = Workload(nodes)
     stage.callback(workload.stopping.set)

@@ -5,7 +5,7 @@ import json
 import pytest
 
 from endurance import judge
-from endurance.judge import MIB
+from endurance.judge import HEAP, MIB
 
 
 @pytest.fixture
@@ -15,6 +15,7 @@ def samples():
     for seconds in range(0, 7230, 15):
         level = 20 * min(1, seconds / 3000) + 3 * (seconds % 465 / 465)
         values = {name: level * tolerance for name, tolerance in judge.TOLERANCES.items()}
+        values[HEAP] = (40 * min(1, seconds / 3000) + 3 * (seconds % 300 / 300)) * MIB
         values |= {name: seconds % 4000 / 4000 * cap for name, cap in judge.CAPS.items()}
         values |= {name: rate * seconds for name, rate in judge.NODE_RATES.items()}
         values |= dict.fromkeys(judge.LIVE_GAUGES, 0) | {"open files": 40, "threads": 16}
@@ -32,8 +33,30 @@ def verdict(samples):
 def test_filling_and_a_late_peak_are_no_leaks(samples):
     for sample in samples[-12:-1]:
         sample["nodes"][0]["memory"] += 100 * MIB
+        sample["nodes"][0][HEAP] += 100 * MIB
         sample["nodes"][0]["open files"] += 100
     assert verdict(samples) == ""
+
+
+@pytest.mark.parametrize(("megabytes", "has_grown"), [(-2, False), (0.5, False), (1.5, True)])
+def test_the_heap_is_judged_by_its_slope(samples, megabytes, has_grown):
+    for sample in samples:
+        sample["nodes"][1][HEAP] += megabytes * MIB * sample["seconds"] / 3600
+
+    second_half = judge.quarters(samples)[2:]
+    assert judge.slope(second_half, 1, HEAP) / MIB == pytest.approx(megabytes, abs=0.01)
+    assert ("node 2: the heap grew" in verdict(samples)) == has_grown
+
+
+def test_one_unusual_window_neither_fakes_nor_hides_a_leak(samples):
+    for sample in samples[440:]:
+        sample["nodes"][0][HEAP] += 20 * MIB
+        sample["nodes"][1][HEAP] -= 20 * MIB
+    for sample in samples:
+        sample["nodes"][1][HEAP] += 200 * sample["work"]["services"]
+
+    [problem] = judge.problems(samples)
+    assert problem.startswith("node 2: the heap grew")
 
 
 def test_threads_that_start_within_the_last_quarter_fail(samples):
@@ -114,3 +137,13 @@ def test_only_a_run_that_has_ended_exits_with_success(samples, tmp_path):
     for recorded, status in [(samples, 0), (samples[:-1], 1), (samples[:1], 1)]:
         path.write_text("\n".join(map(json.dumps, recorded)))
         assert judge.main(path) == status
+
+
+def test_the_report_has_the_slope_of_each_heap(samples, tmp_path, capsys):
+    for sample in samples:
+        sample["nodes"][2][HEAP] = 100 * MIB + sample["seconds"] / 3600 * MIB / 2
+    path = tmp_path / "samples"
+    path.write_text("\n".join(map(json.dumps, samples)))
+
+    assert judge.main(path) == 0
+    assert f"{HEAP} node 3 0.50 MiB an hour" in " ".join(capsys.readouterr().out.split())
