@@ -1,4 +1,4 @@
-//! A client that times out, retries and fails over as the Java SDK 2.5.1 does.
+//! A client that times out, retries and moves as the Java SDK 2.5.1 does.
 
 use std::{
     sync::{
@@ -37,8 +37,6 @@ pub(super) struct JavaClient {
     is_unhealthy: AtomicBool,
     /// The index of the node of the latest connection.
     node: AtomicUsize,
-    /// The index of the node to try first after a request to move, modulo the number of nodes.
-    move_target: AtomicUsize,
 }
 
 impl JavaClient {
@@ -51,7 +49,6 @@ impl JavaClient {
             connection: watch::Sender::new(None),
             is_unhealthy: false.into(),
             node: 0.into(),
-            move_target: number.into(),
         })
     }
 
@@ -66,19 +63,9 @@ impl JavaClient {
         self.node() == 0
     }
 
-    /// Shifts by one the node to which the client goes whenever it is asked to move.
-    ///
-    /// The SDK instead goes one node further with each request. But the nodes cannot all ask at the
-    /// same instant, so a late one also sends away the clients that have just arrived. The next
-    /// node would then have twice its share, and stay overloaded, because rebalancing is off.
-    pub(super) fn advance_move_target(&self) {
-        self.move_target.fetch_add(1, Relaxed);
-    }
-
-    /// Keeps the client connected, and moves to the next node when the connection fails. After each
-    /// connect it registers its instance and subscribes to `subscribed`. Never completes.
-    ///
-    /// [`Self::advance_move_target`] determines where the client goes if its node asks it to move.
+    /// Keeps the client connected, and moves to the next node when the connection fails or the node
+    /// asks for it. After each connect it registers its instance and subscribes to `subscribed`.
+    /// Never completes.
     pub(super) async fn run(
         self: Arc<Self>,
         nodes: Vec<ServerEndpoint>,
@@ -86,10 +73,8 @@ impl JavaClient {
         on_push: PushCallback,
     ) {
         // Counting from the number of the client spreads the clients over the nodes.
-        let mut next_node = self.number;
-        loop {
-            let index = next_node % nodes.len();
-            next_node += 1;
+        for attempt in self.number.. {
+            let index = attempt % nodes.len();
             let connecting =
                 NacosClient::connect_as(JAVA_AGENT, &nodes[index], Arc::default(), on_push.clone());
             let Ok(Ok(client)) = timeout(TIMEOUT, connecting).await else {
@@ -108,9 +93,10 @@ impl JavaClient {
                 () = self.redo(&client, subscribed) => {}
                 () = self.until_unhealthy(&client) => {}
             }
-            self.connection.send_replace(None);
-            if client.is_asked_to_move() {
-                next_node = self.move_target.load(Relaxed);
+
+            // An SDK that was asked to move keeps its old connection until the new one is set up.
+            if !client.is_asked_to_move() {
+                self.connection.send_replace(None);
             }
         }
     }

@@ -14,7 +14,7 @@ use std::{path::PathBuf, process::ExitCode, sync::Arc, time::Duration};
 
 use anyhow::{Context as _, Result, ensure};
 use clap::ValueEnum;
-use futures_util::{StreamExt as _, stream};
+use futures_util::{StreamExt as _, future::try_join_all, stream};
 use reqwest::Method;
 use roster_harness::client::{ServerEndpoint, flood, ignore_pushes};
 use roster_process::{
@@ -425,18 +425,13 @@ impl OverloadScenario {
         Ok(())
     }
 
-    /// Has all nodes ask all their clients to reconnect, every 10 s.
+    /// Has all nodes ask all their clients to reconnect, at the same time and every 10 s.
     async fn force_reconnects(&self, duration: Duration) -> Result<()> {
         let path = "/nacos/v2/core/loader/reloadCurrent?count=0";
         let end = Instant::now() + duration;
         while Instant::now() < end {
-            let groups = self.busy.iter().chain([&self.watched, &self.largest]);
-            for client in groups.flatten() {
-                client.advance_move_target();
-            }
-            for node in 0..NODES {
-                self.admin.call(node, Method::GET, path).await?;
-            }
+            // One after the other, a later node would also send on the clients that have just come.
+            try_join_all((0..NODES).map(|node| self.admin.call(node, Method::GET, path))).await?;
             sleep(Duration::from_secs(10).min(end - Instant::now())).await;
         }
         Ok(())
@@ -498,23 +493,14 @@ impl BaseLoad {
 }
 
 impl OverloadWorkload {
-    /// Starts the nodes, with authentication.
+    /// Starts the nodes, with authentication. All other settings have their defaults.
     fn start_cluster(&self) -> Result<TemporaryCluster> {
         let binary = match &self.binary {
             Some(binary) => binary.clone(),
             None => this_program()?,
         };
 
-        let flags = [
-            "--auth",
-            "on",
-            "--admin-password",
-            PASSWORD,
-            // Rebalancing would move the load away from the first node.
-            "--rebalance-interval=0s",
-        ]
-        .map(str::to_owned);
-
+        let flags = ["--auth", "on", "--admin-password", PASSWORD].map(str::to_owned);
         let size = ClusterSize::voters(NODES);
         TemporaryCluster::start(&binary, size, &std::env::temp_dir(), &flags)
     }
