@@ -3,7 +3,6 @@ on:
   schedule:
   - cron: "17 2 * * *"
   workflow_dispatch:
-  workflow_call:
 permissions:
   contents: read
 

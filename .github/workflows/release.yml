@@ -26,14 +26,24 @@ jobs:
         # The name of an image has no capital letters.
         echo "image=ghcr.io/${GITHUB_REPOSITORY,,}" >> "$GITHUB_OUTPUT"
 
-  # The gate and all slow suites.
-  test:
+  gate:
     needs: names
-    uses: ./.github/workflows/nightly.yml
+    uses: ./.github/workflows/suites.yml
+
+  # The suites that test the packages. The other slow suites run each night, and do not block a release.
+  packages:
+    needs: names
+    strategy:
+      fail-fast: false
+      matrix:
+        suite: [glibc, arm64, systemd]
+    uses: ./.github/workflows/suites.yml
+    with:
+      suite: ${{ matrix.suite }}
 
   # Without caches, so that nothing from an earlier run gets into a release.
   build:
-    needs: [names, test]
+    needs: [names, gate, packages]
     strategy:
       matrix:
         # Linux builds for both of its architectures, and packs the chart.
