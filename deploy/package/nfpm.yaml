@@ -33,7 +33,7 @@ scripts:
 contents:
 - { src: files/roster, dst: /usr/bin/roster }
 - { dst: /etc/roster, type: dir }
-- { src: files/roster.toml, dst: /etc/roster/roster.toml, type: config|noreplace }
+- { src: roster.toml, dst: /etc/roster/roster.toml, type: config|noreplace }
 - { src: units/*, dst: /usr/lib/systemd/system/ }
 - { src: roster.sysusers.conf, dst: /usr/lib/sysusers.d/roster.conf }
 - { src: files/man/*, dst: /usr/share/man/man1/ }

@@ -2,7 +2,6 @@
 
 import json
 import re
-import tarfile
 
 import pytest
 
@@ -74,11 +73,44 @@ def test_rpm(roster, cpu, tmp_path):
     check_installed_files(tmp_path, roster)
 
 
-def test_archive(roster, cpu):
+@pytest.fixture
+def archive(cpu, tmp_path):
+    """The directory that the archive unpacks to."""
     name = f"roster-{VERSION}-{cpu}-unknown-linux-gnu"
-    with tarfile.open(DIST / f"{name}.tar.gz") as archive:
-        assert archive.extractfile(f"{name}/roster").read() == roster.read_bytes()
-        assert archive.getmember(f"{name}/roster").mode == 0o755
+    run(
+        "tar",
+        "--extract",
+        "--preserve-permissions",
+        "--file",
+        DIST / f"{name}.tar.gz",
+        cwd=tmp_path,
+    )
+    return tmp_path / name
+
+
+def linked_files(page):
+    """The files that the links and images of a Markdown page point to, without other sites."""
+    prose = re.sub(r"```.*?```", "", page.read_text(), flags=re.DOTALL)
+    targets = re.findall(r'(?:\]\(|<img src=")([^)"#]+)', prose)
+    return [(page.parent / target).resolve() for target in targets if "://" not in target]
+
+
+def test_archive(archive, roster):
+    assert (archive / "roster").read_bytes() == roster.read_bytes()
+    assert (archive / "roster").stat().st_mode & 0o777 == 0o755
+
+    # The guides install these files from the same paths as in the repository.
+    for source in [ROOT / "deploy/roster.toml", *(ROOT / "deploy/systemd").iterdir()]:
+        packed = archive / source.relative_to(ROOT)
+        assert packed.read_text() == source.read_text()
+        assert packed.stat().st_mode & 0o777 == 0o644
+
+
+def test_archive_has_no_dead_links(archive):
+    files = {path.resolve() for path in archive.rglob("*")}
+    assert (archive / "docs/README.md").resolve() in linked_files(archive / "README.md")
+    for page in archive.rglob("*.md"):
+        assert set(linked_files(page)) - files == set(), page
 
 
 def test_scanners_find_the_dependencies(roster, cpu):
