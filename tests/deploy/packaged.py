@@ -11,7 +11,6 @@ from harness.commands import run
 
 SETTINGS = "/etc/roster/roster.toml"
 BACKUPS = "/var/lib/roster-backups"
-# Missing until a release is published. Meanwhile this build stands in for the previous one.
 LAST_RELEASE = ROOT / "tests/releases/last"
 # Seconds for anything that must happen. An emulated machine says nothing about speed.
 TIMEOUT = 600
@@ -75,13 +74,17 @@ class Machine:
         else:
             shutil.copy(file, f"/proc/{self.host.pid}/root/srv/roster/{directory}")
 
+    def has_file_of(self, package, path):
+        """Whether a file comes from a package. Versions cannot tell, because builds share them."""
+        checksum = self.sh(f"md5sum {path} 2> /dev/null || echo missing").split()[0]
+        return checksum in run("dpkg-deb", "--info", package, "md5sums").split()
+
     def reset(self, package):
         """Leaves the machine as after the first installation of a package. `None` removes it."""
-        installed = self.sh("dpkg-query -W -f '${Version}' roster 2> /dev/null || true")
-        if installed:
+        if self.sh("dpkg-query -W -f '${Version}' roster 2> /dev/null || true"):
             self.sh(FORGET)
 
-        if package and installed == run("dpkg-deb", "--field", package, "Version").strip():
+        if package and self.has_file_of(package, "/usr/bin/roster"):
             self.sh(f"cp default.toml {SETTINGS}")
         else:
             self.sh("dpkg --purge roster")

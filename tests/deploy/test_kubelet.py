@@ -21,7 +21,7 @@ from deploy.guest_container import FAST_GUEST
 from deploy.guides import commands
 from deploy.hosts import DEPLOY
 from deploy.kubelet import SANDBOX_IMAGE, WORKER, GuestCluster, is_ready
-from deploy.packaged import LAST_RELEASE, previous_release
+from deploy.packaged import previous_release
 from deploy.packaged_image import SYSTEM_FILES, VERSION, PackagedImages
 from harness.commands import run
 from harness.process import ClientProcess
@@ -155,7 +155,7 @@ def set_flags(*values):
 
 
 def load_images(guest, roster, directory):
-    previous = previous_release()[1] if LAST_RELEASE.exists() else roster
+    _, previous = previous_release()
     binaries = {f"{REPOSITORY}:{VERSION}": roster, f"{REPOSITORY}:previous": previous}
 
     with PackagedImages(directory) as images:

@@ -18,7 +18,6 @@ from deploy.hosts import LOGIN, Network, copy_files
 from deploy.nspawn import NEEDS_SYSTEMD, SystemdHost
 from deploy.packaged import (
     BACKUPS,
-    LAST_RELEASE,
     SETTINGS,
     TIMEOUT,
     Machine,
@@ -311,12 +310,12 @@ def test_the_scheduled_backup_of_an_encrypted_cluster_is_restored(cluster):
     first.wait_for_backups(1)
 
 
-def running_version(machine):
-    return machine.sh(f"/proc/{machine.show('MainPID')}/exe --version").split()[1]
+def runs_binary_of(machine, package):
+    return machine.has_file_of(package, f"/proc/{machine.show('MainPID')}/exe")
 
 
 def test_an_upgrade_is_rolled_back_and_then_finished(machines, package, tmp_path):
-    previous = pack_previous_release(tmp_path) if LAST_RELEASE.exists() else package
+    previous = pack_previous_release(tmp_path)
     configure_cluster(machines, previous)
     start_cluster(machines)
     for machine in machines:
@@ -333,7 +332,7 @@ def test_an_upgrade_is_rolled_back_and_then_finished(machines, package, tmp_path
         machine.sh(install)
         assert machine.show("MainPID") == process, "the package must leave the node alone"
         machine.sh(restart)
-        assert f"_{running_version(machine)}_" in package.name
+        assert runs_binary_of(machine, package)
 
     for machine in reversed(machines):
         upgrade(machine)
@@ -341,7 +340,7 @@ def test_an_upgrade_is_rolled_back_and_then_finished(machines, package, tmp_path
 
     for machine in reversed(machines):
         machine.follow("upgrade", "old/roster_")
-        assert f"_{running_version(machine)}_" in previous.name
+        assert runs_binary_of(machine, previous)
     publish(first, "rolled-back")
     assert_all_have(machines, "original", "upgraded")
 
