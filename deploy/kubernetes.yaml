@@ -181,7 +181,7 @@ spec:
             app.kubernetes.io/instance: roster
       containers:
       - name: roster
-        image: roster:1.0.0-rc.1
+        image: roster:1.0.0-rc.2
         imagePullPolicy: IfNotPresent
         env:
         - name: POD_NAME

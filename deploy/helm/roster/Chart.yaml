@@ -2,6 +2,6 @@ apiVersion: v2
 name: roster
 description: A clustered service registry that speaks the Nacos naming protocol
 type: application
-version: 1.0.0-rc.1
-appVersion: "1.0.0-rc.1"
+version: 1.0.0-rc.2
+appVersion: "1.0.0-rc.2"
 kubeVersion: ">=1.27.0-0"
