@@ -192,6 +192,9 @@ fn describe_subcommands(parent: &Command, path: &str, shared: &[String], lines: 
             "#".repeat(path.split(' ').count()),
             escape(about.trim_end_matches('.'))
         ));
+        for alias in command.get_visible_aliases() {
+            lines.push(format!("\nAlias: `{alias}`."));
+        }
         // These have pages of their own.
         if matches!(path.as_str(), "roster server" | "roster bench") {
             continue;
@@ -398,6 +401,21 @@ fn all_error_reasons_are_documented() {
         ));
     }
     check_page("errors.md", &lines);
+}
+
+/// The snapshot makes each change of the native API show in a review.
+#[test]
+fn the_snapshot_of_the_openapi_description_is_current() {
+    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("docs/reference/openapi.json");
+    let expected = format!("{:#}\n", roster_native_api::native_description());
+    if env::var_os("WRITE_REFERENCE").is_some() {
+        fs::write(path, expected).expect("the snapshot is writable");
+    } else {
+        assert!(
+            fs::read_to_string(path).is_ok_and(|snapshot| snapshot == expected),
+            "openapi.json is outdated. Run: WRITE_REFERENCE=1 cargo test --bin roster"
+        );
+    }
 }
 
 #[test]

@@ -18,7 +18,7 @@ use crate::{
 #[derive(Subcommand)]
 pub(super) enum SiteCommand {
     /// Follow another cluster, and use its instances when this one has too few. Run it again to
-    /// replace the settings.
+    /// replace all settings: options that are left out get their defaults.
     Link {
         /// A name for the other site. Its instances get it as the metadata roster.site.
         site: String,
@@ -58,7 +58,7 @@ pub(super) enum SiteCommand {
     /// Show the age of the data of each site, and of Kubernetes.
     Status(ApiArgs),
     /// Set which sites the callers of a service get.
-    Policy {
+    SetPolicy {
         /// Name of the service.
         service: String,
         /// reserve: the first site with a healthy instance; reserve:N: with N of them; local: only
@@ -111,7 +111,7 @@ pub(super) async fn run(command: SiteCommand) -> anyhow::Result<ExitCode> {
             unlink(&site, &waiver, &target).await,
         ),
         SiteCommand::Status(target) => show_status(&target).await,
-        SiteCommand::Policy {
+        SiteCommand::SetPolicy {
             service,
             policy,
             place,
@@ -133,14 +133,14 @@ async fn unlink(site: &str, waiver: &WaiverArgs, target: &ApiArgs) -> anyhow::Re
 
 /// Prints the status of all origins but Nacos, which `roster migrate status` shows.
 async fn show_status(target: &ApiArgs) -> anyhow::Result<ExitCode> {
-    let mut sites = target.origins(true).await?;
-    sites.retain(|status| status.name != Origin::NACOS);
-    if sites.is_empty() {
-        return target.report(&sites, "no site is linked");
+    let mut list = target.origins(true).await?;
+    list.origins.retain(|status| status.name != Origin::NACOS);
+    if list.origins.is_empty() {
+        return target.report(&list, "no site is linked");
     }
 
-    let sections: Vec<String> = sites.iter().map(describe).collect();
-    target.report(&sites, &sections.join("\n\n"))
+    let sections: Vec<String> = list.origins.iter().map(describe).collect();
+    target.report(&list, &sections.join("\n\n"))
 }
 
 /// Sets which sites the callers of a service get.

@@ -330,8 +330,8 @@ fn commands_register_list_and_deregister_instances() {
         ["10.0.0.1:8080", "DEFAULT", "1.0", "true", "zone=a"]
     );
     let filtered = node.cli_json(&["instance", "list", "orders", "--clusters", "c2"]);
-    assert_eq!(filtered["hosts"].as_array().map(Vec::len), Some(1));
-    let services = node.cli_json(&["service", "list"]);
+    assert_eq!(filtered["instances"].as_array().map(Vec::len), Some(1));
+    let services = node.cli_json(&["service", "list"])["services"].take();
     assert_eq!(services[0]["name"], "orders");
     assert_eq!(services[0]["instances"], 2);
 
@@ -339,7 +339,7 @@ fn commands_register_list_and_deregister_instances() {
     assert_eq!(node.cli_json(&gone)["deregistered"], true);
     assert!(!node.cli(&gone).status.success());
     assert_eq!(
-        node.cli_json(&["instance", "list", "orders"])["hosts"]
+        node.cli_json(&["instance", "list", "orders"])["instances"]
             .as_array()
             .map(Vec::len),
         Some(1)
@@ -358,7 +358,7 @@ fn commands_succeed_without_a_reader_of_their_output() {
     let data = data();
     let node = start(data.path());
     // With this instance, the removal of the other one gets no warning.
-    node.cli_text(&["health", "--ready", "--wait", "30s"]);
+    node.cli_text(&["health", "--ready", "--wait", "--timeout", "30s"]);
     node.cli_text(&["instance", "register", "orders", "10.0.0.2:8080"]);
     let instance = ["orders", "10.0.0.1:8080"];
     for args in [
@@ -369,7 +369,7 @@ fn commands_succeed_without_a_reader_of_their_output() {
         &["instance", "list", "orders"],
         &[&["instance", "deregister"], &instance[..]].concat(),
         &["cluster", "status"],
-        &["cluster", "snapshot"],
+        &["cluster", "compact"],
         &["health"],
     ] {
         let mut command = roster();
@@ -409,7 +409,7 @@ fn a_node_keeps_running_without_a_reader_of_its_log() {
         log: sync_channel(0).1,
         address: format!("127.0.0.1:{port}"),
     };
-    node.cli_text(&["health", "--ready", "--wait", "30s"]);
+    node.cli_text(&["health", "--ready", "--wait", "--timeout", "30s"]);
     node.child.signal(Signal::TERM).expect("a process");
     assert_eq!(node.child.0.wait().expect("ends").code(), Some(0));
 
@@ -450,7 +450,7 @@ async fn cluster_status_shows_the_node() {
 fn commands_print_the_errors_of_the_node() {
     let data = data();
     let node = start(data.path());
-    node.cli_text(&["health", "--ready", "--wait", "30s"]);
+    node.cli_text(&["health", "--ready", "--wait", "--timeout", "30s"]);
     let long_address = format!("{}:1", "a".repeat(200));
     for (args, words) in [
         (
@@ -480,7 +480,9 @@ fn commands_print_the_errors_of_the_node() {
         );
     }
     assert_eq!(
-        node.cli_json(&["service", "list"]).as_array().map(Vec::len),
+        node.cli_json(&["service", "list"])["services"]
+            .as_array()
+            .map(Vec::len),
         Some(0),
         "nothing changed"
     );
@@ -505,15 +507,22 @@ fn a_protected_service_reports_when_its_threshold_is_reached() {
     assert!(!reached(&node));
     node.cli_text(&["service", "protect", "orders", "--threshold", "1"]);
     assert!(reached(&node));
-    node.cli_text(&["service", "protect", "orders"]);
+
+    let shown = node.cli_text(&["service", "protect", "orders"]);
+    assert_eq!(shown.trim_end(), "protection threshold of orders: 1");
+    assert!(reached(&node), "showing the threshold keeps it");
+
+    node.cli_text(&["service", "protect", "orders", "--off"]);
     assert!(!reached(&node));
+    let shown = node.cli_text(&["service", "protect", "orders"]);
+    assert_eq!(shown.trim_end(), "orders has no protection threshold");
 }
 
 #[test]
 fn list_timestamps_grow_after_a_kill() {
     let data = data();
     let stamp = |node: &RunningNode| {
-        let (_, list) = node.ask("GET", "/roster/v1/instances?service=orders");
+        let (_, list) = node.ask("GET", "/nacos/v1/ns/instance/list?serviceName=orders");
         serde_json::from_str::<serde_json::Value>(&list).expect("JSON")["lastRefTime"]
             .as_u64()
             .expect("a stamp")
@@ -544,14 +553,14 @@ fn operators_can_change_the_log_level() {
     assert!(line.to_lowercase().contains("level=info"), "{line}");
 }
 
-/// `roster cert` with the usual umask. Other tests open data directories, which changes the umask
-/// of this process.
+/// `roster cert create` with the usual umask. Other tests open data directories, which changes
+/// the umask of this process.
 fn cert_command(dir: &Path, names: &str) -> Command {
     let mut command = Command::new("sh");
     command
         .args(["-c", r#"umask 022 && exec "$0" "$@""#])
         .arg(roster().get_program());
-    command.args(["cert", names, "--dir"]).arg(dir);
+    command.args(["cert", "create", names, "--dir"]).arg(dir);
     command
 }
 

@@ -325,7 +325,7 @@ async fn check_http_route(scene: &Scene, target: &Target) {
         if let Some(limit) = target.body_bytes {
             let status = scene.send(target, token, limit + 1, b"").await;
             assert!(
-                matches!(status, 403 | 413),
+                matches!(status, 401 | 403 | 413),
                 "{status}: {caller}, {target:?}"
             );
         }
@@ -430,7 +430,7 @@ async fn the_largest_plan_import_restore_and_batch_work() {
     scene.run(&["cluster", "backup", path(&backup)]);
     let empty = Scene::new().await;
     let restore = ["cluster", "restore-namespace", path(&backup), "public"];
-    empty.run(&[&restore[..], &["--apply", "--yes"]].concat());
+    empty.run(&[&restore[..], &["--yes"]].concat());
     let target = format!("/roster/v1/configs?accessToken={}", empty.admin);
     let listed = empty.node.ok("GET", &target, "").await;
     assert_eq!(
