@@ -72,8 +72,8 @@ fn sort(configs: &mut [ConfigVersion], order: &SortOrder) {
     }
 }
 
-/// `GET /console/configs?namespace=&name=&group=&app=&tags=&content=&page=`: one page of the matching
-/// configs.
+/// `GET /console/configs?namespace=&name=&group=&app=&tags=&content=&page=`: one page of the
+/// matching configs.
 pub(super) async fn list(visit: &Visit) -> PageResult {
     let frame = visit.frame(Section::Configs, visit.t("configs"));
     let params = ConfigListParams {

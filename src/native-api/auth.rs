@@ -72,9 +72,9 @@ pub(crate) async fn audit_entries(
     Ok(report)
 }
 
-/// `POST /roster/v1/access/token-key`: signs tokens with another key from now on, either a random one or
-/// the given one. With the key of a Nacos cluster, the tokens of that cluster are valid here. Old
-/// tokens stay valid unless `revoke` is true.
+/// `POST /roster/v1/access/token-key`: signs tokens with another key from now on, either a random
+/// one or the given one. With the key of a Nacos cluster, the tokens of that cluster are valid
+/// here. Old tokens stay valid unless `revoke` is true.
 pub(crate) async fn change_key(
     context: &Context,
     request: TokenKeyRequest,

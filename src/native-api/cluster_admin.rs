@@ -133,8 +133,9 @@ pub(crate) async fn confirm_backup(context: &Context, _: NoInput) -> ApiResult<C
     Ok(CHANGED)
 }
 
-/// `POST /roster/v1/namespaces/restore`: compares the values of one namespace from a backup with the
-/// cluster, and with `apply` writes those that differ. If a write fails, the restore stops there.
+/// `POST /roster/v1/namespaces/restore`: compares the values of one namespace from a backup with
+/// the cluster, and with `apply` writes those that differ. If a write fails, the restore stops
+/// there.
 pub(crate) async fn restore(
     context: &Context,
     request: RestoreNamespaceRequest,

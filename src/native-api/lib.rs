@@ -106,8 +106,8 @@ impl ResponseBody<RawBody> for RawResponse {
     }
 }
 
-/// Converts a small value to another type with the same JSON. Roster's own API has the selector of a
-/// service in the form of Nacos.
+/// Converts a small value to another type with the same JSON. Roster's own API has the selector of
+/// a service in the form of Nacos.
 fn transcode<T: DeserializeOwned>(value: &impl Serialize) -> T {
     serde_json::to_value(value)
         .and_then(T::deserialize)

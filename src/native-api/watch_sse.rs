@@ -115,8 +115,8 @@ fn json_event(kind: &str, data: &impl Serialize) -> Event {
 }
 
 /// `GET /roster/v1/watch?namespace=&group=&service=&lastRevision=`: sends the matching services
-/// as server-sent events, and then their changes. A client resumes by naming its last revision in the
-/// header `Last-Event-ID`, or else in `lastRevision`.
+/// as server-sent events, and then their changes. A client resumes by naming its last revision in
+/// the header `Last-Event-ID`, or else in `lastRevision`.
 pub(crate) async fn watch(context: &Context, params: WatchParams) -> ApiResult<RawResponse> {
     let names = &params.scope;
     let scope =

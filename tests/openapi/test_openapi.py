@@ -48,7 +48,7 @@ def test_responses_match_the_description(node, description_url, tmp_path):
         "response_schema_conformance",
     ]
     # These operations wait, or connect to the address in the request.
-    excluded = "^/roster/v1/(watch|cluster/|namespaces/restore|instances/drain|hosts/|migration/(check|start)|sites)"
+    excluded = "^/roster/v1/(watch|cluster/|instances/drain|hosts/|migration/(check|start)|sites)"
 
     report = run(
         BIN / "schemathesis",
