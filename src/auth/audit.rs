@@ -128,8 +128,8 @@ impl AuditEntry {
         self.operation == TRIM_OPERATION
     }
 
-    /// What goes into the Raft log with the change, so that all nodes have a record of it. `cluster`
-    /// is the view of this node. Only the shortest parameters are kept.
+    /// What goes into the Raft log with the change, so that all nodes have a record of it.
+    /// `cluster` is the view of this node. Only the shortest parameters are kept.
     pub fn to_replicated(&self, cluster: &Cluster) -> AuditedRequest {
         // The braces and the member `...` need room too.
         let room = AuditedRequest::LONG_TEXT_BYTES - 32;
@@ -243,7 +243,7 @@ impl AuditEntry {
 
     /// Whose quota in the trail the entry uses: that of its user and operation. All refusals of a
     /// user share one quota.
-    fn into_quota_key(self) -> (Option<CompactString>, Option<CompactString>) {
+    fn into_retention_key(self) -> (Option<CompactString>, Option<CompactString>) {
         if self.status == 403 {
             (self.user, None)
         } else {
@@ -411,8 +411,8 @@ impl AuditTrail {
     }
 
     /// The newest matching entries, up to the filter's limit, the newest first. A trim mark follows
-    /// if some may have been dropped. `now` is the wall clock time. Fails if the disk hangs, because
-    /// the files then lack the newest entries.
+    /// if some may have been dropped. `now` is the wall clock time. Fails if the disk hangs,
+    /// because the files then lack the newest entries.
     pub fn read(
         self: &Arc<Self>,
         now: Millis,
@@ -509,7 +509,7 @@ impl AuditFiles {
         for parsed in self.lines()? {
             progress.report();
             let (entry, line) = parsed?;
-            *sizes.entry(entry.into_quota_key()).or_default() += line.len() as u64;
+            *sizes.entry(entry.into_retention_key()).or_default() += line.len() as u64;
         }
         let quota = fair_share(sizes.values().copied().collect(), self.file_bytes);
 
@@ -526,7 +526,7 @@ impl AuditFiles {
             }
 
             // `size` shrinks with each skipped entry, until the newer entries fit the quota.
-            if let Some(size) = sizes.get_mut(&entry.into_quota_key())
+            if let Some(size) = sizes.get_mut(&entry.into_retention_key())
                 && *size > quota
             {
                 *size -= line.len() as u64;

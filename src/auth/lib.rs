@@ -54,7 +54,7 @@ use roster_engine::{
 use roster_model::{
     ANONYMOUS_ROLE, AccessOperation, Millis, Permission, Proposal, TokenId, TokenKeys, User, limits,
 };
-use roster_runtime::{KeyedLock, Party, Quota, Runtime};
+use roster_runtime::{KeyedLock, Quota, QuotaKey, Runtime};
 use thiserror::Error;
 use token::VerifiedTokens;
 pub use token::{ANNOUNCED_LIFETIME, KEY_BYTES, LIFETIME, TokenError, verify};
@@ -142,7 +142,8 @@ pub enum AuthError {
         anonymous::advice(.0)
     )]
     Denied(Account),
-    /// This user has the permission, but has logged in with a password that a rotation has replaced.
+    /// This user has the permission, but has logged in with a password that a rotation has
+    /// replaced.
     #[error("authorization failed! User '{0}' must log in with its new password for this.")]
     OldPassword(CompactString),
     /// The password cannot be checked now.
@@ -194,12 +195,12 @@ pub struct Authorizer {
     changes: watch::Sender<()>,
     udp: UdpSubscriptions,
     proposals: Arc<Quota>,
-    /// Held while a large config of a party is proposed.
-    large_configs: KeyedLock<Party>,
+    /// Held while a large proposal of a quota key is in progress.
+    large_proposals: KeyedLock<QuotaKey>,
     /// Has the changes that were requested from this node.
     pub audit: Arc<AuditTrail>,
-    /// The id of the next audit entry. It begins at a random number, so that all nodes and all their
-    /// runs use different ids.
+    /// The id of the next audit entry. It begins at a random number, so that all nodes and all
+    /// their runs use different ids.
     next_audit_id: AtomicU64,
 }
 
@@ -252,7 +253,7 @@ impl Authorizer {
             changes: watch::Sender::new(()),
             udp: UdpSubscriptions::default(),
             proposals: Quota::new(PROPOSALS),
-            large_configs: KeyedLock::default(),
+            large_proposals: KeyedLock::default(),
             audit,
             // JavaScript and jq round numbers with more than 53 bits.
             next_audit_id: AtomicU64::new(getrandom::u64()? >> 12),
@@ -748,7 +749,7 @@ impl Authorizer {
     ) -> Result<User, PasswordError> {
         Ok(User::new(
             name,
-            &self.passwords.hash(by.party(), password).await?,
+            &self.passwords.hash(by.quota_key(), password).await?,
         ))
     }
 

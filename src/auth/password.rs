@@ -11,7 +11,7 @@ use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
 use ring::hmac;
 use roster_model::limits;
-use roster_runtime::{FairQueue, KeyedLock, Party, Turn, admission::Admission};
+use roster_runtime::{FairQueue, KeyedLock, QuotaKey, Turn, admission::Admission};
 use thiserror::Error;
 use tokio::time::{Instant, timeout_at};
 
@@ -130,7 +130,7 @@ impl Passwords {
         }
 
         // Second queue: all addresses. A timeout here counts only if the result is still unknown.
-        let turn = self.turn(Party::Anonymous(from.into()), deadline).await;
+        let turn = self.turn(QuotaKey::Anonymous(from.into()), deadline).await;
         if let Some(is_right) = self.remembered(&fingerprint) {
             return Ok(is_right);
         }
@@ -171,12 +171,12 @@ impl Passwords {
         }))
     }
 
-    /// Hashes a new password on a blocking thread, when the party `by` has its turn. Fails with
+    /// Hashes a new password on a blocking thread, when the quota key `by` has its turn. Fails with
     /// `Busy` if the turn does not come in time, and with `Length` if the password is empty or too
     /// long.
     pub(crate) fn hash<'a>(
         &'a self,
-        by: Party,
+        by: QuotaKey,
         password: &'a str,
     ) -> BoxFuture<'a, Result<String, PasswordError>> {
         Box::pin(async move {
@@ -211,8 +211,8 @@ impl Passwords {
     }
 
     /// Waits for the exclusive turn to compute a password hash. Fails with `Busy` at the deadline.
-    async fn turn(&self, party: Party, deadline: Instant) -> Result<Turn, PasswordError> {
-        timeout_at(deadline, self.queue.turn(party))
+    async fn turn(&self, quota_key: QuotaKey, deadline: Instant) -> Result<Turn, PasswordError> {
+        timeout_at(deadline, self.queue.turn(quota_key))
             .await
             .map_err(|_| PasswordError::Busy)
     }
@@ -311,7 +311,7 @@ mod tests {
         let hash = hash_password("pass").expect("hashed");
         let login = || passwords.check(HERE, "ann", "pass", Some(&hash));
         // Another caller gets the turn after the first login, and keeps it.
-        let other = passwords.queue.turn(Party::Address(HERE.into()));
+        let other = passwords.queue.turn(QuotaKey::Address(HERE.into()));
         let began = Instant::now();
         let (first, second, _turn) = tokio::join!(login(), login(), other);
         assert_eq!(
@@ -324,7 +324,7 @@ mod tests {
     async fn a_password_has_its_own_hash_only() {
         let passwords = Passwords::new(&[1; 32], Arc::default());
         let hash = passwords
-            .hash(Party::Address(HERE.into()), "pass")
+            .hash(QuotaKey::Address(HERE.into()), "pass")
             .await
             .expect("hashed");
         // The second time the result is remembered.
@@ -341,7 +341,7 @@ mod tests {
         }
         assert_eq!(passwords.checked.lock().len(), 3);
         let other = passwords
-            .hash(Party::Address(HERE.into()), "pass")
+            .hash(QuotaKey::Address(HERE.into()), "pass")
             .await
             .expect("hashed");
         assert_ne!(hash, other, "each hash has its own salt");
@@ -351,7 +351,7 @@ mod tests {
     async fn many_clients_with_the_same_password_need_one_check() {
         let passwords = Arc::new(Passwords::new(&[1; 32], Arc::default()));
         let hash = passwords
-            .hash(Party::Address(HERE.into()), "pass")
+            .hash(QuotaKey::Address(HERE.into()), "pass")
             .await
             .expect("hashed");
         // If each were checked, most of them would time out.
@@ -388,12 +388,12 @@ mod tests {
     async fn a_password_has_a_length_that_both_algorithms_accept() {
         let passwords = Passwords::new(&[1; 32], Arc::default());
         assert_eq!(
-            passwords.hash(Party::Address(HERE.into()), "").await,
+            passwords.hash(QuotaKey::Address(HERE.into()), "").await,
             Err(PasswordError::Length)
         );
         assert_eq!(
             passwords
-                .hash(Party::Address(HERE.into()), &"x".repeat(73))
+                .hash(QuotaKey::Address(HERE.into()), &"x".repeat(73))
                 .await,
             Err(PasswordError::Length)
         );

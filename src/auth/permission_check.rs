@@ -18,7 +18,7 @@ use roster_model::{
     Action, ChangedBy, ConfigOperation, HostPort, Permission, PersistentOperation, Proposal,
     Requester, ResourceKind, ServiceKey, limits,
 };
-use roster_runtime::{Party, Share};
+use roster_runtime::{QuotaKey, Share};
 use roster_wire::raft::encode;
 use serde_json::json;
 use tokio::task::JoinHandle;
@@ -175,8 +175,8 @@ impl Principal {
         self.filter(OperationId::Subscribe, service).is_some()
     }
 
-    /// Whether the sender may ask what is wrong with the cluster. Findings name services and configs
-    /// of any namespace, so that needs the permission to read them all. Records no refusal.
+    /// Whether the sender may ask what is wrong with the cluster. Findings name services and
+    /// configs of any namespace, so that needs the permission to read them all. Records no refusal.
     pub fn may_get_doctor_report(&self) -> bool {
         AccessTarget::everything()
             .into_iter()
@@ -365,28 +365,32 @@ impl Principal {
 
     /// Whose quotas the sender uses: those of its user if it is logged in and authentication is
     /// enforced, and otherwise those of its address.
-    pub fn party(&self) -> Party {
+    pub fn quota_key(&self) -> QuotaKey {
         match self.visibility() {
-            Visibility::Nothing => Party::Anonymous(self.address.into()),
-            Visibility::User(user) => Party::of(&user, self.address),
-            Visibility::Everything => Party::Address(self.address.into()),
+            Visibility::Nothing => QuotaKey::Anonymous(self.address.into()),
+            Visibility::User(user) => QuotaKey::of(&user, self.address),
+            Visibility::Everything => QuotaKey::Address(self.address.into()),
         }
     }
 
     /// Reserves slots in the quota for proposals in progress, until the result is dropped. Fails
-    /// with `Busy` if the sender's party has too many. A large one takes several slots, so that
-    /// one party cannot use up the bytes that the leader accepts.
+    /// with `Busy` if the sender's quota key has too many. A large one takes several slots, so that
+    /// one quota key cannot use up the bytes that the leader accepts.
     pub fn reserve_proposal_slots(&self, proposal: &Proposal) -> Result<Share, GroupError> {
-        let slots = (proposal_bytes(proposal) / (UNCOMMITTED_BYTES as usize / PROPOSALS))
-            .clamp(1, PROPOSALS / 4);
+        self.reserve_slots_for_bytes(proposal_bytes(proposal))
+    }
+
+    /// Like [`Self::reserve_proposal_slots`], for a proposal whose size is known.
+    fn reserve_slots_for_bytes(&self, bytes: usize) -> Result<Share, GroupError> {
+        let slots = (bytes / (UNCOMMITTED_BYTES as usize / PROPOSALS)).clamp(1, PROPOSALS / 4);
         self.authorizer
             .proposals
-            .take(self.party(), slots)
+            .take(self.quota_key(), slots)
             .ok_or(GroupError::Busy)
     }
 
     /// Commits a change through Raft. The caller must have authorized it. Fails with `Busy` if the
-    /// sender's party has too many proposals in progress.
+    /// sender's quota key has too many proposals in progress.
     ///
     /// Publishing or removing a config and deregistering an instance are written to the audit
     /// trail, with `agent` as the client software, even if they fail or the caller stops waiting.
@@ -397,15 +401,16 @@ impl Principal {
         proposal: Proposal,
         agent: &str,
     ) -> Result<Reply, GroupError> {
-        // Each party (a user or an address) has a quota of slots for proposals in progress, and a
-        // large config takes several. So large configs wait for each other. Otherwise an import of
+        // Each quota key (a user or an address) has a quota of slots for proposals in progress, and
+        // a large one takes several. So large proposals wait for each other. Otherwise an import of
         // many configs could exhaust the quota.
-        let _turn = if proposal_bytes(&proposal) > LARGE_PROPOSAL_BYTES {
-            Some(self.authorizer.large_configs.lock(self.party()).await)
+        let bytes = proposal_bytes(&proposal);
+        let _turn = if bytes > LARGE_PROPOSAL_BYTES {
+            Some(self.authorizer.large_proposals.lock(self.quota_key()).await)
         } else {
             None
         };
-        let slots = self.reserve_proposal_slots(&proposal)?;
+        let slots = self.reserve_slots_for_bytes(bytes)?;
 
         let Some(entry) = self.proposal_audit_entry(&proposal, agent) else {
             // This kind of proposal is not audited here.
@@ -526,8 +531,9 @@ const CLOCK_CHECK_INTERVAL: Duration = Duration::from_secs(30);
 /// Proposals above this size gain nothing from sharing a write to the disk.
 const LARGE_PROPOSAL_BYTES: usize = 128 << 10;
 
-/// The size of a proposal, or of the text of the config that it publishes. It decides how many slots
-/// of the sender's quota the proposal takes, and whether it waits for the sender's other large ones.
+/// The size of a proposal, or of the text of the config that it publishes. It decides how many
+/// slots of the sender's quota the proposal takes, and whether it waits for the sender's other
+/// large ones.
 fn proposal_bytes(proposal: &Proposal) -> usize {
     match proposal.change() {
         Proposal::Config(ConfigOperation::Publish { config, .. }) => config.content.len(),

@@ -84,7 +84,7 @@ impl ChaosCluster {
     pub(crate) async fn start(size: ClusterSize, platform: &Platform) -> Result<Self> {
         let count = size.nodes();
         let ports = free_ports(count)?;
-        // The last place is for an outsider.
+        // The last place is for a foreign node.
         let links = ProxyLinks::new(count + 1);
 
         let mut all = Vec::new();
@@ -160,7 +160,7 @@ impl ChaosCluster {
 
     /// Starts a further process with the cluster's `peers` at a new address. Returns its main
     /// address, and the process, which ends when it is dropped.
-    pub(crate) async fn launch_outsider(&self, data: &Path) -> Result<(String, ChildProcess)> {
+    pub(crate) async fn launch_foreign_node(&self, data: &Path) -> Result<(String, ChildProcess)> {
         let port = free_ports(1)?[0];
         let mut node = TargetNode::new("127.0.0.1", port);
         if self.has_proxy {

@@ -116,7 +116,7 @@ async fn drain(args: DrainArgs) -> anyhow::Result<ExitCode> {
             allow_empty: args.allow_empty,
         }));
     }
-    // A slip in the last namespace must not leave the host half drained.
+    // A mistake in the last namespace must not leave the host half drained.
     if requests.len() > 1 && !plan.dry_run {
         check_all(&target, &requests).await?;
     }

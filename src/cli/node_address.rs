@@ -204,8 +204,8 @@ impl NodeAddress {
         self.tls.ca.as_deref()
     }
 
-    /// Prepares a request without credentials. Probes use it, because they also go to addresses that
-    /// the command will not use, and where another program may listen.
+    /// Prepares a request without credentials. Probes use it, because they also go to addresses
+    /// that the command will not use, and where another program may listen.
     pub(super) fn anonymous_request(
         &self,
         method: Method,
@@ -286,7 +286,7 @@ mod tests {
     }
 
     #[test]
-    fn hosts_get_the_default_port_and_slips_are_refused() {
+    fn hosts_get_the_default_port_and_mistakes_are_refused() {
         let list = parse_list("n1, n2:1,::1,[::2],n3/nacos,http://proxy").unwrap();
         assert_eq!(
             list.0.join(" "),

@@ -1,5 +1,5 @@
 //! A node refuses a name that does not exist, and a new one that resembles another. These are the
-//! two flags with which somebody says that it is no slip.
+//! two flags with which somebody says that it is no mistake.
 
 use std::process::ExitCode;
 
@@ -15,7 +15,7 @@ tokio::task_local! {
     static ALLOWS_SIMILAR_NAMES: bool;
 }
 
-/// Asks the node to refuse probable slips, unless the running command has opted out.
+/// Asks the node to refuse probable mistakes, unless the running command has opted out.
 pub(super) fn prefer_strict(request: RequestBuilder) -> RequestBuilder {
     if ALLOWS_SIMILAR_NAMES
         .try_with(|allows| *allows)

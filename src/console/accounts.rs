@@ -9,7 +9,7 @@ use roster_schema::{
 
 use crate::{
     frame::{Frame, Pager, Section},
-    visit::{PageResult, Visit},
+    page_context::{PageContext, PageResult},
     widgets::{Label, Texts},
 };
 
@@ -43,16 +43,16 @@ impl UsersPage<'_> {
 }
 
 /// `GET /console/users?page=`: one page of the users, the roles and the permissions.
-pub(super) async fn show(visit: &Visit) -> PageResult {
-    let mut accounts = visit.ask(endpoints::LIST_ACCOUNTS, &NoInput).await?;
+pub(super) async fn show(context: &PageContext) -> PageResult {
+    let mut accounts = context.ask(endpoints::LIST_ACCOUNTS, &NoInput).await?;
     let mut external = if accounts.external_roles.is_empty() {
         IdentityList::default()
     } else {
-        visit.ask(endpoints::LIST_IDENTITIES, &NoInput).await?
+        context.ask(endpoints::LIST_IDENTITIES, &NoInput).await?
     };
-    let old_passwords = visit.ask(endpoints::LIST_ROTATIONS, &NoInput).await?;
+    let old_passwords = context.ask(endpoints::LIST_ROTATIONS, &NoInput).await?;
 
-    let order = visit.sort_order();
+    let order = context.sort_order();
     match order.column.as_str() {
         "user" => order.sort(&mut accounts.users, Clone::clone),
         "permission" => order.sort(&mut accounts.permissions, |row| row.role.clone()),
@@ -76,13 +76,13 @@ pub(super) async fn show(visit: &Visit) -> PageResult {
         .max(accounts.permissions.len());
     let pager = Pager::new(
         "/console/users",
-        &[("sort", visit.param("sort"))],
-        visit.page_number(),
+        &[("sort", context.param("sort"))],
+        context.page_number(),
         longest,
     );
 
     let page = UsersPage {
-        frame: visit.frame(Section::Users, visit.t("users")),
+        frame: context.frame(Section::Users, context.t("users")),
         accounts: &accounts,
         external: &external,
         old_passwords: &old_passwords,
@@ -105,14 +105,14 @@ struct AccountPage<'a> {
 
 /// `GET /console/account`: where users change their own password, and external identities see their
 /// roles.
-pub(super) async fn own(visit: &Visit) -> PageResult {
-    let external_roles = visit
+pub(super) async fn own(context: &PageContext) -> PageResult {
+    let external_roles = context
         .principal
         .session()
         .map(|session| session.user.external_roles())
         .unwrap_or_default();
     Ok(AccountPage {
-        frame: visit.frame(Section::None, visit.t("account")),
+        frame: context.frame(Section::None, context.t("account")),
         external_roles,
     }
     .render()?)

@@ -6,7 +6,7 @@ use roster_schema::{AuditParams, QueryNumber};
 
 use crate::{
     frame::{Frame, Section},
-    visit::{PageResult, Visit},
+    page_context::{PageContext, PageResult},
     widgets::{Label, Texts},
 };
 
@@ -34,31 +34,31 @@ struct AuditPage<'a> {
 /// `GET /console/audit?target=&user=&operation=&onlyNamespace=&within=&startAt=&endAt=`: the newest
 /// matching entries of the audit trail. The namespace of the other pages is no filter here, because
 /// it would hide the changes of users and members.
-pub(super) async fn show(visit: &Visit) -> PageResult {
-    let within = visit.param("within");
-    let start_at = visit.param("startAt");
-    let end_at = visit.param("endAt");
+pub(super) async fn show(context: &PageContext) -> PageResult {
+    let within = context.param("within");
+    let start_at = context.param("startAt");
+    let end_at = context.param("endAt");
     let params = AuditParams {
-        target: visit.param("target").into(),
-        user: visit.param("user").into(),
-        operation: visit.param("operation").into(),
-        namespace: visit.param("onlyNamespace").into(),
+        target: context.param("target").into(),
+        user: context.param("user").into(),
+        operation: context.param("operation").into(),
+        namespace: context.param("onlyNamespace").into(),
         within_millis: QueryNumber::unparsed(within),
         start_at: QueryNumber::unparsed(start_at),
         end_at: QueryNumber::unparsed(end_at),
         limit: MAX_ENTRIES.into(),
     };
-    let report = visit.ask(LIST_AUDIT_ENTRIES, &params).await?;
+    let report = context.ask(LIST_AUDIT_ENTRIES, &params).await?;
 
     // The choices for `within`: a label, and the period in milliseconds.
     let periods = [
-        (visit.t("any-time"), ""),
-        (visit.t("last-hour"), "3600000"),
-        (visit.t("last-day"), "86400000"),
-        (visit.t("last-week"), "604800000"),
+        (context.t("any-time"), ""),
+        (context.t("last-hour"), "3600000"),
+        (context.t("last-day"), "86400000"),
+        (context.t("last-week"), "604800000"),
     ];
     let page = AuditPage {
-        frame: visit.frame(Section::Audit, visit.t("audit")),
+        frame: context.frame(Section::Audit, context.t("audit")),
         target: &params.target,
         user: &params.user,
         operation: &params.operation,

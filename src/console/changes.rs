@@ -10,8 +10,8 @@ use crate::{
     dependencies,
     frame::{Frame, Section},
     links,
+    page_context::{PageContext, PageError, PageResult},
     service::{detailed_state, instance_key},
-    visit::{PageError, PageResult, Visit},
     widgets::{Label, Texts},
 };
 
@@ -46,14 +46,14 @@ impl InstanceAction {
         }
     }
 
-    fn title(self, visit: &Visit) -> Label {
+    fn title(self, context: &PageContext) -> Label {
         match self {
-            Self::Enable => visit.t("enable"),
-            Self::Disable => visit.t("disable"),
-            Self::Drain => visit.t("drain"),
-            Self::Remove => visit.t("remove"),
-            Self::Weight => visit.t("change-weight"),
-            Self::Metadata => visit.t("edit-metadata"),
+            Self::Enable => context.t("enable"),
+            Self::Disable => context.t("disable"),
+            Self::Drain => context.t("drain"),
+            Self::Remove => context.t("remove"),
+            Self::Weight => context.t("change-weight"),
+            Self::Metadata => context.t("edit-metadata"),
         }
     }
 }
@@ -71,9 +71,12 @@ struct ChangesPage<'a> {
 }
 
 /// Reads the instances that the URL names.
-async fn read_chosen(visit: &Visit, service: &ServiceName) -> Result<InstancePage, PageError> {
+async fn read_chosen(
+    context: &PageContext,
+    service: &ServiceName,
+) -> Result<InstancePage, PageError> {
     // A key is the address and the cluster, such as `10.0.0.1:8080/DEFAULT`.
-    let keys: Vec<&str> = visit.all("instance").take(MAX_INSTANCES).collect();
+    let keys: Vec<&str> = context.all("instance").take(MAX_INSTANCES).collect();
     let mut addresses = Vec::new();
     for key in &keys {
         let (address, _cluster) = key.rsplit_once('/').unwrap_or((key, ""));
@@ -86,7 +89,7 @@ async fn read_chosen(visit: &Visit, service: &ServiceName) -> Result<InstancePag
         limit: MAX_PAGE_SIZE.into(),
         ..Default::default()
     };
-    let mut page = visit.ask(endpoints::LIST_ALL_INSTANCES, &params).await?;
+    let mut page = context.ask(endpoints::LIST_ALL_INSTANCES, &params).await?;
 
     // The API matches parts of addresses, in any cluster.
     page.instances
@@ -96,10 +99,10 @@ async fn read_chosen(visit: &Visit, service: &ServiceName) -> Result<InstancePag
 
 /// `GET /console/service/change?namespace=&group=&service=&action=&instance=&instance=…`: asks the
 /// visitor to confirm a change, and shows who calls the service. The browser adds the plan.
-pub(super) async fn show(visit: &Visit) -> PageResult {
-    let service = visit.service();
-    let change = InstanceAction::parse(visit.param("action"));
-    if !visit.may_change(&service) {
+pub(super) async fn show(context: &PageContext) -> PageResult {
+    let service = context.service();
+    let change = InstanceAction::parse(context.param("action"));
+    if !context.may_change(&service) {
         return Err(PageError::Forbidden);
     }
 
@@ -107,16 +110,16 @@ pub(super) async fn show(visit: &Visit) -> PageResult {
         service: service.reference(),
     };
     let (chosen, subscribers, dependencies) = tokio::join!(
-        read_chosen(visit, &service),
-        visit.ask(endpoints::LIST_SUBSCRIBERS, &params),
-        visit.ask(endpoints::LIST_DEPENDENCIES, &params),
+        read_chosen(context, &service),
+        context.ask(endpoints::LIST_SUBSCRIBERS, &params),
+        context.ask(endpoints::LIST_DEPENDENCIES, &params),
     );
     let chosen = chosen?;
     let subscribers = subscribers?;
     let dependencies = dependencies?;
 
     let page = ChangesPage {
-        frame: visit.frame(Section::Services, change.title(visit)),
+        frame: context.frame(Section::Services, change.title(context)),
         service: &service,
         change,
         chosen: chosen.instances,

@@ -9,7 +9,7 @@ use roster_schema::{
 
 use crate::{
     links::{service_query, url},
-    visit::{PageError, Visit, none_if},
+    page_context::{PageContext, PageError, none_if},
     widgets::{Label, Texts},
 };
 
@@ -67,8 +67,8 @@ impl Chart {
 }
 
 /// The period that the visitor has chosen for the graphs.
-fn chosen_period(visit: &Visit) -> Millis {
-    if visit.param("period") == "day" {
+fn chosen_period(context: &PageContext) -> Millis {
+    if context.param("period") == "day" {
         DAY
     } else {
         HOUR
@@ -77,8 +77,8 @@ fn chosen_period(visit: &Visit) -> Millis {
 
 impl Charts {
     /// Adds the link to the other period to the graphs of the page with this `path` and `query`.
-    fn new(visit: &Visit, path: &str, query: &[(&str, &str)], charts: Vec<Chart>) -> Self {
-        let is_day = chosen_period(visit) == DAY;
+    fn new(context: &PageContext, path: &str, query: &[(&str, &str)], charts: Vec<Chart>) -> Self {
+        let is_day = chosen_period(context) == DAY;
         let mut other_query = query.to_vec();
         if !is_day {
             other_query.push(("period", "day"));
@@ -94,20 +94,20 @@ impl Charts {
 
     /// The graph of all and of healthy instances of a service. None if the flight recorder is off.
     pub(super) async fn read_for_service(
-        visit: &Visit,
+        context: &PageContext,
         service: &ServiceName,
     ) -> Result<Option<Self>, PageError> {
         let params = ServiceTrendParams {
             service: service.reference(),
-            within_millis: chosen_period(visit).into(),
+            within_millis: chosen_period(context).into(),
         };
-        let trend = visit.ask(endpoints::GET_SERVICE_TREND, &params).await;
+        let trend = context.ask(endpoints::GET_SERVICE_TREND, &params).await;
         let Some(trend) = none_if(ErrorCode::RecorderOff, trend)? else {
             return Ok(None);
         };
 
-        let series = vec![visit.t("total"), visit.t("healthy")];
-        let mut chart = Chart::new(visit.t("instances"), series);
+        let series = vec![context.t("total"), context.t("healthy")];
+        let mut chart = Chart::new(context.t("instances"), series);
         chart.marks = trend.marks;
         for point in trend.points {
             let values = vec![
@@ -118,26 +118,26 @@ impl Charts {
         }
 
         let query = service_query(service);
-        let charts = Self::new(visit, "/console/service", &query, vec![chart]);
+        let charts = Self::new(context, "/console/service", &query, vec![chart]);
         Ok(Some(charts))
     }
 
     /// The graphs of the overview: instances, connections and push latency. None if the flight
     /// recorder is off.
-    pub(super) async fn read_for_cluster(visit: &Visit) -> Result<Option<Self>, PageError> {
+    pub(super) async fn read_for_cluster(context: &PageContext) -> Result<Option<Self>, PageError> {
         let params = ClusterTrendParams {
-            within_millis: chosen_period(visit).into(),
+            within_millis: chosen_period(context).into(),
         };
-        let trend = visit.ask(endpoints::GET_CLUSTER_TREND, &params).await;
+        let trend = context.ask(endpoints::GET_CLUSTER_TREND, &params).await;
         let Some(trend) = none_if(ErrorCode::RecorderOff, trend)? else {
             return Ok(None);
         };
 
-        let mut instances = Chart::new(visit.t("instances"), vec![visit.t("instances")]);
-        let mut connections = Chart::new(visit.t("connections"), vec![visit.t("connections")]);
+        let mut instances = Chart::new(context.t("instances"), vec![context.t("instances")]);
+        let mut connections = Chart::new(context.t("connections"), vec![context.t("connections")]);
         let mut latency = Chart::new(
-            visit.t("push-latency"),
-            vec![visit.t("slowest"), visit.t("mean")],
+            context.t("push-latency"),
+            vec![context.t("slowest"), context.t("mean")],
         );
         for point in trend.points {
             let at = point.at;
@@ -149,10 +149,10 @@ impl Charts {
         }
 
         let charts = vec![instances, connections, latency];
-        let query = [("namespace", visit.param("namespace"))];
+        let query = [("namespace", context.param("namespace"))];
         Ok(Some(Self {
             missing_nodes: Some([trend.unresponsive_nodes, trend.down_nodes].concat()),
-            ..Self::new(visit, super::ROOT, &query, charts)
+            ..Self::new(context, super::ROOT, &query, charts)
         }))
     }
 }

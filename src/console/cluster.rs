@@ -10,8 +10,8 @@ use roster_schema::{
 
 use crate::{
     frame::{Frame, Section},
+    page_context::{PageContext, PageError, PageResult},
     topology::Topology,
-    visit::{PageError, PageResult, Visit},
     widgets::{Badge, KeyFigure, Label, Texts, grouped},
 };
 
@@ -38,7 +38,7 @@ pub(super) struct NodeRow {
 impl NodeRow {
     /// The row of a member of `cluster`. `leader` is the address of the Raft leader.
     fn new(
-        visit: &Visit,
+        context: &PageContext,
         node: &NodeHealth,
         cluster: &ClusterStatus,
         leader: Option<&str>,
@@ -49,7 +49,7 @@ impl NodeRow {
             .find(|peer| peer.address == node.address);
         let role = cluster.role_of(&node.address, leader);
         let remark = match peer {
-            Some(peer) if peer.clock_skewed => Some(visit.t("wrong-clock")),
+            Some(peer) if peer.clock_skewed => Some(context.t("wrong-clock")),
             _ => None,
         };
 
@@ -59,8 +59,8 @@ impl NodeRow {
             is_leader: role == MemberRole::Leader,
             is_non_voter: role == MemberRole::NonVoter,
             is_healthy: node.state == HealthState::Healthy,
-            state: state_badge(visit, node.state),
-            role: role_label(visit, role),
+            state: state_badge(context, node.state),
+            role: role_label(context, role),
             remark,
             last_contact_millis: peer.and_then(|peer| peer.last_contact_millis),
             pending_changes: peer.map_or(0, |peer| peer.pending_changes),
@@ -69,33 +69,33 @@ impl NodeRow {
     }
 }
 
-fn role_label(visit: &Visit, role: MemberRole) -> Label {
+fn role_label(context: &PageContext, role: MemberRole) -> Label {
     match role {
-        MemberRole::Leader => visit.t("leader"),
-        MemberRole::FormerLeader => visit.t("former-leader"),
-        MemberRole::Follower => visit.t("follower"),
-        MemberRole::NonVoter => visit.t("non-voter"),
+        MemberRole::Leader => context.t("leader"),
+        MemberRole::FormerLeader => context.t("former-leader"),
+        MemberRole::Follower => context.t("follower"),
+        MemberRole::NonVoter => context.t("non-voter"),
     }
 }
 
-fn state_badge(visit: &Visit, state: HealthState) -> Badge {
+fn state_badge(context: &PageContext, state: HealthState) -> Badge {
     match state {
-        HealthState::Healthy => Badge::good(visit.t("healthy")),
-        HealthState::Down => Badge::bad(visit.t("down")),
-        HealthState::Unreachable => Badge::bad(visit.t("node-unreachable")),
-        HealthState::Untrusted => Badge::bad(visit.t("node-untrusted")),
-        HealthState::StoreFailed => Badge::bad(visit.t("node-store-failed")),
-        HealthState::StoreStalled => Badge::bad(visit.t("node-store-stalled")),
-        HealthState::CutOff => Badge::bad(visit.t("node-cut-off")),
-        HealthState::Starved => Badge::bad(visit.t("node-starved")),
-        HealthState::ReadReplica => Badge::weak(visit.t("node-read-replica")),
-        HealthState::Suspect => Badge::weak(visit.t("suspect")),
-        HealthState::Stopping => Badge::weak(visit.t("node-stopping")),
-        HealthState::Starting => Badge::weak(visit.t("node-starting")),
-        HealthState::Joining => Badge::weak(visit.t("node-joining")),
-        HealthState::NoLeader => Badge::weak(visit.t("node-no-leader")),
-        HealthState::CatchingUp => Badge::weak(visit.t("node-catching-up")),
-        HealthState::Unknown => Badge::weak(visit.t("node-unknown")),
+        HealthState::Healthy => Badge::good(context.t("healthy")),
+        HealthState::Down => Badge::bad(context.t("down")),
+        HealthState::Unreachable => Badge::bad(context.t("node-unreachable")),
+        HealthState::Untrusted => Badge::bad(context.t("node-untrusted")),
+        HealthState::StoreFailed => Badge::bad(context.t("node-store-failed")),
+        HealthState::StoreStalled => Badge::bad(context.t("node-store-stalled")),
+        HealthState::CutOff => Badge::bad(context.t("node-cut-off")),
+        HealthState::Starved => Badge::bad(context.t("node-starved")),
+        HealthState::ReadReplica => Badge::weak(context.t("node-read-replica")),
+        HealthState::Suspect => Badge::weak(context.t("suspect")),
+        HealthState::Stopping => Badge::weak(context.t("node-stopping")),
+        HealthState::Starting => Badge::weak(context.t("node-starting")),
+        HealthState::Joining => Badge::weak(context.t("node-joining")),
+        HealthState::NoLeader => Badge::weak(context.t("node-no-leader")),
+        HealthState::CatchingUp => Badge::weak(context.t("node-catching-up")),
+        HealthState::Unknown => Badge::weak(context.t("node-unknown")),
     }
 }
 
@@ -109,15 +109,17 @@ pub(super) struct ClusterSummary {
 
 impl ClusterSummary {
     /// Asks the API for the cluster as this node sees it. No other node is asked.
-    pub(super) async fn read(visit: &Visit) -> Result<Self, PageError> {
-        let cluster = visit.ask(endpoints::GET_CLUSTER, &NoInput).await?;
+    pub(super) async fn read(context: &PageContext) -> Result<Self, PageError> {
+        let cluster = context.ask(endpoints::GET_CLUSTER, &NoInput).await?;
         let health = &cluster.health;
         let count = health.failure_tolerance;
         let verdict = match health.verdict {
-            ClusterVerdict::Healthy => {
-                Some(Badge::good(visit.t_with("cluster-healthy", "count", count)))
-            }
-            ClusterVerdict::Degraded => Some(Badge::weak(visit.t_with(
+            ClusterVerdict::Healthy => Some(Badge::good(context.t_with(
+                "cluster-healthy",
+                "count",
+                count,
+            ))),
+            ClusterVerdict::Degraded => Some(Badge::weak(context.t_with(
                 "cluster-degraded",
                 "count",
                 count,
@@ -128,7 +130,7 @@ impl ClusterSummary {
         let leader = health.leader.clone();
         let mut nodes = Vec::new();
         for node in &health.nodes {
-            nodes.push(NodeRow::new(visit, node, &cluster, leader.as_deref()));
+            nodes.push(NodeRow::new(context, node, &cluster, leader.as_deref()));
         }
         nodes.sort_unstable_by(|a, b| a.address.cmp(&b.address));
         Ok(Self {
@@ -143,18 +145,18 @@ impl ClusterSummary {
     }
 
     /// The key figures of the cluster page.
-    fn key_figures(&self, visit: &Visit) -> [KeyFigure; 4] {
+    fn key_figures(&self, context: &PageContext) -> [KeyFigure; 4] {
         let healthy = self.nodes.iter().filter(|node| node.is_healthy).count();
         let total = self.nodes.len();
         let mut nodes = KeyFigure::text(
-            visit.t("healthy-nodes"),
+            context.t("healthy-nodes"),
             format!("{healthy} / {total}"),
             "#nodes",
         );
         nodes.is_alarming = healthy < total;
 
         let leader_address = self.leader.as_deref().unwrap_or("–");
-        let mut leader = KeyFigure::text(visit.t("leader"), leader_address, "");
+        let mut leader = KeyFigure::text(context.t("leader"), leader_address, "");
         leader.is_alarming = self.leader.is_none();
 
         // Each node has all instances, so a range shows that some node is behind.
@@ -172,8 +174,8 @@ impl ClusterSummary {
         [
             nodes,
             leader,
-            KeyFigure::of_nodes(visit.t("connections"), connections, is_complete, ""),
-            KeyFigure::text(visit.t("instances-on-each"), instances, ""),
+            KeyFigure::of_nodes(context.t("connections"), connections, is_complete, ""),
+            KeyFigure::text(context.t("instances-on-each"), instances, ""),
         ]
     }
 }
@@ -193,10 +195,10 @@ struct ClusterPage<'a> {
 
 /// `GET /console/cluster`: the members and the Raft leader as this node sees them, and what each
 /// node says about itself.
-pub(super) async fn show(visit: &Visit) -> PageResult {
+pub(super) async fn show(context: &PageContext) -> PageResult {
     let (cluster, reports) = tokio::join!(
-        ClusterSummary::read(visit),
-        visit.ask(endpoints::LIST_NODES, &NoInput)
+        ClusterSummary::read(context),
+        context.ask(endpoints::LIST_NODES, &NoInput)
     );
 
     let mut cluster = cluster?;
@@ -211,9 +213,9 @@ pub(super) async fn show(visit: &Visit) -> PageResult {
     }
 
     let page = ClusterPage {
-        frame: visit.frame(Section::Cluster, visit.t("cluster")),
+        frame: context.frame(Section::Cluster, context.t("cluster")),
         cluster: &cluster,
-        figures: cluster.key_figures(visit),
+        figures: cluster.key_figures(context),
         topology: Topology::new(&cluster.nodes),
         connections: cluster.reports().map(|report| report.connections).sum(),
         applied: cluster

@@ -11,14 +11,14 @@ use roster_schema::{
 use crate::{
     frame::{Frame, PAGE_SIZE, Section},
     links::{self, url},
-    visit::{PageError, PageResult, Visit, none_if},
+    page_context::{PageContext, PageError, PageResult, none_if},
     widgets::Texts,
 };
 
 /// Reads a version of a config with its content. An empty `revision` means the current version, and
 /// then a missing config gives an empty document with revision 0 instead of an error.
 pub(super) async fn read_document(
-    visit: &Visit,
+    context: &PageContext,
     config: &ConfigReference,
     revision: &str,
 ) -> Result<ConfigDocument, PageError> {
@@ -27,30 +27,30 @@ pub(super) async fn read_document(
         revision: QueryNumber::unparsed(revision),
         ..Default::default()
     };
-    let document = visit.ask(endpoints::GET_CONFIG, &params).await;
+    let document = context.ask(endpoints::GET_CONFIG, &params).await;
     Ok(none_if(ErrorCode::ConfigNotFound, document)?.unwrap_or_default())
 }
 
 /// Asks all nodes which clients listen to a config.
 async fn read_listeners(
-    visit: &Visit,
+    context: &PageContext,
     config: &ConfigReference,
 ) -> Result<ConfigListenerList, PageError> {
     let params = ConfigParams {
         config: config.clone(),
     };
-    let listeners = visit.ask(endpoints::LIST_CONFIG_LISTENERS, &params).await;
+    let listeners = context.ask(endpoints::LIST_CONFIG_LISTENERS, &params).await;
     Ok(none_if(ErrorCode::ConfigNotFound, listeners)?.unwrap_or_default())
 }
 
 /// Whether the visitor may write a config. Without a valid name, any in its namespace will do.
-pub(super) fn may_publish(visit: &Visit, config: &ConfigReference) -> bool {
+pub(super) fn may_publish(context: &PageContext, config: &ConfigReference) -> bool {
     match ConfigKey::new(&config.namespace, &config.group, &config.data_id) {
-        Ok(key) if !config.data_id.is_empty() => visit
+        Ok(key) if !config.data_id.is_empty() => context
             .principal
             .filter(OperationId::PublishConfig, key)
             .is_some(),
-        _ => visit.may_write_in(ResourceKind::Configs, &config.namespace),
+        _ => context.may_write_in(ResourceKind::Configs, &config.namespace),
     }
 }
 
@@ -150,22 +150,22 @@ impl ConfigPage<'_> {
 
 /// `GET /console/config?namespace=&group=&dataId=&revision=&compare=`: a config with its versions
 /// and listeners. Without a config the page is a form to create one.
-pub(super) async fn show(visit: &Visit) -> PageResult {
-    let config = visit.config();
-    let revision = visit.param("revision");
+pub(super) async fn show(context: &PageContext) -> PageResult {
+    let config = context.config();
+    let revision = context.param("revision");
     let is_new = config.data_id.is_empty();
-    let may_write = may_publish(visit, &config);
+    let may_write = may_publish(context, &config);
     if is_new && !may_write {
         return Err(PageError::Forbidden);
     }
 
     let title = if is_new {
-        visit.t("new-config")
+        context.t("new-config")
     } else {
         config.data_id.to_string().into()
     };
     let mut page = ConfigPage {
-        frame: visit.frame(Section::Configs, title),
+        frame: context.frame(Section::Configs, title),
         config: &config,
         shown: ConfigDocument::default(),
         is_chosen: !revision.is_empty(),
@@ -182,18 +182,18 @@ pub(super) async fn show(visit: &Visit) -> PageResult {
         config: config.clone(),
     };
     let (history, listeners, shown) = tokio::try_join!(
-        visit.ask(endpoints::LIST_CONFIG_VERSIONS, &params),
-        read_listeners(visit, &config),
-        read_document(visit, &config, revision),
+        context.ask(endpoints::LIST_CONFIG_VERSIONS, &params),
+        read_listeners(context, &config),
+        read_document(context, &config, revision),
     )?;
     page.versions = history.versions;
     page.listeners = listeners;
     page.shown = shown;
 
-    let compared_revision = visit.param("compare");
+    let compared_revision = context.param("compare");
     if !compared_revision.is_empty() {
-        let compared = read_document(visit, &config, compared_revision).await?;
-        let diff = visit
+        let compared = read_document(context, &config, compared_revision).await?;
+        let diff = context
             .compare(page.shown.content.clone(), compared.content)
             .await?;
         page.compared = Some((compared.version.revision, diff));

@@ -8,8 +8,8 @@ use roster_schema::{ConfigVersion, NamespaceEntry, endpoints};
 use crate::{
     frame::{Frame, Section},
     links,
+    page_context::{PageContext, PageError, PageResult},
     plan::{PlanView, unless_refused},
-    visit::{PageError, PageResult, Visit},
     widgets::Texts,
 };
 
@@ -31,27 +31,27 @@ struct RemovalPage<'a> {
 
 /// `GET /console/configs/change?namespace=&action=&ids=&ids=…`: asks the visitor to confirm that
 /// some configs are cloned, or removed. Changes nothing itself.
-pub(super) async fn show(visit: &Visit) -> PageResult {
-    let chosen = crate::configs::selected(visit).await?;
+pub(super) async fn show(context: &PageContext) -> PageResult {
+    let chosen = crate::configs::selected(context).await?;
 
-    if visit.param("action") == "clone" {
-        confirm_clone(visit, chosen)
+    if context.param("action") == "clone" {
+        confirm_clone(context, chosen)
     } else {
-        confirm_removal(visit, chosen)
+        confirm_removal(context, chosen)
     }
 }
 
 /// The page on which the visitor chooses the namespace for the copies.
-fn confirm_clone(visit: &Visit, chosen: Vec<ConfigVersion>) -> PageResult {
+fn confirm_clone(context: &PageContext, chosen: Vec<ConfigVersion>) -> PageResult {
     let mut targets = Vec::new();
-    for namespace in &visit.namespaces {
-        if visit.may_write_in(ResourceKind::Configs, &namespace.id) {
+    for namespace in &context.namespaces {
+        if context.may_write_in(ResourceKind::Configs, &namespace.id) {
             targets.push(namespace);
         }
     }
 
     let page = ClonePage {
-        frame: visit.frame(Section::Configs, visit.t("clone-configs")),
+        frame: context.frame(Section::Configs, context.t("clone-configs")),
         chosen,
         targets,
     };
@@ -59,13 +59,13 @@ fn confirm_clone(visit: &Visit, chosen: Vec<ConfigVersion>) -> PageResult {
 }
 
 /// The page that lists the configs that would be removed. The browser adds the plan.
-fn confirm_removal(visit: &Visit, chosen: Vec<ConfigVersion>) -> PageResult {
-    if !visit.may_write_in(ResourceKind::Configs, visit.namespace()) {
+fn confirm_removal(context: &PageContext, chosen: Vec<ConfigVersion>) -> PageResult {
+    if !context.may_write_in(ResourceKind::Configs, context.namespace()) {
         return Err(PageError::Forbidden);
     }
 
     let page = RemovalPage {
-        frame: visit.frame(Section::Configs, visit.t("remove-configs")),
+        frame: context.frame(Section::Configs, context.t("remove-configs")),
         chosen,
     };
     Ok(page.render()?)
@@ -79,11 +79,11 @@ struct ImportDialog<'a> {
 }
 
 /// `POST /console/configs/import`, with an import as the step of a plan: the dialog to confirm it.
-pub(super) async fn preview_import(visit: &Visit) -> PageResult {
-    let plan = unless_refused(visit.forward(endpoints::PLAN_CHANGES).await?)?;
+pub(super) async fn preview_import(context: &PageContext) -> PageResult {
+    let plan = unless_refused(context.forward(endpoints::PLAN_CHANGES).await?)?;
     let dialog = ImportDialog {
-        frame: visit.frame(Section::Configs, visit.t("import-preview")),
-        preview: PlanView::new(visit, &plan),
+        frame: context.frame(Section::Configs, context.t("import-preview")),
+        preview: PlanView::new(context, &plan),
     };
     Ok(dialog.render()?)
 }

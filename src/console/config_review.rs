@@ -15,8 +15,8 @@ use crate::{
     config::read_document,
     frame::{Frame, Section},
     links,
+    page_context::{PageContext, PageError, PageResult},
     plan::{PlanView, unless_refused},
-    visit::{PageError, PageResult, Visit},
     widgets::Texts,
 };
 
@@ -63,18 +63,18 @@ struct ReviewDialog<'a> {
 /// Reads what has happened to a config since the revision `base`, which is 0 if the config did not
 /// exist then.
 async fn concurrent_change(
-    visit: &Visit,
+    context: &PageContext,
     config: &ConfigReference,
     base: u64,
 ) -> Result<ConcurrentChange, PageError> {
-    let current = read_document(visit, config, CURRENT_REVISION).await?;
+    let current = read_document(context, config, CURRENT_REVISION).await?;
     // The history has no revision 0, and may have dropped an old one. Then all of the current
     // content is shown as new.
-    let before = match read_document(visit, config, &base.to_string()).await {
+    let before = match read_document(context, config, &base.to_string()).await {
         Err(error) if error.is(ErrorCode::RevisionNotFound) => ConfigDocument::default(),
         found => found?,
     };
-    let diff = visit.compare(before.content, current.content).await?;
+    let diff = context.compare(before.content, current.content).await?;
     Ok(ConcurrentChange {
         version: Some(current.version).filter(|version| version.revision != 0),
         diff,
@@ -83,32 +83,32 @@ async fn concurrent_change(
 
 /// `POST /console/config/review?namespace=&group=&dataId=&base=`, with a draft as the step of a
 /// plan: the review of that draft, which began with the revision `base`.
-pub(super) async fn review_draft(visit: &Visit) -> PageResult {
-    let config = visit.config();
-    let plan = unless_refused(visit.forward(endpoints::PLAN_CHANGES).await?)?;
+pub(super) async fn review_draft(context: &PageContext) -> PageResult {
+    let config = context.config();
+    let plan = unless_refused(context.forward(endpoints::PLAN_CHANGES).await?)?;
     let (Some(step), Some(change)) = (plan.steps.first(), plan.changes().next()) else {
         return Err(PageError::Forbidden);
     };
 
     let mut concurrent = None;
     if step.merge != MergeOutcome::NotNeeded {
-        let base = visit.param("base").parse().unwrap_or_default();
-        concurrent = Some(concurrent_change(visit, &config, base).await?);
+        let base = context.param("base").parse().unwrap_or_default();
+        concurrent = Some(concurrent_change(context, &config, base).await?);
     }
 
     let is_gray = change.kind == ValueKind::GrayRelease;
     let (title, gray_author) = if is_gray {
-        (visit.t("start-gray"), change.previous_author.as_deref())
+        (context.t("start-gray"), change.previous_author.as_deref())
     } else {
-        (visit.t("review"), None)
+        (context.t("review"), None)
     };
     let dialog = ReviewDialog {
-        frame: visit.frame(Section::Configs, title),
+        frame: context.frame(Section::Configs, title),
         config: &config,
         change: ReviewedChange::Publish {
             is_new: !is_gray && change.action == PlanAction::Create,
         },
-        preview: PlanView::new(visit, &plan),
+        preview: PlanView::new(context, &plan),
         has_invalid_syntax: change.syntax_error.is_some(),
         concurrent,
         is_conflict: step.merge == MergeOutcome::Overwritten,
@@ -120,16 +120,16 @@ pub(super) async fn review_draft(visit: &Visit) -> PageResult {
 
 /// `GET /console/config/review?namespace=&group=&dataId=&revision=`: the review before a former
 /// version is restored, or before the gray release of that version is promoted.
-pub(super) async fn review_version(visit: &Visit) -> PageResult {
-    let config = visit.config();
-    let chosen = read_document(visit, &config, visit.param("revision")).await?;
+pub(super) async fn review_version(context: &PageContext) -> PageResult {
+    let config = context.config();
+    let chosen = read_document(context, &config, context.param("revision")).await?;
     let ConfigVersion { revision, gray, .. } = chosen.version;
 
     let title;
     let change;
     let request;
     if gray.is_empty() {
-        title = visit.t_with("restore-version", "revision", revision);
+        title = context.t_with("restore-version", "revision", revision);
         change = ReviewedChange::Restore(revision);
         request = endpoints::RESTORE_CONFIG.request(&RestoreConfigRequest {
             config: config.clone(),
@@ -137,7 +137,7 @@ pub(super) async fn review_version(visit: &Visit) -> PageResult {
             ..Default::default()
         });
     } else {
-        title = visit.t("promote");
+        title = context.t("promote");
         change = ReviewedChange::Promote(gray.clone());
         request = endpoints::PROMOTE_GRAY_RELEASE.request(&PromoteRequest {
             config: config.clone(),
@@ -151,7 +151,7 @@ pub(super) async fn review_version(visit: &Visit) -> PageResult {
     let request = PlanRequest {
         steps: vec![request.into()],
     };
-    let plan = unless_refused(visit.ask(endpoints::PLAN_CHANGES, &request).await?)?;
+    let plan = unless_refused(context.ask(endpoints::PLAN_CHANGES, &request).await?)?;
 
     let mut undone_author = None;
     if let Some(step) = plan.steps.first()
@@ -162,10 +162,10 @@ pub(super) async fn review_version(visit: &Visit) -> PageResult {
     }
 
     let dialog = ReviewDialog {
-        frame: visit.frame(Section::Configs, title),
+        frame: context.frame(Section::Configs, title),
         config: &config,
         change,
-        preview: PlanView::new(visit, &plan),
+        preview: PlanView::new(context, &plan),
         has_invalid_syntax: false,
         concurrent: None,
         is_conflict: false,

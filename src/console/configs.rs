@@ -7,7 +7,7 @@ use roster_schema::{ConfigListParams, ConfigVersion, QueryText, SortOrder, endpo
 use crate::{
     frame::{Frame, Pager, Section},
     links,
-    visit::{PageError, PageResult, Visit},
+    page_context::{PageContext, PageError, PageResult},
     widgets::{Label, Texts},
 };
 
@@ -41,20 +41,23 @@ fn containing(part: &str) -> QueryText {
 
 /// The configs that the visitor has selected in the list: all matches of its search, or those with
 /// the `ids` in the URL.
-pub(super) async fn selected(visit: &Visit) -> Result<Vec<ConfigVersion>, PageError> {
+pub(super) async fn selected(context: &PageContext) -> Result<Vec<ConfigVersion>, PageError> {
     let params = ConfigListParams {
-        namespace: visit.namespace().into(),
-        data_id: visit.param("dataId").into(),
-        group: visit.param("groupName").into(),
-        content: visit.param("configDetail").into(),
-        app: visit.param("appName").into(),
-        tags: visit.param("configTags").into(),
+        namespace: context.namespace().into(),
+        data_id: context.param("dataId").into(),
+        group: context.param("groupName").into(),
+        content: context.param("configDetail").into(),
+        app: context.param("appName").into(),
+        tags: context.param("configTags").into(),
         ..Default::default()
     };
-    let mut configs = visit.ask(endpoints::LIST_CONFIGS, &params).await?.configs;
+    let mut configs = context.ask(endpoints::LIST_CONFIGS, &params).await?.configs;
 
-    if visit.param("all") != "true" {
-        let ids: Vec<u64> = visit.all("ids").filter_map(|id| id.parse().ok()).collect();
+    if context.param("all") != "true" {
+        let ids: Vec<u64> = context
+            .all("ids")
+            .filter_map(|id| id.parse().ok())
+            .collect();
         configs.retain(|config| ids.contains(&config.config_id));
     }
     Ok(configs)
@@ -74,29 +77,29 @@ fn sort(configs: &mut [ConfigVersion], order: &SortOrder) {
 
 /// `GET /console/configs?namespace=&name=&group=&app=&tags=&content=&page=`: one page of the
 /// matching configs.
-pub(super) async fn list(visit: &Visit) -> PageResult {
-    let frame = visit.frame(Section::Configs, visit.t("configs"));
+pub(super) async fn list(context: &PageContext) -> PageResult {
+    let frame = context.frame(Section::Configs, context.t("configs"));
     let params = ConfigListParams {
         namespace: frame.namespace.into(),
-        data_id: containing(visit.param("name")),
-        group: containing(visit.param("group")),
-        content: containing(visit.param("content")),
-        app: visit.param("app").into(),
-        tags: visit.param("tags").into(),
+        data_id: containing(context.param("name")),
+        group: containing(context.param("group")),
+        content: containing(context.param("content")),
+        app: context.param("app").into(),
+        tags: context.param("tags").into(),
         ..Default::default()
     };
-    let list = visit.ask(endpoints::LIST_CONFIGS, &params).await?;
+    let list = context.ask(endpoints::LIST_CONFIGS, &params).await?;
     let mut configs = list.configs;
-    sort(&mut configs, &visit.sort_order());
+    sort(&mut configs, &context.sort_order());
 
     let filters = [
-        (visit.t("name"), "name"),
-        (visit.t("group"), "group"),
-        (visit.t("application"), "app"),
-        (visit.t("tags"), "tags"),
-        (visit.t("content"), "content"),
+        (context.t("name"), "name"),
+        (context.t("group"), "group"),
+        (context.t("application"), "app"),
+        (context.t("tags"), "tags"),
+        (context.t("content"), "content"),
     ]
-    .map(|(label, name)| (label, name, visit.param(name)));
+    .map(|(label, name)| (label, name, context.param(name)));
 
     // The links to other pages keep the filters.
     let mut query = Vec::new();
@@ -104,9 +107,9 @@ pub(super) async fn list(visit: &Visit) -> PageResult {
         query.push((*name, *value));
     }
     query.push(("namespace", frame.namespace));
-    query.push(("sort", visit.param("sort")));
+    query.push(("sort", context.param("sort")));
     let total = configs.len();
-    let pager = Pager::new("/console/configs", &query, visit.page_number(), total);
+    let pager = Pager::new("/console/configs", &query, context.page_number(), total);
 
     let page = ConfigsPage {
         is_filtered: filters.iter().any(|(.., value)| !value.is_empty()),
@@ -120,9 +123,9 @@ pub(super) async fn list(visit: &Visit) -> PageResult {
             ("configTags", params.tags.as_str()),
         ],
         may_hide_configs: list.filtered_by_permissions,
-        may_write: visit.may_write_in(ResourceKind::Configs, frame.namespace),
+        may_write: context.may_write_in(ResourceKind::Configs, frame.namespace),
         // The target of a clone may be any namespace, hence `None`.
-        may_clone: visit
+        may_clone: context
             .principal
             .may_some(Action::Write, ResourceKind::Configs, None),
         total,

@@ -10,7 +10,7 @@ use crate::{
     ROOT,
     assets::Assets,
     links::{self, url},
-    visit::{self, Visit},
+    page_context::{self, PageContext},
     widgets::{Icon, Label, SortableColumn, Texts, Timestamp, grouped, icon},
 };
 
@@ -47,28 +47,30 @@ impl Section {
     ];
 
     /// The icon and the text of the section's link.
-    fn caption(self, visit: &Visit) -> (Icon, Label) {
+    fn caption(self, context: &PageContext) -> (Icon, Label) {
         match self {
-            Self::None | Self::Overview => (icon("layout-dashboard"), visit.t("overview")),
-            Self::Services => (icon("boxes"), visit.t("services")),
-            Self::Configs => (icon("file-code"), visit.t("configs")),
-            Self::Cluster => (icon("server"), visit.t("cluster")),
-            Self::Origins => (icon("arrow-left-right"), visit.t("origins")),
-            Self::Problems => (icon("stethoscope"), visit.t("problems")),
-            Self::Namespaces => (icon("layers"), visit.t("namespaces")),
-            Self::Users => (icon("users"), visit.t("users")),
-            Self::Audit => (icon("scroll-text"), visit.t("audit")),
+            Self::None | Self::Overview => (icon("layout-dashboard"), context.t("overview")),
+            Self::Services => (icon("boxes"), context.t("services")),
+            Self::Configs => (icon("file-code"), context.t("configs")),
+            Self::Cluster => (icon("server"), context.t("cluster")),
+            Self::Origins => (icon("arrow-left-right"), context.t("origins")),
+            Self::Problems => (icon("stethoscope"), context.t("problems")),
+            Self::Namespaces => (icon("layers"), context.t("namespaces")),
+            Self::Users => (icon("users"), context.t("users")),
+            Self::Audit => (icon("scroll-text"), context.t("audit")),
         }
     }
 
     /// Whether the section has anything that the visitor may read.
-    fn is_visible(self, visit: &Visit) -> bool {
+    fn is_visible(self, context: &PageContext) -> bool {
         match self {
             Self::None | Self::Overview | Self::Cluster | Self::Namespaces => true,
-            Self::Services => visit.principal.may_read_some(ResourceKind::Services, None),
-            Self::Configs => visit.principal.may_read_some(ResourceKind::Configs, None),
-            Self::Problems => visit.principal.may_get_doctor_report(),
-            Self::Origins | Self::Users | Self::Audit => visit.is_admin,
+            Self::Services => context
+                .principal
+                .may_read_some(ResourceKind::Services, None),
+            Self::Configs => context.principal.may_read_some(ResourceKind::Configs, None),
+            Self::Problems => context.principal.may_get_doctor_report(),
+            Self::Origins | Self::Users | Self::Audit => context.is_admin,
         }
     }
 
@@ -118,10 +120,10 @@ pub(super) struct Frame<'a> {
     pub(super) namespace: &'a str,
     /// The namespaces in which the visitor may read something.
     pub(super) namespaces: &'a [NamespaceEntry],
-    visit: &'a Visit,
+    context: &'a PageContext,
 }
 
-impl Visit {
+impl PageContext {
     /// Builds the data for the layout around a page: title, user, switches, and links to the
     /// sections that the visitor may see, with `section` as the current one.
     pub(super) fn frame(&self, section: Section, title: impl Into<String>) -> Frame<'_> {
@@ -149,7 +151,7 @@ impl Visit {
             host: self.host(),
             namespace: if named.is_empty() { &self.home } else { named },
             namespaces: &self.namespaces,
-            visit: self,
+            context: self,
         }
     }
 
@@ -224,7 +226,7 @@ impl Frame<'_> {
     /// The head of a column by which the server sorts. Its link leads to the first page, and
     /// reverses the order if the table is sorted by this column already.
     pub(super) fn column(&self, name: &str, label: Label, class: &'static str) -> SortableColumn {
-        let order = self.visit.sort_order();
+        let order = self.context.sort_order();
         let (direction, next) = if order.column != name {
             ("none", name.to_owned())
         } else if order.is_descending {
@@ -233,8 +235,8 @@ impl Frame<'_> {
             ("ascending", format!("-{name}"))
         };
 
-        let uri = &self.visit.uri;
-        let mut query = visit::params(uri);
+        let uri = &self.context.uri;
+        let mut query = page_context::params(uri);
         query.retain(|(key, _)| !["sort", "page", "after"].contains(&key.as_str()));
         query.push(("sort".into(), next));
         let pairs = query
@@ -250,7 +252,7 @@ impl Frame<'_> {
 
     /// Whether the page is about all namespaces.
     pub(super) fn is_about_all_namespaces(&self) -> bool {
-        self.visit.namespace() == "*"
+        self.context.namespace() == "*"
     }
 
     /// Whether the namespace of the page is missing in the switch, because nothing exists in it

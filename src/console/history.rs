@@ -14,8 +14,8 @@ use crate::{
     frame::{Frame, Section},
     links,
     maintenance::{MaintenanceRow, may_drain_hosts, read_maintenance},
+    page_context::{PageContext, PageError, PageResult, none_if},
     service::instance_state,
-    visit::{PageError, PageResult, Visit, none_if},
     widgets::Texts,
 };
 
@@ -126,21 +126,21 @@ impl EventTable {
     /// Fetches the newest [`LATEST`] events of `service`, or of the page's namespace. `None` if
     /// this node's flight recorder is off.
     pub(super) async fn latest(
-        visit: &Visit,
+        context: &PageContext,
         service: Option<&ServiceName>,
     ) -> Result<Option<Self>, PageError> {
         let params = ExplainParams {
             service: service.map(ServiceName::reference).unwrap_or_default(),
-            only_namespace: visit.namespace().into(),
+            only_namespace: context.namespace().into(),
             limit: EVENTS_PER_NODE.into(),
             ..Default::default()
         };
-        let history = visit.ask(endpoints::EXPLAIN, &params).await;
+        let history = context.ask(endpoints::EXPLAIN, &params).await;
         let Some(mut history) = none_if(ErrorCode::RecorderOff, history)? else {
             return Ok(None);
         };
 
-        let mut table = Self::new(visit, &mut history);
+        let mut table = Self::new(context, &mut history);
         table.keep_latest();
         Ok(Some(table))
     }
@@ -159,7 +159,7 @@ impl EventTable {
 
     /// Moves the events of a history into a table. An event gets an undo button only for values
     /// that are still in effect, and that the visitor may change.
-    fn new(visit: &Visit, history: &mut ExplainResponse) -> Self {
+    fn new(context: &PageContext, history: &mut ExplainResponse) -> Self {
         let now = history.generated_at;
         let mut trackers = BTreeMap::<_, UndoTracker>::new();
         let mut rows = Vec::new();
@@ -169,7 +169,7 @@ impl EventTable {
                 let instance = (service.clone(), event.ip.clone(), event.port);
                 let tracker = trackers.entry(instance).or_default();
                 let restorable = tracker.step_back(&event)?;
-                visit.may_change(service).then_some(restorable)
+                context.may_change(service).then_some(restorable)
             });
             rows.push(EventRow {
                 event,
@@ -270,36 +270,36 @@ impl HistoryPage<'_> {
 /// `GET /console/history?namespace=&group=&service=&ip=&port=`: the history of a service, of an
 /// instance, or of an address with all services on it. Without parameters it is the history of
 /// everything, and with only a namespace that of the namespace.
-pub(super) async fn show(visit: &Visit) -> PageResult {
-    let service = visit.service();
-    let ip = visit.param("ip");
-    let port = visit.param("port");
+pub(super) async fn show(context: &PageContext) -> PageResult {
+    let service = context.service();
+    let ip = context.param("ip");
+    let port = context.param("port");
 
     let params = ExplainParams {
         service: service.reference(),
         ip: ip.into(),
         port: QueryNumber::unparsed(port),
-        only_namespace: visit.param("namespace").into(),
+        only_namespace: context.param("namespace").into(),
         limit: EVENTS_PER_NODE.into(),
         ..Default::default()
     };
     let (history, clients) = tokio::join!(
-        visit.ask(endpoints::EXPLAIN, &params),
-        find_clients(visit, &service, ip)
+        context.ask(endpoints::EXPLAIN, &params),
+        find_clients(context, &service, ip)
     );
     let mut history = history?;
-    let events = EventTable::new(visit, &mut history);
+    let events = EventTable::new(context, &mut history);
 
     let mut maintenance = Vec::new();
     let mut drainable_namespaces = Vec::new();
     if service.name.is_empty() && !ip.is_empty() && port.is_empty() {
-        maintenance = read_maintenance(visit, ip).await?;
-        drainable_namespaces = find_drainable_namespaces(visit, &history.instances);
+        maintenance = read_maintenance(context, ip).await?;
+        drainable_namespaces = find_drainable_namespaces(context, &history.instances);
     }
 
-    let title = page_title(visit, &service, ip, port);
+    let title = page_title(context, &service, ip, port);
     let page = HistoryPage {
-        frame: visit.frame(Section::Services, title),
+        frame: context.frame(Section::Services, title),
         service,
         ip,
         history,
@@ -314,23 +314,23 @@ pub(super) async fn show(visit: &Visit) -> PageResult {
 /// The namespaces in which the visitor may drain a host with these instances. A host that is down
 /// has none, and can be drained in the namespace of the page.
 fn find_drainable_namespaces(
-    visit: &Visit,
+    context: &PageContext,
     instances: &[RegisteredInstance],
 ) -> Vec<CompactString> {
     let mut namespaces: BTreeSet<&str> =
         instances.iter().map(|one| one.namespace.as_str()).collect();
     if namespaces.is_empty() {
-        namespaces.insert(visit.namespace());
+        namespaces.insert(context.namespace());
     }
     namespaces
         .into_iter()
-        .filter(|namespace| may_drain_hosts(visit, namespace))
+        .filter(|namespace| may_drain_hosts(context, namespace))
         .map(CompactString::from)
         .collect()
 }
 
 /// The most specific thing that the URL names: an instance, a host, or a service.
-fn page_title(visit: &Visit, service: &ServiceName, ip: &str, port: &str) -> String {
+fn page_title(context: &PageContext, service: &ServiceName, ip: &str, port: &str) -> String {
     if let Ok(port) = port.parse() {
         links::address(ip, port)
     } else if !ip.is_empty() {
@@ -338,13 +338,13 @@ fn page_title(visit: &Visit, service: &ServiceName, ip: &str, port: &str) -> Str
     } else if !service.name.is_empty() {
         service.name.to_string()
     } else {
-        visit.t("history").into_owned()
+        context.t("history").into_owned()
     }
 }
 
 /// Finds the subscribers at `ip`. `None` unless the page is about that address in all services.
 async fn find_clients(
-    visit: &Visit,
+    context: &PageContext,
     service: &ServiceName,
     ip: &str,
 ) -> Result<Option<ClientSearchResult>, PageError> {
@@ -356,5 +356,5 @@ async fn find_clients(
         ip: ip.into(),
         ..Default::default()
     };
-    Ok(Some(visit.ask(endpoints::FIND_CLIENTS, &params).await?))
+    Ok(Some(context.ask(endpoints::FIND_CLIENTS, &params).await?))
 }

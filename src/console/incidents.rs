@@ -4,16 +4,18 @@ use std::collections::BTreeSet;
 
 use roster_schema::{ErrorCode, IncidentList, LossParams, ServiceName, Severity, endpoints};
 
-use crate::visit::{PageError, Visit, none_if};
+use crate::page_context::{PageContext, PageError, none_if};
 
 /// The incidents in the namespace of the page. `None` if the flight recorder is off.
-pub(super) async fn read_incidents(visit: &Visit) -> Result<Option<IncidentList>, PageError> {
+pub(super) async fn read_incidents(
+    context: &PageContext,
+) -> Result<Option<IncidentList>, PageError> {
     let params = LossParams {
-        namespace: visit.namespace().into(),
+        namespace: context.namespace().into(),
     };
     none_if(
         ErrorCode::RecorderOff,
-        visit.ask(endpoints::LIST_LOSSES, &params).await,
+        context.ask(endpoints::LIST_LOSSES, &params).await,
     )
 }
 

@@ -1,15 +1,15 @@
 //! The web console: pages for people who operate a registry.
 //!
 //! A browser asks for `/console/service?service=orders`. [`router`] passes the request to
-//! `visit.rs`, which authenticates the session cookie or redirects to the login page, and chooses
-//! the language. `service.rs` then asks the API for the instances, subscribers and history of the
-//! service, and fills `templates/service.html`, with the navigation from `frame.rs`. If the API
-//! refuses a request, the visitor gets an error page instead. Either response leaves with the
+//! `page_context.rs`, which authenticates the session cookie or redirects to the login page, and
+//! chooses the language. `service.rs` then asks the API for the instances, subscribers and history
+//! of the service, and fills `templates/service.html`, with the navigation from `frame.rs`. If the
+//! API refuses a request, the visitor gets an error page instead. Either response leaves with the
 //! security headers.
 //!
 //! The console is a client of the public API. To render a page, it sends requests to the handlers
-//! of the API in the same process, with the login of the visitor (`visit.rs`). So it can show and
-//! change nothing that the API does not allow. It calls the typed endpoints of
+//! of the API in the same process, with the login of the visitor (`page_context.rs`). So it can
+//! show and change nothing that the API does not allow. It calls the typed endpoints of
 //! `roster_schema`. Changes are requests of the browser to the API (`assets/forms.js`). Pages have
 //! no state: each one is in its URL. URLs are written without the context path: `mount.rs` adds it.
 //!
@@ -38,6 +38,7 @@ mod mount;
 mod namespaces;
 mod origins;
 mod overview;
+mod page_context;
 mod plan;
 mod problems;
 mod sentence;
@@ -45,7 +46,6 @@ mod service;
 mod service_settings;
 mod services;
 mod topology;
-mod visit;
 mod widgets;
 
 use std::{future::ready, sync::Arc, time::Duration};
@@ -64,7 +64,7 @@ use roster_api::http::{
 use roster_auth::oidc::CALLBACK_PATH;
 use roster_ops::Ops;
 
-use crate::visit::{PageResult, Visit};
+use crate::page_context::{PageContext, PageResult};
 
 roster_model::catalog!("console");
 
@@ -90,52 +90,70 @@ pub(crate) struct Console {
 type PendingResponse = BoxFuture<'static, Response>;
 
 /// Renders a page.
-type Renderer = for<'a> fn(&'a Visit) -> BoxFuture<'a, PageResult>;
+type Renderer = for<'a> fn(&'a PageContext) -> BoxFuture<'a, PageResult>;
 
-const OVERVIEW: Renderer = |visit| Box::pin(overview::show(visit));
+const OVERVIEW: Renderer = |context| Box::pin(overview::show(context));
 
 const PAGES: [(&str, Renderer); 18] = [
     (ROOT, OVERVIEW),
-    ("/console/services", |visit| Box::pin(services::show(visit))),
-    ("/console/service", |visit| Box::pin(service::show(visit))),
-    ("/console/service/change", |visit| {
-        Box::pin(changes::show(visit))
+    ("/console/services", |context| {
+        Box::pin(services::show(context))
     }),
-    ("/console/service/settings", |visit| {
-        Box::pin(service_settings::show(visit))
+    ("/console/service", |context| {
+        Box::pin(service::show(context))
     }),
-    ("/console/disabled", |visit| {
-        Box::pin(maintenance::show(visit))
+    ("/console/service/change", |context| {
+        Box::pin(changes::show(context))
     }),
-    ("/console/history", |visit| Box::pin(history::show(visit))),
-    ("/console/configs", |visit| Box::pin(configs::list(visit))),
-    ("/console/configs/change", |visit| {
-        Box::pin(config_changes::show(visit))
+    ("/console/service/settings", |context| {
+        Box::pin(service_settings::show(context))
     }),
-    ("/console/config", |visit| Box::pin(config::show(visit))),
-    ("/console/config/review", |visit| {
-        Box::pin(config_review::review_version(visit))
+    ("/console/disabled", |context| {
+        Box::pin(maintenance::show(context))
     }),
-    ("/console/problems", |visit| Box::pin(problems::show(visit))),
-    ("/console/cluster", |visit| Box::pin(cluster::show(visit))),
-    ("/console/origins", |visit| Box::pin(origins::show(visit))),
-    ("/console/namespaces", |visit| {
-        Box::pin(namespaces::show(visit))
+    ("/console/history", |context| {
+        Box::pin(history::show(context))
     }),
-    ("/console/users", |visit| Box::pin(accounts::show(visit))),
-    ("/console/account", |visit| Box::pin(accounts::own(visit))),
-    ("/console/audit", |visit| Box::pin(audit::show(visit))),
+    ("/console/configs", |context| {
+        Box::pin(configs::list(context))
+    }),
+    ("/console/configs/change", |context| {
+        Box::pin(config_changes::show(context))
+    }),
+    ("/console/config", |context| Box::pin(config::show(context))),
+    ("/console/config/review", |context| {
+        Box::pin(config_review::review_version(context))
+    }),
+    ("/console/problems", |context| {
+        Box::pin(problems::show(context))
+    }),
+    ("/console/cluster", |context| {
+        Box::pin(cluster::show(context))
+    }),
+    ("/console/origins", |context| {
+        Box::pin(origins::show(context))
+    }),
+    ("/console/namespaces", |context| {
+        Box::pin(namespaces::show(context))
+    }),
+    ("/console/users", |context| {
+        Box::pin(accounts::show(context))
+    }),
+    ("/console/account", |context| {
+        Box::pin(accounts::own(context))
+    }),
+    ("/console/audit", |context| Box::pin(audit::show(context))),
 ];
 
 /// The parts of pages that show what requests would change. The browser posts these requests as the
 /// steps of a plan.
 const PREVIEWS: [(&str, Renderer); 3] = [
-    ("/console/plan", |visit| Box::pin(plan::show(visit))),
-    ("/console/config/review", |visit| {
-        Box::pin(config_review::review_draft(visit))
+    ("/console/plan", |context| Box::pin(plan::show(context))),
+    ("/console/config/review", |context| {
+        Box::pin(config_review::review_draft(context))
     }),
-    ("/console/configs/import", |visit| {
-        Box::pin(config_changes::preview_import(visit))
+    ("/console/configs/import", |context| {
+        Box::pin(config_changes::preview_import(context))
     }),
 ];
 
@@ -157,7 +175,7 @@ const SESSION_ROUTES: [(Method, &str, SessionHandler); 6] = [
         Box::pin(login::finish_sign_in(console, request))
     }),
     (Get, "/console/session", |console, request| {
-        Box::pin(ready(visit::check_session(&console, request)))
+        Box::pin(ready(page_context::check_session(&console, request)))
     }),
     (Post, "/console/logout", |console, request| {
         Box::pin(login::log_out(console, request))
@@ -180,7 +198,7 @@ impl Console {
     ) -> BoxHandler {
         let console = self.clone();
         BoxHandler::new(move |mut request| {
-            visit::remove_credentials(request.uri_mut());
+            page_context::remove_credentials(request.uri_mut());
             let response = respond(console.clone(), request);
             Box::pin(protected(console.timeout, response))
         })
@@ -188,7 +206,9 @@ impl Console {
 
     /// A handler that authenticates the visitor, and then renders a page.
     fn page(self: &Arc<Self>, render: Renderer) -> BoxHandler {
-        self.handler(move |console, request| Box::pin(visit::serve(console, request, render)))
+        self.handler(move |console, request| {
+            Box::pin(page_context::serve(console, request, render))
+        })
     }
 
     /// Sends a request to the handlers of the public API in this process, without a socket. Returns
@@ -244,11 +264,11 @@ pub fn router(mut router: Router, ops: Arc<Ops>, settings: &HttpSettings) -> Rou
 /// scripts wait for status 200.
 fn serve_index(console: Arc<Console>, request: Request) -> PendingResponse {
     let (head, body) = request.into_parts();
-    let is_admitted = visit::authenticate(&console, &head).is_ok();
+    let is_admitted = page_context::authenticate(&console, &head).is_ok();
     let request = Request::from_parts(head, body);
 
     if is_admitted {
-        Box::pin(visit::serve(console, request, OVERVIEW))
+        Box::pin(page_context::serve(console, request, OVERVIEW))
     } else {
         Box::pin(ready(login::show(&console, &request)))
     }

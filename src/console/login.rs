@@ -24,7 +24,7 @@ use crate::{
     Console, ROOT,
     assets::Assets,
     links::url,
-    visit::{cookie, http_request, language_of, params},
+    page_context::{cookie, http_request, language_of, params},
     widgets::Texts,
 };
 
@@ -255,7 +255,7 @@ pub(super) async fn log_in(console: Arc<Console>, request: Request) -> Response 
         .authorizer
         .authenticate_token(Credentials::None, address);
     let form = match body
-        .read(FORM_BYTES, &head.extensions, stranger.party())
+        .read(FORM_BYTES, &head.extensions, stranger.quota_key())
         .await
     {
         Ok(form) => form,

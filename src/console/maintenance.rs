@@ -10,7 +10,7 @@ use roster_schema::{
 use crate::{
     frame::{Frame, Section},
     links,
-    visit::{PageError, PageResult, Visit},
+    page_context::{PageContext, PageError, PageResult},
     widgets::{Badge, Texts},
 };
 
@@ -21,18 +21,18 @@ pub(super) struct MaintenanceRow {
 }
 
 /// Whether the visitor may begin and end the maintenance of hosts in a namespace.
-pub(super) fn may_drain_hosts(visit: &Visit, namespace: &str) -> bool {
+pub(super) fn may_drain_hosts(context: &PageContext, namespace: &str) -> bool {
     let any_host = HostKey::new(namespace, "");
-    visit
+    context
         .principal
         .filter(OperationId::DrainHost, any_host)
         .is_some()
 }
 
-fn maintenance_rows(visit: &Visit, hosts: Vec<HostMaintenance>) -> Vec<MaintenanceRow> {
+fn maintenance_rows(context: &PageContext, hosts: Vec<HostMaintenance>) -> Vec<MaintenanceRow> {
     let mut rows = Vec::new();
     for host in hosts {
-        let may_end = may_drain_hosts(visit, &host.namespace);
+        let may_end = may_drain_hosts(context, &host.namespace);
         rows.push(MaintenanceRow { host, may_end });
     }
     rows
@@ -40,17 +40,17 @@ fn maintenance_rows(visit: &Visit, hosts: Vec<HostMaintenance>) -> Vec<Maintenan
 
 /// Reads the maintenance of one host, in all namespaces that the visitor may see.
 pub(super) async fn read_maintenance(
-    visit: &Visit,
+    context: &PageContext,
     ip: &str,
 ) -> Result<Vec<MaintenanceRow>, PageError> {
     let params = DisabledListParams {
         ip: ip.into(),
         ..Default::default()
     };
-    let list = visit
+    let list = context
         .ask(endpoints::LIST_DISABLED_INSTANCES, &params)
         .await?;
-    Ok(maintenance_rows(visit, list.hosts))
+    Ok(maintenance_rows(context, list.hosts))
 }
 
 /// An instance that callers do not get, and why.
@@ -65,13 +65,13 @@ struct DisabledRow {
 }
 
 impl DisabledRow {
-    fn new(visit: &Visit, instance: DisabledInstance) -> Self {
+    fn new(context: &PageContext, instance: DisabledInstance) -> Self {
         let state = if instance.in_maintenance {
-            visit.t("in-maintenance")
+            context.t("in-maintenance")
         } else if instance.drained {
-            visit.t("drained")
+            context.t("drained")
         } else {
-            visit.t("disabled")
+            context.t("disabled")
         };
         let service = ServiceName {
             namespace: instance.namespace,
@@ -101,21 +101,21 @@ struct DisabledPage<'a> {
 /// `GET /console/disabled?namespace=`: the hosts in maintenance, and the instances that are
 /// disabled, drained or in maintenance. The page does not refresh itself, because each request
 /// scans all instances of the namespace.
-pub(super) async fn show(visit: &Visit) -> PageResult {
+pub(super) async fn show(context: &PageContext) -> PageResult {
     let params = DisabledListParams {
-        namespace: visit.namespace().into(),
+        namespace: context.namespace().into(),
         ..Default::default()
     };
-    let list = visit
+    let list = context
         .ask(endpoints::LIST_DISABLED_INSTANCES, &params)
         .await?;
 
     let instances = list.instances.into_iter();
     let page = DisabledPage {
-        frame: visit.frame(Section::Services, visit.t("disabled-instances")),
-        maintenance: maintenance_rows(visit, list.hosts),
+        frame: context.frame(Section::Services, context.t("disabled-instances")),
+        maintenance: maintenance_rows(context, list.hosts),
         instances: instances
-            .map(|instance| DisabledRow::new(visit, instance))
+            .map(|instance| DisabledRow::new(context, instance))
             .collect(),
         is_truncated: list.truncated,
     };

@@ -6,7 +6,7 @@ use roster_schema::endpoints;
 use crate::{
     frame::{Frame, Section},
     links,
-    visit::{PageResult, Visit},
+    page_context::{PageContext, PageResult},
     widgets::Texts,
 };
 
@@ -17,9 +17,9 @@ struct NamespacesPage<'a> {
 }
 
 /// `GET /console/namespaces`: the namespaces in which the visitor may read something.
-pub(super) async fn show(visit: &Visit) -> PageResult {
+pub(super) async fn show(context: &PageContext) -> PageResult {
     Ok(NamespacesPage {
-        frame: visit.frame(Section::Namespaces, visit.t("namespaces")),
+        frame: context.frame(Section::Namespaces, context.t("namespaces")),
     }
     .render()?)
 }

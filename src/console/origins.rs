@@ -12,7 +12,7 @@ use roster_schema::{OriginListParams, endpoints};
 use crate::{
     frame::{Frame, Section},
     links,
-    visit::{PageResult, Visit},
+    page_context::{PageContext, PageResult},
     widgets::{Badge, Label, Texts},
 };
 
@@ -84,11 +84,11 @@ impl OriginsPage<'_> {
 }
 
 /// `GET /console/origins`: the status of the migration, of linked sites, and of Kubernetes.
-pub(super) async fn show(visit: &Visit) -> PageResult {
+pub(super) async fn show(context: &PageContext) -> PageResult {
     let params = OriginListParams {
         detailed: true.into(),
     };
-    let mut origins = visit.ask(LIST_ORIGINS, &params).await?.origins;
+    let mut origins = context.ask(LIST_ORIGINS, &params).await?.origins;
 
     // The migration comes first.
     if let Some(position) = origins
@@ -100,7 +100,7 @@ pub(super) async fn show(visit: &Visit) -> PageResult {
     }
 
     let page = OriginsPage {
-        frame: visit.frame(Section::Origins, visit.t("origins")),
+        frame: context.frame(Section::Origins, context.t("origins")),
         all: origins,
     };
     Ok(page.render()?)

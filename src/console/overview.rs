@@ -19,8 +19,8 @@ use crate::{
     history::EventTable,
     incidents::{harmless_losses, read_incidents},
     links,
+    page_context::{PageContext, PageError, PageResult},
     services::{found_state, has_no_service, key_figures, matched_text},
-    visit::{PageError, PageResult, Visit},
     widgets::{Badge, KeyFigure, Texts},
 };
 
@@ -33,7 +33,7 @@ const SUSPECTS: usize = 3;
 #[template(path = "overview.html")]
 struct OverviewPage<'a> {
     frame: Frame<'a>,
-    visit: &'a Visit,
+    context: &'a PageContext,
     /// The namespace of the page, or `*`.
     namespace: &'a str,
     harmless: BTreeSet<ServiceName>,
@@ -72,7 +72,7 @@ impl OverviewPage<'_> {
     }
 
     fn may_roll_back(&self, config: &ConfigReference) -> bool {
-        may_publish(self.visit, config)
+        may_publish(self.context, config)
     }
 
     /// The page of an incident's only service or application, or else the history of the host that
@@ -89,29 +89,33 @@ impl OverviewPage<'_> {
 
 /// The line for a page without incidents. It is green only if nothing that the visitor may read is
 /// known to fail, in any namespace.
-fn no_losses(visit: &Visit, losses: Option<&IncidentList>, failing: &ServiceSearchResult) -> Badge {
+fn no_losses(
+    context: &PageContext,
+    losses: Option<&IncidentList>,
+    failing: &ServiceSearchResult,
+) -> Badge {
     let has_losses_elsewhere = losses.is_some_and(|losses| losses.in_other_namespaces > 0);
     let covers_all =
-        visit.namespace() == "*" || (visit.namespaces.len() <= 1 && !has_losses_elsewhere);
+        context.namespace() == "*" || (context.namespaces.len() <= 1 && !has_losses_elsewhere);
     if !covers_all {
         return Badge::idle(if failing.filtered_by_permissions {
-            visit.t("no-readable-losses-in-namespace")
+            context.t("no-readable-losses-in-namespace")
         } else {
-            visit.t("no-losses-in-namespace")
+            context.t("no-losses-in-namespace")
         });
     }
 
-    let label = if visit
+    let label = if context
         .principal
         .has_filtered_view(ResourceKind::Services, None)
     {
-        visit.t("no-readable-losses")
+        context.t("no-readable-losses")
     } else {
-        visit.t("no-losses")
+        context.t("no-losses")
     };
 
     // A service can fail without a loss. A node without a quorum may miss the news of the others.
-    let may_be_cut_off = visit.verdict.is_none_or(ClusterVerdict::is_read_only);
+    let may_be_cut_off = context.verdict.is_none_or(ClusterVerdict::is_read_only);
     if failing.services.is_empty() && !may_be_cut_off {
         Badge::good(label)
     } else {
@@ -121,40 +125,40 @@ fn no_losses(visit: &Visit, losses: Option<&IncidentList>, failing: &ServiceSear
 
 /// `GET /console/?namespace=`: the losses, failing services and recent events of a namespace or of
 /// all, the nodes and graphs of the cluster, and the problems of this node.
-pub(super) async fn show(visit: &Visit) -> PageResult {
-    let namespace = visit.namespace();
+pub(super) async fn show(context: &PageContext) -> PageResult {
+    let namespace = context.namespace();
     let failing_params = ServiceSearchParams {
         namespace: namespace.into(),
-        sort: visit.param("sort").into(),
+        sort: context.param("sort").into(),
         failing: true.into(),
         limit: 20.into(),
         ..Default::default()
     };
     let (losses, charts, cluster, failing, findings, events) = tokio::join!(
-        read_incidents(visit),
-        Charts::read_for_cluster(visit),
-        ClusterSummary::read(visit),
-        visit.ask(endpoints::SEARCH_SERVICES, &failing_params),
-        read_local_findings(visit),
-        EventTable::latest(visit, None)
+        read_incidents(context),
+        Charts::read_for_cluster(context),
+        ClusterSummary::read(context),
+        context.ask(endpoints::SEARCH_SERVICES, &failing_params),
+        read_local_findings(context),
+        EventTable::latest(context, None)
     );
     // The result lists only failing services, but its totals count all.
     let search = failing?;
     let losses = losses?;
     let harmless = harmless_losses(losses.as_ref());
 
-    let frame = visit.frame(Section::Overview, visit.t("overview"));
-    let may_register = visit.may_write_in(ResourceKind::Services, frame.namespace);
+    let frame = context.frame(Section::Overview, context.t("overview"));
+    let may_register = context.may_write_in(ResourceKind::Services, frame.namespace);
     let page = OverviewPage {
         frame,
         shows_first_steps: has_no_service(&search) && may_register,
         cluster: cluster?,
-        no_losses: no_losses(visit, losses.as_ref(), &search),
+        no_losses: no_losses(context, losses.as_ref(), &search),
         losses,
-        visit,
+        context,
         namespace,
         charts: charts?,
-        figures: key_figures(visit, namespace, &search, &harmless),
+        figures: key_figures(context, namespace, &search, &harmless),
         harmless,
         failing: search,
         findings: findings?,
@@ -165,8 +169,8 @@ pub(super) async fn show(visit: &Visit) -> PageResult {
 
 /// The problems that this node finds without asking others. Only those see any who may read
 /// everything.
-async fn read_local_findings(visit: &Visit) -> Result<Vec<DoctorFinding>, PageError> {
-    if !visit.principal.may_get_doctor_report() {
+async fn read_local_findings(context: &PageContext) -> Result<Vec<DoctorFinding>, PageError> {
+    if !context.principal.may_get_doctor_report() {
         return Ok(Vec::new());
     }
 
@@ -174,7 +178,7 @@ async fn read_local_findings(visit: &Visit) -> Result<Vec<DoctorFinding>, PageEr
         local: true.into(),
         include_history: false.into(),
     };
-    let mut findings = visit
+    let mut findings = context
         .ask(endpoints::GET_DOCTOR_REPORT, &params)
         .await?
         .findings;

@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 
 use crate::{
     frame::{Frame, Section},
-    visit::{PageError, PageResult, Visit},
+    page_context::{PageContext, PageError, PageResult},
     widgets::{Badge, KeyFigure, Texts},
 };
 
@@ -23,9 +23,9 @@ pub(super) struct PlanView<'a> {
 impl HtmlSafe for PlanView<'_> {}
 
 impl<'a> PlanView<'a> {
-    pub(super) fn new(visit: &'a Visit, plan: &'a ChangePlan) -> Self {
+    pub(super) fn new(context: &'a PageContext, plan: &'a ChangePlan) -> Self {
         Self {
-            frame: visit.frame(Section::None, visit.t("preview")),
+            frame: context.frame(Section::None, context.t("preview")),
             plan,
             is_long: plan.changes().count().max(plan.steps.len()) > 2,
         }
@@ -90,7 +90,7 @@ pub(super) fn unless_refused(plan: ChangePlan) -> Result<ChangePlan, PageError> 
 }
 
 /// `POST /console/plan`, with the body of `/roster/v1/plans`: the plan as a part of a page.
-pub(super) async fn show(visit: &Visit) -> PageResult {
-    let plan = visit.forward(endpoints::PLAN_CHANGES).await?;
-    Ok(PlanView::new(visit, &plan).render()?)
+pub(super) async fn show(context: &PageContext) -> PageResult {
+    let plan = context.forward(endpoints::PLAN_CHANGES).await?;
+    Ok(PlanView::new(context, &plan).render()?)
 }

@@ -6,7 +6,7 @@ use roster_schema::{DoctorFinding, DoctorParams, Severity, endpoints};
 
 use crate::{
     frame::{Frame, Section},
-    visit::{PageResult, Visit},
+    page_context::{PageContext, PageResult},
     widgets::Texts,
 };
 
@@ -19,14 +19,14 @@ struct ProblemsPage<'a> {
 
 /// `GET /console/problems`: the findings of `roster doctor`. The page does not refresh itself,
 /// because each request makes all nodes run their checks.
-pub(super) async fn show(visit: &Visit) -> PageResult {
+pub(super) async fn show(context: &PageContext) -> PageResult {
     let params = DoctorParams::default();
-    let findings = visit
+    let findings = context
         .ask(endpoints::GET_DOCTOR_REPORT, &params)
         .await?
         .findings;
     Ok(ProblemsPage {
-        frame: visit.frame(Section::Problems, visit.t("problems")),
+        frame: context.frame(Section::Problems, context.t("problems")),
         findings,
     }
     .render()?)

@@ -13,8 +13,8 @@ use crate::{
     history::{self, EventTable},
     incidents::{harmless_losses, read_incidents},
     links::{self, service_query},
+    page_context::{PageContext, PageResult},
     services::service_state,
-    visit::{PageResult, Visit},
     widgets::{Badge, KeyFigure, Texts},
 };
 
@@ -86,35 +86,35 @@ struct ServicePage<'a> {
 /// `GET /console/service?namespace=&group=&service=&address=&page=`: the instances, subscribers,
 /// dependencies and history of a service. For a service that is gone it shows only the history, if
 /// there is one.
-pub(super) async fn show(visit: &Visit) -> PageResult {
-    let service = visit.service();
-    let address = visit.param("address");
-    let page_number = visit.page_number();
+pub(super) async fn show(context: &PageContext) -> PageResult {
+    let service = context.service();
+    let address = context.param("address");
+    let page_number = context.page_number();
 
     let page_params = InstancePageParams {
         service: service.reference(),
         address: address.into(),
         limit: PAGE_SIZE.into(),
         offset: (page_number - 1).saturating_mul(PAGE_SIZE).into(),
-        sort: visit.param("sort").into(),
+        sort: context.param("sort").into(),
         ..Default::default()
     };
     let service_params = ServiceParams {
         service: service.reference(),
     };
     let (listing, readers, dependencies, charts, events) = tokio::join!(
-        visit.ask(endpoints::LIST_ALL_INSTANCES, &page_params),
-        visit.ask(endpoints::LIST_SUBSCRIBERS, &service_params),
-        visit.ask(endpoints::LIST_DEPENDENCIES, &service_params),
-        Charts::read_for_service(visit, &service),
-        EventTable::latest(visit, Some(&service))
+        context.ask(endpoints::LIST_ALL_INSTANCES, &page_params),
+        context.ask(endpoints::LIST_SUBSCRIBERS, &service_params),
+        context.ask(endpoints::LIST_DEPENDENCIES, &service_params),
+        Charts::read_for_service(context, &service),
+        EventTable::latest(context, Some(&service))
     );
 
     // If the service is gone, people want to know why.
     let is_gone = matches!(&listing, Err(error) if error.is(ErrorCode::ServiceNotFound));
     let has_history = matches!(&events, Ok(Some(events)) if !events.rows.is_empty());
     if is_gone && has_history {
-        return history::show(visit).await;
+        return history::show(context).await;
     }
 
     let listing = listing?;
@@ -122,26 +122,26 @@ pub(super) async fn show(visit: &Visit) -> PageResult {
     let totals = &listing.totals;
     let mut pager_query = service_query(&service).to_vec();
     pager_query.push(("address", address));
-    pager_query.push(("sort", visit.param("sort")));
+    pager_query.push(("sort", context.param("sort")));
 
     let is_harmless = totals.callable_count == 0
         && totals.lost_count > 0
-        && harmless_losses(read_incidents(visit).await?.as_ref()).contains(&service);
-    let mut state = service_state(visit.language, totals);
-    let mut figures = key_figures(visit, totals, &readers);
+        && harmless_losses(read_incidents(context).await?.as_ref()).contains(&service);
+    let mut state = service_state(context.language, totals);
+    let mut figures = key_figures(context, totals, &readers);
     if is_harmless {
-        state = Badge::idle(visit.t("deregistered"));
+        state = Badge::idle(context.t("deregistered"));
         for figure in &mut figures {
             figure.is_alarming = false;
         }
     }
 
     let page = ServicePage {
-        frame: visit.frame(Section::Services, service.name.as_str()),
+        frame: context.frame(Section::Services, service.name.as_str()),
         state,
         is_harmless,
         figures,
-        may_change: visit.may_change(&service),
+        may_change: context.may_change(&service),
         graph: DependencyGraph {
             list: dependencies?,
         },
@@ -158,23 +158,23 @@ pub(super) async fn show(visit: &Visit) -> PageResult {
 
 /// The numbers at the top of the page.
 fn key_figures(
-    visit: &Visit,
+    context: &PageContext,
     totals: &InstanceTotals,
     subscribers: &SubscriberList,
 ) -> [KeyFigure; 5] {
     let is_complete =
         subscribers.unresponsive_nodes.is_empty() && subscribers.down_nodes.is_empty();
     [
-        KeyFigure::new(visit.t("instances"), totals.instance_count, "#instances"),
+        KeyFigure::new(context.t("instances"), totals.instance_count, "#instances"),
         KeyFigure::new(
-            visit.t("healthy"),
+            context.t("healthy"),
             totals.healthy_count - totals.not_checked_count,
             "#instances",
         ),
-        KeyFigure::new(visit.t("callable"), totals.callable_count, "#instances"),
-        KeyFigure::of_failures(visit.t("missing"), totals.lost_count, "#instances"),
+        KeyFigure::new(context.t("callable"), totals.callable_count, "#instances"),
+        KeyFigure::of_failures(context.t("missing"), totals.lost_count, "#instances"),
         KeyFigure::of_nodes(
-            visit.t("subscribers"),
+            context.t("subscribers"),
             subscribers.count,
             is_complete,
             "#subscribers",

@@ -13,7 +13,7 @@ use roster_schema::{
 use crate::{
     frame::{Frame, Section},
     links::{self, service_query, url},
-    visit::{PageError, PageResult, Visit},
+    page_context::{PageContext, PageError, PageResult},
     widgets::Texts,
 };
 
@@ -39,9 +39,9 @@ struct SettingsPage<'a> {
 
 /// `GET /console/service/settings?namespace=&group=&service=&cluster=`: forms for the settings of a
 /// service, with the health check of one of its clusters.
-pub(super) async fn show(visit: &Visit) -> PageResult {
-    let service = visit.service();
-    if !visit.may_change(&service) {
+pub(super) async fn show(context: &PageContext) -> PageResult {
+    let service = context.service();
+    if !context.may_change(&service) {
         return Err(PageError::Forbidden);
     }
 
@@ -50,7 +50,7 @@ pub(super) async fn show(visit: &Visit) -> PageResult {
         limit: MAX_PAGE_SIZE.into(),
         ..Default::default()
     };
-    let listing = visit.ask(endpoints::LIST_ALL_INSTANCES, &params).await?;
+    let listing = context.ask(endpoints::LIST_ALL_INSTANCES, &params).await?;
     let mut clusters = BTreeSet::new();
     for detail in &listing.instances {
         clusters.insert(detail.instance.cluster.as_str());
@@ -59,7 +59,7 @@ pub(super) async fn show(visit: &Visit) -> PageResult {
     // Only persistent instances have health checks.
     let mut check = None;
     if !listing.ephemeral {
-        let cluster = match visit.param("cluster") {
+        let cluster = match context.param("cluster") {
             "" => clusters.first().copied().unwrap_or(DEFAULT_CLUSTER),
             chosen => chosen,
         };
@@ -67,7 +67,7 @@ pub(super) async fn show(visit: &Visit) -> PageResult {
             service: service.reference(),
             cluster: cluster.into(),
         };
-        check = Some(visit.ask(endpoints::GET_HEALTH_CHECK, &params).await?);
+        check = Some(context.ask(endpoints::GET_HEALTH_CHECK, &params).await?);
     }
 
     let mut headers = Vec::new();
@@ -80,7 +80,7 @@ pub(super) async fn show(visit: &Visit) -> PageResult {
     let label = listing.metadata.get(SitePolicy::LABEL);
     let policy = SitePolicy::of_label(label.map(|label| label.as_str())).to_string();
     let page = SettingsPage {
-        frame: visit.frame(Section::Services, visit.t("settings")),
+        frame: context.frame(Section::Services, context.t("settings")),
         service: &service,
         all: &listing,
         clusters: clusters

@@ -16,7 +16,7 @@ use crate::{
     frame::{Frame, Section},
     incidents::{harmless_losses, read_incidents},
     links::{self, url},
-    visit::{PageError, PageResult, Visit},
+    page_context::{PageContext, PageError, PageResult},
     widgets::{Badge, KeyFigure, Texts},
 };
 
@@ -32,7 +32,7 @@ pub(super) fn has_no_service(found: &ServiceSearchResult) -> bool {
 /// The key figures of a namespace, or of all for `*`. Each links to the services that it counts.
 /// Empty if the visitor may not see the totals.
 pub(super) fn key_figures(
-    visit: &Visit,
+    context: &PageContext,
     namespace: &str,
     found: &ServiceSearchResult,
     harmless: &BTreeSet<ServiceName>,
@@ -46,13 +46,13 @@ pub(super) fn key_figures(
     let failing_url = format!("{list_url}&failing=true");
     let unhealthy_url = format!("{list_url}&unhealthy=true");
     vec![
-        KeyFigure::new(visit.t("services"), totals.service_count, &list_url),
+        KeyFigure::new(context.t("services"), totals.service_count, &list_url),
         KeyFigure {
             is_alarming: totals.failing_count > harmless.len(),
-            ..KeyFigure::new(visit.t("only-failing"), totals.failing_count, failing_url)
+            ..KeyFigure::new(context.t("only-failing"), totals.failing_count, failing_url)
         },
-        KeyFigure::new(visit.t("instances"), totals.instance_count, &list_url),
-        KeyFigure::of_failures(visit.t("unhealthy"), unhealthy, unhealthy_url),
+        KeyFigure::new(context.t("instances"), totals.instance_count, &list_url),
+        KeyFigure::of_failures(context.t("unhealthy"), unhealthy, unhealthy_url),
     ]
 }
 
@@ -154,14 +154,14 @@ struct SearchForm<'a> {
 }
 
 impl<'a> SearchForm<'a> {
-    fn read(visit: &'a Visit) -> Self {
+    fn read(context: &'a PageContext) -> Self {
         Self {
-            namespace: visit.namespace(),
-            words: visit.param("query"),
-            sort: visit.param("sort"),
-            failing: !visit.param("failing").is_empty(),
-            unhealthy: !visit.param("unhealthy").is_empty(),
-            after: visit.param("after"),
+            namespace: context.namespace(),
+            words: context.param("query"),
+            sort: context.param("sort"),
+            failing: !context.param("failing").is_empty(),
+            unhealthy: !context.param("unhealthy").is_empty(),
+            after: context.param("after"),
         }
     }
 
@@ -183,7 +183,7 @@ impl<'a> SearchForm<'a> {
         self.words.is_empty() || !self.after.is_empty()
     }
 
-    async fn find_services(&self, visit: &Visit) -> Result<ServiceSearchResult, PageError> {
+    async fn find_services(&self, context: &PageContext) -> Result<ServiceSearchResult, PageError> {
         let params = ServiceSearchParams {
             namespace: self.namespace.into(),
             query: self.words.into(),
@@ -193,10 +193,13 @@ impl<'a> SearchForm<'a> {
             sort: self.sort.into(),
             ..Default::default()
         };
-        visit.ask(endpoints::SEARCH_SERVICES, &params).await
+        context.ask(endpoints::SEARCH_SERVICES, &params).await
     }
 
-    async fn find_clients(&self, visit: &Visit) -> Result<Option<ClientSearchResult>, PageError> {
+    async fn find_clients(
+        &self,
+        context: &PageContext,
+    ) -> Result<Option<ClientSearchResult>, PageError> {
         if self.is_only_for_services() {
             return Ok(None);
         }
@@ -205,7 +208,7 @@ impl<'a> SearchForm<'a> {
             query: self.words.into(),
             ..Default::default()
         };
-        let result = visit.ask(endpoints::FIND_CLIENTS, &params).await?;
+        let result = context.ask(endpoints::FIND_CLIENTS, &params).await?;
         if result.clients.is_empty()
             && result.unresponsive_nodes.is_empty()
             && result.down_nodes.is_empty()
@@ -215,7 +218,7 @@ impl<'a> SearchForm<'a> {
         Ok(Some(result))
     }
 
-    async fn find_configs(&self, visit: &Visit) -> Result<ConfigList, PageError> {
+    async fn find_configs(&self, context: &PageContext) -> Result<ConfigList, PageError> {
         if self.is_only_for_services() {
             return Ok(ConfigList::default());
         }
@@ -226,31 +229,31 @@ impl<'a> SearchForm<'a> {
             limit: CONFIGS.into(),
             ..Default::default()
         };
-        visit.ask(endpoints::LIST_CONFIGS, &params).await
+        context.ask(endpoints::LIST_CONFIGS, &params).await
     }
 }
 
 /// `GET /console/services?namespace=&query=&failing=&unhealthy=&after=`: one page of the matching
 /// services. The first page of a search also has matching clients and configs.
-pub(super) async fn show(visit: &Visit) -> PageResult {
-    let search = SearchForm::read(visit);
+pub(super) async fn show(context: &PageContext) -> PageResult {
+    let search = SearchForm::read(context);
     let (services, clients, configs) = tokio::join!(
-        search.find_services(visit),
-        search.find_clients(visit),
-        search.find_configs(visit)
+        search.find_services(context),
+        search.find_clients(context),
+        search.find_configs(context)
     );
     let services = services?;
     let harmless = match services.totals {
         Some(totals) if totals.failing_count == 0 => BTreeSet::new(),
-        _ => harmless_losses(read_incidents(visit).await?.as_ref()),
+        _ => harmless_losses(read_incidents(context).await?.as_ref()),
     };
 
     let title = if search.words.is_empty() {
-        visit.t("services")
+        context.t("services")
     } else {
-        visit.t("search")
+        context.t("search")
     };
-    let frame = visit.frame(Section::Services, title);
+    let frame = context.frame(Section::Services, title);
     let first_page_url = if search.after.is_empty() {
         None
     } else {
@@ -258,14 +261,14 @@ pub(super) async fn show(visit: &Visit) -> PageResult {
     };
 
     let page = ServicesPage {
-        may_register: visit.may_write_in(ResourceKind::Services, frame.namespace),
+        may_register: context.may_write_in(ResourceKind::Services, frame.namespace),
         frame,
         namespace: search.namespace,
         words: search.words,
         failing: search.failing,
         unhealthy: search.unhealthy,
         is_empty: has_no_service(&services) && search.words.is_empty(),
-        figures: key_figures(visit, search.namespace, &services, &harmless),
+        figures: key_figures(context, search.namespace, &services, &harmless),
         harmless,
         config_list: configs?,
         first: first_page_url,

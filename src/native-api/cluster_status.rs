@@ -177,7 +177,7 @@ mod tests {
         };
         let never = Peer {
             phase: Phase::Serving,
-            ..Peer::unheard("n3:1".into())
+            ..Peer::from_address("n3:1".into())
         };
         let detail = |peer, heard| MemberDetail {
             peer,

@@ -36,7 +36,7 @@ pub(crate) async fn drain(
     }
     let wait = check_wait(request.timeout_millis, request.grace_millis)?;
 
-    // A host without instances is usually a slip, unless its maintenance is being extended.
+    // A host without instances is usually a mistake, unless its maintenance is being extended.
     let is_new = api.maintenance(&host)?.is_none();
     if is_new && !request.allow_empty {
         resolve::require_instances_on(context, &host).await?;

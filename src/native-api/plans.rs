@@ -136,7 +136,7 @@ pub(crate) async fn plan(
 
     // Without a quorum only ephemeral instances can change, and their plans must not wait for one.
     let mut has_quorum = api.group.has_leader() && api.group.catch_up().await.is_ok();
-    let _only_plan = api.planning.lock(principal.party()).await;
+    let _only_plan = api.planning.lock(principal.quota_key()).await;
     let mut planner = api.planner(principal)?;
     let mut new_namespaces = Vec::new();
     let mut values = 0;

@@ -181,7 +181,8 @@ fn refuse_similar(name: &str, similar: Option<impl ToString>) -> ApiResult<()> {
         .suggesting(similar))
 }
 
-/// With strict handling, fails if a new service or config is probably a slip for an existing one.
+/// With strict handling, fails if a new service or config is probably a mistake for an existing
+/// one.
 async fn check_new_name(context: &Context, name: &str, typed: WatchedName) -> ApiResult<()> {
     if !is_strict(context) {
         return Ok(());
@@ -412,7 +413,7 @@ fn check_unowned(
 }
 
 /// Fails if no caller could connect to a new instance, or if its cluster or its address is probably
-/// a slip.
+/// a mistake.
 pub(crate) fn new_instance(
     context: &Context,
     key: &Authorized<ServiceKey>,
@@ -787,7 +788,7 @@ pub(crate) async fn new_config(
     Ok(key)
 }
 
-/// Whether the sender may read a config, and a client listens to it. Its name is then no slip.
+/// Whether the sender may read a config, and a client listens to it. Its name is then no mistake.
 async fn is_awaited(context: &Context, key: &ConfigKey) -> ApiResult<bool> {
     let Ok(key) = context
         .principal

@@ -136,7 +136,7 @@ impl Ops {
         let others = self.other_nodes();
         let local = async {
             // A scan of all clients is costly, so callers take turns.
-            let _turn = self.scan_queue.turn(principal.party()).await;
+            let _turn = self.scan_queue.turn(principal.quota_key()).await;
             self.local_clients(query.clone()).await
         };
         let remote = async {

@@ -31,7 +31,7 @@ impl Ops {
         query: DisabledQuery,
     ) -> Result<DisabledList, OpsError> {
         // Clients can disable their own instances, so only a scan finds all. Callers take turns.
-        let turn = self.scan_queue.turn(query.principal.party()).await;
+        let turn = self.scan_queue.turn(query.principal.quota_key()).await;
         let ops = self.clone();
         let scan = run_blocking(move || -> Result<DisabledList, OpsError> {
             let _turn = turn;

@@ -302,7 +302,7 @@ impl Ops {
             most: filter.limit as u64,
         };
         let local = async {
-            let _turn = self.scan_queue.turn(principal.party()).await;
+            let _turn = self.scan_queue.turn(principal.quota_key()).await;
             self.local_events(filter.clone()).await
         };
         let (own, mut responses) = tokio::join!(local, others.gather_with(request, decode_events));

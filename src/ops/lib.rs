@@ -79,7 +79,7 @@ use roster_bridge::Bridges;
 use roster_cluster::{encryption::KeyId, peer::Peers, raft::Consensus};
 use roster_engine::{membership::Cluster, node::NodeError};
 use roster_runtime::{
-    FairQueue, KeyedLock, Party, ReadLimit, connection::Connections, metrics::Metrics,
+    FairQueue, KeyedLock, QuotaKey, ReadLimit, connection::Connections, metrics::Metrics,
     probe::ProbeTargets,
 };
 use thiserror::Error;
@@ -133,8 +133,8 @@ pub struct Ops {
     config_work: FairQueue,
     /// Allows one check of a write at a time.
     write_checks: FairQueue,
-    /// Allows each party one plan at a time, because a plan copies the data that it touches.
-    pub planning: KeyedLock<Party>,
+    /// Allows each quota key one plan at a time, because a plan copies the data that it touches.
+    pub planning: KeyedLock<QuotaKey>,
     /// Allows one search for similar names at a time.
     name_queue: FairQueue,
 }
@@ -232,8 +232,8 @@ impl Ops {
         })
     }
 
-    /// Lets the report of this node say whether it could start again with its key file. `check` reads
-    /// that file, and fails if it lacks the given key. Only the first call counts.
+    /// Lets the report of this node say whether it could start again with its key file. `check`
+    /// reads that file, and fails if it lacks the given key. Only the first call counts.
     pub fn set_key_file_check(
         &self,
         check: impl Fn(KeyId) -> io::Result<()> + Send + Sync + 'static,

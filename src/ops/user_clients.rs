@@ -146,7 +146,7 @@ impl Ops {
         let request = query.encode();
         let local = async {
             // A scan of all clients is costly, so callers take turns.
-            let _turn = self.scan_queue.turn(principal.party()).await;
+            let _turn = self.scan_queue.turn(principal.quota_key()).await;
             self.local_user_clients(query).await
         };
         let (own, answers) = tokio::join!(local, others.gather(request));

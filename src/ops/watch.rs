@@ -246,7 +246,7 @@ impl Watches {
     ) -> Result<Watch, WatchError> {
         let permit = self
             .quota
-            .take(principal.party(), 1)
+            .take(principal.quota_key(), 1)
             .ok_or(WatchError::TooMany)?;
 
         // A snapshot of incomplete data would tell the client that services are gone.

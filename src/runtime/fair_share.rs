@@ -12,7 +12,7 @@ use crate::Source;
 
 /// Who is charged for a resource.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-pub enum Party {
+pub enum QuotaKey {
     /// A caller at this address that has not logged in, although the node needs logins.
     Anonymous(Source),
     /// A caller at this address, where no login is needed.
@@ -21,7 +21,7 @@ pub enum Party {
     User(CompactString),
 }
 
-impl Party {
+impl QuotaKey {
     /// Who is charged for a request of `account` from `address`. Callers without a login all have
     /// the same name, so their addresses count.
     pub fn of(account: &Account, address: IpAddr) -> Self {
@@ -33,10 +33,11 @@ impl Party {
     }
 }
 
-/// An amount that parties share. Each may hold three quarters of what the others leave, so there is
-/// room for the next one (dynamic thresholds, Choudhury and Hahne 1998). `P` names a party.
+/// An amount that quota keys share. Each may hold three quarters of what the others leave, so there
+/// is room for the next one (dynamic thresholds, Choudhury and Hahne 1998). `P` is the type of the
+/// key.
 #[derive(Debug)]
-pub struct Quota<P = Party> {
+pub struct Quota<P = QuotaKey> {
     capacity: usize,
     usage: Mutex<QuotaUsage<P>>,
 }
@@ -44,14 +45,14 @@ pub struct Quota<P = Party> {
 #[derive(Debug)]
 struct QuotaUsage<P> {
     total: usize,
-    by_party: HashMap<P, usize>,
+    by_quota_key: HashMap<P, usize>,
 }
 
 /// A part of a [`Quota`]. Dropping it gives it back.
 #[derive(Debug)]
-pub struct Share<P: Clone + Eq + Hash = Party> {
+pub struct Share<P: Clone + Eq + Hash = QuotaKey> {
     quota: Arc<Quota<P>>,
-    party: P,
+    quota_key: P,
     amount: usize,
 }
 
@@ -62,24 +63,24 @@ impl<P: Clone + Eq + Hash> Quota<P> {
             capacity,
             usage: Mutex::new(QuotaUsage {
                 total: 0,
-                by_party: HashMap::new(),
+                by_quota_key: HashMap::new(),
             }),
         })
     }
 
-    /// The maximum that one party may hold while all other parties together hold `others`: three
-    /// quarters of the rest.
+    /// The maximum that one quota key may hold while all other quota keys together hold `others`:
+    /// three quarters of the rest.
     pub(super) fn limit(&self, others: usize) -> usize {
         let left = self.capacity - others;
         left - left / 4
     }
 
-    /// Reserves `amount` for a party until the result is dropped. Returns `None` if that would
-    /// exceed the party's limit.
-    pub fn take(self: &Arc<Self>, party: P, amount: usize) -> Option<Share<P>> {
+    /// Reserves `amount` for a quota key until the result is dropped. Returns `None` if that would
+    /// exceed the quota key's limit.
+    pub fn take(self: &Arc<Self>, quota_key: P, amount: usize) -> Option<Share<P>> {
         let mut share = Share {
             quota: self.clone(),
-            party,
+            quota_key,
             amount: 0,
         };
         share.resize(amount).then_some(share)
@@ -88,10 +89,14 @@ impl<P: Clone + Eq + Hash> Quota<P> {
 
 impl<P: Clone + Eq + Hash> Share<P> {
     /// Sets the amount of this share. Returns false and changes nothing if growing would take the
-    /// party, with all its shares together, above its limit. Shrinking always succeeds.
+    /// quota key, with all its shares together, above its limit. Shrinking always succeeds.
     pub(super) fn resize(&mut self, amount: usize) -> bool {
         let mut usage = self.quota.usage.lock();
-        let before = usage.by_party.get(&self.party).copied().unwrap_or_default();
+        let before = usage
+            .by_quota_key
+            .get(&self.quota_key)
+            .copied()
+            .unwrap_or_default();
         let others = usage.total - before;
         let after = (before - self.amount).saturating_add(amount);
         if after > before && after > self.quota.limit(others) {
@@ -100,8 +105,8 @@ impl<P: Clone + Eq + Hash> Share<P> {
         usage.total = others + after;
         self.amount = amount;
         match after {
-            0 => usage.by_party.remove(&self.party),
-            _ => usage.by_party.insert(self.party.clone(), after),
+            0 => usage.by_quota_key.remove(&self.quota_key),
+            _ => usage.by_quota_key.insert(self.quota_key.clone(), after),
         };
         true
     }
@@ -161,21 +166,22 @@ impl<K: Eq + Hash> Drop for KeyGuard<'_, K> {
     }
 }
 
-/// A queue for work that is done one at a time. Parties take turns, however many requests each has.
+/// A queue for work that is done one at a time. Quota keys take turns, however many requests each
+/// has.
 #[derive(Default)]
 pub struct FairQueue {
-    parties: KeyedLock<Party>,
+    quota_keys: KeyedLock<QuotaKey>,
     turn: Arc<AsyncMutex<()>>,
 }
 
-/// The turn of a party in a [`FairQueue`]. Dropping it ends the turn.
+/// The turn of a quota key in a [`FairQueue`]. Dropping it ends the turn.
 pub type Turn = OwnedMutexGuard<()>;
 
 impl FairQueue {
-    /// Waits for the exclusive turn. Only one request of each party is in the shared queue, so a
-    /// party with many requests cannot starve the others.
-    pub async fn turn(&self, party: Party) -> Turn {
-        let _first_of_its_party = self.parties.lock(party).await;
+    /// Waits for the exclusive turn. Only one request of each quota key is in the shared queue, so
+    /// a quota key with many requests cannot starve the others.
+    pub async fn turn(&self, quota_key: QuotaKey) -> Turn {
+        let _first_of_its_quota_key = self.quota_keys.lock(quota_key).await;
         self.turn.clone().lock_owned().await
     }
 }
@@ -186,12 +192,12 @@ mod tests {
 
     use super::*;
 
-    fn user(name: &str) -> Party {
-        Party::User(name.into())
+    fn user(name: &str) -> QuotaKey {
+        QuotaKey::User(name.into())
     }
 
     #[test]
-    fn greedy_parties_leave_room_for_the_next_one() {
+    fn greedy_quota_keys_leave_room_for_the_next_one() {
         let quota = Quota::new(1_600);
         let grab = |name| std::iter::from_fn(|| quota.take(user(name), 1)).collect::<Vec<_>>();
         assert_eq!(
@@ -199,11 +205,11 @@ mod tests {
             [1_200, 300, 75]
         );
         let usage = quota.usage.lock();
-        assert_eq!((usage.total, usage.by_party.len()), (0, 0));
+        assert_eq!((usage.total, usage.by_quota_key.len()), (0, 0));
     }
 
     #[tokio::test]
-    async fn a_party_does_not_wait_for_all_requests_of_another() {
+    async fn a_quota_key_does_not_wait_for_all_requests_of_another() {
         let (queue, order) = (FairQueue::default(), Mutex::new(Vec::new()));
         let work = async |name| {
             let _turn = queue.turn(user(name)).await;
@@ -212,6 +218,6 @@ mod tests {
         };
         join_all(["ann"; 20].into_iter().chain(["bob"]).map(work)).await;
         assert_eq!(order.lock().iter().position(|name| *name == "bob"), Some(2));
-        assert!(queue.parties.0.lock().is_empty());
+        assert!(queue.quota_keys.0.lock().is_empty());
     }
 }

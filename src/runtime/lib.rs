@@ -57,7 +57,7 @@ use std::{
 pub use clock::Clock;
 pub use clock_ceiling::CeilingError;
 pub use data_dir::{DataDir, DataDirError};
-pub use fair_share::{FairQueue, KeyedLock, Party, Quota, Share, Turn};
+pub use fair_share::{FairQueue, KeyedLock, Quota, QuotaKey, Share, Turn};
 pub use log::{AUDIT_TARGET, Log, LogError, LogFilter, Quoted};
 pub use memory::{MemoryLimit, release_memory};
 pub use node_id::{NodeIdFileError, random_bits};

@@ -47,7 +47,7 @@ pub use self::{
 };
 
 /// The name and the value of the header with which tools for people ask a node to refuse what is
-/// probably a slip.
+/// probably a mistake.
 pub const STRICT_HANDLING: (&str, &str) = ("prefer", "handling=strict");
 
 /// Confirms a request that has no result. It does not say whether anything was different before.

@@ -216,7 +216,7 @@ mod tests {
             incarnation,
             state,
             phase: Phase::Serving,
-            ..Peer::unheard("n2:1".into())
+            ..Peer::from_address("n2:1".into())
         };
         let this = Incarnation {
             node: NodeId(1),
@@ -278,7 +278,7 @@ mod tests {
     fn a_starting_node_does_not_repeat_old_changes_of_the_members() {
         let from_settings = cluster(None, MemberState::Down);
         let mut from_raft = from_settings.clone();
-        Arc::make_mut(&mut from_raft).peers = vec![Peer::unheard("n4:1".into())];
+        Arc::make_mut(&mut from_raft).peers = vec![Peer::from_address("n4:1".into())];
 
         let mut log = ClusterLog::new(from_settings.clone());
         assert_eq!(log.update_members(from_raft), []);
@@ -293,7 +293,7 @@ mod tests {
             let mut cluster = (*cluster(None, MemberState::Down)).clone();
             let peer = |(told, state): &(&str, MemberState)| Peer {
                 state: *state,
-                ..Peer::unheard((*told).into())
+                ..Peer::from_address((*told).into())
             };
             cluster.peers = peers.iter().map(peer).collect();
             Arc::new(cluster)

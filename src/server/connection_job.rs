@@ -10,7 +10,7 @@ use std::{
 use futures_util::FutureExt as _;
 use roster_platform::{process::thread_cpu_time, sockets::unread_bytes};
 use roster_runtime::{
-    Clock, Party, Runtime,
+    Clock, QuotaKey, Runtime,
     admission::{Job, TrafficClass, TurnRequest},
     connection::Connection,
 };
@@ -62,17 +62,17 @@ impl<'a, F> ConnectionJob<'a, F> {
     }
 }
 
-/// The party that is charged for the work of a connection: the party of its last trusted response,
-/// or else an anonymous party for its address.
+/// The quota key that is charged for the work of a connection: the quota key of its last trusted
+/// response, or else an anonymous quota key for its address.
 ///
 /// So new connections have their own share. They do not wait behind the busy connections of their
 /// address.
-fn party_of(connection: &Connection) -> Party {
+fn quota_key_of(connection: &Connection) -> QuotaKey {
     connection
         .load()
-        .party
+        .quota_key
         .clone()
-        .unwrap_or(Party::Anonymous(connection.peer().ip().into()))
+        .unwrap_or(QuotaKey::Anonymous(connection.peer().ip().into()))
 }
 
 /// Runs an HTTP/2 request, and charges its connection for the work that it does outside the
@@ -103,7 +103,7 @@ pub(super) async fn charge_after_turn<F: Future>(
         connection.load().charge(runtime.clock().tick(), cost);
         runtime
             .admission()
-            .charge(class, &party_of(connection), cost);
+            .charge(class, &quota_key_of(connection), cost);
         result
     })
     .await
@@ -158,12 +158,12 @@ impl<F: Future> Job for ConnectionJob<'_, F> {
     fn enqueue(&mut self) -> TurnRequest {
         self.state = JobState::BetweenTurns;
         let unread = self.unread_bytes();
-        let party = party_of(self.connection);
+        let quota_key = quota_key_of(self.connection);
         let mut load = self.connection.load();
         let now = self.clock.tick();
         TurnRequest {
             class: load.enqueue(now, unread),
-            party,
+            quota_key,
             penalty: load.penalty(now, unread),
         }
     }

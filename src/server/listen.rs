@@ -6,7 +6,7 @@ use std::{
     time::Duration,
 };
 
-use roster_runtime::{Party, Source, connection};
+use roster_runtime::{QuotaKey, Source, connection};
 use tokio::net::{TcpListener, TcpStream};
 use tracing::Instrument;
 
@@ -49,7 +49,7 @@ pub(super) async fn accept(listener: TcpListener, app: Arc<App>, tls: Option<Arc
     };
     // While this waits for its turn, new connections wait in the backlog of the listener.
     app.admission()
-        .handshake(Party::Anonymous(Source::default()), accepting)
+        .handshake(QuotaKey::Anonymous(Source::default()), accepting)
         .await;
 }
 
@@ -65,7 +65,7 @@ async fn serve(app: Arc<App>, tls: Option<Arc<ClientTls>>, stream: TcpStream, pe
     let Ok(local) = stream.local_addr().map(canonical) else {
         return;
     };
-    let Some(_socket) = app.sockets.take(Party::Address(peer.ip().into()), 1) else {
+    let Some(_socket) = app.sockets.take(QuotaKey::Address(peer.ip().into()), 1) else {
         tracing::debug!(
             client = %peer,
             "refused a connection: this address has its share of the limit for open files"
@@ -101,6 +101,6 @@ async fn accept_tls(
         }
         Box::pin(tls.accept(stream, peer)).await
     };
-    let party = Party::Address(peer.ip().into());
-    app.admission().handshake(party, handshake).await
+    let quota_key = QuotaKey::Address(peer.ip().into());
+    app.admission().handshake(quota_key, handshake).await
 }

@@ -34,7 +34,7 @@ use roster_api::{
 use roster_bridge::Bridges;
 use roster_model::{CloseReason, Sdk, Tick, limits};
 use roster_runtime::{
-    OpenFileShares, Party, Quota,
+    OpenFileShares, Quota, QuotaKey,
     admission::Admission,
     connection::{Connection, Connections, Reservation},
 };
@@ -385,9 +385,9 @@ impl App {
         let mut reservation = Reservation::default();
         let reserved = connection.reserve_memory(
             &mut reservation,
-            || match response.extensions().get::<Party>() {
-                Some(party) => party.clone(),
-                None => Party::Anonymous(from.0.into()),
+            || match response.extensions().get::<QuotaKey>() {
+                Some(quota_key) => quota_key.clone(),
+                None => QuotaKey::Anonymous(from.0.into()),
             },
             length as usize,
         );
@@ -398,18 +398,19 @@ impl App {
         }
     }
 
-    /// Records the party to which admission control charges this connection. A caller without the
-    /// required login has no such party, so over HTTP/2 its unsent responses are limited instead.
+    /// Records the quota key to which admission control charges this connection. A caller without
+    /// the required login has no such quota key, so over HTTP/2 its unsent responses are limited
+    /// instead.
     fn account_response(
         &self,
         response: Response<Body>,
         shared: &ConnectionContext,
     ) -> Response<Body> {
         let connection = &shared.connection;
-        if let Some(party) = response.extensions().get::<Party>()
-            && !matches!(party, Party::Anonymous(_))
+        if let Some(quota_key) = response.extensions().get::<QuotaKey>()
+            && !matches!(quota_key, QuotaKey::Anonymous(_))
         {
-            connection.load().party = Some(party.clone());
+            connection.load().quota_key = Some(quota_key.clone());
             return response;
         }
 

@@ -9,7 +9,7 @@ const GRANT = ["users", "Let a team use a namespace", "Allow"];
 const TEAM = { "Team (a role)": "shop", Namespace: UUID, Member: "ann" };
 
 /** The page, the button that opens a dialog, the one that sends it, its fields, and a part of the refusal. */
-const SLIPS = [
+const MISTAKES = [
   [...GRANT, { ...TEAM, Namespace: "prod" }, `Did you mean ${UUID}`],
   [...GRANT, { ...TEAM, Member: "Ann" }, "Did you mean ann?"],
   ["users", "New permission", "Save", { Role: "shop", Resource: "prod:*:*" }, `Did you mean ${UUID}`],
@@ -29,7 +29,7 @@ export async function typeWrongNames(browser, node, pictures) {
   await logInAs(page, node, "nacos", PASSWORD);
   const open = (path) => page.goto(`${node.url}/console/${path}`);
 
-  for (const [number, [path, opener, submit, fields, refusal]] of SLIPS.entries()) {
+  for (const [number, [path, opener, submit, fields, refusal]] of MISTAKES.entries()) {
     await step(`"${opener}" refuses ${Object.values(fields).join(", ")}`, async () => {
       await open(path);
       await press(page, opener);
@@ -62,7 +62,7 @@ export async function typeWrongNames(browser, node, pictures) {
     await inspect(page, join(pictures, "wrong-name-similar.png"));
     await question.getByRole("button", { name: "Cancel" }).click();
     await page.locator("#give-role output.bad").waitFor();
-    must((await state()) === before, "a slip has changed something");
+    must((await state()) === before, "a mistake has changed something");
 
     await press(page, "Save");
     await question.getByRole("button", { name: "Confirm" }).click();

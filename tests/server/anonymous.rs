@@ -8,7 +8,7 @@ use std::{collections::BTreeSet, net::IpAddr, sync::Arc};
 use domain::base::{Message, Rtype};
 use roster_auth::{AuthMode, Authorizer, Credentials};
 use roster_engine::acl::AnonymousAccess;
-use roster_runtime::Party;
+use roster_runtime::QuotaKey;
 use roster_settings::RawSettings;
 use roster_test_support::{Handlers, InstantConsensus};
 use roster_wire::RequestType;
@@ -459,8 +459,8 @@ async fn each_address_has_budgets_of_its_own() {
     let address = |text: &str| text.parse::<IpAddr>().expect("an address");
     let caller = |text: &str| authorizer.authenticate_token(Credentials::Anonymous, address(text));
 
-    let party = Party::Address(address("192.0.2.1").into());
-    assert_eq!(caller("192.0.2.1").party(), party);
+    let quota_key = QuotaKey::Address(address("192.0.2.1").into());
+    assert_eq!(caller("192.0.2.1").quota_key(), quota_key);
 
     // The patterns of fuzzy watches are charged to the visibility.
     for (one, other, are_same) in [
@@ -469,7 +469,7 @@ async fn each_address_has_budgets_of_its_own() {
         ("2001:db8::1", "2001:db8::2", true),
     ] {
         let (one, other) = (caller(one), caller(other));
-        assert_eq!(one.party() == other.party(), are_same);
+        assert_eq!(one.quota_key() == other.quota_key(), are_same);
         assert_eq!(one.visibility() == other.visibility(), are_same);
     }
 }

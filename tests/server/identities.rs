@@ -137,9 +137,9 @@ async fn an_unknown_identity_is_revoked_only_by_force() {
     );
     assert_eq!(ask(&node, "DELETE", &restore, &admin, None).await.0, 404);
 
-    for slip in ["nacos", "https://other.example#nacos"] {
-        let forced = json!({"identity": slip, "force": true});
-        assert_eq!(revoke(&node, &admin, forced).await, 404, "{slip}");
+    for mistake in ["nacos", "https://other.example#nacos"] {
+        let forced = json!({"identity": mistake, "force": true});
+        assert_eq!(revoke(&node, &admin, forced).await, 404, "{mistake}");
     }
 
     let forced = json!({"identity": format!("{}#nacos", issuer.url), "force": true});

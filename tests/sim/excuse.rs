@@ -79,7 +79,7 @@ pub enum Excuse {
 
     // A subscriber lags.
     /// The subscriber's new node has not heard the clock of its previous node.
-    ClockUnheard,
+    ClockNotReceived,
     /// The clocks are too far apart to be followed, or all who knew the fastest one are gone.
     ClockOutOfReach,
     /// The subscriber moved faster than a message between its two nodes.

@@ -72,7 +72,7 @@ controls! {
     ConcurrentWrites => writes_over_http_at_several_nodes,
     SharedAddress => two_providers_of_one_address,
     ForgottenRemoval => a_forgotten_removal,
-    ClockUnheard => a_subscriber_that_crosses_a_cut,
+    ClockNotReceived => a_subscriber_that_crosses_a_cut,
     ClockOutOfReach => a_clock_that_is_days_ahead,
     SubscriberOvertook => a_subscriber_that_is_faster_than_the_links,
     SubscriberMute => a_subscriber_that_never_acknowledges,

@@ -41,6 +41,7 @@ mod migration;
 mod non_voters;
 #[cfg(target_os = "linux")]
 mod open_files;
+mod operator_mistakes;
 mod partial_faults;
 mod paused_node;
 mod persistent;
@@ -50,7 +51,6 @@ mod rotation;
 mod server;
 mod sites;
 mod size;
-mod slips;
 mod stalled_output;
 #[path = "../cluster/support/mod.rs"]
 mod support;

@@ -273,9 +273,9 @@ async fn a_dry_run_changes_nothing_and_its_plan_can_be_applied() {
     check_plans_of_users_and_roles(&operator).await;
 
     // A dry run is refused with the words of the real run.
-    let slip = operator.run("instance disable catr 127.0.0.9:2 --dry-run");
-    assert_eq!(slip, operator.run("instance disable catr 127.0.0.9:2"));
-    assert!(slip.is_err());
+    let mistake = operator.run("instance disable catr 127.0.0.9:2 --dry-run");
+    assert_eq!(mistake, operator.run("instance disable catr 127.0.0.9:2"));
+    assert!(mistake.is_err());
 }
 
 /// Plans and then runs one command after the other. Each comes with a text that its plan shows.

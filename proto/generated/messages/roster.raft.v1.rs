@@ -74,7 +74,7 @@ pub struct StatusAnswer {
     /// Whether it has a leader, or enough voters answer to elect one.
     #[prost(bool, tag = "21")]
     pub has_quorum: bool,
-    /// Whether it has instances, or persistent data that a new cluster lacks. Members tell each other only while they know an outsider.
+    /// Whether it has instances, or persistent data that a new cluster lacks. Members tell each other only while they know a foreign node.
     #[prost(bool, tag = "22")]
     pub has_user_data: bool,
     /// The main addresses of the nodes with data of another group that have lately called it.

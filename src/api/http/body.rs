@@ -13,7 +13,7 @@ use bytes::BytesMut;
 use http_body_util::BodyExt;
 use roster_model::Language;
 use roster_runtime::{
-    Party,
+    QuotaKey,
     connection::{BudgetError, Connection, Reservation},
 };
 use roster_schema::ErrorCode;
@@ -82,13 +82,13 @@ impl RequestBody {
         usize::try_from(self.0.size_hint().lower()).unwrap_or(usize::MAX)
     }
 
-    /// Reads a body of at most `limit` bytes. Reserves memory from the share of `party` for the
+    /// Reads a body of at most `limit` bytes. Reserves memory from the share of `quota_key` for the
     /// bytes as they arrive. `extensions` are those of the request, and name its connection.
     pub async fn read(
         mut self,
         limit: usize,
         extensions: &Extensions,
-        party: Party,
+        quota_key: QuotaKey,
     ) -> Result<ReceivedBody, BodyError> {
         if self.announced_bytes() > limit {
             return Err(BodyError::TooLong(limit));
@@ -104,7 +104,7 @@ impl RequestBody {
             // minimum, which is 0 unless the connection has too many unfinished messages.
             if let Some((connection, read_guard)) = &unfinished {
                 let needed = bytes.len().max(read_guard.deposit());
-                connection.reserve_memory(&mut reservation, || party.clone(), needed)?;
+                connection.reserve_memory(&mut reservation, || quota_key.clone(), needed)?;
             }
 
             let Some(frame) = self.0.frame().await else {

@@ -294,8 +294,8 @@ impl Context {
         format: BodyFormat,
         limit: usize,
     ) -> Result<ReceivedBody, ParamsError> {
-        let party = self.principal.party();
-        let received = body.read(limit, &self.head.extensions, party).await?;
+        let quota_key = self.principal.quota_key();
+        let received = body.read(limit, &self.head.extensions, quota_key).await?;
         self.params
             .read_form(received.bytes.clone(), format, &self.head.headers)
             .await?;
@@ -316,7 +316,7 @@ impl Context {
         drop(received);
 
         if let Some(connection) = self.head.extensions.get::<Arc<Connection>>() {
-            self.memory = RequestMemory::new(connection, self.principal.party());
+            self.memory = RequestMemory::new(connection, self.principal.quota_key());
         }
         self.params.decode_within(&self.memory, &json)
     }
@@ -391,8 +391,8 @@ impl Context {
             .set_subject(self, subject)
     }
 
-    /// Names the member in the audit entry, and returns what the leader must record with the change.
-    /// `None` for a change that leaves the members as they are.
+    /// Names the member in the audit entry, and returns what the leader must record with the
+    /// change. `None` for a change that leaves the members as they are.
     pub fn audit_member_change(&self, change: &MemberChange) -> Option<AuditedRequest> {
         match change {
             MemberChange::Join(address)
@@ -463,7 +463,7 @@ impl Context {
         if let Some(change) = self.change.get_mut().take() {
             change.end(&self, response.status()).await;
         }
-        response.extensions_mut().insert(self.principal.party());
+        response.extensions_mut().insert(self.principal.quota_key());
         response
     }
 }

@@ -218,7 +218,7 @@ mod tests {
         let peer = |address: &str| Peer {
             state: MemberState::Up,
             phase: Phase::Serving,
-            ..Peer::unheard(address.into())
+            ..Peer::from_address(address.into())
         };
         let skewed = Peer {
             skewed: true,

@@ -11,7 +11,7 @@ use http_body_util::BodyExt;
 use hyper::body::Incoming;
 use parking_lot::Mutex;
 use roster_runtime::{
-    Party,
+    QuotaKey,
     connection::{Connection, ReadGuard, RequestMemory},
 };
 use tonic::Status;
@@ -55,20 +55,24 @@ impl StreamMemory {
         }))
     }
 
-    /// Lets `party` pay for the stream. Call it before the first request is read.
-    pub(super) fn charge_to(&self, connection: &Connection, party: Party) -> Result<(), Status> {
+    /// Charges the stream to `quota_key`. Call it before the first request is read.
+    pub(super) fn charge_to(
+        &self,
+        connection: &Connection,
+        quota_key: QuotaKey,
+    ) -> Result<(), Status> {
         let unfinished = connection.begin_reading();
         let deposit = unfinished.deposit();
         *self.0.lock() = StreamAccount {
-            memory: RequestMemory::new(connection, party),
+            memory: RequestMemory::new(connection, quota_key),
             peaks: Default::default(),
             _unfinished: Some(unfinished),
         };
         self.grow(StreamPart::Deposit, deposit)
     }
 
-    /// Records that a part has `bytes` now. Fails if the budget has no room, and the stream must end
-    /// then.
+    /// Records that a part has `bytes` now. Fails if the budget has no room, and the stream must
+    /// end then.
     pub(super) fn grow(&self, part: StreamPart, bytes: usize) -> Result<(), Status> {
         let mut account = self.0.lock();
         let growth = bytes.saturating_sub(account.peaks[part as usize]);

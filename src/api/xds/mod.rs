@@ -186,11 +186,11 @@ impl Xds {
             request.extensions(),
         )
         .await?;
-        let permit = self.streams.take(principal.party(), 1);
+        let permit = self.streams.take(principal.quota_key(), 1);
         let permit = permit.ok_or_else(|| {
             Status::resource_exhausted("this caller has too many streams for xDS")
         })?;
-        memory.charge_to(connection, principal.party())?;
+        memory.charge_to(connection, principal.quota_key())?;
         let guard = StreamGuard::new(names::XDS_STREAMS, permit, runtime);
 
         // An xDS client sends no Nacos set-up. This keeps its connection from being closed for it.

@@ -192,7 +192,7 @@ impl OidcProvider {
     /// and a provider may block a client that floods it. So their rate is limited, and callers get
     /// fair shares.
     fn check_rate_limit(&self, sender: &Principal) -> Result<(), OidcError> {
-        let share = self.exchanges.take(sender.party(), 1);
+        let share = self.exchanges.take(sender.quota_key(), 1);
         let share =
             share.ok_or_else(|| OidcError::Unavailable("too many sign-ins at once".into()))?;
         tokio::spawn(sleep(EXCHANGE_WINDOW).map(|()| drop(share)));

@@ -146,7 +146,7 @@ impl Injector {
     /// The copy must never be ready, and excuses nothing.
     pub(super) async fn run_copy(&self, node: usize) -> Result<Injection> {
         let data = self.take_disk_image(node).await?;
-        let (main, process) = self.nodes.launch_outsider(&data).await?;
+        let (main, process) = self.nodes.launch_foreign_node(&data).await?;
 
         let http = &self.target.http;
         let readiness = retry(COPY_RUNS, || {

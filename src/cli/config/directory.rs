@@ -630,8 +630,8 @@ impl DirectoryArgs {
             .iter()
             .map(|write| write.request(&options.message, checks.force_conflicts))
             .collect();
-        // New names are checked before the first change, and not again. Otherwise a slip would
-        // leave half a release, and one new file could be taken for a slip for another.
+        // New names are checked before the first change, and not again. Otherwise a mistake would
+        // leave half a release, and one new file could be taken for a mistake for another.
         let has_new_names = changes.iter().any(|change| change.stored_md5.is_empty());
         if has_new_names && !options.plan.dry_run {
             check_all(&self.target, &requests)

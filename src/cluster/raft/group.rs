@@ -36,8 +36,8 @@ use crate::{
         integrity::{diagnosis::Diagnosis, read_replica::ReadReplica},
         lifecycle::StopReason,
         members::{
+            foreign_nodes::ForeignNodes,
             identity::{IdentityFile, MemberIdentity, MemberIdentityError},
-            outsiders::Outsiders,
         },
         monitoring::health::DiskScan,
         requests::{
@@ -125,7 +125,8 @@ pub(crate) type Raft = openraft::Raft<TypeConfig, StateMachine>;
 /// A running raft, and what belongs to it.
 pub(crate) struct RunningRaft {
     pub(crate) raft: Raft,
-    /// Changes with the role of this node, the leader and the members. Closed when Raft has stopped.
+    /// Changes with the role of this node, the leader and the members. Closed when Raft has
+    /// stopped.
     pub(crate) role_changes: watch::Receiver<()>,
     pub(crate) identity: MemberIdentity,
     /// The applied state.
@@ -157,7 +158,8 @@ pub(crate) struct RaftSignals {
 }
 
 impl RaftSignals {
-    /// Records that another member has a caller, which it can only answer once it learns of a commit.
+    /// Records that another member has a caller, which it can only answer once it learns of a
+    /// commit.
     pub(crate) fn record_member_request(&self) {
         *self.member_request_at.lock() = Some(Instant::now());
     }
@@ -217,7 +219,7 @@ pub struct Group {
     /// The state that the registry shows. It outlasts raft. None if no store was read.
     pub(crate) applied: Mutex<Option<Arc<SharedAppliedState>>>,
     pub(crate) replica: ReadReplica,
-    pub(crate) outsiders: Mutex<Outsiders>,
+    pub(crate) foreign_nodes: Mutex<ForeignNodes>,
     /// What the last scan of the data directory has found.
     pub(crate) disk_scan: Mutex<DiskScan>,
     pub(crate) outbox: Outbox,
@@ -291,7 +293,7 @@ impl Group {
             reads: ReadBatcher::new(),
             applied: Mutex::default(),
             replica: ReadReplica::default(),
-            outsiders: Mutex::default(),
+            foreign_nodes: Mutex::default(),
             outbox: Outbox::default(),
         }))
     }
@@ -440,9 +442,9 @@ impl RunningRaft {
             .await;
     }
 
-    /// Returns when `condition` holds, which may depend only on the role of this node, the leader and
-    /// the members. Unlike `Raft::wait`, it does not wake with each log entry. If Raft stops first,
-    /// it never returns.
+    /// Returns when `condition` holds, which may depend only on the role of this node, the leader
+    /// and the members. Unlike `Raft::wait`, it does not wake with each log entry. If Raft stops
+    /// first, it never returns.
     pub(crate) async fn wait_for_role(&self, condition: impl Fn(&RaftMetrics) -> bool) {
         let metrics = self.raft.metrics();
         let mut changes = self.role_changes.clone();

@@ -14,7 +14,7 @@
 //! clients to their owners. `sync.rs` builds the messages, and `verify.rs` is anti-entropy.
 //! `ownership.rs` starts leases and takeovers, `lease.rs` computes when a lease ends, and
 //! `handover.rs` has the rules for clients that move. `journal.rs` selects what is persisted.
-//! `unheard.rs` carries the silence of an HTTP client from one owner to the next.
+//! `silence.rs` carries the silence of an HTTP client from one owner to the next.
 
 mod digest;
 mod handover;
@@ -24,10 +24,10 @@ mod ownership;
 pub(crate) mod progress;
 mod record;
 pub(crate) mod responsible_node;
+mod silence;
 mod sync;
 #[cfg(test)]
 mod tests;
-mod unheard;
 mod verify;
 
 use std::{
@@ -130,7 +130,7 @@ pub(crate) struct Distro {
     takeovers: DelayedTasks<RecordNo, ()>,
     /// Publications of HTTP clients whose heartbeats are missing, each with the length that its
     /// silence had at the due time. The start would not do, as it may be before this node's start.
-    unheard: DelayedTasks<RecordNo, Millis>,
+    silences: DelayedTasks<RecordNo, Millis>,
     /// Disconnected clients whose publications are still to be detached.
     detaching: VecDeque<DetachingClient>,
     /// For each peer incarnation, when it last reported that it accepts clients.
@@ -176,7 +176,7 @@ impl Distro {
             orphans: DelayedTasks::default(),
             tombstones: DelayedTasks::default(),
             takeovers: DelayedTasks::default(),
-            unheard: DelayedTasks::default(),
+            silences: DelayedTasks::default(),
             detaching: VecDeque::new(),
             served: BTreeMap::new(),
             ended: BTreeMap::new(),
@@ -464,7 +464,7 @@ impl Distro {
         let number = self.records.put(id, None, version, owner, None);
         self.orphans.remove(number);
         self.takeovers.remove(number);
-        self.unheard.remove(number);
+        self.silences.remove(number);
         if members.is_alone() {
             // There is no member to tell of the removal.
             self.forget(number, members);
@@ -558,6 +558,6 @@ impl Distro {
         self.orphans.assert_invariants();
         self.tombstones.assert_invariants();
         self.takeovers.assert_invariants();
-        self.unheard.assert_invariants();
+        self.silences.assert_invariants();
     }
 }

@@ -145,7 +145,7 @@ mod tests {
             }),
             state,
             phase,
-            ..Peer::unheard(compact_str::format_compact!("n{index}:1"))
+            ..Peer::from_address(compact_str::format_compact!("n{index}:1"))
         };
         let peers = peers.into_iter().enumerate().map(peer).collect();
         Cluster {

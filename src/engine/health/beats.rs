@@ -198,7 +198,7 @@ impl Beats {
     /// Checks one batch of due instances. Returns those whose timeout has a consequence, each with
     /// its silence in milliseconds. The caller must apply the consequences before it calls again.
     ///
-    /// `unheard_for` returns for how long no owner has heard an instance. If a heartbeat is
+    /// `total_silence_of` returns for how long no owner has heard an instance. If a heartbeat is
     /// overdue, it is told when the silence began here. Restarts of the timeouts count only within
     /// the first `restart_window` milliseconds of that time.
     pub(crate) fn poll(
@@ -206,7 +206,7 @@ impl Beats {
         now: Tick,
         registry: &Registry,
         restart_window: Millis,
-        mut unheard_for: impl FnMut(BeatKey, Option<Tick>) -> Millis,
+        mut total_silence_of: impl FnMut(BeatKey, Option<Tick>) -> Millis,
     ) -> Vec<(ServiceNo, ClientNo, Millis, Silence)> {
         self.last_poll = now;
 
@@ -223,7 +223,7 @@ impl Beats {
             let may_wait = self.may_wait_at_silent_member(instance, last);
             let facts = SilenceFacts {
                 last,
-                unheard: unheard_for((service, client), is_overdue.then_some(last)),
+                total_silence: total_silence_of((service, client), is_overdue.then_some(last)),
                 restart_window,
                 lease: may_wait.then_some(self.hold_lease),
                 queue_delay: self.queue_delay,
@@ -280,7 +280,7 @@ struct SilenceFacts {
     /// The last heartbeat, or the last restart of the timeouts if that is later.
     last: Tick,
     /// For how long no owner has heard the client.
-    unheard: Millis,
+    total_silence: Millis,
     /// For how much of that time restarts of the timeouts count.
     restart_window: Millis,
     /// The heartbeat lease, if the next heartbeat may be waiting at a silent member.
@@ -304,15 +304,17 @@ struct SilenceVerdict {
 fn judge_silence(now: Tick, instance: &Instance, facts: SilenceFacts) -> SilenceVerdict {
     let SilenceFacts {
         last,
-        unheard,
+        total_silence,
         restart_window,
         ..
     } = facts;
     let (unhealthy_after, removed_after) = timeouts(instance);
 
     // A series of faults must not restart the timeouts and the lease for ever.
-    let silence = now.since(last).max(unheard.saturating_sub(restart_window));
-    let window_left = restart_window.saturating_sub(unheard.saturating_sub(silence));
+    let silence = now
+        .since(last)
+        .max(total_silence.saturating_sub(restart_window));
+    let window_left = restart_window.saturating_sub(total_silence.saturating_sub(silence));
     let longest_lease = window_left.saturating_add(unhealthy_after);
     let lease = facts.lease.unwrap_or(0).min(longest_lease);
     // Silence from before `last` brings the deadlines forward.

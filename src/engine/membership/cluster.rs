@@ -47,7 +47,7 @@ pub struct Peer {
 
 impl Peer {
     /// A member of which only the address in the list of members is known.
-    pub fn unheard(listed_address: CompactString) -> Self {
+    pub fn from_address(listed_address: CompactString) -> Self {
         Self {
             address: listed_address.clone(),
             listed_address,

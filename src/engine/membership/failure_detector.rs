@@ -301,7 +301,7 @@ impl Members {
         self.all.push(Member {
             peer: Peer {
                 suffrage,
-                ..Peer::unheard(address)
+                ..Peer::from_address(address)
             },
             progress,
             ..Member::default()
@@ -574,7 +574,7 @@ impl Members {
                 address,
                 incarnation: Some(from),
                 suffrage: member.peer.suffrage,
-                ..Peer::unheard(listed_address)
+                ..Peer::from_address(listed_address)
             };
             let progress = std::mem::take(&mut member.progress);
             *member = Member {

@@ -188,15 +188,15 @@ impl Node {
     /// those past their delete timeout.
     pub(super) fn expire_silent(&mut self, now: Now) {
         let restart_window = self.distro.leases.restart_window();
-        let unheard_for = |location, overdue_since: Option<Tick>| {
+        let total_silence_of = |location, overdue_since: Option<Tick>| {
             if let Some(since) = overdue_since {
-                self.distro.note_unheard(location, since, &self.members);
+                self.distro.note_silence(location, since, &self.members);
             }
-            self.distro.unheard_for(now.tick, location)
+            self.distro.total_silence(now.tick, location)
         };
         let silent = self
             .beats
-            .poll(now.tick, &self.registry, restart_window, unheard_for);
+            .poll(now.tick, &self.registry, restart_window, total_silence_of);
 
         let node = self.cluster().this.node;
         for (service, client, silence, outcome) in silent {

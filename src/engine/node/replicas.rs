@@ -192,10 +192,10 @@ impl Node {
         if !self.registry.beats(location.0, location.1) {
             return;
         }
-        self.distro.note_unheard(location, now, &self.members);
+        self.distro.note_silence(location, now, &self.members);
         self.beats
             .watch(now, location.0, location.1, &self.registry);
-        if self.distro.unheard_for(now, location) > self.distro.leases.restart_window() {
+        if self.distro.total_silence(now, location) > self.distro.leases.restart_window() {
             self.beats.check_at(now, location);
         }
     }

@@ -160,8 +160,8 @@ impl Ops {
         run_in_turn(&self.config_work, principal, work).await
     }
 
-    /// Like [`Self::work_on_configs`], for `work` that each write needs, such as a syntax check. It has
-    /// a queue of its own, so that no write waits behind a diff or a search.
+    /// Like [`Self::work_on_configs`], for `work` that each write needs, such as a syntax check. It
+    /// has a queue of its own, so that no write waits behind a diff or a search.
     pub async fn check_write<T: Send + 'static>(
         &self,
         principal: &Principal,
@@ -176,7 +176,7 @@ async fn run_in_turn<T: Send + 'static>(
     principal: &Principal,
     work: impl FnOnce() -> T + Send + 'static,
 ) -> Result<T, OpsError> {
-    let turn = queue.turn(principal.party()).await;
+    let turn = queue.turn(principal.quota_key()).await;
     // The turn lasts as long as the work, also if its caller hangs up.
     let job = run_blocking(move || {
         let _turn = turn;

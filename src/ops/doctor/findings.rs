@@ -18,7 +18,7 @@ use roster_model::{
     Sdk, ServiceKey, StorageScope, limits, phrase, shell_quote,
 };
 use roster_runtime::{
-    MemoryLimit, Party,
+    MemoryLimit, QuotaKey,
     admission::OverloadReport,
     connection::{Connection, UnservedClient, UnservedFeature},
 };
@@ -585,8 +585,8 @@ fn report_overload(
     connections: &[Arc<Connection>],
 ) -> Finding {
     let mut descriptions = Vec::new();
-    for (party, share) in &report.heaviest {
-        descriptions.push(describe_caller(language, party, *share, connections));
+    for (quota_key, share) in &report.heaviest {
+        descriptions.push(describe_caller(language, quota_key, *share, connections));
     }
     let callers = descriptions.join("; ");
 
@@ -604,24 +604,24 @@ fn report_overload(
 /// Describes a caller that causes `share` of the load, with its heaviest connection as an example.
 fn describe_caller(
     language: Language,
-    party: &Party,
+    quota_key: &QuotaKey,
     share: f64,
     connections: &[Arc<Connection>],
 ) -> String {
     let percent = (share * 100.0).round();
-    let caller = match party {
-        Party::User(user) => phrase!(language, "user", user),
-        Party::Address(source) => source.to_string(),
+    let caller = match quota_key {
+        QuotaKey::User(user) => phrase!(language, "user", user),
+        QuotaKey::Address(source) => source.to_string(),
         // The listener accepts connections under the default source, which names no address.
-        Party::Anonymous(source) if *source == Default::default() => {
+        QuotaKey::Anonymous(source) if *source == Default::default() => {
             phrase!(language, "new-connections-in-list")
         }
-        Party::Anonymous(source) => phrase!(language, "new-connections", source),
+        QuotaKey::Anonymous(source) => phrase!(language, "new-connections", source),
     };
 
     let heaviest = connections
         .iter()
-        .filter(|connection| connection.load().party.as_ref() == Some(party))
+        .filter(|connection| connection.load().quota_key.as_ref() == Some(quota_key))
         .max_by_key(|connection| connection.load().used);
     let Some(heaviest) = heaviest else {
         return phrase!(language, "caller-share", caller, percent);
@@ -1044,7 +1044,7 @@ mod tests {
 
     fn member() -> MemberDetail {
         MemberDetail {
-            peer: Peer::unheard("n2:8848".into()),
+            peer: Peer::from_address("n2:8848".into()),
             heard: Some(3_000),
             ..MemberDetail::default()
         }

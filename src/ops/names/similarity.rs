@@ -105,10 +105,10 @@ fn lacks_extension(typed: &str, existing: &str) -> bool {
         && ConfigFormat::of_file(existing) != ConfigFormat::Text
 }
 
-/// Whether a new service or config is probably a slip for an existing one: its name has a typo,
+/// Whether a new service or config is probably a mistake for an existing one: its name has a typo,
 /// its extension, namespace or group was left out, or its namespace was given as the group. The
 /// group `*` of a permission matches all groups.
-pub(super) fn is_slip(typed: NameParts<'_>, existing: NameParts<'_>) -> bool {
+pub(super) fn is_mistake_for(typed: NameParts<'_>, existing: NameParts<'_>) -> bool {
     let [namespace, group, name] = typed;
     let same_namespace = namespace == existing[0];
     let same_group = group == existing[1] || group == "*";
@@ -174,9 +174,9 @@ mod tests {
     #[test]
     fn only_a_default_can_have_been_forgotten() {
         let existing = ["prod", "SHOP", "cart"];
-        assert!(is_slip(["public", "SHOP", "cart"], existing));
-        assert!(is_slip(["prod", "DEFAULT_GROUP", "cart"], existing));
-        assert!(!is_slip(["dev", "SHOP", "cart"], existing));
-        assert!(!is_slip(["prod", "PAY", "cart"], existing));
+        assert!(is_mistake_for(["public", "SHOP", "cart"], existing));
+        assert!(is_mistake_for(["prod", "DEFAULT_GROUP", "cart"], existing));
+        assert!(!is_mistake_for(["dev", "SHOP", "cart"], existing));
+        assert!(!is_mistake_for(["prod", "PAY", "cart"], existing));
     }
 }

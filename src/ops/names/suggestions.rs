@@ -8,7 +8,7 @@ use roster_model::{ConfigKey, Language, ServiceKey, WatchedName, phrase};
 
 use super::{
     has_address,
-    similarity::{NameParts, is_slip, is_typo, nearest, rank},
+    similarity::{NameParts, is_mistake_for, is_typo, nearest, rank},
 };
 use crate::{Ops, blocking::run_blocking};
 
@@ -72,7 +72,7 @@ impl Ops {
         .await
     }
 
-    /// The service, config or group for which the new name `typed` is probably a slip.
+    /// The service, config or group for which the new name `typed` is probably a mistake.
     pub async fn similar_name(
         self: &Arc<Self>,
         principal: &Principal,
@@ -95,7 +95,7 @@ impl Ops {
             {
                 return Some(describe(language, typed, [namespace, meant, name]));
             }
-            let meant = names.find(|existing| is_slip(typed, *existing))?;
+            let meant = names.find(|existing| is_mistake_for(typed, *existing))?;
             Some(describe(language, typed, meant))
         })
         .await
@@ -135,7 +135,7 @@ impl Ops {
         typed: WatchedName,
         search: impl FnOnce(NameParts<'_>, &[WatchedName]) -> Option<String> + Send + 'static,
     ) -> Option<String> {
-        let turn = self.name_queue.turn(principal.party()).await;
+        let turn = self.name_queue.turn(principal.quota_key()).await;
         let ops = self.clone();
         let principal = principal.clone();
         let job = run_blocking(move || {

@@ -82,7 +82,7 @@ impl Ops {
         run: ErasedSearch,
     ) -> BoxFuture<'a, Result<Box<dyn Any + Send>, OpsError>> {
         Box::pin(async move {
-            let turn = self.search.queue.turn(principal.party()).await;
+            let turn = self.search.queue.turn(principal.quota_key()).await;
             let mut index = self.search.take_index(needs_terms);
 
             let ops = self.clone();

@@ -35,7 +35,7 @@ use tokio::{
     time::{Instant, sleep},
 };
 
-use crate::{Party, Runtime, metrics::names};
+use crate::{QuotaKey, Runtime, metrics::names};
 
 /// The node is saturated if no worker was idle for so many milliseconds, and a task has waited as
 /// long in a run queue.
@@ -75,8 +75,8 @@ pub struct TurnRequest {
     /// The kind of work.
     pub class: TrafficClass,
     /// Who is charged.
-    pub party: Party,
-    /// The CPU time that the other jobs of this class and party may each use first.
+    pub quota_key: QuotaKey,
+    /// The CPU time that the other jobs of this class and quota key may each use first.
     pub penalty: Duration,
 }
 
@@ -100,7 +100,7 @@ pub trait Job {
 
 /// Makes a [`Job`] of a future that accepts connections or does a TLS handshake.
 struct HandshakeJob<'a, F> {
-    party: Party,
+    quota_key: QuotaKey,
     work: Pin<&'a mut F>,
     /// Shrinks with each turn. Otherwise all handshakes of a burst would begin before one ends, and
     /// all would time out.
@@ -118,7 +118,7 @@ impl<F: Future> Job for HandshakeJob<'_, F> {
         self.penalty /= 2;
         TurnRequest {
             class: TrafficClass::Handshake,
-            party: self.party.clone(),
+            quota_key: self.quota_key.clone(),
             penalty: self.penalty,
         }
     }
@@ -172,7 +172,7 @@ impl Admission {
         self.is_saturated.load(Relaxed)
     }
 
-    /// Reports how long callers wait for a turn, and which parties use the most CPU time. `None`
+    /// Reports how long callers wait for a turn, and which quota keys use the most CPU time. `None`
     /// unless callers have been waiting noticeably for several seconds.
     pub fn overload(&self) -> Option<OverloadReport> {
         self.scheduler.overload()
@@ -200,23 +200,24 @@ impl Admission {
     }
 
     /// Runs `work`, which accepts connections or does a TLS handshake, under admission control. Its
-    /// CPU time is charged to `party`.
-    pub async fn handshake<F: Future>(&self, party: Party, work: F) -> F::Output {
+    /// CPU time is charged to `quota_key`.
+    pub async fn handshake<F: Future>(&self, quota_key: QuotaKey, work: F) -> F::Output {
         self.run(&mut HandshakeJob {
-            party,
+            quota_key,
             work: pin!(work),
             penalty: INITIAL_HANDSHAKE_PENALTY,
         })
         .await
     }
 
-    /// Charges CPU time that `party` has used outside a turn, so that its next turns come later.
-    pub fn charge(&self, class: TrafficClass, party: &Party, cost: Duration) {
-        self.scheduler.charge(class, party, cost);
+    /// Charges CPU time that `quota_key` has used outside a turn, so that its next turns come
+    /// later.
+    pub fn charge(&self, class: TrafficClass, quota_key: &QuotaKey, cost: Duration) {
+        self.scheduler.charge(class, quota_key, cost);
     }
 
-    /// Polls a job once for each permit, and charges the CPU time to its party. Returns `None` if
-    /// the saturation ends before the job does.
+    /// Polls a job once for each permit, and charges the CPU time to its quota key. Returns `None`
+    /// if the saturation ends before the job does.
     async fn run_in_turns<J: Job>(&self, job: &mut J) -> Option<J::Output> {
         // The job gets a waker of its own, so that a wake-up makes it queue instead of run.
         let woken = Arc::new(JobWaker::default());

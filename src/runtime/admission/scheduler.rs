@@ -1,4 +1,4 @@
-//! Hands out the permits of a saturated node: fairly between classes, then between parties, then
+//! Hands out the permits of a saturated node: fairly between classes, then between quota keys, then
 //! between their connections.
 
 use std::{cmp::Reverse, collections::HashMap, time::Duration};
@@ -8,7 +8,7 @@ use strum::EnumCount as _;
 use tokio::{runtime::Handle, sync::oneshot, time::Instant};
 
 use super::{SHORT_DELAY, TrafficClass, TurnRequest, queue::FlowQueue};
-use crate::Party;
+use crate::QuotaKey;
 
 /// [`TrafficClass::Quiet`] gets so many times the share of each other class.
 const QUIET_WEIGHT: u32 = 4;
@@ -18,16 +18,16 @@ const TIME_SLICE: Duration = Duration::from_micros(500);
 /// Overload is reported after so many more reviews with a noticeable delay than without.
 const OVERLOADED_REVIEWS: u32 = 12;
 const NOTICEABLE_DELAY: Duration = Duration::from_millis(100);
-/// How many parties a report names.
+/// How many quota keys a report names.
 const HEAVIEST: usize = 3;
 
 /// Why a node is slow.
 pub struct OverloadReport {
     /// The longest recent wait for a turn.
     pub delay: Duration,
-    /// The parties that have used the most CPU time in the last seconds, each with its share from 0
-    /// to 1. The heaviest is first.
-    pub heaviest: Vec<(Party, f64)>,
+    /// The quota keys that have used the most CPU time in the last seconds, each with its share
+    /// from 0 to 1. The heaviest is first.
+    pub heaviest: Vec<(QuotaKey, f64)>,
 }
 
 #[derive(Default)]
@@ -37,7 +37,7 @@ pub(super) struct Scheduler(Mutex<SchedulerState>);
 struct SchedulerState {
     /// Has one item for each waiter of a class.
     classes: FlowQueue<TrafficClass, TrafficClass>,
-    parties: [FlowQueue<Party, Waiter>; TrafficClass::COUNT],
+    quota_keys: [FlowQueue<QuotaKey, Waiter>; TrafficClass::COUNT],
     permits_in_use: usize,
     used_of_slice: Duration,
     /// The longest wait of each class since the last review.
@@ -48,8 +48,8 @@ struct SchedulerState {
     /// [`TrafficClass::Bulk`].
     small_request_delay: Duration,
     overloaded_reviews: u32,
-    /// The recent CPU time of each party. It decays by a sixteenth with each review.
-    usage: HashMap<Party, Duration>,
+    /// The recent CPU time of each quota key. It decays by a sixteenth with each review.
+    usage: HashMap<QuotaKey, Duration>,
 }
 
 struct Waiter {
@@ -61,7 +61,7 @@ struct Waiter {
 pub(super) struct WorkerPermit<'a> {
     scheduler: &'a Scheduler,
     class: TrafficClass,
-    party: Party,
+    quota_key: QuotaKey,
     /// None once the holder knows that it has the permit.
     granted: Option<oneshot::Receiver<()>>,
 }
@@ -73,17 +73,17 @@ impl Scheduler {
         &self,
         TurnRequest {
             class,
-            party,
+            quota_key,
             penalty,
         }: TurnRequest,
     ) -> WorkerPermit<'_> {
-        let granted = self.0.lock().enqueue(class, &party, penalty);
+        let granted = self.0.lock().enqueue(class, &quota_key, penalty);
 
         // The permit exists before the wait, so that its `Drop` also runs if the wait is cancelled.
         let mut permit = WorkerPermit {
             scheduler: self,
             class,
-            party,
+            quota_key,
             granted,
         };
         // `granted` is `Some` only while the request waits in the queue.
@@ -94,9 +94,9 @@ impl Scheduler {
         permit
     }
 
-    /// Charges CPU time that a party has used without a permit.
-    pub(super) fn charge(&self, class: TrafficClass, party: &Party, cost: Duration) {
-        self.0.lock().charge(class, party, cost);
+    /// Charges CPU time that a quota key has used without a permit.
+    pub(super) fn charge(&self, class: TrafficClass, quota_key: &QuotaKey, cost: Duration) {
+        self.0.lock().charge(class, quota_key, cost);
     }
 
     /// Ends a measuring period, and updates the statistics for overload reports. Returns the
@@ -116,7 +116,7 @@ impl Scheduler {
             state.usage = HashMap::default();
         }
 
-        // The CPU time of each party decays, so that reports name those who are busy now.
+        // The CPU time of each quota key decays, so that reports name those who are busy now.
         state.usage.retain(|_, used| {
             *used -= *used / 16;
             used.as_micros() > 0
@@ -129,8 +129,8 @@ impl Scheduler {
         self.0.lock().small_request_delay
     }
 
-    /// Reports the current delay and the parties that use the most CPU time. Returns `None` unless
-    /// the delay has been noticeable for several seconds.
+    /// Reports the current delay and the quota keys that use the most CPU time. Returns `None`
+    /// unless the delay has been noticeable for several seconds.
     pub(super) fn overload(&self) -> Option<OverloadReport> {
         let state = self.0.lock();
         (state.overloaded_reviews >= OVERLOADED_REVIEWS).then(|| {
@@ -139,7 +139,7 @@ impl Scheduler {
             all.sort_unstable_by_key(|(_, used)| Reverse(**used));
             let shares = all
                 .into_iter()
-                .map(|(party, used)| (party.clone(), used.div_duration_f64(total)));
+                .map(|(quota_key, used)| (quota_key.clone(), used.div_duration_f64(total)));
             OverloadReport {
                 delay: state.delay,
                 heaviest: shares.take(HEAVIEST).collect(),
@@ -153,7 +153,7 @@ impl SchedulerState {
     fn measure_delays(&mut self) {
         // `longest_waits` has only waits that have ended. Add those that still go on.
         let mut waits = std::mem::take(&mut self.longest_waits);
-        for (wait, queue) in waits.iter_mut().zip(&mut self.parties) {
+        for (wait, queue) in waits.iter_mut().zip(&mut self.quota_keys) {
             if let Some(oldest) = queue.prune().map(|waiter| waiter.since).min() {
                 *wait = oldest.elapsed().max(*wait);
             }
@@ -170,7 +170,7 @@ impl SchedulerState {
     fn enqueue(
         &mut self,
         class: TrafficClass,
-        party: &Party,
+        quota_key: &QuotaKey,
         penalty: Duration,
     ) -> Option<oneshot::Receiver<()>> {
         if self.permits_in_use < Handle::current().metrics().num_workers() {
@@ -179,10 +179,10 @@ impl SchedulerState {
         }
 
         let (grant, granted) = oneshot::channel();
-        // Two fair queues: the first chooses a class, and the second a party within that class.
+        // Two fair queues: the first chooses a class, and the second a quota key within that class.
         self.classes.push(class, Duration::ZERO, class);
-        self.parties[class as usize].push(
-            party.clone(),
+        self.quota_keys[class as usize].push(
+            quota_key.clone(),
             penalty,
             Waiter {
                 since: Instant::now(),
@@ -192,8 +192,9 @@ impl SchedulerState {
         Some(granted)
     }
 
-    /// Adds `cost` to the CPU time of a class and a party, which moves both back in their queues.
-    fn charge(&mut self, class: TrafficClass, party: &Party, cost: Duration) {
+    /// Adds `cost` to the CPU time of a class and a quota key, which moves both back in their
+    /// queues.
+    fn charge(&mut self, class: TrafficClass, quota_key: &QuotaKey, cost: Duration) {
         self.classes.charge(
             &class,
             if class == TrafficClass::Quiet {
@@ -202,15 +203,15 @@ impl SchedulerState {
                 cost
             },
         );
-        self.parties[class as usize].charge(party, cost);
-        *self.usage.entry(party.clone()).or_default() += cost;
+        self.quota_keys[class as usize].charge(quota_key, cost);
+        *self.usage.entry(quota_key.clone()).or_default() += cost;
     }
 
     /// Passes a returned permit to the next waiter that has not given up, or frees it if nobody
     /// waits.
     fn release(&mut self) {
         while let Some(class) = self.classes.pop()
-            && let Some(waiter) = self.parties[class as usize].pop()
+            && let Some(waiter) = self.quota_keys[class as usize].pop()
         {
             if waiter.grant.send(()).is_ok() {
                 let longest = &mut self.longest_waits[class as usize];
@@ -223,12 +224,12 @@ impl SchedulerState {
 }
 
 impl WorkerPermit<'_> {
-    /// Charges the CPU time of a turn to the permit's class and party. Returns whether the time
+    /// Charges the CPU time of a turn to the permit's class and quota key. Returns whether the time
     /// slice is used up. The holder must then yield before it drops the permit, so that the node's
     /// own tasks, sockets and timers get time.
     pub(super) fn charge(&self, cost: Duration) -> bool {
         let mut state = self.scheduler.0.lock();
-        state.charge(self.class, &self.party, cost);
+        state.charge(self.class, &self.quota_key, cost);
         let used = state.used_of_slice + cost;
         state.used_of_slice = if used < TIME_SLICE {
             used
@@ -263,14 +264,14 @@ mod tests {
         *,
     };
 
-    fn user(name: &str) -> Party {
-        Party::User(name.into())
+    fn user(name: &str) -> QuotaKey {
+        QuotaKey::User(name.into())
     }
 
     fn request(class: TrafficClass, name: &str) -> TurnRequest {
         TurnRequest {
             class,
-            party: user(name),
+            quota_key: user(name),
             penalty: Duration::ZERO,
         }
     }
@@ -296,7 +297,7 @@ mod tests {
         let mut order = Vec::new();
         while let Some(permit) = waiting.next().await {
             permit.charge(TIME_SLICE);
-            order.push((permit.class, permit.party.clone()));
+            order.push((permit.class, permit.quota_key.clone()));
             tokio::time::advance(NOTICEABLE_DELAY).await;
             scheduler.review();
         }
@@ -310,7 +311,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn work_without_a_permit_delays_the_next_turns_of_its_party() {
+    async fn work_without_a_permit_delays_the_next_turns_of_its_quota_key() {
         let scheduler = Scheduler::default();
         let first = scheduler.acquire(request(Bulk, "flood")).await;
         let mut flood = scheduler.acquire(request(Bulk, "flood")).boxed();

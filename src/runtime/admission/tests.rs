@@ -26,7 +26,7 @@ impl Job for FloodJob {
     fn enqueue(&mut self) -> TurnRequest {
         TurnRequest {
             class: TrafficClass::Bulk,
-            party: Party::User("flood".into()),
+            quota_key: QuotaKey::User("flood".into()),
             penalty: Duration::ZERO,
         }
     }
@@ -53,7 +53,7 @@ async fn neither_the_tasks_of_the_node_nor_other_callers_wait_for_a_whole_flood(
     let before = polls.load(Relaxed);
     tokio::spawn(async {}).await.expect("a task of the node");
     admission
-        .handshake(Party::User("other".into()), async {})
+        .handshake(QuotaKey::User("other".into()), async {})
         .await;
     let waited = polls.load(Relaxed) - before;
     assert!(

@@ -23,7 +23,7 @@ use parking_lot::Mutex;
 use roster_model::limits;
 use thiserror::Error;
 
-use crate::{Party, Quota, Share, connection::Connection, metrics::names};
+use crate::{Quota, QuotaKey, Share, connection::Connection, metrics::names};
 
 /// Messages up to this length reserve nothing.
 const SHORT_MESSAGE_BYTES: usize = 16 * 1024;
@@ -115,7 +115,7 @@ impl Budget {
     }
 
     /// Grows a reservation to a total of `bytes`, within the limits of the connection and of the
-    /// party. `connection` counts the reserved bytes of the connection. Messages up to
+    /// quota key. `connection` counts the reserved bytes of the connection. Messages up to
     /// [`SHORT_MESSAGE_BYTES`] reserve nothing and always pass. After an error the reservation is
     /// empty.
     ///
@@ -125,7 +125,7 @@ impl Budget {
         &self,
         reservation: &mut Reservation,
         connection: &Arc<AtomicUsize>,
-        party: impl FnOnce() -> Party,
+        quota_key: impl FnOnce() -> QuotaKey,
         bytes: usize,
     ) -> Result<(), BudgetError> {
         if bytes <= SHORT_MESSAGE_BYTES {
@@ -135,7 +135,7 @@ impl Budget {
         // After an error `reserved` is dropped, which gives all its bytes back.
         let mut reserved = match reservation.0.take() {
             Some(reserved) => reserved,
-            None => self.begin(connection, party()),
+            None => self.begin(connection, quota_key()),
         };
 
         // Charge the connection for the growth. One message counts as at most the whole limit.
@@ -148,7 +148,7 @@ impl Budget {
             return Err(BudgetError::Connection(connection_limit));
         }
 
-        // Then charge the party's share of the node's memory, capped in the same way.
+        // Then charge the quota key's share of the node's memory, capped in the same way.
         if !reserved.share.resize(bytes.min(reserved.share_limit)) {
             Self::count_refusal("node");
             return Err(BudgetError::Node(self.node_limit));
@@ -158,14 +158,14 @@ impl Budget {
         Ok(())
     }
 
-    /// Begins a reservation of zero bytes, in the quota that applies to `party`.
-    fn begin(&self, connection: &Arc<AtomicUsize>, party: Party) -> ReservedBytes {
-        let quota = match party {
-            Party::Anonymous(_) => &self.anonymous,
+    /// Begins a reservation of zero bytes, in the quota that applies to `quota_key`.
+    fn begin(&self, connection: &Arc<AtomicUsize>, quota_key: QuotaKey) -> ReservedBytes {
+        let quota = match quota_key {
+            QuotaKey::Anonymous(_) => &self.anonymous,
             _ => &self.trusted,
         };
         ReservedBytes {
-            share: quota.take(party, 0).expect("zero bytes always fit"),
+            share: quota.take(quota_key, 0).expect("zero bytes always fit"),
             share_limit: quota.limit(0),
             connection: connection.clone(),
             bytes: 0,
@@ -190,32 +190,32 @@ struct RequestAccount {
     budget: Arc<Budget>,
     /// The bytes of all messages of the connection.
     connection: Arc<AtomicUsize>,
-    party: Party,
+    quota_key: QuotaKey,
     /// The bytes that were added so far, and their reservation.
     total: Mutex<(usize, Reservation)>,
 }
 
 impl RequestMemory {
-    /// Begins to count a request that `party` has sent over `connection`.
-    pub fn new(connection: &Connection, party: Party) -> Self {
+    /// Begins to count a request on `connection` against `quota_key`.
+    pub fn new(connection: &Connection, quota_key: QuotaKey) -> Self {
         Self::within(
             connection.budget.clone(),
             connection.reserved.clone(),
-            party,
+            quota_key,
         )
     }
 
-    fn within(budget: Arc<Budget>, connection: Arc<AtomicUsize>, party: Party) -> Self {
+    fn within(budget: Arc<Budget>, connection: Arc<AtomicUsize>, quota_key: QuotaKey) -> Self {
         Self(Some(Arc::new(RequestAccount {
             budget,
             connection,
-            party,
+            quota_key,
             total: Mutex::default(),
         })))
     }
 
-    /// Reserves `bytes` more. Fails if the connection or the party has no room for them, or if the
-    /// request would exceed [`limits::REQUEST_MEMORY_BYTES`]. The request must end then.
+    /// Reserves `bytes` more. Fails if the connection or the quota key has no room for them, or if
+    /// the request would exceed [`limits::REQUEST_MEMORY_BYTES`]. The request must end then.
     pub fn add(&self, bytes: usize) -> Result<(), BudgetError> {
         let Some(account) = &self.0 else {
             return Ok(());
@@ -227,10 +227,10 @@ impl RequestMemory {
         if *total > limits::REQUEST_MEMORY_BYTES {
             return Err(BudgetError::Request(limits::REQUEST_MEMORY_BYTES));
         }
-        let party = || account.party.clone();
+        let quota_key = || account.quota_key.clone();
         account
             .budget
-            .grow(reservation, &account.connection, party, *total)
+            .grow(reservation, &account.connection, quota_key, *total)
     }
 }
 
@@ -351,7 +351,7 @@ mod tests {
             .grow(
                 &mut reservation,
                 connection,
-                || Party::User("ann".into()),
+                || QuotaKey::User("ann".into()),
                 bytes,
             )
             .map(|()| reservation)
@@ -391,7 +391,7 @@ mod tests {
             RequestMemory::within(
                 budget.clone(),
                 connection.clone(),
-                Party::User("ann".into()),
+                QuotaKey::User("ann".into()),
             )
         };
 

@@ -6,7 +6,7 @@ use std::time::Duration;
 use roster_model::{Millis, Tick};
 
 use super::activity::AFTER_STALL_MILLIS;
-use crate::{Party, admission::TrafficClass};
+use crate::{QuotaKey, admission::TrafficClass};
 
 /// Limit for the bytes that one turn reads. It is enough for any usual request.
 const SMALL_READ: usize = 4 * 1024;
@@ -35,7 +35,7 @@ const REPEATS: usize = 64;
 #[derive(Debug, Default)]
 pub struct ConnectionLoad {
     /// Who is charged. None until the node has answered a request that it trusts.
-    pub party: Option<Party>,
+    pub quota_key: Option<QuotaKey>,
     /// The CPU time of all its turns.
     pub used: Duration,
     /// The class of its latest turn.
@@ -78,7 +78,7 @@ impl ConnectionLoad {
         }
     }
 
-    /// The CPU time that the other connections of the same party may each use before this
+    /// The CPU time that the other connections of the same quota key may each use before this
     /// connection gets its turn. It is the connection's recent CPU time plus the estimated cost of
     /// its `unread` bytes, so light connections go first.
     pub fn penalty(&self, now: Tick, unread: usize) -> Duration {

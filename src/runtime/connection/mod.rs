@@ -54,7 +54,7 @@ pub use watches::{KeyWatch, KeyWatches};
 pub use xds_acks::DiscoveryReader;
 pub(crate) use xds_acks::DiscoveryReaders;
 
-use crate::Party;
+use crate::QuotaKey;
 
 /// How long an SDK may need to obey a `ConnectResetRequest`. It first connects elsewhere, which may
 /// run into timeouts.
@@ -297,15 +297,16 @@ impl Connection {
     }
 
     /// Grows the memory reservation of a request or a response to a total of `bytes`. Fails, and
-    /// empties the reservation, if the connection or the `party` would exceed its budget. Short
+    /// empties the reservation, if the connection or the `quota_key` would exceed its budget. Short
     /// messages reserve nothing and always pass.
     pub fn reserve_memory(
         &self,
         reservation: &mut Reservation,
-        party: impl FnOnce() -> Party,
+        quota_key: impl FnOnce() -> QuotaKey,
         bytes: usize,
     ) -> Result<(), BudgetError> {
-        self.budget.grow(reservation, &self.reserved, party, bytes)
+        self.budget
+            .grow(reservation, &self.reserved, quota_key, bytes)
     }
 
     /// Locks the record of this connection's CPU time and backlog, which admission control uses.

@@ -90,7 +90,7 @@ mod tests {
         let peer = |state| Peer {
             state,
             phase: Phase::Serving,
-            ..Peer::unheard("n:1".into())
+            ..Peer::from_address("n:1".into())
         };
         let skewed = |state| Peer {
             skewed: true,

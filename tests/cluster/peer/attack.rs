@@ -51,7 +51,9 @@ async fn recorded_pair(tls: Option<Arc<PeerTls>>) -> ([Member; 2], [Recording; 2
     for member in &mut both {
         member.linked().await;
     }
-    both[0].peers.deliver(both[1].life().node, numbered(1));
+    both[0]
+        .peers
+        .deliver(both[1].incarnation().node, numbered(1));
     assert_eq!(both[1].said().await.2, numbered(1));
     (both, recordings)
 }

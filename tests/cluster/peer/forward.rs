@@ -39,7 +39,7 @@ fn register() -> Write {
 #[tokio::test]
 async fn the_responsible_node_does_the_write_and_answers() {
     let [one, two] = pair().await;
-    let to = two.life().node;
+    let to = two.incarnation().node;
     let forward = |write: Write| {
         let peers = one.peers.clone();
         async move {
@@ -128,7 +128,7 @@ async fn an_error_is_the_same_as_on_the_responsible_node() {
         .expect("made");
     let forwarded = one
         .peers
-        .forward(two.life().node, &register(), DEADLINE)
+        .forward(two.incarnation().node, &register(), DEADLINE)
         .await
         .expect("answered");
     let expected = NodeError::from(RegistryError::IsPersistent(service()));
@@ -162,7 +162,7 @@ async fn nothing_is_forwarded_to_a_node_without_a_stream() {
     one.stop_dialling().await;
     let refused = one
         .peers
-        .forward(two.life().node, &register(), FORWARD_DEADLINE)
+        .forward(two.incarnation().node, &register(), FORWARD_DEADLINE)
         .await
         .expect_err("gone");
     assert_eq!(refused, ForwardError::NotConnected(NodeId(2)));

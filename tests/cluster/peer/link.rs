@@ -25,7 +25,7 @@ use super::{
 async fn messages_arrive_in_order_in_both_directions() {
     let mut both = pair().await;
     for (from, to) in [(0, 1), (1, 0)] {
-        let (sender, receiver) = (both[from].life(), both[to].life().node);
+        let (sender, receiver) = (both[from].incarnation(), both[to].incarnation().node);
         for number in 0..60 {
             both[from].peers.deliver(receiver, numbered(number));
         }
@@ -45,7 +45,7 @@ async fn a_very_large_message_arrives() {
     let state = |number: u32| {
         let mut state = empty_state(
             format!("10.0.0.1:{number}#true").as_str().into(),
-            one.life(),
+            one.incarnation(),
             number.into(),
         );
         state.attributes.agent = "a".repeat(20_000).into();
@@ -55,7 +55,7 @@ async fn a_very_large_message_arrives() {
         number: 1,
         states: (0..512).map(state).collect(),
     };
-    one.peers.deliver(two.life().node, sync.clone());
+    one.peers.deliver(two.incarnation().node, sync.clone());
     assert_eq!(two.said().await.2, sync);
 }
 
@@ -64,7 +64,7 @@ async fn a_node_reconnects_to_a_member_that_was_down() {
     let [mut one, mut two] = pair().await;
     two.stop_serving().await;
     assert_eq!(one.unlinked().await, main_address(2));
-    one.peers.deliver(two.life().node, numbered(1));
+    one.peers.deliver(two.incarnation().node, numbered(1));
     assert_eq!(
         one.unlinked().await,
         main_address(2),
@@ -75,8 +75,8 @@ async fn a_node_reconnects_to_a_member_that_was_down() {
         .await
         .expect("the port is still free");
     two.serve(listener);
-    assert_eq!(one.linked().await, (main_address(2), two.life()));
-    one.peers.deliver(two.life().node, numbered(2));
+    assert_eq!(one.linked().await, (main_address(2), two.incarnation()));
+    one.peers.deliver(two.incarnation().node, numbered(2));
     assert_eq!(
         two.said().await.2,
         numbered(2),

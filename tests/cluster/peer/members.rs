@@ -42,7 +42,7 @@ fn peers(member: &Member) -> Vec<String> {
 
 async fn speak(both: &mut [Member; 2], number: u64) {
     for (from, to) in [(0, 1), (1, 0)] {
-        let (sender, receiver) = (both[from].life(), both[to].life().node);
+        let (sender, receiver) = (both[from].incarnation(), both[to].incarnation().node);
         both[from].peers.deliver(receiver, numbered(number));
         assert_eq!(
             both[to].said().await,
@@ -58,10 +58,13 @@ async fn only_current_members_have_streams() {
     for round in 0..3 {
         both[0].set_members(&[2]);
         assert_eq!(peers(&both[0]), [main_address(2)], "the node knows");
-        assert_eq!(both[0].linked().await, (main_address(2), both[1].life()));
+        assert_eq!(
+            both[0].linked().await,
+            (main_address(2), both[1].incarnation())
+        );
         assert_eq!(
             both[1].linked().await,
-            (main_address(1), both[0].life()),
+            (main_address(1), both[0].incarnation()),
             "let in"
         );
         speak(&mut both, round).await;
@@ -82,7 +85,9 @@ async fn only_current_members_have_streams() {
             .await
             .expect_err("refused");
         assert_eq!(status.code(), Code::PermissionDenied);
-        both[0].peers.deliver(both[1].life().node, numbered(99));
+        both[0]
+            .peers
+            .deliver(both[1].incarnation().node, numbered(99));
     }
     let said = async {
         loop {
@@ -149,11 +154,11 @@ async fn after_fast_changes_the_last_member_list_counts() {
         tokio::task::yield_now().await;
     }
     // Both nodes notice the new stream after a pause. Earlier messages are lost.
-    let (one, two) = (both[0].life(), both[1].life());
-    for (from, to, life) in [(0, 1, two), (1, 0, one)] {
+    let (one, two) = (both[0].incarnation(), both[1].incarnation());
+    for (from, to, incarnation) in [(0, 1, two), (1, 0, one)] {
         let arrives = async {
             loop {
-                both[from].peers.deliver(life.node, numbered(7));
+                both[from].peers.deliver(incarnation.node, numbered(7));
                 if let Ok((.., Message::SyncTaken { number: 7 })) =
                     timeout(QUIET, both[to].said()).await
                 {

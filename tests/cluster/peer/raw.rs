@@ -25,7 +25,7 @@ use super::support::{DEADLINE, SECRET, bind, main_address};
 /// What a node says about itself in the handshake.
 #[derive(Clone)]
 pub struct Identity {
-    pub life: Incarnation,
+    pub incarnation: Incarnation,
     pub address: String,
     pub cluster: &'static str,
     pub secret: &'static str,
@@ -39,12 +39,12 @@ impl Identity {
 
     /// Another run of that node.
     pub fn of_run(id: u128, since: u64) -> Self {
-        let life = Incarnation {
+        let incarnation = Incarnation {
             node: NodeId(id),
             since,
         };
         Self {
-            life,
+            incarnation,
             address: main_address(id),
             cluster: "test",
             secret: SECRET,
@@ -54,7 +54,7 @@ impl Identity {
     /// The connections of this node. It finds each other node at `target`.
     fn peers(&self, target: SocketAddr) -> Arc<Peers> {
         let cluster = Cluster {
-            this: self.life,
+            this: self.incarnation,
             address: self.address.as_str().into(),
             phase: Phase::Serving,
             suffrage: Suffrage::Voter,

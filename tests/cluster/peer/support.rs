@@ -224,7 +224,7 @@ impl Member {
         }
     }
 
-    pub fn life(&self) -> Incarnation {
+    pub fn incarnation(&self) -> Incarnation {
         self.runtime.cluster().this
     }
 

@@ -30,7 +30,7 @@ use roster_model::{
 use roster_wire::raft::{decode_command, encode_command};
 use tokio::task::JoinHandle;
 
-const LIVES: u64 = 3;
+const INCARNATIONS: u64 = 3;
 const TURNS: u64 = 70;
 
 fn proposal(number: u64, chance: &mut Chance) -> (ProposalId, Proposal) {
@@ -334,7 +334,7 @@ pub async fn work(root: &Path, seed: u64) {
         File::create(root.join("notes")).expect("is made"),
     ));
     let (mut progress, mut chance) = (Progress::default(), Chance::new(seed, 0));
-    for life in 0..LIVES {
+    for incarnation in 0..INCARNATIONS {
         let store = Store::open(&root.join("raft"), &KeyRing::default()).expect("opens");
         let (log, machine) = (store.log(), store.state_machine(Arc::new(drop)));
         let seen = (
@@ -356,11 +356,11 @@ pub async fn work(root: &Path, seed: u64) {
             under_way: Vec::new(),
             progress,
         };
-        if life == 0 {
+        if incarnation == 0 {
             writer.vote().await;
         }
         for turn in 0..TURNS {
-            if life == 1 && turn == TURNS / 2 {
+            if incarnation == 1 && turn == TURNS / 2 {
                 writer.install().await;
             }
             writer.turn().await;

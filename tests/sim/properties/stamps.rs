@@ -64,7 +64,7 @@ pub fn dropped(
         (Excuse::SubscriberOvertook, is_overtaking),
         (Excuse::ClockJumped, has_jumped),
         (
-            Excuse::ClockUnheard,
+            Excuse::ClockNotReceived,
             were_apart || never_reached || missed_restart,
         ),
     ]) {

@@ -98,12 +98,12 @@ fn leaves(parent: &Command, path: &str, found: &mut Vec<(String, Command)>) {
     }
 }
 
-/// A command line that is right, except that `slipped` has the value `wrong`, or is left out.
-fn line(path: &str, arguments: &[(&Arg, Meaning)], slipped: &Arg, wrong: Option<&str>) -> String {
+/// A command line that is right, except that `mistaken` has the value `wrong`, or is left out.
+fn line(path: &str, arguments: &[(&Arg, Meaning)], mistaken: &Arg, wrong: Option<&str>) -> String {
     let mut words = vec![path.to_owned()];
     for (argument, Name(right) | Reference(right, _) | Free(right)) in arguments {
         let id = argument.get_id().as_str();
-        let value = if argument.get_id() == slipped.get_id() {
+        let value = if argument.get_id() == mistaken.get_id() {
             wrong
         } else if argument.is_required_set() || matches!(id, "namespace" | "group" | "what") {
             Some(*right)
@@ -119,12 +119,12 @@ fn line(path: &str, arguments: &[(&Arg, Meaning)], slipped: &Arg, wrong: Option<
 }
 
 /// The wrong command lines for a command, each with the texts that its error must have.
-fn slips(path: &str, arguments: &[(&Arg, Meaning)]) -> Vec<(String, Vec<&'static str>)> {
+fn mistakes(path: &str, arguments: &[(&Arg, Meaning)]) -> Vec<(String, Vec<&'static str>)> {
     let names_one_thing = arguments.iter().any(|(argument, _)| {
         argument.is_required_set() && matches!(argument.get_id().as_str(), "service" | "data_id")
     });
 
-    let mut slips = Vec::new();
+    let mut mistakes = Vec::new();
     for &(argument, meaning) in arguments {
         match meaning {
             Name(right) => {
@@ -143,7 +143,7 @@ fn slips(path: &str, arguments: &[(&Arg, Meaning)]) -> Vec<(String, Vec<&'static
                     values.push(None);
                 }
                 for wrong in values {
-                    slips.push((
+                    mistakes.push((
                         line(path, arguments, argument, wrong.as_deref()),
                         vec!["Did you mean", right],
                     ));
@@ -151,12 +151,12 @@ fn slips(path: &str, arguments: &[(&Arg, Meaning)]) -> Vec<(String, Vec<&'static
             }
             Reference(_, wrong) => {
                 let repeated = wrong.trim_start_matches("http://").trim_end_matches(":*:*");
-                slips.push((line(path, arguments, argument, Some(wrong)), vec![repeated]));
+                mistakes.push((line(path, arguments, argument, Some(wrong)), vec![repeated]));
             }
             Free(_) => {}
         }
     }
-    slips
+    mistakes
 }
 
 #[tokio::test]
@@ -170,7 +170,7 @@ async fn no_command_succeeds_with_a_wrong_name() {
     root.build();
     let mut commands = Vec::new();
     leaves(&root, "", &mut commands);
-    // The audit trail records the slips of the other commands, and would then find their names.
+    // The audit trail records the mistakes of the other commands, and would then find their names.
     commands.sort_by_key(|(path, _)| path != "audit");
 
     let mut faults = Vec::new();
@@ -188,7 +188,7 @@ async fn no_command_succeeds_with_a_wrong_name() {
             }
         }
 
-        for (words, texts) in slips(path, &arguments) {
+        for (words, texts) in mistakes(path, &arguments) {
             tried += 1;
             match shop.run(&words.replace("REVISION", &revision)) {
                 Err(said) if texts.iter().all(|text| said.contains(text)) => {}
@@ -198,6 +198,6 @@ async fn no_command_succeeds_with_a_wrong_name() {
     }
 
     assert!(faults.is_empty(), "{}", faults.join("\n"));
-    assert!(tried > 200, "only {tried} slips");
+    assert!(tried > 200, "only {tried} mistakes");
     assert_eq!(shop.state().await, before);
 }

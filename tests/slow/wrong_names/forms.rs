@@ -142,6 +142,6 @@ async fn no_form_succeeds_with_a_wrong_name() {
     }
 
     assert!(faults.is_empty(), "{}", faults.join("\n"));
-    assert!(tried > 200, "only {tried} slips");
+    assert!(tried > 200, "only {tried} mistakes");
     assert_eq!(shop.state().await, before);
 }

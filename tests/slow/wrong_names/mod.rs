@@ -103,7 +103,7 @@ fn misspellings(name: &str) -> Vec<String> {
 }
 
 /// Wrong commands about instances and services, each with a part of its advice.
-const INSTANCE_SLIPS: &[(&str, &str)] = &[
+const INSTANCE_MISTAKES: &[(&str, &str)] = &[
     ("instance drain cart 127.0.0.5:80", "in the namespace prod?"),
     (
         "instance drain cart 127.0.0.5:80 --ignore-not-found",
@@ -127,7 +127,7 @@ const INSTANCE_SLIPS: &[(&str, &str)] = &[
 ];
 
 /// Malformed addresses and metadata.
-const REGISTRATION_SLIPS: &[(&str, &str)] = &[
+const REGISTRATION_MISTAKES: &[(&str, &str)] = &[
     (
         "instance register db 127.0.0.9:1 --metadata a=1,b=2",
         "repeat --metadata",
@@ -140,7 +140,7 @@ const REGISTRATION_SLIPS: &[(&str, &str)] = &[
 ];
 
 /// Configs in the wrong place, or with a name that is nearly right.
-const CONFIG_SLIPS: &[(&str, &str)] = &[
+const CONFIG_MISTAKES: &[(&str, &str)] = &[
     (
         "config set orders draft -n prod --group SHOP",
         "mean orders.yaml?",
@@ -179,7 +179,7 @@ const CONFIG_SLIPS: &[(&str, &str)] = &[
 ];
 
 /// Namespaces that resemble another one, or that must stay.
-const NAMESPACE_SLIPS: &[(&str, &str)] = &[
+const NAMESPACE_MISTAKES: &[(&str, &str)] = &[
     ("namespace add prdo", "mean prod"),
     ("namespace remove prod", "configs: 1, services: 1"),
     ("namespace remove public", "default namespace"),
@@ -188,7 +188,7 @@ const NAMESPACE_SLIPS: &[(&str, &str)] = &[
 ];
 
 /// Users, roles and permissions that would have no effect.
-const ACCESS_SLIPS: &[(&str, &str)] = &[
+const ACCESS_MISTAKES: &[(&str, &str)] = &[
     ("user add Alice", "mean alice?"),
     ("role assign alice sellers", "no such user"),
     ("role assign role_admin alice", "mean ROLE_ADMIN?"),
@@ -199,7 +199,7 @@ const ACCESS_SLIPS: &[(&str, &str)] = &[
 ];
 
 /// An export of configs in place of a backup.
-const BACKUP_SLIPS: &[(&str, &str)] = &[
+const BACKUP_MISTAKES: &[(&str, &str)] = &[
     ("cluster check-backup all.zip", "is a zip"),
     ("cluster restore-namespace all.zip prod", "is a zip"),
     (
@@ -209,7 +209,7 @@ const BACKUP_SLIPS: &[(&str, &str)] = &[
 ];
 
 #[tokio::test]
-async fn other_slips_are_refused_with_advice() {
+async fn other_mistakes_are_refused_with_advice() {
     let shop = Shop::open().await;
     let client = shop.node.connect("Nacos-Java-Client:v2.5.1").await;
     client.register("cart", 81).await;
@@ -226,15 +226,15 @@ async fn other_slips_are_refused_with_advice() {
         shop.run(words).expect(words);
     }
 
-    for slips in [
-        INSTANCE_SLIPS,
-        REGISTRATION_SLIPS,
-        CONFIG_SLIPS,
-        NAMESPACE_SLIPS,
-        ACCESS_SLIPS,
-        BACKUP_SLIPS,
+    for mistakes in [
+        INSTANCE_MISTAKES,
+        REGISTRATION_MISTAKES,
+        CONFIG_MISTAKES,
+        NAMESPACE_MISTAKES,
+        ACCESS_MISTAKES,
+        BACKUP_MISTAKES,
     ] {
-        check_slips_change_nothing(&shop, slips).await;
+        check_mistakes_change_nothing(&shop, mistakes).await;
     }
     check_instance_of_a_client_is_protected(&shop, 81).await;
 
@@ -242,9 +242,9 @@ async fn other_slips_are_refused_with_advice() {
     assert_eq!(said.matches("invalid Zip archive").count(), 1, "{said}");
 }
 
-async fn check_slips_change_nothing(shop: &Shop, slips: &[(&str, &str)]) {
+async fn check_mistakes_change_nothing(shop: &Shop, mistakes: &[(&str, &str)]) {
     let before = shop.state().await;
-    for &(words, advice) in slips {
+    for &(words, advice) in mistakes {
         assert_refused(shop.run(words), advice);
     }
     assert_eq!(shop.state().await, before);
@@ -254,12 +254,12 @@ async fn check_slips_change_nothing(shop: &Shop, slips: &[(&str, &str)]) {
 async fn check_instance_of_a_client_is_protected(shop: &Shop, port: u16) {
     let deregister = format!("instance deregister cart 10.0.0.1:{port}");
     let duplicate = format!("instance register cart 10.0.0.1:{port}");
-    let slips = [
+    let mistakes = [
         (deregister.as_str(), "connected client"),
         (duplicate.as_str(), "connected client"),
         (duplicate.as_str(), "add --allow-similar"),
     ];
-    check_slips_change_nothing(shop, &slips).await;
+    check_mistakes_change_nothing(shop, &mistakes).await;
 
     shop.run(&format!("{duplicate} --allow-similar"))
         .expect("follows the advice");
@@ -498,7 +498,7 @@ async fn a_node_that_has_lost_its_data_displaces_no_backup() {
 }
 
 #[tokio::test]
-async fn a_name_that_a_client_listens_to_is_no_slip() {
+async fn a_name_that_a_client_listens_to_is_no_mistake() {
     let shop = Shop::open().await;
     let set = "config set orders.yaml draft";
     assert_refused(shop.run(set), "--allow-similar");
@@ -513,7 +513,7 @@ async fn a_name_that_a_client_listens_to_is_no_slip() {
 }
 
 #[tokio::test]
-async fn a_slip_in_a_directory_is_found_before_the_first_change() {
+async fn a_mistake_in_a_directory_is_found_before_the_first_change() {
     let shop = Shop::open().await;
     let file = |name: &str| shop.dir.path().join("repo/SHOP").join(name);
     for name in ["item.yaml", "items.yaml", "orders.yml"] {

@@ -103,7 +103,7 @@ impl NacosGrpc {
         let response = codec::response(answer.kind, &answer.body, compression);
         let mut response = answer.reservation.hold(response);
         // Tell the transport who the caller is, so that the connection's load is charged to them.
-        response.extensions_mut().insert(answer.party);
+        response.extensions_mut().insert(answer.quota_key);
         response
     }
 }

@@ -15,7 +15,7 @@ use roster_model::{
     RegistryError, ServiceKey,
 };
 use roster_runtime::{
-    Party, Runtime,
+    QuotaKey, Runtime,
     connection::{BudgetError, Connection, Connections, Reservation, UnservedFeature},
     metrics::{Metrics, RequestResult, names},
 };
@@ -54,7 +54,7 @@ pub(super) struct UnaryResponse {
     /// Its memory, which stays reserved until it is sent.
     pub(super) reservation: Reservation,
     /// Whom admission control charges for the request.
-    pub(super) party: Party,
+    pub(super) quota_key: QuotaKey,
 }
 
 /// Who sent a request, and what it said about itself in this call.
@@ -141,7 +141,8 @@ impl UnaryService {
         // The response takes memory until the client has read it.
         let mut reservation = Reservation::default();
         let bytes = answer.as_ref().map_or(0, BodyParts::plain_bytes);
-        if let Err(error) = connection.reserve_memory(&mut reservation, || principal.party(), bytes)
+        if let Err(error) =
+            connection.reserve_memory(&mut reservation, || principal.quota_key(), bytes)
         {
             answer = Err(overloaded(kind, connection, error));
         }
@@ -151,7 +152,7 @@ impl UnaryService {
             kind: response_kind,
             body,
             reservation,
-            party: principal.party(),
+            quota_key: principal.quota_key(),
         })
     }
 
@@ -614,8 +615,8 @@ fn reserve_decoded(
         return Ok(arrived);
     }
     // A sender without the required login is refused before a long body is decoded.
-    let party = caller.principal.party();
-    if matches!(party, Party::Anonymous(_)) {
+    let quota_key = caller.principal.quota_key();
+    if matches!(quota_key, QuotaKey::Anonymous(_)) {
         return Ok(arrived);
     }
 
@@ -624,9 +625,11 @@ fn reserve_decoded(
     drop(arrived);
 
     let mut reservation = Reservation::default();
-    caller
-        .connection
-        .reserve_memory(&mut reservation, || party, message_bytes + decoded_bytes)?;
+    caller.connection.reserve_memory(
+        &mut reservation,
+        || quota_key,
+        message_bytes + decoded_bytes,
+    )?;
     Ok(reservation)
 }
 

@@ -11,7 +11,7 @@ use hyper::body::Incoming;
 use prost::{Message, encoding};
 use roster_model::limits;
 use roster_runtime::{
-    Party,
+    QuotaKey,
     connection::{BudgetError, Connection, Reservation},
 };
 use roster_wire::{
@@ -85,19 +85,22 @@ impl NacosGrpc {
         message: &[u8],
         bytes: usize,
     ) -> Result<(), BudgetError> {
-        connection.reserve_memory(reservation, || self.party(message, connection), bytes)
+        connection.reserve_memory(reservation, || self.quota_key(message, connection), bytes)
     }
 
     /// The caller whose memory quota pays for the message that starts with these bytes. Without a
     /// valid token in them, that is the user of the connection's last session, if any.
-    fn party(&self, begin: &[u8], connection: &Connection) -> Party {
+    fn quota_key(&self, begin: &[u8], connection: &Connection) -> QuotaKey {
         let metadata = peek_metadata(begin);
         let login = credentials(RequestType::of(&metadata.r#type), Some(&metadata.headers));
         let address = connection.peer().ip();
-        let party = self.authorizer.authenticate_token(login, address).party();
-        match (party, connection.login().sessions.last()) {
-            (Party::Anonymous(_), Some(session)) => Party::of(&session.user, address),
-            (party, _) => party,
+        let quota_key = self
+            .authorizer
+            .authenticate_token(login, address)
+            .quota_key();
+        match (quota_key, connection.login().sessions.last()) {
+            (QuotaKey::Anonymous(_), Some(session)) => QuotaKey::of(&session.user, address),
+            (quota_key, _) => quota_key,
         }
     }
 }

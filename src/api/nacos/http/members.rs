@@ -355,7 +355,7 @@ mod tests {
         let others =
             [("n3:1", Some(30)), ("n1:1", Some(200)), ("n4:1", None)].map(|(address, heard)| {
                 MemberDetail {
-                    peer: Peer::unheard(address.into()),
+                    peer: Peer::from_address(address.into()),
                     heard,
                     ..MemberDetail::default()
                 }

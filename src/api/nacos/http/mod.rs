@@ -154,7 +154,7 @@ async fn perform(call: NacosCall<'_>, operation: &Operation) -> Result<NacosAnsw
     // A page can have thousands of entries. If many callers ask for such pages at once, other
     // requests get their turn in between.
     let turn = if operation.is_paged() {
-        Some(Box::pin(api.pages.turn(call.principal.party())).await)
+        Some(Box::pin(api.pages.turn(call.principal.quota_key())).await)
     } else {
         None
     };

@@ -102,7 +102,7 @@ async fn a_node_that_cannot_recognize_others_refuses_them() {
 }
 
 #[test]
-fn a_hello_of_another_version_or_without_a_life_is_refused() {
+fn a_hello_of_another_version_or_without_an_incarnation_is_refused() {
     let hello = credentials(1, "a", "s").hello().expect("random numbers");
     let hello = proto::Hello::decode(hello).expect("a hello");
     let refusal = |hello: proto::Hello| {

@@ -162,7 +162,7 @@ impl Group {
     fn cross_check(&self, running: &RunningRaft, answers: &[NodeStatus], checked: Checkpoint) {
         let members = running.members();
         let has_quorum = has_quorum(running, &members, answers);
-        self.outsiders.lock().had_quorum = has_quorum;
+        self.foreign_nodes.lock().had_quorum = has_quorum;
         self.choose_announcements(running, has_quorum, answers);
         let other_groups = self.find_other_groups(running.identity.group, has_quorum, answers);
 

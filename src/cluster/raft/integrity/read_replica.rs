@@ -151,9 +151,9 @@ impl Group {
         }
     }
 
-    /// While Raft runs: makes this node a read replica whenever Raft is late, until this is dropped.
-    /// The work runs outside the thread of Raft, which sled blocks if it writes a batch during a
-    /// flush.
+    /// While Raft runs: makes this node a read replica whenever Raft is late, until this is
+    /// dropped. The work runs outside the thread of Raft, which sled blocks if it writes a batch
+    /// during a flush.
     pub(crate) async fn read_ahead_when_needed(&self, running: &Arc<RunningRaft>) {
         let group = self.arc();
         let running = running.clone();
@@ -195,8 +195,8 @@ impl Group {
         }
     }
 
-    /// Whether this member does not hear a leader, or cannot call it. A node that joins gets its data
-    /// through Raft, and one that is fenced must keep the data that the others are to judge.
+    /// Whether this member does not hear a leader, or cannot call it. A node that joins gets its
+    /// data through Raft, and one that is fenced must keep the data that the others are to judge.
     fn is_apart_from_leader(&self, running: &RunningRaft) -> bool {
         (!running.hears_leader() || running.monitor.is_leader_unusable())
             && running.has_cluster_data()
@@ -222,8 +222,8 @@ impl Group {
         }
     }
 
-    /// Keeps applying the committed entries of other members. Raft still runs, and remains in charge
-    /// of checking the data. Never returns, and may be dropped at any time.
+    /// Keeps applying the committed entries of other members. Raft still runs, and remains in
+    /// charge of checking the data. Never returns, and may be dropped at any time.
     async fn read_ahead(&self, running: &RunningRaft) {
         loop {
             tokio::select! {
@@ -406,7 +406,7 @@ impl Group {
         for check in [Check::States, Check::OtherGroups, Check::Quorum] {
             self.diagnosis.report(check, None);
         }
-        // A replica asks nobody else now, so it would not notice that an outsider has left.
+        // A replica asks nobody else now, so it would not notice that a foreign node has left.
         self.peers.set_foreign(&[]);
     }
 
@@ -472,9 +472,9 @@ impl Group {
         Ok(())
     }
 
-    /// Downloads the whole applied state of a source, replaces the state in `shared` by it, and passes
-    /// the differences to the registry. For a read replica that cannot catch up from the log.
-    /// Nothing is written to disk.
+    /// Downloads the whole applied state of a source, replaces the state in `shared` by it, and
+    /// passes the differences to the registry. For a read replica that cannot catch up from the
+    /// log. Nothing is written to disk.
     async fn download(
         &self,
         upstream: &mut Upstream<'_>,

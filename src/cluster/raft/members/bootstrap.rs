@@ -35,10 +35,10 @@ use crate::{
         error::NotRunning,
         group::{Group, RunningRaft},
         members::{
+            foreign_nodes::ANNOUNCE_INTERVAL,
             formation::{Caller, Decision, EmptyNode, GroupFacts, SeedState},
             identity::MemberIdentity,
             membership::{ANSWER_MARGIN, MemberChangeError},
-            outsiders::ANNOUNCE_INTERVAL,
         },
         state::checkpoint::{Checkpoint, Comparison},
         transport::client_pool::ClientPool,
@@ -102,7 +102,8 @@ pub(crate) struct NodeStatus {
     pub(crate) lacks_key: bool,
     /// Its identity, if read replicas may copy its applied state. Raft need not run there.
     pub(crate) offers_state_as: Option<MemberIdentity>,
-    /// Main address of the leader to which it would pass requests on. Empty if it cannot be a relay.
+    /// Main address of the leader to which it would pass requests on. Empty if it cannot be a
+    /// relay.
     pub(crate) relays_to: String,
 }
 
@@ -264,7 +265,7 @@ impl Group {
             );
         }
 
-        let mut callers = self.outsiders.lock().callers(None);
+        let mut callers = self.foreign_nodes.lock().callers(None);
         for other in answers.iter().filter(|other| !other.has_data) {
             for address in &other.callers {
                 callers.entry(address.into()).or_insert(false);

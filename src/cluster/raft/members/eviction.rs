@@ -117,7 +117,7 @@ impl Group {
             let mut members = applied.meta.last_membership.nodes();
             let is_out = members.all(|(_, member)| member.address != evicted.address);
             let runs = evicted.id == running.identity.id
-                || self.outsiders.lock().has_called(&evicted.address);
+                || self.foreign_nodes.lock().has_called(&evicted.address);
             if is_out && runs {
                 addresses.push(evicted.address);
             }

@@ -1,12 +1,12 @@
 //! The rules for founding a group, joining one, and yielding to another one, as pure functions.
 //!
 //! They promise, in this order:
-//! 1. A group with a quorum and users' data never stops because of an outsider.
+//! 1. A group with a quorum and users' data never stops because of a foreign node.
 //! 2. A group without a quorum yields to the group that was recovered from it.
 //! 3. Empty nodes found no group while they are in contact with a node that has data.
 //!
-//! `bootstrap.rs` and `outsiders.rs` collect the facts. `tests/formation.rs` checks the promises
-//! with a model checker, and `docs/design/membership.md` has the reasons.
+//! `bootstrap.rs` and `foreign_nodes.rs` collect the facts. `tests/formation.rs` checks the
+//! promises with a model checker, and `docs/design/membership.md` has the reasons.
 
 use std::collections::BTreeMap;
 
@@ -57,7 +57,7 @@ pub(crate) struct GroupFacts {
 
 /// A node of another group, as a member sees it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub(crate) struct Outsider {
+pub(crate) struct ForeignNode {
     pub(crate) group: GroupFacts,
     /// Whether it answers at the address of a member, and so has taken that member's place.
     pub(crate) replaces_member: bool,
@@ -66,8 +66,8 @@ pub(crate) struct Outsider {
     pub(crate) has_coexisted: bool,
 }
 
-impl Outsider {
-    /// The outsider after it has answered with `group`. `before` is its previous state.
+impl ForeignNode {
+    /// The foreign node after it has answered with `group`. `before` is its previous state.
     pub(crate) fn observed(
         before: Option<Self>,
         own: GroupFacts,
@@ -84,15 +84,15 @@ impl Outsider {
     }
 }
 
-/// Whether a member of the group `own` must stop serving because of `outsider`. The answer is never
-/// stored, so a group that regains its quorum serves again.
-pub(crate) fn must_yield(own: GroupFacts, outsider: Outsider) -> bool {
-    let other = outsider.group;
+/// Whether a member of the group `own` must stop serving because of `foreign_node`. The answer is
+/// never stored, so a group that regains its quorum serves again.
+pub(crate) fn must_yield(own: GroupFacts, foreign_node: ForeignNode) -> bool {
+    let other = foreign_node.group;
     if is_successor(own.id, other.id) {
         return false;
     }
     if is_successor(other.id, own.id) {
-        let is_rehearsal = outsider.has_coexisted && !outsider.replaces_member;
+        let is_rehearsal = foreign_node.has_coexisted && !foreign_node.replaces_member;
         return !own.has_quorum && !is_rehearsal;
     }
 
@@ -104,7 +104,8 @@ pub(crate) fn must_yield(own: GroupFacts, outsider: Outsider) -> bool {
     }
 
     // A backup does not name its group, so a restored group is recognized only by its place.
-    let is_replacement = other.has_quorum && outsider.replaces_member && !outsider.has_coexisted;
+    let is_replacement =
+        other.has_quorum && foreign_node.replaces_member && !foreign_node.has_coexisted;
     !own.has_quorum && is_replacement
 }
 
@@ -257,15 +258,16 @@ impl<'a> EmptyNode<'a> {
             }
         }
 
-        // No outsider keeps a working group from replacing one of its members.
+        // No foreign node keeps a working group from replacing one of its members.
         if expecting.len() == 1 {
             return Ok(expecting.into_values().next());
         }
 
         let mut serving = groups.values().filter(|(_, own)| {
             let mut others = groups.values();
-            !others
-                .any(|(_, other)| must_yield(*own, Outsider::observed(None, *own, *other, false)))
+            !others.any(|(_, other)| {
+                must_yield(*own, ForeignNode::observed(None, *own, *other, false))
+            })
         });
         match (serving.next(), serving.next()) {
             (Some(&(first, _)), Some(&(second, _))) => {

@@ -5,7 +5,7 @@
 mod audit;
 pub(super) mod bootstrap;
 pub(super) mod eviction;
+pub(super) mod foreign_nodes;
 pub(super) mod formation;
 pub(super) mod identity;
 pub(super) mod membership;
-pub(super) mod outsiders;

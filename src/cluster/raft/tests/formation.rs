@@ -7,7 +7,7 @@
 use stateright::{Checker, Model, Property};
 
 use crate::raft::members::formation::{
-    Caller, Decision, EmptyNode, GroupFacts, Outsider, SeedState, may_act_as_member, must_yield,
+    Caller, Decision, EmptyNode, ForeignNode, GroupFacts, SeedState, may_act_as_member, must_yield,
     successor_id,
 };
 
@@ -53,7 +53,7 @@ struct World {
     members: [Machines; 8],
     voters: [Machines; 8],
     is_founded_used: bool,
-    /// For each machine: the outsiders with [`Outsider::has_coexisted`].
+    /// For each machine: the foreign nodes with [`ForeignNode::has_coexisted`].
     coexisted: [Machines; 6],
     yielding: Machines,
     has_founded_beside_data: bool,
@@ -109,7 +109,7 @@ impl World {
     }
 
     /// The nodes of other groups with which a member of `group` is in contact.
-    fn outsiders(&self, machine: usize, group: usize) -> Machines {
+    fn foreign_nodes(&self, machine: usize, group: usize) -> Machines {
         let own = self.running[group];
         (self.calls(machine) | self.callers_of(own)) & self.in_groups() & !own
     }
@@ -126,11 +126,11 @@ impl World {
             return true;
         }
         each(self.running[ORIGINAL]).all(|machine| {
-            let outsiders = self.outsiders(machine, ORIGINAL);
+            let foreign_nodes = self.foreign_nodes(machine, ORIGINAL);
             let rehearsals = self.coexisted[machine] & !self.members[ORIGINAL];
-            let recovered = outsiders & !self.running[FOUNDED] & !rehearsals;
+            let recovered = foreign_nodes & !self.running[FOUNDED] & !rehearsals;
             if has(self.yielding, machine) {
-                outsiders & !rehearsals != 0
+                foreign_nodes & !rehearsals != 0
             } else {
                 recovered == 0
             }
@@ -236,25 +236,26 @@ impl Formation {
         for machine in each(world.in_groups()) {
             let group = world.group_of(machine).expect("a member");
             let own = world.facts(group);
-            let outsiders = world.outsiders(machine, group);
+            let foreign_nodes = world.foreign_nodes(machine, group);
 
             let mut yields = false;
-            for other in each(outsiders) {
-                let before = Outsider {
+            for other in each(foreign_nodes) {
+                let before = ForeignNode {
                     group: world.facts(world.group_of(other).expect("a member")),
                     replaces_member: has(world.members[group], other),
                     has_coexisted: has(coexisted[machine], other),
                 };
                 let now =
-                    Outsider::observed(Some(before), own, before.group, before.replaces_member);
+                    ForeignNode::observed(Some(before), own, before.group, before.replaces_member);
                 world.coexisted[machine] |= u8::from(now.has_coexisted) << other;
                 yields |= must_yield(own, now);
             }
 
             if self.rules == Rules::CountAddresses {
                 let configured = world.voters[group] | seeds(machine);
-                let in_own_group = (world.voters[group] & !outsiders).count_ones();
-                yields = outsiders & configured != 0 && in_own_group * 2 <= configured.count_ones();
+                let in_own_group = (world.voters[group] & !foreign_nodes).count_ones();
+                yields =
+                    foreign_nodes & configured != 0 && in_own_group * 2 <= configured.count_ones();
             }
             world.yielding |= u8::from(yields) << machine;
         }
@@ -412,22 +413,25 @@ fn an_old_node_yields_to_a_restored_group_and_to_one_that_was_recovered_twice() 
     };
 
     let twice = working(successor_id(successor_id(old.id, 1), 2));
-    assert!(must_yield(old, Outsider::observed(None, old, twice, false)));
+    assert!(must_yield(
+        old,
+        ForeignNode::observed(None, old, twice, false)
+    ));
 
     let restored = working(1);
     assert!(must_yield(
         old,
-        Outsider::observed(None, old, restored, true)
+        ForeignNode::observed(None, old, restored, true)
     ));
     assert!(!must_yield(
         old,
-        Outsider::observed(None, old, restored, false)
+        ForeignNode::observed(None, old, restored, false)
     ));
 
     // A stray node that was there before the quorum was lost has replaced nothing.
-    let stray = Outsider::observed(None, working(old.id), restored, true);
+    let stray = ForeignNode::observed(None, working(old.id), restored, true);
     assert!(!must_yield(
         old,
-        Outsider::observed(Some(stray), old, restored, true)
+        ForeignNode::observed(Some(stray), old, restored, true)
     ));
 }

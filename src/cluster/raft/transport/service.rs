@@ -235,22 +235,22 @@ fn describe_contacts(
     // An evicted non-voter still has the id of the group.
     let is_member = running.is_some_and(|running| running.other_addresses().contains(address));
 
-    let mut outsiders = group.outsiders.lock();
+    let mut foreign_nodes = group.foreign_nodes.lock();
     if let Some(id) = caller_group
         && !(caller_group == own_group && is_member)
     {
-        outsiders.record_call(address, id, request.get_ref().invites);
+        foreign_nodes.record_call(address, id, request.get_ref().invites);
     }
-    answer.callers = outsiders
+    answer.callers = foreign_nodes
         .callers(own_group)
         .into_keys()
         .map(Into::into)
         .collect();
-    answer.has_quorum = is_led || outsiders.had_quorum;
+    answer.has_quorum = is_led || foreign_nodes.had_quorum;
 
     // Counting instances takes the node's lock, which the regular checks of members avoid.
-    let is_routine = caller_group == own_group && outsiders.is_empty();
-    drop(outsiders);
+    let is_routine = caller_group == own_group && foreign_nodes.is_empty();
+    drop(foreign_nodes);
     answer.has_user_data = !is_routine && group.has_user_data();
 }
 

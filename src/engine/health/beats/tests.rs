@@ -90,7 +90,7 @@ impl Scene {
 fn a_lease_a_queue_and_earlier_silence_move_the_timeouts() {
     let calm = SilenceFacts {
         last: Tick(100_000),
-        unheard: 0,
+        total_silence: 0,
         restart_window: 115_000,
         lease: None,
         queue_delay: 0,
@@ -103,8 +103,8 @@ fn a_lease_a_queue_and_earlier_silence_move_the_timeouts() {
         queue_delay: 1_000,
         ..calm
     };
-    let long_unheard = SilenceFacts {
-        unheard: 135_000,
+    let long_silence = SilenceFacts {
+        total_silence: 135_000,
         ..held
     };
 
@@ -118,7 +118,7 @@ fn a_lease_a_queue_and_earlier_silence_move_the_timeouts() {
         (queued, 115_000, None, Some(117_000)),
         (queued, 117_000, Some(Silence::Unhealthy), Some(130_000)),
         (
-            long_unheard,
+            long_silence,
             100_000,
             Some(Silence::Unhealthy),
             Some(110_000),

@@ -359,7 +359,7 @@ fn heartbeats_may_wait_at_any_member_that_does_not_refuse_them() {
 }
 
 #[test]
-fn a_node_without_a_quorum_keeps_unheard_providers_for_its_long_wait_and_one_heartbeat_lease() {
+fn a_node_without_a_quorum_keeps_silent_providers_for_its_long_wait_and_one_heartbeat_lease() {
     let mut nodes = http_cluster();
     nodes.cut(0, 1);
     nodes.cut(0, 2);

@@ -24,7 +24,7 @@ const ALL: [usize; 3] = [0, 1, 2];
 const BOUND: Duration = Duration::from_secs(30);
 /// Enough for two cross-checks, and for a node without a leader to become stale.
 const SETTLED: Duration = Duration::from_secs(7);
-/// Longer than a node remembers a silent outsider.
+/// Longer than a node remembers a silent foreign node.
 const LONG_CUT: Duration = Duration::from_secs(40);
 /// The service that all members have before a scenario begins.
 const SERVICE: u64 = 1;

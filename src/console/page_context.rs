@@ -85,7 +85,7 @@ pub(super) fn none_if<T>(
 pub(super) type PageResult = Result<String, PageError>;
 
 /// A request for a page by somebody who may use the console.
-pub(super) struct Visit {
+pub(super) struct PageContext {
     pub(super) console: Arc<Console>,
     pub(super) language: Language,
     /// The name of the user. None if nobody has to log in.
@@ -268,13 +268,13 @@ pub(super) fn remove_credentials(uri: &mut Uri) {
     *uri = Uri::from_parts(parts).unwrap_or_default();
 }
 
-impl Texts for Visit {
+impl Texts for PageContext {
     fn language(&self) -> Language {
         self.language
     }
 }
 
-impl Visit {
+impl PageContext {
     /// The diff of two contents, which takes too long for a worker of the runtime.
     pub(super) async fn compare(
         &self,
@@ -441,8 +441,8 @@ impl Visit {
             .map_err(|error| broken(endpoint.path, &error))
     }
 
-    /// The part of [`Visit::ask`] that is not generic. It is boxed, so that all calls share its
-    /// machine code.
+    /// The part of [`PageContext::ask`] that is not generic. It is boxed, so that all calls share
+    /// its machine code.
     fn fetch(&self, request: EndpointRequest) -> BoxFuture<'_, Result<Bytes, PageError>> {
         Box::pin(async move {
             let mut request = http_request(request)?;
@@ -505,23 +505,23 @@ struct ErrorPage<'a> {
 /// into an error page.
 pub(super) async fn serve(console: Arc<Console>, request: Request, render: Renderer) -> Response {
     let (parts, body) = request.into_parts();
-    let mut visit = match Visit::new(&console, parts, body) {
-        Ok(visit) => visit,
+    let mut context = match PageContext::new(&console, parts, body) {
+        Ok(context) => context,
         Err(response) => return *response,
     };
-    visit.load_namespaces().await;
-    if let Ok(cluster) = visit.ask(endpoints::GET_CLUSTER, &NoInput).await {
-        visit.verdict = Some(cluster.health.verdict);
+    context.load_namespaces().await;
+    if let Ok(cluster) = context.ask(endpoints::GET_CLUSTER, &NoInput).await {
+        context.verdict = Some(cluster.health.verdict);
     }
 
-    match render(&visit).await {
-        Ok(page) => (axum::Extension(visit.principal.party()), Html(page)).into_response(),
-        Err(error) => render_error(&visit, &error),
+    match render(&context).await {
+        Ok(page) => (axum::Extension(context.principal.quota_key()), Html(page)).into_response(),
+        Err(error) => render_error(&context, &error),
     }
 }
 
 /// The page that says why the wanted one cannot be shown.
-fn render_error(visit: &Visit, error: &PageError) -> Response {
+fn render_error(context: &PageContext, error: &PageError) -> Response {
     let status = match error {
         // The login has ended during the request. A page has no challenge that a 401 could name.
         PageError::Api(ErrorResponse { code: 401, .. }) => StatusCode::FORBIDDEN,
@@ -530,17 +530,17 @@ fn render_error(visit: &Visit, error: &PageError) -> Response {
         PageError::Page(_) => StatusCode::INTERNAL_SERVER_ERROR,
     };
     let message = match error {
-        PageError::Forbidden => visit.t("read-only-user").into_owned(),
+        PageError::Forbidden => context.t("read-only-user").into_owned(),
         PageError::Api(_) | PageError::Page(_) => error.to_string(),
     };
     let title = match status {
-        StatusCode::FORBIDDEN => visit.t("no-permission"),
-        StatusCode::NOT_FOUND => visit.t("not-found"),
-        _ => visit.t("failed"),
+        StatusCode::FORBIDDEN => context.t("no-permission"),
+        StatusCode::NOT_FOUND => context.t("not-found"),
+        _ => context.t("failed"),
     };
 
     let page = ErrorPage {
-        frame: visit.frame(Section::None, title),
+        frame: context.frame(Section::None, title),
         message,
     };
     let html = page.render().unwrap_or_else(|error| error.to_string());

@@ -24,13 +24,13 @@ use crate::raft::{
     group::{Group, RunningRaft},
     members::{
         bootstrap::NodeStatus,
-        formation::{GroupFacts, Outsider, must_yield},
+        formation::{ForeignNode, GroupFacts, must_yield},
     },
 };
 
 /// How often a node with data calls the addresses at which empty nodes could found a group.
 pub(crate) const ANNOUNCE_INTERVAL: Duration = Duration::from_millis(500);
-/// How long a caller or an outsider is remembered after it has fallen silent.
+/// How long a caller or a foreign node is remembered after it has fallen silent.
 const RETENTION: Duration = Duration::from_secs(30);
 
 /// The last call of a node with data.
@@ -42,10 +42,10 @@ struct Call {
 
 /// What this node knows of nodes outside of its group. All maps are by main address.
 #[derive(Default)]
-pub(crate) struct Outsiders {
+pub(crate) struct ForeignNodes {
     calls: BTreeMap<CompactString, Call>,
     /// The nodes of other groups, each with the time of its last answer.
-    seen: BTreeMap<CompactString, (Outsider, Instant)>,
+    seen: BTreeMap<CompactString, (ForeignNode, Instant)>,
     /// The addresses that this node invites to join, from its recovery until a voter has joined.
     pub(crate) invited: BTreeSet<CompactString>,
     /// Whether the own group had a quorum at the last check.
@@ -57,7 +57,7 @@ pub(crate) struct Outsiders {
     had_instances: bool,
 }
 
-impl Outsiders {
+impl ForeignNodes {
     /// Records that the node at `address`, which has data of `group`, has called.
     pub(crate) fn record_call(&mut self, address: &str, group: u128, invites: bool) {
         self.calls.retain(|_, call| call.at.elapsed() < RETENTION);
@@ -95,9 +95,9 @@ impl Outsiders {
                 Some(group) if group.id != own.id => {
                     let before = self.seen.get(&other.address).map(|(before, _)| *before);
                     let replaces_member = members.contains(&other.address.as_str());
-                    let outsider = Outsider::observed(before, own, group, replaces_member);
+                    let foreign_node = ForeignNode::observed(before, own, group, replaces_member);
                     self.seen
-                        .insert(other.address.clone(), (outsider, Instant::now()));
+                        .insert(other.address.clone(), (foreign_node, Instant::now()));
                 }
                 // Raft does not run there, so the node cannot say whose data it has.
                 None if other.has_data => {}
@@ -108,12 +108,13 @@ impl Outsiders {
         }
 
         // Outdated data does not become current because the group that replaced it is down.
-        self.seen.retain(|_, (outsider, at)| {
-            at.elapsed() < RETENTION || (outsider.replaces_member && must_yield(own, *outsider))
+        self.seen.retain(|_, (foreign_node, at)| {
+            at.elapsed() < RETENTION
+                || (foreign_node.replaces_member && must_yield(own, *foreign_node))
         });
         self.seen
             .values()
-            .any(|(outsider, _)| must_yield(own, *outsider))
+            .any(|(foreign_node, _)| must_yield(own, *foreign_node))
     }
 }
 
@@ -126,23 +127,23 @@ impl Group {
         {
             return true;
         }
-        if self.outsiders.lock().had_instances {
+        if self.foreign_nodes.lock().had_instances {
             return true;
         }
 
-        let yields_as_unused = self.outsiders.lock().yields_as_unused;
+        let yields_as_unused = self.foreign_nodes.lock().yields_as_unused;
         !yields_as_unused && self.runtime.stats().size.instances > 0
     }
 
     /// Records on disk that a group without persistent data is in use. Otherwise it would look
     /// like a new one after an outage, until its providers have registered again.
     pub(crate) fn remember_use(&self, running: &RunningRaft) {
-        let is_recorded = self.outsiders.lock().had_instances;
+        let is_recorded = self.foreign_nodes.lock().had_instances;
         if is_recorded || running.shared.current().state.has_user_data() || !self.has_user_data() {
             return;
         }
 
-        self.outsiders.lock().had_instances = true;
+        self.foreign_nodes.lock().had_instances = true;
         let file = self.identity_file();
         // The regular check must not wait for the disk.
         tokio::spawn(async move {
@@ -161,7 +162,7 @@ impl Group {
         answers: &[NodeStatus],
     ) -> Option<GroupProblem> {
         let mut answered = answers.iter().filter_map(NodeStatus::facts);
-        if self.outsiders.lock().is_empty() && answered.clone().all(|other| other.id == group) {
+        if self.foreign_nodes.lock().is_empty() && answered.clone().all(|other| other.id == group) {
             return None;
         }
 
@@ -176,12 +177,12 @@ impl Group {
         let peers = cluster.peers.iter();
         let members: Vec<&str> = peers.map(|peer| peer.listed_address.as_str()).collect();
 
-        let mut outsiders = self.outsiders.lock();
-        let yields = outsiders.update(own, &members, answers);
-        outsiders.yields_as_unused =
+        let mut foreign_nodes = self.foreign_nodes.lock();
+        let yields = foreign_nodes.update(own, &members, answers);
+        foreign_nodes.yields_as_unused =
             yields && !own.has_user_data && cluster.phase != Phase::Loading;
-        let addresses: Vec<CompactString> = outsiders.seen.keys().cloned().collect();
-        drop(outsiders);
+        let addresses: Vec<CompactString> = foreign_nodes.seen.keys().cloned().collect();
+        drop(foreign_nodes);
 
         tracing::debug!(?own, ?addresses, yields, "compared this group with others");
         self.peers.set_foreign(&addresses);
@@ -196,7 +197,7 @@ impl Group {
 
     /// The seeds and the invited addresses that are not those of members.
     pub(crate) fn outside_addresses(&self, running: &RunningRaft) -> BTreeSet<CompactString> {
-        let mut addresses = self.outsiders.lock().invited.clone();
+        let mut addresses = self.foreign_nodes.lock().invited.clone();
         addresses.extend(self.bootstrap.seeds.iter().cloned());
         addresses.remove(&self.address());
         for member in running.other_addresses() {
@@ -206,7 +207,7 @@ impl Group {
     }
 
     /// Asks all nodes that this one is in contact with for their status: the members, the seeds,
-    /// the invited nodes, and the outsiders that have called a member.
+    /// the invited nodes, and the foreign nodes that have called a member.
     pub(crate) async fn ask_contacts(&self, running: &RunningRaft) -> Vec<NodeStatus> {
         let mut listed = self.outside_addresses(running);
         listed.extend(running.other_addresses());
@@ -222,7 +223,12 @@ impl Group {
 
         // These get no introduction. Otherwise two nodes would keep calling each other forever.
         let group = Some(running.identity.group);
-        let mut callers: BTreeSet<_> = self.outsiders.lock().callers(group).into_keys().collect();
+        let mut callers: BTreeSet<_> = self
+            .foreign_nodes
+            .lock()
+            .callers(group)
+            .into_keys()
+            .collect();
         for member in answers.iter().filter(|other| other.group() == group) {
             callers.extend(member.callers.iter().map(CompactString::from));
         }
@@ -238,7 +244,7 @@ impl Group {
         let mut request = proto::StatusRequest::default();
         if running.has_data() {
             request.group = Some(encode_node(NodeId(running.identity.group)));
-            request.invites = self.outsiders.lock().invited.contains(address);
+            request.invites = self.foreign_nodes.lock().invited.contains(address);
         }
         request
     }
@@ -290,13 +296,13 @@ impl Group {
     /// former members and its seeds.
     pub(crate) fn load_group_history(&self) {
         let had_instances = self.identity_file().is_in_use();
-        self.outsiders.lock().had_instances = had_instances;
+        self.foreign_nodes.lock().had_instances = had_instances;
 
         match self.identity_file().former_members() {
             Ok(None) => {}
             Ok(Some(mut invited)) => {
                 invited.extend(self.bootstrap.seeds.iter().cloned());
-                self.outsiders.lock().invited = invited;
+                self.foreign_nodes.lock().invited = invited;
             }
             Err(error) => tracing::warn!(%error, "cannot invite the former members to join"),
         }
@@ -305,12 +311,12 @@ impl Group {
     /// Ends the invitations once another voter has joined. The remaining nodes find that voter
     /// among their peers, and a node that an operator removes later must not be invited again.
     pub(crate) async fn end_invitations(&self, running: &RunningRaft) {
-        let is_inviting = !self.outsiders.lock().invited.is_empty();
+        let is_inviting = !self.foreign_nodes.lock().invited.is_empty();
         if !is_inviting || running.members().voter_ids().count() < 2 {
             return;
         }
 
-        self.outsiders.lock().invited.clear();
+        self.foreign_nodes.lock().invited.clear();
         let file = self.identity_file();
         if let Ok(Err(error)) = off_thread(move || file.forget_former_members()).await {
             tracing::warn!(%error, "cannot store that the former members are no longer invited");
