@@ -1,4 +1,4 @@
-//! The promises of a cluster, and their deadlines (`docs/concepts/guarantees.md`).
+//! The promises of a cluster, and their deadlines (`docs/development/chaos.md`).
 //!
 //! All times are in seconds. They repeat the documented defaults on purpose: if they came from the
 //! nodes' settings or code, a slower node would move its own deadline.

@@ -1,5 +1,5 @@
-//! The limits of `docs/concepts/guarantees.md` as rules: which fault excuses what, and for how
-//! long. All times are in seconds.
+//! The limits of the guarantees as rules: which fault excuses what, and for how long
+//! (`docs/development/chaos.md`). All times are in seconds.
 
 use super::{Absence, Delay, Effect, FaultHistory, Ghost, Outage, Period};
 use crate::promise::{

@@ -1,4 +1,4 @@
-//! The two duties towards gRPC providers: one that answers is healthy, and one that has frozen is
+//! Failure detection of gRPC providers: one that answers is healthy, and one that has frozen is
 //! unhealthy within seconds, and then left out of the lists of clients. Suspicion never takes out
 //! more than half of a list.
 //!
