@@ -22,7 +22,7 @@ fix: ## format the code and apply the fixes of clippy and ruff
 	tests/run ruff check --fix-only tests
 	tests/run ruff format tests
 
-book: ## build the documentation into target/book, and check its links
+book: ## build the documentation into target/book, and check its links and its search
 	.ci/book
 
 manifests: ## generate deploy/kubernetes.yaml from the Helm chart
