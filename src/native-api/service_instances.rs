@@ -202,7 +202,7 @@ fn sort_value(column: &str, view: &ServiceView, instance: &Instance) -> u64 {
 
 /// `GET /roster/v1/services/instances`: one page of a service's instances, including disabled ones,
 /// the unhealthy ones first. `address` keeps those whose `ip:port` contains one of its
-/// comma-separated texts, but the totals count all. On the first page, `missing` has the instances
+/// comma-separated texts, but the totals count all. On the first page, `lost` has the instances
 /// that the service lost.
 pub(crate) async fn list(context: &Context, params: InstancePageParams) -> ApiResult<InstancePage> {
     let api = &context.api;

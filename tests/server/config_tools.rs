@@ -201,6 +201,16 @@ async fn tags_and_the_addresses_of_a_gray_release_are_lists() {
     assert_eq!(node.get(&format!("{path}?dataId=a")).await["tags"], tags);
     let gray = node.get(&format!("{path}?dataId=a&gray=beta")).await;
     assert_eq!(gray["grayIps"], ips);
+
+    for (query, is_found) in [
+        ("tags=blue,red", true),
+        ("tags=blue&tags=red", true),
+        ("tags=red&tags=blue", true),
+        ("tags=blue&tags=green", false),
+    ] {
+        let list = node.get(&format!("/roster/v1/configs?{query}")).await;
+        assert_eq!(list["configs"] != json!([]), is_found, "{query}: {list}");
+    }
     node.stop().await;
 }
 

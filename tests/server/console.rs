@@ -369,9 +369,9 @@ async fn lists_are_split_into_pages_and_searched() {
         "{second}"
     );
     for (query, expected) in [
-        ("text=s1", 10),
-        ("text=10.0.0.1:&namespace=*", 50),
-        ("text=s1&failing=true", 0),
+        ("query=s1", 10),
+        ("query=10.0.0.1:&namespace=*", 50),
+        ("query=s1&failing=true", 0),
     ] {
         let (_, found) = page(&node, &format!("/console/services?{query}"), &[]).await;
         assert_eq!(rows(&found), expected, "{query}");

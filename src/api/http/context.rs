@@ -195,8 +195,9 @@ impl Context {
 
         // Authenticate by the head of the request.
         let params = Params::of_head(&mut head).await;
-        let params =
+        let mut params =
             params.map_err(|error| unreadable_response(route, error, language(&head.headers)))?;
+        params.join_lists(route.params);
         let caller = read_caller(&api, &head);
         let address = ClientAddress::of(&head.extensions);
         let has_form = format.is_some_and(|format| format != BodyFormat::Json);

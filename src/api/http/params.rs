@@ -18,7 +18,10 @@ use thiserror::Error;
 
 use roster_schema::ErrorCode;
 
-use crate::http::{ApiError, BodyError, bad_request};
+use crate::http::{
+    ApiError, BodyError, bad_request,
+    route::{Param, ParamKind},
+};
 
 /// Limit for the number of parameters. No operation has more than twenty.
 const MAX_PARAMS: usize = 1_000;
@@ -143,6 +146,18 @@ impl Params {
     /// still returns the earlier value.
     pub(crate) fn add(&mut self, name: CompactString, value: CompactString) {
         self.pairs.push((name, value));
+    }
+
+    /// Joins the values of each repeated parameter that `declared` calls a list. Some generated
+    /// clients send `tags=a&tags=b`, although the OpenAPI description asks for `tags=a,b`.
+    pub(crate) fn join_lists(&mut self, declared: &[Param]) {
+        for param in declared {
+            if param.kind == ParamKind::List && self.all(param.name).count() > 1 {
+                let joined = Vec::from_iter(self.all(param.name)).join(",");
+                self.pairs.retain(|(name, _)| name.as_str() != param.name);
+                self.add(param.name.into(), joined.into());
+            }
+        }
     }
 
     /// The names of the parameters, without those in a JSON body.
