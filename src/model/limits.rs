@@ -49,7 +49,7 @@ pub(crate) const CONFIG_SCHEMA: usize = 32_768;
 /// Tags of a config (Nacos `ParamUtils`).
 pub(crate) const CONFIG_TAGS: usize = 5;
 /// Characters of all addresses of a beta.
-pub(crate) const BETA_ADDRESSES: usize = 4_096;
+pub const BETA_ADDRESSES: usize = 4_096;
 /// Gray releases of one config, as in Nacos.
 pub const GRAY_RELEASES: usize = 10;
 /// Former versions that are kept of each config, and of all its gray releases.

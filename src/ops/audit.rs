@@ -373,7 +373,6 @@ impl Ops {
 #[cfg(test)]
 mod tests {
     use roster_model::{CommittedValue, Incarnation, NodeId};
-    use roster_schema::known_or_later;
     use roster_wire::raft::{encode, encode_value};
 
     use super::*;
