@@ -156,11 +156,11 @@ spec:
       automountServiceAccountToken: true
       terminationGracePeriodSeconds: 30
       securityContext:
-        runAsNonRoot: true
-        runAsUser: 8848
-        runAsGroup: 8848
         fsGroup: 8848
         fsGroupChangePolicy: OnRootMismatch
+        runAsGroup: 8848
+        runAsNonRoot: true
+        runAsUser: 8848
         seccompProfile:
           type: RuntimeDefault
       affinity:
@@ -181,7 +181,7 @@ spec:
             app.kubernetes.io/instance: roster
       containers:
       - name: roster
-        image: roster:1.0.0-rc.1
+        image: roster:1.0.0-rc.2
         imagePullPolicy: IfNotPresent
         env:
         - name: POD_NAME

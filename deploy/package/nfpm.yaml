@@ -1,7 +1,7 @@
 # The deb and the rpm. `pack` collects the files, sets the variables, and runs nFPM in that directory.
 name: roster
 arch: ${ARCH}
-# nFPM writes 1.0.0-rc.1 as 1.0.0~rc.1, which dpkg and rpm order before 1.0.0.
+# nFPM writes 1.0.0-rc.2 as 1.0.0~rc.2, which dpkg and rpm order before 1.0.0.
 version: ${VERSION}
 release: 1
 section: net
@@ -33,7 +33,7 @@ scripts:
 contents:
 - { src: files/roster, dst: /usr/bin/roster }
 - { dst: /etc/roster, type: dir }
-- { src: files/roster.toml, dst: /etc/roster/roster.toml, type: config|noreplace }
+- { src: roster.toml, dst: /etc/roster/roster.toml, type: config|noreplace }
 - { src: units/*, dst: /usr/lib/systemd/system/ }
 - { src: roster.sysusers.conf, dst: /usr/lib/sysusers.d/roster.conf }
 - { src: files/man/*, dst: /usr/share/man/man1/ }

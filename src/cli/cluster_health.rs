@@ -25,7 +25,7 @@ pub(super) struct OkToStopArgs {
     address: Option<HostPort>,
     /// Give up after this time.
     #[arg(long, default_value = "2m", value_parser = humantime::parse_duration, value_name = "DURATION")]
-    wait: Duration,
+    timeout: Duration,
     #[command(flatten)]
     target: ApiArgs,
 }
@@ -48,7 +48,7 @@ pub(super) async fn wait_until_ok_to_stop(args: OkToStopArgs) -> anyhow::Result<
             }
             Err(error) => error,
         };
-        if began.elapsed() >= args.wait || is_permanent(&error) {
+        if began.elapsed() >= args.timeout || is_permanent(&error) {
             return Err(error);
         }
 
@@ -73,19 +73,23 @@ fn is_permanent(error: &anyhow::Error) -> bool {
 async fn check_once(args: &OkToStopArgs) -> anyhow::Result<CompactString> {
     // The nodes are asked twice, because those of a busy cluster never show the same index.
     let before = args.target.call(endpoints::LIST_NODES, &NoInput).await?;
-    let newest = before.iter().filter_map(|node| node.applied).max();
+    let newest = before
+        .nodes
+        .iter()
+        .filter_map(|node| node.applied_index)
+        .max();
     sleep(PAUSE).await;
     let reports = args.target.call(endpoints::LIST_NODES, &NoInput).await?;
     let cluster = args.target.call(endpoints::GET_CLUSTER, &NoInput).await?;
 
     let address = match &args.address {
         Some(address) => address.to_compact_string(),
-        None => cluster.node.address,
+        None => cluster.local_node.address,
     };
 
     let mut health = cluster.health;
     let mut confirmed = Vec::new();
-    for report in reports {
+    for report in reports.nodes {
         if report.address == address
             && let Some(error) = report.encryption.and_then(|keys| keys.key_file_error)
         {
@@ -98,7 +102,7 @@ async fn check_once(args: &OkToStopArgs) -> anyhow::Result<CompactString> {
         {
             node.unreachable = report.unreachable.iter().map(Into::into).collect();
         }
-        if report.applied.is_some() && report.applied >= newest {
+        if report.applied_index.is_some() && report.applied_index >= newest {
             confirmed.push(report.address);
         }
     }

@@ -71,7 +71,7 @@ pub(super) async fn run(command: EncryptionCommand) -> anyhow::Result<ExitCode> 
 async fn status(target: &ApiArgs) -> anyhow::Result<ExitCode> {
     let cluster = target.call(endpoints::GET_CLUSTER, &NoInput).await?;
     let reports = target.call(endpoints::LIST_NODES, &NoInput).await?;
-    let nodes = reports_by_member(&cluster, &reports);
+    let nodes = reports_by_member(&cluster, &reports.nodes);
 
     let only_key = find_only_key(&nodes);
     let verdict = match only_key {
@@ -102,9 +102,9 @@ fn reports_by_member<'a>(
     cluster: &'a ClusterStatus,
     reports: &'a [NodeReport],
 ) -> ReportsByMember<'a> {
-    let peers = cluster.members.iter().map(|member| &member.address);
+    let peers = cluster.peers.iter().map(|member| &member.address);
     let mut nodes = ReportsByMember::new();
-    for address in peers.chain([&cluster.node.address]) {
+    for address in peers.chain([&cluster.local_node.address]) {
         let report = reports.iter().find(|report| report.address == *address);
         nodes.insert(
             address,

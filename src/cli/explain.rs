@@ -8,12 +8,12 @@ use roster_model::{DEFAULT_NAMESPACE, HostPort};
 use roster_schema::{ExplainParams, ExplainResponse, RecordedEvent, endpoints};
 
 use crate::{
-    ApiArgs, ServiceGroup, address, millis, printable, success_if, warn_if_filtered,
+    ApiArgs, ServiceGroup, address, failure::FailureKind, millis, printable, warn_if_filtered,
     warn_of_missing_nodes,
 };
 
 /// Tell why an instance is missing or unhealthy, since when, and what happened to it before. Asks
-/// all nodes. The exit code is 1 if they know nothing of the service or the address.
+/// all nodes. The exit code is 4 if they know nothing of the service or the address.
 #[derive(Args)]
 #[command(after_help = "Examples:
   roster explain orders 10.0.0.5:8080    what happened to an instance
@@ -91,7 +91,7 @@ pub(super) async fn run(args: ExplainArgs) -> anyhow::Result<ExitCode> {
         service: args.place.reference(subject.service.unwrap_or_default()),
         ip: subject.host.as_str().into(),
         port: subject.port.into(),
-        within: millis(args.since).into(),
+        within_millis: millis(args.since).into(),
         ..Default::default()
     };
     if args.what.is_empty() && params.service.namespace != DEFAULT_NAMESPACE {
@@ -100,14 +100,17 @@ pub(super) async fn run(args: ExplainArgs) -> anyhow::Result<ExitCode> {
     let story = args.target.call(endpoints::EXPLAIN, &params).await?;
 
     warn_if_filtered(story.filtered_by_permissions);
-    warn_of_missing_nodes(&story.silent_nodes, &story.down_nodes);
+    warn_of_missing_nodes(&story.unresponsive_nodes, &story.down_nodes);
     args.target.report(&story, &describe(&story, &subject))?;
 
     // The node refuses an unknown service. For an unknown address it says how far it looked back.
     let is_known = subject.host.is_empty()
         || !story.instances.is_empty()
         || story.events.iter().any(|event| event.ip.is_some());
-    Ok(success_if(is_known))
+    if is_known {
+        return Ok(ExitCode::SUCCESS);
+    }
+    Ok(FailureKind::of_missing_name(story.unresponsive_nodes.is_empty()).into())
 }
 
 /// Formats the answer, and below it the events.
@@ -126,7 +129,7 @@ fn describe(story: &ExplainResponse, subject: &ExplainSubject<'_>) -> String {
     } else if is_about_everything {
         lines.push("Nothing happened.".into());
     }
-    if story.cut {
+    if story.truncated {
         lines.push("  There are older events. Ask for a single instance to see them.".into());
     }
 
@@ -154,7 +157,7 @@ fn format_event(event: &RecordedEvent, names_instance: bool) -> String {
     if let Some(config) = &event.config {
         of = format!("{}:{}:{}  ", config.namespace, config.group, config.data_id);
     }
-    printable(&format!("{at}  {of}{}", event.text))
+    printable(&format!("{at}  {of}{}", event.message))
 }
 
 #[cfg(test)]

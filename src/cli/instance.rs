@@ -7,19 +7,21 @@ use roster_model::{ClusterFilter, HostPort, numeric_order};
 use roster_process::terminal::say;
 use roster_schema::{
     DeregistrationParams, DisabledListParams, ErrorCode, InstanceDetail, InstanceList,
-    InstanceListParams, InstancePageParams, ListedHost, OverridableValues, OverrideRequest,
-    OverrideResponse, RegistrationRequest, ServiceName, ServiceReference, ServiceSearchParams,
+    InstanceListParams, InstancePageParams, OverridableValues, OverrideRequest, OverrideResponse,
+    RegistrationRequest, ServiceInstance, ServiceName, ServiceReference, ServiceSearchParams,
     endpoints,
 };
 use serde::Serialize;
 
 use crate::{
     ApiArgs, ServiceGroup, address,
-    client::reason_of,
-    drain, grammar, moment,
+    client::with_advice,
+    drain,
+    failure::CommandError,
+    grammar, moment,
     plan::PlanArgs,
     row, service, table, watch,
-    wrong_names::{CreateFlag, IgnoreNotFound},
+    wrong_names::{AllowSimilar, IgnoreNotFound},
 };
 
 #[derive(Subcommand)]
@@ -47,7 +49,7 @@ pub(super) enum InstanceCommand {
     },
     /// Set the weight of an instance. It replaces the weight that its client publishes. Dubbo and
     /// the default load balancer of Spring Cloud ignore weights.
-    Weight {
+    SetWeight {
         #[command(flatten)]
         instance: OverrideArgs,
         /// Its share of the traffic, relative to the other instances. 0 to 10000.
@@ -58,14 +60,14 @@ pub(super) enum InstanceCommand {
     /// Take an instance out of all lists, until it is enabled or its client deregisters it. So it
     /// is back after an orderly restart. Only `roster host drain` outlasts all restarts.
     Disable(OverrideArgs),
-    /// Take back `weight`, `enable` and `disable`. What the client publishes counts again.
+    /// Take back `set-weight`, `enable` and `disable`. What the client publishes counts again.
     Reset(OverrideArgs),
     /// Register an instance that needs no heartbeats. It stays until it is deregistered.
     Register {
         #[command(flatten)]
         args: Box<RegisterArgs>,
         #[command(flatten)]
-        create: CreateFlag,
+        similar: AllowSimilar,
     },
     /// Take an instance out of all lists, and wait until no client uses it any more. Then it can be
     /// stopped.
@@ -215,7 +217,7 @@ pub(super) async fn run(command: InstanceCommand) -> anyhow::Result<ExitCode> {
         InstanceCommand::Unhealthy { namespace, target } => {
             list_unhealthy(&namespace, &target).await
         }
-        InstanceCommand::Weight { instance, weight } => {
+        InstanceCommand::SetWeight { instance, weight } => {
             anyhow::ensure!(weight.is_finite(), "the weight must be a number");
             override_instance(instance, OverrideChange::Weight(weight)).await
         }
@@ -228,7 +230,7 @@ pub(super) async fn run(command: InstanceCommand) -> anyhow::Result<ExitCode> {
         InstanceCommand::Reset(instance) => {
             override_instance(instance, OverrideChange::Reset).await
         }
-        InstanceCommand::Register { args, create } => create.around(register(*args)).await,
+        InstanceCommand::Register { args, similar } => similar.around(register(*args)).await,
         InstanceCommand::Drain { args, missing } => {
             // An instance that another service has may still get calls, so it is not excused.
             missing.excuse(
@@ -278,27 +280,20 @@ async fn list(args: ListArgs) -> anyhow::Result<ExitCode> {
     if !args.healthy {
         let clusters = ClusterFilter::parse(&args.clusters);
         disabled = read_disabled(params.service, &args.target).await?;
-        disabled.retain(|detail| clusters.matches(&detail.host.cluster_name));
+        disabled.retain(|detail| clusters.matches(&detail.instance.cluster));
     }
 
-    let mut rows = Vec::from_iter(list.hosts.iter().map(|listed| (listed.clone(), ENABLED)));
-    rows.sort_by_cached_key(|(ListedHost { host, .. }, _)| {
-        (host.healthy, numeric_order(&host.ip, host.port))
+    let mut rows = Vec::from_iter(list.instances.iter().map(|instance| (instance, ENABLED)));
+    rows.sort_by_cached_key(|(instance, _)| {
+        (instance.healthy, numeric_order(&instance.ip, instance.port))
     });
     for detail in &disabled {
-        let listed = ListedHost {
-            host: detail.host.clone(),
-            health_reason: detail.health_reason.clone(),
-            health_since: detail.health_since,
-            not_checked: detail.not_checked,
-        };
-        rows.push((
-            listed,
-            disabled_state(detail.in_maintenance, detail.drained),
-        ));
+        let state = disabled_state(detail.in_maintenance, detail.drained);
+        rows.push((&detail.instance, state));
     }
-    args.target
-        .report(&ListOutput { list, disabled }, &format_hosts(&rows))
+
+    let text = format_instances(&rows);
+    args.target.report(&ListOutput { list, disabled }, &text)
 }
 
 /// The instances of a service that are missing in the list that clients get. Says so if there are
@@ -309,12 +304,12 @@ async fn read_disabled(
 ) -> anyhow::Result<Vec<InstanceDetail>> {
     let mut params = InstancePageParams {
         service,
-        page_size: 1.into(),
+        limit: 1.into(),
         ..Default::default()
     };
     // A service that has only subscribers has no page.
     let count = match target.call(endpoints::LIST_ALL_INSTANCES, &params).await {
-        Ok(page) => page.totals.instances - page.totals.enabled,
+        Ok(page) => page.totals.instance_count - page.totals.enabled_count,
         Err(_) => 0,
     };
     if count == 0 {
@@ -323,15 +318,15 @@ async fn read_disabled(
 
     // In this order, the disabled instances come first.
     params.sort = "state".into();
-    params.page_size = count.into();
+    params.limit = count.into();
     let mut page = target.call(endpoints::LIST_ALL_INSTANCES, &params).await?;
-    page.instances.retain(|detail| !detail.host.enabled);
-    if page.page_size < count {
+    let listed = page.instances.len();
+    if listed < count && page.next.is_some() {
         say(format_args!(
-            "Only {} of {count} disabled instances are listed.",
-            page.page_size
+            "Only {listed} of {count} disabled instances are listed."
         ));
     }
+    page.instances.retain(|detail| !detail.instance.enabled);
     Ok(page.instances)
 }
 
@@ -403,27 +398,27 @@ async fn list_disabled(namespace: &str, target: &ApiArgs) -> anyhow::Result<Exit
 }
 
 /// The columns of each table of instances. The first two identify an instance.
-pub(super) const HOST_COLUMNS: [&str; 5] = ["ADDRESS", "CLUSTER", "WEIGHT", "HEALTHY", "METADATA"];
+pub(super) const INSTANCE_COLUMNS: [&str; 5] =
+    ["ADDRESS", "CLUSTER", "WEIGHT", "HEALTHY", "METADATA"];
 
-/// The cells of an instance for [`HOST_COLUMNS`].
-pub(super) fn host_cells(listed: &ListedHost) -> Vec<String> {
-    let host = &listed.host;
-    let labels: Vec<String> = host
+/// The cells of an instance for [`INSTANCE_COLUMNS`].
+pub(super) fn instance_cells(instance: &ServiceInstance) -> Vec<String> {
+    let labels: Vec<String> = instance
         .metadata
         .iter()
         .map(|(key, value)| format!("{key}={value}"))
         .collect();
     // The debug format keeps the decimal point: `1.0` instead of `1`.
-    let weight = format!("{:?}", host.weight);
-    let health = if listed.not_checked {
+    let weight = format!("{:?}", instance.weight);
+    let health = if instance.not_checked {
         "not checked".to_owned()
     } else {
-        host.healthy.to_string()
+        instance.healthy.to_string()
     };
 
     row(&[
-        &address(&host.ip, host.port),
-        &host.cluster_name,
+        &address(&instance.ip, instance.port),
+        &instance.cluster,
         &weight,
         &health,
         &labels.join(" "),
@@ -432,31 +427,31 @@ pub(super) fn host_cells(listed: &ListedHost) -> Vec<String> {
 
 /// A table of instances, each with its state. It has the states if any instance is not enabled, and
 /// the results of health checks if any has one.
-fn format_hosts(hosts: &[(ListedHost, &str)]) -> String {
+fn format_instances(rows: &[(&ServiceInstance, &str)]) -> String {
     // The state comes before the metadata, which may be very long.
-    let state_column = HOST_COLUMNS.len() - 1;
+    let state_column = INSTANCE_COLUMNS.len() - 1;
 
-    let mut heads = HOST_COLUMNS.to_vec();
-    let has_states = hosts.iter().any(|(_, state)| *state != ENABLED);
+    let mut heads = INSTANCE_COLUMNS.to_vec();
+    let has_states = rows.iter().any(|(_, state)| *state != ENABLED);
     if has_states {
         heads.insert(state_column, "STATE");
     }
-    let has_checks = hosts
+    let has_checks = rows
         .iter()
-        .any(|(listed, _)| listed.health_reason.is_some());
+        .any(|(instance, _)| instance.health_message.is_some());
     if has_checks {
         heads.extend(["SINCE", "REASON"]);
     }
 
     let mut table = table(&heads);
-    for (listed, state) in hosts {
-        let mut cells = host_cells(listed);
+    for (instance, state) in rows {
+        let mut cells = instance_cells(instance);
         if has_states {
             cells.insert(state_column, (*state).to_owned());
         }
         if has_checks {
-            let since = listed.health_since.map(moment).unwrap_or_default();
-            let reason = listed.health_reason.as_deref().unwrap_or_default();
+            let since = instance.health_changed_at.map(moment).unwrap_or_default();
+            let reason = instance.health_message.as_deref().unwrap_or_default();
             cells.extend(row(&[&since, &reason]));
         }
         table.add_row(cells);
@@ -471,24 +466,24 @@ async fn list_unhealthy(namespace: &str, target: &ApiArgs) -> anyhow::Result<Exi
         unhealthy: true.into(),
         ..Default::default()
     };
-    let services = service::find(params, usize::MAX, target).await?.services;
+    let found = service::find(params, usize::MAX, target).await?;
 
     let mut table = table(&["NAMESPACE", "GROUP", "SERVICE", "ADDRESS", "CLUSTER"]);
-    for hit in &services {
+    for hit in &found.services {
         let ServiceName {
             namespace,
             group,
             name,
         } = &hit.service;
-        for instance in &hit.unhealthy {
+        for instance in &hit.unhealthy_instances {
             let address = address(&instance.ip, instance.port);
             table.add_row(row(&[namespace, group, name, &address, &instance.cluster]));
         }
 
         // The node names only the first unhealthy instances of a service.
         let unnamed = hit
-            .instances
-            .saturating_sub(hit.healthy + hit.unhealthy.len());
+            .instance_count
+            .saturating_sub(hit.healthy_count + hit.unhealthy_instances.len());
         if unnamed > 0 {
             table.add_row(row(&[
                 namespace,
@@ -498,7 +493,7 @@ async fn list_unhealthy(namespace: &str, target: &ApiArgs) -> anyhow::Result<Exi
             ]));
         }
     }
-    target.report(&services, &table.to_string())
+    target.report(&found, &table.to_string())
 }
 
 /// Sends an operator's override for an instance, and prints the affected values before and after.
@@ -545,8 +540,8 @@ fn describe_value(
     name: &str,
     format_value: fn(&OverridableValues) -> String,
 ) -> String {
-    let before = format_value(&answer.before);
-    match &answer.after {
+    let before = format_value(&answer.old_values);
+    match &answer.new_values {
         Some(after) => format!("{name} was {before}, and is {}", format_value(after)),
         None => format!("{name} was {before}, and is gone with the instance"),
     }
@@ -574,11 +569,9 @@ async fn register(args: RegisterArgs) -> anyhow::Result<ExitCode> {
         .plan
         .call(&args.target, endpoints::REGISTER_INSTANCE, &request);
     // A deregistration gets the same refusal, but has no such flag.
-    let result = call.await.map_err(|error| match reason_of(&error) {
-        Some(ErrorCode::InstanceHasOwner) => {
-            anyhow::anyhow!("{error}. To register it a second time, add --create")
-        }
-        _ => error,
+    let result = call.await.map_err(|error| {
+        let advice = "To register it a second time, add --allow-similar";
+        with_advice(error, ErrorCode::InstanceHasOwner, advice)
     });
     let Some(answer) = result? else {
         return Ok(ExitCode::SUCCESS);
@@ -605,10 +598,10 @@ async fn deregister(args: DeregisterArgs) -> anyhow::Result<ExitCode> {
         return Ok(ExitCode::SUCCESS);
     };
 
-    anyhow::ensure!(
-        answer.deregistered,
-        "{service} has no such instance {address}"
-    );
+    if !answer.deregistered {
+        let text = format!("{service} has no such instance {address}");
+        return Err(CommandError::new(ErrorCode::InstanceNotFound, text).into());
+    }
     let done = format!("deregistered {address} from {service}");
     args.target.report(&answer, &done)
 }

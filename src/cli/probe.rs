@@ -1,18 +1,22 @@
 //! The command `roster service check`.
 
-use std::process::ExitCode;
+use std::{collections::BTreeMap, process::ExitCode, time::Duration};
 
+use anyhow::ensure;
 use clap::Args;
 use compact_str::CompactString;
 use roster_schema::{
-    HealthCheckParams, HealthCheckRequest, HealthCheckSettings, HealthCheckType, endpoints,
+    ClusterHealthCheck, HealthCheckParams, HealthCheckRequest, HealthCheckSettings,
+    HealthCheckType, endpoints,
 };
+use roster_wire::MASK;
 use serde_json::{Map, Value};
 
-use crate::{ApiArgs, ServiceGroup, plan::PlanArgs, printable};
+use crate::{ApiArgs, ServiceGroup, millis, plan::PlanArgs, printable};
 
 /// Show or set how the persistent instances of a cluster are checked. Without one of --tcp, --http,
-/// --mysql and --none, the command shows the current check.
+/// --mysql and --none, the command shows the current check. Options that are left out keep their
+/// values, unless they belong to another type of check.
 #[derive(Args)]
 pub(super) struct CheckArgs {
     /// Name of the service, without its group.
@@ -26,24 +30,24 @@ pub(super) struct CheckArgs {
     #[arg(long, requires = "CheckTypeArgs")]
     port: Option<u16>,
     /// Time between two checks of an instance [default: 5s]
-    #[arg(long, requires = "CheckTypeArgs")]
-    interval: Option<CompactString>,
+    #[arg(long, requires = "CheckTypeArgs", value_parser = humantime::parse_duration)]
+    interval: Option<Duration>,
     /// A check that takes longer has failed [default: 1s]
-    #[arg(long, requires = "CheckTypeArgs")]
-    timeout: Option<CompactString>,
+    #[arg(long, requires = "CheckTypeArgs", value_parser = humantime::parse_duration)]
+    timeout: Option<Duration>,
     /// An instance is unhealthy after this many failed checks in a row [default: 3, or 1 if nobody
     /// listens on the port]
     #[arg(long, requires = "CheckTypeArgs")]
-    failures: Option<u32>,
+    failure_threshold: Option<u32>,
     /// An instance is healthy again after this many successful checks in a row [default: 3]
     #[arg(long, requires = "CheckTypeArgs")]
-    recoveries: Option<u32>,
+    success_threshold: Option<u32>,
     /// HTTP status of a healthy instance [default: 200]
     #[arg(long, requires = "http")]
-    expect: Option<u16>,
+    expected_status: Option<u16>,
     /// Header of the HTTP request. Repeat the option for more headers.
     #[arg(long, requires = "http", value_name = "NAME:VALUE", value_parser = header)]
-    header: Vec<String>,
+    header: Vec<(CompactString, CompactString)>,
     /// Log in to MySQL as this user. The password is read from the environment variable
     /// ROSTER_CHECK_PASSWORD.
     #[arg(long, requires = "mysql")]
@@ -51,6 +55,9 @@ pub(super) struct CheckArgs {
     /// Send this query to MySQL after the login.
     #[arg(long, requires = "user")]
     query: Option<CompactString>,
+    /// Replace the whole check: options that are left out get their defaults.
+    #[arg(long, requires = "CheckTypeArgs")]
+    replace: bool,
     #[command(flatten)]
     place: ServiceGroup,
     #[command(flatten)]
@@ -59,13 +66,10 @@ pub(super) struct CheckArgs {
     target: ApiArgs,
 }
 
-/// Parses `--header`. Refuses `|`, because the API separates headers with it.
-fn header(text: &str) -> Result<String, String> {
-    if text.contains('|') {
-        Err("a header must not contain |".to_owned())
-    } else {
-        Ok(text.to_owned())
-    }
+/// Splits the value of `--header` into the name and the value.
+fn header(text: &str) -> Result<(CompactString, CompactString), &'static str> {
+    let (name, value) = text.split_once(':').ok_or("write a header as NAME:VALUE")?;
+    Ok((name.trim().into(), value.trim().into()))
 }
 
 /// What a check does.
@@ -90,55 +94,58 @@ impl CheckArgs {
     /// Builds the health check that the options describe, with the MySQL password from
     /// `ROSTER_CHECK_PASSWORD`. `None` if no type of check is given, so that the command only shows
     /// the current check.
-    fn checker(&self) -> Option<HealthCheckSettings> {
+    fn checker(&self) -> anyhow::Result<Option<HealthCheckSettings>> {
         let kind = match self.kind {
             CheckTypeArgs { http: Some(_), .. } => HealthCheckType::Http,
             CheckTypeArgs { tcp: true, .. } => HealthCheckType::Tcp,
             CheckTypeArgs { mysql: true, .. } => HealthCheckType::Mysql,
             CheckTypeArgs { none: true, .. } => HealthCheckType::None,
-            _ => return None,
+            _ => return Ok(None),
         };
 
-        let headers = if self.header.is_empty() {
-            None
-        } else {
-            // The API takes all headers as one text, with `|` between them.
-            Some(self.header.join("|").into())
-        };
+        let headers = BTreeMap::from_iter(self.header.iter().cloned());
+        ensure!(
+            headers.len() == self.header.len(),
+            "give each header once, with commas between its values"
+        );
         let password = match std::env::var("ROSTER_CHECK_PASSWORD") {
             Ok(password) if self.kind.mysql => Some(password.into()),
             _ => None,
         };
 
-        Some(HealthCheckSettings {
+        Ok(Some(HealthCheckSettings {
             kind,
             path: self.kind.http.clone(),
-            headers,
-            expected_response_code: self.expect,
+            headers: Some(headers).filter(|headers| !headers.is_empty()),
+            expected_response_code: self.expected_status,
             user: self.user.clone(),
-            pwd: password,
-            cmd: self.query.clone(),
-            interval: self.interval.clone(),
-            timeout: self.timeout.clone(),
-            failures: self.failures,
-            recoveries: self.recoveries,
-        })
+            password,
+            query: self.query.clone(),
+            interval_millis: self.interval.map(millis),
+            timeout_millis: self.timeout.map(millis),
+            failure_threshold: self.failure_threshold,
+            success_threshold: self.success_threshold,
+        }))
     }
 }
 
 /// Runs `roster service check`: sets the health check of a cluster, or shows it if no type of check
 /// is given.
 pub(super) async fn run(args: CheckArgs) -> anyhow::Result<ExitCode> {
-    let Some(checker) = args.checker() else {
+    let Some(checker) = args.checker()? else {
         return show(&args).await;
     };
 
-    let request = HealthCheckRequest {
+    let mut request = HealthCheckRequest {
         service: args.place.reference(&args.service),
         cluster: Some(args.cluster.as_str().into()),
         checker,
         port: args.port,
     };
+    if !args.replace {
+        keep_omitted_settings(&mut request, fetch_check(&args).await?)?;
+    }
+
     let call = args
         .plan
         .call(&args.target, endpoints::SET_HEALTH_CHECK, &request);
@@ -153,17 +160,57 @@ pub(super) async fn run(args: CheckArgs) -> anyhow::Result<ExitCode> {
     args.target.report(&answer, &done)
 }
 
-/// Prints the current health check of a cluster, one setting per line, under the names that the API
-/// has.
-async fn show(args: &CheckArgs) -> anyhow::Result<ExitCode> {
+/// Fills in what a request leaves out from the `current` check, because the request replaces all of
+/// it. Fails if that needs a secret which the node does not show.
+fn keep_omitted_settings(
+    request: &mut HealthCheckRequest,
+    current: ClusterHealthCheck,
+) -> anyhow::Result<()> {
+    request.port = request.port.or(current.port);
+
+    let (new, old) = (&mut request.checker, current.checker);
+    new.interval_millis = new.interval_millis.or(old.interval_millis);
+    new.timeout_millis = new.timeout_millis.or(old.timeout_millis);
+    new.failure_threshold = new.failure_threshold.or(old.failure_threshold);
+    new.success_threshold = new.success_threshold.or(old.success_threshold);
+    if new.kind != old.kind {
+        return Ok(());
+    }
+
+    let is_masked = old
+        .headers
+        .iter()
+        .flatten()
+        .any(|(_, value)| value.as_str() == MASK);
+    ensure!(
+        new.headers.is_some() || !is_masked,
+        "only admins can read the headers of the check; repeat them, or drop them with --replace"
+    );
+    ensure!(
+        new.password.is_some() || old.user.is_none(),
+        "nobody can read the password of the check; repeat it in ROSTER_CHECK_PASSWORD, or drop \
+         the login with --replace"
+    );
+    new.headers = new.headers.take().or(old.headers);
+    new.expected_response_code = new.expected_response_code.or(old.expected_response_code);
+    new.user = new.user.take().or(old.user);
+    new.query = new.query.take().or(old.query);
+    Ok(())
+}
+
+/// Reads the current health check of the cluster.
+async fn fetch_check(args: &CheckArgs) -> anyhow::Result<ClusterHealthCheck> {
     let params = HealthCheckParams {
         service: args.place.reference(&args.service),
         cluster: args.cluster.as_str().into(),
     };
-    let check = args
-        .target
-        .call(endpoints::GET_HEALTH_CHECK, &params)
-        .await?;
+    args.target.call(endpoints::GET_HEALTH_CHECK, &params).await
+}
+
+/// Prints the current health check of a cluster, one setting per line, under the names that the API
+/// has.
+async fn show(args: &CheckArgs) -> anyhow::Result<ExitCode> {
+    let check = fetch_check(args).await?;
 
     // The detour through JSON turns the fields into a map with the names of the API.
     let mut settings: Map<String, Value> =
@@ -174,10 +221,11 @@ async fn show(args: &CheckArgs) -> anyhow::Result<ExitCode> {
 
     let mut lines = Vec::new();
     for (name, value) in &settings {
-        match value.as_str() {
-            Some("") => {}
-            Some(text) => lines.push(format!("{name}: {}", printable(text))),
-            None => lines.push(format!("{name}: {value}")),
+        match value {
+            Value::String(text) if text.is_empty() => {}
+            Value::Object(members) if members.is_empty() => {}
+            Value::String(text) => lines.push(format!("{name}: {}", printable(text))),
+            _ => lines.push(printable(&format!("{name}: {value}"))),
         }
     }
     args.target.report(&check, &lines.join("\n"))

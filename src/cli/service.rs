@@ -3,12 +3,12 @@
 use std::process::ExitCode;
 
 use clap::Subcommand;
-use roster_model::limits;
 use roster_process::terminal::say;
 use roster_schema::{
-    FoundService, ProtectionRequest, ServiceListParams, ServiceReference, ServiceSearchParams,
-    endpoints,
+    FoundService, InstancePageParams, ProtectionRequest, ServiceListParams, ServiceReference,
+    ServiceSearchParams, ServiceSearchResult, endpoints,
 };
+use serde_json::json;
 
 use crate::{
     ApiArgs, ServiceGroup, grammar, insight,
@@ -66,15 +66,17 @@ pub(super) enum ServiceCommand {
         #[command(flatten)]
         target: ApiArgs,
     },
-    /// Set the protection threshold of a service. When too few instances are healthy, clients see
-    /// all of them as healthy.
+    /// Show or set the protection threshold of a service. When too few instances are healthy,
+    /// clients see all of them as healthy. Without --threshold or --off, the command only shows it.
     Protect {
         /// Name of the service, without its group.
         service: String,
-        /// Protect the service when this share of its instances or less is healthy, 0 to 1
-        /// [default: no protection]
+        /// Protect the service when this share of its instances or less is healthy, 0 to 1.
         #[arg(long)]
         threshold: Option<f64>,
+        /// Remove the threshold.
+        #[arg(long, conflicts_with = "threshold")]
+        off: bool,
         #[command(flatten)]
         place: ServiceGroup,
         #[command(flatten)]
@@ -104,7 +106,7 @@ pub(super) async fn run(command: ServiceCommand) -> anyhow::Result<ExitCode> {
             target,
         } => {
             let params = ServiceSearchParams {
-                text: words.join(" ").into(),
+                query: words.join(" ").into(),
                 namespace: namespace.into(),
                 failing: failing.into(),
                 ..Default::default()
@@ -114,11 +116,38 @@ pub(super) async fn run(command: ServiceCommand) -> anyhow::Result<ExitCode> {
         ServiceCommand::Protect {
             service,
             threshold,
+            off,
             place,
             target,
             plan,
-        } => set_protect_threshold(place.reference(&service), threshold, &plan, &target).await,
+        } => {
+            let service = place.reference(&service);
+            if threshold.is_none() && !off {
+                return show_protect_threshold(service, &target).await;
+            }
+            set_protect_threshold(service, threshold, &plan, &target).await
+        }
     }
+}
+
+/// Prints the protection threshold of a service.
+async fn show_protect_threshold(
+    service: ServiceReference,
+    target: &ApiArgs,
+) -> anyhow::Result<ExitCode> {
+    let params = InstancePageParams {
+        service,
+        limit: 1.into(),
+        ..Default::default()
+    };
+    let page = target.call(endpoints::LIST_ALL_INSTANCES, &params).await?;
+
+    let name = &params.service.service;
+    let text = match page.protect_threshold {
+        Some(threshold) => format!("protection threshold of {name}: {threshold}"),
+        None => format!("{name} has no protection threshold"),
+    };
+    target.report(&json!({"threshold": page.protect_threshold}), &text)
 }
 
 /// Sets the protection threshold of a service, or removes it.
@@ -141,8 +170,8 @@ async fn set_protect_threshold(
 
     let name = &request.service.service;
     let done = match threshold {
-        Some(threshold) => format!("protection threshold of {name}: {threshold}"),
-        None => format!("{name} is not protected"),
+        Some(threshold) => format!("set the protection threshold of {name} to {threshold}"),
+        None => format!("removed the protection threshold of {name}"),
     };
     target.report(&answer, &done)
 }
@@ -151,57 +180,52 @@ async fn set_protect_threshold(
 async fn list(namespace: &str, target: &ApiArgs) -> anyhow::Result<ExitCode> {
     let params = ServiceListParams {
         namespace: namespace.into(),
+        ..Default::default()
     };
-    let services = target.call(endpoints::LIST_SERVICES, &params).await?;
+    let list = target.call(endpoints::LIST_SERVICES, &params).await?;
 
     let mut table = table(&["GROUP", "NAME", "INSTANCES", "SUBSCRIBERS"]);
-    for entry in &services {
-        let subscribers = if entry.silent_nodes.is_empty() && entry.down_nodes.is_empty() {
-            entry.subscribers.to_string()
+    for entry in &list.services {
+        let subscribers = if list.unresponsive_nodes.is_empty() && list.down_nodes.is_empty() {
+            entry.subscriber_count.to_string()
         } else {
-            format!("at least {}", entry.subscribers)
+            format!("at least {}", entry.subscriber_count)
         };
         table.add_row(row(&[
             &entry.service.group,
             &entry.service.name,
-            &entry.instances,
+            &entry.instance_count,
             &subscribers,
         ]));
     }
 
-    if let Some(entry) = services.first() {
-        warn_of_missing_nodes(&entry.silent_nodes, &entry.down_nodes);
-    }
-    target.report(&services, &table.to_string())
+    warn_of_missing_nodes(&list.unresponsive_nodes, &list.down_nodes);
+    target.report(&list, &table.to_string())
 }
 
-/// The services of several pages of a search.
-pub(super) struct CollectedServices {
-    pub(super) services: Vec<FoundService>,
-    has_more: bool,
-}
-
-/// Searches for services page by page, and returns up to `limit` of them.
+/// Searches for services page by page, and returns up to `limit` of them as one page.
 pub(super) async fn find(
     mut params: ServiceSearchParams,
     limit: usize,
     target: &ApiArgs,
-) -> anyhow::Result<CollectedServices> {
-    let mut services = Vec::new();
-    let mut has_more = true;
-    let mut is_filtered = false;
-    while has_more && services.len() < limit {
-        params.size = (limit - services.len()).min(limits::FOUND).into();
+) -> anyhow::Result<ServiceSearchResult> {
+    let mut found = ServiceSearchResult::default();
+    while found.services.len() < limit {
+        params.limit = (limit - found.services.len()).into();
+        params.after = found.next.take().into();
         let page = target.call(endpoints::SEARCH_SERVICES, &params).await?;
 
-        services.extend(page.services);
-        has_more = page.next.is_some();
-        is_filtered |= page.filtered_by_permissions;
-        params.after = page.next.into();
+        found.services.extend(page.services);
+        found.next = page.next;
+        found.totals = page.totals;
+        found.filtered_by_permissions |= page.filtered_by_permissions;
+        if found.next.is_none() {
+            break;
+        }
     }
 
-    warn_if_filtered(is_filtered);
-    Ok(CollectedServices { services, has_more })
+    warn_if_filtered(found.filtered_by_permissions);
+    Ok(found)
 }
 
 /// Prints up to `limit` matching services, with their health and what has matched.
@@ -210,10 +234,10 @@ async fn search(
     limit: usize,
     target: &ApiArgs,
 ) -> anyhow::Result<ExitCode> {
-    let CollectedServices { services, has_more } = find(params, limit, target).await?;
+    let found = find(params, limit, target).await?;
 
     let mut table = table(&["NAMESPACE", "GROUP", "NAME", "HEALTHY", "MATCHING"]);
-    for hit in &services {
+    for hit in &found.services {
         table.add_row(row(&[
             &hit.service.namespace,
             &hit.service.group,
@@ -223,24 +247,29 @@ async fn search(
         ]));
     }
 
-    if has_more {
+    if found.next.is_some() {
         say(format_args!(
             "There may be more. Use more words, or --limit."
         ));
     }
-    target.report(&services, &table.to_string())
+    target.report(&found, &table.to_string())
 }
 
 /// How many instances of a service are healthy, or why it has none.
 fn describe_health(hit: &FoundService) -> String {
-    match hit.instances {
+    match hit.instance_count {
         0 if hit.failing => "all lost".to_owned(),
         0 if hit.vanished => "vanished".to_owned(),
-        total if hit.not_checked > 0 => {
-            let healthy = hit.healthy.saturating_sub(hit.not_checked);
-            format!("{healthy} of {total}, {} not checked", hit.not_checked)
+        total if hit.not_checked_count > 0 => {
+            let healthy = hit.healthy_count.saturating_sub(hit.not_checked_count);
+            format!(
+                "{healthy} of {total}, {} not checked",
+                hit.not_checked_count
+            )
         }
-        total if hit.lost > 0 => format!("{} of {total}, {} lost", hit.healthy, hit.lost),
-        total => format!("{} of {total}", hit.healthy),
+        total if hit.lost_count > 0 => {
+            format!("{} of {total}, {} lost", hit.healthy_count, hit.lost_count)
+        }
+        total => format!("{} of {total}", hit.healthy_count),
     }
 }

@@ -18,7 +18,7 @@ use crate::{
 #[derive(Subcommand)]
 pub(super) enum SiteCommand {
     /// Follow another cluster, and use its instances when this one has too few. Run it again to
-    /// replace the settings.
+    /// replace all settings: options that are left out get their defaults.
     Link {
         /// A name for the other site. Its instances get it as the metadata roster.site.
         site: String,
@@ -31,11 +31,11 @@ pub(super) enum SiteCommand {
         #[arg(long)]
         priority: Option<u32>,
         /// How long callers stay at this site after a better one is back [default: 30s]
-        #[arg(long, value_parser = humantime::parse_duration)]
-        hold: Option<Duration>,
+        #[arg(long, value_parser = humantime::parse_duration, value_name = "DURATION")]
+        failback_delay: Option<Duration>,
         /// The most instances to take. One counts once for each KiB [default: 200000]
-        #[arg(long)]
-        budget: Option<usize>,
+        #[arg(long, value_name = "N")]
+        max_instances: Option<usize>,
         #[command(flatten)]
         waiver: WaiverArgs,
         /// Link the site although it does not answer now, and despite all blockers.
@@ -58,11 +58,11 @@ pub(super) enum SiteCommand {
     /// Show the age of the data of each site, and of Kubernetes.
     Status(ApiArgs),
     /// Set which sites the callers of a service get.
-    Policy {
+    SetPolicy {
         /// Name of the service.
         service: String,
-        /// reserve: the first site with a healthy instance; reserve:N: with N of them; local: only
-        /// this site; merge: all sites.
+        /// failover: the first site with a healthy instance; failover:N: with N of them; local:
+        /// only this site; merge: all sites.
         policy: String,
         #[command(flatten)]
         place: ServiceGroup,
@@ -81,8 +81,8 @@ pub(super) async fn run(command: SiteCommand) -> anyhow::Result<ExitCode> {
             remote,
             services,
             priority,
-            hold,
-            budget,
+            failback_delay,
+            max_instances,
             waiver,
             force,
             target,
@@ -91,10 +91,10 @@ pub(super) async fn run(command: SiteCommand) -> anyhow::Result<ExitCode> {
             let request = SiteLinkRequest {
                 site,
                 remote: remote.servers()?,
-                services,
+                service_pattern: services,
                 priority,
-                hold_millis: hold.map(millis),
-                budget,
+                failback_delay_millis: failback_delay.map(millis),
+                max_instances,
                 waiver: waiver.with_force(force),
             };
             target
@@ -111,7 +111,7 @@ pub(super) async fn run(command: SiteCommand) -> anyhow::Result<ExitCode> {
             unlink(&site, &waiver, &target).await,
         ),
         SiteCommand::Status(target) => show_status(&target).await,
-        SiteCommand::Policy {
+        SiteCommand::SetPolicy {
             service,
             policy,
             place,
@@ -125,7 +125,7 @@ pub(super) async fn run(command: SiteCommand) -> anyhow::Result<ExitCode> {
 async fn unlink(site: &str, waiver: &WaiverArgs, target: &ApiArgs) -> anyhow::Result<ExitCode> {
     let params = UnlinkSiteParams {
         site: site.into(),
-        waive: waiver.names().into(),
+        waive: waiver.names().join(",").into(),
     };
     let answer = target.call(endpoints::UNLINK_SITE, &params).await?;
     target.report(&answer, &format!("unlinked the site {site}"))
@@ -133,14 +133,14 @@ async fn unlink(site: &str, waiver: &WaiverArgs, target: &ApiArgs) -> anyhow::Re
 
 /// Prints the status of all origins but Nacos, which `roster migrate status` shows.
 async fn show_status(target: &ApiArgs) -> anyhow::Result<ExitCode> {
-    let mut sites = target.origins(true).await?;
-    sites.retain(|status| status.name != Origin::NACOS);
-    if sites.is_empty() {
-        return target.report(&sites, "no site is linked");
+    let mut list = target.origins(true).await?;
+    list.origins.retain(|status| status.name != Origin::NACOS);
+    if list.origins.is_empty() {
+        return target.report(&list, "no site is linked");
     }
 
-    let sections: Vec<String> = sites.iter().map(describe).collect();
-    target.report(&sites, &sections.join("\n\n"))
+    let sections: Vec<String> = list.origins.iter().map(describe).collect();
+    target.report(&list, &sections.join("\n\n"))
 }
 
 /// Sets which sites the callers of a service get.

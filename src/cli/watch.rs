@@ -21,7 +21,8 @@ use crate::{
     ApiArgs,
     client::{open_stream, reason_of},
     failover::RequestEffect,
-    instance::{HOST_COLUMNS, host_cells},
+    failure::CommandError,
+    instance::{INSTANCE_COLUMNS, instance_cells},
 };
 
 /// A node sends something every 10 s. One that is silent for this long is left.
@@ -99,7 +100,7 @@ pub(super) async fn run(
 /// keep-alive.
 fn announces_change(chunk: &[u8]) -> bool {
     let mut lines = chunk.split(|byte| *byte == b'\n');
-    lines.any(|line| line == b"event: service" || line == b"event: gone")
+    lines.any(|line| line == b"event: service" || line == b"event: deleted")
 }
 
 impl InstanceWatch<'_> {
@@ -107,7 +108,7 @@ impl InstanceWatch<'_> {
     async fn follow_one_node(&mut self) -> anyhow::Result<io::Error> {
         let request = endpoints::WATCH_SERVICES.request(&WatchParams {
             scope: self.params.service.clone(),
-            revision: "now".into(),
+            last_revision: "now".into(),
         });
         let server = &self.target.server;
         let mut events = open_stream(server, &request.target(), &[], SILENCE_TIMEOUT).await?;
@@ -123,11 +124,11 @@ impl InstanceWatch<'_> {
                 Ok(list) => self.list = list,
                 Err(error) => match reason_of(&error) {
                     Some(ErrorCode::ServiceNotFound | ErrorCode::NamespaceNotFound) => {
-                        self.list.hosts.clear();
+                        self.list.instances.clear();
                     }
                     // A node that is cut off refuses each empty list. But its stream announces an
                     // empty service only after a real deregistration, and never after a timeout.
-                    Some(ErrorCode::CutOff) if has_changed => self.list.hosts.clear(),
+                    Some(ErrorCode::CutOff) if has_changed => self.list.instances.clear(),
                     Some(ErrorCode::CutOff) => {}
                     _ => return Err(error),
                 },
@@ -142,8 +143,9 @@ impl InstanceWatch<'_> {
 
             let event = timeout(SILENCE_TIMEOUT, events.chunk()).await;
             let event = event
-                .context("the node is silent")??
-                .context("the node has ended the watch")?;
+                .with_context(|| CommandError::unavailable("the node is silent"))?
+                .with_context(|| CommandError::unavailable("the connection broke"))?
+                .with_context(|| CommandError::unavailable("the node has ended the watch"))?;
             has_changed = announces_change(&event);
             let further_events = async {
                 while let Ok(Some(event)) = events.chunk().await {
@@ -157,14 +159,14 @@ impl InstanceWatch<'_> {
     /// Prints how the list differs from the output so far. In JSON, that is the whole list.
     fn print_changes(&mut self) -> io::Result<()> {
         let mut rows = Rows::new();
-        for listed in &self.list.hosts {
-            let cells = host_cells(listed);
+        for instance in &self.list.instances {
+            let cells = instance_cells(instance);
             rows.insert((cells[0].clone(), cells[1].clone()), cells);
         }
 
         let mut lines: Vec<Vec<String>> = Vec::new();
         if self.printed.is_none() {
-            let heads = ["TIME", "EVENT"].into_iter().chain(HOST_COLUMNS);
+            let heads = ["TIME", "EVENT"].into_iter().chain(INSTANCE_COLUMNS);
             lines.push(heads.map(str::to_owned).collect());
         }
         lines.extend(describe_changes(

@@ -7,7 +7,7 @@ use roster_schema::{ConfigListParams, ConfigVersion, QueryText, SortOrder, endpo
 use crate::{
     frame::{Frame, Pager, Section},
     links,
-    visit::{PageError, PageResult, Visit},
+    page_context::{PageContext, PageError, PageResult},
     widgets::{Label, Texts},
 };
 
@@ -41,21 +41,24 @@ fn containing(part: &str) -> QueryText {
 
 /// The configs that the visitor has selected in the list: all matches of its search, or those with
 /// the `ids` in the URL.
-pub(super) async fn selected(visit: &Visit) -> Result<Vec<ConfigVersion>, PageError> {
+pub(super) async fn selected(context: &PageContext) -> Result<Vec<ConfigVersion>, PageError> {
     let params = ConfigListParams {
-        namespace: visit.namespace().into(),
-        data_id: visit.param("dataId").into(),
-        group: visit.param("groupName").into(),
-        text: visit.param("configDetail").into(),
-        app: visit.param("appName").into(),
-        tags: visit.param("configTags").into(),
+        namespace: context.namespace().into(),
+        data_id: context.param("dataId").into(),
+        group: context.param("groupName").into(),
+        content: context.param("configDetail").into(),
+        app: context.param("appName").into(),
+        tags: context.param("configTags").into(),
         ..Default::default()
     };
-    let mut configs = visit.ask(endpoints::LIST_CONFIGS, &params).await?;
+    let mut configs = context.ask(endpoints::LIST_CONFIGS, &params).await?.configs;
 
-    if visit.param("all") != "true" {
-        let ids: Vec<u64> = visit.all("ids").filter_map(|id| id.parse().ok()).collect();
-        configs.retain(|config| ids.contains(&config.id));
+    if context.param("all") != "true" {
+        let ids: Vec<u64> = context
+            .all("ids")
+            .filter_map(|id| id.parse().ok())
+            .collect();
+        configs.retain(|config| ids.contains(&config.config_id));
     }
     Ok(configs)
 }
@@ -72,30 +75,31 @@ fn sort(configs: &mut [ConfigVersion], order: &SortOrder) {
     }
 }
 
-/// `GET /console/configs?namespace=&name=&group=&app=&tags=&text=&page=`: one page of the matching
-/// configs.
-pub(super) async fn list(visit: &Visit) -> PageResult {
-    let frame = visit.frame(Section::Configs, visit.t("configs"));
+/// `GET /console/configs?namespace=&name=&group=&app=&tags=&content=&page=`: one page of the
+/// matching configs.
+pub(super) async fn list(context: &PageContext) -> PageResult {
+    let frame = context.frame(Section::Configs, context.t("configs"));
     let params = ConfigListParams {
         namespace: frame.namespace.into(),
-        data_id: containing(visit.param("name")),
-        group: containing(visit.param("group")),
-        text: containing(visit.param("text")),
-        app: visit.param("app").into(),
-        tags: visit.param("tags").into(),
+        data_id: containing(context.param("name")),
+        group: containing(context.param("group")),
+        content: containing(context.param("content")),
+        app: context.param("app").into(),
+        tags: context.param("tags").into(),
         ..Default::default()
     };
-    let mut configs = visit.ask(endpoints::LIST_CONFIGS, &params).await?;
-    sort(&mut configs, &visit.sort_order());
+    let list = context.ask(endpoints::LIST_CONFIGS, &params).await?;
+    let mut configs = list.configs;
+    sort(&mut configs, &context.sort_order());
 
     let filters = [
-        (visit.t("name"), "name"),
-        (visit.t("group"), "group"),
-        (visit.t("application"), "app"),
-        (visit.t("tags"), "tags"),
-        (visit.t("content"), "text"),
+        (context.t("name"), "name"),
+        (context.t("group"), "group"),
+        (context.t("application"), "app"),
+        (context.t("tags"), "tags"),
+        (context.t("content"), "content"),
     ]
-    .map(|(label, name)| (label, name, visit.param(name)));
+    .map(|(label, name)| (label, name, context.param(name)));
 
     // The links to other pages keep the filters.
     let mut query = Vec::new();
@@ -103,9 +107,9 @@ pub(super) async fn list(visit: &Visit) -> PageResult {
         query.push((*name, *value));
     }
     query.push(("namespace", frame.namespace));
-    query.push(("sort", visit.param("sort")));
+    query.push(("sort", context.param("sort")));
     let total = configs.len();
-    let pager = Pager::new("/console/configs", &query, visit.page_number(), total);
+    let pager = Pager::new("/console/configs", &query, context.page_number(), total);
 
     let page = ConfigsPage {
         is_filtered: filters.iter().any(|(.., value)| !value.is_empty()),
@@ -114,16 +118,14 @@ pub(super) async fn list(visit: &Visit) -> PageResult {
             ("namespaceId", frame.namespace),
             ("dataId", params.data_id.as_str()),
             ("groupName", params.group.as_str()),
-            ("configDetail", params.text.as_str()),
+            ("configDetail", params.content.as_str()),
             ("appName", params.app.as_str()),
             ("configTags", params.tags.as_str()),
         ],
-        may_hide_configs: visit
-            .principal
-            .has_filtered_view(ResourceKind::Configs, Some(frame.namespace)),
-        may_write: visit.may_write_in(ResourceKind::Configs, frame.namespace),
+        may_hide_configs: list.filtered_by_permissions,
+        may_write: context.may_write_in(ResourceKind::Configs, frame.namespace),
         // The target of a clone may be any namespace, hence `None`.
-        may_clone: visit
+        may_clone: context
             .principal
             .may_some(Action::Write, ResourceKind::Configs, None),
         total,

@@ -2,18 +2,20 @@
 
 use std::collections::BTreeSet;
 
-use roster_schema::{ErrorCode, IncidentList, LossParams, LossSeverity, ServiceName, endpoints};
+use roster_schema::{ErrorCode, IncidentList, LossParams, ServiceName, Severity, endpoints};
 
-use crate::visit::{PageError, Visit, none_if};
+use crate::page_context::{PageContext, PageError, none_if};
 
 /// The incidents in the namespace of the page. `None` if the flight recorder is off.
-pub(super) async fn read_incidents(visit: &Visit) -> Result<Option<IncidentList>, PageError> {
+pub(super) async fn read_incidents(
+    context: &PageContext,
+) -> Result<Option<IncidentList>, PageError> {
     let params = LossParams {
-        namespace: visit.namespace().into(),
+        namespace: context.namespace().into(),
     };
     none_if(
         ErrorCode::RecorderOff,
-        visit.ask(endpoints::LIST_LOSSES, &params).await,
+        context.ask(endpoints::LIST_LOSSES, &params).await,
     )
 }
 
@@ -21,7 +23,7 @@ pub(super) async fn read_incidents(visit: &Visit) -> Result<Option<IncidentList>
 pub(super) fn harmless_losses(list: Option<&IncidentList>) -> BTreeSet<ServiceName> {
     list.into_iter()
         .flat_map(|list| &list.incidents)
-        .filter(|incident| incident.severity == LossSeverity::Info)
+        .filter(|incident| incident.severity == Severity::Info)
         .flat_map(|incident| &incident.services)
         .map(|affected| affected.service.clone())
         .collect()

@@ -13,7 +13,7 @@ use roster_schema::{
 use crate::{
     frame::{Frame, Section},
     links::{self, service_query, url},
-    visit::{PageError, PageResult, Visit},
+    page_context::{PageContext, PageError, PageResult},
     widgets::Texts,
 };
 
@@ -31,33 +31,35 @@ struct SettingsPage<'a> {
     clusters: Vec<(&'a str, String)>,
     /// `None` for an ephemeral service, whose instances are not checked.
     check: Option<ClusterHealthCheck>,
+    /// The headers of that check, as its form has them: `NAME:VALUE`, with `|` between two.
+    headers: String,
     /// The site policy as the API takes it.
     policy: &'a str,
 }
 
 /// `GET /console/service/settings?namespace=&group=&service=&cluster=`: forms for the settings of a
 /// service, with the health check of one of its clusters.
-pub(super) async fn show(visit: &Visit) -> PageResult {
-    let service = visit.service();
-    if !visit.may_change(&service) {
+pub(super) async fn show(context: &PageContext) -> PageResult {
+    let service = context.service();
+    if !context.may_change(&service) {
         return Err(PageError::Forbidden);
     }
 
     let params = InstancePageParams {
         service: service.reference(),
-        page_size: MAX_PAGE_SIZE.into(),
+        limit: MAX_PAGE_SIZE.into(),
         ..Default::default()
     };
-    let listing = visit.ask(endpoints::LIST_ALL_INSTANCES, &params).await?;
+    let listing = context.ask(endpoints::LIST_ALL_INSTANCES, &params).await?;
     let mut clusters = BTreeSet::new();
-    for instance in &listing.instances {
-        clusters.insert(instance.host.cluster_name.as_str());
+    for detail in &listing.instances {
+        clusters.insert(detail.instance.cluster.as_str());
     }
 
     // Only persistent instances have health checks.
     let mut check = None;
     if !listing.ephemeral {
-        let cluster = match visit.param("cluster") {
+        let cluster = match context.param("cluster") {
             "" => clusters.first().copied().unwrap_or(DEFAULT_CLUSTER),
             chosen => chosen,
         };
@@ -65,15 +67,20 @@ pub(super) async fn show(visit: &Visit) -> PageResult {
             service: service.reference(),
             cluster: cluster.into(),
         };
-        check = Some(visit.ask(endpoints::GET_HEALTH_CHECK, &params).await?);
+        check = Some(context.ask(endpoints::GET_HEALTH_CHECK, &params).await?);
     }
 
-    let policy = match listing.metadata.get(SitePolicy::LABEL) {
-        Some(policy) => policy.as_str(),
-        None => "reserve",
-    };
+    let mut headers = Vec::new();
+    if let Some(check) = &check {
+        for (name, value) in check.checker.headers.iter().flatten() {
+            headers.push(format!("{name}:{value}"));
+        }
+    }
+
+    let label = listing.metadata.get(SitePolicy::LABEL);
+    let policy = SitePolicy::of_label(label.map(|label| label.as_str())).to_string();
     let page = SettingsPage {
-        frame: visit.frame(Section::Services, visit.t("settings")),
+        frame: context.frame(Section::Services, context.t("settings")),
         service: &service,
         all: &listing,
         clusters: clusters
@@ -81,7 +88,8 @@ pub(super) async fn show(visit: &Visit) -> PageResult {
             .map(|cluster| (cluster, settings_url(&service, cluster)))
             .collect(),
         check,
-        policy,
+        headers: headers.join("|"),
+        policy: &policy,
     };
     Ok(page.render()?)
 }

@@ -8,7 +8,7 @@ use std::{
 use askama::Template;
 use roster_model::{Language, ResourceKind};
 use roster_schema::{
-    ClientSearchParams, ClientSearchResult, ConfigListParams, ConfigVersion, FoundService,
+    ClientSearchParams, ClientSearchResult, ConfigList, ConfigListParams, FoundService,
     InstanceTotals, ServiceName, ServiceSearchParams, ServiceSearchResult, endpoints,
 };
 
@@ -16,7 +16,7 @@ use crate::{
     frame::{Frame, Section},
     incidents::{harmless_losses, read_incidents},
     links::{self, url},
-    visit::{PageError, PageResult, Visit},
+    page_context::{PageContext, PageError, PageResult},
     widgets::{Badge, KeyFigure, Texts},
 };
 
@@ -26,13 +26,13 @@ const CONFIGS: usize = 50;
 /// Whether the searched namespaces have no service at all, as opposed to no match. Pages then
 /// explain how to register the first instance. False if the visitor may not see the totals.
 pub(super) fn has_no_service(found: &ServiceSearchResult) -> bool {
-    found.totals.is_some_and(|totals| totals.services == 0) && found.services.is_empty()
+    found.totals.is_some_and(|totals| totals.service_count == 0) && found.services.is_empty()
 }
 
 /// The key figures of a namespace, or of all for `*`. Each links to the services that it counts.
 /// Empty if the visitor may not see the totals.
 pub(super) fn key_figures(
-    visit: &Visit,
+    context: &PageContext,
     namespace: &str,
     found: &ServiceSearchResult,
     harmless: &BTreeSet<ServiceName>,
@@ -40,35 +40,35 @@ pub(super) fn key_figures(
     let Some(totals) = found.totals else {
         return Vec::new();
     };
-    let unhealthy = totals.instances - totals.healthy;
+    let unhealthy = totals.instance_count - totals.healthy_count;
 
     let list_url = links::in_namespace("/console/services", namespace);
     let failing_url = format!("{list_url}&failing=true");
     let unhealthy_url = format!("{list_url}&unhealthy=true");
     vec![
-        KeyFigure::new(visit.t("services"), totals.services, &list_url),
+        KeyFigure::new(context.t("services"), totals.service_count, &list_url),
         KeyFigure {
-            is_alarming: totals.failing > harmless.len(),
-            ..KeyFigure::new(visit.t("only-failing"), totals.failing, failing_url)
+            is_alarming: totals.failing_count > harmless.len(),
+            ..KeyFigure::new(context.t("only-failing"), totals.failing_count, failing_url)
         },
-        KeyFigure::new(visit.t("instances"), totals.instances, &list_url),
-        KeyFigure::of_failures(visit.t("unhealthy"), unhealthy, unhealthy_url),
+        KeyFigure::new(context.t("instances"), totals.instance_count, &list_url),
+        KeyFigure::of_failures(context.t("unhealthy"), unhealthy, unhealthy_url),
     ]
 }
 
 /// The state of a service.
 pub(super) fn service_state(language: Language, totals: &InstanceTotals) -> Badge {
-    if totals.instances == 0 && totals.missing > 0 {
+    if totals.instance_count == 0 && totals.lost_count > 0 {
         Badge::bad(language.t("all-lost"))
-    } else if totals.instances == 0 {
+    } else if totals.instance_count == 0 {
         Badge::idle(language.t("no-instances"))
-    } else if totals.callable == 0 {
+    } else if totals.callable_count == 0 {
         Badge::bad(language.t("only-failing"))
-    } else if totals.missing > 0 {
+    } else if totals.lost_count > 0 {
         Badge::weak(language.t("some-lost"))
-    } else if totals.healthy < totals.instances {
+    } else if totals.healthy_count < totals.instance_count {
         Badge::weak(language.t("some-healthy"))
-    } else if totals.not_checked > 0 {
+    } else if totals.not_checked_count > 0 {
         Badge::idle(language.t("not-checked"))
     } else {
         Badge::good(language.t("healthy"))
@@ -84,16 +84,16 @@ pub(super) fn found_state(
     if harmless.contains(&found.service) {
         return Badge::idle(frame.t("deregistered"));
     }
-    if found.vanished && found.lost == 0 {
+    if found.vanished && found.lost_count == 0 {
         return Badge::idle(frame.t("vanished"));
     }
 
     let totals = InstanceTotals {
-        instances: found.instances,
-        healthy: found.healthy,
-        not_checked: found.not_checked,
-        callable: found.callable,
-        missing: found.lost,
+        instance_count: found.instance_count,
+        healthy_count: found.healthy_count,
+        not_checked_count: found.not_checked_count,
+        callable_count: found.callable_count,
+        lost_count: found.lost_count,
         ..Default::default()
     };
     service_state(frame.language, &totals)
@@ -131,7 +131,7 @@ struct ServicesPage<'a> {
     is_empty: bool,
     figures: Vec<KeyFigure>,
     /// Configs that match the words.
-    configs: Vec<ConfigVersion>,
+    config_list: ConfigList,
     found: ServiceSearchResult,
     harmless: BTreeSet<ServiceName>,
     /// Clients that match the words.
@@ -154,15 +154,14 @@ struct SearchForm<'a> {
 }
 
 impl<'a> SearchForm<'a> {
-    fn read(visit: &'a Visit) -> Self {
+    fn read(context: &'a PageContext) -> Self {
         Self {
-            namespace: visit.namespace(),
-            words: visit.param("text"),
-            sort: visit.param("sort"),
-            failing: !visit.param("failing").is_empty(),
-            unhealthy: !visit.param("unhealthy").is_empty(),
-            // Not `param`, which trims: the cursor may begin or end with a space.
-            after: visit.all("after").next().unwrap_or_default(),
+            namespace: context.namespace(),
+            words: context.param("query"),
+            sort: context.param("sort"),
+            failing: !context.param("failing").is_empty(),
+            unhealthy: !context.param("unhealthy").is_empty(),
+            after: context.param("after"),
         }
     }
 
@@ -170,7 +169,7 @@ impl<'a> SearchForm<'a> {
     fn page_url(&self, after: &str) -> String {
         let query = [
             ("namespace", self.namespace),
-            ("text", self.words),
+            ("query", self.words),
             ("failing", if self.failing { "true" } else { "" }),
             ("unhealthy", if self.unhealthy { "true" } else { "" }),
             ("sort", self.sort),
@@ -184,31 +183,34 @@ impl<'a> SearchForm<'a> {
         self.words.is_empty() || !self.after.is_empty()
     }
 
-    async fn find_services(&self, visit: &Visit) -> Result<ServiceSearchResult, PageError> {
+    async fn find_services(&self, context: &PageContext) -> Result<ServiceSearchResult, PageError> {
         let params = ServiceSearchParams {
             namespace: self.namespace.into(),
-            text: self.words.into(),
+            query: self.words.into(),
             failing: self.failing.into(),
             unhealthy: self.unhealthy.into(),
             after: self.after.into(),
             sort: self.sort.into(),
             ..Default::default()
         };
-        visit.ask(endpoints::SEARCH_SERVICES, &params).await
+        context.ask(endpoints::SEARCH_SERVICES, &params).await
     }
 
-    async fn find_clients(&self, visit: &Visit) -> Result<Option<ClientSearchResult>, PageError> {
+    async fn find_clients(
+        &self,
+        context: &PageContext,
+    ) -> Result<Option<ClientSearchResult>, PageError> {
         if self.is_only_for_services() {
             return Ok(None);
         }
 
         let params = ClientSearchParams {
-            text: self.words.into(),
+            query: self.words.into(),
             ..Default::default()
         };
-        let result = visit.ask(endpoints::FIND_CLIENTS, &params).await?;
+        let result = context.ask(endpoints::FIND_CLIENTS, &params).await?;
         if result.clients.is_empty()
-            && result.silent_nodes.is_empty()
+            && result.unresponsive_nodes.is_empty()
             && result.down_nodes.is_empty()
         {
             return Ok(None);
@@ -216,43 +218,42 @@ impl<'a> SearchForm<'a> {
         Ok(Some(result))
     }
 
-    async fn find_configs(&self, visit: &Visit) -> Result<Vec<ConfigVersion>, PageError> {
+    async fn find_configs(&self, context: &PageContext) -> Result<ConfigList, PageError> {
         if self.is_only_for_services() {
-            return Ok(Vec::new());
+            return Ok(ConfigList::default());
         }
 
         let params = ConfigListParams {
             namespace: self.namespace.into(),
-            words: self.words.into(),
-            // One more shows that the list is cut.
-            limit: (CONFIGS + 1).into(),
+            query: self.words.into(),
+            limit: CONFIGS.into(),
             ..Default::default()
         };
-        visit.ask(endpoints::LIST_CONFIGS, &params).await
+        context.ask(endpoints::LIST_CONFIGS, &params).await
     }
 }
 
-/// `GET /console/services?namespace=&text=&failing=&unhealthy=&after=`: one page of the matching
+/// `GET /console/services?namespace=&query=&failing=&unhealthy=&after=`: one page of the matching
 /// services. The first page of a search also has matching clients and configs.
-pub(super) async fn show(visit: &Visit) -> PageResult {
-    let search = SearchForm::read(visit);
+pub(super) async fn show(context: &PageContext) -> PageResult {
+    let search = SearchForm::read(context);
     let (services, clients, configs) = tokio::join!(
-        search.find_services(visit),
-        search.find_clients(visit),
-        search.find_configs(visit)
+        search.find_services(context),
+        search.find_clients(context),
+        search.find_configs(context)
     );
     let services = services?;
     let harmless = match services.totals {
-        Some(totals) if totals.failing == 0 => BTreeSet::new(),
-        _ => harmless_losses(read_incidents(visit).await?.as_ref()),
+        Some(totals) if totals.failing_count == 0 => BTreeSet::new(),
+        _ => harmless_losses(read_incidents(context).await?.as_ref()),
     };
 
     let title = if search.words.is_empty() {
-        visit.t("services")
+        context.t("services")
     } else {
-        visit.t("search")
+        context.t("search")
     };
-    let frame = visit.frame(Section::Services, title);
+    let frame = context.frame(Section::Services, title);
     let first_page_url = if search.after.is_empty() {
         None
     } else {
@@ -260,16 +261,16 @@ pub(super) async fn show(visit: &Visit) -> PageResult {
     };
 
     let page = ServicesPage {
-        may_register: visit.may_write_in(ResourceKind::Services, frame.namespace),
+        may_register: context.may_write_in(ResourceKind::Services, frame.namespace),
         frame,
         namespace: search.namespace,
         words: search.words,
         failing: search.failing,
         unhealthy: search.unhealthy,
         is_empty: has_no_service(&services) && search.words.is_empty(),
-        figures: key_figures(visit, search.namespace, &services, &harmless),
+        figures: key_figures(context, search.namespace, &services, &harmless),
         harmless,
-        configs: configs?,
+        config_list: configs?,
         first: first_page_url,
         next: services.next.as_ref().map(|next| search.page_url(next)),
         clients: clients?,

@@ -8,21 +8,26 @@ use roster_auth::Authorized;
 use roster_engine::acl::OperationId;
 use roster_model::{
     Audience, ChangedBy, Config, ConfigAttributes, ConfigError, ConfigFormat, ConfigKey,
-    ConfigOperation, Precondition, Proposal, RegistryError, WriteMode, limits,
+    ConfigOperation, Precondition, Proposal, RegistryError, ResourceKind, WriteMode, limits,
 };
 use roster_ops::{
     configs::{compare::compare, merge::merge, search::ConfigFilter, syntax},
     plan::Change,
 };
 use roster_schema::{
-    AppliedConfigList, AppliedConfigParams, CompareRequest, ConfigContentParams, ConfigDocument,
-    ConfigListParams, ConfigListenerList, ConfigParams, ConfigRemoval, ConfigVersion,
-    DraftComparison, ErrorCode, HistoricalVersion, MergeOutcome, PromoteRequest, PublishRequest,
-    PublishResponse, RemoveConfigParams, RemoveConfigResponse, RestoreConfigRequest,
-    RestoreConfigResponse, SyntaxError,
+    AppliedConfigList, AppliedConfigParams, CHANGED, ChangeResponse, CompareRequest,
+    ConfigContentParams, ConfigDocument, ConfigList, ConfigListParams, ConfigListenerList,
+    ConfigParams, ConfigRemoval, ConfigVersionList, DraftComparison, ErrorCode, HistoricalVersion,
+    MergeOutcome, PromoteRequest, PublishRequest, PublishResponse, RemoveConfigParams,
+    RestoreConfigRequest, RestoreConfigResponse, SyntaxError,
 };
 
-use crate::{EncodedJson, not_blank, plans::Prepared, resolve};
+use crate::{
+    EncodedJson, not_blank,
+    paging::{decode_cursor, encode_cursor},
+    plans::Prepared,
+    resolve,
+};
 
 /// The gray name that selects the config itself, and none of its gray releases.
 pub(crate) const NO_GRAY: &str = "";
@@ -63,17 +68,18 @@ fn find_revision(api: &Api, key: &Authorized<ConfigKey>, revision: u64) -> ApiRe
 }
 
 /// `GET /roster/v1/configs`: lists the configs that match the filters and that the user may read,
-/// without their contents. The namespace `*` stands for all namespaces.
+/// without their contents. The namespace `*` stands for all namespaces. Without `limit` the first
+/// page has all.
 pub(crate) async fn list(
     context: &Context,
     params: ConfigListParams,
-) -> ApiResult<EncodedJson<Vec<ConfigVersion>>> {
+) -> ApiResult<EncodedJson<ConfigList>> {
     let api = &context.api;
-    resolve::namespace_or_all(context, &params.namespace).await?;
+    let namespace = resolve::namespace_or_all(context, &params.namespace).await?;
     let filter = config_filter(&params)?;
     let principal = context.defer_authorization();
-    let limit = params.limit.parse()?.unwrap_or(usize::MAX);
-    let (_, configs) = api.find_configs(&principal, filter, 0..limit).await?;
+    let limit = params.limit.parse_positive_or(usize::MAX)?;
+    let (configs, next) = api.list_configs(&principal, filter, limit).await?;
     if configs.is_empty() {
         resolve::config_filter(
             context,
@@ -84,9 +90,14 @@ pub(crate) async fn list(
         .await?;
     }
 
+    let list = ConfigList {
+        configs,
+        next: next.as_ref().map(encode_cursor),
+        filtered_by_permissions: principal
+            .has_filtered_view(ResourceKind::Configs, namespace.as_deref()),
+    };
     // The list may be too long to encode on a worker of the runtime.
-    let versions = api.describe_found(&principal, configs).await?;
-    let encoding = api.work_on_configs(&principal, move || EncodedJson::of(&versions));
+    let encoding = api.work_on_configs(&principal, move || EncodedJson::of(&list));
     Ok(encoding.await?)
 }
 
@@ -105,7 +116,7 @@ pub(crate) async fn applied(
     Ok(encoding.await?)
 }
 
-/// Converts the parameters of a list to a filter. Fails if the namespace is invalid.
+/// Converts the parameters of a list to a filter. Fails if the namespace or the cursor is invalid.
 fn config_filter(params: &ConfigListParams) -> ApiResult<ConfigFilter> {
     let whole_namespace = match params.namespace.as_str() {
         "*" => ConfigFilter {
@@ -117,7 +128,7 @@ fn config_filter(params: &ConfigListParams) -> ApiResult<ConfigFilter> {
 
     Ok(ConfigFilter {
         words: params
-            .words
+            .query
             .split_whitespace()
             .map(str::to_lowercase)
             .collect(),
@@ -126,7 +137,8 @@ fn config_filter(params: &ConfigListParams) -> ApiResult<ConfigFilter> {
         app: params.app.trim().into(),
         tags: params.tags.trim().into(),
         formats: params.format.trim().into(),
-        content: params.text.trim().into(),
+        content: params.content.trim().into(),
+        after: decode_cursor(&params.after)?,
         ..whole_namespace
     })
 }
@@ -152,18 +164,20 @@ pub(crate) async fn get(
 pub(crate) async fn history(
     context: &Context,
     params: ConfigParams,
-) -> ApiResult<Vec<HistoricalVersion>> {
+) -> ApiResult<ConfigVersionList> {
     let key = resolve::config(context, &params.config).await?;
     let history = context.api.versions(&key)?;
     let versions = history.into_iter().map(|(config, end)| HistoricalVersion {
         version: (&config).into(),
         current: end.is_none(),
-        removed: end.filter(|end| end.is_removal).map(|end| ConfigRemoval {
+        removal: end.filter(|end| end.is_removal).map(|end| ConfigRemoval {
             at: end.by.at,
             by: (&end.by).into(),
         }),
     });
-    Ok(versions.collect())
+    Ok(ConfigVersionList {
+        versions: versions.collect(),
+    })
 }
 
 /// `GET /roster/v1/configs/listeners`: lists the clients on all nodes that listen to a config.
@@ -241,7 +255,7 @@ async fn merge_draft(
         Some(config) => (config.revision, config.md5.clone()),
         None => (0, CompactString::default()),
     };
-    if request.beta_ips.is_empty() && request.tag.is_empty() {
+    if request.gray_ips.is_none() && request.gray_tag.is_empty() {
         request.expected_md5.get_or_insert(md5);
     }
     if revision == base {
@@ -281,7 +295,7 @@ pub(crate) async fn publish(
     check_draft_size(&request.content)?;
     Config::check_new_content(&request.content)?;
     let author = changed_by(context, request.message.clone());
-    let audience = parse_audience(&request.beta_ips, &request.tag)?;
+    let audience = parse_audience(request.gray_ips.as_deref(), &request.gray_tag)?;
     let mode = write_mode(
         request.declarative,
         request.force_conflicts,
@@ -324,19 +338,39 @@ pub(crate) async fn publish(
 }
 
 /// Validates which clients get a new content. Without addresses and a tag, all do.
-fn parse_audience(beta_ips: &str, tag: &str) -> ApiResult<Audience> {
-    let audience = Audience::new(beta_ips, tag).map_err(bad_request)?;
-
-    let are_addresses = beta_ips
-        .split(',')
-        .all(|ip| ip.trim().parse::<IpAddr>().is_ok());
-    if !beta_ips.is_empty() && !are_addresses {
-        return Err(bad_request("betaIps are IP addresses, separated by commas"));
+fn parse_audience(ips: Option<&[CompactString]>, tag: &str) -> ApiResult<Audience> {
+    let mut addresses = String::new();
+    if let Some(ips) = ips {
+        // An empty list is refused, because all clients would get the content instead of none.
+        if ips.is_empty() || ips.iter().any(|ip| ip.parse::<IpAddr>().is_err()) {
+            return Err(bad_request("grayIps must be one or more IP addresses"));
+        }
+        if !tag.is_empty() {
+            return Err(bad_request(
+                "a gray release has either grayIps or a grayTag",
+            ));
+        }
+        addresses = ips.join(",");
     }
+    if addresses.len() > limits::BETA_ADDRESSES {
+        return Err(ApiError::invalid(ErrorCode::ParameterTooLong)
+            .with("name", "grayIps")
+            .with("limit", limits::BETA_ADDRESSES));
+    }
+
+    let audience = Audience::new(&addresses, tag).map_err(bad_request)?;
     if !tag.is_empty() && audience == Audience::All {
         return Err(bad_request("the tag is blank"));
     }
     Ok(audience)
+}
+
+/// The tags as a config stores them, with commas between them.
+fn join_tags(tags: &[CompactString]) -> ApiResult<CompactString> {
+    if tags.iter().any(|tag| tag.contains(',')) {
+        return Err(bad_request("a tag must not contain a comma"));
+    }
+    Ok(tags.join(",").into())
 }
 
 /// The attributes of a new content: those in the request, and for the rest the stored ones.
@@ -359,7 +393,7 @@ fn published_attributes(
         format: chosen_format(&request.format, stored.format, key)?,
         description,
         app: request.app.clone(),
-        tags: request.tags.clone(),
+        tags: request.tags.as_deref().map(join_tags).transpose()?,
         data_key: None,
         ..stored
     })
@@ -518,7 +552,7 @@ fn promoted_attributes(gray: ConfigAttributes, replaced: ConfigAttributes) -> Co
 pub(crate) async fn remove(
     context: &Context,
     params: RemoveConfigParams,
-) -> ApiResult<Prepared<'_, RemoveConfigResponse>> {
+) -> ApiResult<Prepared<'_, ChangeResponse>> {
     let key = resolve::config(context, &params.config).await?;
     let gray = params.gray.as_str();
     let author = changed_by(context, params.message.as_str().into());
@@ -538,7 +572,6 @@ pub(crate) async fn remove(
     let operation = ConfigOperation::remove(ConfigKey::clone(&key), gray, author)
         .expecting(precondition(params.expected_md5.optional()))
         .with_mode(mode);
-    let response = RemoveConfigResponse { removed: true };
     let proposals = vec![Proposal::Config(operation)];
-    Ok(Prepared::proposing(context, proposals, response))
+    Ok(Prepared::proposing(context, proposals, CHANGED))
 }

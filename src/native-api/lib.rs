@@ -27,8 +27,11 @@ mod insight;
 mod namespaces;
 mod naming;
 mod openapi;
+#[cfg(test)]
+mod openapi_rules;
 mod origins;
 mod overrides;
+mod paging;
 mod plans;
 mod probes;
 mod resolve;
@@ -44,6 +47,7 @@ use std::{
 };
 
 use axum::{body::Bytes, response::Response};
+pub use openapi::native_description;
 use roster_api::http::{
     ApiError, ApiResult, bad_request,
     context::Context,
@@ -72,8 +76,7 @@ impl<T: Serialize> ResponseBody<T> for T {
     }
 }
 
-/// The JSON of a `T` that is encoded already, because it is cached or too large to encode on a
-/// worker.
+/// The JSON of a `T` that is encoded already, because it may be too large to encode on a worker.
 struct EncodedJson<T>(Bytes, PhantomData<T>);
 
 impl<T: Serialize> EncodedJson<T> {
@@ -103,8 +106,8 @@ impl ResponseBody<RawBody> for RawResponse {
     }
 }
 
-/// Converts a small value to another type with the same JSON. Roster's own API has some values in
-/// the form of Nacos.
+/// Converts a small value to another type with the same JSON. Roster's own API has the selector of
+/// a service in the form of Nacos.
 fn transcode<T: DeserializeOwned>(value: &impl Serialize) -> T {
     serde_json::to_value(value)
         .and_then(T::deserialize)

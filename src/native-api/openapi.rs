@@ -13,9 +13,9 @@ use roster_api::http::{
     ApiResult, ApiVersion,
     context::Context,
     json_bytes,
-    route::{Method, Param, ParamKind, Route, RouteHandler, RouteTable},
+    route::{Method, Param, ParamKind, Route, RouteHandler},
 };
-use roster_schema::{EXPECTED_PLAN, ErrorResponse, NoInput};
+use roster_schema::{EXPECTED_PLAN, ErrorResponse, NoInput, split_list};
 use schemars::{Schema, SchemaGenerator, generate::SchemaSettings, json_schema};
 use serde::Deserialize;
 use serde_json::{Map, Value, json};
@@ -40,7 +40,7 @@ static EXAMPLES: LazyLock<BTreeMap<String, Example>> = LazyLock::new(|| {
 pub(crate) async fn serve(context: &Context, _: NoInput) -> ApiResult<RawResponse> {
     let Context { api, .. } = context;
     let description = api.description.get_or_init(|| {
-        description(&api.routes, api.settings.context.prefix())
+        description(api.routes.iter(), api.settings.context.prefix())
             .to_string()
             .into()
     });
@@ -79,9 +79,73 @@ fn merge_constants(schema: &mut Schema) {
     });
 }
 
-/// Builds the OpenAPI document from the route tables. `prefix` is the context path of the Nacos
-/// API.
-fn description(routes: &RouteTable, prefix: &str) -> Value {
+/// Lets each member of a response whose type is an enum have other values too, so that a generated
+/// client accepts the values of later releases. The enum itself stays, for its constants. Requests
+/// have their schemas inline, and so accept only known values.
+fn open_enums(schemas: &mut Map<String, Value>) {
+    let mut later_types = BTreeMap::new();
+    for (name, schema) in &*schemas {
+        let reference = format!("#/components/schemas/{name}");
+        if schema.get("enum").is_some() {
+            later_types.insert(reference, "string");
+        } else if schema.get("oneOf").is_some() {
+            // The variants of this enum have fields.
+            later_types.insert(reference, "object");
+        }
+    }
+
+    for schema in schemas.values_mut() {
+        allow_later_values(schema, &later_types);
+    }
+}
+
+/// Turns each reference in `schema` that is a key of `later_types` into a choice between its target
+/// and any value of that type.
+fn allow_later_values(schema: &mut Value, later_types: &BTreeMap<String, &str>) {
+    match schema {
+        Value::Array(items) => {
+            for item in items {
+                allow_later_values(item, later_types);
+            }
+        }
+        Value::Object(members) => {
+            for member in members.values_mut() {
+                allow_later_values(member, later_types);
+            }
+
+            let reference = members.get("$ref").and_then(Value::as_str);
+            if let Some((reference, kind)) = reference.and_then(|it| later_types.get_key_value(it))
+            {
+                members.remove("$ref");
+                members.insert("anyOf".into(), json!([{"$ref": reference}, {"type": kind}]));
+            }
+        }
+        _ => {}
+    }
+}
+
+/// The whole OpenAPI document, as a node serves it. `prefix` is the context path of the Nacos API.
+fn description(routes: impl Iterator<Item = &'static Route>, prefix: &str) -> Value {
+    let info = json!({
+        "title": "Roster over HTTP",
+        "version": env!("CARGO_PKG_VERSION"),
+        "description": "In the Nacos API, parameters may be in the query or in a form. \
+                        Console paths are also served at the root.",
+    });
+    let mut document = document(&info, routes, prefix);
+    document["components"]["schemas"]["Fault"] = fault();
+    document
+}
+
+/// The OpenAPI document of the native API alone. It does not name the release, so it changes only
+/// when the API does.
+pub fn native_description() -> Value {
+    let info = json!({"title": "The native API of Roster", "version": "1"});
+    document(&info, ROUTES.iter(), "")
+}
+
+/// Builds an OpenAPI document that has the operations of `routes`.
+fn document(info: &Value, routes: impl Iterator<Item = &'static Route>, prefix: &str) -> Value {
     let settings = SchemaSettings::draft2020_12()
         .with(|settings| settings.definitions_path = "/components/schemas".into());
     let mut generator = settings
@@ -90,7 +154,7 @@ fn description(routes: &RouteTable, prefix: &str) -> Value {
         .into_generator();
 
     let mut paths = Map::new();
-    for route in routes.iter() {
+    for route in routes {
         let (path, operation) = match route.handler {
             RouteHandler::Nacos(version, operation) => (
                 format!("{prefix}{}", route.path),
@@ -107,15 +171,10 @@ fn description(routes: &RouteTable, prefix: &str) -> Value {
     }
 
     let mut schemas = generator.take_definitions(true);
-    schemas.insert("Fault".into(), fault());
+    open_enums(&mut schemas);
     json!({
         "openapi": "3.1.0",
-        "info": {
-            "title": "Roster over HTTP",
-            "version": env!("CARGO_PKG_VERSION"),
-            "description": "In the Nacos API, parameters may be in the query or in a form. \
-                            Console paths are also served at the root.",
-        },
+        "info": info,
         "paths": paths,
         "components": {"schemas": schemas},
     })
@@ -145,20 +204,16 @@ fn method(method: Method) -> &'static str {
     }
 }
 
-/// The `operationId` of a route, from which generators name their functions. The first native route
-/// of an operation has just its name, such as `registerInstance`. All other routes add their paths.
+/// The `operationId` of a route, from which generators name their functions. A native route has the
+/// name of its operation, such as `registerInstance`. The routes of Nacos add their paths, because
+/// they share their operations with each other and with the native API.
 fn unique_name(route: &Route) -> String {
-    let first = ROUTES
-        .iter()
-        .find(|native| native.operation == route.operation);
-    match first.is_some_and(|first| first.path == route.path) {
-        true => route.operation.name().to_owned(),
-        false => format!(
-            "{}{}",
-            route.operation.name(),
-            route.path.replace(['/', '{', '}', '-', '.'], "_")
-        ),
+    let name = route.operation.name();
+    if let RouteHandler::Native(_) = route.handler {
+        return name.to_owned();
     }
+    let path = route.path.replace(['/', '{', '}', '-', '.'], "_");
+    format!("{name}{path}")
 }
 
 /// An OpenAPI operation object with the members that Nacos routes and native routes share.
@@ -283,6 +338,7 @@ fn typed(param: &Param) -> (&'static str, Value) {
         ParamKind::Integer => ("integer", read(param.example)),
         ParamKind::Number => ("number", read(param.example)),
         ParamKind::Boolean => ("boolean", read(param.example)),
+        ParamKind::List => ("array", json!(split_list(param.example))),
     }
 }
 
@@ -291,14 +347,20 @@ fn typed(param: &Param) -> (&'static str, Value) {
 fn parameter(path: &str, param: &Param) -> Value {
     let in_path = path.contains(&format!("{{{}}}", param.name));
     let (kind, example) = typed(param);
-    json!({
+    let mut object = json!({
         "name": param.name,
         "in": if in_path { "path" } else { "query" },
         "required": param.required,
         "description": param.about,
         "schema": {"type": kind},
         "example": example,
-    })
+    });
+    if param.kind == ParamKind::List {
+        object["schema"]["items"] = json!({"type": "string"});
+        // The entries are in one parameter, with commas between them.
+        object["explode"] = json!(false);
+    }
+    object
 }
 
 /// Parses the example of a parameter as JSON. Panics if it is malformed, which is a mistake in a

@@ -181,7 +181,8 @@ fn refuse_similar(name: &str, similar: Option<impl ToString>) -> ApiResult<()> {
         .suggesting(similar))
 }
 
-/// With strict handling, fails if a new service or config is probably a slip for an existing one.
+/// With strict handling, fails if a new service or config is probably a mistake for an existing
+/// one.
 async fn check_new_name(context: &Context, name: &str, typed: WatchedName) -> ApiResult<()> {
     if !is_strict(context) {
         return Ok(());
@@ -261,7 +262,7 @@ async fn require_service(context: &Context, key: &Authorized<ServiceKey>) -> Api
 async fn service_not_found(context: &Context, key: &ServiceKey) -> ApiError {
     let suggestion = nearest_name(context, service_name(key)).await;
     ApiError::not_found(ErrorCode::ServiceNotFound)
-        .with("service", key)
+        .with("service", key.full_name())
         .suggesting(suggestion)
 }
 
@@ -360,7 +361,7 @@ fn cluster_not_found(
     clusters: &BTreeSet<CompactString>,
 ) -> ApiError {
     let error = ApiError::not_found(ErrorCode::ClusterNotFound)
-        .with("service", key)
+        .with("service", key.full_name())
         .with("cluster", name);
     if !context.principal.may_read(key) {
         return error;
@@ -407,12 +408,12 @@ fn check_unowned(
 
     let host = ip.into();
     Err(ApiError::conflict(ErrorCode::InstanceHasOwner)
-        .with("service", key)
+        .with("service", key.full_name())
         .with("address", HostPort { host, port }))
 }
 
 /// Fails if no caller could connect to a new instance, or if its cluster or its address is probably
-/// a slip.
+/// a mistake.
 pub(crate) fn new_instance(
     context: &Context,
     key: &Authorized<ServiceKey>,
@@ -511,7 +512,7 @@ async fn require_instance(
         .await;
     let error = if other.is_some() {
         ApiError::not_found(ErrorCode::InstanceElsewhere)
-            .with("service", key)
+            .with("service", key.full_name())
             .with("address", address)
             .suggesting(other)
     } else if is_registered_here(context, key) {
@@ -525,7 +526,7 @@ async fn require_instance(
 /// The error for an instance that does not exist.
 pub(crate) fn instance_not_found(key: &ServiceKey, ip: &str, port: u16) -> ApiError {
     ApiError::not_found(ErrorCode::InstanceNotFound)
-        .with("service", key)
+        .with("service", key.full_name())
         .with(
             "address",
             HostPort {
@@ -787,7 +788,7 @@ pub(crate) async fn new_config(
     Ok(key)
 }
 
-/// Whether the sender may read a config, and a client listens to it. Its name is then no slip.
+/// Whether the sender may read a config, and a client listens to it. Its name is then no mistake.
 async fn is_awaited(context: &Context, key: &ConfigKey) -> ApiResult<bool> {
     let Ok(key) = context
         .principal

@@ -1,7 +1,7 @@
 //! `GET /roster/v1/services/search`: finds services for people, page by page.
 
 use compact_str::CompactString;
-use roster_api::http::{ApiError, ApiResult, context::Context};
+use roster_api::http::{ApiResult, context::Context};
 use roster_auth::Principal;
 use roster_engine::acl::OperationId;
 use roster_model::{Address, ResourceKind, limits};
@@ -11,17 +11,20 @@ use roster_ops::{
     search::{CursorError, SearchHit, SearchIndex, SearchQuery},
 };
 use roster_schema::{
-    AddressInCluster, ErrorCode, FoundService, ServiceSearchParams, ServiceSearchResult,
-    ServiceTotals, SortOrder,
+    AddressInCluster, FoundService, ServiceSearchParams, ServiceSearchResult, ServiceTotals,
+    SortOrder,
 };
 
-use crate::resolve;
+use crate::{
+    paging::{decode_cursor, encode_cursor, invalid_cursor},
+    resolve,
+};
 
 /// Services on a page, unless the request says otherwise.
 const PAGE: usize = 50;
 
-/// `GET /roster/v1/services/search?text=&namespace=&failing=&unhealthy=&after=&size=`: finds
-/// services by the beginnings of words. Without `text` it lists all. The namespace `*` stands for
+/// `GET /roster/v1/services/search?query=&namespace=&failing=&unhealthy=&limit=&after=`: finds
+/// services by the beginnings of words. Without `query` it lists all. The namespace `*` stands for
 /// all of them. The totals are those of the namespaces that the user may list.
 pub(crate) async fn search(
     context: &Context,
@@ -55,18 +58,16 @@ pub(crate) async fn search(
             };
             Ok(ServiceSearchResult {
                 services,
-                next,
+                next: next.as_ref().map(encode_cursor),
                 totals,
                 filtered_by_permissions,
             })
         });
-    search
-        .await?
-        .map_err(|CursorError| ApiError::invalid(ErrorCode::InvalidCursor))
+    search.await?.map_err(|CursorError| invalid_cursor())
 }
 
-/// Sorts all matches, and returns the page that the query asks for with the cursor of the next one.
-/// The cursor of a sorted list is the number of services before the page.
+/// Sorts all matches, and returns the page that the query asks for with the position of the next
+/// one. A position in a sorted list is the number of services before the page.
 fn sorted_page(
     mut services: Vec<FoundService>,
     order: &SortOrder,
@@ -77,23 +78,25 @@ fn sorted_page(
 
     match order.column.as_str() {
         "name" => order.sort(&mut services, |found| found.service.name.to_lowercase()),
-        "healthy" => order.sort(&mut services, |found| found.healthy - found.not_checked),
-        "instances" => order.sort(&mut services, |found| found.instances),
+        "healthy" => order.sort(&mut services, |found| {
+            found.healthy_count - found.not_checked_count
+        }),
+        "instances" => order.sort(&mut services, |found| found.instance_count),
         // The worst state comes first.
         _ => order.sort(&mut services, |found| {
-            let is_healthy = found.healthy == found.instances;
-            let is_checked = found.not_checked == 0;
+            let is_healthy = found.healthy_count == found.instance_count;
+            let is_checked = found.not_checked_count == 0;
             (
                 !found.failing,
-                found.lost == 0,
+                found.lost_count == 0,
                 is_healthy,
-                found.instances > 0,
+                found.instance_count > 0,
                 is_checked,
             )
         }),
     }
 
-    let end = start.saturating_add(query.size);
+    let end = start.saturating_add(query.limit);
     let next = (end < services.len()).then(|| end.to_string());
     Ok((services.into_iter().take(end).skip(start).collect(), next))
 }
@@ -113,20 +116,15 @@ fn parse_query(
     params: &ServiceSearchParams,
     namespace: Option<CompactString>,
 ) -> ApiResult<SearchQuery> {
-    let query = SearchQuery {
+    Ok(SearchQuery {
         skipped: Default::default(),
         namespace,
-        text: params.text.to_string(),
+        text: params.query.to_string(),
         failing: params.failing.parse_or(false)?,
         unhealthy: params.unhealthy.parse_or(false)?,
-        after: params.after.non_empty().map(str::to_owned),
-        size: params.size.parse()?.unwrap_or(PAGE),
-    };
-
-    if !(1..=limits::FOUND).contains(&query.size) {
-        return Err(ApiError::out_of_range("size", 1, limits::FOUND));
-    }
-    Ok(query)
+        after: decode_cursor(&params.after)?,
+        limit: params.limit.parse_positive_or(PAGE)?.min(limits::FOUND),
+    })
 }
 
 /// The totals of `namespace`, or of all namespaces, as far as the user may list them. `None` if
@@ -138,7 +136,7 @@ fn visible_totals(
 ) -> Option<ServiceTotals> {
     let totals = index
         .totals(&|id: &str| namespace.is_none_or(|wanted| wanted == id) && may_list(principal, id));
-    if may_list(principal, namespace.unwrap_or("*")) || totals.services > 0 {
+    if may_list(principal, namespace.unwrap_or("*")) || totals.service_count > 0 {
         Some(totals)
     } else {
         None
@@ -162,21 +160,21 @@ fn count_not_checked(ops: &Ops, principal: &Principal, hit: &SearchHit) -> Optio
 }
 
 fn found_service(ops: &Ops, principal: &Principal, hit: SearchHit) -> FoundService {
-    let not_checked = count_not_checked(ops, principal, &hit).unwrap_or(0);
+    let not_checked_count = count_not_checked(ops, principal, &hit).unwrap_or(0);
     let unhealthy = hit
         .unhealthy
         .into_iter()
         .map(|Address { ip, port, cluster }| AddressInCluster { ip, port, cluster });
     FoundService {
         service: (&*hit.service).into(),
-        instances: hit.instances,
-        healthy: hit.healthy,
-        not_checked,
-        callable: hit.callable,
+        instance_count: hit.instances,
+        healthy_count: hit.healthy,
+        not_checked_count,
+        callable_count: hit.callable,
         failing: hit.is_failing,
-        lost: hit.lost,
+        lost_count: hit.lost,
         vanished: !hit.is_listed,
-        unhealthy: unhealthy.collect(),
+        unhealthy_instances: unhealthy.collect(),
         matching: hit.matching,
     }
 }

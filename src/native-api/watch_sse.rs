@@ -6,10 +6,10 @@ use axum::response::{IntoResponse, Sse, sse::Event};
 use futures_util::stream;
 use roster_api::http::{ApiResult, bad_request, context::Context};
 use roster_engine::registry::WatchScope;
-use roster_model::{Address, Millis, ServiceKey};
+use roster_model::{Address, ServiceKey};
 use roster_ops::watch::{ServiceUpdate, WatchMessage, WatchStart};
-use roster_schema::WatchParams;
-use roster_wire::{HostJson, MetadataJson};
+use roster_schema::{AddressInCluster, ServiceInstance, WatchParams};
+use roster_wire::MetadataJson;
 use serde::Serialize;
 use serde_json::json;
 
@@ -39,33 +39,8 @@ struct ServiceUpdateJson<'a> {
     protect_threshold: Option<f64>,
     #[serde(skip_serializing_if = "Option::is_none")]
     metadata: Option<MetadataJson<'a>>,
-    hosts: Vec<WatchedHostJson<'a>>,
-    removed: Vec<RemovedHostJson<'a>>,
-}
-
-/// An instance as in lists, and its health status from probes.
-#[derive(Serialize)]
-#[serde(rename_all = "camelCase")]
-struct WatchedHostJson<'a> {
-    #[serde(flatten)]
-    host: HostJson<'a>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    health_reason: Option<&'a str>,
-    /// Milliseconds since 1970.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    health_since: Option<Millis>,
-    /// Whether it is unhealthy only because its client does not answer.
-    #[serde(skip_serializing_if = "std::ops::Not::not")]
-    suspected: bool,
-}
-
-/// An instance that is gone.
-#[derive(Serialize)]
-#[serde(rename_all = "camelCase")]
-struct RemovedHostJson<'a> {
-    ip: &'a str,
-    port: u16,
-    cluster_name: &'a str,
+    instances: Vec<ServiceInstance>,
+    removed: Vec<AddressInCluster>,
 }
 
 impl<'a> From<&'a ServiceKey> for ServiceNameJson<'a> {
@@ -92,7 +67,7 @@ impl<'a> From<&'a ServiceUpdate> for ServiceUpdateJson<'a> {
             ephemeral: None,
             protect_threshold: None,
             metadata: None,
-            hosts: Vec::with_capacity(update.instances.len()),
+            instances: Vec::with_capacity(update.instances.len()),
             removed: Vec::with_capacity(update.removed.len()),
         };
 
@@ -103,27 +78,17 @@ impl<'a> From<&'a ServiceUpdate> for ServiceUpdateJson<'a> {
         }
 
         for watched in &update.instances {
-            let instance = &watched.instance;
             let status = watched.status.as_ref();
-            json.hosts.push(WatchedHostJson {
-                host: HostJson::new(
-                    &update.service,
-                    instance,
-                    instance.healthy,
-                    watched.ephemeral,
-                ),
-                health_reason: status.map(|status| &*status.reason),
-                health_since: status.map(|status| status.since.millis()),
+            json.instances.push(ServiceInstance {
+                health_message: status.map(|status| status.reason.clone()),
+                health_changed_at: status.map(|status| status.since.millis()),
                 suspected: watched.suspected,
+                ..ServiceInstance::new(&watched.instance, watched.ephemeral)
             });
         }
 
-        for Address { ip, port, cluster } in &update.removed {
-            json.removed.push(RemovedHostJson {
-                ip,
-                port: *port,
-                cluster_name: cluster,
-            });
+        for Address { ip, port, cluster } in update.removed.iter().cloned() {
+            json.removed.push(AddressInCluster { ip, port, cluster });
         }
         json
     }
@@ -133,9 +98,9 @@ impl<'a> From<&'a ServiceUpdate> for ServiceUpdateJson<'a> {
 /// which browsers resume.
 fn event(update: &WatchMessage) -> Event {
     match update {
-        WatchMessage::Reset(reason) => json_event("reset", &json!({"reason": reason})),
+        WatchMessage::Reset(reason) => json_event("reset", &json!({"message": reason})),
         WatchMessage::Service(update) => json_event("service", &ServiceUpdateJson::from(update)),
-        WatchMessage::Gone(service) => json_event("gone", &ServiceNameJson::from(&**service)),
+        WatchMessage::Deleted(service) => json_event("deleted", &ServiceNameJson::from(&**service)),
         WatchMessage::Revision(state) => {
             let revision = state.to_string();
             json_event("revision", &json!({"revision": revision})).id(revision)
@@ -149,9 +114,9 @@ fn json_event(kind: &str, data: &impl Serialize) -> Event {
     Event::default().event(kind).data(data)
 }
 
-/// `GET /roster/v1/watch?namespace=&group=&service=&revision=`: sends the matching services as
-/// server-sent events, and then their changes. A client resumes by naming its last revision in the
-/// header `Last-Event-ID`, or else in `revision`.
+/// `GET /roster/v1/watch?namespace=&group=&service=&lastRevision=`: sends the matching services
+/// as server-sent events, and then their changes. A client resumes by naming its last revision in
+/// the header `Last-Event-ID`, or else in `lastRevision`.
 pub(crate) async fn watch(context: &Context, params: WatchParams) -> ApiResult<RawResponse> {
     let names = &params.scope;
     let scope =
@@ -160,7 +125,7 @@ pub(crate) async fn watch(context: &Context, params: WatchParams) -> ApiResult<R
     let header = context.head.headers.get(LAST_EVENT);
     let last_revision = header
         .and_then(|value| value.to_str().ok())
-        .unwrap_or(&params.revision);
+        .unwrap_or(&params.last_revision);
     let start: WatchStart = last_revision.parse().map_err(bad_request)?;
 
     let principal = context.principal.clone();

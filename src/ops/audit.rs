@@ -13,9 +13,11 @@ use compact_str::CompactString;
 use roster_auth::audit::{AuditEntry, AuditFilter};
 use roster_engine::{membership::Cluster, state_machine::State, timeline};
 use roster_model::{AuditRecord, AuditedRequest, Language, Millis, phrase};
+use roster_schema::known_or_later;
 use roster_wire::proto::operator::{AuditAnswer, AuditRequest};
-use schemars::JsonSchema;
+use schemars::{JsonSchema, Schema, SchemaGenerator};
 use serde::{Deserialize, Serialize};
+use strum::VariantNames;
 
 use crate::{Gathered, Ops, OpsError, blocking::run_blocking};
 
@@ -28,16 +30,16 @@ const MAX_GAPS: usize = 20;
 pub struct AuditReport {
     /// The entries, the newest first.
     pub changes: Vec<NodeAuditEntry>,
-    /// Whether no matching entry is known to be missing. Otherwise `cut`, the lists below or an
-    /// entry with the operation `gap` say why.
+    /// Whether no matching entry is known to be missing. Otherwise `truncated`, the lists below or
+    /// an entry with the operation `gap` say why.
     #[serde(default)]
     pub complete: bool,
     /// Whether older entries may match too, which a limit has cut off.
     #[serde(default)]
-    pub cut: bool,
+    pub truncated: bool,
     /// The nodes that are not down but did not answer. Of their entries, only accepted changes are
     /// listed.
-    pub silent_nodes: Vec<CompactString>,
+    pub unresponsive_nodes: Vec<CompactString>,
     /// The nodes that are down. Of their entries too, only accepted changes are listed.
     pub down_nodes: Vec<CompactString>,
     /// The parts of the trail that are gone or cannot be read, if they may have matching entries.
@@ -48,6 +50,7 @@ pub struct AuditReport {
 
 /// An entry in the audit trail, with its node.
 #[derive(Debug, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
 pub struct NodeAuditEntry {
     /// The main address of the node that got the request.
     pub node: CompactString,
@@ -55,17 +58,33 @@ pub struct NodeAuditEntry {
     /// before and after, and long parameters.
     #[serde(default)]
     pub partial: bool,
+    /// Identifies the request in the whole cluster. Counted refusals and changes that the cluster
+    /// has made by itself have none.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub request_id: Option<u64>,
     /// The entry.
     #[serde(flatten)]
     pub entry: AuditEntry,
+}
+
+impl NodeAuditEntry {
+    /// Moves the stored `id` of `entry` to `request_id`, because an `id` in the API is a text.
+    fn new(node: CompactString, mut entry: AuditEntry) -> Self {
+        Self {
+            node,
+            partial: false,
+            request_id: entry.id.take(),
+            entry,
+        }
+    }
 }
 
 /// A part of the audit trail that is missing.
 #[derive(Debug, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct AuditGap {
-    /// Why it is missing: `node-removed`, `entries-trimmed`, `records-trimmed` or
-    /// `records-unavailable`. Later releases may add values.
+    /// Why it is missing, for programs.
+    #[schemars(schema_with = "gap_reasons")]
     pub reason: CompactString,
     /// The main address of the node whose entries are missing. Null for replicated records.
     pub node: Option<CompactString>,
@@ -76,7 +95,7 @@ pub struct AuditGap {
 }
 
 /// Why a part of the trail is missing.
-#[derive(Debug, PartialEq, Eq, strum::IntoStaticStr)]
+#[derive(Debug, PartialEq, Eq, strum::IntoStaticStr, VariantNames)]
 #[strum(serialize_all = "kebab-case")]
 enum GapReason {
     /// This node has left the cluster with its files, or was replaced.
@@ -87,6 +106,10 @@ enum GapReason {
     RecordsTrimmed,
     /// The node that was asked lacks the Raft state.
     RecordsUnavailable,
+}
+
+fn gap_reasons(_: &mut SchemaGenerator) -> Schema {
+    known_or_later(GapReason::VARIANTS)
 }
 
 impl GapReason {
@@ -133,11 +156,7 @@ impl Excerpt {
                     .gaps
                     .push((GapReason::EntriesTrimmed(node), entry.at));
             } else {
-                excerpt.changes.push(NodeAuditEntry {
-                    node,
-                    partial: false,
-                    entry,
-                });
+                excerpt.changes.push(NodeAuditEntry::new(node, entry));
             }
         }
         excerpt
@@ -168,9 +187,8 @@ impl Excerpt {
             let entry = AuditEntry::from(request);
             if filter.matches(now, &entry) {
                 excerpt.changes.push(NodeAuditEntry {
-                    node,
                     partial: true,
-                    entry,
+                    ..NodeAuditEntry::new(node, entry)
                 });
             }
         }
@@ -181,14 +199,14 @@ impl Excerpt {
     /// error, because it proves that the change, or a step of it, was made all the same.
     fn add_records(&mut self, records: Self) {
         let mut succeeded = BTreeSet::<u64>::new();
-        for NodeAuditEntry { entry, .. } in &self.changes {
-            if entry.status < 400 {
-                succeeded.extend(entry.id);
+        for change in &self.changes {
+            if change.entry.status < 400 {
+                succeeded.extend(change.request_id);
             }
         }
 
         for record in records.changes {
-            if record.entry.id.is_none_or(|id| !succeeded.contains(&id)) {
+            if record.request_id.is_none_or(|id| !succeeded.contains(&id)) {
                 self.changes.push(record);
             }
         }
@@ -310,8 +328,8 @@ impl Ops {
         Ok(AuditReport {
             changes,
             complete: has_all_nodes && !has_gap && !cut,
-            cut,
-            silent_nodes: silent,
+            truncated: cut,
+            unresponsive_nodes: silent,
             down_nodes: down,
             gaps: gaps.collect(),
         })

@@ -91,7 +91,7 @@ fn merge_programs(clients: Vec<proto::UserClient>) -> Vec<RotationClient> {
                 ..RotationClient::default()
             });
         program.connections += u64::from(client.connected);
-        program.instances += client.instances;
+        program.instance_count += client.instances;
         program.last_seen_at = program.last_seen_at.max(client.last_seen_at);
     }
     programs.into_values().collect()
@@ -146,7 +146,7 @@ impl Ops {
         let request = query.encode();
         let local = async {
             // A scan of all clients is costly, so callers take turns.
-            let _turn = self.scan_queue.turn(principal.party()).await;
+            let _turn = self.scan_queue.turn(principal.quota_key()).await;
             self.local_user_clients(query).await
         };
         let (own, answers) = tokio::join!(local, others.gather(request));

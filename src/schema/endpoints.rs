@@ -4,7 +4,7 @@
 use crate::*;
 
 /// Lists the services of a namespace.
-pub static LIST_SERVICES: Endpoint<ServiceListParams, Vec<ServiceListEntry>> =
+pub static LIST_SERVICES: Endpoint<ServiceListParams, ServiceList> =
     Endpoint::get("/roster/v1/services");
 
 /// Finds services by the beginnings of words.
@@ -43,7 +43,7 @@ pub static GET_SERVICE_TREND: Endpoint<ServiceTrendParams, ServiceTrendReport> =
 pub static LIST_LOSSES: Endpoint<LossParams, IncidentList> = Endpoint::get("/roster/v1/losses");
 
 /// Lists the namespaces in which the user may read something.
-pub static LIST_NAMESPACES: Endpoint<NoInput, Vec<NamespaceEntry>> =
+pub static LIST_NAMESPACES: Endpoint<NoInput, NamespaceList> =
     Endpoint::get("/roster/v1/namespaces");
 
 /// Creates a namespace.
@@ -59,7 +59,7 @@ pub static LIST_INSTANCES: Endpoint<InstanceListParams, InstanceList> =
     Endpoint::get("/roster/v1/instances");
 
 /// Registers an instance that needs no heartbeats.
-pub static REGISTER_INSTANCE: Endpoint<RegistrationRequest, RegistrationResponse> =
+pub static REGISTER_INSTANCE: Endpoint<RegistrationRequest, ChangeResponse> =
     Endpoint::post("/roster/v1/instances");
 
 /// Deregisters such an instance, or a persistent one.
@@ -101,7 +101,7 @@ pub static FIND_CLIENTS: Endpoint<ClientSearchParams, ClientSearchResult> =
     Endpoint::get("/roster/v1/clients");
 
 /// Lists configs without their contents.
-pub static LIST_CONFIGS: Endpoint<ConfigListParams, Vec<ConfigVersion>> =
+pub static LIST_CONFIGS: Endpoint<ConfigListParams, ConfigList> =
     Endpoint::get("/roster/v1/configs");
 
 /// Lists what declarative writes last wrote to the configs of a namespace.
@@ -117,7 +117,7 @@ pub static PUBLISH_CONFIG: Endpoint<PublishRequest, PublishResponse> =
     Endpoint::post("/roster/v1/configs/content");
 
 /// Removes a config, or stops a gray release.
-pub static REMOVE_CONFIG: Endpoint<RemoveConfigParams, RemoveConfigResponse> =
+pub static REMOVE_CONFIG: Endpoint<RemoveConfigParams, ChangeResponse> =
     Endpoint::delete("/roster/v1/configs/content");
 
 /// Compares a draft with the current content, and checks its syntax.
@@ -129,7 +129,7 @@ pub static PROMOTE_GRAY_RELEASE: Endpoint<PromoteRequest, PublishResponse> =
     Endpoint::post("/roster/v1/configs/promote");
 
 /// Lists the versions of a config, the newest first.
-pub static LIST_CONFIG_VERSIONS: Endpoint<ConfigParams, Vec<HistoricalVersion>> =
+pub static LIST_CONFIG_VERSIONS: Endpoint<ConfigParams, ConfigVersionList> =
     Endpoint::get("/roster/v1/configs/versions");
 
 /// Makes a former version the current one.
@@ -155,8 +155,7 @@ pub static PLAN_CHANGES: Endpoint<PlanRequest, ChangePlan> = Endpoint::post("/ro
 pub static GET_CLUSTER: Endpoint<NoInput, ClusterStatus> = Endpoint::get("/roster/v1/cluster");
 
 /// Collects what each node says about itself.
-pub static LIST_NODES: Endpoint<NoInput, Vec<NodeReport>> =
-    Endpoint::get("/roster/v1/cluster/nodes");
+pub static LIST_NODES: Endpoint<NoInput, NodeList> = Endpoint::get("/roster/v1/cluster/nodes");
 
 /// Shows the load of the cluster over time.
 pub static GET_CLUSTER_TREND: Endpoint<ClusterTrendParams, ClusterTrendReport> =
@@ -191,7 +190,7 @@ pub static FINISH_UPGRADE: Endpoint<NoInput, UpgradeResponse> =
     Endpoint::post("/roster/v1/cluster/upgrade/finish");
 
 /// Begins a Raft snapshot on the node that is asked.
-pub static WRITE_SNAPSHOT: Endpoint<NoInput, SnapshotResponse> =
+pub static WRITE_SNAPSHOT: Endpoint<NoInput, ChangeResponse> =
     Endpoint::post("/roster/v1/cluster/snapshot");
 
 /// Streams all persistent data as a file.
@@ -204,7 +203,7 @@ pub static CONFIRM_BACKUP: Endpoint<NoInput, ChangeResponse> =
 
 /// Compares values of a backup with the cluster, and may restore them.
 pub static RESTORE_NAMESPACE: Endpoint<RestoreNamespaceRequest, RestoreNamespaceResponse> =
-    Endpoint::post("/roster/v1/cluster/restore");
+    Endpoint::post("/roster/v1/namespaces/restore");
 
 /// Starts a migration from Nacos, or replaces its settings.
 pub static START_MIGRATION: Endpoint<MigrationRequest, MigrationStartResponse> =
@@ -235,7 +234,8 @@ pub static SET_SITE_POLICY: Endpoint<SitePolicyRequest, ChangeResponse> =
     Endpoint::post("/roster/v1/services/sites");
 
 /// Tells what is wrong with the cluster, and what to do.
-pub static DOCTOR: Endpoint<DoctorParams, DoctorReport> = Endpoint::get("/roster/v1/doctor");
+pub static GET_DOCTOR_REPORT: Endpoint<DoctorParams, DoctorReport> =
+    Endpoint::get("/roster/v1/doctor");
 
 /// Lists all users, roles and permissions.
 pub static LIST_ACCOUNTS: Endpoint<NoInput, AccountList> =
@@ -255,11 +255,11 @@ pub static DELETE_USER: Endpoint<DeleteUserParams, ChangeResponse> =
 
 /// Gives a role to a user.
 pub static ADD_ROLE: Endpoint<RoleAssignment, ChangeResponse> =
-    Endpoint::post("/roster/v1/access/roles");
+    Endpoint::post("/roster/v1/access/role-bindings");
 
 /// Takes a role from a user.
 pub static REMOVE_ROLE: Endpoint<RemoveRoleParams, ChangeResponse> =
-    Endpoint::delete("/roster/v1/access/roles");
+    Endpoint::delete("/roster/v1/access/role-bindings");
 
 /// Gives a permission to a role.
 pub static ADD_PERMISSION: Endpoint<RolePermission, PermissionResponse> =
@@ -302,12 +302,12 @@ pub static RESTORE_IDENTITY: Endpoint<RestoreIdentityParams, ChangeResponse> =
     Endpoint::delete("/roster/v1/access/revocations");
 
 /// Lists the requests that were refused lately.
-pub static LIST_REFUSALS: Endpoint<NoInput, Vec<RefusedRequests>> =
+pub static LIST_REFUSALS: Endpoint<NoInput, RefusalList> =
     Endpoint::get("/roster/v1/access/refusals");
 
 /// Signs tokens with another key from now on.
 pub static CHANGE_TOKEN_KEY: Endpoint<TokenKeyRequest, ChangeResponse> =
-    Endpoint::post("/roster/v1/access/key");
+    Endpoint::post("/roster/v1/access/token-key");
 
 /// Checks a password, and returns a token.
 pub static LOGIN: Endpoint<LoginRequest, LoginResponse> = Endpoint::post("/roster/v1/access/login");
@@ -321,7 +321,7 @@ pub static POLL_DEVICE_LOGIN: Endpoint<DevicePollRequest, DevicePollResponse> =
     Endpoint::post("/roster/v1/access/login/device/token");
 
 /// Revokes the token of the request.
-pub static LOGOUT: Endpoint<NoInput, LogoutResponse> = Endpoint::post("/roster/v1/access/logout");
+pub static LOGOUT: Endpoint<NoInput, ChangeResponse> = Endpoint::post("/roster/v1/access/logout");
 
 /// Returns the OpenAPI description.
 pub static GET_OPENAPI: Endpoint<NoInput, RawBody> = Endpoint::get_raw("/roster/v1/openapi.json");

@@ -3,22 +3,22 @@
 use std::collections::BTreeMap;
 
 use compact_str::CompactString;
-use roster_model::{Instance, Millis, ServiceKey};
+use roster_model::{Instance, Millis};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::{HostMaintenance, ServiceName, ServiceReference};
 
-/// An instance as Nacos clients see it.
+/// An instance of a service, in lists and in the events of a watch.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
-pub struct Host {
-    /// Its id.
-    pub instance_id: String,
+pub struct ServiceInstance {
     /// The IP address or host name of the instance.
     pub ip: CompactString,
     /// The port of the instance.
     pub port: u16,
+    /// The cluster of the instance.
+    pub cluster: CompactString,
     /// Its share of the calls, relative to the other instances.
     pub weight: f64,
     /// Whether it is healthy.
@@ -27,94 +27,54 @@ pub struct Host {
     pub enabled: bool,
     /// False for a persistent instance.
     pub ephemeral: bool,
-    /// The cluster of the instance.
-    pub cluster_name: CompactString,
-    /// Its service, as `group@@name`.
-    pub service_name: String,
     /// Its metadata, including what operators have set.
     pub metadata: BTreeMap<CompactString, CompactString>,
-    /// The milliseconds between two heartbeats over HTTP.
-    pub instance_heart_beat_interval: Millis,
-    /// The milliseconds without a heartbeat after which it is unhealthy.
-    pub instance_heart_beat_time_out: Millis,
-    /// The milliseconds without a heartbeat after which it is removed.
-    pub ip_delete_timeout: Millis,
-    /// How its id was generated, if its metadata says so.
+    /// The result of its health check, if it has one.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub instance_id_generator: Option<CompactString>,
+    pub health_message: Option<CompactString>,
+    /// Since when the health check has this result, in milliseconds since 1970.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub health_changed_at: Option<Millis>,
+    /// True if it is unhealthy only because its client does not answer.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub suspected: bool,
+    /// True for a persistent instance that counts as healthy although no node probes it. A watch
+    /// does not tell this.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub not_checked: bool,
 }
 
-impl Host {
-    /// Describes an instance of `service`.
-    pub fn new(service: &ServiceKey, instance: &Instance, ephemeral: bool) -> Self {
-        let beat = instance.heart_beat();
+impl ServiceInstance {
+    /// Describes an instance, without the reasons for its health.
+    pub fn new(instance: &Instance, ephemeral: bool) -> Self {
         Self {
-            instance_id: instance.display_id(service).to_string(),
             ip: instance.ip.clone(),
             port: instance.port,
+            cluster: instance.cluster.clone(),
             weight: instance.weight,
             healthy: instance.healthy,
             enabled: instance.enabled,
             ephemeral,
-            cluster_name: instance.cluster.clone(),
-            service_name: service.grouped().to_string(),
             metadata: instance.metadata.to_map(),
-            instance_heart_beat_interval: beat.interval,
-            instance_heart_beat_time_out: beat.timeout,
-            ip_delete_timeout: beat.delete_timeout,
-            instance_id_generator: instance.id_generator().map(Into::into),
+            ..Self::default()
         }
-    }
-
-    /// Whether clients may call the instance: it is healthy and enabled, and its weight is above 0.
-    pub fn is_callable(&self) -> bool {
-        self.healthy && self.enabled && self.weight > 0.0
     }
 }
 
-/// The instances of a service as clients see them, and the suspected ones. It is the `ServiceInfo` of Nacos.
+/// The instances of a service as clients see them, and the suspected ones.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct InstanceList {
+    /// The id of the namespace.
+    pub namespace: CompactString,
+    /// The group.
+    pub group: CompactString,
     /// The name of the service.
-    pub name: CompactString,
-    /// The group of the service.
-    pub group_name: CompactString,
-    /// The clusters that were asked for. Empty for all.
-    pub clusters: CompactString,
-    /// For how many milliseconds a client may use the list.
-    pub cache_millis: Millis,
-    /// The time of the list, in milliseconds since 1970. It never goes back.
-    pub last_ref_time: Millis,
-    /// Always empty, as in Nacos.
-    pub checksum: CompactString,
-    /// Always false, as in Nacos.
-    #[serde(rename = "allIPs")]
-    pub all_ips: bool,
+    pub service: CompactString,
     /// Whether unhealthy instances are shown as healthy, because too few are healthy.
     pub reach_protection_threshold: bool,
-    /// Always true, as in Nacos.
-    pub valid: bool,
     /// The enabled instances.
-    pub hosts: Vec<ListedHost>,
-}
-
-/// An instance in an [`InstanceList`].
-#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
-#[serde(rename_all = "camelCase")]
-pub struct ListedHost {
-    /// The instance.
-    #[serde(flatten)]
-    pub host: Host,
-    /// The result of its health check, if it has one.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub health_reason: Option<CompactString>,
-    /// Since when the health check has this result, in milliseconds since 1970.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub health_since: Option<Millis>,
-    /// True for a persistent instance that counts as healthy although no node probes it.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub not_checked: bool,
+    pub instances: Vec<ServiceInstance>,
 }
 
 /// One page of the instances of a service for operators, the unhealthy ones first.
@@ -139,14 +99,12 @@ pub struct InstancePage {
     pub totals: InstanceTotals,
     /// The number of instances that match the filter, on all pages.
     pub count: usize,
-    /// The number of this page, from 1.
-    pub page_no: usize,
-    /// The most instances on a page.
-    pub page_size: usize,
     /// The instances of this page, including disabled ones.
     pub instances: Vec<InstanceDetail>,
+    /// The value of the parameter `after` for the next page. Null on the last page.
+    pub next: Option<String>,
     /// The instances that the service has lost. Only the first page has them.
-    pub missing: Vec<MissingInstance>,
+    pub lost: Vec<LostInstance>,
 }
 
 /// Chooses the instances for each caller, in the form of Nacos.
@@ -171,18 +129,18 @@ pub struct SelectorSettings {
 #[serde(rename_all = "camelCase")]
 pub struct InstanceTotals {
     /// All instances.
-    pub instances: usize,
+    pub instance_count: usize,
     /// The healthy instances.
-    pub healthy: usize,
+    pub healthy_count: usize,
     /// How many of the healthy instances are persistent, and probed by no node.
     #[serde(default)]
-    pub not_checked: usize,
+    pub not_checked_count: usize,
     /// The enabled instances.
-    pub enabled: usize,
+    pub enabled_count: usize,
     /// The instances that are healthy and enabled, and have a weight.
-    pub callable: usize,
+    pub callable_count: usize,
     /// The instances that the service has lost.
-    pub missing: usize,
+    pub lost_count: usize,
 }
 
 /// An instance, and where it comes from.
@@ -191,14 +149,7 @@ pub struct InstanceTotals {
 pub struct InstanceDetail {
     /// The instance.
     #[serde(flatten)]
-    pub host: Host,
-    /// The result of its health check, if it has one.
-    pub health_reason: Option<CompactString>,
-    /// Since when the health check has this result, in milliseconds since 1970.
-    pub health_since: Option<Millis>,
-    /// True for a persistent instance that counts as healthy although no node probes it.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub not_checked: bool,
+    pub instance: ServiceInstance,
     /// Whether it was drained.
     pub drained: bool,
     /// Whether its host is in maintenance.
@@ -216,17 +167,17 @@ pub struct InstanceDetail {
 /// An instance that its service has lost.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
-pub struct MissingInstance {
+pub struct LostInstance {
     /// The IP address or host name of the instance.
     pub ip: CompactString,
     /// The port of the instance.
     pub port: u16,
     /// The cluster of the instance.
-    pub cluster_name: CompactString,
-    /// Since when it is missing, in milliseconds since 1970.
-    pub since: Millis,
-    /// Why it is missing, as a sentence.
-    pub reason: String,
+    pub cluster: CompactString,
+    /// When it was lost, in milliseconds since 1970.
+    pub lost_at: Millis,
+    /// Why it was lost, as a sentence.
+    pub message: String,
 }
 
 /// Registers an instance that needs no heartbeats.
@@ -268,14 +219,6 @@ pub struct RegistrationRequest {
 
 fn example_metadata() -> BTreeMap<&'static str, &'static str> {
     BTreeMap::from([("zone", "a")])
-}
-
-/// Confirms a registration.
-#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
-#[serde(rename_all = "camelCase")]
-pub struct RegistrationResponse {
-    /// Always true.
-    pub registered: bool,
 }
 
 /// The result of a deregistration.
@@ -327,9 +270,9 @@ pub struct OverrideRequest {
 #[serde(rename_all = "camelCase")]
 pub struct OverrideResponse {
     /// The values before.
-    pub before: OverridableValues,
+    pub old_values: OverridableValues,
     /// The values afterwards. Null if the instance has gone meanwhile.
-    pub after: Option<OverridableValues>,
+    pub new_values: Option<OverridableValues>,
 }
 
 /// The values of an instance that an operator can set.
@@ -358,10 +301,10 @@ pub struct DrainRequest {
     /// The port of the instance.
     #[schemars(example = 8080)]
     pub port: u16,
-    /// The seconds to wait for the clients, 600 at most. Default: 60.
+    /// The milliseconds to wait for the clients, 600000 at most. Default: 60000.
     #[serde(skip_serializing_if = "Option::is_none")]
-    #[schemars(example = 1)]
-    pub timeout: Option<u64>,
+    #[schemars(example = 1_000)]
+    pub timeout_millis: Option<Millis>,
     /// The milliseconds to wait after that, for calls that are on their way. Default: 6000 for an
     /// instance of Dubbo, and otherwise 200.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -407,7 +350,7 @@ pub struct DrainResponse {
     /// Whether no client of this cluster uses the drained instances any more. False after an undo.
     pub drained: bool,
     /// The number of instances at this address. 0 if the instance had just left.
-    pub instances: usize,
+    pub instance_count: usize,
     /// The services of the drained instances. Empty after an undo.
     #[serde(default)]
     pub services: Vec<ServiceName>,
@@ -428,7 +371,7 @@ pub struct DrainResponse {
 #[serde(rename_all = "camelCase")]
 pub struct DrainProgress {
     /// How many milliseconds the drain took.
-    pub millis: Millis,
+    pub elapsed_millis: Millis,
     /// The grace period that applied.
     #[serde(default)]
     pub grace_millis: Millis,
@@ -440,9 +383,9 @@ pub struct DrainProgress {
     pub waiting_count: u64,
     /// For how many milliseconds programs that read lists over HTTP or DNS may still use the
     /// instance.
-    pub readers_millis: Millis,
+    pub cache_remaining_millis: Millis,
     /// The nodes that are not down but did not answer, so that their part is missing.
-    pub silent_nodes: Vec<CompactString>,
+    pub unresponsive_nodes: Vec<CompactString>,
     /// The nodes that are down.
     pub down_nodes: Vec<CompactString>,
     /// The other registries that may list the instance. This cluster cannot see their subscribers.
@@ -465,7 +408,7 @@ pub struct WaitingClient {
     /// The name of its application.
     pub app: String,
     /// For how many milliseconds its acknowledgement has been missing.
-    pub millis: Millis,
+    pub lag_millis: Millis,
     /// Whether its list is empty now. By default its SDK ignores that, and keeps the instance.
     #[serde(default)]
     pub ignores_empty_list: bool,

@@ -10,6 +10,10 @@
 //! Start in `endpoints.rs`. `params.rs` has the queries, and the files named by topic have the
 //! bodies. `endpoint.rs` and `query.rs` encode and decode them.
 //!
+//! Each response is an object, so that it can get further members. A list with pages takes `limit`
+//! and `after`, and has `next`. `docs/reference/openapi.json` is a snapshot of the description, in
+//! which each change of the API shows.
+//!
 //! The API only grows. A new member of a response needs `#[serde(default)]` or an `Option`, so that
 //! the commands still work with a node of the previous release. Leave a new member out of a request
 //! unless it is set, because an older node refuses it.
@@ -27,6 +31,7 @@ mod error;
 mod health;
 mod hosts;
 mod instances;
+mod open_enum;
 mod origins;
 mod params;
 mod plans;
@@ -38,19 +43,16 @@ use serde::{Deserialize, Serialize};
 
 pub use self::{
     access::*, cluster::*, configs::*, diagnostics::*, endpoint::*, error::*, health::*, hosts::*,
-    instances::*, origins::*, params::*, plans::*, query::*, services::*,
+    instances::*, open_enum::*, origins::*, params::*, plans::*, query::*, services::*,
 };
 
 /// The name and the value of the header with which tools for people ask a node to refuse what is
-/// probably a slip.
+/// probably a mistake.
 pub const STRICT_HANDLING: (&str, &str) = ("prefer", "handling=strict");
 
-/// Confirms a change that has no other result.
+/// Confirms a request that has no result. It does not say whether anything was different before.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-pub struct ChangeResponse {
-    /// Always true.
-    pub changed: bool,
-}
+pub struct ChangeResponse {}
 
 /// The response to a change that has no other result.
-pub const CHANGED: ChangeResponse = ChangeResponse { changed: true };
+pub const CHANGED: ChangeResponse = ChangeResponse {};

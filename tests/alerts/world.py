@@ -157,7 +157,7 @@ class World:
         self.stage = stage
         self.applications = []
         # A shorter lease only shortens the wait after the death of a node.
-        settings = ["--auth", "on", "--admin-password", PASSWORD, "--node-lease", "java=10s"]
+        settings = ["--auth", "on", "--admin-password", PASSWORD, "--node-down-lease", "java=10s"]
         self.nodes = stage.start_cluster(WAIT, *settings)
         self.wait_until_healthy()
 
@@ -168,9 +168,9 @@ class World:
             ("shop", "*:*:*", "rw"),
             ("accounting", "prod:*:*", "rw"),
         ]:
-            self.command("user", "add", user, "--stdin", input=PASSWORD)
-            self.command("role", "add", user, user)
-            self.command("role", "allow", user, resource, action)
+            self.command("user", "add", user, "--password-stdin", input=PASSWORD)
+            self.command("role", "assign", user, user)
+            self.command("role", "grant", user, resource, action)
         self.prometheus = Prometheus(stage, self.nodes)
 
     def command(self, *words, input="", server=None):

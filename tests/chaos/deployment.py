@@ -31,7 +31,7 @@ class Deployment:
 
         self.ca = self.directory / "certs/ca.pem"
         addresses = [host.address for host in self.hosts.values()]
-        run(stage.roster, "cert", "--dir", self.ca.parent, *addresses)
+        run(stage.roster, "cert", "create", "--dir", self.ca.parent, *addresses)
 
         self.events_file = self.directory / "events"
         self.events_file.touch()
@@ -103,7 +103,7 @@ class Deployment:
         for node in self.hosts:
             self.request("GET", "/v3/console/health/readiness", node)
             self.request("DELETE", "/nacos/v1/cs/configs", node, dataId="absent", group="absent")
-            states += [peer["state"] for peer in self.read("/roster/v1/cluster", node)["members"]]
+            states += [peer["state"] for peer in self.read("/roster/v1/cluster", node)["peers"]]
         return states == ["up"] * 6
 
     def wait_until_healthy(self):

@@ -8,9 +8,9 @@ const OTHER_SECRET: &str = "the secret of the cluster (peer_secret) differs from
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn nodes_with_another_cluster_name_or_secret_are_refused_with_the_reason() {
-    let soon = ["--loading-limit", "1s"];
-    let [other, mellon] =
-        [["--cluster", "other"], ["--peer-secret", "mellon"]].map(|more| [more, soon].concat());
+    let soon = ["--startup-sync-timeout", "1s"];
+    let [other, mellon] = [["--cluster-name", "other"], ["--peer-secret", "mellon"]]
+        .map(|more| [more, soon].concat());
     let cluster = Cluster::launch(&[&soon, &other, &mellon]);
 
     let says = async |node: usize, words: &str| {
@@ -25,7 +25,7 @@ async fn nodes_with_another_cluster_name_or_secret_are_refused_with_the_reason()
     for node in &cluster.nodes {
         eventually("it has given up loading", async || {
             let status = node.cluster().await.unwrap_or_default();
-            status["node"]["phase"] == "serving"
+            status["localNode"]["phase"] == "serving"
         })
         .await;
 
@@ -35,8 +35,8 @@ async fn nodes_with_another_cluster_name_or_secret_are_refused_with_the_reason()
         assert!(!node.is_ready().await);
 
         let status = node.cluster().await.expect("an answer");
-        let members = status["members"].as_array().expect("members");
-        assert!(members.iter().all(|member| member["linked"] == false));
+        let members = status["peers"].as_array().expect("members");
+        assert!(members.iter().all(|member| member["connected"] == false));
         assert!(!node.log().contains("mellon"), "the log contains no secret");
     }
 }

@@ -21,7 +21,7 @@ from deploy.guest_container import FAST_GUEST
 from deploy.guides import commands
 from deploy.hosts import DEPLOY
 from deploy.kubelet import SANDBOX_IMAGE, WORKER, GuestCluster, is_ready
-from deploy.packaged import LAST_RELEASE, previous_release
+from deploy.packaged import previous_release
 from deploy.packaged_image import SYSTEM_FILES, VERSION, PackagedImages
 from harness.commands import run
 from harness.process import ClientProcess
@@ -55,7 +55,7 @@ class Release(ContainerCluster):
     def __enter__(self):
         self.follow("kubernetes", "create namespace")
         self.kubectl("label namespace registry pod-security.kubernetes.io/enforce=restricted")
-        self.follow("kubernetes", "roster cert")
+        self.follow("kubernetes", "roster cert create")
         return self
 
     def __exit__(self, *_):
@@ -155,7 +155,7 @@ def set_flags(*values):
 
 
 def load_images(guest, roster, directory):
-    previous = previous_release()[1] if LAST_RELEASE.exists() else roster
+    _, previous = previous_release()
     binaries = {f"{REPOSITORY}:{VERSION}": roster, f"{REPOSITORY}:previous": previous}
 
     with PackagedImages(directory) as images:
@@ -238,7 +238,7 @@ class TestCluster:
             # While DNS has the old address of a pod, the others cannot reach it. It must not become
             # ready in that time, or the restart of the next pod would end the quorum.
             wait_for(lambda: cluster.address(2) not in before and is_ready(cluster.pod(2)))
-            assert any(peer["heard"] is not None for peer in cluster.status(2)["members"])
+            assert any(peer["lastContactMillis"] is not None for peer in cluster.status(2)["peers"])
             cluster.wait_for_rollout()
 
         assert before.isdisjoint(map(cluster.address, range(3)))
@@ -272,11 +272,11 @@ class TestCluster:
         assert cluster.container(0)["containerID"] == survivor
 
     def test_a_pod_without_its_claim_returns_as_another_member(self, cluster):
-        member = cluster.status(1)["raft"]["id"]
+        member = cluster.status(1)["raft"]["memberId"]
         cluster.follow("members", "delete persistentvolumeclaim")
 
         cluster.wait_until_healthy()
-        assert cluster.status(1)["raft"]["id"] != member
+        assert cluster.status(1)["raft"]["memberId"] != member
         cluster.check_data()
 
     def test_a_voter_and_a_non_voter_join_and_leave(self, cluster):
@@ -337,7 +337,9 @@ def test_upgrade_and_rollback(release):
 def test_probes_commands_and_backups_with_only_tls_and_encryption(release):
     release.sh("roster encryption add-key encryption.keys")
     release.kubectl("create secret generic roster-encryption --from-file=encryption.keys")
-    release.install("replicas=1", "encryptionKeys=roster-encryption", 'settings=tls = "only"')
+    release.install(
+        "replicas=1", "encryption.existingSecret=roster-encryption", "settings.tls=only"
+    )
 
     release.kubectl("exec roster-0 -- roster instance register ledger 127.0.0.9:5432 --persistent")
     release.run_backup_job()

@@ -172,11 +172,11 @@ def restart_a_host(site):
     first, second = site.hosts
     for weight in range(2, CHANGES + 2):
         site.until_calls(2)
-        site.roster("instance", "weight", INTERFACE, second.dubbo_address, str(weight))
+        site.roster("instance", "set-weight", INTERFACE, second.dubbo_address, str(weight))
 
     result = json.loads(site.roster("host", "drain", first.name, "--reason", "reboot", "--json"))
     drained_at = time.monotonic()
-    assert sorted(service["name"] for service in result["services"]) == SERVICES
+    assert sorted(service["service"] for service in result["services"]) == SERVICES
     assert result["graceMillis"] == 6000
 
     # The providers still run, so a consumer that has an old list would get answers from them.

@@ -38,12 +38,12 @@ def publish(stage, node, env):
 
 
 def outlast(node, token):
-    wait_until(lambda: node.request("GET", SERVICES, token)[0] == 403, 180, "the token's end")
+    wait_until(lambda: node.request("GET", SERVICES, token)[0] == 401, 180, "the token's end")
 
 
 def watch(node, token, revision=""):
     """All events of a watch, until the node ends it."""
-    url = f"http://{node.address}/roster/v1/watch?revision={revision}"
+    url = f"http://{node.address}/roster/v1/watch?lastRevision={revision}"
     request = urllib.request.Request(url, headers={"Authorization": f"Bearer {token}"})
     deadline = time.monotonic() + LIFESPAN + START
     events = ""
@@ -62,7 +62,7 @@ def test_a_client_is_cut_off_by_a_revocation_or_a_lost_group_but_not_by_expiry(s
 
     outlast(node, account.token())
     assert is_listed(node)
-    assert "token_expired" not in as_admin(node, "/roster/v1/doctor")
+    assert "token-expired" not in as_admin(node, "/roster/v1/doctor")
 
     node.command("identity", "revoke", account.identity)
     wait_until(lambda: not is_listed(node), START, "the removal")
@@ -115,5 +115,5 @@ def test_a_logout_ends_both_tokens_of_an_exchange(realm, node, sender):
     tokens["exchanged"] = log_in(node, "any", tokens["original"])
 
     assert node.request("POST", "/roster/v1/access/logout", tokens[sender])[0] == 200
-    assert [node.request("GET", SERVICES, token)[0] for token in tokens.values()] == [403, 403]
+    assert [node.request("GET", SERVICES, token)[0] for token in tokens.values()] == [401, 401]
     assert node.request("GET", SERVICES, account.token())[0] == 200

@@ -8,7 +8,7 @@ use std::{collections::BTreeSet, net::IpAddr, sync::Arc};
 use domain::base::{Message, Rtype};
 use roster_auth::{AuthMode, Authorizer, Credentials};
 use roster_engine::acl::AnonymousAccess;
-use roster_runtime::Party;
+use roster_runtime::QuotaKey;
 use roster_settings::RawSettings;
 use roster_test_support::{Handlers, InstantConsensus};
 use roster_wire::RequestType;
@@ -120,11 +120,11 @@ async fn even_with_all_permissions_only_the_routes_of_applications_are_open() {
 
         let is_refused = if operation.is_stream {
             let watch = Watch::at(node.http_port(), &operation.target, "").await;
-            watch.err() == Some(403)
+            watch.is_err()
         } else {
             let body = operation.body.as_ref();
             let (status, _) = ask(&node, operation.method, &operation.target, "", body).await;
-            status == 403
+            status == if operation.tag == "roster" { 401 } else { 403 }
         };
         if !is_refused {
             open.insert(operation.key);
@@ -244,7 +244,7 @@ async fn a_bad_or_revoked_login_is_not_anonymous() {
         let answer = call_signed(&session, "ServiceQueryRequest", &query, token).await;
         assert_eq!(answer["errorCode"], 403, "{token}");
         let watch = Watch::at(node.http_port(), "/roster/v1/watch", token).await;
-        assert_eq!(watch.err(), Some(403), "{token}");
+        assert_eq!(watch.err(), Some(401), "{token}");
         assert!(xds::Stream::open(&node, Some(token)).await.is_err());
     }
 
@@ -289,7 +289,7 @@ async fn a_login_without_credentials_gives_a_token_that_means_no_login() {
             let answer = call_signed(&session, "InstanceRequest", &registration(), token).await;
             assert_eq!(answer["errorCode"], 0);
             let cluster = ask(&node, "GET", "/roster/v1/cluster", token, None).await;
-            assert_eq!(cluster.0, 403);
+            assert_eq!(cluster.0, 401);
         }
 
         for params in ["username=nacos&password=", "username=&password=x"] {
@@ -459,8 +459,8 @@ async fn each_address_has_budgets_of_its_own() {
     let address = |text: &str| text.parse::<IpAddr>().expect("an address");
     let caller = |text: &str| authorizer.authenticate_token(Credentials::Anonymous, address(text));
 
-    let party = Party::Address(address("192.0.2.1").into());
-    assert_eq!(caller("192.0.2.1").party(), party);
+    let quota_key = QuotaKey::Address(address("192.0.2.1").into());
+    assert_eq!(caller("192.0.2.1").quota_key(), quota_key);
 
     // The patterns of fuzzy watches are charged to the visibility.
     for (one, other, are_same) in [
@@ -469,7 +469,7 @@ async fn each_address_has_budgets_of_its_own() {
         ("2001:db8::1", "2001:db8::2", true),
     ] {
         let (one, other) = (caller(one), caller(other));
-        assert_eq!(one.party() == other.party(), are_same);
+        assert_eq!(one.quota_key() == other.quota_key(), are_same);
         assert_eq!(one.visibility() == other.visibility(), are_same);
     }
 }

@@ -10,7 +10,7 @@ use crate::{
         HttpRequest, Node, Session,
         auth::{
             ADMIN, EXPIRED_TOKEN, RECORDED_KEY, ask, auth_on, call_signed, closed, done, log_in,
-            post_json, read, signed, user,
+            post_json, read, signed, start_as_recorded, user,
         },
         data_directory, named,
         openapi::{self, Described},
@@ -29,7 +29,7 @@ async fn start() -> (Node, String) {
 /// The hash of all that Raft committed, and the list of services.
 async fn state(node: &Node, admin: &str) -> (Value, String) {
     let cluster = parsed(&read(node, "/roster/v1/cluster", admin).await);
-    let hash = cluster["raft"]["hash"].clone();
+    let hash = cluster["raft"]["stateHash"].clone();
     assert!(hash.is_string(), "{cluster}");
 
     let catalog = "/nacos/v1/ns/catalog/services?pageNo=1&pageSize=100";
@@ -70,9 +70,17 @@ impl Users {
     ) {
         for (who, token, may) in &self.0 {
             let (status, text) = ask(node, method, target, token, body).await;
+
+            // Only Roster's own API tells a missing login from a missing permission.
+            let lacks_login = ["nobody", "a wrong token"].contains(who);
+            let refusal = if lacks_login && target.starts_with("/roster/") {
+                401
+            } else {
+                403
+            };
             assert_eq!(
-                status != 403,
-                may(needs),
+                matches!(status, 401 | 403).then_some(status),
+                (!may(needs)).then_some(refusal),
                 "{who}, {method} {target} needs {needs}: {status} {text}"
             );
         }
@@ -156,6 +164,37 @@ async fn each_http_operation_needs_its_permission_and_a_refused_one_changes_noth
 }
 
 #[tokio::test]
+async fn only_a_request_to_rosters_own_api_without_a_valid_login_is_challenged() {
+    let (node, admin) = start_as_recorded(ADMIN).await;
+    let ann = user(&node, &admin, "ann", "public:*:*", "r").await;
+
+    let accounts = "/roster/v1/access/accounts";
+    let of_nacos = "/nacos/v1/ns/instance/list?serviceName=orders";
+    for (target, token, status, reason) in [
+        (accounts, "", 401, json!("not-logged-in")),
+        (accounts, "wrong", 401, json!("token-invalid")),
+        (accounts, EXPIRED_TOKEN, 401, json!("token-expired")),
+        (accounts, ann.as_str(), 403, json!("permission-denied")),
+        (accounts, admin.as_str(), 200, Value::Null),
+        (of_nacos, "", 403, Value::Null),
+        (of_nacos, EXPIRED_TOKEN, 403, Value::Null),
+    ] {
+        let request = HttpRequest::new("GET", target).headers(&[("accessToken", token)]);
+        let answer = request.to(&node).await;
+        let text = answer.text();
+
+        assert_eq!(answer.status, status, "{target}: {text}");
+        assert_eq!(parsed(&text)["reason"], reason, "{target}: {text}");
+        assert_eq!(
+            answer.header("www-authenticate"),
+            (status == 401).then_some(r#"Bearer realm="roster""#),
+            "{target}: {text}"
+        );
+    }
+    node.stop().await;
+}
+
+#[tokio::test]
 async fn the_permission_is_checked_before_the_values_of_other_parameters() {
     let (node, admin) = start().await;
     let users = Users::create(&node, &admin).await;
@@ -164,7 +203,7 @@ async fn the_permission_is_checked_before_the_values_of_other_parameters() {
 
     let bad_address = json!({"service": "orders", "ip": "", "port": 0});
     let bad_threshold = json!({"service": "orders", "threshold": 2});
-    let bad_path = json!({"service": "orders", "checker": {"type": "HTTP", "path": "\n"}});
+    let bad_path = json!({"service": "orders", "checker": {"type": "http", "path": "\n"}});
     for (method, path, body) in [
         ("POST", "instances", Some(&bad_address)),
         ("DELETE", "instances?service=orders", None),
@@ -385,7 +424,7 @@ async fn the_audit_trail_has_no_secrets_and_no_undeclared_parameters() {
     let new_user = format!("/nacos/v3/auth/user?username=ann&password=hidden-password{padding}");
     done(&node, "POST", &new_user, &admin).await;
     let key = json!({"key": "aGlkZGVuIGtleSBoaWRkZW4ga2V5IGhpZGRlbiBrZXkgaGlkZGVu"});
-    let status = post_json(&node, "/roster/v1/access/key", &admin, &key).await;
+    let status = post_json(&node, "/roster/v1/access/token-key", &admin, &key).await;
     assert_eq!(status, 200);
 
     let trail = audit_trail(&node, &admin, "").await;
@@ -435,7 +474,7 @@ async fn observing_refuses_nothing_and_lists_who_would_be_refused() {
         .await;
     }
     let refusals = node.get("/roster/v1/access/refusals").await;
-    let first = &refusals[1];
+    let first = &refusals["refusals"][1];
     let shown = json!([
         first["operation"],
         first["target"],
@@ -495,13 +534,26 @@ async fn another_key_for_tokens_keeps_the_old_tokens_valid() {
     let (node, old) = start().await;
     let short = json!({"key": "c2hvcnQ="});
     assert_eq!(
-        ask(&node, "POST", "/roster/v1/access/key", &old, Some(&short))
-            .await
-            .0,
+        ask(
+            &node,
+            "POST",
+            "/roster/v1/access/token-key",
+            &old,
+            Some(&short)
+        )
+        .await
+        .0,
         400
     );
     let key = json!({ "key": RECORDED_KEY });
-    let (status, body) = ask(&node, "POST", "/roster/v1/access/key", &old, Some(&key)).await;
+    let (status, body) = ask(
+        &node,
+        "POST",
+        "/roster/v1/access/token-key",
+        &old,
+        Some(&key),
+    )
+    .await;
     assert_eq!(status, 200, "{body}");
     let list = "/nacos/v1/ns/instance/list?serviceName=s";
     let new = log_in(&node, "nacos", ADMIN).await;
@@ -510,12 +562,18 @@ async fn another_key_for_tokens_keeps_the_old_tokens_valid() {
         assert_eq!(ask(&node, "GET", list, &token, None).await.0, 200);
     }
     let admin = log_in(&node, "nacos", ADMIN).await;
-    done(&node, "POST", "/roster/v1/access/key", &admin).await;
+    done(&node, "POST", "/roster/v1/access/token-key", &admin).await;
     let back = json!({"key": RECORDED_KEY, "revoke": true});
     assert_eq!(
-        ask(&node, "POST", "/roster/v1/access/key", &admin, Some(&back))
-            .await
-            .0,
+        ask(
+            &node,
+            "POST",
+            "/roster/v1/access/token-key",
+            &admin,
+            Some(&back)
+        )
+        .await
+        .0,
         400,
         "its tokens would stay"
     );

@@ -32,7 +32,12 @@ async fn call(session: &Session, kind: &str, members: Value) -> Value {
 async fn names(node: &Node, token: &str) -> Vec<String> {
     let all = parsed(&ask(node, "GET", "/roster/v1/configs", token, None).await.1);
     let name = |one: &Value| format!("{}/{}", one["group"], one["dataId"]).replace('"', "");
-    all.as_array().expect("a list").iter().map(name).collect()
+    all["configs"]
+        .as_array()
+        .expect("a list")
+        .iter()
+        .map(name)
+        .collect()
 }
 
 /// Publishes the config `a` over gRPC, with this `additionMap`.
@@ -168,6 +173,48 @@ async fn a_connection_gets_the_gray_release_of_its_address_or_tag() {
 }
 
 #[tokio::test]
+async fn tags_and_the_addresses_of_a_gray_release_are_lists() {
+    let node = Node::start().await;
+    let path = "/roster/v1/configs/content";
+    let status_of = async |mut body: Value| {
+        body["dataId"] = "a".into();
+        body["content"] = "text".into();
+        HttpRequest::new("POST", path)
+            .json(&body)
+            .to(&node)
+            .await
+            .status
+    };
+
+    for wrong in [
+        json!({"grayIps": []}),
+        json!({"grayIps": ["10.0.0.1,10.0.0.2"]}),
+        json!({"grayIps": ["10.0.0.1"], "grayTag": "blue"}),
+        json!({"tags": ["red,small"]}),
+    ] {
+        assert_eq!(status_of(wrong.clone()).await, 400, "{wrong}");
+    }
+
+    let (tags, ips) = (json!(["red", "small"]), json!(["10.0.0.1", "10.0.0.2"]));
+    assert_eq!(status_of(json!({"tags": tags})).await, 200);
+    assert_eq!(status_of(json!({"grayIps": ips})).await, 200);
+    assert_eq!(node.get(&format!("{path}?dataId=a")).await["tags"], tags);
+    let gray = node.get(&format!("{path}?dataId=a&gray=beta")).await;
+    assert_eq!(gray["grayIps"], ips);
+
+    for (query, is_found) in [
+        ("tags=blue,red", true),
+        ("tags=blue&tags=red", true),
+        ("tags=red&tags=blue", true),
+        ("tags=blue&tags=green", false),
+    ] {
+        let list = node.get(&format!("/roster/v1/configs?{query}")).await;
+        assert_eq!(list["configs"] != json!([]), is_found, "{query}: {list}");
+    }
+    node.stop().await;
+}
+
+#[tokio::test]
 async fn a_listener_is_outdated_until_it_reads_and_is_gone_with_its_connection() {
     let node = Node::start().await;
     let session = Session::connect(&node).await;
@@ -200,7 +247,7 @@ async fn a_listener_is_outdated_until_it_reads_and_is_gone_with_its_connection()
 #[tokio::test]
 async fn a_bad_zip_imports_nothing() {
     let node = Node::start_with(|raw| {
-        raw.config_bytes = Some(1_000);
+        raw.max_config_bytes = Some("1kB".parse().expect("a size"));
         raw.storage_quota = "*=8000".parse().ok();
     })
     .await;
@@ -238,7 +285,7 @@ async fn a_bad_zip_imports_nothing() {
 #[tokio::test]
 async fn a_zip_with_plain_text_for_an_encrypted_config_imports_nothing() {
     let node = Node::start().await;
-    let version = async || node.get("/roster/v1/cluster").await["raft"]["version"].clone();
+    let version = async || node.get("/roster/v1/cluster").await["raft"]["clusterVersion"].clone();
     eventually(async || (version().await == ClusterVersion::NEWEST.0).then_some(())).await;
     node.ok(
         "POST",

@@ -43,7 +43,7 @@ async fn users_learn_only_of_services_that_they_may_read() {
     )
     .await;
     assert_eq!(status, 403);
-    assert_eq!(node.http("GET", HERE).await.0, 403, "without a login");
+    assert_eq!(node.http("GET", HERE).await.0, 401, "without a login");
     let lately = async |login| {
         parsed(&ask(&node, "GET", "/roster/v1/explain", login, None).await.1)["events"].take()
     };
@@ -71,7 +71,7 @@ async fn wrong_questions_are_refused_and_an_unknown_instance_is_none() {
         "port=x",
         "limit=x",
         "ip=10.0.0.5&port=x",
-        "ip=10.0.0.5&within=yesterday",
+        "ip=10.0.0.5&withinMillis=yesterday",
     ] {
         assert_eq!(
             node.http("GET", &format!("/roster/v1/explain?{query}"))
@@ -91,10 +91,13 @@ async fn wrong_questions_are_refused_and_an_unknown_instance_is_none() {
     );
     node.stop().await;
 
-    let off = Node::start_with(|settings| settings.recorder_bytes = Some(0)).await;
+    let off = Node::start_with(|settings| {
+        settings.max_recorder_bytes = Some("0".parse().expect("a size"));
+    })
+    .await;
     let (status, body) = off.http("GET", HERE).await;
     assert!(
-        status == 404 && body.contains("recorder_bytes"),
+        status == 404 && body.contains("max_recorder_bytes"),
         "{status} {body}"
     );
     off.stop().await;

@@ -103,7 +103,7 @@ async fn a_revocation_cuts_off_one_identity_and_its_old_tokens_stay_invalid() {
     assert_eq!(ports(&node, &admin).await, [3]);
     for token in [&old, &exchanged, &issuer.token("job", "platform")] {
         let (status, body) = verdict(&node, token).await;
-        assert!(status == 403 && body.contains("has revoked"), "{body}");
+        assert!(status == 401 && body.contains("has revoked"), "{body}");
     }
 
     done(
@@ -116,8 +116,8 @@ async fn a_revocation_cuts_off_one_identity_and_its_old_tokens_stay_invalid() {
     let new = issuer.token("job", "shop-team");
     let new_exchanged = log_in(&node, "any", &new).await;
     for (token, expected) in [
-        (old, 403),
-        (exchanged, 403),
+        (old, 401),
+        (exchanged, 401),
         (new, 200),
         (new_exchanged, 200),
     ] {
@@ -137,16 +137,16 @@ async fn an_unknown_identity_is_revoked_only_by_force() {
     );
     assert_eq!(ask(&node, "DELETE", &restore, &admin, None).await.0, 404);
 
-    for slip in ["nacos", "https://other.example#nacos"] {
-        let forced = json!({"identity": slip, "force": true});
-        assert_eq!(revoke(&node, &admin, forced).await, 404, "{slip}");
+    for mistake in ["nacos", "https://other.example#nacos"] {
+        let forced = json!({"identity": mistake, "force": true});
+        assert_eq!(revoke(&node, &admin, forced).await, 404, "{mistake}");
     }
 
     let forced = json!({"identity": format!("{}#nacos", issuer.url), "force": true});
     assert_eq!(revoke(&node, &admin, forced).await, 200);
     assert_eq!(
         verdict(&node, &issuer.token("nacos", "platform")).await.0,
-        403
+        401
     );
     assert_eq!(status(&node, SERVICES, &admin).await, 200, "a local user");
     node.stop().await;
@@ -216,7 +216,7 @@ async fn a_logout_with_either_token_of_an_exchange_ends_both() {
         let tokens = [log_in(&node, "any", &original).await, original];
         done(&node, "POST", "/roster/v1/access/logout", &tokens[sender]).await;
         for token in &tokens {
-            assert_eq!(status(&node, SERVICES, token).await, 403, "{lifetime}");
+            assert_eq!(status(&node, SERVICES, token).await, 401, "{lifetime}");
         }
     }
     assert_eq!(status(&node, SERVICES, &unrelated).await, 200);
@@ -232,7 +232,7 @@ async fn streams_end_with_their_token_and_resume_with_a_renewed_one() {
     let _first = provider(&node, 1, &earlier).await;
     let mut lasting = Watch::open(port, "", &earlier).await;
     lasting.follow().await;
-    let resume = format!("/roster/v1/watch?revision={}", lasting.revision);
+    let resume = format!("/roster/v1/watch?lastRevision={}", lasting.revision);
 
     let (watch, mut discovery) = eventually(async || {
         let token = short_token(&issuer);
@@ -292,11 +292,11 @@ async fn a_client_with_an_expired_token_keeps_its_instance_and_is_named_but_not_
         (answer.body["resultCode"] == 200 && register(&stuck, 2, &token).await).then_some(token)
     })
     .await;
-    eventually(async || (status(&node, SERVICES, &expired).await == 403).then_some(())).await;
+    eventually(async || (status(&node, SERVICES, &expired).await == 401).then_some(())).await;
 
     let findings = async || {
         let (_, report) = ask(&node, "GET", "/roster/v1/doctor", &admin, None).await;
-        (report.matches("token_expired").count(), report)
+        (report.matches("token-expired").count(), report)
     };
     let (count, report) = findings().await;
     assert!(

@@ -6,7 +6,7 @@ use std::fs;
 use serde_json::{Value, json};
 
 use crate::support::{
-    Cluster, DEADLINE, LONG_WRITE_DEADLINE, Node, eventually, leader, publish_with_retries, run_at,
+    Cluster, DEADLINE, LONG_WRITE_TIMEOUT, Node, eventually, leader, publish_with_retries, run_at,
     run_cluster, same_state, until, wait_for_voters,
 };
 
@@ -65,7 +65,7 @@ async fn make_changes(node: &Node) {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn accepted_changes_outlive_a_node_that_is_replaced_with_an_empty_directory() {
-    let mut cluster = Cluster::start_with(LONG_WRITE_DEADLINE).await;
+    let mut cluster = Cluster::start_with(LONG_WRITE_TIMEOUT).await;
     let led = leader(&cluster.nodes).await;
     let (lost, other) = ((led + 1) % 3, (led + 2) % 3);
     let lost_address = cluster.nodes[lost].address.clone();
@@ -193,11 +193,11 @@ async fn the_log_gets_each_entry_if_its_filter_names_the_audit_trail() {
     assert!(changes.len() > ACCEPTED.len(), "{report}");
     for change in changes {
         eventually("the entry is logged", async || {
-            logged(&change["id"]).is_some()
+            logged(&change["requestId"]).is_some()
         })
         .await;
 
-        let fields = &logged(&change["id"]).expect("a line")["fields"];
+        let fields = &logged(&change["requestId"]).expect("a line")["fields"];
         assert_eq!(fields["about"], change["target"]);
         for name in ["at", "from", "operation", "namespace", "status"] {
             assert_eq!(fields[name], change[name], "{name}: {fields}");

@@ -55,7 +55,7 @@ async fn update(providers: &[NamingService], step: &str, node: &Node) {
         &format!("{} shows the step `{step}`", node.address),
         DEADLINE,
         async || {
-            let hosts = node.hosts("orders").await?;
+            let hosts = node.instances("orders").await?;
             let updated = hosts
                 .as_array()?
                 .iter()
@@ -73,10 +73,10 @@ async fn wait_for_links(node: &Node, count: usize) {
         DEADLINE,
         async || {
             let cluster = node.cluster().await?;
-            let linked = cluster["members"]
+            let linked = cluster["peers"]
                 .as_array()?
                 .iter()
-                .filter(|member| member["linked"] == true);
+                .filter(|member| member["connected"] == true);
             (linked.count() == count).then_some(())
         },
     )

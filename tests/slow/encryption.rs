@@ -15,7 +15,7 @@ use rustix::process::Signal;
 use serde_json::json;
 
 use crate::support::{
-    Cluster, DEADLINE, LONG_WRITE_DEADLINE, Launch, Node, eventually, group, has_config, path,
+    Cluster, DEADLINE, LONG_WRITE_TIMEOUT, Launch, Node, eventually, group, has_config, path,
     publish_with_retries, random_text, roster, run_cluster, run_command, same_state, until,
 };
 
@@ -133,12 +133,12 @@ fn restore(file: &Path, launch: &Launch, keys: Option<&Path>) -> Result<String, 
 }
 
 async fn write_snapshot(node: &Node) {
-    let applied = group(node).await.expect("answers")["applied"].as_u64();
+    let applied = group(node).await.expect("answers")["appliedIndex"].as_u64();
     node.ok("POST", "/roster/v1/cluster/snapshot", "").await;
     eventually("it has a snapshot", async || {
         group(node)
             .await
-            .is_some_and(|raft| raft["snapshot"].as_u64() >= applied)
+            .is_some_and(|raft| raft["snapshotIndex"].as_u64() >= applied)
     })
     .await;
 }
@@ -173,7 +173,7 @@ struct Secrets {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_running_cluster_is_encrypted_and_rotated_node_by_node_until_no_file_has_a_secret() {
-    let mut cluster = Cluster::start_with(LONG_WRITE_DEADLINE).await;
+    let mut cluster = Cluster::start_with(LONG_WRITE_TIMEOUT).await;
     let first_data = cluster.nodes[0].launch.data.clone();
     let root = first_data.parent().expect("a directory");
     let secrets = store_secrets(&cluster.nodes[0]).await;
@@ -235,8 +235,7 @@ async fn store_secrets(node: &Node) -> Secrets {
         .expect("is published");
     publish_with_retries(node, "db", &current).await;
 
-    let login = format!("reader:{password}");
-    let link = json!({"site": "west", "urls": "http://127.0.0.1:1", "login": login, "force": true});
+    let link = json!({"site": "west", "urls": ["http://127.0.0.1:1"], "user": "reader", "password": password, "force": true});
     node.ok("POST", "/roster/v1/sites", &link.to_string()).await;
 
     Secrets {
@@ -359,7 +358,7 @@ async fn a_rotation_without_room_keeps_the_old_key_and_the_vote() {
         node.start_again();
 
         publish_with_retries(&node, "meanwhile", copy).await;
-        crate::support::first_finding(&node, "old_key").await;
+        crate::support::first_finding(&node, "old-key").await;
         assert!(status(&node).expect_err("has old data").contains(&old_key));
         assert!(
             !node.launch.data.join(copy).exists(),
@@ -377,7 +376,7 @@ async fn a_rotation_without_room_keeps_the_old_key_and_the_vote() {
         !node
             .ok("GET", "/roster/v1/doctor", "")
             .await
-            .contains("old_key")
+            .contains("old-key")
     );
 }
 
@@ -398,14 +397,14 @@ async fn a_key_file_without_the_key_in_use_is_refused_while_the_node_runs() {
                 .args(flag),
         )
     };
-    let ok_to_stop = |wait| {
+    let ok_to_stop = |timeout| {
         run_cluster(&[
             "ok-to-stop",
             &node.address,
             "--server",
             &other.address,
-            "--wait",
-            wait,
+            "--timeout",
+            timeout,
         ])
     };
 
@@ -569,7 +568,7 @@ async fn a_node_without_a_key_joins_only_if_its_operator_says_so() {
         plain.log().contains("has no key")
     })
     .await;
-    let refused = run_cluster(&["join", &plain.address, "--server", &encrypted.address])
+    let refused = run_cluster(&["add", &plain.address, "--server", &encrypted.address])
         .expect_err("the leader refuses it too");
     assert!(refused.contains("encryption_key_file"), "{refused}");
     assert_in_no_file(dir.path(), &secret);

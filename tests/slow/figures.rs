@@ -25,7 +25,7 @@ async fn all_nodes_count_the_same_or_name_the_node_that_is_missing() {
     let trend = cluster.nodes[0].get("/roster/v1/cluster/trend").await;
     let trend = trend.expect("a trend");
     let points = trend["points"].as_array().expect("points");
-    assert_eq!(points[points.len() - 1]["instances"], 3);
+    assert_eq!(points[points.len() - 1]["instanceCount"], 3);
 
     for verb in ["register", "deregister"] {
         says(
@@ -48,7 +48,7 @@ async fn all_nodes_count_the_same_or_name_the_node_that_is_missing() {
         &["it is unknown who calls it", &warning],
     )
     .await;
-    for page in ["", "service?service=orders", "services?text=127"] {
+    for page in ["", "service?service=orders", "services?query=127"] {
         let html = node.ok("GET", &format!("/console/{page}"), "").await;
         assert!(html.contains("so their part is missing"), "{page}");
     }
@@ -79,7 +79,12 @@ async fn a_list_says_when_a_limit_has_cut_it() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn instances_that_return_after_a_restart_of_their_node_count_once() {
-    let leases = ["--node-lease", "java=4m", "--reconnect-lease", "java=4m"];
+    let leases = [
+        "--node-down-lease",
+        "java=4m",
+        "--reconnect-lease",
+        "java=4m",
+    ];
     let mut cluster = Cluster::start_with(&leases).await;
     let ports = Ports::from([80, 81, 82]);
 

@@ -46,12 +46,12 @@ async fn wait_for_status(node: &Node, start: &str) {
     .await;
 }
 
-fn ok_to_stop(asked: &Node, address: &str, wait: &str) -> Result<String, String> {
+fn ok_to_stop(asked: &Node, address: &str, timeout: &str) -> Result<String, String> {
     run_cluster(&[
         "ok-to-stop",
         address,
-        "--wait",
-        wait,
+        "--timeout",
+        timeout,
         "--server",
         &asked.address,
     ])
@@ -106,7 +106,7 @@ async fn a_leader_without_followers_says_first_and_everywhere_that_it_is_read_on
     let metrics = survivor.metrics().await;
     assert_eq!(metric(&metrics, "roster_cluster_health", "no-quorum"), 1.0);
     assert_eq!(metric(&metrics, "roster_node_health", "cut-off"), 1.0);
-    assert_eq!(metric(&metrics, "roster_raft_problem", "no_quorum"), 1.0);
+    assert_eq!(metric(&metrics, "roster_raft_problem", "no-quorum"), 1.0);
     let nacos = survivor
         .get("/nacos/v2/core/cluster/node/self")
         .await
@@ -152,7 +152,7 @@ async fn the_node_between_the_ends_of_a_broken_link_knows_that_it_must_not_stop(
         .await;
         assert!(node.is_ready().await);
     }
-    run_cluster(&["ok-to-stop", "--wait", "0s", "--server", &middle.address])
+    run_cluster(&["ok-to-stop", "--timeout", "0s", "--server", &middle.address])
         .expect_err("connects the others");
 }
 
@@ -168,8 +168,8 @@ async fn bad_disks_are_shown_and_halt_a_rollout_but_never_take_all_nodes_out_of_
     wait_for_verdict(first, "healthy").await;
 
     for (fault, state, finding) in [
-        (ShimFault::Hang, "store-stalled", "store_stalled"),
-        (ShimFault::Full, "store-failed", "no_group"),
+        (ShimFault::Hang, "store-stalled", "store-stalled"),
+        (ShimFault::Full, "store-failed", "no-group"),
     ] {
         bad.start_fault(fault);
         publish_with_retries(first, "app", state).await;
@@ -208,7 +208,7 @@ async fn check_restart_with_a_full_disk_is_not_ready(observer: &Node, bad: &mut 
     has_config(bad, "app", "store-failed").await;
     eventually("it has loaded, and is not ready", async || {
         let cluster = bad.cluster().await.unwrap_or_default();
-        cluster["node"]["phase"] == "serving" && !bad.is_ready().await
+        cluster["localNode"]["phase"] == "serving" && !bad.is_ready().await
     })
     .await;
     eventually("it is not listed", async || {

@@ -6,8 +6,8 @@ use roster_process::free_ports;
 use tempfile::TempDir;
 
 use crate::support::{
-    Cluster, DEADLINE, LONG_WRITE_DEADLINE, Launch, Node, Ports, WriteOutcome, all_show,
-    eventually, group, leader, put, put_done, read, roster, run_command, same_state, voters,
+    Cluster, DEADLINE, LONG_WRITE_TIMEOUT, Launch, Node, Ports, WriteOutcome, all_show, eventually,
+    group, leader, put, put_done, read, roster, run_command, same_state, voters,
 };
 
 pub fn start_non_voter(cluster: &Cluster, data: &Path) -> Node {
@@ -16,7 +16,7 @@ pub fn start_non_voter(cluster: &Cluster, data: &Path) -> Node {
     let more = ["--join", &members, "--non-voter", "--advertise", &address];
     let more = more
         .iter()
-        .chain(LONG_WRITE_DEADLINE)
+        .chain(LONG_WRITE_TIMEOUT)
         .map(|argument| (*argument).to_owned())
         .collect();
     Node::start(Launch {
@@ -30,7 +30,7 @@ pub fn start_non_voter(cluster: &Cluster, data: &Path) -> Node {
 /// Three voters, and `count` non-voters that all nodes see as up. The directory has the data of the
 /// non-voters.
 async fn start(count: usize) -> (Cluster, Vec<Node>, TempDir) {
-    let cluster = Cluster::start_with(LONG_WRITE_DEADLINE).await;
+    let cluster = Cluster::start_with(LONG_WRITE_TIMEOUT).await;
     let data = tempfile::tempdir().expect("a directory");
     let mut non_voters = Vec::new();
     for _ in 0..count {
@@ -50,7 +50,7 @@ async fn start(count: usize) -> (Cluster, Vec<Node>, TempDir) {
 /// How many other members a node sees in this state. Members that are still loading do not count.
 async fn members_in(node: &Node, state: &str) -> Option<usize> {
     let cluster = node.cluster().await?;
-    let members = cluster["members"].as_array()?.iter();
+    let members = cluster["peers"].as_array()?.iter();
     Some(
         members
             .filter(|member| member["state"] == state && member["phase"] == "serving")
@@ -110,7 +110,7 @@ async fn a_non_voter_serves_like_a_voter_and_stays_a_non_voter() {
     // The cluster remembers the suffrage of the address, so the setting is no longer needed.
     node.launch.more.retain(|flag| flag != "--non-voter");
     for is_emptied in [false, true] {
-        let before = group(&node).await.expect("answers")["id"].clone();
+        let before = group(&node).await.expect("answers")["memberId"].clone();
         node.kill();
         if is_emptied {
             fs::remove_dir_all(&node.launch.data).expect("is removed");
@@ -122,7 +122,7 @@ async fn a_non_voter_serves_like_a_voter_and_stays_a_non_voter() {
         wait_for_role(&node, "non-voter").await;
         put_done(&node, "ledger", 3, 1).await;
         assert_eq!(
-            group(&node).await.expect("answers")["id"] != before,
+            group(&node).await.expect("answers")["memberId"] != before,
             is_emptied
         );
         assert_eq!(voters(&node).await, Some(3));
@@ -179,7 +179,13 @@ async fn a_non_voter_is_promoted_and_the_leader_is_demoted() {
 async fn a_removed_non_voter_leaves_no_metric_series() {
     let (cluster, non_voters, _data) = start(1).await;
     let voter = &cluster.nodes[0];
-    let count_links = async || voter.metrics().await.matches("roster_peer_link{").count();
+    let count_links = async || {
+        voter
+            .metrics()
+            .await
+            .matches("roster_peer_connected{")
+            .count()
+    };
     eventually("each link has a series", async || count_links().await == 3).await;
 
     cluster_command(voter, &["remove", &non_voters[0].address])

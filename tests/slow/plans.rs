@@ -18,7 +18,7 @@ use tokio::{io::AsyncReadExt, time::timeout};
 use crate::{
     rotation,
     support::{
-        Cluster, DEADLINE, LONG_WRITE_DEADLINE, Launch, Node, Ports, RawClient, all_show, config,
+        Cluster, DEADLINE, LONG_WRITE_TIMEOUT, Launch, Node, Ports, RawClient, all_show, config,
         publish_with_retries, roster, run_command,
     },
 };
@@ -156,7 +156,7 @@ async fn single_node(data: &Path, settings: &[&str]) -> Node {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn commands_ask_before_they_hurt_the_clients_of_any_node() {
-    let mut cluster = Cluster::start_with(LONG_WRITE_DEADLINE).await;
+    let mut cluster = Cluster::start_with(LONG_WRITE_TIMEOUT).await;
     let server = cluster.nodes[0].address.clone();
     let dir = tempfile::tempdir().unwrap();
     let operator = Operator {
@@ -205,7 +205,7 @@ async fn asks_about_configs(cluster: &Cluster, operator: &Operator<'_>) {
     assert_eq!(config(node, "used").await.1, "new");
 
     // Somebody changes one of the configs while the question is open.
-    let import = "config import all.zip --existing overwrite";
+    let import = "config import all.zip --overwrite";
     let dialogue = operator.start(import).await;
     publish_with_retries(&cluster.nodes[1], "used", "hotfix").await;
     let outdated = dialogue
@@ -245,7 +245,7 @@ async fn asks_about_instances(cluster: &Cluster, operator: &Operator<'_>) {
         .await;
     let warning = ["1 -> 0; subscribers: 2", "No instance of"];
     for words in [
-        "instance weight cart 10.0.0.1:2 0",
+        "instance set-weight cart 10.0.0.1:2 0",
         "instance drain cart 10.0.0.1:2",
     ] {
         let dialogue = operator.start(words).await;
@@ -273,9 +273,9 @@ async fn a_dry_run_changes_nothing_and_its_plan_can_be_applied() {
     check_plans_of_users_and_roles(&operator).await;
 
     // A dry run is refused with the words of the real run.
-    let slip = operator.run("instance disable catr 127.0.0.9:2 --dry-run");
-    assert_eq!(slip, operator.run("instance disable catr 127.0.0.9:2"));
-    assert!(slip.is_err());
+    let mistake = operator.run("instance disable catr 127.0.0.9:2 --dry-run");
+    assert_eq!(mistake, operator.run("instance disable catr 127.0.0.9:2"));
+    assert!(mistake.is_err());
 }
 
 /// Plans and then runs one command after the other. Each comes with a text that its plan shows.
@@ -297,20 +297,23 @@ async fn check_plans_of_config_edits(node: &Node, operator: &Operator<'_>) {
         .get("/roster/v1/configs?group=g")
         .await
         .expect("a list");
-    let revision = &configs[0]["revision"];
+    let revision = &configs["configs"][0]["revision"];
     let restore = format!("config restore a --group g --revision {revision}");
 
     let commands = [
         ("config set a new --group g", "+ new"),
         (restore.as_str(), "+ old"),
         (
-            "config set a new --group g --tag x",
+            "config set a new --group g --gray-tag x",
             "create   gray-release",
         ),
-        ("config stop a --group g --tag x", "remove   gray-release"),
-        ("config set a new --group g --tag y", "- old"),
         (
-            "config promote a --group g --tag y",
+            "config gray stop a --group g --gray-tag x",
+            "remove   gray-release",
+        ),
+        ("config set a new --group g --gray-tag y", "- old"),
+        (
+            "config gray promote a --group g --gray-tag y",
             "1 to replace, 1 to remove",
         ),
     ];
@@ -337,7 +340,7 @@ async fn check_plans_of_ephemeral_instances(operator: &Operator<'_>) {
     let commands = [
         ("instance register cart 127.0.0.9:1", "cart: 0 -> 1"),
         ("instance register cart 127.0.0.9:2", "cart: 1 -> 2"),
-        ("instance weight cart 127.0.0.9:1 3", "weight: 1 -> 3"),
+        ("instance set-weight cart 127.0.0.9:1 3", "weight: 1 -> 3"),
         ("instance disable cart 127.0.0.9:1", "cart: 2 -> 1"),
         ("instance reset cart 127.0.0.9:1", "cart: 1 -> 2"),
         ("instance drain cart 127.0.0.9:1", "cart: 2 -> 1"),
@@ -349,7 +352,7 @@ async fn check_plans_of_ephemeral_instances(operator: &Operator<'_>) {
         ("host drain 127.0.0.8 --reason reboot", "cart: 2 -> 1"),
         ("host enable 127.0.0.8", "cart: 1 -> 2"),
         ("service protect cart --threshold 0.5", "(none) -> 0.5"),
-        ("site policy cart local", "(none) -> local"),
+        ("site set-policy cart local", "(none) -> local"),
     ];
     check_plans(operator, &commands).await;
 }
@@ -360,7 +363,7 @@ async fn check_plans_of_persistent_instances(operator: &Operator<'_>) {
             "instance register db 127.0.0.9:3 --persistent --weight 0",
             "1 to create",
         ),
-        ("service check db --none", "check: TCP -> NONE"),
+        ("service check db --none", "check: tcp -> none"),
         (
             "instance deregister db 127.0.0.9:3 --persistent",
             "1 to remove",
@@ -372,16 +375,19 @@ async fn check_plans_of_persistent_instances(operator: &Operator<'_>) {
 async fn check_plans_of_users_and_roles(operator: &Operator<'_>) {
     let commands = [
         ("user add ann", "create   user ann"),
-        ("role add shop ann", "create   role-assignment shop ann"),
+        ("role assign shop ann", "create   role-assignment shop ann"),
         (
-            "role allow shop *:*:* rw",
+            "role grant shop *:*:* rw",
             "create   permission shop *:*:* rw",
         ),
         (
             "role revoke shop *:*:* rw",
             "remove   permission shop *:*:* rw",
         ),
-        ("role remove shop ann", "remove   role-assignment shop ann"),
+        (
+            "role unassign shop ann",
+            "remove   role-assignment shop ann",
+        ),
         ("user remove ann", "remove   user ann"),
     ];
     check_plans(operator, &commands).await;
@@ -394,7 +400,7 @@ async fn a_command_asks_before_a_new_password_disconnects_clients() {
     launch.more = rotation::SETTINGS.map(str::to_owned).into();
     launch
         .more
-        .extend(LONG_WRITE_DEADLINE.iter().map(ToString::to_string));
+        .extend(LONG_WRITE_TIMEOUT.iter().map(ToString::to_string));
     let node = Node::start(launch);
     let password = rotation::create_application_user(&node).await;
     let _provider = rotation::provider(&node, &password, 1).await;
@@ -409,12 +415,12 @@ async fn a_command_asks_before_a_new_password_disconnects_clients() {
     };
 
     let warning = ["This ends 1 connection with 1 instance"];
-    for words in ["user password app", "role remove shop app"] {
+    for words in ["user set-password app", "role unassign shop app"] {
         let declined = start(words).await.answer(&warning, "").await;
         assert_has(&declined.expect_err("Enter means no"), &["cancelled"]);
     }
 
-    let rotated = start("user password app --keep-old 1h").await;
+    let rotated = start("user set-password app --keep-old 1h").await;
     assert!(!rotated.shown.contains(QUESTION), "{}", rotated.shown);
     assert_has(&rotated.shown, &["The old password ends in 1h"]);
     let dialogue = start("user finish-rotation app").await;
@@ -434,7 +440,7 @@ async fn a_merge_is_shown_for_confirmation() {
     publish_with_retries(&node, "a", "theirs%0Atwo").await;
     let set = format!(
         "config set a draft --group g --base-revision {}",
-        base[0]["revision"]
+        base["configs"][0]["revision"]
     );
 
     operator.write("draft", "mine\ntwo");
@@ -460,10 +466,10 @@ async fn the_preview_of_a_restore_has_the_refusals_of_the_real_run() {
     }
     for words in [
         "instance register cart 127.0.0.9:1",
-        "instance weight cart 127.0.0.9:1 3",
+        "instance set-weight cart 127.0.0.9:1 3",
         "instance register db 127.0.0.9:2 --persistent",
         "instance register ledger 127.0.0.9:3 --persistent",
-        "instance weight ledger 127.0.0.9:3 3",
+        "instance set-weight ledger 127.0.0.9:3 3",
         "cluster backup file",
     ] {
         at_source.run(words).unwrap();
@@ -479,15 +485,12 @@ async fn the_preview_of_a_restore_has_the_refusals_of_the_real_run() {
             .map(|line| line.split_once(": ").unwrap().1.to_owned())
             .collect()
     };
-    let previewed = reasons("cluster restore-namespace file public");
+    let previewed = reasons("cluster restore-namespace file public --dry-run");
     assert_eq!(previewed.len(), 3, "{previewed:?}");
     assert_has(
         &previewed.concat(),
         &["ephemeral", "has no instances", "may have 2 configs"],
     );
-    assert_eq!(
-        reasons("cluster restore-namespace file public --apply"),
-        previewed
-    );
-    assert_eq!(target.hosts("ledger").await.unwrap()[0]["weight"], 3.0);
+    assert_eq!(reasons("cluster restore-namespace file public"), previewed);
+    assert_eq!(target.instances("ledger").await.unwrap()[0]["weight"], 3.0);
 }

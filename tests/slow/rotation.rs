@@ -3,7 +3,7 @@
 use serde_json::{Value, json};
 
 use crate::support::{
-    Cluster, DEADLINE, LONG_WRITE_DEADLINE, Node, Ports, RawClient, call, eventually, metric,
+    Cluster, DEADLINE, LONG_WRITE_TIMEOUT, Node, Ports, RawClient, call, eventually, metric,
     roster, run_command, shown, until,
 };
 
@@ -68,7 +68,7 @@ async fn ports(client: &RawClient) -> Option<Ports> {
 pub async fn create_application_user(node: &Node) -> String {
     connect_as_admin(node).await;
     let password = new_password(node, "user add app");
-    for words in ["role add shop app", "role allow shop public:*:* rw"] {
+    for words in ["role assign shop app", "role grant shop public:*:* rw"] {
         run(node, words).expect(words);
     }
     password
@@ -91,7 +91,7 @@ struct Shop {
 
 impl Shop {
     async fn open() -> Self {
-        let settings = [&SETTINGS[..], LONG_WRITE_DEADLINE].concat();
+        let settings = [&SETTINGS[..], LONG_WRITE_TIMEOUT].concat();
         let cluster = Cluster::launch(&[&settings[..]; 3]);
         let password = create_application_user(&cluster.nodes[0]).await;
 
@@ -128,7 +128,7 @@ impl Shop {
             let clients = list["rotations"][0]["clients"].as_array().expect("clients");
             let counts = clients
                 .iter()
-                .filter_map(|client| client["instances"].as_u64());
+                .filter_map(|client| client["instanceCount"].as_u64());
             counts.sum::<u64>() == expected
         })
         .await;
@@ -143,11 +143,11 @@ async fn no_instance_is_lost_in_a_rotation_under_traffic() {
     observer.subscribe("orders").await;
 
     eventually("the plan counts the clients of all nodes", async || {
-        let plan = run(node, "user password app --dry-run").expect("plans");
+        let plan = run(node, "user set-password app --dry-run").expect("plans");
         plan.contains("This ends 3 connections with 3 instances")
     })
     .await;
-    let new = new_password(node, "user password app --keep-old 1h");
+    let new = new_password(node, "user set-password app --keep-old 1h");
     shop.wait_for_old_instances(3).await;
 
     // A process that restarts with the old password still gets in.
@@ -209,11 +209,11 @@ async fn a_password_that_ends_at_once_is_a_loss_on_all_nodes() {
     let first = &shop.cluster.nodes[0];
 
     // Permissions add up, so this takes nothing away, and must not claim to.
-    let printed = run(first, "role allow shop public:*:* r").expect("allows");
+    let printed = run(first, "role grant shop public:*:* r").expect("allows");
     assert!(printed.contains("still has rw on public:*:*"), "{printed}");
     assert!(!printed.contains("now has"), "{printed}");
 
-    new_password(first, "user password app");
+    new_password(first, "user set-password app");
     shop.wait_for(&[]).await;
 
     for node in &shop.cluster.nodes {
@@ -221,7 +221,7 @@ async fn a_password_that_ends_at_once_is_a_loss_on_all_nodes() {
             let token = try_login(node, "nacos", "long-enough")
                 .await
                 .expect("a token");
-            let target = format!("/roster/v1/doctor?here=true&accessToken={token}");
+            let target = format!("/roster/v1/doctor?local=true&accessToken={token}");
             let report = node.ok("GET", &target, "").await;
             report.contains("access-lost") && report.contains("missing instances: 3")
         })
@@ -238,7 +238,7 @@ async fn a_password_that_ends_at_once_is_a_loss_on_all_nodes() {
 async fn an_old_password_ends_at_its_time_without_a_quorum() {
     let mut shop = Shop::open().await;
     let (node, others) = shop.cluster.nodes.split_first_mut().expect("three nodes");
-    let new = new_password(node, "user password app --keep-old 3s");
+    let new = new_password(node, "user set-password app --keep-old 3s");
     others.iter_mut().for_each(Node::kill);
 
     eventually("only the new password works", async || {
@@ -251,7 +251,7 @@ async fn an_old_password_ends_at_its_time_without_a_quorum() {
         metric(
             &metrics,
             "roster_disconnections_total",
-            "permissions_changed",
+            "permissions-changed",
         ) >= 1.0
     })
     .await;

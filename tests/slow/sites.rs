@@ -32,8 +32,8 @@ use tokio_util::io::InspectReader;
 use tonic::Streaming;
 
 use crate::support::{
-    Cluster, DEADLINE, FreezableClient, LONG_WRITE_DEADLINE, Launch, Listener, MACHINE, Node,
-    Ports, RawClient, SUSPICION_SETTINGS, all_show, client, eventually, metric, roster, same_state,
+    Cluster, DEADLINE, FreezableClient, LONG_WRITE_TIMEOUT, Launch, Listener, MACHINE, Node, Ports,
+    RawClient, SUSPICION_SETTINGS, all_show, client, eventually, metric, roster, same_state,
     subscribe, until, wait_for_healthy,
 };
 
@@ -42,7 +42,7 @@ const AGENT: &str = "Nacos-Java-Client:v3.1.1";
 /// A site of one node.
 async fn start(data: &TempDir, settings: &str) -> Node {
     let port = free_ports(1).expect("a free port")[0];
-    let more = LONG_WRITE_DEADLINE
+    let more = LONG_WRITE_TIMEOUT
         .iter()
         .copied()
         .chain(settings.split_whitespace())
@@ -82,7 +82,7 @@ async fn site(node: &Node, words: &str) -> String {
 async fn status(node: &Node, field: &str, value: impl Into<Value>) -> Value {
     let value = value.into();
     let look = async || {
-        Some(node.get("/roster/v1/origins").await?[0].clone())
+        Some(node.get("/roster/v1/origins").await?["origins"][0].clone())
             .filter(|status| status[field] == value)
     };
     until(&format!("{field} is {value}"), DEADLINE, look).await
@@ -286,7 +286,7 @@ async fn a_suspicion_reaches_dns_and_xds_but_changes_no_choice_of_a_site() {
     let data = tempdir().expect("a directory");
     let dns = free_ports(1).expect("a free port")[0];
     let settings = SUSPICION_SETTINGS.join(" ");
-    let east = start(&data, &format!("--dns {dns} {settings}")).await;
+    let east = start(&data, &format!("--dns-port {dns} {settings}")).await;
     let west = start(&data, &settings).await;
     let frozen_east = FreezableClient::connect(&east, AGENT).await;
     let frozen_west = FreezableClient::connect(&west, AGENT).await;
@@ -294,7 +294,7 @@ async fn a_suspicion_reaches_dns_and_xds_but_changes_no_choice_of_a_site() {
     publish(&frozen_west.client, "orders", [11]).await;
     let living_east = provider(&east, [2]).await;
     let living_west = provider(&west, [12]).await;
-    site(&east, "policy orders reserve:2").await;
+    site(&east, "set-policy orders failover:2").await;
     link(&east, &west.address, "").await;
 
     frozen_east.freeze();
@@ -375,14 +375,14 @@ impl<'a> Callers<'a> {
 async fn all_protocols_get_the_reserve_in_one_step_and_return() {
     let data = tempdir().expect("a directory");
     let dns = free_ports(1).expect("a free port")[0];
-    let east = start(&data, &format!("--dns {dns}")).await;
+    let east = start(&data, &format!("--dns-port {dns}")).await;
     let west = start(&data, "").await;
     let local = provider(&east, [1]).await;
     let remote = provider(&west, [11]).await;
     let mut callers = Callers::connect(&east, dns).await;
     callers.get(&[1]).await;
 
-    link(&east, &west.address, "--hold 1h").await;
+    link(&east, &west.address, "--failback-delay 1h").await;
     check_unused_reserve_is_imported_but_not_counted(&east, &remote).await;
 
     drop(local);
@@ -413,7 +413,7 @@ async fn check_unused_reserve_is_imported_but_not_counted(east: &Node, remote: &
     eventually("all is written", async || writes(east).await == 10.0).await;
 
     let services = east.get("/roster/v1/services").await.expect("services");
-    assert_eq!(services[0]["instances"], 1);
+    assert_eq!(services["services"][0]["instanceCount"], 1);
 }
 
 async fn check_callers_fail_over(callers: &mut Callers<'_>) {
@@ -424,7 +424,7 @@ async fn check_callers_fail_over(callers: &mut Callers<'_>) {
     let before_failover = pushes.iter().filter(|list| list.contains(&1)).count();
     assert!(
         before_failover <= 1,
-        "an unused reserve causes no push: {pushes:?}"
+        "an unused standby site causes no push: {pushes:?}"
     );
 }
 
@@ -445,7 +445,7 @@ async fn check_link_in_use_cannot_import_less(east: &Node, west: &Node) {
 
     let other_login = [("ROSTER_SOURCE_LOGIN", "other:password")];
     for result in [
-        run(east, &format!("{relink} --budget 1"), &[]).await,
+        run(east, &format!("{relink} --max-instances 1"), &[]).await,
         run(east, &relink, &other_login).await,
         run(east, "site link west 127.0.0.1:1", &[]).await,
     ] {
@@ -476,18 +476,18 @@ async fn check_callers_return_after_the_hold_time(callers: &mut Callers<'_>, wes
     assert!(story.contains("Its origin is west"), "{story}");
     assert!(story.contains("the site west instead"), "{story}");
 
-    link(east, &west.address, "--hold 1s").await;
+    link(east, &west.address, "--failback-delay 1s").await;
     assert_eq!(callers.get(&[2]).await, json!({"zone": "a"}));
 }
 
 async fn check_callers_follow_the_policy(callers: &mut Callers<'_>) {
-    site(callers.node, "policy orders merge").await;
+    site(callers.node, "set-policy orders merge").await;
     callers.get(&[2, 11, 12]).await;
 
-    site(callers.node, "policy orders local").await;
+    site(callers.node, "set-policy orders local").await;
     callers.get(&[2]).await;
 
-    site(callers.node, "policy orders reserve:2").await;
+    site(callers.node, "set-policy orders failover:2").await;
     callers.get(&[11, 12]).await;
 }
 
@@ -516,7 +516,7 @@ async fn check_wrong_site_commands_are_refused(east: &Node) {
     let link_to_itself = format!("site link west {}", east.address);
     for wrong in [
         "site unlink west",
-        "site policy orders reserve:0",
+        "site set-policy orders failover:0",
         &link_to_itself,
     ] {
         run(east, wrong, &[]).await.expect_err(wrong);
@@ -530,10 +530,12 @@ async fn a_link_uses_tls_and_gets_what_its_login_may_read() {
     let data = tempdir().expect("a directory");
     let east = start(&data, "").await;
     let certs = data.path().display();
-    let create = format!("cert 127.0.0.1 --dir {certs}");
+    let create = format!("cert create 127.0.0.1 --dir {certs}");
     run(&east, &create, &[]).await.expect("certificates");
 
-    let tls = format!("--tls-certificate {certs}/127.0.0.1.pem --tls-key {certs}/127.0.0.1.key");
+    let tls = format!(
+        "--tls-certificate-file {certs}/127.0.0.1.pem --tls-key-file {certs}/127.0.0.1.key"
+    );
     let settings = format!("{tls} --auth on --admin-password of-the-admin");
     let west = start(&data, &settings).await;
     let token = admin_token(&west).await;
@@ -583,8 +585,8 @@ async fn add_reader_of_the_default_group(node: &Node, admin_token: &str) {
 
     let as_admin = [("ROSTER_LOGIN", "nacos:of-the-admin")];
     for words in [
-        "role add readers reader",
-        "role allow readers public:DEFAULT_GROUP:* r",
+        "role assign readers reader",
+        "role grant readers public:DEFAULT_GROUP:* r",
     ] {
         run(node, words, &as_admin).await.expect(words);
     }
@@ -625,7 +627,7 @@ async fn a_ring_of_three_sites_has_no_loops_and_no_ghosts() {
     );
     for (node, port) in ring.iter().zip(1..) {
         providers.push(provider(node, [port]).await);
-        site(node, "policy orders merge").await;
+        site(node, "set-policy orders merge").await;
         link(node, &ring[usize::from(port) % 3].address, "").await;
     }
     for expected in [
@@ -657,15 +659,15 @@ async fn a_cut_link_changes_no_list_and_resumes_with_the_changes() {
         Line::to(&west).await,
     );
     publish(&remote, "bills", [11, 12]).await;
-    link(&east, &line.address, "--hold 1h").await;
+    link(&east, &line.address, "--failback-delay 1h").await;
     line.is_cut.send_replace(true);
     let (age, copy) = (
-        status(&east, "state", "stale").await["age"].as_u64(),
+        status(&east, "state", "stale").await["ageMillis"].as_u64(),
         line.received.swap(0, Relaxed),
     );
     publish(&remote, "bills", [12, 13]).await;
     eventually("the age grows", async || {
-        status(&east, "state", "stale").await["age"].as_u64() > age
+        status(&east, "state", "stale").await["ageMillis"].as_u64() > age
     })
     .await;
     eventually("a metric says so", async || {
@@ -717,7 +719,7 @@ async fn large_services_are_replaced_without_a_gap_and_stay_within_the_budget() 
     link(
         &east,
         &west.address,
-        "--budget 150 --hold 0s --waive subscribers",
+        "--max-instances 150 --failback-delay 0s --waive subscribers",
     )
     .await;
     status(&east, "imported", 150).await;
@@ -727,19 +729,23 @@ async fn large_services_are_replaced_without_a_gap_and_stay_within_the_budget() 
             .is_some_and(|ports| ports.len() == 150)
     })
     .await;
-    assert!(site(&east, "status").await.contains("budget: is used up"));
+    assert!(
+        site(&east, "status")
+            .await
+            .contains("--max-instances: is reached")
+    );
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn another_node_takes_over_a_link_without_a_gap() {
     let data = tempdir().expect("a directory");
     let (mut east, west) = (
-        Cluster::start_with(LONG_WRITE_DEADLINE).await,
+        Cluster::start_with(LONG_WRITE_TIMEOUT).await,
         start(&data, "").await,
     );
     let remote = provider(&west, [11, 12]).await;
     same_state(&east.all(), DEADLINE).await;
-    let follower = link(&east.nodes[0], &west.address, "--hold 0s").await["node"].clone();
+    let follower = link(&east.nodes[0], &west.address, "--failback-delay 0s").await["node"].clone();
     all_show(&east.all(), "orders", &[11, 12].into(), DEADLINE).await;
     let mut follower = east.nodes.remove(
         east.nodes
@@ -774,7 +780,7 @@ async fn each_site_restarts_without_the_other() {
     link(
         &east,
         &west.address,
-        "--hold 1h --services public:DEFAULT_GROUP:orders",
+        "--failback-delay 1h --services public:DEFAULT_GROUP:orders",
     )
     .await;
     west.kill();
@@ -790,7 +796,7 @@ async fn each_site_restarts_without_the_other() {
     east.wait_until_ready().await;
     assert_eq!(east.ports("orders").await, Some([11].into()));
     let _local = provider(&east, [1]).await;
-    site(&east, "policy orders local").await;
+    site(&east, "set-policy orders local").await;
     lists(&east, "orders", [1]).await;
 }
 
@@ -800,12 +806,12 @@ async fn a_quiet_site_is_heard_and_a_hanging_one_is_left() {
     let (_machine, data) = (MACHINE.read().await, tempdir().expect("a directory"));
     let (east, west) = (start(&data, "").await, start(&data, "").await);
     let (_remote, line) = (provider(&west, [11]).await, Line::to(&west).await);
-    link(&east, &line.address, "--hold 1h").await;
+    link(&east, &line.address, "--failback-delay 1h").await;
     link(&west, &east.address, "--services public:*:busy").await;
     let local = provider(&east, [1]).await;
     publish(&local, "busy", [1]).await;
     lists(&west, "busy", [1]).await;
-    site(&west, "policy busy local").await;
+    site(&west, "set-policy busy local").await;
     // The west keeps changing, but only in what it does not pass on.
     let (mut port, mut oldest, before) = (1, 0, line.received.load(Relaxed));
     eventually("the west says that it lives", async || {
@@ -813,7 +819,7 @@ async fn a_quiet_site_is_heard_and_a_hanging_one_is_left() {
             port += 1;
             publish(&local, "busy", [port]).await;
         }
-        let age = status(&east, "state", "following").await["age"]
+        let age = status(&east, "state", "following").await["ageMillis"]
             .as_u64()
             .expect("an age");
         oldest = age.max(oldest);

@@ -92,7 +92,7 @@ impl Watch {
             match kind.as_str() {
                 "reset" => {
                     self.resets
-                        .push(data["reason"].as_str().expect("a reason").to_owned());
+                        .push(data["message"].as_str().expect("a reason").to_owned());
                     self.known.clear();
                 }
                 "service" => {
@@ -101,13 +101,14 @@ impl Watch {
                         ports.clear();
                     }
 
-                    let (hosts, removed) = (ports_in(&data["hosts"]), ports_in(&data["removed"]));
+                    let (hosts, removed) =
+                        (ports_in(&data["instances"]), ports_in(&data["removed"]));
                     let changed: BTreeSet<u64> = hosts.iter().copied().chain(removed).collect();
                     ports.retain(|known| !changed.contains(known));
                     ports.extend(hosts);
                     ports.sort_unstable();
                 }
-                "gone" => drop(self.known.remove(&name)),
+                "deleted" => drop(self.known.remove(&name)),
                 "revision" => {
                     self.revision = data["revision"].as_str().expect("text").to_owned();
                     return;

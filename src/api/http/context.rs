@@ -195,8 +195,9 @@ impl Context {
 
         // Authenticate by the head of the request.
         let params = Params::of_head(&mut head).await;
-        let params =
+        let mut params =
             params.map_err(|error| unreadable_response(route, error, language(&head.headers)))?;
+        params.join_lists(route.params);
         let caller = read_caller(&api, &head);
         let address = ClientAddress::of(&head.extensions);
         let has_form = format.is_some_and(|format| format != BodyFormat::Json);
@@ -294,8 +295,8 @@ impl Context {
         format: BodyFormat,
         limit: usize,
     ) -> Result<ReceivedBody, ParamsError> {
-        let party = self.principal.party();
-        let received = body.read(limit, &self.head.extensions, party).await?;
+        let quota_key = self.principal.quota_key();
+        let received = body.read(limit, &self.head.extensions, quota_key).await?;
         self.params
             .read_form(received.bytes.clone(), format, &self.head.headers)
             .await?;
@@ -316,7 +317,7 @@ impl Context {
         drop(received);
 
         if let Some(connection) = self.head.extensions.get::<Arc<Connection>>() {
-            self.memory = RequestMemory::new(connection, self.principal.party());
+            self.memory = RequestMemory::new(connection, self.principal.quota_key());
         }
         self.params.decode_within(&self.memory, &json)
     }
@@ -391,8 +392,8 @@ impl Context {
             .set_subject(self, subject)
     }
 
-    /// Names the member in the audit entry, and returns what the leader must record with the change.
-    /// `None` for a change that leaves the members as they are.
+    /// Names the member in the audit entry, and returns what the leader must record with the
+    /// change. `None` for a change that leaves the members as they are.
     pub fn audit_member_change(&self, change: &MemberChange) -> Option<AuditedRequest> {
         match change {
             MemberChange::Join(address)
@@ -436,8 +437,8 @@ impl Context {
         Ok(self.api.group.propose(proposal).await?)
     }
 
-    /// The response to a failed authentication or authorization, usually with status 403. In all
-    /// versions of the Nacos API it has the JSON form of Spring Boot, as in Nacos.
+    /// The response to a failed authentication or authorization. In all versions of the Nacos API
+    /// it usually has status 403, and the JSON form of Spring Boot, as in Nacos.
     pub(crate) fn refusal(&self, why: AuthError) -> Response {
         if self.is_native {
             ApiError::from(why).response(self.language())
@@ -463,7 +464,7 @@ impl Context {
         if let Some(change) = self.change.get_mut().take() {
             change.end(&self, response.status()).await;
         }
-        response.extensions_mut().insert(self.principal.party());
+        response.extensions_mut().insert(self.principal.quota_key());
         response
     }
 }

@@ -43,7 +43,7 @@ pub(super) const ROUTES: &[Route] = &[
     Route::new(
         Get,
         "/actuator",
-        OperationId::GetDescription,
+        OperationId::ListActuatorPages,
         Public(|_, head| Box::pin(ready(actuator(head)))),
     ),
     Route::new(
@@ -218,7 +218,7 @@ mod tests {
         let peer = |address: &str| Peer {
             state: MemberState::Up,
             phase: Phase::Serving,
-            ..Peer::unheard(address.into())
+            ..Peer::from_address(address.into())
         };
         let skewed = Peer {
             skewed: true,

@@ -5,7 +5,7 @@ use std::{fs, path::PathBuf, time::Duration};
 use anyhow::{Context, Result, ensure};
 use reqwest::Method;
 use roster_model::ProblemKind;
-use roster_schema::{HealthState, NoInput, endpoints};
+use roster_schema::{HealthState, MemberSuffrage, NoInput, endpoints};
 use rustix::process::Signal;
 use tokio::{
     task::spawn_blocking,
@@ -18,7 +18,7 @@ use crate::{
     fault::NON_VOTER_TIMEOUT,
     journal::OutageGuard,
     judge::Effect,
-    promise::{NODE_LEASE, Promise},
+    promise::{NODE_DOWN_LEASE, Promise},
     target::{READINESS_PATH, READY},
     wait::retry,
 };
@@ -31,7 +31,7 @@ const LATE_REMOVAL: Duration = Duration::from_secs(25);
 /// normal deadline.
 const AFTER_REMOVAL: Duration = Duration::from_secs(35);
 /// How long a copy runs. If it replaced its original, the leases of that node would end meanwhile.
-const COPY_RUNS: Duration = Duration::from_secs(NODE_LEASE as u64 + 10);
+const COPY_RUNS: Duration = Duration::from_secs(NODE_DOWN_LEASE as u64 + 10);
 
 impl Injector {
     /// Loses a voter, and replaces it when a non-voter would have been removed. Fails if the
@@ -53,9 +53,9 @@ impl Injector {
                 .await
                 .unwrap_or_default();
             ensure!(
-                raft.voters
-                    .iter()
-                    .any(|member| member.id == id && member.votes),
+                raft.members.iter().any(
+                    |member| member.member_id == id && member.suffrage == MemberSuffrage::Voter
+                ),
                 "{} has lost its vote, although no operator asked for that",
                 name(node)
             );
@@ -132,7 +132,7 @@ impl Injector {
             let status = self.target.cluster(node).await;
             let status = status.with_context(|| format!("{} reports no status", name(node)))?;
             ensure!(
-                status.members.iter().all(|peer| peer.address != *address),
+                status.peers.iter().all(|peer| peer.address != *address),
                 "{} still has the lost {} as a member",
                 name(node),
                 name(lost)
@@ -146,7 +146,7 @@ impl Injector {
     /// The copy must never be ready, and excuses nothing.
     pub(super) async fn run_copy(&self, node: usize) -> Result<Injection> {
         let data = self.take_disk_image(node).await?;
-        let (main, process) = self.nodes.launch_outsider(&data).await?;
+        let (main, process) = self.nodes.launch_foreign_node(&data).await?;
 
         let http = &self.target.http;
         let readiness = retry(COPY_RUNS, || {

@@ -26,17 +26,16 @@ pub(super) type PeerSocket<S> = BufReader<Pin<Box<TimeoutStream<S>>>>;
 pub(crate) enum PeerTlsError {
     /// Only one of the two nodes uses TLS.
     #[error(
-        "one of the two nodes uses TLS and the other does not; all nodes need peer_certificate, \
-         peer_key and peer_ca, or none"
+        "one of the two nodes uses TLS and the other does not; all nodes need \
+         peer_certificate_file, peer_key_file and peer_ca_file, or none"
     )]
     OneSided,
     /// The other side has no certificate.
-    #[error("the other side has no certificate; `roster cert` creates one for each node")]
+    #[error("the other side has no certificate; `roster cert create` creates one for each node")]
     NoCertificate,
     /// The certificate comes from another CA.
     #[error(
-        "the certificate of the other side does not come from a CA in the file peer_ca of this \
-         node"
+        "the certificate of the other side does not come from a CA in peer_ca_file of this node"
     )]
     OtherCa,
     /// The certificate has expired, or is not valid yet.
@@ -48,7 +47,7 @@ pub(crate) enum PeerTlsError {
     /// The certificate is for a client or another server.
     #[error(
         "the certificate of the other side is not for a node, because it lacks the subject \
-         alternative name {NODE_NAME}; `roster cert` creates one"
+         alternative name {NODE_NAME}; `roster cert create` creates one"
     )]
     NotForNodes,
     /// Something else is wrong.

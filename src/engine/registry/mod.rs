@@ -99,7 +99,7 @@ use crate::{
 pub struct RegistryLimits {
     /// How long lists show a service without instances
     /// (`nacos.naming.clean.empty-service.expired-time`).
-    pub empty_service_expiry: Millis,
+    pub empty_service_retention: Millis,
     /// Bytes of encoded lists that are kept for readers.
     pub encodings: usize,
     /// About how many bytes one connection may publish and subscribe to.
@@ -137,7 +137,7 @@ pub struct RegistrySize {
     /// Pairs of a client and a config that it listens to.
     pub listeners: usize,
     /// Bytes of encoded lists.
-    pub encoded_bytes: usize,
+    pub list_cache_bytes: usize,
 }
 
 /// Three numbers of [`RegistrySize`] for each namespace. A clone takes constant time.
@@ -252,7 +252,7 @@ impl Registry {
             services: self.namespace_sizes.services.total(),
             distinct_instances: self.namespace_sizes.distinct_instances.total(),
             subscribers: self.namespace_sizes.subscribers.total(),
-            encoded_bytes: self.views.encodings.bytes(),
+            list_cache_bytes: self.views.encodings.bytes(),
             ..self.size
         }
     }

@@ -142,11 +142,11 @@ pub enum NodeCertificateError {
     /// It is for a client or for another server.
     #[error(
         "it is not for a node, because it lacks the subject alternative name {NODE_NAME}; `roster \
-         cert` creates one"
+         cert create` creates one"
     )]
     NotForNodes,
     /// It comes from another CA.
-    #[error("it does not come from a CA in the file peer_ca")]
+    #[error("it does not come from a CA in peer_ca_file")]
     OtherCa,
     /// Something else is wrong.
     #[error(transparent)]

@@ -51,7 +51,9 @@ async fn recorded_pair(tls: Option<Arc<PeerTls>>) -> ([Member; 2], [Recording; 2
     for member in &mut both {
         member.linked().await;
     }
-    both[0].peers.deliver(both[1].life().node, numbered(1));
+    both[0]
+        .peers
+        .deliver(both[1].incarnation().node, numbered(1));
     assert_eq!(both[1].said().await.2, numbered(1));
     (both, recordings)
 }
@@ -104,7 +106,7 @@ async fn neither_the_secret_nor_a_hash_of_it_is_sent() {
 async fn with_certificates_nothing_can_be_read() {
     let dir = tempfile::tempdir().expect("a directory");
     let created = roster()
-        .args(["cert", "n1", "--dir"])
+        .args(["cert", "create", "n1", "--dir"])
         .arg(dir.path())
         .output()
         .expect("runs");

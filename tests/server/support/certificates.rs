@@ -1,4 +1,4 @@
-//! Certificates that `roster cert` creates.
+//! Certificates that `roster cert create` creates.
 
 use std::{
     fs,
@@ -24,7 +24,7 @@ impl Certificates {
     pub fn add(&self, names: &[&str]) {
         let mut command = super::roster();
         let output = command
-            .arg("cert")
+            .args(["cert", "create"])
             .args(names)
             .arg("--dir")
             .arg(self.0.path())
@@ -54,8 +54,8 @@ impl Certificates {
                 .parse()
                 .ok()
         };
-        settings.tls_certificate = path("pem");
-        settings.tls_key = path("key");
+        settings.tls_certificate_file = path("pem");
+        settings.tls_key_file = path("key");
         settings.tls = Some(mode.parse().expect("a mode"));
     }
 

@@ -46,9 +46,9 @@ async fn finish_names_what_only_nacos_has() {
         }
 
         cli.ok("migrate switch-config --back", &[]).await;
-        cli.set_config("app --tag blue", "other").await;
+        cli.set_config("app --gray-tag blue", "other").await;
         cli.refused("migrate finish", "tag_blue").await;
-        cli.set_config("app --tag blue", "trial").await;
+        cli.set_config("app --gray-tag blue", "trial").await;
         cli.until("migrate finish", "finished").await;
         cli.ok("config get mapping", &["by Dubbo"]).await;
     })
@@ -241,7 +241,7 @@ async fn the_end_of_a_member_freezes_exported_instances() {
                 .any(|one| one["enabled"] == true)
         );
         nacos.state().expire_clients();
-        cli.until("migrate status --json", r#""frozenUntil":null"#)
+        cli.until("migrate status --json", r#""freezeEndsAt":null"#)
             .await;
     })
     .await;

@@ -17,7 +17,7 @@ use tokio::{
 
 use super::{Operator, nacos::ScriptedNacos};
 use crate::support::{
-    Cluster, DEADLINE, LONG_WRITE_DEADLINE, Listener, MACHINE, Node, Ports, client, eventually,
+    Cluster, DEADLINE, LONG_WRITE_TIMEOUT, Listener, MACHINE, Node, Ports, client, eventually,
     subscribe, until,
 };
 
@@ -283,7 +283,7 @@ async fn lists_all(registry: &str, apps: &Applications) {
 
 async fn rehearse(mut source: Source) {
     let (mut cluster, port) = (
-        Cluster::start_with(LONG_WRITE_DEADLINE).await,
+        Cluster::start_with(LONG_WRITE_TIMEOUT).await,
         free_ports(1).expect("a free port")[0],
     );
     let (mut line, old) = (
@@ -302,7 +302,7 @@ async fn rehearse(mut source: Source) {
     }
     lists_all(&old, &apps).await;
     apps.consumers = vec![Consumer::start(&old).await, Consumer::start(&old).await];
-    cli.ok("migrate start URL --hold 2m", &["imported: 3"])
+    cli.ok("migrate start URL --retain-missing 2m", &["imported: 3"])
         .await;
     let mirror = cli.status().await["node"].take();
     let mirror = cluster

@@ -20,9 +20,10 @@ enum Meaning {
 use Meaning::{Free, Name, Reference};
 
 /// Arguments that are numbers, times, choices, texts to store, or texts to search for.
-const NO_NAMES: &str = "app beta_ips budget containing description existing expect expected \
-    failures format grace grpc_tls header hold http interval keep limit message metadata port \
-    priority query rate recoveries services since tags threshold timeout until wait waive words";
+const NO_NAMES: &str = "app containing description expected_md5 expected_status failback_delay \
+    failure_threshold format grace gray_ips grpc_tls header http interval keep limit max_instances \
+    max_requests_per_second message metadata port priority query retain_missing services since \
+    success_threshold tags threshold timeout until waive words";
 
 /// All commands share these, so they are tried only once.
 const CONNECTION: [&str; 4] = ["server", "ca", "client_certificate", "client_key"];
@@ -31,7 +32,7 @@ fn meaning(command: &str, argument: &str) -> Option<Meaning> {
     let family = command.split(' ').next()?;
     Some(match (command, argument) {
         // These talk to no node, and create what they name.
-        ("dev" | "cert" | "xds bootstrap" | "encryption add-key", _) => Free(""),
+        ("dev" | "cert create" | "xds bootstrap" | "encryption add-key", _) => Free(""),
         ("doctor", "server") => Reference("", "127.0.0.1:1"),
         _ if CONNECTION.contains(&argument) => Free(""),
 
@@ -39,12 +40,12 @@ fn meaning(command: &str, argument: &str) -> Option<Meaning> {
         | ("cluster backup" | "config export", "file")
         | ("cluster restore", "data")
         | ("site link", "site")
-        | ("config set", "tag")
+        | ("config set", "gray_tag")
         | ("service check" | "login", "user") => Free("new"),
         ("instance register", "address") => Reference("127.0.0.6:80", "127.0.0.6:80:80"),
         // This needs a provider, so the tests of single sign-on try it.
         (_, "identity") => Free(""),
-        (_, "dialect" | "retry_for") => Free(""),
+        (_, "dialect") => Free(""),
         ("dev restart", "node") => Free("1"),
         (_, "advertise") => Free("127.0.0.1:1"),
         (_, "weight") => Free("2"),
@@ -58,19 +59,19 @@ fn meaning(command: &str, argument: &str) -> Option<Meaning> {
         (_, "service") | ("explain", "what") => Name("cart"),
         (_, "cluster" | "clusters") => Name("west"),
         (_, "data_id") => Name("orders.yaml"),
-        (_, "user") | ("user password" | "user remove", "name") => Name("alice"),
+        (_, "user") | ("user set-password" | "user remove", "name") => Name("alice"),
         ("user extend-rotation" | "user finish-rotation", "name") => Name("alice"),
         (_, "role") => Name("sellers"),
         (_, "site") => Name("north"),
         (_, "operation") => Name("createUser"),
-        ("role allow", "resource") => Reference("prod:*:*", "prdo:*:*"),
+        ("role grant", "resource") => Reference("prod:*:*", "prdo:*:*"),
         (_, "resource") => Name("prod:*:*"),
 
         (_, "address") if family == "instance" => Reference("127.0.0.5:80", "127.0.0.5:81"),
         (_, "ip") if family == "host" => Reference("127.0.0.5", "127.0.0.77"),
         (_, "address") if family == "cluster" => Reference("", "127.0.0.1:1"),
         (_, "urls") => Reference("http://127.0.0.1:1", "http://127.0.0.1:1"),
-        (_, "tag") => Reference("blue", "bleu"),
+        (_, "gray_tag") => Reference("blue", "bleu"),
         (_, "revision" | "base_revision" | "from" | "to") => Reference("REVISION", "99999"),
         ("config set", "file") => Reference("draft", "missing"),
         ("config import", "file") => Reference("all.zip", "missing"),
@@ -97,12 +98,12 @@ fn leaves(parent: &Command, path: &str, found: &mut Vec<(String, Command)>) {
     }
 }
 
-/// A command line that is right, except that `slipped` has the value `wrong`, or is left out.
-fn line(path: &str, arguments: &[(&Arg, Meaning)], slipped: &Arg, wrong: Option<&str>) -> String {
+/// A command line that is right, except that `mistaken` has the value `wrong`, or is left out.
+fn line(path: &str, arguments: &[(&Arg, Meaning)], mistaken: &Arg, wrong: Option<&str>) -> String {
     let mut words = vec![path.to_owned()];
     for (argument, Name(right) | Reference(right, _) | Free(right)) in arguments {
         let id = argument.get_id().as_str();
-        let value = if argument.get_id() == slipped.get_id() {
+        let value = if argument.get_id() == mistaken.get_id() {
             wrong
         } else if argument.is_required_set() || matches!(id, "namespace" | "group" | "what") {
             Some(*right)
@@ -118,12 +119,12 @@ fn line(path: &str, arguments: &[(&Arg, Meaning)], slipped: &Arg, wrong: Option<
 }
 
 /// The wrong command lines for a command, each with the texts that its error must have.
-fn slips(path: &str, arguments: &[(&Arg, Meaning)]) -> Vec<(String, Vec<&'static str>)> {
+fn mistakes(path: &str, arguments: &[(&Arg, Meaning)]) -> Vec<(String, Vec<&'static str>)> {
     let names_one_thing = arguments.iter().any(|(argument, _)| {
         argument.is_required_set() && matches!(argument.get_id().as_str(), "service" | "data_id")
     });
 
-    let mut slips = Vec::new();
+    let mut mistakes = Vec::new();
     for &(argument, meaning) in arguments {
         match meaning {
             Name(right) => {
@@ -142,7 +143,7 @@ fn slips(path: &str, arguments: &[(&Arg, Meaning)]) -> Vec<(String, Vec<&'static
                     values.push(None);
                 }
                 for wrong in values {
-                    slips.push((
+                    mistakes.push((
                         line(path, arguments, argument, wrong.as_deref()),
                         vec!["Did you mean", right],
                     ));
@@ -150,12 +151,12 @@ fn slips(path: &str, arguments: &[(&Arg, Meaning)]) -> Vec<(String, Vec<&'static
             }
             Reference(_, wrong) => {
                 let repeated = wrong.trim_start_matches("http://").trim_end_matches(":*:*");
-                slips.push((line(path, arguments, argument, Some(wrong)), vec![repeated]));
+                mistakes.push((line(path, arguments, argument, Some(wrong)), vec![repeated]));
             }
             Free(_) => {}
         }
     }
-    slips
+    mistakes
 }
 
 #[tokio::test]
@@ -163,13 +164,13 @@ async fn no_command_succeeds_with_a_wrong_name() {
     let shop = Shop::open().await;
     let before = shop.state().await;
     let configs = shop.node.get("/roster/v1/configs?namespace=prod").await;
-    let revision = configs.expect("listed")[0]["revision"].to_string();
+    let revision = configs.expect("listed")["configs"][0]["revision"].to_string();
 
     let mut root = OperatorCommand::augment_subcommands(Command::new("roster"));
     root.build();
     let mut commands = Vec::new();
     leaves(&root, "", &mut commands);
-    // The audit trail records the slips of the other commands, and would then find their names.
+    // The audit trail records the mistakes of the other commands, and would then find their names.
     commands.sort_by_key(|(path, _)| path != "audit");
 
     let mut faults = Vec::new();
@@ -187,7 +188,7 @@ async fn no_command_succeeds_with_a_wrong_name() {
             }
         }
 
-        for (words, texts) in slips(path, &arguments) {
+        for (words, texts) in mistakes(path, &arguments) {
             tried += 1;
             match shop.run(&words.replace("REVISION", &revision)) {
                 Err(said) if texts.iter().all(|text| said.contains(text)) => {}
@@ -197,6 +198,6 @@ async fn no_command_succeeds_with_a_wrong_name() {
     }
 
     assert!(faults.is_empty(), "{}", faults.join("\n"));
-    assert!(tried > 200, "only {tried} slips");
+    assert!(tried > 200, "only {tried} mistakes");
     assert_eq!(shop.state().await, before);
 }

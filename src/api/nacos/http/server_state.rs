@@ -105,7 +105,7 @@ fn state(call: &NacosCall<'_>) -> Value {
         "cluster"
     };
     let needs_login = (call.api.authorizer.mode() == AuthMode::On).to_string();
-    let config_bytes = call.api.settings.config_bytes.to_string();
+    let max_config_bytes = call.api.settings.max_config_bytes.to_string();
 
     json!({
         "version": call.version.release(),
@@ -126,11 +126,11 @@ fn state(call: &NacosCall<'_>) -> Value {
         "defaultGroupQuota": "200",
         "defaultMaxAggrCount": "10000",
         "defaultMaxAggrSize": "1024",
-        "defaultMaxSize": config_bytes,
+        "defaultMaxSize": max_config_bytes,
         "isCapacityLimitCheck": "false",
         "isHealthCheck": "true",
         "isManageCapacity": "false",
-        "maxContent": config_bytes,
+        "maxContent": max_config_bytes,
         "maxHealthCheckFailCount": "12",
         "notifyConnectTimeout": "100",
         "notifySocketTimeout": "200",
@@ -176,7 +176,7 @@ fn readiness(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
         .find(|problem| problem.stops_serving())
         .map(|problem| problem.kind().name());
     let has_failed = call.api.own_health() == HealthState::StoreFailed;
-    let cause = cause.or(has_failed.then_some("store_failed"));
+    let cause = cause.or(has_failed.then_some("store-failed"));
     let hint = cause
         .map(|kind| format!(" ({kind}; `roster doctor` and the log say what to do)"))
         .unwrap_or_default();

@@ -25,7 +25,7 @@ impl Group {
         };
         let record = Proposal::RecordMemberChange(Box::new(request.bounded()));
 
-        let deadline = Instant::now() + self.settings.write_deadline;
+        let deadline = Instant::now() + self.settings.write_timeout;
         match self.commit(&record, deadline).await {
             Ok(_) => Ok(()),
             Err(error) => Err(MemberChangeError::Unknown(format!(
@@ -60,7 +60,7 @@ impl Group {
 
         let removed = (operation == OperationId::RemoveNode).then_some(address);
         if let Err(error) = self.record_member_change(request, removed).await {
-            tracing::warn!(address, %error, "a change of the members has no audit record");
+            tracing::warn!(peer = address, %error, "a change of the members has no audit record");
         }
     }
 }

@@ -35,10 +35,10 @@ use crate::{
         error::NotRunning,
         group::{Group, RunningRaft},
         members::{
+            foreign_nodes::ANNOUNCE_INTERVAL,
             formation::{Caller, Decision, EmptyNode, GroupFacts, SeedState},
             identity::MemberIdentity,
             membership::{ANSWER_MARGIN, MemberChangeError},
-            outsiders::ANNOUNCE_INTERVAL,
         },
         state::checkpoint::{Checkpoint, Comparison},
         transport::client_pool::ClientPool,
@@ -102,7 +102,8 @@ pub(crate) struct NodeStatus {
     pub(crate) lacks_key: bool,
     /// Its identity, if read replicas may copy its applied state. Raft need not run there.
     pub(crate) offers_state_as: Option<MemberIdentity>,
-    /// Main address of the leader to which it would pass requests on. Empty if it cannot be a relay.
+    /// Main address of the leader to which it would pass requests on. Empty if it cannot be a
+    /// relay.
     pub(crate) relays_to: String,
 }
 
@@ -209,7 +210,10 @@ impl Group {
             match self.next_step(running.as_deref()).await {
                 BootstrapStep::Wait(why) => {
                     if why != logged {
-                        tracing::info!(why, "this node is not a member of a raft group yet");
+                        tracing::info!(
+                            reason = why,
+                            "this node is not a member of a raft group yet"
+                        );
                         logged.clone_from(&why);
                     }
                     if running.is_none() {
@@ -261,7 +265,7 @@ impl Group {
             );
         }
 
-        let mut callers = self.outsiders.lock().callers(None);
+        let mut callers = self.foreign_nodes.lock().callers(None);
         for other in answers.iter().filter(|other| !other.has_data) {
             for address in &other.callers {
                 callers.entry(address.into()).or_insert(false);
@@ -397,7 +401,7 @@ impl Group {
             .request_change(at, change, None, Instant::now() + OPERATION_TIMEOUT)
             .await
         {
-            tracing::info!(at, %why, "this node could not join the group yet");
+            tracing::info!(peer = at, reason = %why, "this node could not join the group yet");
             if let Err(NotRunning::Joining(_)) = self.running() {
                 let why = format!("this node cannot join at {at}: {why}");
                 self.set_participation(Err(NotRunning::Joining(why)));

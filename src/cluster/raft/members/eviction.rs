@@ -117,7 +117,7 @@ impl Group {
             let mut members = applied.meta.last_membership.nodes();
             let is_out = members.all(|(_, member)| member.address != evicted.address);
             let runs = evicted.id == running.identity.id
-                || self.outsiders.lock().has_called(&evicted.address);
+                || self.foreign_nodes.lock().has_called(&evicted.address);
             if is_out && runs {
                 addresses.push(evicted.address);
             }
@@ -138,11 +138,11 @@ impl Group {
         for (id, member) in running.dead_non_voters(timeout) {
             let address = member.address.clone();
             if let Err(error) = self.evict(running, id, member).await {
-                tracing::debug!(%address, %error, "a dead non-voter is not removed yet");
+                tracing::debug!(peer = %address, %error, "a dead non-voter is not removed yet");
                 return;
             }
             tracing::warn!(
-                %address,
+                peer = %address,
                 id,
                 "removed a non-voter that does not answer; it joins again by itself if it returns"
             );
@@ -174,7 +174,7 @@ impl Group {
         &self,
         operation: EvictionOperation,
     ) -> Result<(), MemberChangeError> {
-        let deadline = Instant::now() + self.settings.write_deadline;
+        let deadline = Instant::now() + self.settings.write_timeout;
         match self.commit(&Proposal::Eviction(operation), deadline).await {
             Ok(_) => Ok(()),
             Err(error) => Err(MemberChangeError::Unknown(error.to_string())),
