@@ -34,6 +34,11 @@ pub(super) async fn list(target: &ApiArgs) -> anyhow::Result<ExitCode> {
             table.add_row(row(&[&rotation.user, &end, &"no client was seen"]));
         }
         for client in &rotation.clients {
+            // Nodes do not know which instances a client over HTTP keeps alive.
+            let instances = match client.connections {
+                0 => "unknown".to_owned(),
+                _ => client.instance_count.to_string(),
+            };
             table.add_row(row(&[
                 &rotation.user,
                 &end,
@@ -41,7 +46,7 @@ pub(super) async fn list(target: &ApiArgs) -> anyhow::Result<ExitCode> {
                 &client.app,
                 &client.agent,
                 &client.connections,
-                &client.instance_count,
+                &instances,
                 &moment(client.last_seen_at),
             ]));
         }

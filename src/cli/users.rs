@@ -217,7 +217,7 @@ pub(super) enum RoleCommand {
         #[command(flatten)]
         missing: IgnoreNotFound,
     },
-    /// Let the users of a role read or change services. The role keeps its other permissions.
+    /// Let the users of a role read or change services and configs. The role keeps its other permissions.
     Grant {
         #[command(flatten)]
         args: PermissionArgs,
@@ -237,7 +237,8 @@ pub(super) enum RoleCommand {
 pub(super) struct PermissionArgs {
     /// Name of the role.
     role: String,
-    /// Services as namespace:group:naming/service, where * is a wildcard, such as 'dev:*:*'.
+    /// namespace:group:naming/SERVICE or namespace:group:config/DATA_ID, where * is a wildcard.
+    /// 'dev:*:*' has all services and configs of dev.
     resource: String,
     /// r to read, w to change, rw for both.
     action: String,

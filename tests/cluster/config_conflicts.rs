@@ -343,6 +343,12 @@ async fn lists_diffs_and_plans_show_a_running_gray_release() {
         .await;
     assert!(!promotion.contains("running gray"), "{promotion}");
 
+    // The gray release also shows if the file is as the cluster has it.
+    shop.commit("db", "one");
+    let note = "g/db has running gray releases: tag_blue";
+    shop.run("config diff repo", 0, &[note]).await;
+    shop.commit("db", "two");
+
     shop.run("config gray stop db --group g --gray-tag blue", 0, &[])
         .await;
     for (words, code) in commands {

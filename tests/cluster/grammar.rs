@@ -203,7 +203,7 @@ fn json_is_that_of_the_native_api() {
     for verb in ["promote", "transfer-leader"] {
         assert_eq!(
             json(&format!("cluster {verb} {}", node.address)),
-            json!({"id": 1})
+            json!({"memberId": 1})
         );
     }
 }

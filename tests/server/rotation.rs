@@ -290,7 +290,7 @@ async fn a_rotation_keeps_all_logins_and_shows_who_still_uses_the_old_password()
     done(&node, "DELETE", &format!("{ROTATIONS}?user=app"), &admin).await;
     closed(&old_client).await;
     eventually(async || (instances(&node, &admin).await == 1).then_some(())).await;
-    assert_eq!(login_status(&node, "app", "pw").await, 403);
+    assert_eq!(login_status(&node, "app", "pw").await, 401);
     assert_eq!(get(&node, ROTATIONS, &admin).await["rotations"], json!([]));
     node.stop().await;
 }
@@ -317,7 +317,7 @@ async fn an_old_password_ends_at_its_time_and_does_not_return() {
 
     // Nor does the next rotation bring back a login.
     rotate(&node, &admin, "app", HOUR).await;
-    assert_eq!(login_status(&node, "app", "pw").await, 403);
+    assert_eq!(login_status(&node, "app", "pw").await, 401);
     for token in [app, token_of_nacos("app")] {
         assert_eq!(ask(&node, "GET", LIST, &token, None).await.0, 403);
     }

@@ -601,6 +601,12 @@ impl DirectoryArgs {
         if sections.is_empty() {
             sections.push("no differences".into());
         }
+        for config in &plan.unchanged {
+            if !config.gray_releases.is_empty() {
+                let (path, names) = (config.path(), joined(&config.gray_releases));
+                sections.push(format!("{path} has running gray releases: {names}"));
+            }
+        }
 
         save_seen(&self.seen_file().await?, &plan.stored_md5s);
         let separator = if name_only { "\n" } else { "\n\n" };

@@ -8,7 +8,7 @@ id-of-namespace = { $id }, the id of "{ $name }"
 
 plan-none-left = No instance of { $service } will be left that clients can call.
 plan-none-left-in = No instance of { $service } will be left for the clients that ask for the clusters { $clusters }.
-plan-removes = Clients that still listen: { $listeners }. A Spring application keeps the values that it has, and fails only at its next start.
+plan-removes = Clients that still listen: { $listeners }. A Spring application keeps the values that it has, and fails only at its next start. One config in use is { $config }.
 plan-overwrites = Configs in use that are overwritten: { $configs }. Listeners that get the new content at once: { $listeners }.
 plan-replaces-many = Configs whose content is replaced: { $configs }. Listeners that get the new content at once: { $listeners }. Make sure that these contents are meant for this namespace.
 plan-ends = This ends { $connections } with { $instances } ({ $names }).
@@ -93,7 +93,7 @@ upgrade-nacos-sdk-go = Upgrade nacos-sdk-go to 2.3.5 or later. Version 2.2.9 dro
 look-errors-log-sdk = Look for errors in the log of its SDK.
 group-namespace-comes-goes = { $address } of { $name } in group { $group } of namespace { $namespace } comes and goes all the time
 requests-refused-count = requests of { $from } for { $operation } on { $target } were refused (count: { $count }): { $why }
-give-client-user-permission = Give the client a user with this permission (docs/guides/authentication.md), or stop it.
+give-client-user-permission = Give the client the current password of a user with this permission (docs/guides/authentication.md), or stop it.
 certificate-expired = the certificate for { $users } has expired
 certificate-expires-days = the certificate for { $users } expires in { $days } days
 renew-files-node-loads = Renew its files. The node loads them without a restart.

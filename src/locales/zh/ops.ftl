@@ -8,7 +8,7 @@ id-of-namespace = { $id }（“{ $name }”的标识）
 
 plan-none-left = { $service } 将没有任何实例可供客户端调用。
 plan-none-left-in = 对于只订阅集群 { $clusters } 的客户端，{ $service } 将没有任何实例可供调用。
-plan-removes = 仍在监听的客户端：{ $listeners }。Spring 应用会保留已有的值，直到下次启动时才会失败。
+plan-removes = 仍在监听的客户端：{ $listeners }。Spring 应用会保留已有的值，直到下次启动时才会失败。其中一个正在使用的配置是 { $config }。
 plan-overwrites = 将被覆盖且正在使用的配置：{ $configs }。将立即收到新内容的监听者：{ $listeners }。
 plan-replaces-many = 内容将被替换的配置：{ $configs }。将立即收到新内容的监听者：{ $listeners }。请确认这些内容是为此命名空间准备的。
 plan-ends = 这将断开 { $connections }，并移除其 { $instances }（{ $names }）。
@@ -93,7 +93,7 @@ upgrade-nacos-sdk-go = 请将 nacos-sdk-go 升级到 2.3.5 或更高版本。2.2
 look-errors-log-sdk = 请在其 SDK 的日志中查找错误。
 group-namespace-comes-goes = 命名空间 { $namespace } 分组 { $group } 中 { $name } 的实例 { $address } 反复出现和消失
 requests-refused-count = 来自 { $from } 的 { $count } 个请求（{ $operation }，{ $target }）被拒绝：{ $why }
-give-client-user-permission = 为客户端配置具有此权限的用户（docs/guides/authentication.md），或停止该客户端。
+give-client-user-permission = 为客户端配置具有此权限的用户及其当前密码（docs/guides/authentication.md），或停止该客户端。
 certificate-expired = 用于 { $users } 的证书已过期
 certificate-expires-days = 用于 { $users } 的证书将在 { $days } 天后过期
 renew-files-node-loads = 请更新证书文件。节点无需重启即可加载。

@@ -186,6 +186,7 @@ impl Assessment<'_> {
         let mut removed = Vec::new();
         let mut overwritten = Vec::new();
         let mut listeners_of_edited = 0;
+        let mut first_removed_in_use = None;
         for batch in contents.counted.chunks(AT_ONCE) {
             let mut questions = Vec::new();
             for change in batch {
@@ -202,6 +203,9 @@ impl Assessment<'_> {
                 let count = list.listeners.len() as u64;
                 if change.removes() {
                     removed.push(count);
+                    if count > 0 {
+                        first_removed_in_use.get_or_insert_with(|| change.key.clone());
+                    }
                 } else if change.overwrites() {
                     overwritten.push(count);
                 } else if change.edits() {
@@ -225,9 +229,9 @@ impl Assessment<'_> {
         self.has_unknown_clients |= contents.harmful > 0 && self.lacks_nodes();
         self.has_unknown_clients |= removed.len() + overwritten.len() < contents.harmful;
 
-        let listeners: u64 = removed.iter().sum();
-        if listeners > 0 {
-            let message = phrase!(self.language, "plan-removes", listeners);
+        if let Some(config) = first_removed_in_use {
+            let listeners: u64 = removed.iter().sum();
+            let message = phrase!(self.language, "plan-removes", listeners, config);
             self.warn("removes-used-config", message);
         }
         let listeners: u64 = overwritten.iter().sum();
