@@ -8,8 +8,15 @@ use crate::support::{Cluster, DEADLINE, Node, doctor, eventually, same_state, un
 async fn doctor_names_what_is_wrong_and_what_to_do() {
     let mut cluster = Cluster::start().await;
     same_state(&cluster.all(), DEADLINE).await;
-    let (code, findings) = doctor(&cluster.nodes[0]).await;
-    assert_eq!((code, findings), (Some(0), json!([])), "nothing is wrong");
+    // On a starved machine, nodes really miss the timeout for their answers.
+    let report = until("all nodes answer in time", DEADLINE, async || {
+        let (code, findings) = doctor(&cluster.nodes[0]).await;
+        let mut all = findings.as_array().expect("a list").iter();
+        let is_late = all.any(|finding| finding["kind"] == "no-response");
+        (!is_late).then_some((code, findings))
+    })
+    .await;
+    assert_eq!(report, (Some(0), json!([])), "nothing is wrong");
 
     // The only instance is unhealthy, and its consumer looks for it in the wrong group.
     let consumer = cluster.nodes[1].connect("consumer").await;

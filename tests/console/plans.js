@@ -75,7 +75,7 @@ async function keepConflictingLine(session) {
 async function changeDuringGrayRelease(session) {
   const { page, dialog } = session;
   const name = NAMES[2];
-  await session.publish(name, settings("dev", 40), { tag: "blue" });
+  await session.publish(name, settings("dev", 40), { grayTag: "blue" });
   await session.open("configs");
   await page.getByRole("row", { name }).getByText("Gray release: tag_blue").waitFor();
   must((await page.getByText("Gray release:").count()) === 1, "the other configs have none");
