@@ -149,6 +149,15 @@ impl Node {
         self.until(|node| !node.is_set_up(connection)).await;
     }
 
+    /// Waits until the instances of an ended connection are gone. They leave the registry a moment
+    /// after the connection has left its table.
+    pub async fn until_removed(&self, connection: &ClientId) {
+        self.until_ended(connection).await;
+        let views = self.server.connections().runtime().reader().views();
+        self.until(|_| views.count_publications(connection) == 0)
+            .await;
+    }
+
     fn is_set_up(&self, connection: &ClientId) -> bool {
         let all = self.server.connections().all();
         all.iter().any(|open| open.id() == connection)

@@ -213,12 +213,9 @@ async fn publish_twice(connections: &mut Connections, case: &Case) -> Difference
 /// The second client disconnects. The test does not compare how long the removal takes.
 async fn close_one(connections: &mut Connections, case: &Case) -> Differences {
     let gone = connections.other.take().expect("the case before");
-    let node = &connections.node;
-    let before = node.stats().size.instances;
+    let id = gone.client.id().await;
     drop(gone);
-    // The connection leaves its table a moment before its instances leave the registry.
-    node.until(|node| node.stats().size.instances < before)
-        .await;
+    connections.node.until_removed(&id).await;
     answered(
         case,
         &found(&connections.main.client, recorded_service(case)).await,

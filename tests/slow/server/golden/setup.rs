@@ -353,7 +353,7 @@ async fn end_stream(
     }
     drop(stream);
     // The node notices a cancelled stream a little later.
-    connections.node.until_ended(&id).await;
+    connections.node.until_removed(&id).await;
     let answer = found(&connections.main.client, service)
         .await
         .expect("a query is answered");
