@@ -57,7 +57,7 @@ async fn make_changes(node: &Node) {
     let answer = publisher.call("ConfigPublishRequest", config).await;
     assert_eq!(answer.expect("answered")["resultCode"], 200);
 
-    let instance = "/nacos/v1/ns/instance?serviceName=in-use&ip=10.0.0.1&port=80&ephemeral=false";
+    let instance = "/nacos/v1/ns/instance?serviceName=in-use&ip=127.0.0.1&port=80&ephemeral=false";
     node.ok("POST", instance, "").await;
     let removal = "/nacos/v1/ns/service?serviceName=in-use";
     assert_eq!(node.call("DELETE", removal, "").await.0, 400);
