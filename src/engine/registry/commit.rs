@@ -180,8 +180,8 @@ impl Registry {
         let read_until = self.service(number).read_until();
         let old = self.commit(number, |commit| {
             let old = commit.replace_publisher(now, (number, client), new);
-            let affected = instances_of(old.as_deref()).iter().chain(new_instances);
-            commit.update_maintenance(&maintenance, read_until, affected);
+            let old_instances = instances_of(old.as_deref());
+            commit.update_maintenance(&maintenance, read_until, old_instances, new_instances);
             old
         });
         let old_publisher = old.as_deref();

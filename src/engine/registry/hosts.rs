@@ -24,11 +24,14 @@ use crate::{
     task::steps,
 };
 
-/// The most publications that are visited while a lock is held once.
+/// The most publications, and in a sweep the most instances, that are visited while a lock is held
+/// once.
 const BATCH: usize = 256;
 
 /// A publication, by the numbers of its service and its client.
 type PublicationNo = (ServiceNo, ClientNo);
+
+const FIRST_PUBLICATION: PublicationNo = (ServiceNo::FIRST, ClientNo::FIRST);
 
 type MaintenanceTable = OrdMap<HostKey, Arc<Maintenance>>;
 
@@ -63,12 +66,9 @@ impl Hosts {
     }
 
     /// The next batch of publications that may have an instance with this IP address.
-    fn batch_after(&self, ip: &str, after: Option<PublicationNo>) -> Vec<PublicationNo> {
+    fn batch_from(&self, ip: &str, start: Bound<PublicationNo>) -> Vec<PublicationNo> {
         let wanted = hash(ip);
-        let start = match after {
-            Some(last) => Bound::Excluded((wanted, last)),
-            None => Bound::Included((wanted, (ServiceNo::FIRST, ClientNo::FIRST))),
-        };
+        let start = start.map(|number| (wanted, number));
         self.publications
             .range((start, Bound::Unbounded))
             .take_while(|(hash, _)| *hash == wanted)
@@ -90,9 +90,20 @@ pub struct MaintenanceMark {
 /// The rest of a sweep that was too long for one batch.
 #[derive(Debug)]
 pub(super) struct Sweep {
-    after: Option<PublicationNo>,
+    cursor: SweepCursor,
     /// Why the maintenance began or ended.
     cause: Cause,
+}
+
+/// The next instance that a sweep visits.
+///
+/// A client may replace the publication between two batches. The cursor stays valid, because that
+/// commit updates the marks at each position whose address has changed.
+#[derive(Clone, Copy, Debug)]
+struct SweepCursor {
+    publication: PublicationNo,
+    /// The position of the instance in the publication.
+    position: usize,
 }
 
 /// A service with instances on a host.
@@ -111,13 +122,13 @@ impl Views {
     /// it is given. They are sorted by name. The work does not grow with the number of other hosts.
     pub fn services_on(&self, ip: &str, port: Option<u16>) -> Vec<HostedService> {
         let mut clients: BTreeMap<ServiceNo, Vec<ClientNo>> = BTreeMap::new();
-        let mut after = None;
+        let mut start = Bound::Included(FIRST_PUBLICATION);
         loop {
-            let batch = self.hosts.lock().batch_after(ip, after);
-            after = batch.last().copied();
-            if after.is_none() {
+            let batch = self.hosts.lock().batch_from(ip, start);
+            let Some(&last) = batch.last() else {
                 break;
-            }
+            };
+            start = Bound::Excluded(last);
             for (service, client) in batch {
                 clients.entry(service).or_default().push(client);
             }
@@ -179,20 +190,55 @@ impl ServiceView {
     }
 }
 
+/// Whether a host of this namespace is in maintenance.
+fn has_maintenance(table: &MaintenanceTable, namespace: &str) -> bool {
+    !table.is_empty()
+        && table
+            .get_next(&HostKey::new(namespace, ""))
+            .is_some_and(|(host, _)| host.namespace == namespace)
+}
+
+/// Those of `instances` whose address is not at the same position in `others`.
+fn differing<'a>(
+    instances: &'a [Instance],
+    others: &'a [Instance],
+) -> impl Iterator<Item = &'a Instance> {
+    instances
+        .iter()
+        .enumerate()
+        .filter(|(position, instance)| {
+            others.get(*position).map(Instance::address) != Some(instance.address())
+        })
+        .map(|(_, instance)| instance)
+}
+
 impl ServiceCommit<'_> {
-    /// Sets or removes the marks of these instances, which may just have been added or removed.
-    /// Programs without a subscription may use earlier lists of the service until `read_until`.
-    pub(super) fn update_maintenance<'i>(
+    /// Updates the marks after a publication got the instances `now` instead of `before`. Programs
+    /// without a subscription may use earlier lists of the service until `read_until`.
+    pub(super) fn update_maintenance(
         &mut self,
         table: &MaintenanceTable,
         read_until: Tick,
-        instances: impl Iterator<Item = &'i Instance>,
+        before: &[Instance],
+        now: &[Instance],
     ) {
-        if table.is_empty() && self.view.maintenance.is_empty() {
-            return;
+        if !self.view.maintenance.is_empty() {
+            self.update_marks(table, read_until, differing(before, now));
         }
+        if has_maintenance(table, &self.key.namespace) {
+            self.update_marks(table, read_until, differing(now, before));
+        }
+    }
 
+    /// Sets or removes the marks of these instances, which may just have been added or removed.
+    fn update_marks<'i>(
+        &mut self,
+        table: &MaintenanceTable,
+        read_until: Tick,
+        instances: impl IntoIterator<Item = &'i Instance>,
+    ) {
         for instance in instances {
+            steps::count(1);
             let address = address(instance);
             let host = HostKey::new(&self.key.namespace, &instance.ip);
             let wanted = table.get(&host).filter(|_| self.view.has(&address));
@@ -250,7 +296,7 @@ impl ServiceCommit<'_> {
 
 impl Registry {
     /// Begins or replaces the maintenance of a host, or ends it for `None`. On a host with very
-    /// many publications, [`Registry::continue_sweep`] must do the rest.
+    /// many instances, [`Registry::continue_sweep`] must do the rest.
     pub(super) fn set_maintenance(&mut self, host: HostKey, maintenance: Option<Maintenance>) {
         let mut hosts = self.views.hosts.lock();
         match maintenance {
@@ -261,48 +307,77 @@ impl Registry {
 
         // An unfinished sweep of the host has to begin again.
         self.sweeps.remove(&host);
-        self.sweep_batch(host, None);
+        let start = SweepCursor {
+            publication: FIRST_PUBLICATION,
+            position: 0,
+        };
+        self.sweep_batch(host, start);
     }
 
     /// Does the next batch of an unfinished sweep. Returns false if there is none.
     pub(crate) fn continue_sweep(&mut self) -> bool {
-        let Some((host, Sweep { after, cause })) = self.sweeps.pop_first() else {
+        let Some((host, Sweep { cursor, cause })) = self.sweeps.pop_first() else {
             return false;
         };
 
         let interrupted_cause = std::mem::replace(&mut self.trace.cause, cause);
-        self.sweep_batch(host, after);
+        self.sweep_batch(host, cursor);
         self.set_cause(interrupted_cause);
         true
     }
 
-    /// Updates the marks in one batch of a host's publications, and notes where to continue.
-    fn sweep_batch(&mut self, host: HostKey, after: Option<PublicationNo>) {
-        let table = self.views.maintenance_table();
-        let batch = self.views.hosts.lock().batch_after(&host.ip, after);
-        steps::count(batch.len());
+    /// Updates the marks of one batch of instances, and notes where to continue.
+    fn sweep_batch(&mut self, host: HostKey, mut cursor: SweepCursor) {
+        let start = Bound::Included(cursor.publication);
+        let publications = self.views.hosts.lock().batch_from(&host.ip, start);
 
-        for &(number, client) in &batch {
-            if self.service(number).key.namespace != host.namespace {
-                continue;
+        let mut budget = BATCH;
+        for publication in publications {
+            if publication != cursor.publication {
+                cursor = SweepCursor {
+                    publication,
+                    position: 0,
+                };
             }
-            let Some(publisher) = self.publisher(number, client) else {
-                continue;
-            };
+            let visited = self.sweep_publication(&host, cursor, budget);
+            cursor.position += visited;
 
+            // A skipped publication counts too, so a full batch of them uses up the budget.
+            let cost = visited.max(1);
+            steps::count(cost);
+            budget -= cost;
+            if budget == 0 {
+                let cause = self.cause().clone();
+                self.sweeps.insert(host, Sweep { cursor, cause });
+                return;
+            }
+        }
+    }
+
+    /// Visits up to `limit` instances of the publication at `cursor`, and updates the marks of
+    /// those on `host`. Returns how many it has visited.
+    fn sweep_publication(&mut self, host: &HostKey, cursor: SweepCursor, limit: usize) -> usize {
+        let (number, client) = cursor.publication;
+        if self.service(number).key.namespace != host.namespace {
+            return 0;
+        }
+        let Some(publisher) = self.publisher(number, client) else {
+            return 0;
+        };
+
+        let instances = publisher.instances().iter();
+        let batch = instances.skip(cursor.position).take(limit);
+        let visited = batch.len();
+        let on_host: Vec<&Instance> = batch.filter(|instance| instance.ip == host.ip).collect();
+
+        if !on_host.is_empty() {
+            let table = self.views.maintenance_table();
             let read_until = self.service(number).read_until();
-            let instances = publisher.instances().iter();
-            let on_host = instances.filter(|instance| instance.ip == host.ip);
             self.commit(number, |commit| {
-                commit.update_maintenance(&table, read_until, on_host);
+                commit.update_marks(&table, read_until, on_host);
             });
         }
-
-        if batch.len() == BATCH {
-            let after = batch.last().copied();
-            let cause = self.cause().clone();
-            self.sweeps.insert(host, Sweep { after, cause });
-        }
+        visited
     }
 
     /// Panics unless the index has exactly the publications, and services mark exactly their

@@ -348,13 +348,21 @@ fn on_other_host(port: u16) -> Instance {
 impl Scene {
     /// Lets a new client publish instances, without checking the invariants.
     fn publish(&mut self, client: &str, instances: impl Iterator<Item = Instance>) {
+        self.count_steps(Input::Connect(client.into(), Attributes::default()));
+        self.republish(client, instances);
+    }
+
+    /// Replaces the instances of a connected client. Returns the steps that this took.
+    fn republish(&mut self, client: &str, instances: impl Iterator<Item = Instance>) -> u64 {
         let what = WriteOperation::Register(Published::Batch(instances.collect()));
-        for input in [
-            Input::Connect(client.into(), Attributes::default()),
-            Input::write(client.into(), orders(), what),
-        ] {
-            self.node.handle(self.now, input).expect("not refused");
-        }
+        self.count_steps(Input::write(client.into(), orders(), what))
+    }
+
+    /// Handles an input without checking the invariants. Returns the steps that this took.
+    fn count_steps(&mut self, input: Input) -> u64 {
+        steps::take();
+        self.node.handle(self.now, input).expect("not refused");
+        steps::take()
     }
 }
 
@@ -462,10 +470,69 @@ fn a_maintenance_takes_no_more_steps_if_other_hosts_have_many_instances() {
         scene.publish("publisher", [instance(1)].into_iter());
 
         let (_, changes) = scene.machine.propose(maintenance("public", 1));
-        steps::take();
-        let reply = scene.node.handle(scene.now, Input::Committed(changes));
-        reply.expect("not refused");
-        steps::take()
+        scene.count_steps(Input::Committed(changes))
     });
     assert!(many <= few, "{many} steps against {few}");
+}
+
+#[test]
+fn a_batch_of_a_sweep_takes_no_more_steps_in_a_larger_publication() {
+    let [small, large] = [300, 1_500].map(|instances: u16| {
+        let mut scene = Scene::new();
+        scene.publish("gateway", (1..=instances).map(instance));
+
+        let (_, changes) = scene.machine.propose(maintenance("public", 1));
+        let steps = scene.count_steps(Input::Committed(changes));
+        scene.pushes();
+        assert_eq!(scene.shown(), [0_u16; 0]);
+        steps
+    });
+    // Hashes of addresses may collide, which adds a step.
+    assert!(large <= small + 10, "{large} steps against {small}");
+}
+
+#[test]
+fn a_sweep_misses_no_instance_of_a_publication_that_changes_meanwhile() {
+    let replacements: [Vec<u16>; 6] = [
+        (1..=400).collect(),
+        (1..=400).rev().collect(),
+        (1..=500).collect(),
+        (2..=400).collect(),
+        vec![400],
+        vec![],
+    ];
+    for ports in replacements {
+        for is_ending in [false, true] {
+            let mut scene = Scene::new();
+            scene.publish("gateway", (1..=400).map(instance));
+            scene.publish("next", [instance(999)].into_iter());
+            scene.propose(maintenance("public", 1));
+            if is_ending {
+                scene.pushes();
+                scene.propose(end_of_maintenance());
+            }
+            assert!((1..400).contains(&scene.shown().len()), "it is under way");
+
+            scene.republish("gateway", ports.iter().copied().map(instance));
+            scene.pushes();
+
+            scene.node.assert_invariants();
+            let expected = if is_ending { ports.len() + 1 } else { 0 };
+            assert_eq!(scene.shown().len(), expected);
+        }
+    }
+}
+
+#[test]
+fn a_maintenance_adds_steps_only_for_the_changed_addresses_of_its_namespace() {
+    let [without, elsewhere, here] = [None, Some("test"), Some("public")].map(|namespace| {
+        let mut scene = Scene::new();
+        scene.publish("gateway", (1..=20).map(on_other_host));
+        if let Some(namespace) = namespace {
+            scene.propose(maintenance(namespace, 1));
+        }
+        scene.republish("gateway", (1..=21).map(on_other_host))
+    });
+    assert_eq!(elsewhere, without);
+    assert_eq!(here, without + 1);
 }
