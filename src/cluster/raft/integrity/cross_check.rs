@@ -68,6 +68,12 @@ impl Group {
     /// Compares this node's Raft data with that of the other nodes every few seconds, and looks for
     /// dead non-voters. Never returns.
     pub(crate) async fn cross_check_regularly(&self, running: &RunningRaft) {
+        // After a crash, all users' data may be in entries that are not applied yet, and the group
+        // would yield as an unused one. A sole member commits them without anybody's help.
+        if running.is_voter() && running.other_addresses().is_empty() {
+            self.wait_for_recovery().await;
+        }
+
         let mut last_check = Instant::now();
         let mut checked = running.shared.checkpoint();
         loop {
