@@ -88,11 +88,6 @@ fn is_write(operation: OperationId) -> bool {
     matches!(operation.need(), Need::Write(_))
 }
 
-/// Converts a past tick to the wall clock time.
-fn wall_time(now: Now, tick: Tick) -> Millis {
-    now.wall.saturating_sub(now.tick.since(tick))
-}
-
 /// Frees places in the full table: forgets the idler half of the clients of the user that has the
 /// most, so that one user cannot push out the clients of others.
 fn make_room(table: &mut HashMap<HttpClientKey, HttpClient>) {
@@ -163,7 +158,7 @@ impl HttpClient {
             agent: self.attributes.agent.clone(),
             is_connected: false,
             instances: 0,
-            last_seen_at: wall_time(now, self.last_seen),
+            last_seen_at: now.wall_time_of(self.last_seen),
         }
     }
 }
@@ -362,7 +357,7 @@ impl Authorizer {
             agent,
             is_connected: true,
             instances,
-            last_seen_at: wall_time(now, connection.last_message()),
+            last_seen_at: now.wall_time_of(connection.last_message()),
         }
     }
 }

@@ -46,6 +46,13 @@ pub struct Now {
     pub wall: Millis,
 }
 
+impl Now {
+    /// Converts a past tick to milliseconds since 1970, by the wall clock as it is now.
+    pub fn wall_time_of(self, tick: Tick) -> Millis {
+        self.wall.saturating_sub(self.tick.since(tick))
+    }
+}
+
 /// A time that a node gives only once: milliseconds of the hybrid clock, and a counter.
 #[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct HybridTime(pub u64);

@@ -280,7 +280,7 @@ impl Reader {
         }
         let found = self.views.client(client);
         Ok(found.map(|detail| {
-            let updated = now.wall.saturating_sub(now.tick.since(detail.updated));
+            let updated = now.wall_time_of(detail.updated);
             (detail, updated)
         }))
     }

@@ -351,7 +351,7 @@ impl Ops {
 
         let mut listeners = Vec::new();
         for (left, listener) in self.connections.listeners().departed(now.tick) {
-            let at = now.wall.saturating_sub(now.tick.since(left));
+            let at = now.wall_time_of(left);
             if at >= since {
                 listeners.push(DepartedListener {
                     namespace: listener.key.namespace.to_string(),

@@ -96,7 +96,6 @@ impl Serialize for ConnectionList {
 fn describe(connection: &Connection, now: Now) -> Option<Value> {
     let client = connection.attributes()?;
     let recipient = connection.recipient();
-    let wall_time = |tick| now.wall.saturating_sub(now.tick.since(tick));
     let app = if client.app.is_empty() {
         "-"
     } else {
@@ -118,8 +117,8 @@ fn describe(connection: &Connection, now: Now) -> Option<Value> {
         "localPort": connection.local().port(),
         "version": client.agent,
         "appName": app,
-        "createTime": moment(wall_time(connection.accepted())).replace('Z', ".000+00:00"),
-        "lastActiveTime": wall_time(connection.last_message()),
+        "createTime": moment(now.wall_time_of(connection.accepted())).replace('Z', ".000+00:00"),
+        "lastActiveTime": now.wall_time_of(connection.last_message()),
         "tag": Some(&recipient.tag).filter(|tag| !tag.is_empty()),
         "labels": labels,
         "appLabels": app_labels,
