@@ -91,6 +91,23 @@ async fn only_one_of_several_concurrent_planned_changes_is_made() {
 }
 
 #[tokio::test]
+async fn a_plan_warns_if_the_protection_threshold_leaves_only_unhealthy_instances() {
+    let node = Node::start().await;
+    let instance = json!({"service": "cart", "ip": "127.0.0.9", "port": 1});
+    post(&node, "", "/roster/v1/instances", &instance).await;
+    node.instance("POST", "cart", 2, "&healthy=false").await;
+    let protection = json!({"service": "cart", "threshold": 0.1});
+    post(&node, "", "/roster/v1/services/protection", &protection).await;
+
+    let drain = json!({"ip": "127.0.0.9", "reason": "new kernel"});
+    let plan = plan(&node, "", "/roster/v1/hosts/maintenance", &[&drain]).await;
+
+    assert_eq!(plan["services"][0]["callableAfter"], 1, "{plan}");
+    assert_eq!(plan["warnings"][0]["kind"], "no-instance-left");
+    node.stop().await;
+}
+
+#[tokio::test]
 async fn the_steps_of_a_plan_add_up() {
     let node = Node::start().await;
     for (port, cluster) in [(1, "east"), (2, "west")] {

@@ -266,6 +266,15 @@ impl ServiceView {
         shown.retain(|instance| (instance.healthy || protected) && instance.weight > 0.0);
         shown
     }
+
+    /// Whether one of the [callable](Self::callable) instances is healthy and not suspected. The
+    /// others get calls only because of the protection threshold or the limit on ejections.
+    pub fn has_working_instance(&self) -> bool {
+        self.newest().into_values().any(|(publisher, instance)| {
+            let shown = self.shown(publisher, instance);
+            self.serves(&shown) && shown.is_callable() && !publisher.is_suspected()
+        })
+    }
 }
 
 /// Whether the share `healthy / all` is at or below the protection threshold, so that all instances

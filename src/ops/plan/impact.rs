@@ -33,6 +33,8 @@ const MAX_APPLICATIONS: usize = 8;
 /// The instances of a service that clients can call.
 pub(super) struct CallableInstances {
     count: usize,
+    /// Whether one of them is healthy and not suspected.
+    has_working: bool,
     clusters: BTreeSet<CompactString>,
 }
 
@@ -41,6 +43,7 @@ impl CallableInstances {
         let instances = view.callable();
         Self {
             count: instances.len(),
+            has_working: view.has_working_instance(),
             clusters: instances
                 .iter()
                 .map(|instance| instance.cluster.clone())
@@ -292,7 +295,8 @@ impl Assessment<'_> {
         }
 
         // Callers over DNS and HTTP do not subscribe, so this warning needs no subscriber.
-        if before.count > 0 && after.count == 0 {
+        let loses_all = before.count > 0 && after.count == 0;
+        if loses_all || (before.has_working && !after.has_working) {
             let service = service.full_name();
             let message = phrase!(self.language, "plan-none-left", service);
             self.warn("no-instance-left", message);

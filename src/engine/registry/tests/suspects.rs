@@ -242,6 +242,15 @@ fn an_ejected_instance_returns_if_a_failover_hides_the_rest_of_its_cluster() {
 }
 
 #[test]
+fn a_suspect_that_is_called_for_lack_of_others_is_no_working_instance() {
+    assert!(view(&service_with(2, 1)).has_working_instance());
+
+    let all_suspected = view(&service_with(2, 2));
+    assert_eq!(all_suspected.callable().len(), 1);
+    assert!(!all_suspected.has_working_instance());
+}
+
+#[test]
 fn a_suspect_returns_when_it_is_the_last_callable_instance_of_its_cluster() {
     let mut checked = service_with(2, 1);
     let elsewhere = Instance {
