@@ -199,15 +199,34 @@ fn subscribers_ignoring_drain<'a>(view: &'a ServiceView, cluster: &str) -> Vec<&
     }
 
     // Only the cluster filter can empty a list. A selector that matches nothing is not applied.
-    let served = view.visible().filter(|(_, instance)| view.serves(instance));
-    let clusters: BTreeSet<_> = served
-        .map(|(_, instance)| instance.cluster.clone())
-        .collect();
+    let clusters = served_clusters(view);
     subscribers.retain(|subscription| {
         let filter = &subscription.subscriber.filter;
         !clusters.iter().any(|cluster| filter.matches(cluster))
     });
     subscribers
+}
+
+/// The clusters of which clients get an instance.
+fn served_clusters(view: &ServiceView) -> BTreeSet<CompactString> {
+    view.visible()
+        .filter(|(_, instance)| view.serves(instance))
+        .map(|(_, instance)| instance.cluster.clone())
+        .collect()
+}
+
+/// Whether a list that the drain had emptied in `earlier` may have another instance in `current`.
+/// False if the drain was renewed after that.
+fn is_refilled(drain: &ActiveDrain, earlier: &ServiceView, current: &ServiceView) -> bool {
+    let has_changed = current.revision != earlier.revision
+        && mark_of(current, drain).is_some_and(|mark| current.revision > mark.before.next());
+    if !has_changed {
+        return false;
+    }
+
+    let earlier_clusters = served_clusters(earlier);
+    !earlier_clusters.contains(&drain.address.cluster)
+        && !served_clusters(current).is_subset(&earlier_clusters)
 }
 
 /// The Raft proposal that drains an instance as of `at`, or undrains it if `at` is `None`.
@@ -514,7 +533,21 @@ impl Ops {
             drained: true,
             ..DrainReport::default()
         };
-        for drain in drains {
+        let mut views_at_start = Vec::new();
+        for drain in &*drains {
+            views_at_start.push(self.service(&drain.service)?);
+        }
+
+        for (drain, at_start) in drains.iter_mut().zip(views_at_start) {
+            // Nobody has watched this service during the waits for the others. Its subscribers may
+            // have acknowledged an empty list meanwhile, and ignored it.
+            if let Some((_, earlier)) = at_start
+                && let Some((_, current)) = self.service(&drain.service)?
+                && is_refilled(drain, &earlier, &current)
+            {
+                self.renew(propose, drain).await?;
+            }
+
             report = self.wait_until_drained(propose, drain, deadline).await?;
             if !report.drained {
                 report.unconfirmed_service = Some(ServiceKey::clone(&drain.service));

@@ -447,3 +447,27 @@ async fn a_host_with_the_last_instance_waits_for_a_replacement_if_an_sdk_ignores
     assert_eq!(result["drained"], true, "{result}");
     node.stop().await;
 }
+
+#[tokio::test]
+async fn a_service_that_is_refilled_during_the_wait_for_another_one_is_waited_for_anew() {
+    let node = Node::start().await;
+    let caller = Caller::new(&node, "");
+    caller.register("public", "cart", 80).await;
+    caller.register("public", "orders", 80).await;
+    let go = Session::of_sdk(&node, "Nacos-Go-Client:v2.3.5").await;
+    go.client.subscribe("cart", "").await;
+
+    let replace = async {
+        eventually(async || (caller.count("public", "orders").await == 0).then_some(())).await;
+        // This reader gets an empty list. If it ignores that, it keeps the instance until it polls.
+        node.ok("GET", "/nacos/v1/ns/instance/list?serviceName=orders")
+            .await;
+        caller.register("public", "orders", 81).await;
+        caller.register("public", "cart", 81).await;
+    };
+    let body = json!({"ip": HOST, "port": 80, "graceMillis": 0, "timeoutMillis": 2_000});
+    let (result, ()) = tokio::join!(caller.post(DRAIN_ALL, &body), replace);
+
+    assert_eq!(result["drained"], false, "{result}");
+    node.stop().await;
+}
