@@ -159,14 +159,27 @@ fn response_of(error: &anyhow::Error) -> Option<ErrorResponse> {
 
 /// Prints the error that has ended a command, with `prints_json` also as an [`ErrorResponse`].
 /// Returns its kind, if it has one.
-pub(super) fn report(error: &anyhow::Error, prints_json: bool) -> Option<FailureKind> {
-    report_fatal(error);
-
-    let response = response_of(error);
+pub(super) fn report(mut error: anyhow::Error, prints_json: bool) -> Option<FailureKind> {
+    let response = response_of(&error);
     let may_have_changed = MAY_HAVE_CHANGED.load(Ordering::Relaxed);
     let kind = response
         .as_ref()
         .and_then(|response| FailureKind::of(response, may_have_changed));
+
+    // A node that says "nothing was changed" speaks only of the step that it has refused.
+    let is_refused_step = kind == Some(FailureKind::OutcomeUnknown)
+        && error
+            .downcast_ref::<RefusedRequest>()
+            .is_some_and(|refusal| {
+                matches!(
+                    refusal.response.reason,
+                    ErrorCode::NoQuorum | ErrorCode::Unavailable
+                )
+            });
+    if is_refused_step {
+        error = error.context("any earlier steps may have taken effect, but this one failed");
+    }
+    report_fatal(&error);
 
     if prints_json && !HAS_PRINTED_RESULT.load(Ordering::Relaxed) {
         let mut json = match response {

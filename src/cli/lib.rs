@@ -143,6 +143,11 @@ struct ApiArgs {
 impl ApiArgs {
     /// Prints the result of a command: `json` with `--json`, and otherwise `text`.
     fn report(&self, json: &impl Serialize, text: &str) -> anyhow::Result<ExitCode> {
+        debug_assert!(
+            serde_json::to_string(json)?.starts_with('{'),
+            "a result must be an object, so that later releases can add members"
+        );
+
         if self.json {
             print(format_args!("{}", serde_json::to_string(json)?))?;
         } else {
@@ -189,7 +194,7 @@ pub fn run(command: OperatorCommand, matches: &ArgMatches) -> LocalBoxFuture<'st
     Box::pin(async move {
         match execute(command).await {
             Ok(exit_code) => exit_code,
-            Err(error) => failure::report(&error, prints_json).map_or(general_failure, Into::into),
+            Err(error) => failure::report(error, prints_json).map_or(general_failure, Into::into),
         }
     })
 }

@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use futures_util::{StreamExt, stream};
 use roster_cluster::raft::GroupError;
 use roster_engine::import::copy::proposal_for;
-use roster_model::{CommittedValue, HostPort, Override, Proposal};
+use roster_model::{CommittedValue, HostPort, Override, Proposal, ServiceKey};
 use roster_schema::{RestoreAction, RestoredValue, StepPlan};
 
 use crate::{
@@ -202,23 +202,28 @@ fn name_of(value: &CommittedValue) -> String {
         )
         .trim_end()
         .into(),
-        CommittedValue::Service { service, .. } => format!("service {}", service.grouped()),
+        CommittedValue::Service { service, .. } => format!("service {}", in_group(service)),
         CommittedValue::Cluster {
             service, cluster, ..
-        } => format!("cluster {cluster} of {}", service.grouped()),
+        } => format!("cluster {cluster} of {}", in_group(service)),
         CommittedValue::Override {
             service, address, ..
         } => {
-            format!("override {} of {}", address.host_port(), service.grouped())
+            format!("override {} of {}", address.host_port(), in_group(service))
         }
         CommittedValue::Instance { service, instance } => {
             let address = HostPort {
                 host: instance.ip.clone(),
                 port: instance.port,
             };
-            format!("instance {address} of {}", service.grouped())
+            format!("instance {address} of {}", in_group(service))
         }
         // Of the values that belong to a namespace, only the namespace itself is left.
         other => format!("namespace {}", other.namespace().unwrap_or_default()),
     }
+}
+
+/// The name of a service within its namespace, such as `DEFAULT_GROUP:orders`.
+fn in_group(service: &ServiceKey) -> String {
+    format!("{}:{}", service.group, service.name)
 }

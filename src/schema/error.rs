@@ -179,7 +179,7 @@ pub enum ErrorCode {
     PlanOutdated,
     /// The content has more `bytes` than the `limit`.
     ConfigTooLarge,
-    /// The content is no valid `format`. `line` and `column` count from 1, and `problem` says what
+    /// The content is no valid `format`. `line` and `column` count from 1, and `message` says what
     /// is wrong.
     InvalidSyntax,
     /// The operation needs the flight recorder, which is off.

@@ -322,6 +322,16 @@ fn the_exit_code_says_whether_a_failed_request_may_have_changed_something() {
 }
 
 #[test]
+fn a_refused_step_does_not_claim_that_the_whole_command_changed_nothing() {
+    let node = scripted_node(|_| Some(refusal("no-quorum")));
+    for (words, has_steps) in [("namespace add dev", false), ("cluster rebalance", true)] {
+        let (_, error) = outcome(&node, words);
+        let message = error["message"].to_string();
+        assert_eq!(message.contains("earlier steps"), has_steps, "{message}");
+    }
+}
+
+#[test]
 fn each_reason_for_a_missing_name_has_the_exit_code_for_not_found() {
     for code in ErrorCode::VARIANTS {
         let reason: &'static str = code.into();

@@ -215,7 +215,7 @@ impl From<SyntaxError> for ApiError {
     ) -> Self {
         let error = Self::invalid(ErrorCode::InvalidSyntax)
             .with("format", format)
-            .with("problem", message);
+            .with("message", message);
         error.with("line", line).with("column", column)
     }
 }

@@ -610,7 +610,10 @@ impl DirectoryArgs {
 
         save_seen(&self.seen_file().await?, &plan.stored_md5s);
         let separator = if name_only { "\n" } else { "\n\n" };
-        self.target.report(&json, &sections.join(separator))?;
+        self.target.report(
+            &serde_json::json!({"changes": json}),
+            &sections.join(separator),
+        )?;
         Ok(success_if(plan.changes.is_empty()))
     }
 
@@ -679,7 +682,10 @@ impl DirectoryArgs {
         save_seen(&seen_file, &stored_md5s);
 
         let json: Vec<_> = changes.iter().map(FileChange::summary).collect();
-        self.target.report(&json, &describe_applied(&changes))?;
+        self.target.report(
+            &serde_json::json!({"changes": json}),
+            &describe_applied(&changes),
+        )?;
         options
             .wait
             .until_delivered(&self.target, awaited, None)
