@@ -11,6 +11,7 @@ use roster_ops::{
 };
 use roster_process::terminal::say;
 use roster_schema::{MigrationRequest, SwitchConfigsRequest, endpoints};
+use serde_json::json;
 use tokio::time::{Instant, sleep};
 
 use crate::{
@@ -214,12 +215,10 @@ async fn status(target: &ApiArgs, clients: bool) -> anyhow::Result<Option<Origin
 async fn show(target: &ApiArgs) -> anyhow::Result<ExitCode> {
     let with_clients = true;
     let status = status(target, with_clients).await?;
-    target.report(
-        &status,
-        &status
-            .as_ref()
-            .map_or_else(|| "no migration runs".to_owned(), describe),
-    )
+    let text = status
+        .as_ref()
+        .map_or_else(|| "no migration runs".to_owned(), describe);
+    target.report(&json!({"migration": status}), &text)
 }
 
 /// Prints the progress until the first full copy is complete. Fails if some items keep failing, or

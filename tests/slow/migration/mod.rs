@@ -109,7 +109,9 @@ impl Operator {
     }
 
     async fn status(&self) -> Value {
-        serde_json::from_str(&self.run("migrate status --json").await.1).expect("JSON")
+        let (_, printed) = self.run("migrate status --json").await;
+        let mut result: Value = serde_json::from_str(&printed).expect("JSON");
+        result["migration"].take()
     }
 }
 
