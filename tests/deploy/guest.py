@@ -1,11 +1,12 @@
 """A virtual machine with Debian: its own kernel, systemd, Docker, Compose and the CNI plugins.
 
-QEMU uses KVM if there is one, and otherwise emulates the processor. So a test in the guest checks
+QEMU uses KVM if that works, and otherwise emulates the processor. So a test in the guest checks
 behaviour, never speed. The image is built once, and each guest writes to an overlay of it.
 
 The guest is on a bridge in the network namespace of the test, which `.ci/isolated` must provide.
 """
 
+import functools
 import logging
 import os
 import platform
@@ -25,6 +26,7 @@ BRIDGE = "lan"
 # The address of the test on the bridge. It is also the guest's gateway, which forwards nothing.
 GATEWAY = "192.0.2.1"
 ADDRESS = "192.0.2.11"
+KVM_PROCESSOR = "-accel kvm -cpu host -smp 2"
 KERNEL_OPTIONS = [
     "root=/dev/vda rw console=ttyS0 quiet net.ifnames=0",
     # On a busy machine, the guest's own services would time out.
@@ -60,8 +62,23 @@ GUEST_IMAGE = GuestImage("guest", Path(__file__).parent)
 NEEDS_GUEST = [pytest.mark.needs(GUEST_IMAGE)]
 
 
+@functools.cache
 def has_kvm():
-    return platform.machine() == "x86_64" and os.access("/dev/kvm", os.R_OK | os.W_OK)
+    """Whether KVM runs the guest's kernel. In some virtual machines it exists, but cannot."""
+    if platform.machine() != "x86_64" or not os.access("/dev/kvm", os.R_OK | os.W_OK):
+        return False
+
+    # Without a disk the kernel boots until it looks for one, and then QEMU exits.
+    command = [
+        *("qemu-system-x86_64", *KVM_PROCESSOR.split(), "-m", "512M", "-nodefaults", "-no-reboot"),
+        *("-display", "none", "-serial", "stdio", "-kernel", GUEST_IMAGE.built / "kernel"),
+        *("-append", "console=ttyS0 quiet panic=-1"),
+    ]
+    try:
+        boot = subprocess.run(command, stdin=subprocess.DEVNULL, capture_output=True, timeout=20)
+    except subprocess.TimeoutExpired:
+        return False
+    return b"Unable to mount root fs" in boot.stdout
 
 
 def create_bridge():
@@ -215,7 +232,7 @@ class Guest:
             base = ["-b", GUEST_IMAGE.built.resolve() / "disk", "-F", "raw"]
             run("qemu-img", "create", "-f", "qcow2", *base, self.dir / "disk")
 
-        processor = "-accel kvm -cpu host -smp 2" if has_kvm() else "-accel tcg -cpu Westmere"
+        processor = KVM_PROCESSOR if has_kvm() else "-accel tcg -cpu Westmere"
         log.info("booting the guest with %s", processor)
 
         command = [

@@ -53,5 +53,6 @@ class GuestContainer(Guest):
         return ["nsenter", "-t", self.init, *NAMESPACES, *env, "bash", "-c"]
 
 
-# For tests that keep a whole cluster busy in one guest.
-FAST_GUEST = Guest if has_kvm() else GuestContainer
+def fast_guest_type():
+    """For tests that keep a whole cluster busy in one guest."""
+    return Guest if has_kvm() else GuestContainer

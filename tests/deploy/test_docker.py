@@ -20,7 +20,7 @@ from deploy.containers import (
     wait_for,
 )
 from deploy.guest import NEEDS_GUEST, Guest
-from deploy.guest_container import FAST_GUEST
+from deploy.guest_container import fast_guest_type
 from deploy.guides import commands
 from deploy.hosts import ADMIN, DEPLOY, LOGIN
 from deploy.image import CA_BUNDLE
@@ -93,7 +93,7 @@ def read_logs(guest):
 @pytest.fixture(scope="class")
 def guest(request, run_guest):
     """Each class has a guest of its own type."""
-    with run_guest(request.cls.guest_type) as guest:
+    with run_guest(Guest if request.cls.needs_own_kernel else fast_guest_type()) as guest:
         yield guest
 
 
@@ -135,7 +135,7 @@ def compose(project):
 
 
 class TestCompose:
-    guest_type = FAST_GUEST
+    needs_own_kernel = False
 
     def test_nodes_are_healthy_and_confined(self, compose):
         compose.check_data()
@@ -196,7 +196,7 @@ class TestCompose:
 class TestWithOwnKernel:
     """Cgroups and a power cut need the virtual machine, even if it is emulated."""
 
-    guest_type = Guest
+    needs_own_kernel = True
 
     def test_a_node_warns_before_it_reaches_its_memory_limit(self, docker, roster):
         address = f"{docker.address}:7848"

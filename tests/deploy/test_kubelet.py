@@ -17,7 +17,7 @@ from deploy.containers import (
     wait_for,
 )
 from deploy.guest import NEEDS_GUEST
-from deploy.guest_container import FAST_GUEST
+from deploy.guest_container import fast_guest_type
 from deploy.guides import commands
 from deploy.hosts import DEPLOY
 from deploy.kubelet import SANDBOX_IMAGE, WORKER, GuestCluster, is_ready
@@ -168,7 +168,7 @@ def load_images(guest, roster, directory):
 
 @pytest.fixture(scope="module")
 def guest(run_guest):
-    with run_guest(FAST_GUEST) as guest:
+    with run_guest(fast_guest_type()) as guest:
         yield guest
 
 
