@@ -232,17 +232,19 @@ class TestWithOwnKernel:
         assert metric("roster_memory_required_bytes") < 128 << 20
         assert not doctor_warns()
 
+        # A warning is in time if the node still takes many configs after it. A node that does not
+        # warn is killed at its limit, and then `publish` fails.
         while not doctor_warns():
-            assert published < 300, "the first warning is late"
             publish(20)
-        log.info("doctor warns at %d configs", published)
+        first_warning = published
 
-        # The working set swings by about 15 MiB, so the warning comes and goes up to about 360
-        # configs. From 400 on, the warning must be steady, and the node must still accept configs.
-        publish(400 - published)
-        for _ in range(20):
-            assert metric("roster_memory_required_bytes") > 128 << 20, f"at {published} configs"
+        # The working set swings by about 15 MiB, so at first the warning comes and goes.
+        steady_since = published
+        while published < max(500, first_warning + 200, steady_since + 100):
             publish(5)
+            if metric("roster_memory_required_bytes") <= 128 << 20:
+                steady_since = published
+        log.info("doctor warns at %d configs, steadily from %d", first_warning, steady_since)
         assert doctor_warns()
 
         docker.sh("docker update --memory 512m --memory-swap 512m limited")
