@@ -208,7 +208,7 @@ fn describe(instance: &str, result: &DrainResponse, was_drained: Option<bool>) -
         return describe_outcome(instance, result);
     }
     match was_drained {
-        Some(true) => format!("{instance} is in lists again"),
+        Some(true) => format!("{instance} is not drained any more"),
         Some(false) => format!("nothing to do: {instance} was not drained"),
         None => format!("{instance} is not drained now; the node does not say whether it was"),
     }

@@ -594,7 +594,7 @@ async fn an_undo_says_whether_the_instance_was_drained() {
     for (flags, text) in [
         ("--undo", "was not drained"),
         ("", "drained 127.0.0.5:80"),
-        ("--undo", "is in lists again"),
+        ("--undo", "is not drained any more"),
         ("--undo --json", "was not drained"),
     ] {
         let said = shop.run(&format!("{drain} {flags}")).expect(flags);
