@@ -150,6 +150,11 @@ fn check_only_old_backups_of_this_cluster_are_removed(node: &Node, dir: &Path) {
     assert!(names.is_disjoint(&to_remove), "{names:?}");
     assert!(names.is_superset(&to_keep), "{names:?}");
     assert_eq!(names.len(), to_keep.len() + 1, "one is new: {names:?}");
+
+    // A directory takes one backup per second, and the next one may come sooner.
+    let new = names.difference(&to_keep).next().expect("one is new");
+    let backdated = format!("roster-2004-01-01T000000Z-{ending}");
+    fs::rename(dir.join(new), dir.join(backdated)).expect("renames");
 }
 
 /// Returns the time of the last good backup.
