@@ -64,7 +64,7 @@ NEEDS_GUEST = [pytest.mark.needs(GUEST_IMAGE)]
 
 @functools.cache
 def has_kvm():
-    """Whether KVM runs the guest's kernel. In some virtual machines it exists, but cannot."""
+    """Whether KVM can boot the guest. Some virtual machines have a /dev/kvm that cannot."""
     if platform.machine() != "x86_64" or not os.access("/dev/kvm", os.R_OK | os.W_OK):
         return False
 

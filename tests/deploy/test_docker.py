@@ -232,9 +232,8 @@ class TestWithOwnKernel:
         assert metric("roster_memory_required_bytes") < 128 << 20
         assert not doctor_warns()
 
-        # A warning is in time if the node still takes many configs after it. A node that does not
-        # warn is killed at its limit, and then `publish` fails.
         while not doctor_warns():
+            assert published < 300, "the first warning is late"
             publish(20)
         first_warning = published
 
