@@ -1,11 +1,14 @@
-//! The cost gate: allocations of a node for each registration, query and push.
+//! The cost gate: allocations of a node for each registration, query and push, and the memory that
+//! it keeps for users who have left.
 //!
 //! Unlike CPU time they do not depend on the machine. Their bytes also show futures and buffers
 //! that have grown. If a change is worth its cost, or makes a call cheaper, write the new figures
 //! into [`BUDGETS`].
 
+use compact_str::format_compact;
 use roster::server::Server;
-use roster_model::GRPC_OFFSET;
+use roster_engine::state_machine::State;
+use roster_model::{AuditedRequest, GRPC_OFFSET, Proposal, ProposalId};
 use roster_settings::RawSettings;
 
 /// The workload, and the allocations and their bytes for one operation.
@@ -91,4 +94,39 @@ fn calls_cost_what_they_did() {
         changed.is_empty(),
         "allocations and bytes for one operation have changed: {changed:#?}"
     );
+}
+
+/// The memory of a state in which so many users have taken turns to make `records` audit records.
+fn memory_of_audit_records(records: u64, users: u64) -> i64 {
+    let mut state = State::default();
+    let counted = allocation_counter::measure(|| {
+        for number in 0..records {
+            let id = ProposalId {
+                origin: 1,
+                number,
+                oldest: number,
+            };
+            let request = AuditedRequest {
+                user: Some(format_compact!("user-{:04}", number % users)),
+                operation: "addMember".into(),
+                ..AuditedRequest::default()
+            };
+            state.apply(&id, Proposal::RecordMemberChange(Box::new(request)));
+        }
+    });
+
+    assert_eq!(state.audit_records().count() as u64, records);
+    counted.bytes_current
+}
+
+/// Each user keeps some audit records for long. So where users come and go, their number in the
+/// audit trail still grows when the number of records has reached its limit.
+#[test]
+fn one_more_user_in_the_audit_trail_takes_little_memory() {
+    let records = 2_000;
+    let added = memory_of_audit_records(records, records) - memory_of_audit_records(records, 1);
+
+    let bytes_per_user = added / records as i64;
+    println!("bytes for each user in the audit trail: {bytes_per_user}");
+    assert!(bytes_per_user < 512, "{bytes_per_user} bytes");
 }

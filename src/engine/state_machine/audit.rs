@@ -5,7 +5,7 @@
 //! *series*, which are its records with one operation in one namespace. So a program that publishes
 //! in a loop erases only its own past.
 
-use std::cmp::Reverse;
+use std::{cmp::Reverse, sync::Arc};
 
 use compact_str::{CompactString, format_compact};
 use imbl::{OrdMap, OrdSet};
@@ -21,74 +21,138 @@ use crate::{
 
 /// A user, or `None` for all who did not have to log in.
 type User = Option<CompactString>;
-/// An operation and a namespace.
-type Series = (CompactString, Option<CompactString>);
 /// The number of records of an owner, and its newest one. Of two owners with as many records, the
 /// one that was idle longer ranks higher. So a record that was just added is never dropped.
 type Rank = (usize, Reverse<u64>);
 
-fn series_of(request: &AuditedRequest) -> Series {
-    (request.operation.clone(), request.namespace.clone())
+const HIGHEST_RANK: Rank = (usize::MAX, Reverse(0));
+
+/// What the records of one series have in common.
+#[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+struct Series {
+    user: Arc<User>,
+    operation: CompactString,
+    namespace: Option<CompactString>,
 }
 
-/// `None` for an owner without records.
-fn rank(numbers: &OrdSet<u64>) -> Option<Rank> {
-    let newest = numbers.get_max()?;
-    Some((numbers.len(), Reverse(*newest)))
+impl Series {
+    fn new(user: Arc<User>, request: &AuditedRequest) -> Self {
+        Self {
+            user,
+            operation: request.operation.clone(),
+            namespace: request.namespace.clone(),
+        }
+    }
 }
 
-/// The numbers of records by their owner, and the owners by their rank.
+/// The numbers of records by their owner, which is a user or a series.
+///
+/// All owners are in the same two trees. Users who have left keep their last records, so there can
+/// be as many owners as records, and even the smallest tree has the memory for 16 entries.
 #[derive(Clone, Debug, Default)]
-struct Shares<K: Clone + Ord> {
-    numbers: OrdMap<K, OrdSet<u64>>,
-    ranking: OrdMap<Rank, K>,
+struct RecordsByOwner<K: Ord> {
+    numbers: OrdSet<(Arc<K>, u64)>,
+    /// Only the owners that have records.
+    ranks: OrdMap<Arc<K>, Rank>,
 }
 
-impl<K: Clone + Ord> Shares<K> {
-    /// Adds the number of a record to those of its owner, or removes it.
-    fn set(&mut self, owner: &K, number: u64, exists: bool) {
-        let mut numbers = self.numbers.remove(owner).unwrap_or_default();
-        if let Some(old) = rank(&numbers) {
-            self.ranking.remove(&old);
-        }
-
-        if exists {
-            numbers.insert(number);
-        } else {
-            numbers.remove(&number);
-        }
-
-        if let Some(new) = rank(&numbers) {
-            self.ranking.insert(new, owner.clone());
-            self.numbers.insert(owner.clone(), numbers);
+impl<K: Ord> RecordsByOwner<K> {
+    /// Returns the owner as its records share it, and its rank. A new owner has no rank.
+    fn intern(&self, owner: K) -> (Arc<K>, Option<Rank>) {
+        let owner = Arc::new(owner);
+        match self.ranks.get_key_value(&owner) {
+            Some((shared, rank)) => (shared.clone(), Some(*rank)),
+            None => (owner, None),
         }
     }
 
-    /// The owner that loses the next record.
-    fn largest(&self) -> Option<&K> {
-        self.ranking.get_max().map(|(_, owner)| owner)
+    /// The numbers of the records of an owner, the oldest first.
+    fn numbers(&self, owner: &Arc<K>) -> impl DoubleEndedIterator<Item = u64> {
+        self.numbers
+            .range((owner.clone(), 0)..=(owner.clone(), u64::MAX))
+            .map(|(_, number)| *number)
+    }
+
+    /// Adds the number of a record to those of its owner, or removes it. Returns the new rank of
+    /// the owner, or `None` if it has no record left.
+    fn set(&mut self, owner: &Arc<K>, number: u64, exists: bool) -> Option<Rank> {
+        let mut count = self.ranks.get(owner).map_or(0, |(count, _)| *count);
+        if exists {
+            self.numbers.insert((owner.clone(), number));
+            count += 1;
+        } else {
+            self.numbers.remove(&(owner.clone(), number));
+            count -= 1;
+        }
+
+        let Some(newest) = self.numbers(owner).next_back() else {
+            self.ranks.remove(owner);
+            return None;
+        };
+        let rank = (count, Reverse(newest));
+        self.ranks.insert(owner.clone(), rank);
+        Some(rank)
     }
 }
 
 /// The records that compete for the same room.
 #[derive(Clone, Debug, Default)]
 struct Room {
-    count: usize,
-    users: Shares<User>,
-    series: OrdMap<User, Shares<Series>>,
+    users: RecordsByOwner<User>,
+    series: RecordsByOwner<Series>,
+    user_ranking: OrdMap<Rank, Arc<User>>,
+    /// A series competes only with those of the same user.
+    series_ranking: OrdMap<(Arc<User>, Rank), Arc<Series>>,
 }
 
 impl Room {
-    /// The numbers of the series from which the next record is dropped.
-    fn longest_series(&self) -> Option<&OrdSet<u64>> {
-        let series = self.series.get(self.users.largest()?)?;
-        series.numbers.get(series.largest()?)
+    fn count(&self) -> usize {
+        self.users.numbers.len()
+    }
+
+    /// Adds a record that the room lacks, or removes one that it has.
+    fn set(&mut self, record: &AuditRecord, exists: bool) {
+        let (user, old_rank) = self.users.intern(record.request.user.clone());
+        if let Some(rank) = old_rank {
+            self.user_ranking.remove(&rank);
+        }
+        if let Some(rank) = self.users.set(&user, record.number, exists) {
+            self.user_ranking.insert(rank, user.clone());
+        }
+
+        let series = Series::new(user.clone(), &record.request);
+        let (series, old_rank) = self.series.intern(series);
+        if let Some(rank) = old_rank {
+            self.series_ranking.remove(&(user.clone(), rank));
+        }
+        if let Some(rank) = self.series.set(&series, record.number, exists) {
+            self.series_ranking.insert((user, rank), series);
+        }
+    }
+
+    /// The record that is dropped next, and whether it is the last one of its series.
+    fn next_to_drop(&self) -> Option<(u64, bool)> {
+        let (_, user) = self.user_ranking.get_max()?;
+        let ((_, (count, _)), longest) = self
+            .series_ranking
+            .get_prev(&(user.clone(), HIGHEST_RANK))?;
+        let oldest = self.series.numbers(longest).next()?;
+        Some((oldest, *count == 1))
     }
 
     /// The newest record of the series to which a request belongs.
     fn newest_like(&self, request: &AuditedRequest) -> Option<u64> {
-        let series = self.series.get(&request.user)?;
-        series.numbers.get(&series_of(request))?.get_max().copied()
+        let series = Series::new(Arc::new(request.user.clone()), request);
+        let (_, rank) = self.series.intern(series);
+        rank.map(|(_, Reverse(newest))| newest)
+    }
+
+    /// The oldest record of each series.
+    fn oldest_of_each_series(&self) -> impl Iterator<Item = u64> {
+        self.series
+            .ranks
+            .keys()
+            .filter_map(|series| self.series.numbers(series).next())
     }
 }
 
@@ -112,20 +176,7 @@ impl AuditIndex {
         } else {
             &mut self.data
         };
-        room.count = if exists {
-            room.count + 1
-        } else {
-            room.count - 1
-        };
-
-        let user = &record.request.user;
-        room.users.set(user, record.number, exists);
-
-        let mut series = room.series.remove(user).unwrap_or_default();
-        series.set(&series_of(&record.request), record.number, exists);
-        if !series.numbers.is_empty() {
-            room.series.insert(user.clone(), series);
-        }
+        room.set(record, exists);
     }
 
     fn room_of(&self, record: &AuditRecord) -> &Room {
@@ -151,9 +202,8 @@ impl State {
     pub fn trimmed_audit_series(&self) -> impl Iterator<Item = AuditRecord> {
         [&self.audit.administration, &self.audit.data]
             .into_iter()
-            .flat_map(|room| room.series.values())
-            .flat_map(|series| series.numbers.values())
-            .filter_map(move |numbers| self.audit_record(*numbers.get_min()?))
+            .flat_map(Room::oldest_of_each_series)
+            .filter_map(move |number| self.audit_record(number))
             .filter(|oldest| oldest.predecessors > 0)
     }
 
@@ -248,11 +298,9 @@ impl Edit<'_> {
         self.put(CommittedValue::AuditRecord(Box::new(record.clone())));
 
         let room = self.state.audit.room_of(&record);
-        if room.count > record.capacity()
-            && let Some(series) = room.longest_series()
-            && let Some(&oldest) = series.get_min()
+        if room.count() > record.capacity()
+            && let Some((oldest, is_last_of_series)) = room.next_to_drop()
         {
-            let is_last_of_series = series.len() == 1;
             self.drop_audit_record(oldest, is_last_of_series);
         }
     }
@@ -267,5 +315,81 @@ impl Edit<'_> {
             ));
         }
         self.remove(CommittedKey::AuditRecord(number));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeMap;
+
+    use proptest::{collection::vec, proptest};
+
+    use super::*;
+
+    /// The records, oldest first, of the owner with the most. Of equal owners the idlest wins.
+    fn largest_share<'a, K: Ord>(
+        records: impl IntoIterator<Item = &'a AuditRecord>,
+        owner: impl Fn(&'a AuditedRequest) -> K,
+    ) -> Vec<&'a AuditRecord> {
+        let mut shares = BTreeMap::<K, Vec<&AuditRecord>>::new();
+        for record in records {
+            shares
+                .entry(owner(&record.request))
+                .or_default()
+                .push(record);
+        }
+
+        shares
+            .into_values()
+            .max_by_key(|share| (share.len(), Reverse(share.last().unwrap().number)))
+            .unwrap_or_default()
+    }
+
+    fn record(number: u64, user: u8, operation: u8, namespace: u8) -> AuditRecord {
+        let name = |index| (index > 0).then(|| format_compact!("{index}"));
+        let request = AuditedRequest {
+            user: name(user),
+            operation: format_compact!("{operation}"),
+            namespace: name(namespace),
+            ..AuditedRequest::default()
+        };
+        AuditRecord {
+            number,
+            request,
+            ..AuditRecord::default()
+        }
+    }
+
+    proptest! {
+        /// Each step adds the record with its number, or removes it if the room has it.
+        #[test]
+        fn a_room_drops_what_a_scan_of_all_records_would(
+            steps in vec((0..600_u64, 0..6_u8, 0..3_u8, 0..4_u8), 0..1_000),
+        ) {
+            let mut room = Room::default();
+            let mut records = BTreeMap::new();
+            for (number, user, operation, namespace) in steps {
+                if let Some(old) = records.remove(&number) {
+                    room.set(&old, false);
+                } else {
+                    let new = record(number, user, operation, namespace);
+                    room.set(&new, true);
+                    records.insert(number, new);
+                }
+
+                let of_user = largest_share(records.values(), |request| &request.user);
+                let series =
+                    largest_share(of_user, |request| (&request.operation, &request.namespace));
+                let expected = series.first().map(|oldest| (oldest.number, series.len() == 1));
+                assert_eq!(room.next_to_drop(), expected);
+                assert_eq!(room.count(), records.len());
+            }
+
+            for record in records.values() {
+                room.set(record, false);
+            }
+            assert!(room.users.ranks.is_empty() && room.user_ranking.is_empty());
+            assert!(room.series.ranks.is_empty() && room.series_ranking.is_empty());
+        }
     }
 }
