@@ -34,6 +34,8 @@ SHARED = {"namespace": "public", "groupName": GROUP, "serviceName": "shared"}
 MESSAGE = "改" * 1024
 # So many cheap changes for each tenant fill the room for administrative audit records in time.
 BACKUP_CONFIRMATIONS = 36
+# So many different refusals of an application that makes mistakes fill their table in time.
+REFUSALS = 3
 FAILURES = (RequestError, OSError, http.client.HTTPException)
 
 log = logging.getLogger(__name__)
@@ -299,7 +301,9 @@ class Application(ExitStack):
     def make_mistakes(self):
         self.http.call("GET", f"/nacos/{self.name}", expect=404)
         self.http.call("GET", f"{NATIVE}/instances", service=self.name)
-        self.http.call("GET", f"{NATIVE}/instances", expect=403, namespace=self.name, service="a")
+        for index in range(REFUSALS):
+            forbidden = {"namespace": self.name, "service": index}
+            self.http.call("GET", f"{NATIVE}/instances", expect=403, **forbidden)
         if self.is_every(50):
             with closing(HttpClient(self.node, self.ip, {})) as stranger:
                 login = {"username": self.name, "password": self.name}
