@@ -32,9 +32,9 @@ origins-measure: ## measure a migration and a link; BASELINE names the binary of
 	cargo build --release --features load
 	tests/run pytest tests/origins/measure.py --log-cli-level=INFO $(if $(BASELINE),--baseline=$(BASELINE))
 
-liveness-measure: ## measure how soon frozen providers stop getting calls; BASELINE names an older binary
+liveness-measure: ## measure how soon frozen providers stop getting calls, with and without suspicion
 	cargo build --release --features load
-	tests/run pytest tests/liveness/test_table.py $(if $(BASELINE),--baseline=$(BASELINE))
+	tests/run pytest tests/liveness/test_table.py
 
 frameworks-measure: ## compare the failed calls of frameworks when a provider freezes; BASELINE names an older binary
 	cargo build --release

@@ -1,6 +1,7 @@
 """How soon a frozen provider stops getting calls, and what that costs. See README.md."""
 
 import json
+import shlex
 import statistics
 import subprocess
 import time
@@ -92,8 +93,18 @@ class Site:
 
 
 @pytest.fixture
-def side_by_side(baseline, roster, tmp_path):
-    """A function that measures a site of each binary at the same time, and returns both results."""
+def without_suspicion(roster, tmp_path):
+    """A program that runs the tested binary with suspicion switched off."""
+    script = tmp_path / "roster-without-suspicion"
+    command = f"env ROSTER_PROVIDER_SUSPECT_TIMEOUT=0s {shlex.quote(str(roster))}"
+    script.write_text(f'#!/bin/sh\nexec {command} "$@"\n')
+    script.chmod(0o755)
+    return script
+
+
+@pytest.fixture
+def side_by_side(without_suspicion, roster, tmp_path):
+    """A function that measures a site without suspicion and one with it, at the same time."""
 
     def compare(measure):
         results = {}
@@ -101,9 +112,12 @@ def side_by_side(baseline, roster, tmp_path):
         def run(name, stage):
             results[name] = measure(Site(stage))
 
-        with Stage(baseline, tmp_path / "before") as old, Stage(roster, tmp_path / "now") as new:
-            in_parallel([partial(run, "before", old), partial(run, "now", new)])
-        return results["before"], results["now"]
+        with (
+            Stage(without_suspicion, tmp_path / "off") as off,
+            Stage(roster, tmp_path / "on") as on,
+        ):
+            in_parallel([partial(run, "off", off), partial(run, "on", on)])
+        return results["off"], results["on"]
 
     return compare
 
@@ -147,10 +161,10 @@ def test_frozen_provider(side_by_side, select_sdks, add_row):
         in_parallel(partial(freeze, sdk, second) for sdk in sdks for second in range(HEALTH_CHECK))
         return {sdk: statistics.median(times[sdk]) for sdk in sdks}
 
-    before, now = side_by_side(measure)
+    off, on = side_by_side(measure)
     for sdk in sdks:
-        add_row(f"median seconds a frozen provider is offered, {sdk}", before[sdk], now[sdk], "1/5")
-    assert all(now[sdk] <= before[sdk] / 5 for sdk in sdks)
+        add_row(f"median seconds a frozen provider is offered, {sdk}", off[sdk], on[sdk], "1/5")
+    assert all(on[sdk] <= off[sdk] / 5 for sdk in sdks)
 
 
 class Orders(BaseHTTPRequestHandler):
@@ -182,9 +196,9 @@ def test_spring_calls(side_by_side, add_row):
 
         return sum(count_failed_calls(shop, port, wait_for_removal) for _ in range(2))
 
-    before, now = side_by_side(measure)
-    add_row("failed calls of Spring Cloud, one of five providers freezes twice", before, now, "1/4")
-    assert 0 < now <= before / 4
+    off, on = side_by_side(measure)
+    add_row("failed calls of Spring Cloud, one of five providers freezes twice", off, on, "1/4")
+    assert 0 < on <= off / 4
 
 
 @pytest.mark.needs("haproxy", *available(SDKS))
@@ -237,12 +251,12 @@ def test_overload(stage, select_sdks, add_row):
     add_row("living providers unhealthy, overload suite", None, 0, "0")
 
 
-def test_cpu_at_rest(baseline, roster, pytestconfig, add_row):
-    argv = [roster, "bench", "fleet", "--json", "--against", baseline, "--leases=0s"]
+def test_cpu_at_rest(without_suspicion, roster, pytestconfig, add_row):
+    argv = [roster, "bench", "fleet", "--json", "--against", without_suspicion, "--leases=0s"]
     report = json.loads(subprocess.check_output([*argv, *pytestconfig.option.fleet_args]))
-    before, now = (run["rest_server_cpu_seconds"] for run in report["runs"])
-    add_row("CPU seconds of the fleet at rest", before, now, "1.15")
-    assert now <= 1.15 * before
+    off, on = (run["rest_server_cpu_seconds"] for run in report["runs"])
+    add_row("CPU seconds of the fleet at rest", off, on, "1.15")
+    assert on <= 1.15 * off
 
 
 @pytest.mark.needs(GO, PYTHON)
@@ -263,8 +277,8 @@ def test_blocked_event_loop(side_by_side, add_row):
             assert any(site.health("orders", VICTIM))
         return {seconds: times[-1] - times[0] for seconds, times in unhealthy.items()}
 
-    before, now = side_by_side(measure)
+    off, on = side_by_side(measure)
     for seconds in blocks:
         name = f"seconds unhealthy, the event loop of Python is blocked for {seconds} s"
-        add_row(name, before.get(seconds, 0), now.get(seconds, 0))
-    assert list(now) == [15]
+        add_row(name, off.get(seconds, 0), on.get(seconds, 0))
+    assert list(on) == [15]
