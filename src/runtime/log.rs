@@ -336,14 +336,22 @@ fn start_queue(is_json: bool) -> io::Result<Arc<WriteQueue<Line>>> {
 }
 
 impl LogFilter {
+    /// The filter that applies if the setting `log` is missing or empty.
+    pub const DEFAULT: &str = "info";
+
     /// Parses the setting `log`. Silences some noisy libraries unless the setting names them.
     pub fn parse(filter: &str) -> Result<Self, LogError> {
         // An empty part would enable everything.
-        let directives: Vec<&str> = filter
+        let mut directives: Vec<&str> = filter
             .split(',')
             .map(str::trim)
             .filter(|directive| !directive.is_empty())
             .collect();
+        // Templates often leave a variable empty, and `Targets` would then show only errors.
+        if directives.is_empty() {
+            directives.push(Self::DEFAULT);
+        }
+
         // `Targets` would take `warning` for the name of a module.
         for directive in &directives {
             if !directive.contains('=') && directive.parse::<LevelFilter>().is_err() {
@@ -513,6 +521,8 @@ mod tests {
     #[test]
     fn warnings_are_hidden_only_on_request() {
         for (text, is_shown) in [
+            ("", true),
+            (" , ", true),
             ("roster_cluster=debug", true),
             ("off,roster_cluster=debug", false),
             ("error", false),

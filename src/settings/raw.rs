@@ -37,6 +37,7 @@ use roster_model::{
 };
 use roster_ops::recorder::RecorderSettings;
 use roster_runtime::{
+    LogFilter,
     connection::{self, Limits, Liveness},
     probe::ProbeTargets,
 };
@@ -162,7 +163,7 @@ settings! {
     #[arg(hide_possible_values = true)]
     auth: OptionalSetting<AuthMode> = OptionalSetting(None);
     /// Log level, or a filter such as info,audit=info [default: info]
-    log: String = "info".to_owned();
+    log: String = LogFilter::DEFAULT.to_owned();
 
     [Some("Security")]
     /// Password of the first admin, `nacos`, of a new cluster; use ROSTER_ADMIN_PASSWORD or the
