@@ -100,7 +100,10 @@ def test_archive(archive, roster):
     assert (archive / "roster").stat().st_mode & 0o777 == 0o755
 
     # The guides install these files from the same paths as in the repository.
-    for source in [ROOT / "deploy/roster.toml", *(ROOT / "deploy/systemd").iterdir()]:
+    sources = [ROOT / "deploy/roster.toml", ROOT / "deploy/package/debian/postinst"]
+    for folder in ["grafana", "prometheus", "proxy", "systemd"]:
+        sources += (ROOT / "deploy" / folder).iterdir()
+    for source in sources:
         packed = archive / source.relative_to(ROOT)
         assert packed.read_text() == source.read_text()
         assert packed.stat().st_mode & 0o777 == 0o644
