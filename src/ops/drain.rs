@@ -219,7 +219,7 @@ fn served_clusters(view: &ServiceView) -> BTreeSet<CompactString> {
 /// False if the drain was renewed after that.
 fn is_refilled(drain: &ActiveDrain, earlier: &ServiceView, current: &ServiceView) -> bool {
     let has_changed = current.revision != earlier.revision
-        && mark_of(current, drain).is_some_and(|mark| current.revision > mark.before.next());
+        && mark_of(current, drain).is_some_and(|mark| !is_last_change(mark, current));
     if !has_changed {
         return false;
     }
@@ -454,7 +454,7 @@ impl Ops {
             let earlier = view.drained(&address)?;
             // A later change may have refilled an empty list, which subscribers had acknowledged
             // but ignored. Then only a new drain waits for the right list.
-            (view.revision <= earlier.before.next()).then_some(earlier)
+            is_last_change(earlier, &view).then_some(earlier)
         });
         if let Some(earlier) = earlier_drain
             && earlier.at >= published
@@ -780,6 +780,11 @@ fn mark_of(view: &ServiceView, drain: &ActiveDrain) -> Option<DrainMark> {
     } else {
         view.drained(&drain.address)
     }
+}
+
+/// Whether the service has not changed since the drain with this mark.
+fn is_last_change(mark: DrainMark, view: &ServiceView) -> bool {
+    view.revision <= mark.before.next()
 }
 
 /// Chooses the time of a drain, which hides all earlier registrations. It is after both `now` and
