@@ -87,9 +87,10 @@ pub struct AuditEntry {
     pub target: CompactString,
     /// The parameters of the request that its operation declares, without the secret ones.
     pub request: Value,
-    /// What was there before, as far as it changed. Null if that is unknown.
+    /// What was there before, as far as it changed. Null if that is unknown. Its members are
+    /// unstable, and mostly have the names of the Nacos API.
     pub before: Value,
-    /// What was there afterwards, as far as it changed.
+    /// What was there afterwards, as far as it changed, in the same form.
     pub after: Value,
     /// HTTP status of the response. With 504 it is unknown whether the change was made.
     pub status: u16,

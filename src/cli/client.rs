@@ -48,7 +48,7 @@ impl ApiArgs {
             EndpointMethod::Post | EndpointMethod::Delete => CHANGE_TIMEOUT,
         };
         self.call_encoded(
-            RequestEffect::AtomicChange,
+            RequestEffect::Change,
             timeout,
             endpoint,
             endpoint.request(input),
@@ -71,6 +71,21 @@ impl ApiArgs {
         )
     }
 
+    /// Like [`ApiArgs::call`], for a change of the Raft group, which may take a minute.
+    pub(super) fn change_members<I: EndpointInput, O>(
+        &self,
+        endpoint: Endpoint<I, O>,
+        input: &I,
+    ) -> impl Future<Output = anyhow::Result<O>> {
+        let request = endpoint.request(input);
+        self.call_encoded(
+            RequestEffect::MemberChange,
+            SLOW_CALL_TIMEOUT,
+            endpoint,
+            request,
+        )
+    }
+
     /// Sends an encoded request to an endpoint that has the effect `change`, unless it is a `GET`.
     pub(super) async fn call_encoded<I: EndpointInput, O>(
         &self,
@@ -87,7 +102,7 @@ impl ApiArgs {
 
     /// Sends an encoded change whose response is of no interest.
     pub(super) async fn send_change(&self, request: EndpointRequest) -> anyhow::Result<()> {
-        self.send(RequestEffect::AtomicChange, CHANGE_TIMEOUT, request)
+        self.send(RequestEffect::Change, CHANGE_TIMEOUT, request)
             .await
             .map(drop)
     }

@@ -213,7 +213,7 @@ async fn transfer_leadership(
         address: address.map(|address| address.to_compact_string()),
     };
     let leader = target
-        .call_within(SLOW_CALL_TIMEOUT, endpoints::TRANSFER_LEADERSHIP, &request)
+        .change_members(endpoints::TRANSFER_LEADERSHIP, &request)
         .await?;
     target.report(
         &leader,
@@ -224,7 +224,7 @@ async fn transfer_leadership(
 /// Raises the cluster version to that of the release that all nodes run.
 async fn finish_upgrade(target: &ApiArgs) -> anyhow::Result<ExitCode> {
     let answer = target
-        .call_within(SLOW_CALL_TIMEOUT, endpoints::FINISH_UPGRADE, &NoInput)
+        .change_members(endpoints::FINISH_UPGRADE, &NoInput)
         .await?;
     let done = format!(
         "the upgrade is finished: cluster version {}",
@@ -282,9 +282,7 @@ async fn change_member(
     let request = MemberRequest {
         address: address.to_compact_string(),
     };
-    target
-        .call_within(SLOW_CALL_TIMEOUT, endpoint, &request)
-        .await
+    target.change_members(endpoint, &request).await
 }
 
 /// Removes the member at `address` from the cluster.
@@ -292,7 +290,5 @@ async fn remove(target: &ApiArgs, address: &str) -> anyhow::Result<MemberRespons
     let params = RemoveNodeParams {
         address: address.into(),
     };
-    target
-        .call_within(SLOW_CALL_TIMEOUT, endpoints::REMOVE_NODE, &params)
-        .await
+    target.change_members(endpoints::REMOVE_NODE, &params).await
 }

@@ -169,7 +169,7 @@ impl AddressArgs {
 
         let longest = self.wait.request_timeout();
         let result = target
-            .call_encoded(RequestEffect::LongChange, longest, endpoint, request)
+            .call_encoded(RequestEffect::Change, longest, endpoint, request)
             .await?;
         Ok(Some((result, was_drained)))
     }

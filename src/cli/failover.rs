@@ -18,9 +18,13 @@ use crate::{
 pub(super) enum RequestEffect {
     /// It changes nothing.
     Read,
-    /// It makes its change completely or not at all.
-    AtomicChange,
-    /// It has several steps, so a refusal may follow steps that were done.
+    /// A node that refuses it has changed nothing. If it has several steps, the node answers with
+    /// an unknown outcome once one of them is done.
+    Change,
+    /// Like `Change`, but a refusal may take a minute, and comes from the leader whichever node
+    /// is asked.
+    MemberChange,
+    /// It has several steps, and a refusal may follow steps that were done.
     LongChange,
 }
 
@@ -29,7 +33,7 @@ impl RequestEffect {
     pub(super) fn may_repeat_after(self, error: &anyhow::Error) -> bool {
         match reason_of(error) {
             Some(ErrorCode::Unavailable | ErrorCode::NoQuorum | ErrorCode::CutOff) => {
-                self != Self::LongChange
+                matches!(self, Self::Read | Self::Change)
             }
             Some(ErrorCode::OutcomeUnknown | ErrorCode::Internal) => self == Self::Read,
             Some(_) => false,
@@ -39,6 +43,10 @@ impl RequestEffect {
 
     /// Whether a request may have changed something, although it has failed with `error`.
     fn may_have_changed_despite(self, error: &anyhow::Error) -> bool {
+        if self == Self::MemberChange {
+            return Self::Change.may_have_changed_despite(error);
+        }
+
         // These are the failures after which only a read can go to another node.
         Self::Read.may_repeat_after(error) && !self.may_repeat_after(error)
     }

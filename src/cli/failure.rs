@@ -24,6 +24,8 @@ const COMMAND_FAILED: &str = "command-failed";
 static MAY_HAVE_CHANGED: AtomicBool = AtomicBool::new(false);
 /// Whether the command has printed its result. A second document would break a parser of JSON.
 static HAS_PRINTED_RESULT: AtomicBool = AtomicBool::new(false);
+/// Whether `--ignore-not-found` has turned a refusal into a success.
+static WAS_EXCUSED: AtomicBool = AtomicBool::new(false);
 
 /// Notes that the cluster may have changed, so that no later error claims the opposite.
 pub(super) fn note_possible_change() {
@@ -33,6 +35,20 @@ pub(super) fn note_possible_change() {
 /// Notes that standard output has the result of the command.
 pub(super) fn note_printed_result() {
     HAS_PRINTED_RESULT.store(true, Ordering::Relaxed);
+}
+
+/// Notes that the command succeeds without a response to print.
+pub(super) fn note_excused_refusal() {
+    WAS_EXCUSED.store(true, Ordering::Relaxed);
+}
+
+/// Prints an empty object if an excused refusal has left the command without a result, because a
+/// parser of JSON would fail on no output.
+pub(super) fn print_missing_json() {
+    if WAS_EXCUSED.load(Ordering::Relaxed) && !HAS_PRINTED_RESULT.load(Ordering::Relaxed) {
+        // There was nothing to do, whether or not this can be written.
+        let _ = print(format_args!("{{}}"));
+    }
 }
 
 /// The failures that have an exit code of their own. clap exits with 2, and `roster chaos` with 3.
@@ -65,11 +81,9 @@ impl FailureKind {
     /// The kind of an error, if it has one.
     fn of(error: &ErrorResponse, may_have_changed: bool) -> Option<Self> {
         let kind = match error.reason {
-            reason if is_not_found(reason) => Self::of_missing_name(
-                !error
-                    .details
-                    .contains_key(ErrorResponse::UNRESPONSIVE_NODES),
-            ),
+            reason if is_not_found(reason) => {
+                Self::of_missing_name(error.unresponsive_nodes.is_empty())
+            }
             // A read that times out also gets the last of these reasons.
             ErrorCode::Unavailable
             | ErrorCode::NoQuorum
@@ -102,6 +116,7 @@ pub(super) fn is_not_found(reason: ErrorCode) -> bool {
             | ErrorCode::IdentityNotFound
             | ErrorCode::InstanceNotFound
             | ErrorCode::MaintenanceNotFound
+            | ErrorCode::MemberNotFound
             | ErrorCode::NamespaceNotFound
             | ErrorCode::PermissionNotFound
             | ErrorCode::RevisionNotFound

@@ -3,6 +3,7 @@
 use std::{process::ExitCode, time::Duration};
 
 use clap::{Args, Subcommand};
+use roster_model::limits::MAINTENANCE_MILLIS;
 use roster_schema::{ErrorCode, HostDrainRequest, HostParams, endpoints};
 
 use crate::{
@@ -57,7 +58,8 @@ pub(super) struct DrainArgs {
     #[arg(long)]
     reason: String,
     /// When the maintenance ends by itself, 30 days at most.
-    #[arg(long = "for", default_value = "24h", value_parser = humantime::parse_duration)]
+    #[arg(long = "for", default_value = "24h")]
+    #[arg(value_parser = crate::duration_up_to::<MAINTENANCE_MILLIS>)]
     duration: Duration,
     /// Accept a host that has no instance in a namespace, such as one that is down.
     #[arg(long)]
@@ -128,7 +130,7 @@ async fn drain(args: DrainArgs) -> anyhow::Result<ExitCode> {
     for (namespace, request) in namespaces.iter().zip(requests) {
         let longest = args.wait.request_timeout();
         let mut result = target
-            .call_encoded(RequestEffect::LongChange, longest, endpoint, request)
+            .call_encoded(RequestEffect::Change, longest, endpoint, request)
             .await?;
         is_drained &= result.drained;
 

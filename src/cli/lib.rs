@@ -193,7 +193,12 @@ pub fn run(command: OperatorCommand, matches: &ArgMatches) -> LocalBoxFuture<'st
 
     Box::pin(async move {
         match execute(command).await {
-            Ok(exit_code) => exit_code,
+            Ok(exit_code) => {
+                if prints_json {
+                    failure::print_missing_json();
+                }
+                exit_code
+            }
             Err(error) => failure::report(error, prints_json).map_or(general_failure, Into::into),
         }
     })
@@ -252,6 +257,18 @@ fn printable(text: &str) -> String {
 /// Converts a duration to the unit of the API.
 fn millis(duration: Duration) -> Millis {
     duration.as_millis().try_into().unwrap_or(Millis::MAX)
+}
+
+/// Parses a duration from 1 ms to `MAX_MILLIS`. A node checks that too, but its error names the
+/// field of the request, and not the flag.
+fn duration_up_to<const MAX_MILLIS: Millis>(text: &str) -> anyhow::Result<Duration> {
+    let duration = humantime::parse_duration(text)?;
+    anyhow::ensure!(
+        (1..=MAX_MILLIS).contains(&millis(duration)),
+        "it must be from 1ms to {}",
+        humantime::format_duration(Duration::from_millis(MAX_MILLIS))
+    );
+    Ok(duration)
 }
 
 /// Joins names with commas, safe to print.

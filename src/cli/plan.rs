@@ -57,12 +57,7 @@ impl PlanArgs {
         let Some(request) = self.review_one(target, endpoint.request(input)).await? else {
             return Ok(None);
         };
-        let answer = target.call_encoded(
-            RequestEffect::AtomicChange,
-            CHANGE_TIMEOUT,
-            endpoint,
-            request,
-        );
+        let answer = target.call_encoded(RequestEffect::Change, CHANGE_TIMEOUT, endpoint, request);
         answer.await.map(Some)
     }
 

@@ -147,7 +147,7 @@ async fn show_protect_threshold(
         Some(threshold) => format!("protection threshold of {name}: {threshold}"),
         None => format!("{name} has no protection threshold"),
     };
-    target.report(&json!({"threshold": page.protect_threshold}), &text)
+    target.report(&json!({"protectThreshold": page.protect_threshold}), &text)
 }
 
 /// Sets the protection threshold of a service, or removes it.
@@ -162,7 +162,10 @@ async fn set_protect_threshold(
         anyhow::ensure!(threshold.is_finite(), "the threshold must be a number");
     }
 
-    let request = ProtectionRequest { service, threshold };
+    let request = ProtectionRequest {
+        service,
+        protect_threshold: threshold,
+    };
     let call = plan.call(target, endpoints::PROTECT_SERVICE, &request);
     let Some(answer) = call.await? else {
         return Ok(ExitCode::SUCCESS);

@@ -6,9 +6,9 @@ use std::process::ExitCode;
 use clap::Args;
 use reqwest::RequestBuilder;
 use roster_process::terminal::say;
-use roster_schema::{ErrorCode, ErrorResponse, STRICT_HANDLING};
+use roster_schema::{ErrorCode, STRICT_HANDLING};
 
-use crate::client::RefusedRequest;
+use crate::{client::RefusedRequest, failure::note_excused_refusal};
 
 tokio::task_local! {
     /// Set while a command may create names that resemble existing ones.
@@ -70,12 +70,10 @@ impl IgnoreNotFound {
             && let Err(error) = &result
             && let Some(refusal) = error.downcast_ref::<RefusedRequest>()
             && reasons.contains(&refusal.response.reason)
-            && !refusal
-                .response
-                .details
-                .contains_key(ErrorResponse::UNRESPONSIVE_NODES)
+            && refusal.response.unresponsive_nodes.is_empty()
         {
             say(format_args!("nothing to do: {}", refusal.text));
+            note_excused_refusal();
             return Ok(ExitCode::SUCCESS);
         }
         result

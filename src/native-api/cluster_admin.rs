@@ -73,7 +73,7 @@ async fn change(context: &Context, change: MemberChange) -> ApiResult<MemberResp
         .group
         .change_members(change, request)
         .await
-        .map_err(not_changed)?;
+        .map_err(|failure| not_changed(context, failure))?;
     Ok(MemberResponse { member_id })
 }
 
@@ -84,18 +84,25 @@ pub(crate) async fn finish_upgrade(context: &Context, _: NoInput) -> ApiResult<U
         .api
         .group
         .change_members(MemberChange::FinishUpgrade, None);
-    let cluster_version = finished.await.map_err(not_changed)?;
+    let cluster_version = finished
+        .await
+        .map_err(|failure| not_changed(context, failure))?;
     Ok(UpgradeResponse { cluster_version })
 }
 
 /// The error of a failed change of the Raft group.
-fn not_changed(failure: GroupError) -> ApiError {
-    match failure {
-        // The text of the error itself is about persistent instances.
-        GroupError::Unavailable(ref why) => {
-            ApiError::of_group(&failure).because(format!("{why}; nothing was changed"))
-        }
-        other => other.into(),
+fn not_changed(context: &Context, failure: GroupError) -> ApiError {
+    let GroupError::Unavailable(why) = &failure else {
+        return failure.into();
+    };
+
+    // The text of the error itself is about writes. With a leader, the group can be written to,
+    // and only a node that this change needs is missing.
+    let text = format!("{why}; nothing was changed");
+    if context.api.group.has_leader() {
+        ApiError::unavailable(text)
+    } else {
+        ApiError::of_group(&failure).because(text)
     }
 }
 

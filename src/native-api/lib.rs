@@ -55,7 +55,7 @@ use roster_api::http::{
     route::{Method, Route},
 };
 use roster_model::ParamError;
-use roster_schema::{EXPECTED_PLAN, Endpoint, EndpointInput, ErrorCode, RawBody};
+use roster_schema::{EXPECTED_PLAN, Endpoint, EndpointInput, RawBody};
 pub use routes::ROUTES;
 use serde::{Serialize, de::DeserializeOwned};
 use serde_json::{Map, Value};
@@ -178,9 +178,8 @@ fn check_declared(route: &Route, name: &str) -> ApiResult<()> {
     if declared_names.clone().any(|declared| declared == name) {
         return Ok(());
     }
-    Err(ApiError::invalid(ErrorCode::UnknownParameter)
-        .with("name", name)
-        .with("known", declared_names.collect::<Vec<_>>().join(", ")))
+    let known: Vec<&str> = declared_names.collect();
+    Err(ApiError::unknown_parameter(name, &known))
 }
 
 /// Returns `value`, or the error that the parameter `name` is blank.

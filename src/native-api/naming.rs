@@ -326,11 +326,12 @@ fn check_owner(
 /// if the threshold is null.
 pub(crate) async fn protect(
     context: &Context,
-    ProtectionRequest { service, threshold }: ProtectionRequest,
+    request: ProtectionRequest,
 ) -> ApiResult<Prepared<'_, ProtectionResponse>> {
-    let service = resolve::service(context, &service).await?;
+    let service = resolve::service(context, &request.service).await?;
+    let threshold = request.protect_threshold;
     if threshold.is_some_and(|threshold| !(0.0..=1.0).contains(&threshold)) {
-        return Err(ApiError::out_of_range("threshold", 0, 1));
+        return Err(ApiError::out_of_range("protectThreshold", 0, 1));
     }
 
     let service = service.into_inner();

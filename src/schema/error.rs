@@ -2,12 +2,14 @@
 
 use std::collections::BTreeMap;
 
+use compact_str::CompactString;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use strum::{IntoStaticStr, VariantArray};
 
 /// Why a request has failed.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
 pub struct ErrorResponse {
     /// The HTTP status of the response.
     #[serde(default)]
@@ -19,14 +21,12 @@ pub struct ErrorResponse {
     /// change in any release.
     pub message: String,
     /// The values that the description of the reason names, such as `user` or `limit`. A wrong
-    /// name may also have a `suggestion`, and `unresponsiveNodes` that may know it.
+    /// name may also have a `suggestion`.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub details: BTreeMap<String, String>,
-}
-
-impl ErrorResponse {
-    /// The detail with the nodes that did not answer, and may know a name that was not found.
-    pub const UNRESPONSIVE_NODES: &str = "unresponsiveNodes";
+    /// The nodes that did not answer, and may know a name that was not found.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub unresponsive_nodes: Vec<CompactString>,
 }
 
 /// The kind of an error. A code keeps its name and its meaning. Later releases may add codes.
@@ -54,7 +54,7 @@ pub enum ErrorCode {
     ParameterTooLong,
     /// The parameter `name` has characters that are not allowed.
     ParameterCharacters,
-    /// The operation has no parameter `name`. It has those in `known`.
+    /// The operation has no parameter `name`.
     UnknownParameter,
     /// The number `name` is not between `min` and `max`.
     OutOfRange,
@@ -182,6 +182,8 @@ pub enum ErrorCode {
     /// The content is no valid `format`. `line` and `column` count from 1, and `message` says what
     /// is wrong.
     InvalidSyntax,
+    /// No member of the cluster has the `address`.
+    MemberNotFound,
     /// The operation needs the flight recorder, which is off.
     RecorderOff,
     /// Blockers refuse a step of a migration, or the change of a link.

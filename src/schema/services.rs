@@ -174,7 +174,7 @@ pub struct ProtectionRequest {
     // Without these attributes, a missing member would count as null.
     #[serde(deserialize_with = "Option::deserialize")]
     #[schemars(schema_with = "number_or_null", example = 0.5)]
-    pub threshold: Option<f64>,
+    pub protect_threshold: Option<f64>,
 }
 
 fn number_or_null(_: &mut SchemaGenerator) -> Schema {

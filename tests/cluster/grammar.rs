@@ -247,6 +247,10 @@ fn only_a_missing_name_has_the_exit_code_for_not_found() {
         ("user remove missing", 4, "user-not-found"),
         ("host drain 127.0.0.6 --reason test", 4, "address-not-found"),
         ("service protect orders --threshold 2", 1, "out-of-range"),
+        ("cluster remove 127.0.0.1:9", 4, "member-not-found"),
+        ("cluster transfer-leader", 1, "conflict"),
+        ("cluster leave", 1, "conflict"),
+        ("cluster add 127.0.0.1:1", 5, "unavailable"),
         ("config set a no-such-file", 1, "command-failed"),
         ("config diff no-such-directory", 2, "command-failed"),
     ] {
@@ -260,6 +264,24 @@ fn only_a_missing_name_has_the_exit_code_for_not_found() {
     ] {
         let (code, printed) = outcome(&node.address, words);
         assert!(code == 4 && printed[member].is_array(), "{code}: {printed}");
+    }
+
+    let excused = outcome(&node.address, "user remove missing --ignore-not-found");
+    assert_eq!(excused, (0, json!({})));
+}
+
+#[test]
+fn a_wrong_option_is_explained_by_the_names_of_options() {
+    for (words, explanation) in [
+        ("config set a - --tag prod", "--gray-tag"),
+        ("host drain 127.0.0.6 --reason test --for 31d", "--for"),
+        ("host drain 127.0.0.6 --reason test --for 0s", "--for"),
+        ("user extend-rotation ann --keep-old 31d", "--keep-old"),
+    ] {
+        let output = command(DEAD, words).output().expect("runs");
+        let printed = String::from_utf8_lossy(&output.stderr);
+        assert_eq!(output.status.code(), Some(2), "{words}: {printed}");
+        assert!(printed.contains(explanation), "{words}: {printed}");
     }
 }
 
@@ -290,7 +312,7 @@ fn a_command_that_reaches_no_node_says_that_nothing_was_changed() {
 fn the_exit_code_says_whether_a_failed_request_may_have_changed_something() {
     let page = |status: u16, body: &str| Some((status, body.to_owned()));
     let unconfirmed = json!({"reason": "service-not-found", "message": "",
-        "details": {ErrorResponse::UNRESPONSIVE_NODES: "n2:8848"}});
+        "unresponsiveNodes": ["n2:8848"]});
 
     // The codes are those of a read, of a change, and of a change with several steps.
     for (answer, codes) in [
@@ -324,7 +346,14 @@ fn the_exit_code_says_whether_a_failed_request_may_have_changed_something() {
 #[test]
 fn a_refused_step_does_not_claim_that_the_whole_command_changed_nothing() {
     let node = scripted_node(|_| Some(refusal("no-quorum")));
-    for (words, has_steps) in [("namespace add dev", false), ("cluster rebalance", true)] {
+    for (words, has_steps) in [
+        ("namespace add dev", false),
+        // For these, the node itself says whether a step was done.
+        ("instance drain orders 127.0.0.5:80", false),
+        ("host drain 127.0.0.5 --reason test", false),
+        ("cluster remove 127.0.0.1:9", false),
+        ("cluster rebalance", true),
+    ] {
         let (_, error) = outcome(&node, words);
         let message = error["message"].to_string();
         assert_eq!(message.contains("earlier steps"), has_steps, "{message}");

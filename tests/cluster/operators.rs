@@ -207,6 +207,31 @@ async fn each_node_counts_all_clients_by_kind_and_marks_its_own() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_mistake_in_a_change_of_members_is_no_outage_at_any_node() {
+    let cluster = Cluster::start().await;
+    let led = leader(&cluster.nodes).await;
+    let stranger = json!({"address": "127.0.0.1:9"}).to_string();
+    let non_voter = json!({"address": cluster.nodes[(led + 1) % 3].address}).to_string();
+    cluster.nodes[led]
+        .ok("POST", "/roster/v1/cluster/demote", &non_voter)
+        .await;
+
+    for node in &cluster.nodes {
+        for (method, path, body, expected) in [
+            ("DELETE", "members?address=127.0.0.1:9", "", 404),
+            ("POST", "promote", &stranger, 404),
+            ("POST", "demote", &stranger, 404),
+            ("POST", "leader", &stranger, 404),
+            ("POST", "leader", &non_voter, 409),
+        ] {
+            let target = format!("/roster/v1/cluster/{path}");
+            let (status, answer) = node.call(method, &target, body).await;
+            assert_eq!(status, expected, "{method} {path}: {answer}");
+        }
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_refused_change_of_leader_says_why() {
     let mut cluster = Cluster::start().await;
     let led = leader(&cluster.nodes).await;
@@ -231,6 +256,14 @@ async fn a_refused_change_of_leader_says_why() {
     let (status, answer) = leader.call("DELETE", &remove, "").await;
     assert!(
         status == 503 && answer.contains("no living quorum"),
+        "{status}: {answer}"
+    );
+
+    // For all that this node knows, the others have gone on without it and added the member.
+    let stranger = "/roster/v1/cluster/members?address=127.0.0.1:9";
+    let (status, answer) = leader.call("DELETE", stranger, "").await;
+    assert!(
+        status == 503 && answer.contains("no quorum confirms"),
         "{status}: {answer}"
     );
 }

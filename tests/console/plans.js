@@ -143,7 +143,7 @@ async function weighToZero(session, others) {
 async function endProtection(session) {
   const { page, node, dialog } = session;
   await node.register("payments", "10.0.3.1", 8080, { healthy: false });
-  await node.ask("POST", "/roster/v1/services/protection", { service: "payments", threshold: 0.5 });
+  await node.ask("POST", "/roster/v1/services/protection", { service: "payments", protectThreshold: 0.5 });
   await session.open("service/settings", { service: "payments" });
   await page.getByLabel("Share from 0 to 1").fill("");
   await page.keyboard.press("Enter");

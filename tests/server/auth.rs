@@ -202,7 +202,7 @@ async fn the_permission_is_checked_before_the_values_of_other_parameters() {
     let before = state(&node, &admin).await;
 
     let bad_address = json!({"service": "orders", "ip": "", "port": 0});
-    let bad_threshold = json!({"service": "orders", "threshold": 2});
+    let bad_threshold = json!({"service": "orders", "protectThreshold": 2});
     let bad_path = json!({"service": "orders", "checker": {"type": "http", "path": "\n"}});
     for (method, path, body) in [
         ("POST", "instances", Some(&bad_address)),
@@ -386,7 +386,7 @@ async fn the_audit_trail_shows_who_changed_what_and_with_which_result() {
     done(&node, "POST", instance, &admin).await;
 
     done(&node, "PUT", &format!("{instance}&weight=5"), &admin).await;
-    let protection = json!({"service": "orders", "threshold": 0.5});
+    let protection = json!({"service": "orders", "protectThreshold": 0.5});
     let status = post_json(&node, "/roster/v1/services/protection", &admin, &protection).await;
     assert_eq!(status, 200);
     let service = "/nacos/v1/ns/service?serviceName=orders";

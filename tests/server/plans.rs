@@ -96,7 +96,7 @@ async fn a_plan_warns_if_the_protection_threshold_leaves_only_unhealthy_instance
     let instance = json!({"service": "cart", "ip": "127.0.0.9", "port": 1});
     post(&node, "", "/roster/v1/instances", &instance).await;
     node.instance("POST", "cart", 2, "&healthy=false").await;
-    let protection = json!({"service": "cart", "threshold": 0.1});
+    let protection = json!({"service": "cart", "protectThreshold": 0.1});
     post(&node, "", "/roster/v1/services/protection", &protection).await;
 
     let drain = json!({"ip": "127.0.0.9", "reason": "new kernel"});

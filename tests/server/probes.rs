@@ -43,7 +43,7 @@ async fn prepare(node: &Node, service: &str, mut checker: Value) {
     post(
         node,
         "protection",
-        json!({"service": service, "threshold": null}),
+        json!({"service": service, "protectThreshold": null}),
     )
     .await;
     (
@@ -373,7 +373,7 @@ async fn only_an_explicit_null_removes_a_protection_threshold() {
     post(
         &node,
         "protection",
-        json!({"service": "s", "threshold": 0.5}),
+        json!({"service": "s", "protectThreshold": 0.5}),
     )
     .await;
 
@@ -387,7 +387,7 @@ async fn only_an_explicit_null_removes_a_protection_threshold() {
     post(
         &node,
         "protection",
-        json!({"service": "s", "threshold": null}),
+        json!({"service": "s", "protectThreshold": null}),
     )
     .await;
     assert_eq!(threshold().await, Value::Null);

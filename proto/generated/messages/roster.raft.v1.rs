@@ -600,7 +600,7 @@ pub struct SetSuffrage {
 pub struct FinishUpgrade {}
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ChangeAnswer {
-    #[prost(oneof = "change_answer::Result", tags = "1, 2, 3, 4")]
+    #[prost(oneof = "change_answer::Result", tags = "1, 2, 3, 4, 5, 6")]
     pub result: ::core::option::Option<change_answer::Result>,
 }
 /// Nested message and enum types in `ChangeAnswer`.
@@ -612,12 +612,18 @@ pub mod change_answer {
         Done(u64),
         #[prost(message, tag = "2")]
         NotLeader(super::NotLeader),
-        /// Nothing changed.
+        /// Nothing changed, and trying again may help.
         #[prost(string, tag = "3")]
         Refused(::prost::alloc::string::String),
         /// The change may have been made.
         #[prost(string, tag = "4")]
         Unknown(::prost::alloc::string::String),
+        /// Nothing changed, and trying again does not help.
+        #[prost(string, tag = "5")]
+        Conflict(::prost::alloc::string::String),
+        /// Nothing changed, because no member has this address.
+        #[prost(string, tag = "6")]
+        NoMember(::prost::alloc::string::String),
     }
 }
 /// The head of a snapshot's file.

@@ -56,6 +56,8 @@ pub struct Context {
     is_native: bool,
     /// Whether the handler has asked for a permission.
     is_authorized: AtomicBool,
+    /// Whether a proposal of this request has been committed.
+    has_committed: AtomicBool,
     change: Mutex<Option<Box<AuditedChange>>>,
     /// Set if the request is only a step of a plan.
     planning: Option<Box<Planning>>,
@@ -123,6 +125,7 @@ impl Context {
             operation,
             is_native: false,
             is_authorized: AtomicBool::new(false),
+            has_committed: AtomicBool::new(false),
             change: Mutex::default(),
             memory: RequestMemory::default(),
             planning: None,
@@ -434,7 +437,18 @@ impl Context {
             proposal = proposal.audited(request);
         }
         let _place = self.principal.reserve_proposal_slots(&proposal)?;
-        Ok(self.api.group.propose(proposal).await?)
+        let reply = self.api.group.propose(proposal).await?;
+        self.has_committed.store(true, Relaxed);
+        Ok(reply)
+    }
+
+    /// The response to an error of a native handler. After a committed proposal it never claims
+    /// that nothing has changed, so handlers with several steps need not care.
+    pub(crate) fn error_response(&self, mut error: ApiError) -> Response {
+        if self.has_committed.load(Relaxed) {
+            error = error.after_partial_change();
+        }
+        error.response(self.language())
     }
 
     /// The response to a failed authentication or authorization. In all versions of the Nacos API

@@ -32,6 +32,8 @@ pub type ApiResult<T> = Result<T, ApiError>;
 
 /// The detail of a general code that holds the English text of the error.
 const MESSAGE: &str = "message";
+/// The detail with the names of all parameters of an operation, joined for the message.
+const KNOWN: &str = "known";
 /// The detail with the name that the sender may have meant.
 const SUGGESTION: &str = "suggestion";
 /// The challenge in a response with status 401. It does not offer `Basic`, which is accepted too,
@@ -45,6 +47,7 @@ pub struct ApiError {
     code: ErrorCode,
     /// The values for the variables in the message of the code.
     details: Vec<(&'static str, String)>,
+    unresponsive_nodes: Vec<CompactString>,
 }
 
 impl ApiError {
@@ -55,6 +58,7 @@ impl ApiError {
             status,
             code,
             details: Vec::new(),
+            unresponsive_nodes: Vec::new(),
         }
     }
 
@@ -87,6 +91,13 @@ impl ApiError {
             .with("max", max)
     }
 
+    /// The error for a parameter that is not among the `known` ones of its operation.
+    pub fn unknown_parameter(name: &str, known: &[&str]) -> Self {
+        Self::invalid(ErrorCode::UnknownParameter)
+            .with("name", name)
+            .with(KNOWN, known.join(", "))
+    }
+
     /// Adds a detail.
     pub fn with(mut self, name: &'static str, value: impl Display) -> Self {
         self.details.push((name, value.to_string()));
@@ -108,11 +119,22 @@ impl ApiError {
     }
 
     /// Adds the nodes that did not say whether they know a missing name.
-    pub fn unconfirmed_by(self, silent: &[CompactString]) -> Self {
-        if silent.is_empty() {
+    pub fn unconfirmed_by(mut self, silent: &[CompactString]) -> Self {
+        self.unresponsive_nodes = silent.to_vec();
+        self
+    }
+
+    /// This error for a request that has already made a part of its change. Status 503 would
+    /// promise that nothing has changed, so it becomes 504.
+    pub(crate) fn after_partial_change(self) -> Self {
+        if self.status != StatusCode::SERVICE_UNAVAILABLE {
             return self;
         }
-        self.with(ErrorResponse::UNRESPONSIVE_NODES, silent.join(", "))
+
+        let cause = self.body(Language::English).message;
+        Self::new(StatusCode::GATEWAY_TIMEOUT, ErrorCode::OutcomeUnknown).because(format!(
+            "the earlier steps of the change have taken effect, but this one failed: {cause}"
+        ))
     }
 
     fn detail(&self, wanted: &str) -> Option<&str> {
@@ -130,7 +152,8 @@ impl ApiError {
         let mut message = CATALOG
             .format(language, self.code.into(), &values)
             .into_owned();
-        if let Some(nodes) = self.detail(ErrorResponse::UNRESPONSIVE_NODES) {
+        if !self.unresponsive_nodes.is_empty() {
+            let nodes = self.unresponsive_nodes.join(", ");
             message = phrase!(language, "with-silent-nodes", message, nodes);
         }
         if let Some(suggestion) = self.detail(SUGGESTION) {
@@ -138,10 +161,11 @@ impl ApiError {
             message = phrase!(language, "with-suggestion", message, suggestion);
         }
 
+        // Two details are texts for people, which only the message should have.
         let details = self
             .details
             .into_iter()
-            .filter(|(name, _)| *name != MESSAGE)
+            .filter(|(name, _)| ![MESSAGE, KNOWN].contains(name))
             .map(|(name, value)| (name.to_owned(), value))
             .collect();
         ErrorResponse {
@@ -149,6 +173,7 @@ impl ApiError {
             reason: self.code,
             message,
             details,
+            unresponsive_nodes: self.unresponsive_nodes,
         }
     }
 
@@ -312,7 +337,12 @@ impl ApiError {
     /// The status and the general code for an error of the Raft group. The caller adds the text.
     pub fn of_group(error: &GroupError) -> Self {
         let code = match error {
-            GroupError::Rejected(NodeError::Registry(_)) => ErrorCode::Conflict,
+            GroupError::Rejected(NodeError::Registry(_)) | GroupError::Conflict(_) => {
+                ErrorCode::Conflict
+            }
+            GroupError::NoMember(address) => {
+                return Self::not_found(ErrorCode::MemberNotFound).with("address", address);
+            }
             GroupError::Rejected(NodeError::TooLong(_)) => ErrorCode::LimitReached,
             GroupError::Rejected(NodeError::Unavailable(Unavailability::CutOff)) => {
                 ErrorCode::CutOff

@@ -173,7 +173,7 @@ async fn serve(api: Arc<Api>, route: &'static Route, request: Request) -> Respon
         }
         RouteHandler::Native(run) => {
             let result = run(&context, route).await;
-            result.unwrap_or_else(|error| error.response(context.language()))
+            result.unwrap_or_else(|error| context.error_response(error))
         }
         RouteHandler::Public(_) => unreachable!("answered above"),
     };

@@ -319,7 +319,8 @@ fn format_listeners(listeners: &[ConfigListenerEntry]) -> String {
 /// Runs `roster config listeners`: prints the clients that listen to a config, and whether each has
 /// its current content. Warns if some nodes did not answer.
 pub(super) async fn show(config: &ConfigArgs) -> anyhow::Result<ExitCode> {
-    let answer = fetch_listeners(&config.target, config.reference()).await?;
+    let answer = fetch_listeners(&config.target, config.reference()).await;
+    let answer = super::confirm_absence(&config.target, answer).await?;
     warn_of_missing_nodes(&answer.unresponsive_nodes, &answer.down_nodes);
     config
         .target

@@ -7,6 +7,7 @@ mod listeners;
 mod sql_dump;
 
 use std::{
+    convert::Infallible,
     io::{Read, Write},
     path::{Path, PathBuf},
     process::ExitCode,
@@ -27,7 +28,7 @@ use roster_schema::{
 
 use crate::{
     ApiArgs,
-    client::reason_of,
+    client::{reason_of, with_advice},
     cluster_health::lacks_quorum,
     failure::{CommandError, is_not_found},
     grammar, joined, moment,
@@ -211,8 +212,16 @@ pub(super) struct SetConfigArgs {
     /// Vipserver-Tag).
     #[arg(long, value_name = "TAG", value_parser = clap::builder::NonEmptyStringValueParser::new())]
     gray_tag: Option<String>,
+    #[arg(long = "tag", hide = true, value_parser = refuse_tag)]
+    _ambiguous_tag: Option<Infallible>,
     #[command(flatten)]
     change: ChangeOptions,
+}
+
+/// Refuses `--tag`. clap would suggest `--tags`, and so somebody who wants a gray release would
+/// publish to all clients.
+fn refuse_tag(_: &str) -> Result<Infallible, &'static str> {
+    Err("use --gray-tag to start a gray release, or --tags to label a config that all clients get")
 }
 
 #[derive(Args)]
@@ -339,6 +348,15 @@ impl GrayReleaseArgs {
             |tag| Audience::Tag(tag.into()).gray_name().into(),
         )
     }
+
+    /// Points to `--gray-tag` if the command has looked for a release to addresses in vain.
+    fn with_tag_advice(&self, error: anyhow::Error) -> anyhow::Error {
+        if self.gray_tag.is_some() {
+            return error;
+        }
+        let advice = "If the gray release is for a tag, add --gray-tag";
+        with_advice(error, ErrorCode::GrayReleaseNotFound, advice)
+    }
 }
 
 /// Runs a subcommand of `roster config`.
@@ -349,10 +367,15 @@ pub(super) async fn run(command: ConfigCommand) -> anyhow::Result<ExitCode> {
         ConfigCommand::Gray(GrayCommand::Promote {
             args,
             force_conflicts,
-        }) => promote(&args, force_conflicts).await,
+        }) => promote(&args, force_conflicts)
+            .await
+            .map_err(|error| args.with_tag_advice(error)),
         ConfigCommand::Gray(GrayCommand::Stop { args, missing }) => missing.excuse(
             &[ErrorCode::ConfigNotFound, ErrorCode::GrayReleaseNotFound],
-            args.config.remove(&args.name(), &args.change).await,
+            args.config
+                .remove(&args.name(), &args.change)
+                .await
+                .map_err(|error| args.with_tag_advice(error)),
         ),
         ConfigCommand::Remove {
             config,

@@ -33,13 +33,23 @@ pub enum GroupError {
     /// Too many requests are under way. Nothing changed. Try again after a moment.
     #[error("too many changes are under way; nothing was changed, try again")]
     Busy,
+    /// The members or their releases do not allow a change of the members. Nothing changed, and
+    /// trying again does not help.
+    #[error("{0}; nothing was changed")]
+    Conflict(String),
+    /// A change of the members names this address, which no member has. Nothing changed.
+    #[error("{0} is not a member; nothing was changed")]
+    NoMember(String),
 }
 
 impl GroupError {
     /// The HTTP status, in responses and in the audit trail.
     pub fn status(&self) -> StatusCode {
         match self {
-            Self::Rejected(NodeError::Registry(_) | NodeError::TooLong(_)) => StatusCode::CONFLICT,
+            Self::Rejected(NodeError::Registry(_) | NodeError::TooLong(_)) | Self::Conflict(_) => {
+                StatusCode::CONFLICT
+            }
+            Self::NoMember(_) => StatusCode::NOT_FOUND,
             Self::Rejected(NodeError::Recovering | NodeError::Unavailable(_) | NodeError::Late)
             | Self::Unavailable(_)
             | Self::Busy => StatusCode::SERVICE_UNAVAILABLE,

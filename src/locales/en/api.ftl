@@ -66,6 +66,7 @@ promote-conflict = { $author } has changed { $config } during the gray release {
 plan-outdated = something has changed since the preview, so this change was not made; review it again
 config-too-large = the config has { $bytes } bytes, and may have { $limit }; split it
 invalid-syntax = invalid { $format } in line { $line }, column { $column }: { $message }
+member-not-found = { $address } is not a member; `roster cluster status` lists the members
 recorder-off = the flight recorder of this node is off; turn it on with the setting max_recorder_bytes
 blocked = { $message }
 origin-failed = { $message }

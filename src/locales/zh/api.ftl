@@ -66,6 +66,7 @@ promote-conflict = { $author } 在灰度发布 { $gray } 期间修改了 { $conf
 plan-outdated = 预览之后数据已发生变化，因此未执行此修改。请重新检查。
 config-too-large = 配置有 { $bytes } 字节，上限为 { $limit } 字节。请拆分。
 invalid-syntax = { $format } 语法错误，第 { $line } 行第 { $column } 列：{ $message }
+member-not-found = { $address } 不是集群成员。成员列表见 `roster cluster status`。
 recorder-off = 此节点的事件记录已关闭。请用设置 max_recorder_bytes 开启。
 blocked = 存在阻碍，现在执行此步骤不安全（{ $message }）
 origin-failed = 无法访问另一个注册中心，或请求被它拒绝（{ $message }）

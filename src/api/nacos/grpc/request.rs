@@ -718,9 +718,7 @@ pub(crate) fn refusal(rejection: &NodeError) -> RequestError {
 pub(super) fn raft_refusal(failure: GroupError) -> RequestError {
     match failure {
         GroupError::Rejected(rejection) => refusal(&rejection),
-        GroupError::Unavailable(_) | GroupError::Unknown(_) | GroupError::Busy => {
-            RequestError::for_caller(500, failure.to_string())
-        }
+        _ => RequestError::for_caller(500, failure.to_string()),
     }
 }
 

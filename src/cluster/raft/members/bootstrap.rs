@@ -422,7 +422,7 @@ impl Group {
         let mut client = self
             .clients
             .connect(at)
-            .map_err(|status| status.message().to_owned())?;
+            .map_err(|status| MemberChangeError::unavailable(status.message()))?;
 
         // The leader must give up first, so that its answer still arrives.
         let time_limit = deadline
@@ -438,7 +438,7 @@ impl Group {
             Ok(Ok(answer)) => answer,
             Ok(Err(status)) if is_refused(&status) => {
                 let why = format!("nothing listens at {at}");
-                return Err(MemberChangeError::Refused(why));
+                return Err(MemberChangeError::Unavailable(why));
             }
             Ok(Err(status)) => {
                 let why = format!("{at}: {}", status.message());
@@ -453,7 +453,11 @@ impl Group {
         match answer.into_inner().result {
             Some(change_answer::Result::Done(id)) => Ok(id),
             Some(change_answer::Result::NotLeader(_)) => Err(MemberChangeError::NotLeader),
-            Some(change_answer::Result::Refused(why)) => Err(why.into()),
+            Some(change_answer::Result::Refused(why)) => Err(MemberChangeError::Unavailable(why)),
+            Some(change_answer::Result::Conflict(why)) => Err(MemberChangeError::Conflict(why)),
+            Some(change_answer::Result::NoMember(address)) => {
+                Err(MemberChangeError::NoMember(address))
+            }
             Some(change_answer::Result::Unknown(why)) => Err(MemberChangeError::Unknown(why)),
             None => Err(MemberChangeError::Unknown(format!(
                 "the answer of {at} cannot be decoded"

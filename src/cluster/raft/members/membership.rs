@@ -31,7 +31,7 @@ use roster_wire::{
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::raft::{
-    GroupError,
+    Consensus, GroupError,
     group::{Group, RunningRaft},
     members::bootstrap::{NEEDS_KEY, NodeStatus},
     types::{RaftMember, RaftMembership, RaftMetrics, TypeConfig},
@@ -83,7 +83,13 @@ impl Group {
             match result {
                 Ok(id) => return Ok(id),
                 Err(MemberChangeError::NotLeader) => {}
-                Err(MemberChangeError::Refused(why)) => return Err(GroupError::Unavailable(why)),
+                Err(MemberChangeError::Unavailable(why)) => {
+                    return Err(GroupError::Unavailable(why));
+                }
+                Err(MemberChangeError::Conflict(why)) => return Err(GroupError::Conflict(why)),
+                Err(MemberChangeError::NoMember(address)) => {
+                    return Err(GroupError::NoMember(address));
+                }
                 Err(MemberChangeError::Unknown(why)) => return Err(GroupError::Unknown(why)),
             }
 
@@ -139,7 +145,7 @@ impl Group {
         request: Option<AuditedRequest>,
         deadline: Instant,
     ) -> Result<u64, MemberChangeError> {
-        let running = self.running().map_err(MemberChangeError::refused)?;
+        let running = self.running().map_err(MemberChangeError::unavailable)?;
         let is_leader = running
             .leader()
             .is_some_and(|(id, _)| id == running.identity.id);
@@ -148,16 +154,16 @@ impl Group {
         }
 
         let lock = timeout(BUSY_TIMEOUT, self.changing_members.clone().lock_owned()).await;
-        let lock =
-            lock.map_err(|_| MemberChangeError::refused("the members are being changed already"))?;
+        let lock = lock
+            .map_err(|_| MemberChangeError::unavailable("the members are being changed already"))?;
 
         // A task of its own finishes the change even if the caller stops waiting. A joining node
         // stops waiting as soon as it gets its identity.
         let group = self.arc();
         let done = tokio::spawn(async move {
             let _lock = lock;
-            let members_before = *running.metrics().membership_config.log_id();
-            let id = match &change {
+            let members_before = running.members();
+            let result = match &change {
                 Change::Join(join) => group.join(&running, &join.address, deadline).await,
                 Change::Leave(leave) => group.leave(&running, &leave.address).await,
                 Change::SetSuffrage(set) if set.non_voter => {
@@ -166,10 +172,19 @@ impl Group {
                 Change::SetSuffrage(set) => group.promote(&running, &set.address, deadline).await,
                 Change::Transfer(to) => group.transfer(&running, &to.address).await,
                 Change::FinishUpgrade(_) => group.finish_upgrade(&running).await,
-            }?;
+            };
 
             // A node that asks to join may be a member already, after an earlier attempt.
-            let has_changed = *running.metrics().membership_config.log_id() != members_before;
+            let has_changed = running.members() != members_before;
+            let id = match result {
+                Ok(id) => id,
+                // A join has several steps: it may remove a former member, and adds a learner.
+                Err(error) if has_changed && matches!(change, Change::Join(_)) => {
+                    return Err(MemberChangeError::Unknown(error.to_string()));
+                }
+                Err(error) => return Err(group.confirm_refusal(error).await),
+            };
+
             match (request, &change) {
                 (Some(request), Change::Leave(leave)) => {
                     group
@@ -188,6 +203,19 @@ impl Group {
         });
         done.await
             .map_err(|panic| MemberChangeError::Unknown(panic.to_string()))?
+    }
+
+    /// Lets a final refusal stand only if a quorum confirms that this node is current. A leader
+    /// that was replaced without noticing it may have outdated members.
+    async fn confirm_refusal(&self, error: MemberChangeError) -> MemberChangeError {
+        let is_final = matches!(
+            error,
+            MemberChangeError::Conflict(_) | MemberChangeError::NoMember(_)
+        );
+        if is_final && self.catch_up().await.is_err() {
+            return MemberChangeError::Unavailable(format!("{error}, but no quorum confirms that"));
+        }
+        error
     }
 
     /// Finishes changes of voters that were left half done, whenever this node leads. Never
@@ -251,15 +279,16 @@ impl Group {
         {
             // This node is the only member, and the group has stored an outdated address for it.
             // Once there is a second member, that could not be corrected without a loss.
-            return Err(MemberChangeError::refused(problem));
+            return Err(MemberChangeError::Conflict(problem.to_string()));
         }
 
         let node = self
             .fetch_status(address)
             .await
-            .map_err(MemberChangeError::refused)?;
-        BinaryTooOld::check(running.shared.version(), node.newest_version)
-            .map_err(|error| format!("{address} cannot join: {error}"))?;
+            .map_err(MemberChangeError::unavailable)?;
+        BinaryTooOld::check(running.shared.version(), node.newest_version).map_err(|error| {
+            MemberChangeError::Conflict(format!("{address} cannot join: {error}"))
+        })?;
 
         let (id, suffrage) = self.add_as_learner(running, &node).await?;
 
@@ -293,13 +322,12 @@ impl Group {
         }
         if node.advertised != address {
             let advertised = &node.advertised;
-            return Err(
-                format!("{address} advertises {advertised}; add it by that address").into(),
-            );
+            let why = format!("{address} advertises {advertised}; add it by that address");
+            return Err(MemberChangeError::Conflict(why));
         }
         if existing.is_none() && running.members().nodes().count() >= CLUSTER_SIZE {
             let why = format!("a cluster has at most {CLUSTER_SIZE} members; remove one first");
-            return Err(MemberChangeError::Refused(why));
+            return Err(MemberChangeError::Conflict(why));
         }
 
         let mut evicted = running.evicted_members();
@@ -322,10 +350,12 @@ impl Group {
 
         if node.has_data {
             let why = format!("{address} has data of a group; start it with a new data directory");
-            return Err(MemberChangeError::Refused(why));
+            return Err(MemberChangeError::Conflict(why));
         }
         if node.lacks_key && self.has_key() {
-            return Err(format!("{address} {NEEDS_KEY}").into());
+            return Err(MemberChangeError::Conflict(format!(
+                "{address} {NEEDS_KEY}"
+            )));
         }
 
         // Neither a forgotten setting nor a reused address gives a node a vote.
@@ -370,7 +400,7 @@ impl Group {
     }
 
     /// Handles a new voter that has not caught up in time. A learner that still answers stays
-    /// (`Unknown`), and any other is removed (`Refused`).
+    /// (`Unknown`), and any other is removed (`Unavailable`).
     async fn give_up_joining(
         &self,
         running: &RunningRaft,
@@ -387,7 +417,7 @@ impl Group {
 
         let why = "the new node did not receive the whole log in time; it is not a member";
         match running.remove(id).await {
-            Ok(()) => MemberChangeError::refused(why),
+            Ok(()) => MemberChangeError::unavailable(why),
             Err(error) => error,
         }
     }
@@ -399,7 +429,7 @@ impl Group {
             Ok(_) => return Ok(()),
             Err(error) => error.to_string(),
         };
-        Err(MemberChangeError::Refused(format!(
+        Err(MemberChangeError::Unavailable(format!(
             "{address} cannot lead: {why}"
         )))
     }
@@ -424,26 +454,26 @@ impl Group {
     ) -> Result<u64, MemberChangeError> {
         let (id, member) = running
             .member_at(address)
-            .ok_or_else(|| MemberChangeError::no_member(address))?;
+            .ok_or_else(|| MemberChangeError::NoMember(address.into()))?;
         if running.members().voter_ids().any(|voter| voter == id) {
             return Ok(id);
         }
 
         // A dead member has the whole log too, if nothing was written since.
         let Some(node) = self.status_as_member(running, id, address).await else {
-            return Err(format!(
+            return Err(MemberChangeError::Unavailable(format!(
                 "{address} does not take part in the group; start it before you promote it"
-            )
-            .into());
+            )));
         };
         if node.is_stalled() {
-            return Err(format!("{address} cannot vote: its disk is stalled").into());
+            return Err(MemberChangeError::Unavailable(format!(
+                "{address} cannot vote: its disk is stalled"
+            )));
         }
         if !running.has_caught_up(id, deadline).await {
-            return Err(format!(
+            return Err(MemberChangeError::Unavailable(format!(
                 "{address} is still receiving the data; promote it when it has all"
-            )
-            .into());
+            )));
         }
 
         let voter = RaftMember {
@@ -465,7 +495,7 @@ impl Group {
     ) -> Result<u64, MemberChangeError> {
         let (id, member) = running
             .member_at(address)
-            .ok_or_else(|| MemberChangeError::no_member(address))?;
+            .ok_or_else(|| MemberChangeError::NoMember(address.into()))?;
         if member.suffrage.is_non_voter() {
             return Ok(id);
         }
@@ -507,8 +537,8 @@ impl Group {
         let voters: BTreeSet<u64> = members.voter_ids().collect();
         let remaining = &voters - &BTreeSet::from([removed]);
         if remaining.is_empty() {
-            return Err(MemberChangeError::refused(
-                "the last voter cannot be removed or demoted",
+            return Err(MemberChangeError::Conflict(
+                "the last voter cannot be removed or demoted".into(),
             ));
         }
 
@@ -528,7 +558,7 @@ impl Group {
                     .filter_map(|id| members.get_node(id))
                     .map(ToString::to_string)
                     .collect();
-                return Err(MemberChangeError::Refused(format!(
+                return Err(MemberChangeError::Unavailable(format!(
                     "this change would leave no living quorum, because these members do not take \
                      part: {}. Start or remove them first",
                     dead.join(", ")
@@ -564,7 +594,7 @@ impl Group {
         let id = match (running.member_at(address), evicted) {
             (Some((id, _)), _) => id,
             (None, Some(evicted)) => return Ok(evicted.id),
-            (None, None) => return Err(MemberChangeError::no_member(address)),
+            (None, None) => return Err(MemberChangeError::NoMember(address.into())),
         };
 
         self.prepare_to_end_vote(running, id).await?;
@@ -597,7 +627,7 @@ impl Group {
 
         match running.leader() {
             Some((id, _)) if id == to => Ok(id),
-            Some((id, _)) if id == own => Err(MemberChangeError::Refused(
+            Some((id, _)) if id == own => Err(MemberChangeError::Unavailable(
                 "no other member took over the leadership".into(),
             )),
             Some((id, _)) if to_any => Ok(id),
@@ -625,7 +655,7 @@ impl Group {
                 .trigger()
                 .transfer_leader(to)
                 .await
-                .map_err(MemberChangeError::refused)?;
+                .map_err(MemberChangeError::unavailable)?;
 
             // The condition of the loop looks at the result.
             let _ = running
@@ -649,16 +679,16 @@ impl Group {
         if address.is_empty() {
             let successor = running.most_up_to_date(&self.members_up());
             return successor.ok_or_else(|| {
-                MemberChangeError::refused("there is no other member that could lead")
+                MemberChangeError::Conflict("there is no other member that could lead".into())
             });
         }
 
         let Some((id, member)) = running.member_at(address) else {
-            return Err(MemberChangeError::no_member(address));
+            return Err(MemberChangeError::NoMember(address.into()));
         };
         if member.suffrage.is_non_voter() {
             let why = format!("{address} is a non-voter and cannot lead; promote it first");
-            return Err(MemberChangeError::Refused(why));
+            return Err(MemberChangeError::Conflict(why));
         }
         Ok(id)
     }
@@ -866,28 +896,36 @@ pub(crate) enum MemberChangeError {
     /// Another member leads now, or will soon. Ask that one.
     #[error("the node that was asked does not lead")]
     NotLeader,
-    /// Nothing changed.
+    /// A node that the change needs does not answer, or is busy. Nothing changed, and trying again
+    /// may help.
     #[error("{0}")]
-    Refused(String),
+    Unavailable(String),
+    /// The members or their releases do not allow the change. Nothing changed, and trying again
+    /// does not help.
+    #[error("{0}")]
+    Conflict(String),
+    /// No member has this address. Nothing changed.
+    #[error("{0} is not a member")]
+    NoMember(String),
     /// The change may still be made.
     #[error("{0}")]
     Unknown(String),
 }
 
 impl MemberChangeError {
-    fn refused(error: impl std::fmt::Display) -> Self {
-        Self::Refused(error.to_string())
+    pub(crate) fn unavailable(error: impl std::fmt::Display) -> Self {
+        Self::Unavailable(error.to_string())
     }
 
     /// Classifies why openraft did not commit a log entry for a change of the members: the caller
-    /// should ask the leader again (`NotLeader`), nothing changed (`Refused`), or the change may
+    /// should ask the leader again (`NotLeader`), nothing changed (`Unavailable`), or the change may
     /// still be made (`Unknown`).
     fn of_write(error: RaftError<TypeConfig, ClientWriteError<TypeConfig>>) -> Self {
         match error {
             RaftError::APIError(ClientWriteError::ForwardToLeader(ForwardToLeader {
                 leader_id: None,
                 ..
-            })) => Self::Refused(
+            })) => Self::Unavailable(
                 "no leader is known that a majority follows; start more members".into(),
             ),
             RaftError::APIError(ClientWriteError::ForwardToLeader(_)) => Self::NotLeader,
@@ -899,7 +937,7 @@ impl MemberChangeError {
             RaftError::APIError(ClientWriteError::LogEntryDiscarded(_)) => {
                 Self::Unknown("another member became the leader meanwhile".into())
             }
-            other => Self::refused(other),
+            other => Self::unavailable(other),
         }
     }
 
@@ -907,15 +945,5 @@ impl MemberChangeError {
     /// may still be committed.
     fn no_quorum() -> Self {
         Self::Unknown("no majority of the voters confirmed the change in time".into())
-    }
-
-    fn no_member(address: &str) -> Self {
-        Self::Refused(format!("{address} is not a member"))
-    }
-}
-
-impl From<String> for MemberChangeError {
-    fn from(why: String) -> Self {
-        Self::Refused(why)
     }
 }

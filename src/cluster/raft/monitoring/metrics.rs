@@ -75,7 +75,9 @@ fn suffrage_label(member: &KnownMember) -> &'static str {
 pub(crate) fn proposed(result: &Result<Reply, GroupError>, took: Duration) {
     let result = match result {
         Ok(_) => "committed",
-        Err(GroupError::Rejected(_)) => "rejected",
+        Err(GroupError::Rejected(_) | GroupError::Conflict(_) | GroupError::NoMember(_)) => {
+            "rejected"
+        }
         Err(GroupError::Unavailable(_)) => "unavailable",
         Err(GroupError::Unknown(_)) => "unknown",
         Err(GroupError::Busy) => "busy",

@@ -192,8 +192,8 @@ impl Group {
         match self.raise_version(version).await {
             Ok(()) => Ok(version.0.into()),
             Err(GroupError::Unknown(why)) => Err(MemberChangeError::Unknown(why)),
-            Err(GroupError::Unavailable(why)) => Err(MemberChangeError::Refused(why)),
-            Err(error) => Err(MemberChangeError::Refused(error.to_string())),
+            Err(GroupError::Unavailable(why)) => Err(MemberChangeError::Unavailable(why)),
+            Err(error) => Err(MemberChangeError::Unavailable(error.to_string())),
         }
     }
 
@@ -210,6 +210,7 @@ impl Group {
         for other in answers.iter().filter(|other| other.newest_version < own) {
             blockers.push(format!("{} runs an older release", other.address));
         }
+        let has_older_release = !blockers.is_empty();
         for (address, _) in silent {
             blockers.push(format!("{address} does not answer"));
         }
@@ -217,10 +218,16 @@ impl Group {
         if blockers.is_empty() {
             return Ok(());
         }
-        Err(MemberChangeError::Refused(format!(
+
+        let why = format!(
             "all members must run the new release, but {}. Upgrade, start or remove them first",
             blockers.join(", ")
-        )))
+        );
+        Err(if has_older_release {
+            MemberChangeError::Conflict(why)
+        } else {
+            MemberChangeError::Unavailable(why)
+        })
     }
 
     /// Commits a raise, and waits until this node has applied it.

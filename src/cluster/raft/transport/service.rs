@@ -634,7 +634,9 @@ impl Raft for RaftService {
         let result = match self.0.change_as_leader(change, audited, deadline).await {
             Ok(id) => Answer::Done(id),
             Err(MemberChangeError::NotLeader) => Answer::NotLeader(proto::NotLeader::default()),
-            Err(MemberChangeError::Refused(why)) => Answer::Refused(why),
+            Err(MemberChangeError::Unavailable(why)) => Answer::Refused(why),
+            Err(MemberChangeError::Conflict(why)) => Answer::Conflict(why),
+            Err(MemberChangeError::NoMember(address)) => Answer::NoMember(address),
             Err(MemberChangeError::Unknown(why)) => Answer::Unknown(why),
         };
         Ok(Response::new(proto::ChangeAnswer {
