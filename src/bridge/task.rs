@@ -18,7 +18,9 @@ use roster_engine::{
     import::{ImportRules, ImportedService, Importer},
     registry::Views,
 };
-use roster_model::{Millis, Origin, OriginOperation, OriginSettings, Proposal, Tick, limits};
+use roster_model::{
+    Migration, Millis, Origin, OriginOperation, OriginSettings, Proposal, Tick, limits,
+};
 use roster_runtime::{Runtime, connection::Connections, metrics::names};
 use serde::{Deserialize, Serialize};
 use tokio::{
@@ -106,6 +108,8 @@ pub struct BridgeTask {
     pub(super) group: Arc<dyn Consensus>,
     pub(super) importer: Mutex<Importer>,
     pub(super) status: Mutex<BridgeReport>,
+    /// The settings with which an export has made its current connection.
+    pub(super) export_settings: Mutex<Option<Migration>>,
     /// When the origin was heard, or the task began, and how old the data was then.
     last_contact: Mutex<(Tick, Millis)>,
     /// The current differences by subject, such as the name of a service.
@@ -181,6 +185,7 @@ impl BridgeTask {
                 direction,
                 ..BridgeReport::default()
             }),
+            export_settings: Mutex::default(),
             last_contact: Mutex::new((now.tick, age)),
             differences: Mutex::default(),
             login_failures: AtomicU32::new(0),
@@ -224,6 +229,12 @@ impl BridgeTask {
             origin.settings == self.origin.settings && origin.incarnation == self.origin.incarnation
         });
         self.direction == Direction::Export || is_same.unwrap_or(self.origin.settings.is_none())
+    }
+
+    /// Whether this is an export that has yet to connect with the current settings.
+    fn is_outdated_export(&self) -> bool {
+        let current = self.latest(|origin| origin.migration().cloned()).flatten();
+        self.direction == Direction::Export && *self.export_settings.lock() != current
     }
 
     /// Commits an operation on an origin through Raft.
@@ -419,8 +430,11 @@ impl BridgeTask {
 
         let age = self.age();
         let (differences, difference_count) = self.differences(MAX_REPORTED_ITEMS);
+        // This comes before the status, which an export resets before it takes on new settings.
+        let is_outdated = self.is_outdated_export();
         let status = self.status.lock().clone();
         BridgeReport {
+            is_complete: status.is_complete && !is_outdated,
             age,
             is_stale: self.is_stale(age),
             services: counts.services,

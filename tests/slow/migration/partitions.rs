@@ -306,3 +306,27 @@ async fn a_working_balancer_is_replaced_only_by_its_own_members() {
     )
     .await;
 }
+
+#[tokio::test]
+async fn a_start_with_new_addresses_waits_for_the_export_to_them() {
+    with_both_versions(&[], async |sides| {
+        let batches = || {
+            let requests = &sides.nacos.state().requests;
+            let batches = requests
+                .iter()
+                .filter(|kind| *kind == "BatchInstanceRequest");
+            batches.count()
+        };
+        let port = free_port();
+        let _balancer = link(port, sides.nacos.port).await;
+        let _export = start_export(sides, &Operator::new(&sides.node, port)).await;
+        let through_balancer = batches();
+
+        sides
+            .cli
+            .ok("migrate start URL", &["nacos: following"])
+            .await;
+        assert!(batches() > through_balancer);
+    })
+    .await;
+}

@@ -88,6 +88,7 @@ async fn run_sessions(
             .require_writable()
             .inspect_err(|_| placement.avoid_current())?;
         task.begin_full_copy();
+        *task.export_settings.lock() = Some(migration.clone());
         *signals.sample.lock() = None;
 
         let began = task.now();
