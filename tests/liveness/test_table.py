@@ -30,7 +30,8 @@ FRAMEWORKS = {framework.name: framework for framework in catalog.ALL}
 HEALTH_CHECK = 5  # seconds between two health checks of an SDK
 SETTLED = 15  # seconds after its last request until the health checks of an SDK are regular
 CALL_TIMEOUT = 5  # seconds, as in Calls.java
-VICTIM = 8001  # the port of the instance that freezes
+SIBLING = 8000  # the port of the instance that stays
+VICTIM = 8001  # the first port of an instance that freezes
 
 
 class Site:
@@ -51,12 +52,12 @@ class Site:
             process.expect("READY", START)
         return process
 
-    def start_victim(self, sdk, service):
+    def start_victim(self, sdk, service, port=VICTIM):
         """Starts one of two providers of a service. The only one would never be taken out."""
-        sibling = {"serviceName": service, "ip": HOST, "port": VICTIM + 1}
+        sibling = {"serviceName": service, "ip": HOST, "port": SIBLING}
         sibling["metadata"] = json.dumps({"enableClientBeat": "true"})  # it needs no heartbeats
         assert self.nodes[0].get(f"/nacos/v1/ns/instance?{urlencode(sibling)}", "POST")
-        return self.start_provider(sdk, service, VICTIM)
+        return self.start_provider(sdk, service, port)
 
     def health(self, service, port):
         """Yields the health of an instance at each node that lists it."""
@@ -70,10 +71,10 @@ class Site:
         rows = [row for node in self.nodes for row in read(node, path)["data"]]
         return any(row["port"] == int(port) for row in rows)
 
-    def time_until_not_offered(self, service):
+    def time_until_not_offered(self, service, port):
         began = time.monotonic()
-        assert any(self.health(service, VICTIM))
-        wait_until(lambda: not any(self.health(service, VICTIM)), RECOVERY, service)
+        assert any(self.health(service, port))
+        wait_until(lambda: not any(self.health(service, port)), RECOVERY, service)
         return time.monotonic() - began
 
     def start_shop(self, name, providers):
@@ -152,10 +153,12 @@ def test_frozen_provider(side_by_side, select_sdks, add_row):
         # message, and the ages are spread evenly.
         def freeze(sdk, second):
             service = f"{sdk.name}-{second}"
-            process = site.start_victim(sdk, service)
+            # A lease ends early when another program takes its address, so each has its own.
+            port = VICTIM + sdks.index(sdk) * HEALTH_CHECK + second
+            process = site.start_victim(sdk, service, port)
             time.sleep(second + 0.5)
             with frozen(process):
-                times[sdk].append(site.time_until_not_offered(service))
+                times[sdk].append(site.time_until_not_offered(service, port))
             process.kill()
 
         in_parallel(partial(freeze, sdk, second) for sdk in sdks for second in range(HEALTH_CHECK))
