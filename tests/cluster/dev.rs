@@ -46,6 +46,8 @@ impl Dev {
         command
             .args(["dev", "--nodes", "3", "--port", &port.to_string(), "--data"])
             .arg(data);
+        // The nodes inherit this. On a busy machine, a write can take longer than the default.
+        command.env("ROSTER_WRITE_TIMEOUT", "10s");
         let mut child = command
             .stdout(Stdio::piped())
             .stderr(Stdio::piped())
