@@ -77,7 +77,7 @@ podAnnotations:
   prometheus.io/port: "8848"
   prometheus.io/path: /metrics
 
-# An idle node needs 45 MiB, an instance 400 to 830 bytes, a connection 39 kB, and encoded lists up to 64 MiB. There is no CPU
+# An idle node needs 36 MiB, an instance 0.4 to 1.4 kB, a connection 31 kB, and encoded lists up to 64 MiB. There is no CPU
 # limit, because a throttled leader loses the leadership.
 resources:
   requests:
