@@ -212,7 +212,7 @@ pub(super) struct SetConfigArgs {
     /// Vipserver-Tag).
     #[arg(long, value_name = "TAG", value_parser = clap::builder::NonEmptyStringValueParser::new())]
     gray_tag: Option<String>,
-    #[arg(long = "tag", hide = true, value_parser = refuse_tag)]
+    #[arg(long = "tag", value_name = "TAG", hide = true, value_parser = refuse_tag)]
     _ambiguous_tag: Option<Infallible>,
     #[command(flatten)]
     change: ChangeOptions,
