@@ -231,10 +231,15 @@ impl BridgeTask {
         self.direction == Direction::Export || is_same.unwrap_or(self.origin.settings.is_none())
     }
 
-    /// Whether this is an export that has yet to connect with the current settings.
+    /// The current settings of the migration. None if it has ended, or the origin is no migration.
+    pub(super) fn current_migration(&self) -> Option<Migration> {
+        self.latest(|origin| origin.migration().cloned())?
+    }
+
+    /// Whether this task is an export that has not connected with the current settings yet.
     fn is_outdated_export(&self) -> bool {
-        let current = self.latest(|origin| origin.migration().cloned()).flatten();
-        self.direction == Direction::Export && *self.export_settings.lock() != current
+        self.direction == Direction::Export
+            && *self.export_settings.lock() != self.current_migration()
     }
 
     /// Commits an operation on an origin through Raft.
@@ -430,7 +435,8 @@ impl BridgeTask {
 
         let age = self.age();
         let (differences, difference_count) = self.differences(MAX_REPORTED_ITEMS);
-        // This comes before the status, which an export resets before it takes on new settings.
+        // An export first marks its copy as incomplete, and then stores its new settings. Read in
+        // the opposite order, so that the old connection never counts as complete for new settings.
         let is_outdated = self.is_outdated_export();
         let status = self.status.lock().clone();
         BridgeReport {

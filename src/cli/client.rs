@@ -72,7 +72,7 @@ impl ApiArgs {
     }
 
     /// Like [`ApiArgs::call`], for a change of the Raft group, which may take a minute.
-    pub(super) fn change_members<I: EndpointInput, O>(
+    pub(super) fn call_member_change<I: EndpointInput, O>(
         &self,
         endpoint: Endpoint<I, O>,
         input: &I,

@@ -213,7 +213,7 @@ async fn transfer_leadership(
         address: address.map(|address| address.to_compact_string()),
     };
     let leader = target
-        .change_members(endpoints::TRANSFER_LEADERSHIP, &request)
+        .call_member_change(endpoints::TRANSFER_LEADERSHIP, &request)
         .await?;
     target.report(
         &leader,
@@ -224,7 +224,7 @@ async fn transfer_leadership(
 /// Raises the cluster version to that of the release that all nodes run.
 async fn finish_upgrade(target: &ApiArgs) -> anyhow::Result<ExitCode> {
     let answer = target
-        .change_members(endpoints::FINISH_UPGRADE, &NoInput)
+        .call_member_change(endpoints::FINISH_UPGRADE, &NoInput)
         .await?;
     let done = format!(
         "the upgrade is finished: cluster version {}",
@@ -282,7 +282,7 @@ async fn change_member(
     let request = MemberRequest {
         address: address.to_compact_string(),
     };
-    target.change_members(endpoint, &request).await
+    target.call_member_change(endpoint, &request).await
 }
 
 /// Removes the member at `address` from the cluster.
@@ -290,5 +290,7 @@ async fn remove(target: &ApiArgs, address: &str) -> anyhow::Result<MemberRespons
     let params = RemoveNodeParams {
         address: address.into(),
     };
-    target.change_members(endpoints::REMOVE_NODE, &params).await
+    target
+        .call_member_change(endpoints::REMOVE_NODE, &params)
+        .await
 }

@@ -18,11 +18,11 @@ use crate::{
 pub(super) enum RequestEffect {
     /// It changes nothing.
     Read,
-    /// A node that refuses it has changed nothing. If it has several steps, the node answers with
-    /// an unknown outcome once one of them is done.
+    /// A change for which a refusal means that nothing has changed. The change may have several
+    /// steps, like a drain: if a later step fails, the node answers `outcome-unknown` instead.
     Change,
-    /// Like `Change`, but a refusal may take a minute, and comes from the leader whichever node
-    /// is asked.
+    /// Like `Change`, but a refused request is not sent to another node. Each node would ask the
+    /// same leader, and each refusal may take a minute.
     MemberChange,
     /// It has several steps, and a refusal may follow steps that were done.
     LongChange,

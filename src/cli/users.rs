@@ -10,7 +10,6 @@ use std::{
 use anyhow::Context;
 use clap::Subcommand;
 use roster_auth::{Authorizer, check_new_password, request_admin_reset};
-use roster_model::limits::ROTATION_MILLIS;
 use roster_model::{FIRST_ADMIN, limits};
 use roster_process::terminal::say;
 use roster_process::{login_of_commands, terminal::print};
@@ -61,7 +60,8 @@ pub(super) enum UserCommand {
         #[command(flatten)]
         password: PasswordSource,
         /// Rotate the password: keep the old one and its logins valid for this long, at most 30d.
-        #[arg(long, value_parser = crate::duration_up_to::<ROTATION_MILLIS>, value_name = "DURATION")]
+        #[arg(long, value_name = "DURATION")]
+        #[arg(value_parser = crate::duration_up_to::<{ limits::ROTATION_MILLIS }>)]
         keep_old: Option<Duration>,
         #[command(flatten)]
         plan: PlanArgs,
@@ -78,7 +78,8 @@ pub(super) enum UserCommand {
         /// Name of the user.
         name: String,
         /// Keep it valid for this long from now on, at most 30d.
-        #[arg(long, value_parser = crate::duration_up_to::<ROTATION_MILLIS>, value_name = "DURATION")]
+        #[arg(long, value_name = "DURATION")]
+        #[arg(value_parser = crate::duration_up_to::<{ limits::ROTATION_MILLIS }>)]
         keep_old: Duration,
         #[command(flatten)]
         plan: PlanArgs,

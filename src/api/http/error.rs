@@ -124,8 +124,8 @@ impl ApiError {
         self
     }
 
-    /// This error for a request that has already made a part of its change. Status 503 would
-    /// promise that nothing has changed, so it becomes 504.
+    /// Corrects the error of a request that has already made a part of its change. Status 503
+    /// promises that nothing has changed, so such an error gets status 504 (outcome unknown).
     pub(crate) fn after_partial_change(self) -> Self {
         if self.status != StatusCode::SERVICE_UNAVAILABLE {
             return self;
@@ -161,7 +161,7 @@ impl ApiError {
             message = phrase!(language, "with-suggestion", message, suggestion);
         }
 
-        // Two details are texts for people, which only the message should have.
+        // `MESSAGE` and `KNOWN` are only parts of the message, so programs do not get them.
         let details = self
             .details
             .into_iter()

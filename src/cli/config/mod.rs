@@ -349,7 +349,8 @@ impl GrayReleaseArgs {
         )
     }
 
-    /// Points to `--gray-tag` if the command has looked for a release to addresses in vain.
+    /// Without `--gray-tag`, a command means the gray release for addresses. If the config has no
+    /// such release, this adds the advice to use `--gray-tag`.
     fn with_tag_advice(&self, error: anyhow::Error) -> anyhow::Error {
         if self.gray_tag.is_some() {
             return error;

@@ -47,8 +47,9 @@ impl Series {
 
 /// The numbers of records by their owner, which is a user or a series.
 ///
-/// All owners are in the same two trees. Users who have left keep their last records, so there can
-/// be as many owners as records, and even the smallest tree has the memory for 16 entries.
+/// Users who have left keep their last records, so there can be as many owners as records. A tree
+/// for each owner would waste memory, because even a tree with one entry allocates room for 16. So
+/// all owners share the same two trees.
 #[derive(Clone, Debug, Default)]
 struct RecordsByOwner<K: Ord> {
     numbers: OrdSet<(Arc<K>, u64)>,
@@ -57,7 +58,8 @@ struct RecordsByOwner<K: Ord> {
 }
 
 impl<K: Ord> RecordsByOwner<K> {
-    /// Returns the owner as its records share it, and its rank. A new owner has no rank.
+    /// Returns the stored `Arc` of an owner, so that all its records share one copy of its name,
+    /// and its rank. A new owner gets a new `Arc`, and has no rank.
     fn intern(&self, owner: K) -> (Arc<K>, Option<Rank>) {
         let owner = Arc::new(owner);
         match self.ranks.get_key_value(&owner) {

@@ -60,9 +60,9 @@ pub(crate) async fn run(task: &BridgeTask) {
     let mut former = FormerConnections::default();
     let signals = ExportSignals::default();
 
-    while let Some(migration) = settings(task) {
+    while let Some(migration) = task.current_migration() {
         let mut placement = ExportPlacement::new(task, &migration);
-        while settings(task).as_ref() == Some(&migration) {
+        while task.current_migration().as_ref() == Some(&migration) {
             let end = run_sessions(task, &migration, &mut placement, &mut former, &signals).await;
             if let Err(error) = end {
                 former.expire(task);
@@ -109,11 +109,6 @@ async fn run_sessions(
     Ok(())
 }
 
-/// The current settings of the migration. None if it has ended.
-fn settings(task: &BridgeTask) -> Option<Migration> {
-    task.latest(|origin| origin.migration().cloned())?
-}
-
 /// Checks the connection every second. Fails when it breaks, and returns `Ok` when the settings of
 /// the migration change, so that the caller reconnects.
 async fn keep_alive(
@@ -122,7 +117,7 @@ async fn keep_alive(
     nacos: &NacosConnection,
     signals: &ExportSignals,
 ) -> Result<(), BridgeError> {
-    while settings(task).as_ref() == Some(migration) {
+    while task.current_migration().as_ref() == Some(migration) {
         // A member that answers is of no use if it does not pass the instances on.
         if !signals.is_missing.load(Relaxed) {
             task.record_contact();

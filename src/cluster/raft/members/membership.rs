@@ -205,8 +205,9 @@ impl Group {
             .map_err(|panic| MemberChangeError::Unknown(panic.to_string()))?
     }
 
-    /// Lets a final refusal stand only if a quorum confirms that this node is current. A leader
-    /// that was replaced without noticing it may have outdated members.
+    /// Turns `Conflict` and `NoMember` into `Unavailable`, unless a quorum confirms that this node
+    /// is up to date. A leader that is cut off may not know that it was replaced, and its list of
+    /// members may then lack a node that the new leader has added.
     async fn confirm_refusal(&self, error: MemberChangeError) -> MemberChangeError {
         let is_final = matches!(
             error,
