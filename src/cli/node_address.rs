@@ -121,9 +121,9 @@ fn parse_address(text: &str) -> Option<String> {
 
 impl NodeAddress {
     /// A node without TLS.
-    pub(super) fn plain(address: &str) -> Self {
+    pub(super) fn plain(addresses: &str) -> Self {
         Self {
-            server: ServerList(vec![address.to_owned()]),
+            server: ServerList(addresses.split(',').map(str::to_owned).collect()),
             current: AtomicUsize::new(0),
             tls: ClientTlsArgs::default(),
             token: None,

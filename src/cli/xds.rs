@@ -2,7 +2,7 @@
 
 use std::process::ExitCode;
 
-use anyhow::Context;
+use anyhow::{Context, bail};
 use clap::Subcommand;
 use roster_model::{GRPC_OFFSET, HostPort};
 use roster_net::tls::TlsError;
@@ -59,18 +59,21 @@ fn xds_server(server: &NodeAddress) -> anyhow::Result<Value> {
     Ok(json!({"server_uri": server_uri, "channel_creds": [credentials]}))
 }
 
-/// Builds the xDS bootstrap file that points gRPC clients at the nodes, and at one namespace and
+/// Builds the xDS bootstrap file that points gRPC clients at one address, and at one namespace and
 /// group.
 fn bootstrap(place: &ServiceGroup, server: &NodeAddress) -> anyhow::Result<Value> {
-    let mut servers = Vec::new();
-    for node in server.each() {
-        servers.push(xds_server(&node)?);
+    // gRPC uses further entries of `xds_servers` only while a client has no endpoints, if at all.
+    if server.require_one().is_err() {
+        bail!(
+            "gRPC clients do not fail over between the servers of a bootstrap file; give --server \
+             one address: a DNS name that resolves to all nodes, or a proxy in front of them"
+        );
     }
 
     // The gRPC client replaces `%s` with the service in its target, such as `xds:///orders`.
     let name_template = format!("{}~{}~%s", place.namespace, place.group);
     Ok(json!({
-        "xds_servers": servers,
+        "xds_servers": [xds_server(server)?],
         // The Node client fails without an id and a locality.
         "node": {"id": "roster", "locality": {}},
         "client_default_listener_resource_name_template": name_template,
@@ -98,5 +101,17 @@ mod tests {
             "dev~pay~%s"
         );
         assert!(bootstrap(&place, &NodeAddress::plain("n1:65000")).is_err());
+    }
+
+    /// With grpcio 1.86.1, grpc-java 1.85.1 and grpc-js-xds 1.14.1, a running client stays with the
+    /// first of several servers after that has died.
+    #[test]
+    fn several_servers_are_rejected_because_clients_would_not_fail_over() {
+        let place = ServiceGroup {
+            namespace: "dev".into(),
+            group: "pay".into(),
+        };
+        let error = bootstrap(&place, &NodeAddress::plain("n1:8848,n2:8848")).expect_err("a list");
+        assert!(error.to_string().contains("a DNS name"), "{error}");
     }
 }
