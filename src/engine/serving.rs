@@ -22,7 +22,7 @@ pub enum DataState {
     Missing,
     /// The node reads its store, or applies what was committed while it was away.
     CatchingUp,
-    /// The node has found no leader since its start, so it has what it had when it stopped.
+    /// The node has stopped waiting for a leader after its start, and has not caught up since.
     Stale,
     /// The node has caught up with a leader. It may have lost that leader since.
     #[default]
@@ -68,6 +68,11 @@ pub struct RaftFacts {
     pub store: StoreState,
     /// The fences, each with a text that tells an operator what is wrong and what to do.
     pub fences: BTreeMap<Fence, Arc<str>>,
+    /// Whether the node is behind another member, and has applied nothing for a minute.
+    pub is_stuck: bool,
+    /// Whether the node is a voter that has not been in contact with a leader since its start,
+    /// although the other voters have a quorum.
+    pub awaits_leader: bool,
 }
 
 /// What a node knows of itself.
@@ -79,8 +84,6 @@ pub struct NodeFacts<'a> {
     pub raft: &'a RaftFacts,
     /// Whether the voters that the node does not reach could form a quorum without it.
     pub is_cut_off: bool,
-    /// Whether the node has lacked changes for seconds that another member has applied.
-    pub is_lagging: bool,
 }
 
 /// What a node knows of the other members.
@@ -101,11 +104,8 @@ pub enum Unavailability {
     /// The node has not joined its cluster. The text says what it waits for.
     #[error("this node cannot serve persistent data: {0}")]
     NotJoined(Arc<str>),
-    /// The answer would be empty, and the node may only have missed the instances.
-    #[error(
-        "this node knows no such instances, but it is cut off from its cluster and may have missed \
-         them; ask another node"
-    )]
+    /// The answer would be empty or incomplete, and the instances may be registered elsewhere.
+    #[error("this node is cut off from its cluster and may be missing instances; ask another node")]
     CutOff,
 }
 
@@ -193,7 +193,7 @@ impl Default for ServingPolicy {
 /// Decides what a node answers.
 ///
 /// A trouble that all nodes can have at once never ends the service of ephemeral instances: a
-/// fenced member gives up its clients only if it hears a member that serves.
+/// member gives up its clients only to a reachable member that serves.
 pub fn serving_policy(node: NodeFacts<'_>, peers: PeerSummary) -> ServingPolicy {
     let fence = node.raft.fences.first_key_value();
     let persistent = match (fence, node.raft.data) {
@@ -203,18 +203,15 @@ pub fn serving_policy(node: NodeFacts<'_>, peers: PeerSummary) -> ServingPolicy 
     };
 
     // Old data is better than none, so such a node still answers the clients that stay.
-    let is_outdated = node.is_lagging && peers.has_serving_peer;
+    let is_outdated = node.raft.is_stuck && peers.has_serving_peer;
 
     let clients = if fence.is_some_and(|(fence, _)| fence.is_outside()) {
         Clients::Expel
     } else if node.phase == Phase::Loading || node.raft.data == DataState::Missing {
         Clients::Defer
-    } else if fence.is_some() && peers.has_serving_peer {
+    } else if !persistent.is_served() && peers.has_serving_peer {
         Clients::Redirect
-    } else if node.is_cut_off
-        || is_outdated
-        || (persistent == Access::Wait && peers.has_serving_peer)
-    {
+    } else if node.is_cut_off || is_outdated {
         Clients::PreferOthers
     } else {
         Clients::Accept
@@ -229,10 +226,10 @@ pub fn serving_policy(node: NodeFacts<'_>, peers: PeerSummary) -> ServingPolicy 
         Clients::Accept | Clients::PreferOthers => Access::Serve,
     };
 
-    // A change that costs each restarted voter its store must not reach the next voter. That ends
-    // when no quorum is left to protect.
-    let halts_rollout =
-        node.raft.store == StoreState::FailedAtStart && peers.has_quorum_without_this_node;
+    // A change that costs each restarted voter its store or its links must not reach the next
+    // voter. That ends when no quorum is left to protect.
+    let halts_rollout = node.raft.awaits_leader
+        || (node.raft.store == StoreState::FailedAtStart && peers.has_quorum_without_this_node);
 
     ServingPolicy {
         is_ready: node.phase == Phase::Serving
@@ -250,6 +247,12 @@ impl ServingPolicy {
     /// Whether the node answers all reads.
     pub fn serves_everything(&self) -> bool {
         self.persistent.is_served() && self.ephemeral.is_served()
+    }
+
+    /// Whether the node keeps its gRPC and DNS ports open. Many gRPC clients and resolvers leave a
+    /// server that is down, but stay with one that returns errors.
+    pub fn is_open(&self) -> bool {
+        self.ephemeral.is_served()
     }
 
     /// Whether the node is still getting some of its data, so that a request may wait for that.
@@ -339,6 +342,7 @@ mod tests {
                     data,
                     store,
                     fences: fences.clone(),
+                    ..RaftFacts::default()
                 }));
             }
         }
@@ -347,14 +351,15 @@ mod tests {
 
     /// Calls `check` with each combination of facts, and the policy for it.
     fn for_all_facts(check: impl Fn(NodeFacts<'_>, PeerSummary, &ServingPolicy)) {
-        for raft in &all_raft_facts() {
+        for mut raft in all_raft_facts() {
             for phase in [Phase::Loading, Phase::Serving, Phase::Leaving] {
-                for bits in 0..16 {
+                for bits in 0..32 {
+                    raft.is_stuck = bits & 8 != 0;
+                    raft.awaits_leader = bits & 16 != 0;
                     let node = NodeFacts {
                         phase,
-                        raft,
+                        raft: &raft,
                         is_cut_off: bits & 1 != 0,
-                        is_lagging: bits & 8 != 0,
                     };
                     let peers = PeerSummary {
                         has_serving_peer: bits & 2 != 0,
@@ -412,7 +417,7 @@ mod tests {
     #[test]
     fn a_node_keeps_its_clients_only_if_no_other_may_do_better() {
         for_all_facts(|node, peers, policy| {
-            let is_worse = !policy.persistent.is_served() || node.is_lagging;
+            let is_worse = !policy.persistent.is_served() || node.raft.is_stuck;
             let has_better_peer = peers.has_serving_peer && is_worse;
             let is_member = !is_outside(node)
                 && node.phase != Phase::Loading
@@ -423,6 +428,16 @@ mod tests {
                 is_member && !has_better_peer && !node.is_cut_off,
                 "{node:?} {peers:?}"
             );
+        });
+    }
+
+    #[test]
+    fn a_node_that_cannot_serve_takes_no_client_from_one_that_can() {
+        for_all_facts(|node, peers, policy| {
+            if peers.has_serving_peer && !policy.serves_everything() {
+                assert!(policy.check_new_client().is_err(), "{node:?}");
+                assert!(!policy.is_open(), "{node:?}");
+            }
         });
     }
 

@@ -66,7 +66,10 @@ impl CloseReason {
     /// Whether the instances get a lease although the client's death would look just the same. A
     /// client that the node has sent away, in contrast, was alive a moment ago.
     pub fn may_hide_death(self) -> bool {
-        matches!(self, Self::ProxyOutage | Self::Silent | Self::Stalled)
+        matches!(
+            self,
+            Self::ProxyOutage | Self::Silent | Self::Stalled | Self::StreamEnded
+        )
     }
 
     /// Whether the client is probably alive and will register again. Its instances then get a
@@ -196,7 +199,7 @@ impl Cause {
     }
 
     /// Who asked for the change over HTTP, if that is known, even if another node took the request.
-    pub(crate) fn requester(&self) -> Option<&Requester> {
+    pub fn requester(&self) -> Option<&Requester> {
         match self.original() {
             Cause::Request(by) | Cause::Committed(Some(by)) => Some(by),
             _ => None,

@@ -205,7 +205,7 @@ pub(crate) async fn register(
             client: ClientId::address(&instance.ip, instance.port),
             service,
             what: WriteOperation::Register(Published::One(instance)),
-            by: None,
+            by: Some(Box::new(context.principal.requester())),
         };
         return Ok(Prepared::new(write.clone(), move |_| async move {
             let input = context.authorize(Input::Write(write))?;

@@ -85,10 +85,7 @@ use roster_runtime::{
 use thiserror::Error;
 
 use crate::{
-    health::{LagTracker, StarvationDetector},
-    losses::LossSeries,
-    recorder::FlightRecorder,
-    search::SearchCache,
+    health::StarvationDetector, losses::LossSeries, recorder::FlightRecorder, search::SearchCache,
     trend::LoadSamples,
 };
 
@@ -124,7 +121,6 @@ pub struct Ops {
     load: LoadSamples,
     /// The losses for the metrics, as of the last sample.
     sampled_losses: Mutex<Arc<LossSeries>>,
-    lag: Mutex<LagTracker>,
     /// Whether the process of this node runs too rarely.
     starvation: Mutex<StarvationDetector>,
     /// Allows one scan of all events or all clients at a time.
@@ -222,7 +218,6 @@ impl Ops {
             search: SearchCache::default(),
             load: LoadSamples::default(),
             sampled_losses: Mutex::default(),
-            lag: Mutex::default(),
             starvation: Mutex::default(),
             scan_queue: FairQueue::default(),
             config_work: FairQueue::default(),

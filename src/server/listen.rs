@@ -30,11 +30,20 @@ pub(super) fn bind(host: IpAddr, port: u16) -> Result<TcpListener, StartError> {
 }
 
 /// Accepts connections for ever, under admission control, and serves each in its own task. A failed
-/// accept is logged and retried after a pause.
-pub(super) async fn accept(listener: TcpListener, app: Arc<App>, tls: Option<Arc<ClientTls>>) {
+/// accept is logged and retried after a pause. Unless the port `is_open`, each new connection is
+/// closed at once.
+pub(super) async fn accept(
+    listener: TcpListener,
+    app: Arc<App>,
+    tls: Option<Arc<ClientTls>>,
+    is_open: impl Fn() -> bool,
+) {
     let accepting = async {
         loop {
             match listener.accept().await {
+                Ok((_, peer)) if !is_open() => {
+                    tracing::debug!(client = %peer, "closed a connection: this node cannot serve");
+                }
                 Ok((stream, peer)) => {
                     let peer = canonical(peer);
                     let span = tracing::debug_span!(parent: None, "connection", %peer);

@@ -44,7 +44,7 @@ use std::{
 use futures_util::future::BoxFuture;
 pub use own_entry::OwnEntryError;
 use roster_api::{
-    dns,
+    dns::{self, DnsPort},
     http::{Api, Process},
     nacos::udp::UdpPusher,
     router::{Grpc, http_router, http_routes},
@@ -175,7 +175,7 @@ pub enum StopCause {
 /// A running node.
 pub struct Server {
     addresses: [SocketAddr; 2],
-    dns: Option<SocketAddr>,
+    dns: Option<DnsPort>,
     parts: NodeParts,
     signals: Signals,
     tasks: BackgroundTasks,
@@ -343,9 +343,16 @@ impl Server {
         tasks.spawn_until(
             stop,
             "main-port",
-            listen::accept(ports.main, app.clone(), tls.clone()),
+            listen::accept(ports.main, app.clone(), tls.clone(), || true),
         );
-        tasks.spawn_until(stop, "grpc-port", listen::accept(ports.grpc, app, tls));
+        // A gRPC client tries its next address only if the connection fails, not after an error.
+        let runtime = parts.runtime.clone();
+        let is_open = move || runtime.policy().is_open();
+        tasks.spawn_until(
+            stop,
+            "grpc-port",
+            listen::accept(ports.grpc, app, tls, is_open),
+        );
 
         Ok(Self {
             addresses,
@@ -364,7 +371,7 @@ impl Server {
 
     /// The address of the DNS server, if it is on.
     pub fn dns_address(&self) -> Option<SocketAddr> {
-        self.dns
+        self.dns.as_ref().map(|port| port.address)
     }
 
     /// The connections of this node.
@@ -377,9 +384,13 @@ impl Server {
     pub fn ready(&self) -> impl Future<Output = ()> + use<> {
         let authorizer = self.parts.authorizer.clone();
         let runtime = self.parts.runtime.clone();
+        let dns = self.dns.clone();
         async move {
             authorizer.ready().await;
             runtime.wait_for_policy(|policy| policy.is_ready).await;
+            if let Some(mut port) = dns {
+                port.opened().await;
+            }
         }
     }
 
@@ -516,23 +527,22 @@ fn open_recorder(
     }
 }
 
-/// Opens the DNS port and spawns its task. Returns its address, or `None` if DNS is off.
+/// Spawns the task of the DNS server. Returns its port, or `None` if DNS is off.
 fn start_dns(
     tasks: &mut BackgroundTasks,
     stop: &CancellationToken,
     settings: &ServerSettings,
     runtime: &Arc<Runtime>,
-) -> Result<Option<SocketAddr>, StartError> {
+) -> Result<Option<DnsPort>, StartError> {
     let Some(dns_settings) = &settings.dns else {
         return Ok(None);
     };
 
     let address = SocketAddr::new(settings.host, dns_settings.port);
-    let stopped = stop.clone().cancelled_owned();
-    let (bound, serving) = dns::open(settings.host, dns_settings, runtime.clone(), stopped)
+    let (port, serving) = dns::open(settings.host, dns_settings, runtime.clone(), stop.clone())
         .map_err(|cause| StartError::Listen { address, cause })?;
     tasks.spawn("dns", serving);
-    Ok(Some(bound))
+    Ok(Some(port))
 }
 
 #[cfg(test)]

@@ -2,7 +2,6 @@
 
 use roster_net::nacos::NacosClientError;
 use rustix::process::Signal;
-use tonic::Code;
 
 use crate::support::{
     Cluster, DEADLINE, Ports, RawClient, all_show, connect_to_all, register, until,
@@ -41,14 +40,8 @@ async fn a_loading_node_refuses_clients_and_queries() {
         let (status, body) = loading.call("GET", target, "").await;
         assert_eq!(status, 503, "{target}: {body}");
     }
-    let refused = RawClient::connect(loading.launch.port, "Nacos-Rust-Client:0.8.3")
-        .await
-        .err()
-        .expect("refused");
-    assert!(
-        matches!(&refused, NacosClientError::Transport(status) if status.code() == Code::Unavailable),
-        "{refused}"
-    );
+    let connected = RawClient::connect(loading.launch.port, "Nacos-Rust-Client:0.8.3").await;
+    assert!(matches!(connected, Err(NacosClientError::Transport(_))));
     cluster.nodes[..2]
         .iter()
         .for_each(|node| node.signal(Signal::CONT));

@@ -15,8 +15,8 @@ async fn weight(node: &Node) -> Option<f64> {
 }
 
 #[tokio::test]
-async fn a_deregistration_ends_an_override() {
-    for kind in ["ephemeral=true", "ephemeral=false"] {
+async fn an_override_survives_a_quick_new_registration_unless_the_instance_is_persistent() {
+    for (kind, expected) in [("ephemeral=true", None), ("ephemeral=false", Some(1.0))] {
         let node = Node::start().await;
         write(&node, "POST", kind).await;
         for _ in 0..3 {
@@ -24,7 +24,7 @@ async fn a_deregistration_ends_an_override() {
             assert_eq!(weight(&node).await, None, "{kind}");
             write(&node, "DELETE", kind).await;
             write(&node, "POST", kind).await;
-            assert_eq!(weight(&node).await, Some(1.0), "{kind}");
+            assert_eq!(weight(&node).await, expected, "{kind}");
         }
         node.stop().await;
     }

@@ -19,7 +19,12 @@ const LONG: Micros = 60 * SECOND;
 
 /// A plan with three hosts and one provider, and the host to which the provider connects.
 pub fn one_provider(kind: Kind) -> (Plan, usize) {
-    let mut plan = short_plan(1, 3, &[kind]);
+    one_provider_among(3, kind)
+}
+
+/// The same for any number of hosts.
+pub fn one_provider_among(hosts: usize, kind: Kind) -> (Plan, usize) {
+    let mut plan = short_plan(1, hosts, &[kind]);
     let publish = Act::Publish {
         service: 0,
         ports: vec![80],
@@ -128,4 +133,27 @@ fn a_lone_reset_after_a_move_excuses_a_gap() {
 fn the_reset_of_a_connection_that_published_nothing_excuses_no_gap() {
     let plan = reset_after_move(Kind::Python);
     assert_found(&plan, DeliberateBug::ShortLease, "nothing-vanishes");
+}
+
+#[test]
+fn an_empty_list_that_is_withheld_after_a_deregistration_fails() {
+    // Rust stays at a node that is cut off.
+    let (mut plan, host) = one_provider(Kind::Rust);
+    plan.heal_at = START + 80 * SECOND;
+    plan.ends_at = plan.heal_at + SETTLES;
+    act(&mut plan, FAULTS_FROM, 0, Act::Subscribe { service: 0 });
+    fault(
+        &mut plan,
+        START,
+        80 * SECOND,
+        Fault::Split { set: 1 << host },
+    );
+    act(
+        &mut plan,
+        START + 5 * SECOND,
+        0,
+        Act::Withdraw { service: 0 },
+    );
+
+    assert_found(&plan, DeliberateBug::WithholdsEmptyLists, "pushed");
 }

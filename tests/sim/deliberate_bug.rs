@@ -64,6 +64,8 @@ pub enum DeliberateBug {
     ForgetsResets,
     /// A node that is cut off does not move its clients.
     KeepsItsClients,
+    /// A node that is cut off pushes no empty list, even after a deregistration.
+    WithholdsEmptyLists,
     /// A provider is suspected after 3 s instead of 8 s.
     SuspectsEarly,
     /// A provider is suspected after 20 s.

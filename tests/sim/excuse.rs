@@ -43,14 +43,14 @@ pub enum Excuse {
     ImportDuringFault,
 
     // A dead instance is listed.
-    /// The client may be at a member that the node does not hear, which doubles the lease.
+    /// The client may have turned to a member that the node has lost, which adds a node lease.
     LeaseExtended,
     /// Another fault has delayed the start of the lease, or has stopped its clock.
     LeaseBeganLate,
     /// No majority can confirm the death of the owner.
     NoQuorum,
-    /// The client has left a node that was cut off, which cannot see whether it reached the others.
-    Evacuated,
+    /// The node is or was cut off, and cannot see whether the client has reached the others.
+    CutOff,
     /// A member was silent or most were down, and the heartbeats of a client may have gone there.
     HeartbeatLease,
     /// A node without a quorum takes an HTTP client over after 3 minutes, and then still gives it
@@ -70,7 +70,8 @@ pub enum Excuse {
     SilentTogether,
 
     // An older state follows a newer one.
-    /// Two nodes took writes of one HTTP client within the delay of a message.
+    /// No clock orders two writes: they reached two nodes over HTTP within the delay of a message,
+    /// or one reached a node that had started without the steady clock of the others.
     ConcurrentWrites,
     /// Another client publishes the same address.
     SharedAddress,
@@ -86,7 +87,7 @@ pub enum Excuse {
     SubscriberOvertook,
     /// The subscriber did not acknowledge pushes.
     SubscriberMute,
-    /// The node is cut off, and does not push a list in which no healthy instance is left.
+    /// The node is cut off, and does not push a list whose last healthy instance has timed out.
     EmptyListWithheld,
 
     // Others

@@ -60,7 +60,7 @@ controls! {
     LeaseExtended => a_member_that_falls_silent_during_a_lease,
     LeaseBeganLate => a_pause_during_a_lease,
     NoQuorum => a_provider_that_dies_with_most_nodes,
-    Evacuated => a_provider_that_has_crossed_a_cut,
+    CutOff => a_provider_that_has_crossed_a_cut,
     HeartbeatLease => heartbeats_that_end_during_a_pause,
     HeartbeatLeaseAlone => heartbeats_that_end_with_most_nodes,
     HttpTakeover => a_takeover_after_the_last_heartbeat,

@@ -10,6 +10,8 @@ use crate::event::{Micros, SECOND};
 /// How long two hosts may need to reconnect when the path works again: a hanging attempt, a pause,
 /// and another attempt.
 pub const RECOVERY: Micros = 7 * SECOND;
+/// After this time a starting node serves, even if it has reached no other node.
+const STARTUP_SYNC_TIMEOUT: Micros = 55 * SECOND;
 
 /// How long a host may need to get a new list of members, and how much later another one may get
 /// it.
@@ -50,12 +52,16 @@ pub struct Oracle {
     pub evacuators: BTreeSet<usize>,
     /// For each host, the last moment at which most voters were out of its reach.
     cut_off_at: Vec<Option<Micros>>,
+    /// For each host, when that last began.
+    pub cut_off_since: Vec<Micros>,
     /// When a process last ended.
     pub killed_at: Micros,
     /// When a disk was last lost.
     pub wiped_at: Option<Micros>,
     /// When a clock was last changed.
     pub clocks_set_at: Micros,
+    /// Whether a host has begun to serve with a steady clock of its own, and a fault has lasted since.
+    is_clock_split: bool,
     /// When the process of each host started.
     pub began: Vec<Micros>,
     /// When a node last accepted a heartbeat, by client and service.
@@ -79,6 +85,8 @@ pub struct Connection {
     pub closed_in_pause: Option<Micros>,
     /// Whether a node that was cut off asked the client to move.
     pub is_evacuated: bool,
+    /// [`Oracle::is_clock_split`] when it was opened.
+    pub is_clock_split: bool,
     /// The services that were ever registered over it.
     pub services: BTreeSet<u8>,
     /// The services of its [`Oracle::unreported_twins`] that other nodes still had at that time.
@@ -131,9 +139,11 @@ impl Oracle {
             move_requests: 0,
             evacuators: BTreeSet::new(),
             cut_off_at: vec![None; hosts],
+            cut_off_since: vec![0; hosts],
             killed_at: 0,
             wiped_at: None,
             clocks_set_at: 0,
+            is_clock_split: false,
             began: vec![0; hosts],
             beats: BTreeMap::new(),
             writes: BTreeMap::new(),
@@ -152,6 +162,7 @@ impl Oracle {
                 close_reason: None,
                 closed_in_pause: None,
                 is_evacuated: false,
+                is_clock_split: self.is_clock_split,
                 services: BTreeSet::new(),
                 twin_services: Vec::new(),
                 silent_since: None,
@@ -305,11 +316,26 @@ impl Oracle {
             }
         }
 
+        let serves_alone = |host: usize| {
+            let is_apart_since_start = |other: usize| {
+                let since = self.pairs[host * self.hosts + other].disrupted_since;
+                other == host || since.is_some_and(|since| since <= self.began[host])
+            };
+            !is_disrupted(host, host)
+                && now > self.began[host] + STARTUP_SYNC_TIMEOUT
+                && (0..self.hosts).all(is_apart_since_start)
+        };
+        self.is_clock_split =
+            !self.is_whole() && (self.is_clock_split || (0..self.hosts).any(serves_alone));
+
         for host in 0..self.hosts {
             // A host that is cut off may still count the voters that were removed meanwhile.
             let lost = (0..self.voters)
                 .filter(|voter| *voter != host && self.trouble(host, *voter, now).is_some());
             if 2 * lost.count() > self.voters().count() {
+                if !self.was_cut_off(host, now) {
+                    self.cut_off_since[host] = now;
+                }
                 self.cut_off_at[host] = Some(now);
             }
         }

@@ -165,6 +165,15 @@ pub enum Theme {
     /// One fault at a time, with the measured SDKs. No instance may vanish, whatever the leases
     /// are, unless its client is not evacuated from a node that is cut off.
     Everyday,
+    /// Two faults or routine operations that overlap, with the same promise.
+    Pair,
+}
+
+impl Theme {
+    /// Whether the end of a lease is no excuse for a missing instance.
+    pub fn ignores_leases(self) -> bool {
+        matches!(self, Self::Everyday | Self::Pair)
+    }
 }
 
 /// How long the cluster may need to reach the right state after all faults: confirmation of dead
@@ -257,17 +266,19 @@ impl Plan {
         Suffrage::from_non_voter(host >= self.voters)
     }
 
-    /// Whether some hosts are split from the others at any time.
-    pub fn has_split(&self) -> bool {
-        self.actions.iter().any(|action| {
-            matches!(
-                action.deed,
-                Deed::Fault {
-                    fault: Fault::Split { .. },
-                    ..
-                }
-            )
-        })
+    /// Whether the theme lets no instance of this kind of client vanish, whatever its lease is.
+    /// Only a client that stays at a node that is cut off may miss its lease.
+    pub fn promises_no_gap(&self, kind: Kind) -> bool {
+        let may_be_stranded = |action: &Action| match &action.deed {
+            Deed::Fault { fault, .. } => match fault {
+                Fault::Split { .. } => true,
+                Fault::Cut { .. } => self.theme == Theme::Pair,
+                _ => false,
+            },
+            Deed::Act { .. } => false,
+        };
+        self.theme.ignores_leases()
+            && (kind.is_evacuated() || !self.actions.iter().any(may_be_stranded))
     }
 
     /// The same plan with other actions.

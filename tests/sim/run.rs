@@ -1,11 +1,10 @@
 //! Runs one plan or many seeds, on all processors.
 
 use std::{
+    collections::BTreeMap,
+    ops::Range,
     panic::{self, AssertUnwindSafe},
-    sync::{
-        Mutex,
-        atomic::{AtomicU64, Ordering},
-    },
+    sync::Mutex,
     thread,
 };
 
@@ -61,8 +60,13 @@ pub fn notices(bug: DeliberateBug, seeds: u64) -> Option<(u64, String)> {
     quietly(|| (1..=seeds).find_map(noticed))
 }
 
-fn run_world(plan: &Plan, mut world: World) -> Outcome {
-    let panicked = panic::catch_unwind(AssertUnwindSafe(|| world.run())).err();
+fn run_world(plan: &Plan, world: World) -> Outcome {
+    drive(plan, world, World::run)
+}
+
+/// Lets `steps` run a world. A panic counts as a failure.
+pub fn drive(plan: &Plan, mut world: World, steps: impl FnOnce(&mut World)) -> Outcome {
+    let panicked = panic::catch_unwind(AssertUnwindSafe(|| steps(&mut world))).err();
     let panicked = panicked.map(|panic| {
         let text = panic.downcast_ref::<String>().map(String::as_str);
         let text = text
@@ -99,48 +103,24 @@ pub fn run_many(plan: fn(u64) -> Plan, from: u64, count: u64) -> Summary {
         ProgressStyle::with_template("{wide_bar} {pos}/{len} {msg}").expect("a template"),
     );
 
-    let next = AtomicU64::new(from);
-    let seconds = AtomicU64::new(0);
-    let failures = Mutex::new(Vec::new());
-    let moves = Mutex::new(Moves::default());
-    let excuses = Mutex::new(ExcuseTotals::default());
-
-    // Each thread takes the next seed until none is left.
-    let threads = thread::available_parallelism().map_or(2, usize::from);
-    quietly(|| {
-        thread::scope(|scope| {
-            for _ in 0..threads {
-                scope.spawn(|| {
-                    loop {
-                        let seed = next.fetch_add(1, Ordering::Relaxed);
-                        if seed >= from + count {
-                            return;
-                        }
-                        let outcome = run(&plan(seed));
-                        seconds.fetch_add(outcome.cluster_seconds, Ordering::Relaxed);
-                        moves.lock().expect("nobody panics here").add(outcome.moves);
-                        excuses
-                            .lock()
-                            .expect("nobody panics here")
-                            .add(&outcome.excuses);
-                        if let Some(failure) = outcome.failure {
-                            failures
-                                .lock()
-                                .expect("nobody panics here")
-                                .push((seed, failure));
-                        }
-                        bar.inc(1);
-                    }
-                });
-            }
-        });
+    let outcomes = for_each_seed(from..from + count, |seed| {
+        let outcome = run(&plan(seed));
+        bar.inc(1);
+        outcome
     });
-
-    let mut failures = failures.into_inner().expect("nobody panics here");
-    failures.sort();
     bar.finish_and_clear();
 
-    let seconds = seconds.into_inner();
+    let mut seconds = 0;
+    let mut failures = Vec::new();
+    let mut moves = Moves::default();
+    let mut excuses = ExcuseTotals::default();
+    for (seed, outcome) in outcomes {
+        seconds += outcome.cluster_seconds;
+        moves.add(outcome.moves);
+        excuses.add(&outcome.excuses);
+        failures.extend(outcome.failure.map(|failure| (seed, failure)));
+    }
+
     let rate = seconds as f64 / bar.elapsed().as_secs_f64().max(0.001);
     let failed = failures.len();
     let text = format!(
@@ -150,9 +130,36 @@ pub fn run_many(plan: fn(u64) -> Plan, from: u64, count: u64) -> Summary {
     Summary {
         failures,
         text,
-        excuses: excuses.into_inner().expect("nobody panics here"),
-        moves: moves.into_inner().expect("nobody panics here"),
+        excuses,
+        moves,
     }
+}
+
+/// Calls `run` for each of the `seeds`, on all processors. Returns the results by seed.
+pub fn for_each_seed<T: Send>(
+    seeds: Range<u64>,
+    run: impl Fn(u64) -> T + Sync,
+) -> BTreeMap<u64, T> {
+    let (seeds, results) = (Mutex::new(seeds), Mutex::new(BTreeMap::new()));
+    let next_seed = || seeds.lock().expect("nobody panics here").next();
+
+    let threads = thread::available_parallelism().map_or(2, usize::from);
+    quietly(|| {
+        thread::scope(|scope| {
+            for _ in 0..threads {
+                scope.spawn(|| {
+                    while let Some(seed) = next_seed() {
+                        let result = run(seed);
+                        results
+                            .lock()
+                            .expect("nobody panics here")
+                            .insert(seed, result);
+                    }
+                });
+            }
+        });
+    });
+    results.into_inner().expect("nobody panics here")
 }
 
 /// Shortens the plan of a failing seed, and says how to run it again.

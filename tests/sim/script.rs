@@ -25,6 +25,7 @@ pub fn write(plan: &mut Plan, chance: &mut Chance) {
     match plan.theme {
         Theme::Calm => {}
         Theme::Everyday => write_everyday(plan, chance),
+        Theme::Pair => unreachable!("`pairs.rs` writes these plans"),
         Theme::Rolling => write_rolling(plan, chance),
         Theme::Blackout => write_blackout(plan, chance),
         Theme::Sleep => write_sleep(plan, chance),

@@ -330,6 +330,13 @@ impl World {
     }
 
     pub fn push(&mut self, host: usize, client: &ClientId, push: PushNo, list: List) {
+        if self.bug == Some(DeliberateBug::WithholdsEmptyLists)
+            && self.oracle.was_cut_off(host, self.now)
+            && list.hosts == "[]"
+        {
+            return;
+        }
+
         let sessions = self.hosts[host]
             .process
             .iter()

@@ -26,6 +26,7 @@ mod needed_excuses;
 mod network;
 mod oracle;
 mod origins;
+mod pairs;
 mod plan;
 mod properties;
 mod regressions;

@@ -7,6 +7,7 @@ use roster_engine::{
     node::{Input, NodeError, Output, Reply},
     push::{Push, PushContent},
 };
+use roster_model::CommittedChange;
 
 use crate::{
     client::Client,
@@ -39,6 +40,8 @@ pub struct World {
     pub properties: Properties,
     pub databases: Databases,
     pub origins: Option<Origins>,
+    /// What operators have set. Each process gets it at its start.
+    pub committed: Vec<CommittedChange>,
     /// The events as text, if somebody wants to read them.
     pub trace: Option<Vec<String>>,
     pub failure: Option<String>,
@@ -101,6 +104,7 @@ impl World {
             properties: Properties::default(),
             databases: Databases::new(plan),
             origins: plan.origins.map(|how| Origins::new(plan, how)),
+            committed: Vec::new(),
             trace: None,
             failure: None,
             excuses: RefCell::default(),
@@ -228,6 +232,9 @@ impl World {
             .collect();
         let started = &mut self.hosts[host];
         started.start(self.now, peers, self.bug);
+        if !self.committed.is_empty() {
+            started.take(self.now, Input::Committed(self.committed.clone()));
+        }
         let incarnation = started.incarnation;
         let entries = started.disk.entries.len();
         self.note(|| {

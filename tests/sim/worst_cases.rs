@@ -6,7 +6,7 @@ use strum::IntoEnumIterator;
 
 use crate::{
     client::Kind,
-    controls::{START, one_provider},
+    controls::{START, one_provider_among},
     event::{MILLI, Micros, SECOND},
     oracle::RECOVERY,
     plan::{Act, Fault, SETTLES},
@@ -22,12 +22,10 @@ const KINDS: [Kind; 5] = [Kind::Java, Kind::Go, Kind::Python, Kind::Rust, Kind::
 const LONG: Micros = 260 * SECOND;
 /// Longer than the first lease of an evacuated provider.
 const SHORT_CUT: Micros = 80 * SECOND;
+/// The time from the loss of a node to a cut, in which the others confirm that loss.
+const DELAY: Micros = 5 * SECOND;
 /// How far below its bound a stay may be. A node may notice a silent client after 20 s, not 28 s.
 const SLACK: Micros = 9 * SECOND;
-
-fn applies(case: WorstCase, kind: Kind) -> bool {
-    kind.is_evacuated() || !matches!(case, WorstCase::Evacuated | WorstCase::CutEnded)
-}
 
 #[test]
 fn the_guarantees_state_the_bounds_of_the_oracle() {
@@ -40,13 +38,7 @@ fn the_guarantees_state_the_bounds_of_the_oracle() {
         .map(|row| row.split_terminator('|').skip(2).map(str::trim).collect())
         .collect();
 
-    let cell = |case: WorstCase, kind| {
-        if applies(case, kind) {
-            format!("{} s", case.bound(kind) / SECOND)
-        } else {
-            "not moved".to_owned()
-        }
-    };
+    let cell = |case: WorstCase, kind| format!("{} s", case.bound(kind) / SECOND);
     let bounds: Vec<_> = WorstCase::iter()
         .map(|case| KINDS.map(|kind| cell(case, kind)).to_vec())
         .collect();
@@ -56,11 +48,28 @@ fn the_guarantees_state_the_bounds_of_the_oracle() {
 /// Lets a provider die in one of the cases. Returns the run, the node that lists the provider for
 /// the longest time, and the moment from which the bound counts.
 fn provoke(case: WorstCase, kind: Kind) -> (World, usize, Micros) {
-    let (mut plan, host) = one_provider(kind);
+    // Of three nodes, the last one would be cut off.
+    let hosts = if case == WorstCase::MemberMissed {
+        5
+    } else {
+        3
+    };
+    let (mut plan, host) = one_provider_among(hosts, kind);
     plan.heal_at = START + LONG;
     plan.ends_at = plan.heal_at + SETTLES;
-    let (second, third) = ((host + 1) % 3, (host + 2) % 3);
-    let split = Fault::Split { set: 1 << host };
+    let (second, third) = ((host + 1) % hosts, (host + 2) % hosts);
+
+    // A provider that is not evacuated gets its lease from the loss of its node, before the cut.
+    let cut = |lasts| {
+        if kind.is_evacuated() {
+            return vec![(START, lasts, Fault::Split { set: 1 << host })];
+        }
+        let split = Fault::Split { set: 1 << second };
+        vec![
+            (START, LONG, Fault::Crash { host }),
+            (START + DELAY, lasts - DELAY, split),
+        ]
+    };
 
     let faults = match case {
         WorstCase::ClientLost => vec![],
@@ -77,8 +86,8 @@ fn provoke(case: WorstCase, kind: Kind) -> (World, usize, Micros) {
             (START, LONG, Fault::Crash { host }),
             (START, LONG, Fault::Crash { host: third }),
         ],
-        WorstCase::Evacuated => vec![(START, LONG, split)],
-        WorstCase::CutEnded => vec![(START, SHORT_CUT, split)],
+        WorstCase::CutOff => cut(LONG),
+        WorstCase::CutEnded => cut(SHORT_CUT),
     };
     for (at, lasts, what) in faults {
         fault(&mut plan, at, lasts, what);
@@ -86,7 +95,8 @@ fn provoke(case: WorstCase, kind: Kind) -> (World, usize, Micros) {
 
     let mut world = World::new(&plan);
     world.run_until(START);
-    if matches!(case, WorstCase::Evacuated | WorstCase::CutEnded) {
+    let is_moved = kind.is_evacuated() && matches!(case, WorstCase::CutOff | WorstCase::CutEnded);
+    if is_moved {
         // The provider dies as soon as it has left, before it registers again.
         let mut now = START;
         while world.clients[0].host() == Some(host) {
@@ -97,10 +107,10 @@ fn provoke(case: WorstCase, kind: Kind) -> (World, usize, Micros) {
     }
     world.act(0, Act::Die);
 
-    let (witness, from) = match case {
-        WorstCase::Evacuated => (host, world.now),
-        WorstCase::CutEnded => (host, START + SHORT_CUT),
-        _ => (second, START),
+    let witness = if is_moved { host } else { second };
+    let from = match case {
+        WorstCase::CutEnded => START + SHORT_CUT,
+        _ => world.now.max(START),
     };
     (world, witness, from)
 }
@@ -108,7 +118,7 @@ fn provoke(case: WorstCase, kind: Kind) -> (World, usize, Micros) {
 #[test]
 fn nodes_reach_each_bound_and_do_not_exceed_it() {
     for &kind in few_or_all(&KINDS[1..2], &KINDS) {
-        for case in WorstCase::iter().filter(|case| applies(*case, kind)) {
+        for case in WorstCase::iter() {
             let (mut world, witness, from) = provoke(case, kind);
             let bound = from + case.bound(kind);
             // A cut has ended only when the nodes have reconnected.

@@ -48,6 +48,7 @@ mod persistent;
 mod plans;
 mod rolling_restart;
 mod rotation;
+mod safeguards;
 mod server;
 mod sites;
 mod size;

@@ -21,6 +21,7 @@ use std::{
     net::{IpAddr, SocketAddr},
     str::FromStr,
     sync::Arc,
+    time::Duration,
 };
 
 use compact_str::CompactString;
@@ -29,13 +30,17 @@ use fastrand::Rng;
 use metrics::{Counter, counter};
 pub use query::DnsTransport;
 pub use resolver::{QueryOutcome, ResolveContext, Resolver};
+use roster_engine::serving::ServingPolicy;
 use roster_runtime::{Runtime, metrics::names, propagate_panic};
 use serde::{Deserialize, Deserializer, de};
 use thiserror::Error;
-use tokio::{net::TcpListener, task::JoinSet};
+use tokio::{net::TcpListener, sync::watch, task::JoinSet, time::sleep};
 use tokio_util::sync::CancellationToken;
 
 use crate::dns::{rate_limit::SourceRateLimit, udp::UdpSocket};
+
+/// Pause after a failed attempt to open the port again.
+const REOPEN_PAUSE: Duration = Duration::from_secs(1);
 
 /// Settings of the DNS server.
 #[derive(Clone, Debug)]
@@ -96,20 +101,66 @@ impl<'de> Deserialize<'de> for ZoneName {
     }
 }
 
-/// Opens the sockets of the DNS server. Returns the address on which UDP and TCP listen, and the
-/// future that answers queries until `stop` completes.
-pub fn open<S: Future<Output = ()>>(
+/// The port of a running DNS server.
+#[derive(Clone, Debug)]
+pub struct DnsPort {
+    /// The address for UDP and TCP.
+    pub address: SocketAddr,
+    is_open: watch::Receiver<bool>,
+}
+
+impl DnsPort {
+    /// Returns when the port is open, or the server has stopped.
+    pub async fn opened(&mut self) {
+        let _ = self.is_open.wait_for(|is_open| *is_open).await;
+    }
+}
+
+/// Creates the DNS server. Returns its port, and the future that answers queries until `stop` is
+/// cancelled. Fails if the port cannot be opened.
+///
+/// The port is closed while the node has no data to serve. Resolvers skip a closed port, but
+/// CoreDNS caches a SERVFAIL, and nginx stops resolving after one.
+pub fn open(
     host: IpAddr,
     settings: &DnsSettings,
     runtime: Arc<Runtime>,
-    stop: S,
-) -> io::Result<(SocketAddr, impl Future<Output = ()> + use<S>)> {
+    stop: CancellationToken,
+) -> io::Result<(DnsPort, impl Future<Output = ()> + use<>)> {
     let (tcp, udp) = listen(SocketAddr::new(host, settings.port))?;
     let address = tcp.local_addr()?;
+    udp::check_buffers(&udp)?;
     tracing::info!(%address, "answers DNS queries");
 
-    let responder = Arc::new(Responder::new(settings, runtime));
-    Ok((address, serve(tcp, udp, responder, stop)))
+    let responder = Arc::new(Responder::new(settings, runtime.clone()));
+    let (open_signal, is_open) = watch::channel(false);
+    let serving = async move {
+        while let Some((tcp, udp)) = stop.run_until_cancelled(reopen(address, &runtime)).await {
+            open_signal.send_replace(true);
+            let closed = runtime.wait_for_policy(|policy| !policy.is_open());
+            serve(
+                tcp,
+                udp,
+                responder.clone(),
+                stop.run_until_cancelled(closed),
+            )
+            .await;
+            open_signal.send_replace(false);
+        }
+    };
+    Ok((DnsPort { address, is_open }, serving))
+}
+
+/// Opens the sockets as soon as the serving policy allows it.
+async fn reopen(address: SocketAddr, runtime: &Runtime) -> (TcpListener, Vec<UdpSocket>) {
+    loop {
+        runtime.wait_for_policy(ServingPolicy::is_open).await;
+        match listen(address) {
+            Ok(sockets) => return sockets,
+            Err(error) => tracing::error!(%address, %error, "cannot open the DNS port; retrying"),
+        }
+        sleep(REOPEN_PAUSE).await;
+    }
 }
 
 /// Answers queries on all sockets until `stop` completes or the task of a socket ends. Passes on
@@ -118,7 +169,7 @@ async fn serve(
     tcp: TcpListener,
     udp: Vec<UdpSocket>,
     responder: Arc<Responder>,
-    stop: impl Future<Output = ()>,
+    stop: impl Future,
 ) {
     let ended = CancellationToken::new();
     let mut sockets = JoinSet::new();
@@ -129,13 +180,14 @@ async fn serve(
     listener.spawn(tcp::accept(tcp, responder));
 
     tokio::select! {
-        () = stop => {}
+        _ = stop => {}
         Some(task) = sockets.join_next() => propagate_panic(task),
         Some(task) = listener.join_next() => propagate_panic(task),
     }
 
     // The UDP sockets still answer the queries that have arrived.
     ended.cancel();
+    listener.shutdown().await;
     while sockets.join_next().await.is_some() {}
 }
 

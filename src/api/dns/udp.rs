@@ -49,17 +49,18 @@ pub(super) struct UdpSocket {
     rng: Rng,
 }
 
-/// Opens one socket for each CPU, up to [`SOCKETS`], on the same address. Logs a hint if their
-/// buffers are small.
+/// Opens one socket for each CPU, up to [`SOCKETS`], on the same address.
 pub(super) fn open(address: SocketAddr) -> io::Result<Vec<UdpSocket>> {
     let count = if CAN_SHARE_PORTS {
         available_parallelism().map_or(1, usize::from).min(SOCKETS)
     } else {
         1
     };
-    let sockets = (0..count)
-        .map(|_| open_one(address))
-        .collect::<io::Result<Vec<_>>>()?;
+    (0..count).map(|_| open_one(address)).collect()
+}
+
+/// Logs a hint if the receive buffers of the sockets are small.
+pub(super) fn check_buffers(sockets: &[UdpSocket]) -> io::Result<()> {
     let given = sockets.first().map_or(Ok(0), |first| {
         socket2::SockRef::from(&first.socket).recv_buffer_size()
     })?;
@@ -69,7 +70,7 @@ pub(super) fn open(address: SocketAddr) -> io::Result<Vec<UdpSocket>> {
             "the DNS receive buffer is small; set net.core.rmem_max to {RECEIVE_BYTES} or more"
         );
     }
-    Ok(sockets)
+    Ok(())
 }
 
 /// Binds one socket with a large receive buffer, and with `SO_REUSEPORT` so that the others can

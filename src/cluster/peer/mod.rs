@@ -22,12 +22,15 @@ mod link;
 mod logged_once;
 mod outgoing;
 mod peers;
+mod resolver;
 mod service;
 mod tls;
 
 use std::{collections::BTreeMap, fmt, sync::Arc, time::Duration};
 
 pub use authentication::{Authenticated, authenticate};
+#[cfg(test)]
+pub(crate) use calls::PeerConnector;
 pub use calls::PeerDialer;
 use compact_str::CompactString;
 pub use forward::{ForwardError, ForwardedReply};

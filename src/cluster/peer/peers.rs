@@ -27,11 +27,12 @@ use tracing::Instrument;
 
 use crate::peer::{
     Core, ForwardError, ForwardedReply, HandshakeError, MESSAGE_BYTES, PeerSettings,
-    calls::{connect, tcp},
+    calls::{PeerConnector, connect, tcp},
     forward::{decode_answer, encode_write},
     handshake::{NodeCredentials, RemoteNode},
     link::{LinkError, PeerChannelClient, PeerLink, endpoint, feed_node},
     outgoing::{DropReason, count_dropped},
+    resolver::Resolver,
 };
 
 /// The address of a member has the wrong form.
@@ -53,6 +54,7 @@ pub struct Peers {
     /// order.
     changing: Mutex<()>,
     offset: u16,
+    pub(super) resolver: Resolver,
     /// Notified when a connection to a member has ended or cannot be opened. Raft then checks
     /// whether its leader has died.
     pub(crate) connection_failed: Notify,
@@ -83,6 +85,7 @@ impl Peers {
         let peers = Self {
             credentials: Arc::new(NodeCredentials::new(settings, &core.cluster())),
             offset: settings.offset,
+            resolver: Resolver::default(),
             connection_failed: Notify::new(),
             links: watch::Sender::new(PeerLinks::default()),
             changing: Mutex::default(),
@@ -105,6 +108,11 @@ impl Peers {
     ) -> Result<(), AddressError> {
         let _changing = self.changing.lock();
         let links = self.links_to(members.keys())?;
+        self.resolver.retain(|host| {
+            let mut endpoints = links.iter().map(|link| link.endpoint.uri());
+            endpoints.any(|endpoint| endpoint.host() == Some(host))
+        });
+
         // The node first: it ignores links to nodes that it does not know.
         feed_node(&*self.core, Input::Membership { members });
         self.links.send_if_modified(|before| {
@@ -205,6 +213,15 @@ impl Peers {
     /// Connects to all members and reconnects when a stream ends. Follows changes of the members.
     /// Never returns.
     pub fn dial(self: Arc<Self>) -> BoxFuture<'static, ()> {
+        let connector = tcp(&self.resolver);
+        self.dial_over(connector)
+    }
+
+    /// Like [`Self::dial`], with a `connector` that the simulation replaces.
+    pub(crate) fn dial_over(
+        self: Arc<Self>,
+        connector: impl PeerConnector,
+    ) -> BoxFuture<'static, ()> {
         Box::pin(async move {
             let mut changes = self.links.subscribe();
             let mut tasks = JoinSet::new();
@@ -215,7 +232,8 @@ impl Peers {
 
                 for link in links.iter() {
                     if !running.iter().any(|task| Arc::ptr_eq(&task.link, link)) {
-                        let handle = tasks.spawn(self.clone().run_link(link.clone()));
+                        let handle =
+                            tasks.spawn(self.clone().run_link(link.clone(), connector.clone()));
                         running.push(LinkTask {
                             link: link.clone(),
                             handle,
@@ -235,11 +253,13 @@ impl Peers {
     }
 
     /// Keeps the stream of one link open. Never returns.
-    async fn run_link(self: Arc<Self>, link: Arc<PeerLink>) {
+    async fn run_link(self: Arc<Self>, link: Arc<PeerLink>, connector: impl PeerConnector) {
         let span = tracing::debug_span!("link", peer = %link.address);
-        link.run(&*self.core, &self.connection_failed, || self.open(&link))
-            .instrument(span)
-            .await;
+        link.run(&*self.core, &self.connection_failed, || {
+            self.open(&link, connector.clone())
+        })
+        .instrument(span)
+        .await;
     }
 
     /// Queues a message for a node, or drops it if that is not possible. The node repeats important
@@ -376,11 +396,16 @@ impl Peers {
     /// Connects to a member, does the handshake, and asks whether it accepts this node as a member.
     /// Returns who answered, and a client that never reconnects. Fails if another link already has
     /// a stream to that node.
-    async fn open(&self, link: &PeerLink) -> Result<(Incarnation, PeerChannelClient), LinkError> {
+    async fn open(
+        &self,
+        link: &PeerLink,
+        connector: impl PeerConnector,
+    ) -> Result<(Incarnation, PeerChannelClient), LinkError> {
         let endpoint = self
             .rerouted_endpoint(link)
             .unwrap_or_else(|| link.endpoint.clone());
-        let (socket, answering) = connect(&self.credentials, tcp(), endpoint.uri().clone()).await?;
+        let (socket, answering) =
+            connect(&self.credentials, connector, endpoint.uri().clone()).await?;
         let peer = answering.incarnation;
         if link.is_foreign.load(Relaxed) {
             return Err(LinkError::OtherGroup);

@@ -57,6 +57,10 @@ pub trait Consensus: Send + Sync {
         }
     }
 
+    /// Compares the applied index of this node with those that the other members report. Call it
+    /// regularly: the health report and the serving policy depend on the result.
+    fn measure_lag(&self) {}
+
     /// The main addresses of the voters: one set, two while the voters change, and none while this
     /// node knows no group.
     fn voter_sets(&self) -> Vec<Vec<CompactString>> {

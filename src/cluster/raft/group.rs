@@ -39,7 +39,7 @@ use crate::{
             foreign_nodes::ForeignNodes,
             identity::{IdentityFile, MemberIdentity, MemberIdentityError},
         },
-        monitoring::health::DiskScan,
+        monitoring::{health::DiskScan, lag::LagTracker},
         requests::{
             outbox::Outbox,
             proposal_ids::ProposalIds,
@@ -222,6 +222,7 @@ pub struct Group {
     pub(crate) foreign_nodes: Mutex<ForeignNodes>,
     /// What the last scan of the data directory has found.
     pub(crate) disk_scan: Mutex<DiskScan>,
+    pub(crate) lag: Mutex<LagTracker>,
     pub(crate) outbox: Outbox,
 }
 
@@ -294,6 +295,7 @@ impl Group {
             applied: Mutex::default(),
             replica: ReadReplica::default(),
             foreign_nodes: Mutex::default(),
+            lag: Mutex::default(),
             outbox: Outbox::default(),
         }))
     }

@@ -237,6 +237,8 @@ impl Group {
 
     /// Records why Raft no longer runs on this node, so that requests are refused with that reason.
     fn record_stop(&self, running: &RunningRaft, reason: &StopReason) {
+        // No leader can reach this node any more.
+        self.diagnosis.set_awaits_leader(false);
         match reason {
             StopReason::Stopped => self.set_participation(Err(NotRunning::Stopping)),
             StopReason::IdentityChanged => {

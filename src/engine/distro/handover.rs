@@ -182,6 +182,21 @@ impl Distro {
         (newest.order() > ended.order()).then(|| newest.client.id.clone())
     }
 
+    /// Whether the application of `own` has published one of its instances over another
+    /// connection, which is not open at this node.
+    pub(crate) fn has_predecessor(
+        &self,
+        service: ServiceNo,
+        own: &Publisher,
+        registry: &Registry,
+    ) -> bool {
+        let others = registry.overlapping(service, &own.client.id, own.instances());
+        others.iter().any(|other| {
+            other.client.attributes() == own.client.attributes()
+                && !self.owns((service, other.client.number))
+        })
+    }
+
     /// The publication that replaced a removed one when its client reconnected. Follows the chain
     /// of tombstones, because the client may have moved several times. `None` if no existing
     /// publication is found within [`limits::SUCCESSORS`] steps.

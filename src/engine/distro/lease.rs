@@ -2,9 +2,9 @@
 //!
 //! 1. The cause and the SDK give the length. Later news of the client may only raise the end.
 //! 2. The clock stands while this node is paused or no node serves ([`LeaseTime`]).
-//! 3. While another member is missed, the lease goes on, for at most its own length.
-//! 4. An evacuated client without a successor stays until one node lease after the evacuation, and
-//!    for at most 3 minutes more than its lease.
+//! 3. After the loss of another member, the lease goes on, for at most one more node lease.
+//! 4. While this node is cut off, a lease without a successor does not end. After an evacuation it
+//!    lasts one more node lease. Together that adds at most 3 minutes.
 //! 5. A replacement or a reused address ends the lease at once (`handover.rs`).
 //!
 //! Each node computes the end for itself. An end that all nodes share would be wrong: a node that
@@ -22,6 +22,8 @@ use crate::membership::ALONE_MILLIS;
 pub(crate) enum LeaseCause {
     /// The node of the client is down, has restarted, or leaves.
     NodeLost,
+    /// The node of the client has been silent for 3 minutes, and no majority has confirmed that.
+    NodeGivenUp,
     /// The node of the client found the connection closed after its own pause, and cannot know why.
     NodePaused,
     /// The connection ended in a way after which the client is expected back.
@@ -44,7 +46,7 @@ impl LeaseCause {
     /// Why the connection ended. `None` if its node could not observe that.
     pub(super) fn close_reason(self) -> Option<CloseReason> {
         match self {
-            Self::NodeLost | Self::NodePaused => None,
+            Self::NodeLost | Self::NodeGivenUp | Self::NodePaused => None,
             Self::Closed(reason) => Some(reason),
             Self::Evacuated => Some(CloseReason::Moved),
         }
@@ -54,16 +56,6 @@ impl LeaseCause {
     pub(super) fn expiry(self, owner: Incarnation) -> Cause {
         self.close_reason()
             .map_or(Cause::LeaseOver(owner.node), Cause::ReconnectLeaseOver)
-    }
-
-    /// Whether the client has left a running node for another one, or may have. While this node is
-    /// cut off, such a client may be on the other side.
-    fn may_follow_evacuation(self) -> bool {
-        match self {
-            Self::NodePaused | Self::Evacuated => true,
-            Self::Closed(reason) => reason == CloseReason::Moved,
-            Self::NodeLost => false,
-        }
     }
 }
 
@@ -98,9 +90,10 @@ pub(super) struct Lease {
 /// The reasons why a node may not have heard that a client has registered again.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Doubts {
-    /// Until when the node lacks the changes of another member, as far as it knows.
+    /// Until when the client may be at, or on its way from, a member that the node has lost.
     pub(super) member_missed_until: Option<LeaseTime>,
-    /// When the node was last evacuating. `None` if it knows a successor of the publication.
+    /// The present while the node is cut off, and otherwise when it was last evacuating. `None` if
+    /// it knows a successor of the publication.
     pub(super) evacuated_until: Option<LeaseTime>,
 }
 
@@ -183,9 +176,10 @@ impl LeaseSettings {
     pub(crate) fn length(&self, cause: LeaseCause, sdk: Sdk) -> Millis {
         match cause {
             // The client may run into its timeouts at a silent node before it finds another one.
-            LeaseCause::NodeLost | LeaseCause::NodePaused | LeaseCause::Evacuated => {
-                self.node.of(sdk)
-            }
+            LeaseCause::NodeLost
+            | LeaseCause::NodeGivenUp
+            | LeaseCause::NodePaused
+            | LeaseCause::Evacuated => self.node.of(sdk),
             LeaseCause::Closed(_) => self.reconnect.of(sdk),
         }
     }
@@ -195,16 +189,17 @@ impl LeaseSettings {
         let mut end = lease.base_end;
 
         if let Some(missed_until) = doubts.member_missed_until {
-            let limit = lease.base_end + self.length(lease.cause, sdk);
+            let limit = lease.base_end + self.node.of(sdk);
             end = end.max(missed_until.min(limit));
         }
 
+        // The clients of a node that was given up have had their 3 minutes.
         if let Some(evacuated_until) = doubts.evacuated_until
-            && lease.cause.may_follow_evacuation()
+            && lease.cause != LeaseCause::NodeGivenUp
         {
             // The members on the other side of the cut keep their instances for as long.
             let limit = lease.base_end + ALONE_MILLIS;
-            let awaited_until = evacuated_until + self.length(LeaseCause::Evacuated, sdk);
+            let awaited_until = evacuated_until + self.node.of(sdk);
             end = end.max(awaited_until.min(limit));
         }
         end
@@ -246,8 +241,9 @@ mod tests {
     use super::*;
 
     const LEASES: LeaseSettings = LeaseSettings::DEFAULT;
-    const CAUSES: [LeaseCause; 6] = [
+    const CAUSES: [LeaseCause; 7] = [
         LeaseCause::NodeLost,
+        LeaseCause::NodeGivenUp,
         LeaseCause::NodePaused,
         LeaseCause::Closed(CloseReason::Silent),
         LeaseCause::Closed(CloseReason::ProxyOutage),
@@ -267,17 +263,17 @@ mod tests {
     }
 
     #[test]
-    fn each_doubt_extends_the_leases_of_its_causes() {
+    fn each_doubt_extends_a_lease_up_to_its_limit() {
         // The ends for Java, in the order of `CAUSES`.
         for (missed, evacuated, expected) in [
-            (None, None, [30, 30, 10, 10, 10, 30]),
-            (Some(15), None, [30, 30, 15, 15, 15, 30]),
-            (Some(45), None, [45, 45, 20, 20, 20, 45]),
-            (Some(900), None, [60, 60, 20, 20, 20, 60]),
-            (None, Some(0), [30, 30, 10, 10, 30, 30]),
-            (None, Some(100), [30, 130, 10, 10, 130, 130]),
-            (None, Some(900), [30, 210, 10, 10, 190, 210]),
-            (Some(900), Some(5), [60, 60, 20, 20, 35, 60]),
+            (None, None, [30, 30, 30, 10, 10, 10, 30]),
+            (Some(15), None, [30, 30, 30, 15, 15, 15, 30]),
+            (Some(45), None, [45, 45, 45, 40, 40, 40, 45]),
+            (Some(900), None, [60, 60, 60, 40, 40, 40, 60]),
+            (None, Some(0), [30; 7]),
+            (None, Some(100), [130, 30, 130, 130, 130, 130, 130]),
+            (None, Some(900), [210, 30, 210, 190, 190, 190, 210]),
+            (Some(900), Some(15), [60, 60, 60, 45, 45, 45, 60]),
         ] {
             let ends = CAUSES.map(|cause| end(cause, Sdk::Java, missed, evacuated));
             assert_eq!(ends, expected, "missed {missed:?}, evacuated {evacuated:?}");
@@ -294,7 +290,8 @@ mod tests {
                     let after_miss = end(cause, sdk, missed, None);
                     let after_evacuation = end(cause, sdk, None, evacuated);
 
-                    assert!((length..=2 * length).contains(&after_miss));
+                    let node_lease = LEASES.node.of(sdk) / 1_000;
+                    assert!((length..=length + node_lease).contains(&after_miss));
                     assert!((length..=length + 180).contains(&after_evacuation));
                     let after_both = end(cause, sdk, missed, evacuated);
                     assert_eq!(after_both, after_miss.max(after_evacuation));

@@ -151,7 +151,9 @@ pub(crate) struct Distro {
     /// proves that this copy is outdated. The copy lives until its lease ends. Two rounds of
     /// digests are added for the nodes to notice the difference.
     journal_horizon: Millis,
-    /// The last time at which this node was evacuating.
+    /// Whether this node serves and is cut off.
+    is_cut_off: bool,
+    /// The last time at which this node was evacuating because of a cut.
     last_evacuating: Option<LeaseTime>,
     counts: DistroCounts,
 }
@@ -184,6 +186,7 @@ impl Distro {
 
             last_disruption: Tick::default(),
             journal_horizon: leases.longest_stay() + 2 * limits::VERIFY_MILLIS,
+            is_cut_off: false,
             last_evacuating: None,
             counts: DistroCounts::default(),
         }

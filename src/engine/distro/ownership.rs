@@ -42,8 +42,8 @@ impl Distro {
 
     /// The milliseconds that another node must still keep a publication. `None` without a lease.
     ///
-    /// Only the node that has evacuated a client passes the extension on. A member that restarts at
-    /// the end of the cut needs it, because the client may have been moved again just then.
+    /// It includes the extension by an evacuation. A member that restarts at the end of the cut
+    /// needs that, because the client may have been moved again just then.
     pub(super) fn lease_to_send(
         &self,
         now: Tick,
@@ -54,10 +54,12 @@ impl Distro {
         let record = self.records.get(number);
         let location @ (_, client) = record.location?;
 
-        let mut doubts = Doubts::default();
-        if record.owner().node == self.this.node {
-            doubts.evacuated_until = self.evacuated_until(now, location, registry);
-        }
+        let doubts = Doubts {
+            member_missed_until: None,
+            evacuated_until: self
+                .last_evacuating
+                .filter(|until| self.awaits_client(now, *until, location, registry)),
+        };
         let sdk = registry.client(client).attributes().sdk();
         let end = self.leases.lease_end(lease, sdk, doubts);
 
@@ -79,10 +81,13 @@ impl Distro {
         self.orphans.add(number, Lease { cause, base_end }, end);
     }
 
-    /// Records that this node is evacuating. The clients that it has moved may be at members that
-    /// it does not hear, so their leases are extended.
-    pub(crate) fn note_evacuating(&mut self, now: Tick) {
-        self.last_evacuating = Some(self.lease_time(now));
+    /// Records whether this node is cut off, and evacuates because of that. Clients may then be at
+    /// members that it does not reach, or on their way back, so all leases are extended.
+    pub(crate) fn note_cut(&mut self, now: Tick, is_cut_off: bool, is_evacuating: bool) {
+        self.is_cut_off = is_cut_off;
+        if is_cut_off && is_evacuating {
+            self.last_evacuating = Some(self.lease_time(now));
+        }
     }
 
     /// Applies changes of the members: records which incarnations have ended, publishes the new
@@ -143,7 +148,11 @@ impl Distro {
             } else {
                 self.reconcile(now, number, cluster, |distro, record| {
                     let end = distro.node_down_lease_end(now, record, registry)?;
-                    Some((LeaseCause::of_replica(record.owner(), None), end))
+                    let cause = match LeaseCause::of_replica(record.owner(), None) {
+                        LeaseCause::NodeLost if end <= now => LeaseCause::NodeGivenUp,
+                        cause => cause,
+                    };
+                    Some((cause, end))
                 });
                 self.queue_lease_for_trace(now, number);
             }
@@ -348,12 +357,13 @@ impl Distro {
             }
 
             let sdk = registry.client(client).attributes().sdk();
-            let length = self.leases.length(lease.cause, sdk);
-            let is_member_missed = members.may_have_successor(now, owner, length);
+            let is_member_missed = members.may_have_successor(now, owner, self.leases.node.of(sdk));
             let lease_now = self.lease_time(now);
             let doubts = Doubts {
                 member_missed_until: is_member_missed.then(|| lease_now + limits::REPAIR_MILLIS),
-                evacuated_until: self.evacuated_until(now, (service, client), registry),
+                evacuated_until: (self.is_cut_off.then_some(lease_now))
+                    .or(self.last_evacuating)
+                    .filter(|until| self.awaits_client(now, *until, (service, client), registry)),
             };
 
             // A doubt can end at any time, so an extended lease is checked again soon.
@@ -376,23 +386,22 @@ impl Distro {
         }
     }
 
-    /// When this node was last evacuating, if that can still extend the lease of a publication.
-    /// `None` if the publication has a successor, because its client has then been found.
-    fn evacuated_until(
+    /// Whether a cut that lasted `until` then can still extend the lease of a publication. It cannot
+    /// if the publication has a successor, because its client has then been found.
+    fn awaits_client(
         &self,
         now: Tick,
+        until: LeaseTime,
         (service, client): Location,
         registry: &Registry,
-    ) -> Option<LeaseTime> {
-        // An old evacuation extends nothing, so it is not worth a search for the successor.
-        let evacuated_until = self.last_evacuating?;
-        if self.lease_time(now).since(evacuated_until) >= self.leases.node.longest() {
-            return None;
-        }
-
-        let publisher = registry.publisher(service, client)?;
-        let successor = Self::find_successor(service, &publisher, registry);
-        successor.is_none().then_some(evacuated_until)
+    ) -> bool {
+        // An old cut extends nothing, so it is not worth a search for the successor.
+        self.lease_time(now).since(until) < self.leases.node.longest()
+            && registry
+                .publisher(service, client)
+                .is_some_and(|publisher| {
+                    Self::find_successor(service, &publisher, registry).is_none()
+                })
     }
 
     /// When the oldest tombstone may be forgotten. That is earlier while all members reach each

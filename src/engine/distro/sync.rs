@@ -44,7 +44,11 @@ impl Distro {
 
         // States made for one member are sent to the others as well.
         let mut built = BTreeMap::new();
-        for Member { progress, .. } in &mut members.all {
+        for member in &mut members.all {
+            let mut direct_senders = reachable.clone();
+            direct_senders.retain(|owner| !member.needs_relay_of(owner.node));
+
+            let progress = &mut member.progress;
             if progress.resend_if_timed_out(now) {
                 self.counts.timeouts += 1;
             }
@@ -56,7 +60,7 @@ impl Distro {
             }
 
             // The digest comes last, because it includes the states before it.
-            self.scan_batch(now, progress, &reachable);
+            self.scan_batch(now, progress, &direct_senders);
             if let Some(states) = self.next_states(now, progress, registry, &mut built) {
                 out.push((to, states));
             }

@@ -39,14 +39,14 @@ impl MemberSettings {
     };
 }
 
-/// Silence after which a member is down although no majority misses it, in milliseconds. Nacos
-/// keeps the clients of a dead node for so long.
+/// Silence after which a member that no node reaches is down although no majority says so, in
+/// milliseconds. Nacos keeps the clients of a dead node for so long.
 pub(crate) const ALONE_MILLIS: Millis = 180_000;
 
 /// A change in the liveness of a member's incarnation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Transition {
-    /// The member was down, and its messages arrive again.
+    /// The member was down, and its messages arrive again, here or at another member.
     Returned(Incarnation),
     /// A majority of the voters reports the member as silent, or it was removed from the cluster.
     /// The leases of its clients begin.
@@ -100,9 +100,13 @@ pub struct Member {
     pub heard: Option<Tick>,
     /// The time of the last message, while the member is [`Contact::Silent`].
     pub(super) silent_since: Option<Tick>,
+    /// The start of the last silence that has ended, or the last message before a restart.
+    last_lost_at: Option<Tick>,
+    /// When another member last confirmed that this silent member is alive.
+    witnessed_at: Option<Tick>,
     /// The nodes that the member reports as silent.
     pub(super) reports_silent: BTreeSet<NodeId>,
-    /// How many other members it has, according to its last heartbeat.
+    /// How many other members it has, according to its last heartbeat. Zero before the first one.
     peer_count: u32,
     /// The report in the member's last heartbeat.
     health: Option<HealthReport>,
@@ -210,11 +214,16 @@ impl Member {
             .map(Transition::Returned)
     }
 
+    /// When the member, which has been silent `since` then, is down even without a majority.
+    fn give_up_at(&self, since: Tick) -> Tick {
+        since.max(self.witnessed_at.unwrap_or(since)) + ALONE_MILLIS
+    }
+
     /// The earliest time at which the member becomes suspect or down, or must be sent something.
     fn next_due(&self, settings: &MemberSettings) -> Option<Tick> {
         let silence = match self.silent_since {
             _ if self.peer.state == MemberState::Down => None,
-            Some(since) => Some(since + ALONE_MILLIS),
+            Some(since) => Some(self.give_up_at(since)),
             None => self.heard.map(|at| at + settings.suspect),
         };
         let ack =
@@ -370,24 +379,25 @@ impl Members {
         &self.cluster
     }
 
-    /// Whether a client that lost `owner` may have registered again at another member whose changes
-    /// have not reached this node, because that member is silent or resyncing. The client's lease
-    /// is then extended. Members that have been suspect for longer than the `lease` of the client
-    /// do not count.
+    /// Whether a client that lost `owner` may have turned to another member, without this node
+    /// knowing the result. Its lease is then extended. That is so if this node lacks the changes of
+    /// that member, or has lost that member less than the `lease` of the client ago.
     pub(crate) fn may_have_successor(&self, now: Tick, owner: Incarnation, lease: Millis) -> bool {
-        let others = self
+        let mut others = self
             .all
             .iter()
             .filter(|member| member.peer.incarnation != Some(owner));
-        others
-            .filter(|member| member.peer.phase == Phase::Serving)
-            .any(|member| match member.contact() {
-                Contact::Silent(since) => {
-                    now.since(since) < self.settings.suspect.saturating_add(lease)
-                }
+        others.any(|member| {
+            let lost_at = member.silent_since.or(member.last_lost_at);
+            let is_lost_lately = lost_at
+                .is_some_and(|at| now.since(at) < self.settings.suspect.saturating_add(lease));
+            let lacks_changes = match member.contact() {
+                Contact::Unknown | Contact::Silent(_) => false,
                 Contact::Resyncing => true,
-                Contact::Unknown | Contact::Current => false,
-            })
+                Contact::Current => member.replicas_verified.is_none(),
+            };
+            is_lost_lately || (lacks_changes && member.peer.phase == Phase::Serving)
+        })
     }
 
     /// Whether the contact with all members is [`Contact::Current`]. Then this node has their
@@ -581,6 +591,7 @@ impl Members {
                 peer,
                 progress,
                 absent_since: member.absent_since,
+                last_lost_at: member.heard,
                 ..Member::default()
             };
         }
@@ -635,7 +646,7 @@ impl Members {
         let member = &mut self.all[index];
         member.stale_since = member.stale_since.or(member.silent_since);
         member.heard = Some(now.tick);
-        member.silent_since = None;
+        member.last_lost_at = member.silent_since.take().or(member.last_lost_at);
 
         // The phase never goes back, because a heartbeat may have been overtaken.
         let previous_phase = member.peer.phase;
@@ -674,9 +685,15 @@ impl Members {
         // The member may lack the recent changes of the nodes that it has just lost.
         let mut reports_silent = BTreeSet::new();
         reports_silent.extend(heartbeat.missed.iter().copied());
+        let is_first_report = member.peer_count == 0;
         for node in reports_silent.difference(&member.reports_silent) {
-            // Go back further if an earlier outage had already left its replicas incomplete.
-            let since = relay_start(time.saturating_sub(heartbeat.stale_for));
+            // Go back further if an earlier outage had already left its replicas incomplete. A
+            // first report does not tell when the silence began.
+            let since = if is_first_report {
+                HybridTime::default()
+            } else {
+                relay_start(time.saturating_sub(heartbeat.stale_for))
+            };
             member.progress.start_scan(Some(*node), since);
         }
         member.reports_silent = reports_silent;
@@ -692,7 +709,7 @@ impl Members {
 
     /// Marks members as suspect when they have been silent for too long. Marks them as down, and
     /// queues a [`Transition`], when a majority of the voters finds them silent, or after
-    /// [`ALONE_MILLIS`].
+    /// [`ALONE_MILLIS`]. A member that another one reaches is down only by such a majority.
     pub(crate) fn poll(&mut self, now: Tick) {
         // Find all silent members first, because their last reports must not count as votes.
         for member in &mut self.all {
@@ -713,14 +730,21 @@ impl Members {
             let Some(since) = member.silent_since else {
                 continue;
             };
+
+            let is_silent_for_majority = self.is_silent_for_majority(member);
+            let is_alive = !is_silent_for_majority && self.is_reachable_for_others(member);
+            let member = &mut self.all[index];
+            if is_alive {
+                member.witnessed_at = Some(now);
+                let phase = member.peer.phase;
+                self.transitions
+                    .extend(member.set_status(MemberState::Suspect, phase));
+                continue;
+            }
             if member.peer.state == MemberState::Down {
                 continue;
             }
-
-            let is_silent_for_majority = self.is_silent_for_majority(member);
-            let member = &mut self.all[index];
-            let is_down = is_silent_for_majority || now.since(since) >= ALONE_MILLIS;
-            if !is_down {
+            if !is_silent_for_majority && now < member.give_up_at(since) {
                 member.peer.state = MemberState::Suspect;
                 continue;
             }
@@ -860,11 +884,6 @@ impl Members {
             self.health = Some(report);
             self.hurry_heartbeats(now);
         }
-    }
-
-    /// Whether the last report of this node says that it does not keep up with the others.
-    pub(crate) fn is_lagging(&self) -> bool {
-        self.health.as_ref().is_some_and(|report| report.is_lagging)
     }
 
     /// The main addresses of the third members that `member` does not hear. Empty while `member`

@@ -2,7 +2,7 @@
 //!
 //! If node A cannot reach node B, it names B in its heartbeats. Node C then tells A the incarnation
 //! of B, relays B's publications, and confirms when all are sent. So A can serve complete lists
-//! without ever having reached B.
+//! without ever having reached B. For as long as C names that incarnation, A knows that B is alive.
 
 use compact_str::CompactString;
 use roster_model::{NodeId, Tick};
@@ -15,7 +15,8 @@ use crate::{
 
 impl Members {
     /// The reports about third members for the next heartbeat to `to`: the incarnations of those
-    /// that it cannot reach or knows by an old id.
+    /// that it cannot reach or knows by an old id. Unless `to` has asked for a report, it is proof
+    /// that this node receives the messages of that incarnation.
     pub(super) fn gossip_for(&self, to: &Member) -> Vec<MemberGossip> {
         let requests = &to.progress.relay_requests;
 
@@ -32,21 +33,23 @@ impl Members {
             }
         }
 
-        let misses_unknown_node = to.reports_silent.iter().any(|node| self.is_unknown(*node));
-        if !misses_unknown_node {
-            return gossip;
-        }
-
-        // The receiver misses a node that is unknown here, so a machine may have come back with an
+        // If the receiver misses a node that is unknown here, a machine may have come back with an
         // empty disk. Unless the receiver learns the new id, the two never confirm the death of
         // that member.
+        let misses_unknown_node = to.reports_silent.iter().any(|node| self.is_unknown(*node));
         for member in &self.all {
             let address = &member.peer.listed_address;
             let is_requested = requests.iter().any(|request| request.address == address);
             if is_requested || *address == to.peer.listed_address {
                 continue;
             }
-            if member.contact().is_receiving() && member.peer.takes_clients() {
+
+            let is_missed = misses_unknown_node
+                || member
+                    .peer
+                    .id()
+                    .is_some_and(|id| to.reports_silent.contains(&id));
+            if is_missed && member.contact().is_receiving() && member.peer.takes_clients() {
                 gossip.push(MemberGossip {
                     address: address.clone(),
                     incarnation: member.peer.incarnation,
@@ -55,6 +58,17 @@ impl Members {
             }
         }
         gossip
+    }
+
+    /// Whether a reachable member reports that it receives the messages of `member`.
+    pub(super) fn is_reachable_for_others(&self, member: &Member) -> bool {
+        let witnesses = self
+            .all
+            .iter()
+            .filter(|other| other.contact().is_receiving());
+        witnesses.flat_map(|witness| &witness.known).any(|report| {
+            report.incarnation.is_some() && report.incarnation == member.peer.incarnation
+        })
     }
 
     /// Whether neither this node nor any member has this id.
@@ -85,10 +99,8 @@ impl Members {
                 continue;
             }
 
-            // A report that this node did not ask for counts only if a silent member has a new id.
-            let is_replaced =
-                member.contact().is_silent() && member.peer.id() != Some(incarnation.node);
-            let is_wanted = requested.contains(&report.address) || is_replaced;
+            // A report that this node did not ask for counts only if a silent member has restarted.
+            let is_wanted = requested.contains(&report.address) || member.contact().is_silent();
             if !is_wanted {
                 continue;
             }

@@ -9,8 +9,8 @@
 //! `MemberState` is the verdict: up, suspect or down.
 //!
 //! A member is suspect when it is silent, or does not receive this node's messages. It is down when
-//! it is silent here and for a majority of the voters, or when it has been silent here for
-//! `ALONE_MILLIS`. A pause of this node does not count as silence.
+//! it is silent here and for a majority of the voters, or when neither this node nor a reachable
+//! member has reached it for `ALONE_MILLIS`. A pause of this node does not count as silence.
 
 mod cluster;
 mod failure_detector;

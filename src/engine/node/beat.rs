@@ -172,6 +172,7 @@ impl Node {
             service,
             Published::One(*instance),
             Heartbeats::Expected,
+            None,
         )?;
         Ok(Reply::Beat(Beat::Alive { interval }))
     }

@@ -11,7 +11,7 @@ use crate::{
     distro::{ClientHold, LeaseCause},
     membership::Peer,
     node::{Node, proxy_outage::Provider},
-    registry::{ClientNo, Publisher, Registry},
+    registry::{ClientNo, Publisher, Registry, ServiceNo},
 };
 
 impl Node {
@@ -71,6 +71,7 @@ impl Node {
         };
         self.fuzzy_watches.forget(client);
         let hold = self.decide_hold(now.tick, client, reason);
+        self.reconnected.remove(&client);
         self.holds.extend(hold.map(|hold| (client, hold)));
         let disconnect = if hold.is_some() {
             Registry::orphan
@@ -92,7 +93,9 @@ impl Node {
         if self.is_in_doubt(client) {
             return Some(self.hold_after_pause(client));
         }
-        let may_reconnect = reason.expects_reconnect() || self.members.phase == Phase::Leaving;
+        let may_reconnect = reason.expects_reconnect()
+            || self.members.phase == Phase::Leaving
+            || self.may_be_switching(now, client, reason);
         if !may_reconnect {
             return None;
         }
@@ -114,6 +117,30 @@ impl Node {
             until: now + leases.length(cause, sdk),
             cause,
         })
+    }
+
+    /// Records that a client has reconnected, if its first publication for `service` succeeds one
+    /// that the same application made over another connection.
+    pub(super) fn note_reconnect(&mut self, service: ServiceNo, client: ClientNo) {
+        if let Some(publisher) = self.registry.publisher(service, client)
+            && !publisher.client.id.is_address()
+            && self
+                .distro
+                .has_predecessor(service, &publisher, &self.registry)
+        {
+            self.reconnected.insert(client);
+        }
+    }
+
+    /// Whether the SDK may have closed this connection only because it has opened another one.
+    ///
+    /// After a lost connection, the SDKs for Java and Python sometimes connect twice. They cancel
+    /// the streams of the first new connection, even if they have just registered on it.
+    fn may_be_switching(&self, now: Tick, number: ClientNo, reason: CloseReason) -> bool {
+        let client = self.registry.client(number);
+        reason == CloseReason::StreamEnded
+            && self.reconnected.contains(&number)
+            && now.since(client.since) < self.distro.node_down_lease(client.attributes())
     }
 
     /// Starts the leases of a held client, once the registry has removed its subscriptions. A

@@ -145,12 +145,14 @@ impl Evacuee {
         }
     }
 
-    /// Gives up the fast retries, and returns the pause before the next attempt.
+    /// Gives up the fast retries, and returns the pause before the next attempt. That is long
+    /// enough for the SDK to register again.
     fn back_off(&mut self) -> Millis {
         let first_slow_attempt = self.fast_retries() + 1;
         self.attempts = self.attempts.max(first_slow_attempt);
         let step = usize::from(self.attempts - first_slow_attempt);
-        BACKOFF_MILLIS[step.min(BACKOFF_MILLIS.len() - 1)]
+        let time_to_register = self.sdk.map_or(0, |sdk| sdk.reconnect_lease);
+        BACKOFF_MILLIS[step.min(BACKOFF_MILLIS.len() - 1)].max(time_to_register)
     }
 }
 
@@ -404,9 +406,9 @@ impl Node {
     /// Begins or continues the evacuation, and appends the moves that are due to `out`.
     pub(super) fn poll_evacuation(&mut self, now: Tick, out: &mut Vec<Output>) {
         // Only across a cut does this node miss where its clients have registered again.
-        if self.evacuator.is_evacuating() && self.cluster().is_cut_off() {
-            self.distro.note_evacuating(now);
-        }
+        let is_cut_off = self.loading.is_none() && self.cluster().is_cut_off();
+        self.distro
+            .note_cut(now, is_cut_off, self.evacuator.is_evacuating());
 
         self.evacuator.state = match std::mem::take(&mut self.evacuator.state) {
             State::Connected => State::Connected,

@@ -31,7 +31,12 @@ mod suspicion;
 #[cfg(test)]
 mod tests;
 
-use std::{collections::BTreeMap, net::IpAddr, sync::Arc, time::Duration};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    net::IpAddr,
+    sync::Arc,
+    time::Duration,
+};
 
 use compact_str::CompactString;
 pub use dry_run::DryRun;
@@ -188,6 +193,8 @@ pub struct Node {
     evacuator: Evacuator,
     /// Held clients whose subscriptions are still being removed.
     holds: BTreeMap<ClientNo, ClientHold>,
+    /// The local clients that have registered again what they had published over a lost connection.
+    reconnected: BTreeSet<ClientNo>,
     proxy_outages: ProxyOutages,
     cluster_version: ClusterVersion,
     /// While a forwarded write is applied: the time at which the first node received it. Its
@@ -255,6 +262,7 @@ impl Node {
             pause: PauseDetector::new(now.tick),
             evacuator: Evacuator::default(),
             holds: BTreeMap::new(),
+            reconnected: BTreeSet::new(),
             proxy_outages: ProxyOutages::default(),
             cluster_version: ClusterVersion::FIRST,
             forwarded_write_time: None,
@@ -406,10 +414,7 @@ impl Node {
 
             // Other members.
             Input::Membership { members } => self.membership(now, members),
-            Input::Health(report) => {
-                self.members.set_health(now.tick, report);
-                self.update_policy(now.tick);
-            }
+            Input::Health(report) => self.members.set_health(now.tick, report),
             Input::QuorumWithoutThisNode(has_quorum) => {
                 self.has_quorum_without_this_node = has_quorum;
                 self.update_policy(now.tick);

@@ -43,7 +43,6 @@ impl Node {
             phase: cluster.phase,
             raft: &self.raft_facts,
             is_cut_off: cluster.is_cut_off(),
-            is_lagging: self.members.is_lagging(),
         };
         let peers = PeerSummary {
             has_serving_peer: self.members.all.iter().any(serves_everything),
@@ -55,7 +54,7 @@ impl Node {
             return;
         }
         self.policy = Arc::new(policy);
-        self.registry.keeps_timed_out_services = self.policy.doubts_empty_lists;
+        self.registry.set_cut_off(self.policy.doubts_empty_lists);
         self.reader.set_policy(self.policy.clone());
         self.push
             .set_policy(now, self.policy.clone(), &self.registry);

@@ -2,13 +2,18 @@
 //!
 //! Persistent instances are changed by proposals, and reach the registry by [`Input::Committed`].
 
+use std::net::IpAddr;
+
 use compact_str::format_compact;
 use roster_model::{
     Cause, ClientId, HybridTime, Instance, InstanceId, Now, Publication, Published, Requester,
     ServiceKey, SteadyTime,
 };
 
-use crate::node::{Input, Node, NodeError, Reply};
+use crate::{
+    node::{Input, Node, NodeError, Reply},
+    registry::Requested,
+};
 
 /// A change of what a client publishes for a service. One node may forward it to another.
 #[derive(Clone, Debug, PartialEq)]
@@ -19,7 +24,8 @@ pub struct Write {
     pub service: ServiceKey,
     /// The change.
     pub what: WriteOperation,
-    /// Who asked for a deregistration over HTTP. It may be another program than the client.
+    /// Who sent a registration or deregistration over HTTP. It may be another application than the
+    /// client.
     pub by: Option<Box<Requester>>,
 }
 
@@ -100,16 +106,23 @@ impl Node {
 
         // Keep the old publication, to see below which overridden instances the client removed.
         let overridden = self.registry.publication_with_overrides(&service, &client);
+        let source = by.as_ref().map(|requester| requester.address);
         let reply = match what {
-            WriteOperation::Register(content) => {
-                self.register(now, &client, &service, content, Heartbeats::NotExpected)
-            }
+            WriteOperation::Register(content) => self.register(
+                now,
+                &client,
+                &service,
+                content,
+                Heartbeats::NotExpected,
+                source,
+            ),
             WriteOperation::RegisterBeating(instance) => self.register(
                 now,
                 &client,
                 &service,
                 Published::One(*instance),
                 Heartbeats::Expected,
+                source,
             ),
             WriteOperation::Beat(instance) => self.beat(now, &client, &service, instance),
             WriteOperation::Deregister => {
@@ -123,8 +136,9 @@ impl Node {
 
         // An operator's override ends when the client removes the instance.
         if let Some(before) = overridden {
+            let requested = self.requested_here(now, source);
             self.change(now, Cause::Client, |registry| {
-                registry.end_overrides(&service, &before, None);
+                registry.end_overrides(&service, &before, requested);
             });
         }
         reply
@@ -132,7 +146,7 @@ impl Node {
 
     /// Registers the client's instances, replacing its previous ones. If heartbeats are expected,
     /// the registration expires without them. Any other one ends when the client disconnects or
-    /// deregisters it.
+    /// deregisters it. `source` is the address that an HTTP request came from.
     ///
     /// A batch also ends the leased publications of the program's previous connection that share an
     /// address with it. SDKs deregister a part of a batch by registering the rest, and the old
@@ -144,7 +158,11 @@ impl Node {
         service: &ServiceKey,
         mut content: Published,
         heartbeats: Heartbeats,
+        source: Option<IpAddr>,
     ) -> Result<Reply, NodeError> {
+        let requested = self.requested_here(now, source);
+        self.resolve_ending_overrides(now, service, client, content.instances(), requested);
+
         let beating = heartbeats == Heartbeats::Expected;
         let registered_at = self.generate_ids(now, service, content.instances_mut());
         let rank = self.rank_of_registration(now, client, service, &content);
@@ -165,6 +183,7 @@ impl Node {
         if is_first {
             self.address_reuse
                 .registered(now.tick, (service_no, client_no), &self.registry);
+            self.note_reconnect(service_no, client_no);
         }
 
         // SDKs deregister a part of a batch by registering the rest. The whole batch may still be
@@ -184,6 +203,31 @@ impl Node {
             self.beats.forget(service_no, client_no);
         }
         Ok(Reply::Done)
+    }
+
+    fn requested_here(&self, now: Now, source: Option<IpAddr>) -> Requested {
+        Requested {
+            at: self.steady_time(now.tick),
+            source,
+            is_local: true,
+        }
+    }
+
+    /// Keeps or ends the overrides of recently deregistered `instances`, before `client` registers
+    /// them.
+    pub(super) fn resolve_ending_overrides(
+        &mut self,
+        now: Now,
+        service: &ServiceKey,
+        client: &ClientId,
+        instances: &[Instance],
+        requested: Requested,
+    ) {
+        if self.registry.has_ending_overrides() {
+            self.change(now, Cause::Client, |registry| {
+                registry.resolve_ending_overrides(service, client, instances, requested);
+            });
+        }
     }
 
     /// The rank of a new registration, which decides what lists show if two clients publish the

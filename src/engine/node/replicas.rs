@@ -6,7 +6,7 @@ use roster_model::{
 
 use crate::{
     node::Node,
-    registry::{ClientNo, Publisher, ServiceNo, SharedPublisher},
+    registry::{ClientNo, Publisher, Requested, ServiceNo, SharedPublisher},
 };
 
 impl Node {
@@ -32,6 +32,17 @@ impl Node {
 
         // Keep the old publication, to see below which overridden instances the client removed.
         let overridden = self.publication_losing_overrides(state);
+        let requester = state.ended.as_ref().and_then(Cause::requester);
+        let requested = Requested {
+            source: requester.map(|requester| requester.address),
+            at: state.version.time,
+            is_local: false,
+        };
+        if let Some(publication) = &state.publication {
+            let instances = publication.content.instances();
+            self.resolve_ending_overrides(now, service, client, instances, requested);
+        }
+
         let cause = self.replica_cause(state);
         let location = match &state.publication {
             Some(publication) => Some(self.change(now, cause, |registry| {
@@ -54,9 +65,8 @@ impl Node {
 
         if let Some(overridden) = overridden {
             let cause = Cause::Reported(state.owner.node, None);
-            let deregistered_at = Some(state.version.time);
             self.change(now, cause, |registry| {
-                registry.end_overrides(service, &overridden, deregistered_at);
+                registry.end_overrides(service, &overridden, requested);
             });
         }
     }

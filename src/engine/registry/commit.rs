@@ -178,9 +178,12 @@ impl Registry {
         let new_instances = instances_of(new_publisher);
         let maintenance = self.views.maintenance_table();
         let read_until = self.service(number).read_until();
+        let may_be_alive = self.is_cut_off && new.is_none() && self.cause().is_timeout();
         let old = self.commit(number, |commit| {
             let old = commit.replace_publisher(now, (number, client), new);
             let old_instances = instances_of(old.as_deref());
+            commit.view.is_incomplete |=
+                may_be_alive && commit.view.count_unshared(client, old_instances, &[]) > 0;
             commit.update_maintenance(&maintenance, read_until, old_instances, new_instances);
             old
         });
@@ -198,6 +201,9 @@ impl Registry {
             view.count_unshared(client, new_instances, old_instances),
             view.count_unshared(client, old_instances, new_instances),
         );
+        if view.is_incomplete {
+            self.incomplete_services.insert(number);
+        }
         if new.is_some() && view.subscribers.contains_key(&client) {
             service.caller_count.lock().mark_as_provider(client);
         }

@@ -63,6 +63,7 @@ impl Registry {
                 let number = self.find_or_create(&service);
                 let key = CommittedKey::Override(service, address.clone());
                 // Cancel a pending removal of the previous override, because this one replaces it.
+                self.take_ending_override(&key);
                 self.ended_overrides.remove(&key);
                 self.edit_settings(number, &key, |view, record| {
                     let entry = record.override_entry(now, view, address);
@@ -105,7 +106,10 @@ impl Registry {
             CommittedChange::Gone(CommittedKey::Instance(service, ip, port)) => {
                 self.deregister_persistent(&service, &ip, port);
             }
-            CommittedChange::Gone(key) => self.unset(&key),
+            CommittedChange::Gone(key) => {
+                self.unset(&key);
+                self.take_ending_override(&key);
+            }
             // The registry does not keep these.
             CommittedChange::Put(_) => {}
             CommittedChange::Requested(_requester, change) => self.apply_change(*change),

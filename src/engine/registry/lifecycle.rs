@@ -34,6 +34,7 @@ impl Registry {
             self.service_index
                 .remove(self.hasher.hash_one(&service.key), number);
             self.views.write_index().remove(&service);
+            self.incomplete_services.remove(&number);
             // The node cannot follow changes of a service that is gone.
             self.changes
                 .events
@@ -42,9 +43,19 @@ impl Registry {
         }
     }
 
+    /// Records whether this node is cut off from its cluster. Afterwards no service is incomplete.
+    pub(crate) fn set_cut_off(&mut self, is_cut_off: bool) {
+        self.is_cut_off = is_cut_off;
+        if !is_cut_off {
+            for number in std::mem::take(&mut self.incomplete_services) {
+                self.service(number).lock().is_incomplete = false;
+            }
+        }
+    }
+
     /// Does one batch of the work that is due: chooses failover sites again, unlists services that
-    /// stayed empty, sweeps hosts, and cleans up after disconnected clients. Call it again at
-    /// `Registry::next_due`.
+    /// stayed empty, ends overrides, sweeps hosts, and cleans up after disconnected clients. Call
+    /// it again at `Registry::next_due`.
     pub(crate) fn expire(&mut self) {
         // Each commit chooses the site of its service again, even if it changes nothing else.
         for _ in 0..limits::EXPIRED_PER_POLL {
@@ -59,7 +70,8 @@ impl Registry {
             let Some((number, ())) = self.empty_services.pop_due(self.now) else {
                 break;
             };
-            if self.keeps_timed_out_services && self.service(number).lock().has_timed_out {
+            // Gateways delete the route of a service that a node does not name.
+            if self.is_cut_off && self.service(number).lock().has_timed_out {
                 let next_check = self.now + self.limits.empty_service_retention.max(1_000);
                 self.empty_services.add(number, (), next_check);
                 continue;
@@ -73,6 +85,7 @@ impl Registry {
             self.forget_if_unused(number);
         }
 
+        self.end_due_overrides();
         self.continue_sweep();
 
         // Continue the removal of one client. This comes last, because a service that it empties

@@ -73,6 +73,7 @@ pub use history::{RevisionError, StateHash};
 pub use hosts::{HostedService, MaintenanceMark};
 pub use listener_departures::DepartedListener;
 pub use listener_table::{HeldContent, ListenerTable, ListeningClient, LongPollEntry};
+pub(crate) use overrides::Requested;
 use quota::InstanceQuota;
 pub use record::{DrainMark, address};
 use roster_model::{
@@ -178,11 +179,16 @@ pub struct Registry {
     leaving_providers: VecDeque<(ClientNo, Cause)>,
     /// Listed services without instances, due when lists do not show them any more.
     empty_services: DelayedTasks<ServiceNo, ()>,
-    /// Whether an empty service stays listed if its instances have only timed out. Gateways delete
-    /// the route of a service that a node does not name, so a node that is cut off keeps it.
-    pub(crate) keeps_timed_out_services: bool,
+    /// Whether this node is cut off from its cluster.
+    is_cut_off: bool,
+    /// The services with [`ServiceView::is_incomplete`].
+    incomplete_services: BTreeSet<ServiceNo>,
     /// Services with something set on them.
     services_with_settings: BTreeSet<ServiceNo>,
+    /// Overrides of deregistered instances that end unless their clients register again.
+    ending_overrides: BTreeMap<CommittedKey, overrides::EndingOverride>,
+    /// When those end whose deregistration this node has taken.
+    grace_periods: DelayedTasks<CommittedKey, ()>,
     /// Overrides that have ended here, with their times, until the Raft group removes or replaces
     /// them.
     ended_overrides: BTreeMap<CommittedKey, SteadyTime>,
@@ -222,8 +228,11 @@ impl Registry {
             leaving: VecDeque::new(),
             leaving_providers: VecDeque::new(),
             empty_services: DelayedTasks::default(),
-            keeps_timed_out_services: false,
+            is_cut_off: false,
+            incomplete_services: BTreeSet::new(),
             services_with_settings: BTreeSet::new(),
+            ending_overrides: BTreeMap::new(),
+            grace_periods: DelayedTasks::default(),
             ended_overrides: BTreeMap::new(),
             sweeps: BTreeMap::new(),
             selecting: BTreeSet::new(),
@@ -431,6 +440,7 @@ impl Registry {
             sweeping,
             self.empty_services.next_due(),
             self.failover.due.next_due(),
+            self.grace_periods.next_due(),
         ]
         .into_iter()
         .flatten()

@@ -1,20 +1,63 @@
 //! Overrides of ephemeral instances end with a deregistration.
 //!
-//! A deregistration needs no quorum. So each node that hears of it ends the override in its own
-//! registry at once, and then has it removed from the Raft group
-//! (`cluster/raft/requests/expiry.rs`). After any other end of a registration the same process may
-//! come back, so the override stays, and the next registration *inherits* it.
+//! A deregistration needs no quorum. So a node ends the override in its own registry, and then
+//! has it removed from the Raft group (`cluster/raft/requests/expiry.rs`).
+//!
+//! Spring Cloud Alibaba deregisters and registers again after a config refresh. So the override
+//! ends only after a grace period, or as soon as another client registers the address.
+//!
+//! After any other end of a registration the same process may come back, so the override stays, and
+//! the next registration *inherits* it.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    net::IpAddr,
+};
 
 use roster_model::{
-    Address, Amendment, ClientId, CommittedChange, CommittedKey, EventKind, Instance, ServiceKey,
-    SteadyTime, limits,
+    Address, Amendment, ClientId, CommittedChange, CommittedKey, EventKind, Instance, Millis,
+    ServiceKey, SteadyTime, limits,
 };
 
 use crate::registry::{
     ClientNo, Publisher, Registry, ServiceNo, SharedPublisher, address, service::instances_of,
 };
+
+/// How long an override outlives the deregistration of its instance.
+const GRACE_MILLIS: Millis = 5_000;
+
+/// When and from where a client registered or deregistered.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Requested {
+    pub(crate) at: SteadyTime,
+    /// The address that an HTTP request came from, if this node knows it.
+    pub(crate) source: Option<IpAddr>,
+    /// Whether this node took the request.
+    pub(crate) is_local: bool,
+}
+
+/// The override of a deregistered instance that has not ended yet.
+#[derive(Debug)]
+pub(super) struct EndingOverride {
+    /// When the override was set.
+    set_at: SteadyTime,
+    client: ClientId,
+    deregistration: Requested,
+}
+
+impl EndingOverride {
+    /// Whether the process that deregistered has made this registration, within the grace period.
+    fn is_kept_by(&self, client: &ClientId, registration: Requested) -> bool {
+        // Over HTTP, each process that registers an address is the same client. Only the node that
+        // takes the registration knows its source.
+        let has_other_source = client.is_address()
+            && registration.is_local
+            && registration.source != self.deregistration.source;
+        self.client == *client
+            && !has_other_source
+            && registration.at <= self.deregistration.at + GRACE_MILLIS
+    }
+}
 
 impl Registry {
     /// A client's publication for a service, but only if one of its instances has an override or a
@@ -38,17 +81,17 @@ impl Registry {
             .then(|| publisher.clone())
     }
 
-    /// Ends the overrides of the instances in `before` that their client no longer publishes, and
-    /// notes them for removal from the Raft group.
+    /// Starts the grace period for the overrides of the instances in `before` that their client no
+    /// longer publishes.
     ///
     /// An override stays if another client already had the address when it was set, or if it was
-    /// set after `deregistered_at`. That is the time of a deregistration at another node, and
-    /// `None` for a local one.
+    /// set after a deregistration at another node. It ends at once if a newer client has the
+    /// address, or if the instance was imported.
     pub(crate) fn end_overrides(
         &mut self,
         service: &ServiceKey,
         before: &Publisher,
-        deregistered_at: Option<SteadyTime>,
+        requested: Requested,
     ) {
         let Some(view) = self.find(service).map(|number| self.service(number).view()) else {
             return;
@@ -64,15 +107,84 @@ impl Registry {
             let Some(value) = &entry.value else { continue };
 
             let is_used = Self::is_override_used(view.at(address.parts()), before, value.at);
-            let was_set_later = deregistered_at.is_some_and(|at| value.at > at);
+            let was_set_later = !requested.is_local && value.at > requested.at;
 
-            if !is_used && !was_set_later {
-                let key = CommittedKey::Override(service.clone(), address);
-                // Remove it on this node at once, as if Raft had already committed the removal.
-                self.apply_committed(CommittedChange::Gone(key.clone()));
-                self.ended_overrides.insert(key, value.at);
+            if is_used || was_set_later {
+                continue;
+            }
+
+            let has_newer_client = view
+                .at(address.parts())
+                .any(|(publisher, _)| publisher.order() > before.order());
+            let key = CommittedKey::Override(service.clone(), address);
+            if has_newer_client || before.client.id.origin().is_some() {
+                self.end_override(key, value.at);
+                continue;
+            }
+
+            let ending = EndingOverride {
+                set_at: value.at,
+                client: before.client.id.clone(),
+                deregistration: requested,
+            };
+            // Another node may only have missed the next registration. It waits for Raft to remove
+            // the override, or for a registration to decide.
+            if requested.is_local {
+                self.grace_periods
+                    .add(key.clone(), (), self.now + GRACE_MILLIS);
+            }
+            self.ending_overrides.insert(key, ending);
+        }
+    }
+
+    /// Whether any override is in its grace period.
+    pub(crate) fn has_ending_overrides(&self) -> bool {
+        !self.ending_overrides.is_empty()
+    }
+
+    /// Ends the grace periods of the overrides of `instances`, which `client` is about to register.
+    /// An override stays if that is the process that deregistered, and ends otherwise.
+    pub(crate) fn resolve_ending_overrides(
+        &mut self,
+        service: &ServiceKey,
+        client: &ClientId,
+        instances: &[Instance],
+        requested: Requested,
+    ) {
+        for instance in instances {
+            let key = CommittedKey::Override(service.clone(), address(instance));
+            if let Some(ending) = self.take_ending_override(&key)
+                && !ending.is_kept_by(client, requested)
+            {
+                self.end_override(key, ending.set_at);
             }
         }
+    }
+
+    /// Ends one batch of the overrides whose grace period is over.
+    pub(super) fn end_due_overrides(&mut self) {
+        for _ in 0..limits::EXPIRED_PER_POLL {
+            let Some((key, ())) = self.grace_periods.pop_due(self.now) else {
+                break;
+            };
+            if let Some(ending) = self.ending_overrides.remove(&key) {
+                self.end_override(key, ending.set_at);
+            }
+        }
+    }
+
+    /// Forgets that an override is about to end.
+    pub(super) fn take_ending_override(&mut self, key: &CommittedKey) -> Option<EndingOverride> {
+        let ending = self.ending_overrides.remove(key)?;
+        self.grace_periods.remove(key.clone());
+        Some(ending)
+    }
+
+    /// Removes an override on this node, as if Raft had already committed that, and notes it for
+    /// removal from the Raft group.
+    fn end_override(&mut self, key: CommittedKey, set_at: SteadyTime) {
+        self.apply_committed(CommittedChange::Gone(key.clone()));
+        self.ended_overrides.insert(key, set_at);
     }
 
     /// Whether one of the `publishers` of an address keeps its override alive: the client of

@@ -246,6 +246,9 @@ pub struct ServiceView {
     /// Whether the last publication that ended or changed did so because a lease or a heartbeat
     /// timed out. Its client may be alive at a node that this one does not reach.
     pub(crate) has_timed_out: bool,
+    /// Whether this node is cut off, and has removed an instance after a timeout since the cut
+    /// began.
+    pub is_incomplete: bool,
     /// Whether the next direct registration decides `ephemeral`, because the last instances were
     /// all imported.
     pub(super) takes_any_kind: bool,

@@ -45,6 +45,7 @@ starved = the process of { $address } gets too little CPU time, so its answers a
 give-node-cpu = Raise the CPU limit of the node, or move it to a machine with less load. Check also whether the machine swaps.
 read-replica = { $address } may have recent changes only in memory, because its link with the leader is broken, or its store is behind
 node-cut-off = { $address } is cut off from the majority of the voters
+check-cluster-port = The other voters have a quorum. Check the firewall rules for the cluster port, and do not restart another node yet.
 node-catching-up = { $address } is catching up with the other nodes
 stop-no-other-node = Stop no other node until `roster cluster ok-to-stop` allows it. If this lasts, check the disk, the load and the network of the node.
 data-may-be-old = { $address } hears no leader, so the configs and persistent instances that it serves may be old

@@ -73,7 +73,7 @@ origin-failed = 无法访问另一个注册中心，或请求被它拒绝（{ $m
 conflict = 与当前状态冲突（{ $message }）
 no-quorum = 集群目前无法写入，未做任何修改。多数节点必须运行并能互相访问（{ $message }）
 unavailable = 此节点暂时无法处理，未做任何修改。请稍后重试（{ $message }）
-cut-off = 此节点与集群失去联系，无法确定是否真的没有实例。请询问其他节点（{ $message }）
+cut-off = 此节点与集群失去联系，可能缺少部分实例。请询问其他节点（{ $message }）
 outcome-unknown = 结果未知，修改可能仍会生效。请先查看再重试（{ $message }）
 internal = 服务器出错（{ $message }）
 

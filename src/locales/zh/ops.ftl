@@ -45,6 +45,7 @@ starved = { $address } 的进程获得的 CPU 时间太少，因此响应迟缓
 give-node-cpu = 请提高该节点的 CPU 限额，或将它迁移到负载较低的机器，并检查机器是否在使用交换空间。
 read-replica = { $address } 最近的变更可能只保存在内存中，因为它与 leader 之间的链路已中断，或它的存储落后
 node-cut-off = { $address } 与多数投票节点失去联系
+check-cluster-port = 其他投票节点仍构成多数。请检查集群端口的防火墙规则，暂时不要重启其他节点。
 node-catching-up = { $address } 正在追赶其他节点
 stop-no-other-node = 在 `roster cluster ok-to-stop` 允许之前，不要停止其他节点。如果持续如此，请检查该节点的磁盘、负载和网络。
 data-may-be-old = { $address } 联系不到主节点，因此它提供的配置和持久实例可能已过时

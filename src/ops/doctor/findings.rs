@@ -257,11 +257,15 @@ fn check_own_health(
             phrase!(language, "read-replica", address),
             phrase!(language, "check-network-between-nodes"),
         )),
-        HealthState::CutOff => findings.push(Finding::serious(
-            FindingKind::CutOff,
-            phrase!(language, "node-cut-off", address),
-            phrase!(language, "majority-voters-must-run"),
-        )),
+        HealthState::CutOff => {
+            let problem = phrase!(language, "node-cut-off", address);
+            let advice = if verdict.is_read_only() {
+                phrase!(language, "majority-voters-must-run")
+            } else {
+                phrase!(language, "check-cluster-port")
+            };
+            findings.push(Finding::serious(FindingKind::CutOff, problem, advice));
+        }
         HealthState::Starting | HealthState::Joining | HealthState::CatchingUp => {
             let problem = phrase!(language, "node-catching-up", address);
             let advice = phrase!(language, "stop-no-other-node");

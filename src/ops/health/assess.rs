@@ -38,6 +38,7 @@ impl Observation {
             .skip(1)
             .filter(|other| other.silent_for.is_none() && other.phase == Phase::Serving);
         let is_heard = self.silent_for.is_none()
+            || polled_leader(nodes) == Some(&self.address)
             || (self.phase == Phase::Serving
                 && witnesses.any(|other| !other.unreachable.contains(&self.address)));
 
@@ -94,6 +95,16 @@ impl Observation {
     }
 }
 
+/// The leader from which the observer fetches entries as a read replica. A leader answers those
+/// requests only while it has a quorum, even if the observer receives no heartbeat of any voter.
+fn polled_leader(nodes: &[Observation]) -> Option<&CompactString> {
+    let report = nodes.first()?.report.as_ref()?;
+    match &report.leader {
+        LeaderContact::Follows(leader) if report.is_read_replica => Some(leader),
+        _ => None,
+    }
+}
+
 /// Computes the state of each member and the verdict. The first of the `nodes` is the observer.
 pub(super) fn assess(nodes: &[Observation], voter_sets: Vec<Vec<CompactString>>) -> ClusterHealth {
     let mut health = ClusterHealth {
@@ -115,7 +126,12 @@ pub(super) fn assess(nodes: &[Observation], voter_sets: Vec<Vec<CompactString>>)
     let own_report = nodes.first().and_then(|this| this.report.as_ref());
     let is_cut_off = own_report.is_some_and(|report| report.is_cut_off);
     let leader = find_leader(nodes, &health);
-    health.verdict = find_verdict(&health, leader.is_some(), is_cut_off);
+    let has_quorum = match &leader {
+        Some(leader) if polled_leader(nodes) == Some(leader) => true,
+        Some(_) => is_quorum(&health, may_support_leader),
+        None => !is_cut_off && is_quorum(&health, |node| node.can_vote),
+    };
+    health.verdict = find_verdict(&health, has_quorum, leader.is_some());
     if !health.verdict.is_read_only() {
         let spare = spare_voters(&health, |node| node.state == HealthState::Healthy);
         health.failure_tolerance = spare.unwrap_or_default();
@@ -181,12 +197,7 @@ fn find_leader(nodes: &[Observation], health: &ClusterHealth) -> Option<CompactS
     None
 }
 
-fn find_verdict(health: &ClusterHealth, has_leader: bool, is_cut_off: bool) -> ClusterVerdict {
-    let has_quorum = if has_leader {
-        is_quorum(health, may_support_leader)
-    } else {
-        !is_cut_off && is_quorum(health, |node| node.can_vote)
-    };
+fn find_verdict(health: &ClusterHealth, has_quorum: bool, has_leader: bool) -> ClusterVerdict {
     let is_whole = health
         .nodes
         .iter()

@@ -6,7 +6,6 @@
 //! from that result whether a node can be stopped.
 
 mod assess;
-mod lag;
 mod starvation;
 mod stop;
 #[cfg(test)]
@@ -29,8 +28,8 @@ use strum::VariantArray;
 use tokio::time::{Instant, sleep_until};
 
 use self::assess::{Observation, assess, has_quorum_without};
+pub(crate) use self::starvation::StarvationDetector;
 pub use self::stop::{StopBlocker, check_stop};
-pub(crate) use self::{lag::LagTracker, starvation::StarvationDetector};
 use crate::Ops;
 
 /// How often a node renews the report that its heartbeats carry.
@@ -80,16 +79,7 @@ impl Ops {
         let mut changes = runtime.cluster_changes();
         let mut policies = runtime.policy_changes();
         loop {
-            let reports = runtime.members().into_iter().filter_map(|peer| peer.health);
-            let newest = reports
-                .filter(|report| report.has_leader() && !report.is_untrusted)
-                .map(|report| report.applied)
-                .max()
-                .unwrap_or_default();
-            let applied = self.group.health_report().applied;
-            self.lag
-                .lock()
-                .observe(runtime.clock().tick(), applied, newest);
+            self.group.measure_lag();
 
             // The report says whether this node is ready, which depends on the quorum.
             let cluster = self.cluster();
@@ -99,7 +89,7 @@ impl Ops {
             let reply = runtime.handle(Input::QuorumWithoutThisNode(has_quorum));
             debug_assert!(reply.is_ok(), "the node never refuses this fact");
 
-            let reply = runtime.handle(Input::Health(self.own_report(&cluster)));
+            let reply = runtime.handle(Input::Health(self.own_report()));
             debug_assert!(reply.is_ok(), "the node never refuses `Input::Health`");
 
             // A single node sends no heartbeats, so it needs no timer.
@@ -120,15 +110,11 @@ impl Ops {
         }
     }
 
-    fn own_report(&self, cluster: &Cluster) -> HealthReport {
-        let policy = self.connections.runtime().policy();
-        let mut report = self.group.health_report();
-        report.is_recovered = policy.persistent.is_served();
-        report.is_ready = policy.is_ready;
-        report.is_lagging = self.lag.lock().is_lagging();
-        report.is_starved = self.starvation.lock().is_starved();
-        report.is_cut_off = cluster.is_cut_off();
-        report
+    fn own_report(&self) -> HealthReport {
+        HealthReport {
+            is_starved: self.starvation.lock().is_starved(),
+            ..self.group.health_report()
+        }
     }
 
     /// What this node knows of each member. It comes first itself.
@@ -155,7 +141,7 @@ impl Ops {
             liveness: MemberState::Up,
             phase: cluster.phase,
             silent_for: None,
-            report: Some(self.own_report(cluster)),
+            report: Some(self.own_report()),
             unreachable: missed.map(|peer| peer.address.clone()).collect(),
         }
     }

@@ -1,5 +1,5 @@
 use roster_engine::serving::{NodeFacts, PeerSummary, RaftFacts, serving_policy};
-use roster_model::{StoreState, Tick};
+use roster_model::StoreState;
 use roster_schema::{
     ClusterVerdict::{Degraded, NoQuorum},
     HealthState::{CatchingUp, CutOff, Down, Healthy, Suspect, Unknown, Unreachable},
@@ -78,7 +78,6 @@ impl Scenario {
             phase: Phase::Serving,
             raft: &raft,
             is_cut_off: false,
-            is_lagging: false,
         };
 
         let address = &self.nodes[index].address;
@@ -301,24 +300,4 @@ fn the_list_of_servers_is_never_empty() {
         cluster.report(index).is_ready = false;
         assert_eq!(cluster.select(|node| node.listed), listed);
     }
-}
-
-#[test]
-fn lag_is_measured_in_time() {
-    // The seconds at which a node lags, given its own and the newest index at each second.
-    let lagging = |indexes: fn(u64) -> (u64, u64)| {
-        let mut tracker = LagTracker::default();
-        Vec::from_iter((0..30).filter(|second| {
-            let (applied, newest) = indexes(*second);
-            tracker.observe(Tick(second * 1_000), applied, newest);
-            tracker.is_lagging()
-        }))
-    };
-
-    assert!(lagging(|second| (second * 9_000, (second + 2) * 9_000)).is_empty());
-    assert_eq!(lagging(|second| (u64::from(second >= 8), 1)), [5, 6, 7]);
-    assert_eq!(
-        lagging(|second| (second, second + 7)),
-        Vec::from_iter(5..30)
-    );
 }

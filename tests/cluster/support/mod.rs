@@ -71,6 +71,15 @@ pub async fn eventually(what: &str, mut holds: impl AsyncFnMut() -> bool) {
     until(what, DEADLINE, async || holds().await.then_some(())).await;
 }
 
+/// Asserts that a condition holds at each check for the time [`CONFIRMATION`].
+pub async fn throughout(what: &str, mut holds: impl AsyncFnMut() -> bool) {
+    let end = Instant::now() + CONFIRMATION;
+    while Instant::now() < end {
+        assert!(holds().await, "no longer true: {what}");
+        sleep(POLL_PAUSE).await;
+    }
+}
+
 /// Waits until all these nodes show exactly these instances of a service.
 pub async fn all_show(nodes: &[&Node], service: &str, ports: &Ports, within: Duration) {
     for node in nodes {

@@ -379,8 +379,8 @@ impl Cluster {
             let Some(cluster) = node.cluster().await else {
                 return false;
             };
-            // A restarted node that finds no leader within `unstable_recovery_limit` is ready, but
-            // refuses reads again while it catches up.
+            // A restarted node that finds no leader within `unstable_recovery_limit` is ready
+            // before it has caught up.
             let own_state = cluster["health"]["nodes"][0]["state"].as_str();
             if matches!(own_state, Some("joining" | "no-leader" | "catching-up")) {
                 return false;

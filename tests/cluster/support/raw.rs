@@ -120,15 +120,27 @@ impl RawClient {
     }
 
     pub async fn register(&self, service: &str, port: u16) {
+        self.change_instance("registerInstance", service, port)
+            .await;
+    }
+
+    pub async fn deregister(&self, service: &str, port: u16) {
+        self.change_instance("deregisterInstance", service, port)
+            .await;
+    }
+
+    async fn change_instance(&self, change: &str, service: &str, port: u16) {
         let instance = json!({"ip": "10.0.0.1", "port": port, "weight": 1.0,
             "healthy": true, "enabled": true,
             "ephemeral": true, "clusterName": "DEFAULT", "serviceName": service, "metadata": {}});
-        self.ask(
-            "InstanceRequest",
-            service,
-            json!({"type": "registerInstance", "instance": instance}),
-        )
-        .await;
+        let body = json!({"type": change, "instance": instance});
+        self.ask("InstanceRequest", service, body).await;
+    }
+
+    /// Cancels the stream, as an SDK does before it closes a connection. The result keeps the
+    /// transport open, so that the node sees the cancellation first.
+    pub fn end_stream(self) -> RequestClient<Channel> {
+        self.calls
     }
 
     /// Subscribes and returns the first list. [`RawClient::lists`] has the later ones.

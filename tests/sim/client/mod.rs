@@ -140,7 +140,11 @@ pub struct Client {
     pub subscribes: BTreeMap<u8, Subscribing>,
     chance: Chance,
     /// Moves the times of its regular checks.
-    phase: Micros,
+    pub phase: Micros,
+    /// Whether it connects twice after its next lost connection, and registers on the first one.
+    pub connects_twice: bool,
+    /// The time that it loses at each address that does not answer.
+    pub reconnect_delay: Micros,
     /// The generation of its timers. Older timers are ignored.
     generation: u32,
     revision: u32,
@@ -228,6 +232,8 @@ impl Client {
             subscribes: BTreeMap::new(),
             chance: Chance::new(seed, 5_000 + number as u64),
             phase: 1_700 * MILLI * number as u64,
+            connects_twice: false,
+            reconnect_delay: 0,
             generation: 0,
             revision: 0,
             server: 0,

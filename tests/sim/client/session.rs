@@ -397,6 +397,7 @@ impl World {
         refused.unlink();
         refused.refusals += 1;
         let after = (100 * MILLI * u64::from(refused.refusals)).min(5 * SECOND);
+        let after = after.max(refused.reconnect_delay);
         let again = refused.timer(Timer::Connect);
         self.later_at_client(after, client, again);
     }
@@ -467,14 +468,19 @@ impl World {
         let caller = &mut self.clients[client];
         match answer {
             Answer::Published { service, revision } => {
+                let mut has_reconnected = false;
                 if let Some(publishing) = caller.publishes.get_mut(&service) {
                     if publishing.confirmed.is_none() {
+                        has_reconnected = publishing.answered > publishing.withdrawn;
                         publishing.answered = Some(now);
                     }
                     publishing.confirmed = Some((revision, now));
                     if publishing.stood.is_none_or(|(stood, _)| stood != revision) {
                         publishing.stood = Some((revision, now));
                     }
+                }
+                if has_reconnected && std::mem::take(&mut caller.connects_twice) {
+                    self.end_connection(client, CloseReason::StreamEnded);
                 }
             }
             Answer::Withdrawn { service, revision } => {

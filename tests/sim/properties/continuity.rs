@@ -152,7 +152,9 @@ fn follow(
     if let Some(claim) = before
         && entry.revision < claim.revision
     {
-        let is_concurrent = are_concurrent(world, client, [entry.revision, claim.revision]);
+        let connection = world.oracle.connections.get(&entry.client);
+        let is_concurrent = are_concurrent(world, client, [entry.revision, claim.revision])
+            || connection.is_some_and(|connection| connection.is_clock_split);
         if !world.try_excuses(&[(Excuse::ConcurrentWrites, is_concurrent)]) {
             return Err("never-back");
         }
@@ -255,9 +257,7 @@ fn lease_end(world: &World, (host, service, client): Key, entry: &Entry) -> Opti
         return None;
     }
 
-    // Only a client that stays at a node that is cut off may miss its lease in everyday faults.
-    let may_be_stranded = !publisher.kind.is_evacuated() && world.plan.has_split();
-    if world.plan.theme == Theme::Everyday && !may_be_stranded {
+    if world.plan.promises_no_gap(publisher.kind) {
         return Some(Micros::MAX);
     }
     Some(in_touch(owner) + publisher.kind.lease() - SLACK)
@@ -280,7 +280,8 @@ pub fn closing(
         .properties
         .presence
         .limit_predecessors(session.client, connection, services, expiry);
-    if world.plan.theme == Theme::Everyday && expiry.excuse == Excuse::LeaseRanOut {
+    let kind = world.clients[session.client].kind;
+    if world.plan.promises_no_gap(kind) && expiry.excuse == Excuse::LeaseRanOut {
         return;
     }
 
@@ -307,7 +308,13 @@ fn expiry_after_close(
     // A node without other members does not notice its pauses. It may have got its first member at
     // the end of one.
     let was_alone = world.hosts[host].is_alone() || world.hosts[host].alone_until == world.now;
+    // An SDK that connects twice keeps a running lease. It gets none if its instance was missing.
+    let was_missing = |((at, _, of), claim): (&Key, &Claim)| {
+        (*at, *of) == (host, client) && world.now < claim.since + SECOND
+    };
+    let claims = &world.properties.continuity.claims;
     let (lease, excuse) = match reason {
+        CloseReason::StreamEnded if claims.iter().any(was_missing) => (0, Excuse::LoneReset),
         CloseReason::ProxiedTransportBroke if world.oracle.outage_providers < 2 => {
             (0, Excuse::LoneReset)
         }

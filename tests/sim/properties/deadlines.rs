@@ -44,12 +44,12 @@ pub enum WorstCase {
     ClientLost,
     /// The provider dies with its node.
     NodeLost,
-    /// The same, and another member falls silent before the lease ends.
+    /// The same, and another of five members falls silent before the lease ends.
     MemberMissed,
     /// The provider dies with its node, and no majority confirms that.
     NoQuorum,
-    /// The provider dies after it was evacuated, and the cut lasts. Counts from its move.
-    Evacuated,
+    /// The provider dies with a lease, and the node is cut off. Counts from the start of the lease.
+    CutOff,
     /// The same, but the cut ends. Counts from that end.
     CutEnded,
 }
@@ -62,7 +62,7 @@ impl WorstCase {
             Self::NodeLost => DETECTION + kind.lease(),
             Self::MemberMissed => DETECTION + 2 * kind.lease(),
             Self::NoQuorum => DETECTION + WITHOUT_QUORUM,
-            Self::Evacuated => kind.lease() + WITHOUT_QUORUM,
+            Self::CutOff => kind.lease() + WITHOUT_QUORUM,
             Self::CutEnded => kind.lease(),
         }
     }
@@ -128,6 +128,14 @@ pub fn overdue_after_connection(
     let missed_member = missed_next_owner
         || (0..world.hosts.len())
             .any(|other| other != owner && oracle.had_trouble(host, other, end));
+    // A node that resumes may lose its members for a moment, until its streams are open again.
+    let resumes = (0..world.hosts.len())
+        .filter(|other| world.hosts[*other].paused_at > oracle.began[*other])
+        .filter_map(|other| Some(now - oracle.well(other, other, now)?));
+    let last_loss = (0..world.hosts.len())
+        .map(|other| oracle.last_disrupted(host, other))
+        .chain(resumes)
+        .fold(0, Micros::max);
     let missed_owner = oracle.had_trouble(host, owner, end);
     let has_other_fault = has_other_fault(world, host, owner, end);
     let missed_close = !is_node_lost
@@ -138,10 +146,17 @@ pub fn overdue_after_connection(
         || (has_restarted && oracle.was_cut_off(host, oracle.began[owner]));
     let is_unconfirmed = oracle.trouble(host, owner, now).is_some() && lacks_witnesses;
     let kind = world.clients[connection.client].kind;
-    let may_have_moved = connection.close_reason == Some(CloseReason::Moved) || was_paused;
+    // A node that is cut off extends all leases, and passes that on with their states.
     let last_cut = now.saturating_sub(WorstCase::CutEnded.bound(kind));
-    let was_evacuating =
-        oracle.was_evacuating(host, last_cut) || oracle.was_evacuating(owner, last_cut);
+    let is_cut_off = oracle.was_cut_off(host, now) && oracle.well(host, host, now).is_some();
+    let passes_extension_on = |other: usize| other == owner || oracle.began[host] >= end;
+    let was_evacuating = (0..world.hosts.len())
+        .filter(|other| *other == host || passes_extension_on(*other))
+        .any(|other| oracle.was_evacuating(other, last_cut));
+    // Without a majority to confirm the loss of the owner, no lease begins.
+    let has_lease_begun = !(is_node_lost && is_unconfirmed)
+        || oracle.cut_off_since[host] > end
+        || oracle.began[host] >= end;
 
     // A lease that a fault has delayed begins when the nodes have reconnected, at the latest.
     let recovered = end.max(oracle.disturbed_at) + RECOVERY;
@@ -158,7 +173,12 @@ pub fn overdue_after_connection(
         (Excuse::LeaseExtended, was_paused && before(end + RECOVERY)),
         (
             Excuse::LeaseExtended,
-            missed_member && before(hold.until.min(recovered) + hold.length),
+            missed_member && hold.length > 0 && before(hold.until.min(recovered) + kind.lease()),
+        ),
+        // The client may first turn to a member that was lost shortly before its lease began.
+        (
+            Excuse::LeaseExtended,
+            hold.length > 0 && before(last_loss.min(hold.until) + WorstCase::NodeLost.bound(kind)),
         ),
         (
             Excuse::LeaseBeganLate,
@@ -173,10 +193,11 @@ pub fn overdue_after_connection(
             is_unconfirmed && before(recovered + WITHOUT_QUORUM),
         ),
         (
-            Excuse::Evacuated,
-            may_have_moved
-                && was_evacuating
-                && before(recovered + WorstCase::Evacuated.bound(kind)),
+            Excuse::CutOff,
+            hold.length > 0
+                && has_lease_begun
+                && (is_cut_off || was_evacuating)
+                && before(recovered + WorstCase::CutOff.bound(kind)),
         ),
     ]);
     (!is_excused).then_some(late)

@@ -63,6 +63,11 @@ const SELDOM: u64 = 5;
 const SAMPLING: u64 = 7;
 
 impl Properties {
+    /// Drops the claims that rest on a promise which has ended.
+    pub fn forget_what_was_shown(&mut self) {
+        self.continuity = continuity::Continuity::default();
+    }
+
     /// Checks all properties.
     pub fn check(world: &mut World) {
         world.observe();

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use roster_engine::registry::Selection;
-use roster_model::Millis;
+use roster_model::{Cause, EventKind, Millis};
 
 use crate::{
     client::Link,
@@ -99,7 +99,8 @@ impl Pushed {
                     is_foreign && (held.is_out_of_reach || !can_follow(world, held.stamp));
                 let shown = String::from_utf8_lossy(hosts);
                 let is_withheld = !shown.contains(r#""healthy":true"#)
-                    && world.oracle.was_cut_off(host, world.now - SOON);
+                    && world.oracle.was_cut_off(host, world.now - SOON)
+                    && has_timed_out(world, host, *service);
                 if world.try_excuses(&[
                     (Excuse::ClockOutOfReach, is_out_of_reach),
                     (Excuse::SubscriberMute, was_mute),
@@ -119,6 +120,19 @@ impl Pushed {
         }
         all
     }
+}
+
+/// Whether the last instance of a service that a host removed or marked had timed out.
+fn has_timed_out(world: &World, host: usize, of: u8) -> bool {
+    let key = service(of);
+    let events = world.hosts[host].recorded.iter().rev();
+    events
+        .filter(|event| event.service.as_deref() == Some(&key))
+        .find_map(|event| match &event.kind {
+            EventKind::Ended { cause, .. } | EventKind::Health { cause, .. } => Some(cause),
+            _ => None,
+        })
+        .is_some_and(Cause::is_timeout)
 }
 
 fn shown(world: &mut World, host: usize, of: u8) -> Option<Bytes> {

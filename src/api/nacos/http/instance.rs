@@ -4,7 +4,7 @@
 //! needs heartbeats. A persistent one is kept by the Raft group until it is deregistered.
 
 use roster_engine::{
-    node::{Input, Poll, WriteOperation},
+    node::{Input, Poll, Write, WriteOperation},
     registry::{Selection, ServiceView},
 };
 use roster_model::{
@@ -139,11 +139,12 @@ pub(super) fn register(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
     let service = call.service()?;
     let (client, instance) = call.instance()?;
     if call.ephemeral()? {
-        return Ok(NextStep::write(Input::write(
+        return Ok(NextStep::write(Input::Write(Write {
             client,
             service,
-            WriteOperation::RegisterBeating(instance),
-        )));
+            what: WriteOperation::RegisterBeating(instance),
+            by: Some(Box::new(call.principal.requester())),
+        })));
     }
     Ok(NextStep::propose(Proposal::Instance(
         PersistentOperation::Register { service, instance },

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use compact_str::CompactString;
+use roster_engine::{node::NodeError, serving::Unavailability};
 use roster_model::{Instance, ServiceKey};
 use roster_ops::{name_patterns::NamePatterns, reads::AllServices};
 use serde::Serialize;
@@ -155,7 +156,7 @@ fn targets(
     // compares the exact `name`.
     let search = NamePatterns {
         within: call.authorize(AllServices(namespace))?,
-        wanted: |view| view.instances > 0,
+        wanted: |view| view.instances > 0 || view.is_incomplete,
         group: "",
         name: "",
     };
@@ -164,6 +165,10 @@ fn targets(
     for (service, view) in call.api.matching_services(&search)? {
         if name.is_some_and(|name| service.key.name != name) {
             continue;
+        }
+        if view.is_incomplete {
+            // Prometheus keeps its targets after an error, but drops those that a response omits.
+            return Err(NodeError::Unavailable(Unavailability::CutOff).into());
         }
         for (_, instance) in view.visible() {
             targets.push(PrometheusTarget::new(&instance));

@@ -175,8 +175,12 @@ fn readiness(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
         .iter()
         .find(|problem| problem.stops_serving())
         .map(|problem| problem.kind().name());
-    let has_failed = call.api.own_health() == HealthState::StoreFailed;
-    let cause = cause.or(has_failed.then_some("store-failed"));
+    let cause = cause.or_else(|| match call.api.own_health() {
+        HealthState::StoreFailed => Some("store-failed"),
+        HealthState::CutOff => Some("cut-off"),
+        HealthState::ReadReplica => Some("read-replica"),
+        _ => None,
+    });
     let hint = cause
         .map(|kind| format!(" ({kind}; `roster doctor` and the log say what to do)"))
         .unwrap_or_default();

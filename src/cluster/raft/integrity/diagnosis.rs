@@ -84,6 +84,14 @@ impl Diagnosis {
         self.update(|facts| facts.store = store);
     }
 
+    pub(crate) fn set_stuck(&self, is_stuck: bool) {
+        self.update(|facts| facts.is_stuck = is_stuck);
+    }
+
+    pub(crate) fn set_awaits_leader(&self, awaits_leader: bool) {
+        self.update(|facts| facts.awaits_leader = awaits_leader);
+    }
+
     /// Sets a fence that belongs to no [`GroupProblem`]. `why` is for the operator.
     pub(crate) fn set_fence(&self, fence: Fence, why: impl fmt::Display) {
         self.update(|facts| {

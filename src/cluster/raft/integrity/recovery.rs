@@ -1,14 +1,16 @@
 //! Catching up after a start. This is the writer of the node's [`DataState`].
 //!
-//! Promises that a node which finds a leader never says that something does not exist before it has
-//! applied all that was committed when it asked. A member that finds no leader for a while answers
-//! with what it has, or what it could copy from another member: the quorum may be lost for good. A node that never had the data of its cluster
-//! keeps waiting, whether or not it knows of that cluster.
+//! A starting follower does not serve until it has applied all that its leader had committed. A
+//! member without a leader serves what it has after a while, because the quorum may be lost for
+//! good. So does a leader that cannot commit yet. Neither stops serving again in order to catch up.
+//!
+//! A node that never had the data of its cluster keeps waiting, whether or not it knows of that
+//! cluster.
 
 use std::time::Duration;
 
 use roster_engine::serving::{Access, DataState};
-use tokio::time::{Instant, timeout};
+use tokio::time::{Instant, sleep, timeout};
 
 use crate::raft::{
     group::{Group, RunningRaft},
@@ -18,17 +20,86 @@ use crate::raft::{
 /// How often the leader is asked until this node has caught up.
 const PAUSE: Duration = Duration::from_millis(100);
 
+/// Halts a rolling restart at a voter that comes back without working links to the leader. The
+/// next voter could lose its links too, and with them the quorum.
+struct RolloutGuard<'a> {
+    group: &'a Group,
+    running: &'a RunningRaft,
+    /// When this node last knew that the other voters have a quorum.
+    quorum_seen_at: Option<Instant>,
+    /// Whether this node and a leader have reached each other since the start.
+    has_rejoined: bool,
+}
+
+impl RolloutGuard<'_> {
+    /// Asks the leader for its commit index, and reports whether this node still awaits a leader.
+    async fn ask_leader(&mut self) -> Option<ReadIndex> {
+        let read = self.group.read_index().await.ok();
+        self.has_rejoined |= read.is_some() && self.running.is_led();
+
+        // A leader that answers without reaching this node has a quorum of other voters.
+        if read.is_some() || self.do_others_report_a_quorum() {
+            self.quorum_seen_at = Some(Instant::now());
+        }
+        // This outlasts an election, because a moment of readiness would let the rollout go on.
+        let has_quorum = self
+            .quorum_seen_at
+            .is_some_and(|at| at.elapsed() < self.group.settings.recovery);
+
+        let awaits_leader = self.running.is_voter() && !self.has_rejoined && has_quorum;
+        self.group.diagnosis.set_awaits_leader(awaits_leader);
+        read
+    }
+
+    /// Whether a majority of the voters, without this node, report that they are ready and have a
+    /// leader.
+    fn do_others_report_a_quorum(&self) -> bool {
+        let mut voters = self.group.runtime.members();
+        voters.retain(|member| member.peer.suffrage.is_voter());
+
+        let reports = voters.iter().filter_map(|voter| voter.health.as_ref());
+        let working = reports.filter(|report| report.is_ready && report.has_leader());
+        2 * working.count() > voters.len() + 1
+    }
+
+    /// Returns when this node and a leader have reached each other.
+    async fn wait_until_rejoined(&mut self) {
+        let began = Instant::now();
+        let mut has_warned = false;
+        while !self.has_rejoined {
+            sleep(PAUSE).await;
+            self.ask_leader().await;
+
+            let is_late = began.elapsed() >= self.group.settings.recovery;
+            if is_late && !has_warned && self.group.diagnosis.facts().awaits_leader {
+                tracing::warn!(
+                    "this node stays unready because the leader cannot connect to its cluster \
+                     port; check the firewall before you restart another node"
+                );
+                has_warned = true;
+            }
+        }
+    }
+}
+
 impl Group {
     /// Catches up with the leader, and reports how far this node is. Never returns, even after
     /// catching up.
     pub(crate) async fn recover(&self, running: &RunningRaft) {
-        self.catch_up_with_leader(running).await;
+        let mut guard = RolloutGuard {
+            group: self,
+            running,
+            quorum_seen_at: None,
+            has_rejoined: false,
+        };
+        self.catch_up_with_leader(running, &mut guard).await;
 
         // A new cluster must not look like an unfinished upgrade, so let it raise its version.
         self.wait_for_first_version(running).await;
         // An empty node that was started alone must notice the real cluster before it serves.
         self.cross_check_if_alone(running).await;
         self.diagnosis.set_data(DataState::Current);
+        guard.wait_until_rejoined().await;
 
         // The callers run this in a `select!`, where returning would cancel the other branches.
         std::future::pending::<()>().await;
@@ -53,15 +124,19 @@ impl Group {
     }
 
     /// Returns when this node has applied the log up to a leader's commit index. Meanwhile a member
-    /// serves its stored data whenever it has had no leader for the `recovery` timeout.
-    async fn catch_up_with_leader(&self, running: &RunningRaft) {
+    /// begins to serve its stored data once it has followed no leader for the `recovery` timeout.
+    async fn catch_up_with_leader(&self, running: &RunningRaft, guard: &mut RolloutGuard<'_>) {
         // The first commit index that a leader reports. Later ones would be a moving target.
         let mut target = None;
         let mut last_leader_contact = Instant::now();
         loop {
-            if let Ok(read) = self.read_index().await {
+            if let Some(read) = guard.ask_leader().await {
                 target.get_or_insert(read);
-                last_leader_contact = Instant::now();
+                // A new leader commits nothing until a quorum has its log, which may take a long
+                // transfer. Its followers are behind it, so no other node would serve meanwhile.
+                if !running.raft.is_leader() || running.other_voters().is_empty() {
+                    last_leader_contact = Instant::now();
+                }
             }
 
             // This wait is also the pause before the leader is asked again.
@@ -70,22 +145,20 @@ impl Group {
                 return;
             }
 
-            // What another member has is newer, but it is no reason to stop serving again.
-            let is_copying =
-                self.replica.is_copying() && self.diagnosis.facts().data == DataState::CatchingUp;
-            let data = if !running.has_cluster_data() {
+            let should_wait =
+                last_leader_contact.elapsed() < self.settings.recovery || self.replica.is_copying();
+            if !running.has_cluster_data() {
                 // The timeout is for a member, so it begins when this node has become one.
                 last_leader_contact = Instant::now();
-                DataState::Missing
-            } else if last_leader_contact.elapsed() < self.settings.recovery || is_copying {
-                DataState::CatchingUp
+                self.diagnosis.set_data(DataState::Missing);
+            } else if self.diagnosis.facts().data == DataState::Stale {
+                // Old data is better than none, and clients are here already.
+            } else if should_wait {
+                self.diagnosis.set_data(DataState::CatchingUp);
             } else {
-                DataState::Stale
-            };
-            if data == DataState::Stale && self.diagnosis.facts().data != data {
                 self.warn_of_stale_data(running);
+                self.diagnosis.set_data(DataState::Stale);
             }
-            self.diagnosis.set_data(data);
         }
     }
 

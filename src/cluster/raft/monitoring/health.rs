@@ -87,10 +87,33 @@ impl Group {
         problems
     }
 
+    /// See [`Consensus::measure_lag`](crate::raft::Consensus::measure_lag).
+    pub(crate) fn measure_lag(&self) {
+        let members = self.runtime.members();
+        let newest = members
+            .iter()
+            .filter_map(|member| member.health.as_ref())
+            .filter(|report| report.has_leader() && !report.is_untrusted)
+            .map(|report| report.applied)
+            .max()
+            .unwrap_or_default();
+
+        let now = self.runtime.clock().tick();
+        let mut lag = self.lag.lock();
+        lag.observe(now, self.applied_index(), newest);
+        self.diagnosis.set_stuck(lag.is_stuck(now));
+    }
+
+    /// The index of the last log entry that readers see, or 0 if there is none.
+    pub(crate) fn applied_index(&self) -> u64 {
+        let last = self.applied().and_then(|shared| shared.checkpoint().last);
+        last.map_or(0, |last| last.index)
+    }
+
     /// See [`Consensus::health_report`](crate::raft::Consensus::health_report).
     pub(crate) fn health_report(&self) -> HealthReport {
         let status = self.status();
-        let applied = self.applied().and_then(|shared| shared.checkpoint().last);
+        let policy = self.runtime.policy();
         let fences = self.diagnosis.facts().fences;
         let route = self.replica.route.borrow().clone();
         let is_led = status.member.as_ref().is_some_and(MemberStatus::is_led);
@@ -103,10 +126,14 @@ impl Group {
             is_read_replica: route.is_some_and(|route| {
                 route.is_relayed() || !is_led || self.replica.is_store_behind()
             }),
-            applied: applied.map_or(0, |last| last.index),
+            applied: self.applied_index(),
+            is_lagging: self.lag.lock().is_lagging(),
+            is_recovered: policy.persistent.is_served(),
+            is_ready: policy.is_ready,
+            is_cut_off: self.runtime.cluster().is_cut_off(),
             has_joined: self.running().is_ok_and(|running| running.has_joined()),
             is_untrusted: fences.keys().any(|fence| *fence != Fence::Unreadable),
-            ..HealthReport::default()
+            is_starved: false,
         }
     }
 

@@ -2,5 +2,6 @@
 
 pub(super) mod health;
 pub(super) mod key_usage;
+pub(super) mod lag;
 pub(super) mod metrics;
 pub(super) mod status;

@@ -46,6 +46,9 @@ const FIRST_PAUSE: Duration = Duration::from_millis(10);
 const LONGEST_PAUSE: Duration = Duration::from_millis(100);
 /// How long the leader waits until a quorum confirms its leadership for a read.
 const CONFIRMATION_TIMEOUT: Duration = Duration::from_millis(1_000);
+/// How much longer a committed write waits for a node that keeps applying earlier entries. With the
+/// default `write_timeout`, that ends within the default `http_timeout`.
+const BACKLOG_TIMEOUT: Duration = Duration::from_secs(25);
 
 /// For so many bytes, a proposal may take one more millisecond. The largest config gets 21 s,
 /// within the default `http_timeout`.
@@ -204,6 +207,10 @@ impl Consensus for Group {
 
     fn health_report(&self) -> HealthReport {
         Group::health_report(self)
+    }
+
+    fn measure_lag(&self) {
+        Group::measure_lag(self);
     }
 
     fn voter_sets(&self) -> Vec<Vec<CompactString>> {
@@ -401,18 +408,25 @@ impl Group {
     }
 
     /// Waits until this node has applied the log entry `index`, so that the caller can read its own
-    /// write here. Fails with `Unknown` at `deadline`, although the entry is committed.
+    /// write here. Fails with `Unknown` at `deadline`, although the entry is committed. A node that
+    /// is working through a backlog gets up to [`BACKLOG_TIMEOUT`] more.
     pub(crate) async fn wait_until_applied(
         &self,
         index: u64,
         deadline: Instant,
     ) -> Result<(), GroupError> {
-        if let Some(applied) = self.applied()
-            && timeout_at(deadline, applied.wait_applied(index))
-                .await
-                .is_ok()
-        {
-            return Ok(());
+        let mut next_check = deadline;
+        while let Some(applied) = self.applied() {
+            let before = self.applied_index();
+            let reached = timeout_at(next_check, applied.wait_applied(index)).await;
+            if reached.is_ok() {
+                return Ok(());
+            }
+
+            next_check += self.settings.write_timeout;
+            if self.applied_index() == before || next_check > deadline + BACKLOG_TIMEOUT {
+                break;
+            }
         }
 
         Err(GroupError::Unknown(

@@ -331,3 +331,35 @@ fn the_instances_of_dead_clients_go_before_their_subscriptions() {
     assert_eq!(nodes.count(0, "s"), 0, "one poll for each client");
     assert!(nodes.stats(0).size.subscribers > 0);
 }
+
+#[test]
+fn only_an_orderly_close_soon_after_a_reconnect_gets_a_lease() {
+    let node_lease = SETTINGS.leases.node.of(Sdk::Java);
+    for (reason, after, listed) in [
+        (CloseReason::StreamEnded, 100, 1),
+        (CloseReason::StreamEnded, node_lease, 0),
+        (CloseReason::TransportBroke, 100, 0),
+    ] {
+        let mut nodes = with_providers(&[(0, "s", 1)]);
+        nodes.kill(0);
+        nodes.pass(3_000);
+        connect(&mut nodes, 1, 2);
+        nodes.publish(1, &proxied(2), "s", 1);
+
+        nodes.pass(after);
+        close(&mut nodes, 1, 2, reason);
+        nodes.pass(RECONNECT_LEASE - 1_000);
+        assert_eq!(
+            nodes.counts("s"),
+            [listed; 2],
+            "{reason:?} after {after} ms"
+        );
+        nodes.pass(node_lease);
+        assert_eq!(nodes.counts("s"), [0; 2]);
+    }
+
+    // This client has never lost a connection.
+    let mut nodes = with_providers(&[(0, "s", 1)]);
+    close(&mut nodes, 0, 1, CloseReason::StreamEnded);
+    assert_eq!(nodes.count(0, "s"), 0);
+}

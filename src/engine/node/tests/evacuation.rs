@@ -60,7 +60,8 @@ fn a_client_that_keeps_returning_is_asked_less_often() {
     cut_off(&mut nodes);
 
     let seconds = return_for(&mut nodes, 700_000);
-    assert_eq!(seconds, [9, 10, 11, 12, 13, 14, 15, 30, 90, 330, 630]);
+    // The first long pause is the 35 s in which an unknown SDK must have registered again.
+    assert_eq!(seconds, [9, 10, 11, 12, 13, 14, 15, 50, 110, 350, 650]);
 }
 
 #[test]
@@ -77,21 +78,60 @@ fn fast_retries_end_when_most_clients_return() {
 }
 
 #[test]
-fn the_instance_of_a_client_that_has_left_stays_for_three_more_minutes() {
+fn a_cut_extends_a_lease_by_three_minutes_whatever_its_cause() {
     let mut nodes = Nodes::start(3);
     nodes.publish(0, "moves", "s", 1);
     nodes.publish(0, "freezes", "s", 2);
-    cut_off(&mut nodes);
+    nodes.publish(1, "loses-its-node", "s", 3);
+    nodes.pass(1_000);
+    nodes.kill(1);
+    nodes.pass(5_000);
+    nodes.kill(2);
     nodes.pass(10_000);
     nodes.handle(0, Input::Disconnect("moves".into(), CloseReason::Moved));
     nodes.handle(0, Input::Disconnect("freezes".into(), CloseReason::Silent));
 
-    nodes.pass(2 * LEASE);
-    assert_eq!(nodes.count(0, "s"), 1);
-    nodes.pass(ALONE_MILLIS - LEASE - 1_000);
-    assert_eq!(nodes.count(0, "s"), 1);
+    // The first lease began 13 s before the others.
+    nodes.pass(LEASE + ALONE_MILLIS - 15_000);
+    assert_eq!(nodes.count(0, "s"), 3);
+    nodes.pass(14_000);
+    assert_eq!(nodes.count(0, "s"), 2);
     nodes.pass(2_000);
     assert_eq!(nodes.count(0, "s"), 0);
+}
+
+#[test]
+fn a_service_is_incomplete_only_if_an_instance_has_timed_out_in_the_current_cut() {
+    let is_incomplete = |nodes: &Nodes, service| {
+        let reader = nodes.nodes[0].as_ref().expect("runs").reader();
+        let service = reader.views().find(&key(service)).expect("is listed");
+        service.view().is_incomplete
+    };
+    let mut nodes = Nodes::start(3);
+    for (port, service) in [(1, "moved"), (2, "lost"), (3, "deregistered")] {
+        nodes.publish(0, "stays", service, 9);
+        nodes.publish(usize::from(port < 3), service, service, port);
+    }
+    nodes.pass(1_000);
+
+    cut_off(&mut nodes);
+    nodes.pass(3_000);
+    nodes.publish(0, "successor", "moved", 1);
+    let deregister = WriteOperation::Deregister;
+    nodes.handle(
+        0,
+        Input::write("deregistered".into(), key("deregistered"), deregister),
+    );
+    nodes.pass(ALONE_MILLIS + 5_000);
+    let services = ["moved", "lost", "deregistered"];
+    assert_eq!(
+        services.map(|service| is_incomplete(&nodes, service)),
+        [false, true, false]
+    );
+
+    nodes.mend();
+    nodes.pass(5_000);
+    assert!(!is_incomplete(&nodes, "lost"));
 }
 
 #[test]

@@ -168,7 +168,7 @@ fn a_starting_node_loads_the_publications_of_a_member_that_nobody_reaches() {
 }
 
 #[test]
-fn a_member_known_only_by_gossip_is_down_after_the_usual_timeout() {
+fn a_member_known_only_by_gossip_is_alive_for_as_long_as_its_witness_says_so() {
     let (mut nodes, _) = served();
     start_without(&mut nodes, &[1]);
     until_served(&mut nodes);
@@ -178,6 +178,10 @@ fn a_member_known_only_by_gossip_is_down_after_the_usual_timeout() {
             .iter()
             .any(|state| state.id.client == "c1".into())
     );
+    nodes.pass(ALONE_MILLIS + 10_000);
+    assert_eq!(nodes.cluster(0).peers[0].state, MemberState::Suspect);
+
+    nodes.kill(2);
     nodes.pass(ALONE_MILLIS - 5_000);
     assert_eq!(nodes.cluster(0).peers[0].state, MemberState::Suspect);
     // Wait until `ALONE_MILLIS` is over.

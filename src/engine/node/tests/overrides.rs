@@ -2,7 +2,7 @@
 
 use roster_model::{
     Amended, Amendment, CloseReason, CommittedChange, CommittedValue, EventKind, MetadataOperation,
-    Proposal, Published,
+    Proposal, Published, Requester,
 };
 use roster_wire::peer::Message;
 
@@ -79,6 +79,75 @@ fn a_deregistration_ends_the_override_on_all_nodes() {
             "a new weight does not bring the rest back"
         );
     }
+}
+
+#[test]
+fn an_override_survives_if_the_same_connection_registers_again_within_five_seconds() {
+    for pause in [0, 200, 4_900] {
+        let (mut nodes, _) = disabled();
+        // Each refresh has its own five seconds.
+        for _ in 0..2 {
+            deregister(&mut nodes, 0, "old");
+            nodes.pass(pause);
+            nodes.publish(0, "old", "s", 1);
+            nodes.pass(1_000);
+        }
+        nodes.pass(20_000);
+        assert_eq!(shown(&mut nodes), [0; 3], "after {pause} ms");
+    }
+}
+
+#[test]
+fn an_override_ends_after_five_seconds_if_nobody_registers_again() {
+    let (mut nodes, _) = disabled();
+    let have_ended = |nodes: &Nodes| {
+        let running = nodes.nodes.iter().flatten();
+        Vec::from_iter(running.map(|node| !node.ended_overrides().is_empty()))
+    };
+
+    deregister(&mut nodes, 0, "old");
+    nodes.pass(5_100);
+    assert_eq!(have_ended(&nodes), [true, false, false]);
+
+    nodes.publish(0, "old", "s", 1);
+    assert_eq!(shown(&mut nodes), [1; 3]);
+}
+
+#[test]
+fn over_http_an_override_survives_only_for_the_same_source_address() {
+    for (source, listed) in [(1, 0), (2, 1)] {
+        let (mut nodes, mut group) = (Nodes::start(3), StandaloneMachine::default());
+        let request = |nodes: &mut Nodes, source: u8, what| {
+            let by = Requester {
+                address: [192, 0, 2, source].into(),
+                user: None,
+            };
+            let write = Write {
+                client: ClientId::address("10.0.0.1", 1),
+                service: key("s"),
+                what,
+                by: Some(Box::new(by)),
+            };
+            nodes.handle(0, Input::Write(write));
+        };
+        request(&mut nodes, 1, WriteOperation::Register(one(1)));
+        set(&mut nodes, &mut group, Amended::Set(false));
+
+        request(&mut nodes, 1, WriteOperation::Deregister);
+        request(&mut nodes, source, WriteOperation::Register(one(1)));
+        assert_eq!(nodes.count(0, "s"), listed, "source {source}");
+    }
+}
+
+#[test]
+fn an_override_that_is_set_after_the_deregistration_does_not_end() {
+    let (mut nodes, mut group) = disabled();
+    deregister(&mut nodes, 0, "old");
+    set(&mut nodes, &mut group, Amended::Set(false));
+
+    nodes.pass(20_000);
+    nodes.publish(1, "new", "s", 1);
+    assert_eq!(shown(&mut nodes), [0; 3]);
 }
 
 #[test]

@@ -259,6 +259,19 @@ fn all_changes_during_a_long_pause_are_relayed_if_their_owner_dies() {
 }
 
 #[test]
+fn a_restarted_relay_passes_on_the_changes_from_its_downtime() {
+    let mut nodes = Nodes::start(3);
+    nodes.cut(0, 1);
+    nodes.pass(5_000);
+    nodes.kill(2);
+    nodes.publish(0, "client", "s", 80);
+    nodes.pass(2 * limits::RECENT_MILLIS);
+    nodes.run(2);
+    nodes.pass(3_000);
+    assert_eq!(nodes.count(1, "s"), 1);
+}
+
+#[test]
 fn a_jump_of_the_hybrid_clock_does_not_count_as_downtime() {
     let mut nodes = restarted_with_journal(|nodes| nodes.kept[OWNER].0.hybrid -= 10 * LEASE);
     assert_eq!(nodes.counts("s"), [1; 3]);

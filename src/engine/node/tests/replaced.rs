@@ -314,10 +314,15 @@ fn a_lease_does_not_end_while_its_client_may_be_behind_a_short_cut() {
     nodes.pass(LEASE - 5_000);
     nodes.cut(1, 2);
     register(&mut nodes, 1, "new", one(1));
-    nodes.pass(12_000);
+    // The cut ends before an evacuation begins.
+    nodes.pass(9_000);
     assert_eq!(nodes.counts("s"), [2; 2]);
     nodes.mend();
-    nodes.pass(2_000);
+
+    // A client that the cut has delayed gets one lease from its start.
+    nodes.pass(LEASE - 10_000);
+    assert_eq!(nodes.counts("s"), [2; 2]);
+    nodes.pass(5_000);
     assert_eq!(nodes.counts("s"), [1; 2]);
 }
 

@@ -9,7 +9,7 @@ use super::{nodes::*, *};
 use crate::{
     acl::Visibility,
     membership::ALONE_MILLIS,
-    serving::{DataState, Fence},
+    serving::{DataState, Fence, RaftFacts},
     test_support::{data_state, fenced},
 };
 
@@ -117,7 +117,7 @@ fn a_fenced_node_moves_its_clients_when_a_better_node_appears() {
 
 #[test]
 fn only_a_long_catch_up_moves_clients() {
-    for (millis, moves) in [(5_000, 0), (10_000, 1)] {
+    for (millis, moves) in [(3_000, 0), (5_000, 1)] {
         let mut nodes = healthy_cluster();
         nodes.publish(0, "provider", "s", 1);
 
@@ -142,12 +142,11 @@ fn a_node_that_lags_moves_its_clients_unless_it_is_the_only_one_that_serves() {
             nodes.pass(1_500);
         }
 
-        let report = HealthReport {
-            is_recovered: true,
-            is_lagging: true,
-            ..HealthReport::default()
+        let stuck = RaftFacts {
+            is_stuck: true,
+            ..RaftFacts::default()
         };
-        nodes.handle(0, Input::Health(report));
+        set_facts(&mut nodes, 0, Input::Raft(stuck));
         nodes.pass(10_000);
 
         assert_eq!(nodes.moves.len(), usize::from(do_others_serve));

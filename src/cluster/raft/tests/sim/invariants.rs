@@ -2,6 +2,7 @@
 //! - Nodes that applied the same entries have the same state.
 //! - Neither the applied index nor the term of a running node goes back.
 //! - No node is fenced without a cause, and its serving policy follows from its facts.
+//! - Only a fence makes a node stop serving.
 //! - A node that serves has what was committed before it got its directory. A current one also has
 //!   what was committed before its start.
 //!
@@ -43,6 +44,8 @@ pub(super) struct NodeState {
     pub(super) fences: Vec<Fence>,
     /// Whether its policy lets it answer from persistent data.
     pub(super) serves: bool,
+    /// Whether its policy makes it ready. That needs [`Machine::runs_distro`].
+    pub(super) is_ready: bool,
     /// Index of the last entry that readers see, even if Raft does not run.
     pub(super) shown: u64,
 }
@@ -98,6 +101,7 @@ fn observe(machine: &Machine) -> NodeState {
         data: Some(facts.data),
         fences: facts.fences.into_keys().collect(),
         serves: policy.persistent.is_served(),
+        is_ready: policy.is_ready,
         shown: group.applied().map_or(0, |shared| shared.current().index()),
         ..in_raft
     }
@@ -229,6 +233,12 @@ impl Invariants {
         if before == seen {
             return seen;
         }
+        let is_same_process = before.incarnation == seen.incarnation;
+        assert!(
+            !(is_same_process && before.serves) || seen.serves || !seen.fences.is_empty(),
+            "{name} has stopped serving without a fence: {seen:?}"
+        );
+
         let NodeState {
             part,
             id,
@@ -238,15 +248,16 @@ impl Invariants {
             hash,
             data,
             fences,
+            is_ready,
             ..
         } = &seen;
         self.trace.note(&format!(
             "{name} {part} {id} T{term} follows {leader:?} shows {applied} {hash:016x} \
-             {data:?} {fences:?}"
+             {data:?} {fences:?} ready: {is_ready}"
         ));
         if seen.part == "member"
             && before.part == "member"
-            && before.incarnation == seen.incarnation
+            && is_same_process
             && before.id == seen.id
         {
             assert!(

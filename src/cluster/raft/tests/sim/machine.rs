@@ -17,18 +17,18 @@ use std::{
 use compact_str::CompactString;
 use parking_lot::Mutex;
 use roster_engine::{
-    node::{self, Input, Membership},
+    node::{self, Input, Membership, Output},
     serving::Fence,
 };
 use roster_model::{ClusterVersion, NodeId, Suffrage};
 use roster_runtime::{Clock, DataDir, Runtime, durable};
 use tempfile::TempDir;
-use tokio::sync::mpsc;
+use tokio::{sync::mpsc, time::timeout};
 use tokio_util::sync::CancellationToken;
 
 use super::{
     requests::{self, Call},
-    sockets::{Firewall, OFFSET, SimulatedCalls, incoming},
+    sockets::{Firewall, OFFSET, SimulatedCalls, connector, incoming},
 };
 use crate::{
     peer::{self, Peers},
@@ -74,6 +74,11 @@ pub(super) struct Machine {
     pub(super) expected_fences: BTreeSet<Fence>,
     /// Whether a test has given it another history than that of the other machines.
     pub(super) has_own_history: bool,
+    /// Whether its node exchanges heartbeats with the others. Only then does it finish loading, and
+    /// know whether they serve.
+    pub(super) runs_distro: bool,
+    /// Whether its node has ever begun an evacuation.
+    pub(super) has_evacuated: bool,
 }
 
 /// A copy of all that a machine has stored.
@@ -168,6 +173,8 @@ impl Machine {
             group: Weak::new(),
             expected_fences: BTreeSet::new(),
             has_own_history: false,
+            runs_distro: false,
+            has_evacuated: false,
         }
     }
 
@@ -326,6 +333,31 @@ fn begin(machine: &mut Machine, seed: u64) -> (Arc<Group>, Arc<Peers>) {
     (group, peers)
 }
 
+/// Connects the engine to the other members, and gives it the health reports of the group.
+async fn run_distro(machine: Arc<Mutex<Machine>>, group: Arc<Group>, peers: Arc<Peers>) {
+    let firewall = machine.lock().firewall.clone();
+    let deliver = |output| match output {
+        Output::Peer { to, message } => peers.deliver(to, message),
+        Output::Evacuating => machine.lock().has_evacuated = true,
+        _ => {}
+    };
+    let report = async {
+        let mut policies = group.runtime.policy_changes();
+        loop {
+            group.measure_lag();
+            let report = Input::Health(group.health_report());
+            group.runtime.handle(report).expect("not refused");
+            let _ = timeout(Duration::from_millis(500), policies.changed()).await;
+        }
+    };
+
+    tokio::join!(
+        peers.clone().dial_over(connector(firewall)),
+        group.runtime.dispatch(deliver, std::future::pending()),
+        report,
+    );
+}
+
 /// Runs the process of a machine until the simulation ends it.
 pub(super) async fn run(machine: Arc<Mutex<Machine>>, seed: u64) -> turmoil::Result {
     if machine.lock().is_vacant {
@@ -336,13 +368,17 @@ pub(super) async fn run(machine: Arc<Mutex<Machine>>, seed: u64) -> turmoil::Res
     let stop = CancellationToken::new();
     tokio::spawn(group.clone().run(stop.clone()));
     let serving = peer::serve_on(
-        peers,
+        peers.clone(),
         incoming(PORT).await?,
         group.routes(),
         std::future::pending(),
     );
     tokio::spawn(async move { serving.await.expect("serves") });
     group.loaded().await;
+    if machine.lock().runs_distro {
+        tokio::spawn(run_distro(machine.clone(), group.clone(), peers));
+    }
+
     let (sender, asked) = mpsc::channel(WAITING);
     machine.lock().requests = Some(sender);
     tokio::select! {

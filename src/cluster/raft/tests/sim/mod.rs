@@ -18,6 +18,7 @@ mod links;
 mod machine;
 mod non_voters;
 mod overlaps;
+mod pairs;
 mod recovery;
 mod requests;
 mod run;
@@ -33,7 +34,10 @@ const SEED: &str = "ROSTER_SIM_SEED";
 /// The seed that the environment names.
 fn requested_seed() -> u64 {
     let Ok(seed) = env::var(SEED) else {
-        panic!("name a seed, for example: {}", seeds::replay_command(17));
+        panic!(
+            "name a seed, for example: {}",
+            seeds::FAULTS.replay_command(17)
+        );
     };
     seed.parse().expect("a number")
 }
@@ -50,7 +54,7 @@ fn requested_seeds() -> Option<RangeInclusive<u64>> {
 #[test]
 #[ignore = "repeats the seed in ROSTER_SIM_SEED"]
 fn one() {
-    seeds::tell(requested_seed());
+    seeds::FAULTS.tell(requested_seed());
 }
 
 #[test]
@@ -63,14 +67,14 @@ fn in_this_process() {
 #[test]
 #[ignore = "run by make verify-all; or as many as are asked for: ROSTER_SIM_SEEDS=100..200"]
 fn many() {
-    seeds::hold(requested_seeds().unwrap_or(1..=6));
+    seeds::FAULTS.hold(requested_seeds().unwrap_or(1..=6));
 }
 
 #[test]
 #[cfg_attr(target_os = "linux", ignore = "slow; the gate runs it")]
 #[cfg_attr(not(target_os = "linux"), ignore = "needs LD_PRELOAD")]
 fn slow_a_seed_holds_all_promises_and_repeats_itself_exactly() {
-    seeds::repeat(5);
+    seeds::FAULTS.repeat(5);
 }
 
 /// The node that assigns an identity may give up meanwhile. The identity is stored all the same, so

@@ -4,6 +4,8 @@
 use std::sync::Arc;
 
 use compact_str::CompactString;
+use futures_util::StreamExt;
+use roster_engine::node::Input;
 use roster_engine_test_support::Chance;
 use roster_model::{
     Address, Amended, AmendedMetadata, Amendment, CommittedKey, CommittedValue, Config, ConfigKey,
@@ -30,6 +32,10 @@ pub(super) enum Request {
     /// Publishes a config of so many bytes.
     Publish(usize),
     Members(MemberChange),
+    /// Reads a whole backup.
+    Backup,
+    /// Does what the server does before it stops.
+    Leave,
 }
 
 /// The answer to a request.
@@ -95,6 +101,18 @@ async fn answer_one(group: &Group, request: Request) -> Answer {
         }
         Request::Publish(bytes) => group.propose(publication(bytes)).await.map(drop),
         Request::Members(change) => group.change_members(change, None).await.map(drop),
+        Request::Backup => match group.backup().await {
+            Ok(backup) => {
+                backup.chunks.for_each(async |_| {}).await;
+                Ok(())
+            }
+            Err(failure) => Err(failure),
+        },
+        Request::Leave => {
+            group.hand_over().await;
+            let left = group.runtime.handle(Input::Leave);
+            left.map(drop).map_err(GroupError::from)
+        }
     };
     match result {
         Ok(()) => Answer::Done,

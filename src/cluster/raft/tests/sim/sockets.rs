@@ -22,7 +22,7 @@ use tokio_stream::wrappers::ReceiverStream;
 use tonic::transport::Channel;
 use turmoil::net::{TcpListener, TcpStream};
 
-use crate::peer::{AddressError, PeerDialer, Peers};
+use crate::peer::{AddressError, PeerConnector, PeerDialer, Peers};
 
 /// Distance between the main port and the cluster port.
 pub(super) const OFFSET: u16 = 1_001;
@@ -150,10 +150,14 @@ pub(super) struct SimulatedCalls {
 
 impl PeerDialer for SimulatedCalls {
     fn channel(&self, address: &str) -> Result<Channel, AddressError> {
-        let firewall = self.firewall.clone();
-        let connector = tower::service_fn(move |target| dial(firewall.clone(), target));
-        self.peers.channel_over(connector, address)
+        self.peers
+            .channel_over(connector(self.firewall.clone()), address)
     }
+}
+
+/// Opens connections through the firewall of a machine.
+pub(super) fn connector(firewall: Firewall) -> impl PeerConnector {
+    tower::service_fn(move |target| dial(firewall.clone(), target))
 }
 
 async fn dial(firewall: Firewall, target: Uri) -> io::Result<TokioIo<FilteredStream>> {
