@@ -90,7 +90,6 @@ impl ChaosCluster {
         let mut all = Vec::new();
         let mut target = Target {
             kind: TargetKind::Local,
-            may_run_other_release: platform.previous.is_some(),
             timing: Timing::Judged,
             nodes: Vec::new(),
             http: HttpClient::new(plaintext_client_builder())?,

@@ -60,8 +60,6 @@ impl TargetNode {
 
 pub(crate) struct Target {
     pub kind: TargetKind,
-    /// Whether a node may run another release than this command.
-    pub may_run_other_release: bool,
     pub timing: Timing,
     pub nodes: Vec<TargetNode>,
     pub http: HttpClient,

@@ -43,6 +43,8 @@ pub enum Bug {
     ForgetLease,
     /// Sometimes a subscriber gets an old list.
     PushOldView,
+    /// Nacos clients get a suspected provider as unhealthy, although some of them call those too.
+    ListSuspects,
 }
 
 impl Bug {

@@ -11,6 +11,7 @@ import pytest
 
 from harness import ROOT
 from harness.chaos import ChaosRun, promises
+from harness.stage import START
 
 
 @pytest.mark.parametrize(
@@ -29,6 +30,15 @@ def test_chaos_finds_the_bug(stage, failpoint, faults, promise):
     run = ChaosRun(stage, "--faults", faults, "--duration", "30s", env={"FAILPOINT": failpoint})
 
     assert promise in promises(run.finish("failed"), "broken")
+
+
+def test_chaos_at_a_deployed_cluster_finds_frozen_providers_that_stay_listed(stage, monkeypatch):
+    monkeypatch.setenv("FAILPOINT", "list-suspects")
+    servers = ",".join(node.address for node in stage.start_cluster(START))
+
+    run = ChaosRun(stage, "--server", servers, "--duration", "40s")
+
+    assert "no-ghosts" in promises(run.finish("failed"), "broken")
 
 
 @pytest.mark.needs("cargo")

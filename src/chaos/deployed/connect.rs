@@ -145,7 +145,6 @@ fn build_target(args: &ChaosArgs, namespace: &str) -> Result<Target> {
     }
     Ok(Target {
         kind: TargetKind::Foreign,
-        may_run_other_release: true,
         timing,
         nodes,
         http,

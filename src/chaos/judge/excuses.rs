@@ -225,10 +225,8 @@ fn extension_by(history: &FaultHistory, third: &Outage, ghost: &Ghost) -> Option
     }
 
     let latest_end = third.period.from.max(ghost.death.at) + lease_of(ghost) + NODE_DOWN_LEASE;
-    Some(Period::new(
-        third.period.from,
-        latest_end.min(third.period.until + GHOST_MARGIN),
-    ))
+    let end = (third.period.from + lease_of(ghost)).max(third.period.until + GHOST_MARGIN);
+    Some(Period::new(third.period.from, end.min(latest_end)))
 }
 
 /// Why a living provider may be missing or unhealthy.
@@ -279,28 +277,7 @@ fn cut_outlasts_lease(history: &FaultHistory, cut: &Outage, absence: &Absence, l
         Some(_) => CUT_OFF_HOLD,
         None => lease,
     };
-
-    // If the provider's node was down for it when the cut began, the provider's lease was running
-    // already, and it cannot learn that the provider is back.
-    let lease_has_ended = history.outages.iter().any(|other| {
-        other.node != cut.node
-            && began_lease(history, other, absence)
-            && adjoins(other, so_far.from)
-            && so_far.until - other.period.from + GHOST_MARGIN >= lease
-    });
-    cut.node == absence.sighting.node && (silence >= hold || lease_has_ended)
-}
-
-/// Whether an outage took down the node that owned the absent provider then. The provider may have
-/// moved since. Over HTTP, any node may be the owner.
-fn began_lease(history: &FaultHistory, outage: &Outage, absence: &Absence) -> bool {
-    let provider_at_node = (absence.sighting.instance.clone(), outage.node);
-    let has_left_since = history
-        .former_owners
-        .get(&provider_at_node)
-        .is_some_and(|left| *left >= outage.period.from);
-    let is_owner = absence.owner.is_none_or(|owner| owner == outage.node);
-    outage.effect.begins_leases() && (is_owner || has_left_since)
+    cut.node == absence.sighting.node && silence >= hold
 }
 
 /// Whether an outage began before `start`, and nodes could not reconnect and hear a heartbeat

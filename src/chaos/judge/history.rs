@@ -1,10 +1,8 @@
 //! What was broken when. All times are in seconds since the start of the run.
 
-use std::collections::BTreeMap;
-
 use serde::Serialize;
 
-use crate::{promise::Timing, workload::ServiceAndAddress};
+use crate::promise::Timing;
 
 /// Two reports of a node that are at most this far apart describe one period.
 const REPORT_GAP: f64 = 2.5;
@@ -99,14 +97,6 @@ impl Effect {
     pub(super) fn hits_only_raft(self) -> bool {
         matches!(self, Self::NoVote | Self::NoDisk)
     }
-
-    /// Whether the other nodes take the node for down, so that the leases of its clients begin.
-    pub(super) fn begins_leases(self) -> bool {
-        match self {
-            Self::Down | Self::DataLost | Self::Frozen | Self::CutOff | Self::Removed => true,
-            Self::Slow | Self::NoVote | Self::NoDisk => false,
-        }
-    }
 }
 
 /// The time in which a fault affects one node.
@@ -151,8 +141,6 @@ pub(crate) struct NodeHistory {
 pub(crate) struct FaultHistory {
     pub nodes: Vec<NodeHistory>,
     pub outages: Vec<Outage>,
-    /// For a living provider and a node that it has left, when it last arrived at another node.
-    pub former_owners: BTreeMap<(ServiceAndAddress, usize), f64>,
     /// When the machine of this command stood still.
     pub stalls: Vec<Period>,
     /// Whether the nodes run on that machine, and so stall with it.
@@ -172,7 +160,6 @@ impl FaultHistory {
         Self {
             nodes: nodes.collect(),
             outages: Vec::new(),
-            former_owners: BTreeMap::new(),
             stalls: Vec::new(),
             is_local: false,
             is_roster: true,

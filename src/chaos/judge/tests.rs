@@ -248,50 +248,13 @@ fn a_long_cut_excuses_gaps_only_in_the_lists_of_the_cut_off_node() {
 }
 
 #[test]
-fn a_cut_does_not_stop_the_leases_that_ran_before_it() {
-    let after_outage_until = |until| {
-        history(&[
-            (1, Effect::CutOff, 80.0, until),
-            (0, Effect::CutOff, 100.0, 500.0),
-        ])
-    };
-    let adjoining = after_outage_until(99.0);
-    assert_broken(&adjoining, absence(103.0), Promise::Callable);
-    assert_excused(&adjoining, absence(135.0), Excuse::LeaseRanOut);
-    assert_broken(&after_outage_until(90.0), absence(135.0), Promise::Callable);
-}
-
-#[test]
-fn only_a_fault_that_took_the_owner_down_begins_a_lease_before_a_cut() {
-    let before_cut = |node, effect| {
-        history(&[
-            (node, effect, 80.0, 99.0),
-            (0, Effect::CutOff, 100.0, 500.0),
-        ])
-    };
-
-    for effect in [
-        Effect::Down,
-        Effect::DataLost,
-        Effect::Frozen,
-        Effect::CutOff,
-        Effect::Removed,
-    ] {
-        assert_excused(&before_cut(1, effect), absence(135.0), Excuse::LeaseRanOut);
-        assert_broken(&before_cut(2, effect), absence(135.0), Promise::Callable);
+fn a_fault_of_the_owner_just_before_a_cut_excuses_no_earlier_gap() {
+    for effect in [Effect::Down, Effect::Frozen, Effect::CutOff] {
+        let faults = history(&[(1, effect, 80.0, 99.0), (0, Effect::CutOff, 100.0, 500.0)]);
+        assert_broken(&faults, absence(135.0), Promise::Callable);
+        assert_broken(&faults, absence(265.0), Promise::Callable);
+        assert_excused(&faults, absence(275.0), Excuse::LeaseRanOut);
     }
-    for effect in [Effect::Slow, Effect::NoVote, Effect::NoDisk] {
-        assert_broken(&before_cut(1, effect), absence(135.0), Promise::Callable);
-    }
-
-    // The provider came from the failed node, during its fault or before it.
-    let moved_at = |at| {
-        let mut moved = before_cut(2, Effect::Frozen);
-        moved.former_owners.insert((sighting().instance, 2), at);
-        moved
-    };
-    assert_excused(&moved_at(101.0), absence(135.0), Excuse::LeaseRanOut);
-    assert_broken(&moved_at(70.0), absence(135.0), Promise::Callable);
 }
 
 #[test]
@@ -415,13 +378,16 @@ fn a_ghost_that_left_with_its_node_proves_nothing() {
 }
 
 #[test]
-fn a_silent_third_node_extends_a_lease_until_it_is_heard() {
-    let history = history(&[
-        (1, Effect::Down, 101.0, 103.0),
-        (2, Effect::Frozen, 128.0, 150.0),
-    ]);
-    assert_excused(&history, ghost(Deadline::Killed, 151.0), Excuse::NodeLease);
-    assert_broken(&history, ghost(Deadline::Killed, 156.0), Promise::NoGhosts);
+fn a_third_node_extends_a_lease_until_it_is_back_and_for_one_lease_after_its_fault() {
+    for (third, end) in [((112.0, 150.0), 155.0), ((112.0, 114.0), 152.0)] {
+        let history = history(&[
+            (1, Effect::Down, 101.0, 103.0),
+            (2, Effect::Frozen, third.0, third.1),
+        ]);
+        let seen_at = |at| ghost(Deadline::Killed, at);
+        assert_excused(&history, seen_at(end - 1.0), Excuse::NodeLease);
+        assert_broken(&history, seen_at(end + 1.0), Promise::NoGhosts);
+    }
 }
 
 #[test]

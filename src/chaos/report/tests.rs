@@ -22,7 +22,6 @@ fn records() -> RunRecords {
 fn report(records: RunRecords, seconds: f64) -> ChaosReport {
     let target = Target {
         kind: TargetKind::Deployed,
-        may_run_other_release: true,
         timing: Timing::Judged,
         nodes: (1..=3)
             .map(|port| TargetNode::new("127.0.0.1", port))

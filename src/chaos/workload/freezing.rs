@@ -39,8 +39,6 @@ const POLL_INTERVAL: Duration = Duration::from_millis(100);
 struct FreezingProvider {
     checker: Arc<PushChecker>,
     node: usize,
-    /// Whether it may be listed as unhealthy instead of being left out, as earlier releases do.
-    may_be_listed: bool,
     instance: ClientInstance,
     client: NacosClient,
     relay: Relay,
@@ -128,7 +126,6 @@ impl FreezingProvider {
         Ok(Self {
             checker: checker.clone(),
             node,
-            may_be_listed: target.may_run_other_release,
             instance,
             client,
             relay,
@@ -212,10 +209,7 @@ impl FreezingProvider {
     fn is_wrong(&self, node: usize, list: &ListedService, deadline: Deadline) -> bool {
         let host = find(list, &self.address());
         match deadline {
-            Deadline::Suspected => {
-                host.is_some_and(|host| host.healthy || !self.may_be_listed)
-                    && !self.is_spared(node)
-            }
+            Deadline::Suspected => host.is_some() && !self.is_spared(node),
             // A subscriber that has just connected has no list yet.
             _ => host.is_none_or(|host| !host.healthy) && !list.name.is_empty(),
         }

@@ -87,16 +87,7 @@ impl PushChecker {
             owner,
             last_contact,
         };
-        let previous = self.state.lock().living.insert(instance.clone(), provider);
-
-        if let Some(left) = previous.and_then(|previous| previous.owner)
-            && owner != Some(left)
-        {
-            let history = &mut self.journal.records().history;
-            history
-                .former_owners
-                .insert((instance.clone(), left), last_contact);
-        }
+        self.state.lock().living.insert(instance.clone(), provider);
     }
 
     /// Notes a change that the node `source` has acknowledged. All subscribers must now get it.

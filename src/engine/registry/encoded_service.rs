@@ -170,6 +170,10 @@ impl ListRules<'_> {
             HostHealth::Ejected if self.needs_ejected => Appearance::AsHealthy,
             _ if selection.healthy_only => Appearance::LeftOut,
             _ if self.protected => Appearance::AsHealthy,
+            #[cfg(feature = "failpoints")]
+            HostHealth::Ejected if crate::failpoints::Bug::ListSuspects.is_planted() => {
+                Appearance::AsEncoded
+            }
             HostHealth::Ejected if selection.audience == Audience::NacosClients => {
                 Appearance::LeftOut
             }
