@@ -63,7 +63,8 @@ class Proxy:
 class Installation:
     """Three running nodes, perhaps a proxy, and providers and one subscriber of each SDK."""
 
-    def __init__(self, stage, sdks, *, behind_proxy):
+    def __init__(self, stage, sdks, *, behind_proxy, providers_per_sdk=PROVIDERS):
+        self.providers_per_sdk = providers_per_sdk
         self.stage = stage
         self.sdks = sdks
         self.nodes = stage.start_cluster(START, own_groups="ISOLATED_NETWORK" in os.environ)
@@ -89,7 +90,7 @@ class Installation:
     def fill_up(self):
         """Replaces killed providers, and waits until subscribers list exactly the living ones."""
         for sdk in self.sdks:
-            while len(filter_by_sdk(self.providers, sdk)) < PROVIDERS:
+            while len(filter_by_sdk(self.providers, sdk)) < self.providers_per_sdk:
                 address = f"127.9.0.1:{next(self.ports)}"
                 process = self.start_client(sdk, "publish", address)
                 self.providers.append(Provider(sdk, address, process))

@@ -46,6 +46,8 @@ def free_port():
 class Node:
     """A single node. It keeps its port and its data when it is restarted."""
 
+    host = HOST
+    prefix = ()  # a command that executes the node
     env = None  # settings in the environment
     group = None  # the group id of the process, by which a firewall can tell its packets
     headers = {}  # the login of requests
@@ -60,7 +62,7 @@ class Node:
 
     @property
     def address(self):
-        return f"{HOST}:{self.port}"
+        return f"{self.host}:{self.port}"
 
     def start(self, seconds=15):
         self.launch()
@@ -68,6 +70,7 @@ class Node:
 
     def launch(self, *more):
         argv = [
+            *self.prefix,
             self.binary,
             "server",
             "--port",
@@ -90,9 +93,9 @@ class Node:
     def get(self, path, method="GET"):
         """The body of the response, if the status is 200."""
         if self.trust:
-            connection = http.client.HTTPSConnection(HOST, self.port, timeout=2, context=self.trust)
+            connection = http.client.HTTPSConnection(self.address, timeout=2, context=self.trust)
         else:
-            connection = http.client.HTTPConnection(HOST, self.port, timeout=2)
+            connection = http.client.HTTPConnection(self.address, timeout=2)
         try:
             connection.request(method, path, headers=self.headers)
             answer = connection.getresponse()

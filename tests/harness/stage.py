@@ -6,9 +6,10 @@ import os
 import sys
 from contextlib import ExitStack
 
-from harness.node import Node
+from harness import HOST
+from harness.node import Node, free_port
 from harness.process import ClientProcess
-from harness.waiting import semaphore
+from harness.waiting import semaphore, wait_until
 
 START = 60  # seconds until a client is connected, while others start too
 WARM_UP = 10  # seconds after which a silent client lets the next one start
@@ -51,6 +52,14 @@ class Stage(ExitStack):
         for node in nodes:
             node.wait_until_ready(seconds)
         return nodes
+
+    def start_node_without_data(self, *settings, port=None):
+        """Starts a node that never reaches its cluster, as a replacement behind a firewall."""
+        node = self.node()
+        node.port = port or node.port
+        node.launch("--join", f"{HOST}:{free_port()}", "--advertise", node.address, *settings)
+        wait_until(lambda: node.get("/roster/v1/cluster"), START, "the node without data")
+        return node
 
     def launch(self, sdk, server, role, *arguments, env=None):
         """Starts the test client of an SDK. `server` is one address, or several with commas."""

@@ -31,14 +31,14 @@ def start_backend(stage, nodes=()):
     return stage.own(ClientProcess("backend", argv, stage.path("backend")))
 
 
-def start_client(stage, program, target, bootstrap):
+def start_client(stage, program, target, bootstrap, prefix=()):
     """Starts a client that calls the target. `bootstrap` is from `roster xds bootstrap`."""
     directory = stage.path(program.name)
     directory.mkdir()
     bootstrap_file = directory / "bootstrap.json"
     bootstrap_file.write_text(bootstrap)
 
-    argv = [*program.argv(directory), target, str(MAX_CALLS)]
+    argv = [*prefix, *program.argv(directory), target, str(MAX_CALLS)]
     env = {"GRPC_XDS_BOOTSTRAP": str(bootstrap_file)}
     return stage.own(ClientProcess(program.name, argv, directory, env))
 
