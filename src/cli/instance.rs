@@ -58,7 +58,8 @@ pub(super) enum InstanceCommand {
     /// Put a disabled or drained instance back into the lists.
     Enable(OverrideArgs),
     /// Take an instance out of all lists, until it is enabled or its client deregisters it. So it
-    /// is back after an orderly restart. Only `roster host drain` outlasts all restarts.
+    /// is back after an orderly restart, unless a client over HTTP needs less than 5 s for that.
+    /// Only `roster host drain` outlasts all restarts.
     Disable(OverrideArgs),
     /// Take back `set-weight`, `enable` and `disable`. What the client publishes counts again.
     Reset(OverrideArgs),

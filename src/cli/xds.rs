@@ -14,7 +14,8 @@ use crate::{ServiceGroup, node_address::NodeAddress, printable};
 #[derive(Subcommand)]
 pub(super) enum XdsCommand {
     /// Print the bootstrap file for gRPC clients. Name it in GRPC_XDS_BOOTSTRAP, and they find
-    /// services with xds:///SERVICE.
+    /// services with xds:///SERVICE. Give --server one address: a DNS name for all nodes, or a
+    /// proxy.
     Bootstrap {
         #[command(flatten)]
         place: ServiceGroup,

@@ -47,6 +47,8 @@ pub mod write_queue;
 
 use std::{
     future::Future,
+    io,
+    net::SocketAddr,
     sync::{
         Arc,
         atomic::{AtomicBool, AtomicU64, Ordering},
@@ -73,7 +75,7 @@ use roster_engine::{
     serving::ServingPolicy,
     state_machine::State,
 };
-use roster_model::{Millis, Now, SteadyTime, Tick, limits};
+use roster_model::{HealthReport, Millis, Now, SteadyTime, Tick, limits};
 pub use source_limit::{FairLimit, LogLimit, Source};
 pub use task::propagate_panic;
 use tokio::sync::{Notify, watch};
@@ -310,6 +312,46 @@ impl Runtime {
         let _ = changes.wait_for(|policy| condition(policy)).await;
     }
 
+    /// Returns the sockets of a port as soon as [`ServingPolicy::is_open`].
+    ///
+    /// Sockets that are `bound` already stay so for a second, which covers an ordinary start. After
+    /// that the port refuses connections, until `bind` opens it again. Errors of `bind` are logged
+    /// and retried.
+    pub async fn open_port<S>(
+        &self,
+        address: SocketAddr,
+        bound: Option<S>,
+        bind: impl Fn(SocketAddr) -> io::Result<S>,
+    ) -> S {
+        let opened = || self.wait_for_policy(ServingPolicy::is_open);
+        if let Some(sockets) = bound
+            && tokio::time::timeout(PORT_PAUSE, opened()).await.is_ok()
+        {
+            return sockets;
+        }
+
+        loop {
+            opened().await;
+            match bind(address) {
+                Ok(sockets) => return sockets,
+                Err(error) => tracing::error!(%address, %error, "cannot open a port; retrying"),
+            }
+            tokio::time::sleep(PORT_PAUSE).await;
+        }
+    }
+
+    /// Completes the part of a health report that the Raft group knows with the facts of the
+    /// engine.
+    pub fn health_report(&self, raft: HealthReport) -> HealthReport {
+        let policy = self.policy();
+        HealthReport {
+            is_recovered: policy.persistent.is_served(),
+            is_ready: policy.is_ready,
+            is_cut_off: self.cluster().is_cut_off(),
+            ..raft
+        }
+    }
+
     /// Lets a request wait while this node is getting its data, for at most `DATA_WAIT`. Catching
     /// up usually takes less than a second, and not every program tries again after an error.
     pub async fn wait_for_data(&self) {
@@ -510,6 +552,8 @@ impl Runtime {
 /// How long a request waits for a node that is still getting its data. SDKs time out after 3 s, and
 /// then try again.
 const DATA_WAIT: Duration = Duration::from_secs(2);
+/// How long a port stays bound while the node cannot serve, and the pause after a failed bind.
+const PORT_PAUSE: Duration = Duration::from_secs(1);
 
 /// The dispatcher polls even an idle engine this often, to show that it is live.
 const IDLE_POLL_MILLIS: Millis = 5_000;

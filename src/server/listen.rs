@@ -6,7 +6,7 @@ use std::{
     time::Duration,
 };
 
-use roster_runtime::{QuotaKey, Source, connection};
+use roster_runtime::{QuotaKey, Runtime, Source, connection};
 use tokio::net::{TcpListener, TcpStream};
 use tracing::Instrument;
 
@@ -29,21 +29,31 @@ pub(super) fn bind(host: IpAddr, port: u16) -> Result<TcpListener, StartError> {
     connection::listen(address, BACKLOG).map_err(|cause| StartError::Listen { address, cause })
 }
 
-/// Accepts connections for ever, under admission control, and serves each in its own task. A failed
-/// accept is logged and retried after a pause. Unless the port `is_open`, each new connection is
-/// closed at once.
-pub(super) async fn accept(
-    listener: TcpListener,
+/// Like [`accept`], but closes the port while the node cannot serve. gRPC clients and proxies try
+/// their next address only if the connection is refused, and not after an error.
+pub(super) async fn accept_while_serving(
+    mut listener: TcpListener,
+    address: SocketAddr,
+    runtime: Arc<Runtime>,
     app: Arc<App>,
     tls: Option<Arc<ClientTls>>,
-    is_open: impl Fn() -> bool,
 ) {
+    let bind = |address| connection::listen(address, BACKLOG);
+    loop {
+        listener = runtime.open_port(address, Some(listener), bind).await;
+        tokio::select! {
+            () = runtime.wait_for_policy(|policy| !policy.is_open()) => {}
+            () = accept(&listener, app.clone(), tls.clone()) => {}
+        }
+    }
+}
+
+/// Accepts connections for ever, under admission control, and serves each in its own task. A failed
+/// accept is logged and retried after a pause.
+pub(super) async fn accept(listener: &TcpListener, app: Arc<App>, tls: Option<Arc<ClientTls>>) {
     let accepting = async {
         loop {
             match listener.accept().await {
-                Ok((_, peer)) if !is_open() => {
-                    tracing::debug!(client = %peer, "closed a connection: this node cannot serve");
-                }
                 Ok((stream, peer)) => {
                     let peer = canonical(peer);
                     let span = tracing::debug_span!(parent: None, "connection", %peer);

@@ -340,19 +340,16 @@ impl Server {
 
         // Let clients in.
         let app = Arc::new(app);
-        tasks.spawn_until(
-            stop,
-            "main-port",
-            listen::accept(ports.main, app.clone(), tls.clone(), || true),
+        let grpc = listen::accept_while_serving(
+            ports.grpc,
+            addresses[1],
+            parts.runtime.clone(),
+            app.clone(),
+            tls.clone(),
         );
-        // A gRPC client tries its next address only if the connection fails, not after an error.
-        let runtime = parts.runtime.clone();
-        let is_open = move || runtime.policy().is_open();
-        tasks.spawn_until(
-            stop,
-            "grpc-port",
-            listen::accept(ports.grpc, app, tls, is_open),
-        );
+        tasks.spawn_until(stop, "grpc-port", grpc);
+        let main = async move { listen::accept(&ports.main, app, tls).await };
+        tasks.spawn_until(stop, "main-port", main);
 
         Ok(Self {
             addresses,

@@ -6,7 +6,7 @@ use std::{io::ErrorKind, net::Ipv4Addr, time::Duration};
 use roster_harness::proxy::LinkCondition;
 use roster_process::free_ports;
 use serde_json::json;
-use tokio::{io::AsyncReadExt, net::TcpStream};
+use tokio::net::TcpStream;
 
 use crate::{
     health::wait_for_state,
@@ -206,15 +206,19 @@ async fn a_node_without_data_closes_its_dns_and_grpc_ports_until_it_has_joined()
     .await;
 
     let connect = async |port| TcpStream::connect((Ipv4Addr::LOCALHOST, port)).await;
-    let refused = connect(dns_port).await.expect_err("is closed");
-    assert_eq!(refused.kind(), ErrorKind::ConnectionRefused);
-    let mut grpc = connect(empty.launch.port + 1_000).await.expect("accepts");
-    let closed = tokio::time::timeout(Duration::from_secs(8), grpc.read(&mut [0])).await;
-    assert!(matches!(closed, Ok(Ok(0))), "{closed:?}");
+    for port in [dns_port, empty.launch.port + 1_000] {
+        let is_refused = |error: std::io::Error| error.kind() == ErrorKind::ConnectionRefused;
+        eventually("the port is closed", async || {
+            connect(port).await.is_err_and(is_refused)
+        })
+        .await;
+    }
 
     member.start_again();
     empty.wait_until_ready().await;
-    eventually("DNS is open", async || connect(dns_port).await.is_ok()).await;
+    for port in [dns_port, empty.launch.port + 1_000] {
+        eventually("the port is open", async || connect(port).await.is_ok()).await;
+    }
     empty.connect(JAVA).await;
 }
 

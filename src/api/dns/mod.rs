@@ -21,7 +21,6 @@ use std::{
     net::{IpAddr, SocketAddr},
     str::FromStr,
     sync::Arc,
-    time::Duration,
 };
 
 use compact_str::CompactString;
@@ -30,17 +29,13 @@ use fastrand::Rng;
 use metrics::{Counter, counter};
 pub use query::DnsTransport;
 pub use resolver::{QueryOutcome, ResolveContext, Resolver};
-use roster_engine::serving::ServingPolicy;
 use roster_runtime::{Runtime, metrics::names, propagate_panic};
 use serde::{Deserialize, Deserializer, de};
 use thiserror::Error;
-use tokio::{net::TcpListener, sync::watch, task::JoinSet, time::sleep};
+use tokio::{net::TcpListener, sync::watch, task::JoinSet};
 use tokio_util::sync::CancellationToken;
 
 use crate::dns::{rate_limit::SourceRateLimit, udp::UdpSocket};
-
-/// Pause after a failed attempt to open the port again.
-const REOPEN_PAUSE: Duration = Duration::from_secs(1);
 
 /// Settings of the DNS server.
 #[derive(Clone, Debug)]
@@ -135,7 +130,13 @@ pub fn open(
     let responder = Arc::new(Responder::new(settings, runtime.clone()));
     let (open_signal, is_open) = watch::channel(false);
     let serving = async move {
-        while let Some((tcp, udp)) = stop.run_until_cancelled(reopen(address, &runtime)).await {
+        let mut bound = Some((tcp, udp));
+        loop {
+            let opened = runtime.open_port(address, bound.take(), listen);
+            let Some((tcp, udp)) = stop.run_until_cancelled(opened).await else {
+                return;
+            };
+
             open_signal.send_replace(true);
             let closed = runtime.wait_for_policy(|policy| !policy.is_open());
             serve(
@@ -149,18 +150,6 @@ pub fn open(
         }
     };
     Ok((DnsPort { address, is_open }, serving))
-}
-
-/// Opens the sockets as soon as the serving policy allows it.
-async fn reopen(address: SocketAddr, runtime: &Runtime) -> (TcpListener, Vec<UdpSocket>) {
-    loop {
-        runtime.wait_for_policy(ServingPolicy::is_open).await;
-        match listen(address) {
-            Ok(sockets) => return sockets,
-            Err(error) => tracing::error!(%address, %error, "cannot open the DNS port; retrying"),
-        }
-        sleep(REOPEN_PAUSE).await;
-    }
 }
 
 /// Answers queries on all sockets until `stop` completes or the task of a socket ends. Passes on

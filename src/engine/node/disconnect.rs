@@ -2,8 +2,8 @@
 //! will come back (`docs/design/liveness.md`).
 
 use roster_model::{
-    Cause, ClientId, CloseReason, HybridTime, Instance, Now, Publication, Published, ServiceKey,
-    Tick,
+    Cause, ClientId, CloseReason, HybridTime, Instance, Millis, Now, Publication, Published,
+    ServiceKey, Tick,
 };
 use roster_wire::peer::{Message, Phase};
 
@@ -13,6 +13,10 @@ use crate::{
     node::{Node, proxy_outage::Provider},
     registry::{ClientNo, Publisher, Registry, ServiceNo},
 };
+
+/// For how long after it has registered again an SDK may still change its connection. That is two
+/// of its health checks.
+const SWITCH_MILLIS: Millis = 10_000;
 
 impl Node {
     /// Handles the end of a connection. Usually the client is removed or held at once. If a
@@ -121,14 +125,14 @@ impl Node {
 
     /// Records that a client has reconnected, if its first publication for `service` succeeds one
     /// that the same application made over another connection.
-    pub(super) fn note_reconnect(&mut self, service: ServiceNo, client: ClientNo) {
+    pub(super) fn note_reconnect(&mut self, now: Tick, service: ServiceNo, client: ClientNo) {
         if let Some(publisher) = self.registry.publisher(service, client)
             && !publisher.client.id.is_address()
             && self
                 .distro
                 .has_predecessor(service, &publisher, &self.registry)
         {
-            self.reconnected.insert(client);
+            self.reconnected.insert(client, now);
         }
     }
 
@@ -136,11 +140,10 @@ impl Node {
     ///
     /// After a lost connection, the SDKs for Java and Python sometimes connect twice. They cancel
     /// the streams of the first new connection, even if they have just registered on it.
-    fn may_be_switching(&self, now: Tick, number: ClientNo, reason: CloseReason) -> bool {
-        let client = self.registry.client(number);
+    fn may_be_switching(&self, now: Tick, client: ClientNo, reason: CloseReason) -> bool {
+        let registered = self.reconnected.get(&client);
         reason == CloseReason::StreamEnded
-            && self.reconnected.contains(&number)
-            && now.since(client.since) < self.distro.node_down_lease(client.attributes())
+            && registered.is_some_and(|at| now.since(*at) < SWITCH_MILLIS)
     }
 
     /// Starts the leases of a held client, once the registry has removed its subscriptions. A

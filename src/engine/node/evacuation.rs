@@ -414,7 +414,12 @@ impl Node {
             State::Connected => State::Connected,
             State::Waiting(start) if now < start => State::Waiting(start),
             State::Waiting(_) => {
-                out.push(Output::Evacuating);
+                // A restarted node may need this long to catch up. It has accepted no client then.
+                let has_nobody_to_move = self.evacuator.clients == Clients::Redirect
+                    && self.evacuator.connections.is_empty();
+                if !has_nobody_to_move {
+                    out.push(Output::Evacuating);
+                }
                 State::Evacuating(Box::new(Evacuation::new(now)))
             }
             State::Evacuating(mut evacuation) => {

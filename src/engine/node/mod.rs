@@ -31,12 +31,7 @@ mod suspicion;
 #[cfg(test)]
 mod tests;
 
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    net::IpAddr,
-    sync::Arc,
-    time::Duration,
-};
+use std::{collections::BTreeMap, net::IpAddr, sync::Arc, time::Duration};
 
 use compact_str::CompactString;
 pub use dry_run::DryRun;
@@ -193,8 +188,8 @@ pub struct Node {
     evacuator: Evacuator,
     /// Held clients whose subscriptions are still being removed.
     holds: BTreeMap<ClientNo, ClientHold>,
-    /// The local clients that have registered again what they had published over a lost connection.
-    reconnected: BTreeSet<ClientNo>,
+    /// When local clients registered again what they had published over a lost connection.
+    reconnected: BTreeMap<ClientNo, Tick>,
     proxy_outages: ProxyOutages,
     cluster_version: ClusterVersion,
     /// While a forwarded write is applied: the time at which the first node received it. Its
@@ -262,7 +257,7 @@ impl Node {
             pause: PauseDetector::new(now.tick),
             evacuator: Evacuator::default(),
             holds: BTreeMap::new(),
-            reconnected: BTreeSet::new(),
+            reconnected: BTreeMap::new(),
             proxy_outages: ProxyOutages::default(),
             cluster_version: ClusterVersion::FIRST,
             forwarded_write_time: None,

@@ -183,7 +183,7 @@ impl Node {
         if is_first {
             self.address_reuse
                 .registered(now.tick, (service_no, client_no), &self.registry);
-            self.note_reconnect(service_no, client_no);
+            self.note_reconnect(now.tick, service_no, client_no);
         }
 
         // SDKs deregister a part of a batch by registering the rest. The whole batch may still be

@@ -174,6 +174,7 @@ fn check_member(
     member: &MemberDetail,
     state: HealthState,
     verdict: ClusterVerdict,
+    is_cut_off: bool,
 ) -> Option<Finding> {
     let address = &member.peer.address;
     let silence = match member.heard {
@@ -186,9 +187,11 @@ fn check_member(
 
     let finding = match state {
         HealthState::Down => {
-            // Removing a member is a write, so it needs a quorum.
+            // Removing a member is a write, so it needs a quorum. If the cluster has one without
+            // this node, the silent member is probably part of it.
             let advice = match verdict {
                 ClusterVerdict::NoQuorum => phrase!(language, "bring-node-back"),
+                _ if is_cut_off => phrase!(language, "check-network-between-nodes"),
                 _ => phrase!(language, "check-machine-runs-other", address),
             };
             Finding::serious(
@@ -853,9 +856,12 @@ impl Ops {
     /// Checks that the other members respond, agree on the time, and complete the handshake.
     fn check_members(&self, language: Language, health: &ClusterHealth) -> Vec<Finding> {
         let mut findings = Vec::new();
+        let is_cut_off = self.cluster().is_cut_off();
         for member in self.connections.runtime().members() {
             if let Some(node) = health.node(&member.peer.address) {
-                findings.extend(check_member(language, &member, node.state, health.verdict));
+                let finding =
+                    check_member(language, &member, node.state, health.verdict, is_cut_off);
+                findings.extend(finding);
             }
         }
         for (address, why) in self.peers.failed_handshakes() {
@@ -1078,8 +1084,14 @@ mod tests {
         let mut skewed = member();
         skewed.peer.skewed = true;
         let problem = |member: &MemberDetail, state| {
-            check_member(Language::English, member, state, ClusterVerdict::Degraded)
-                .map(|finding| (finding.serious, finding.problem))
+            check_member(
+                Language::English,
+                member,
+                state,
+                ClusterVerdict::Degraded,
+                false,
+            )
+            .map(|finding| (finding.serious, finding.problem))
         };
 
         assert_eq!(problem(&member(), HealthState::Healthy), None);
@@ -1096,13 +1108,15 @@ mod tests {
     }
 
     #[test]
-    fn a_removal_is_advised_only_with_a_quorum() {
-        for (verdict, command) in [
-            (ClusterVerdict::Degraded, "cluster remove"),
-            (ClusterVerdict::NoQuorum, "cluster recover"),
+    fn a_removal_is_advised_only_by_a_node_that_is_part_of_a_quorum() {
+        for (verdict, is_cut_off, advice) in [
+            (ClusterVerdict::Degraded, false, "cluster remove"),
+            (ClusterVerdict::Degraded, true, "network"),
+            (ClusterVerdict::NoQuorum, true, "cluster recover"),
         ] {
-            let finding = check_member(Language::English, &member(), HealthState::Down, verdict);
-            assert!(finding.expect("it is down").advice.contains(command));
+            let state = HealthState::Down;
+            let finding = check_member(Language::English, &member(), state, verdict, is_cut_off);
+            assert!(finding.expect("it is down").advice.contains(advice));
         }
     }
 

@@ -111,10 +111,10 @@ impl Ops {
     }
 
     fn own_report(&self) -> HealthReport {
-        HealthReport {
+        self.connections.runtime().health_report(HealthReport {
             is_starved: self.starvation.lock().is_starved(),
             ..self.group.health_report()
-        }
+        })
     }
 
     /// What this node knows of each member. It comes first itself.

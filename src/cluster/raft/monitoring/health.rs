@@ -113,7 +113,6 @@ impl Group {
     /// See [`Consensus::health_report`](crate::raft::Consensus::health_report).
     pub(crate) fn health_report(&self) -> HealthReport {
         let status = self.status();
-        let policy = self.runtime.policy();
         let fences = self.diagnosis.facts().fences;
         let route = self.replica.route.borrow().clone();
         let is_led = status.member.as_ref().is_some_and(MemberStatus::is_led);
@@ -128,12 +127,9 @@ impl Group {
             }),
             applied: self.applied_index(),
             is_lagging: self.lag.lock().is_lagging(),
-            is_recovered: policy.persistent.is_served(),
-            is_ready: policy.is_ready,
-            is_cut_off: self.runtime.cluster().is_cut_off(),
             has_joined: self.running().is_ok_and(|running| running.has_joined()),
             is_untrusted: fences.keys().any(|fence| *fence != Fence::Unreadable),
-            is_starved: false,
+            ..HealthReport::default()
         }
     }
 

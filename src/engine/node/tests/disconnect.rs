@@ -337,7 +337,8 @@ fn only_an_orderly_close_soon_after_a_reconnect_gets_a_lease() {
     let node_lease = SETTINGS.leases.node.of(Sdk::Java);
     for (reason, after, listed) in [
         (CloseReason::StreamEnded, 100, 1),
-        (CloseReason::StreamEnded, node_lease, 0),
+        (CloseReason::StreamEnded, 9_000, 1),
+        (CloseReason::StreamEnded, 10_000, 0),
         (CloseReason::TransportBroke, 100, 0),
     ] {
         let mut nodes = with_providers(&[(0, "s", 1)]);

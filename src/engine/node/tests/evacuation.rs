@@ -129,6 +129,12 @@ fn a_service_is_incomplete_only_if_an_instance_has_timed_out_in_the_current_cut(
         [false, true, false]
     );
 
+    // The service stays, although its last instance leaves in an orderly way.
+    let deregister = WriteOperation::Deregister;
+    nodes.handle(0, Input::write("stays".into(), key("lost"), deregister));
+    nodes.pass(2 * SETTINGS.registry.empty_service_retention);
+    assert!(is_incomplete(&nodes, "lost"));
+
     nodes.mend();
     nodes.pass(5_000);
     assert!(!is_incomplete(&nodes, "lost"));

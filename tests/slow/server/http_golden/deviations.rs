@@ -240,10 +240,6 @@ pub const DEVIATIONS: &[Deviation] = &[
         why: ONLY_SET,
     },
     Deviation {
-        id: "v1-instance/update-survives-deregister-and-register",
-        why: ENDED,
-    },
-    Deviation {
         id: "timing/v1-update-survives-a-restart-within-the-minute",
         why: ENDED,
     },

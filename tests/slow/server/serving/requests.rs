@@ -331,7 +331,10 @@ impl<'a> Caller<'a> {
 
     async fn dns(&self, name: &str) -> Answer {
         let address = self.node.server().dns_address().expect("DNS is on");
-        let answer = dns::udp(address, &format!("{name}.service.nacos"), Rtype::SRV).await;
+        let name = format!("{name}.service.nacos");
+        let Some(answer) = dns::udp_unless_closed(address, &name, Rtype::SRV).await else {
+            return Answer::Error;
+        };
         let message = Message::from_octets(answer).expect("a header");
 
         let records = message.answer().expect("records").limit_to::<Srv<_>>();

@@ -345,7 +345,7 @@ async fn run_distro(machine: Arc<Mutex<Machine>>, group: Arc<Group>, peers: Arc<
         let mut policies = group.runtime.policy_changes();
         loop {
             group.measure_lag();
-            let report = Input::Health(group.health_report());
+            let report = Input::Health(group.runtime.health_report(group.health_report()));
             group.runtime.handle(report).expect("not refused");
             let _ = timeout(Duration::from_millis(500), policies.changed()).await;
         }
