@@ -12,7 +12,9 @@
 
 use std::collections::BTreeMap;
 
-use roster_model::{Cause, ClientId, Incarnation, PublicationId, SteadyTime, Tick, limits};
+use roster_model::{
+    Cause, ClientId, CloseReason, Incarnation, PublicationId, SteadyTime, Tick, limits,
+};
 
 use crate::{
     distro::{
@@ -182,18 +184,33 @@ impl Distro {
         (newest.order() > ended.order()).then(|| newest.client.id.clone())
     }
 
-    /// Whether the application of `own` has published one of its instances over another
-    /// connection, which is not open at this node.
-    pub(crate) fn has_predecessor(
+    /// Whether the application of `own` has published one of its instances over a connection that
+    /// it has lost, or whose node is unreachable.
+    ///
+    /// A connection that the client closed itself does not count. Otherwise an application that
+    /// restarts quickly would get one lease after the other.
+    pub(crate) fn has_lost_predecessor(
         &self,
         service: ServiceNo,
         own: &Publisher,
         registry: &Registry,
+        members: &Members,
     ) -> bool {
+        let is_lost = |number: RecordNo| match self.orphans.get(number) {
+            Some(lease) => lease.cause != LeaseCause::Closed(CloseReason::StreamEnded),
+            None => {
+                let owner = Some(self.records.get(number).owner());
+                members.all.iter().any(|member| {
+                    member.peer.incarnation == owner
+                        && !(member.progress.is_linked() && member.contact() == Contact::Current)
+                })
+            }
+        };
+
         let others = registry.overlapping(service, &own.client.id, own.instances());
         others.iter().any(|other| {
-            other.client.attributes() == own.client.attributes()
-                && !self.owns((service, other.client.number))
+            let record = self.records.at((service, other.client.number));
+            other.client.attributes() == own.client.attributes() && record.is_some_and(is_lost)
         })
     }
 

@@ -2,7 +2,7 @@
 //! will come back (`docs/design/liveness.md`).
 
 use roster_model::{
-    Cause, ClientId, CloseReason, HybridTime, Instance, Millis, Now, Publication, Published,
+    Cause, ClientId, CloseReason, HybridTime, Instance, Millis, Now, Publication, Published, Sdk,
     ServiceKey, Tick,
 };
 use roster_wire::peer::{Message, Phase};
@@ -124,13 +124,13 @@ impl Node {
     }
 
     /// Records that a client has reconnected, if its first publication for `service` succeeds one
-    /// that the same application made over another connection.
+    /// that the same application made over a connection that it has lost.
     pub(super) fn note_reconnect(&mut self, now: Tick, service: ServiceNo, client: ClientNo) {
         if let Some(publisher) = self.registry.publisher(service, client)
             && !publisher.client.id.is_address()
             && self
                 .distro
-                .has_predecessor(service, &publisher, &self.registry)
+                .has_lost_predecessor(service, &publisher, &self.registry, &self.members)
         {
             self.reconnected.insert(client, now);
         }
@@ -142,7 +142,9 @@ impl Node {
     /// the streams of the first new connection, even if they have just registered on it.
     fn may_be_switching(&self, now: Tick, client: ClientNo, reason: CloseReason) -> bool {
         let registered = self.reconnected.get(&client);
+        let sdk = self.registry.client(client).attributes().sdk();
         reason == CloseReason::StreamEnded
+            && matches!(sdk, Sdk::Java | Sdk::Python)
             && registered.is_some_and(|at| now.since(*at) < SWITCH_MILLIS)
     }
 

@@ -359,6 +359,29 @@ fn only_an_orderly_close_soon_after_a_reconnect_gets_a_lease() {
         assert_eq!(nodes.counts("s"), [0; 2]);
     }
 
+    // The lease of a closed connection does not lead to another one.
+    let mut nodes = with_providers(&[(0, "s", 1)]);
+    nodes.kill(0);
+    nodes.pass(node_lease - 3_000);
+    for (connection, listed) in [(2, 1), (3, 0)] {
+        connect(&mut nodes, 1, connection);
+        nodes.publish(1, &proxied(connection), "s", 1);
+        nodes.pass(1_000);
+        close(&mut nodes, 1, connection, CloseReason::StreamEnded);
+        nodes.pass(6_000);
+        assert_eq!(nodes.counts("s"), [listed; 2]);
+    }
+
+    // An application restarts before the end of its last connection is replicated.
+    let mut nodes = with_providers(&[(0, "s", 1)]);
+    connect(&mut nodes, 1, 2);
+    nodes.publish(1, &proxied(2), "s", 1);
+    close(&mut nodes, 0, 1, CloseReason::StreamEnded);
+    nodes.pass(1_000);
+    close(&mut nodes, 1, 2, CloseReason::StreamEnded);
+    nodes.pass(1_000);
+    assert_eq!(nodes.counts("s"), [0; 3]);
+
     // This client has never lost a connection.
     let mut nodes = with_providers(&[(0, "s", 1)]);
     close(&mut nodes, 0, 1, CloseReason::StreamEnded);
