@@ -31,6 +31,7 @@ use super::compare_and_set::Appends;
 use crate::{
     http_client::HttpClient,
     journal::{AcknowledgedWrite, RunJournal},
+    judge::Effect,
     linearizability::{Histories, RegisterOperation},
     promise::Promise,
     random::{jitter, seeded_rng},
@@ -190,13 +191,26 @@ impl PersistentWorkload {
         {
             let era = self.first_open.load(Acquire);
             let node = &self.nodes[rng.usize(..self.nodes.len())];
-            if era + NAMES / 2 <= self.era() {
+            if era + NAMES / 2 <= self.era() && !self.may_have_frozen_calls() {
                 // If the node does not answer, another one is asked.
                 quiet
                     .run_until_cancelled(timeout(ERA, self.close(node, era)))
                     .await;
             }
         }
+    }
+
+    /// Whether calls from the oldest open era may still wait in the sockets of a frozen node, or be
+    /// running there. Their callers have given up, but the node applies them when it resumes.
+    fn may_have_frozen_calls(&self) -> bool {
+        let (now, era) = (self.journal.seconds(), ERA.as_secs_f64());
+        let oldest_era_end = now - (NAMES / 2 - 1) as f64 * era;
+        let records = self.journal.records();
+        records.history.outages.iter().any(|outage| {
+            outage.effect == Effect::Frozen
+                && outage.period.from < oldest_era_end
+                && outage.period.extend(era).contains(now)
+        })
     }
 
     /// Reads and checks the final values of an era at `node`, and records them as the first writes
