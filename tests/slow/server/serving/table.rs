@@ -77,7 +77,7 @@ pub fn answers(request: Request) -> &'static [(Name, [Answer; 8])] {
             (Ephemeral,  [Right,  Right, Error, Right,   Error,   Error,  Error,  Error]),
         ],
         GrpcConnect => &[
-            (Ephemeral,  [Right,  Right, Right, Right,   Error,   Error,  Error,  Error]),
+            (Ephemeral,  [Right,  Right, Error, Right,   Error,   Error,  Error,  Error]),
         ],
         // Clients that cannot move keep their instances at any node that is a member.
         GrpcRegister | SdkRegister | SdkBeat | ScriptRegister | ScriptBeat => &[
