@@ -24,7 +24,6 @@ SHORT_LIMITS = ("--startup-sync-timeout", "1s", "--unstable-recovery-limit", "1s
 OBSERVATION = 8
 # Seconds until a listener has found a node that serves. One long poll takes 30 s.
 MOVED = 100
-SERVFAIL = 2
 
 
 def start_cluster(stage):
@@ -62,14 +61,19 @@ def start_listener(stage, sdk, nodes, content):
     return listener
 
 
-def dns_response_code(port):
-    """The code of the answer to a query for the addresses of `orders`."""
+def is_dns_closed(port):
+    """Whether a query for the addresses of `orders` is refused."""
     header = bytes.fromhex("0007 0000 0001 0000 0000 0000")
     question = b"\x06orders\x07service\x05nacos\x00" + bytes.fromhex("0001 0001")
     with socket.socket(type=socket.SOCK_DGRAM) as resolver:
-        resolver.settimeout(START)
-        resolver.sendto(header + question, (HOST, port))
-        return resolver.recv(512)[3] & 0x0F
+        resolver.settimeout(1)
+        resolver.connect((HOST, port))
+        resolver.send(header + question)
+        try:
+            resolver.recv(512)
+        except OSError as error:
+            return isinstance(error, ConnectionRefusedError)
+        return False
 
 
 @pytest.mark.needs(JAVA_1, JAVA_3)
@@ -84,11 +88,12 @@ def test_an_empty_node_that_reaches_no_peer_denies_nothing(stage):
     replaced.env = OTHER_SECRET
     replaced.launch("--dns-port", str(dns_port), *SHORT_LIMITS)
     wait_until(lambda: replaced.get("/v3/console/health/liveness"), START, "the empty node")
+    wait_until(lambda: is_dns_closed(dns_port), START, "a closed DNS port")
 
     end = time.monotonic() + OBSERVATION
     while time.monotonic() < end:
         assert not replaced.ready()
-        assert dns_response_code(dns_port) == SERVFAIL
+        assert is_dns_closed(dns_port)
         time.sleep(PAUSE)
 
     replaced.kill()
