@@ -54,6 +54,9 @@ pub struct SdkProfile {
     /// Whether the client reconnects at once if its stream ends with an error. If not, the stream
     /// must end normally.
     pub handles_stream_errors: bool,
+    /// Whether the client sometimes connects twice after a lost connection. It then cancels the
+    /// streams of the first new connection, even if it has just registered on it.
+    pub reconnects_twice: bool,
     /// Whether the client repeats a registration or subscription that a node has refused.
     pub repeats_refused_requests: bool,
     /// Whether the client sends health checks while it is idle, so that silence shows a fault.
@@ -79,6 +82,7 @@ const UNKNOWN: SdkProfile = SdkProfile {
     resets_cleanly: false,
     needs_reset_target: false,
     handles_stream_errors: true,
+    reconnects_twice: false,
     repeats_refused_requests: true,
     sends_health_checks: false,
     answers_detection: false,
@@ -91,6 +95,7 @@ const JAVA: SdkProfile = SdkProfile {
     node_down_lease: 30_000,
     reconnect_lease: 10_000,
     resets_cleanly: true,
+    reconnects_twice: true,
     sends_health_checks: true,
     answers_detection: true,
     message_limit: limits::LARGE_CLIENT_MESSAGE_BYTES,
@@ -117,6 +122,7 @@ const PYTHON: SdkProfile = SdkProfile {
     node_down_lease: 55_000,
     reconnect_lease: 40_000,
     moves_by: Some(MoveMethod::Close),
+    reconnects_twice: true,
     sends_health_checks: true,
     answers_detection: true,
     ignores_empty_lists: true,
@@ -155,6 +161,7 @@ const CSHARP: SdkProfile = SdkProfile {
 
 /// The SDK for Node.js, which gives the name of the Java SDK as its own.
 const NODE: SdkProfile = SdkProfile {
+    reconnects_twice: false,
     ignores_empty_lists: true,
     ..JAVA
 };

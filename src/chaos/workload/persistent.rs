@@ -31,7 +31,7 @@ use super::compare_and_set::Appends;
 use crate::{
     http_client::HttpClient,
     journal::{AcknowledgedWrite, RunJournal},
-    judge::Effect,
+    judge::{Effect, Outage},
     linearizability::{Histories, RegisterOperation},
     promise::Promise,
     random::{jitter, seeded_rng},
@@ -191,26 +191,17 @@ impl PersistentWorkload {
         {
             let era = self.first_open.load(Acquire);
             let node = &self.nodes[rng.usize(..self.nodes.len())];
-            if era + NAMES / 2 <= self.era() && !self.may_have_frozen_calls() {
+            let is_blocked = {
+                let records = self.journal.records();
+                may_have_frozen_calls(&records.history.outages, self.journal.seconds())
+            };
+            if era + NAMES / 2 <= self.era() && !is_blocked {
                 // If the node does not answer, another one is asked.
                 quiet
                     .run_until_cancelled(timeout(ERA, self.close(node, era)))
                     .await;
             }
         }
-    }
-
-    /// Whether calls from the oldest open era may still wait in the sockets of a frozen node, or be
-    /// running there. Their callers have given up, but the node applies them when it resumes.
-    fn may_have_frozen_calls(&self) -> bool {
-        let (now, era) = (self.journal.seconds(), ERA.as_secs_f64());
-        let oldest_era_end = now - (NAMES / 2 - 1) as f64 * era;
-        let records = self.journal.records();
-        records.history.outages.iter().any(|outage| {
-            outage.effect == Effect::Frozen
-                && outage.period.from < oldest_era_end
-                && outage.period.extend(era).contains(now)
-        })
     }
 
     /// Reads and checks the final values of an era at `node`, and records them as the first writes
@@ -475,4 +466,40 @@ fn target((kind, era, number): RegisterKey, operation: RegisterOperation) -> Str
         query.append_pair("consistency", "strong");
     }
     format!("{path}?{}", query.finish())
+}
+
+/// Whether calls from the oldest open era may still wait in the sockets of a frozen node, or be
+/// running there. Their callers have given up, but the node applies them when it resumes. `now` is
+/// in seconds since the start of the run.
+fn may_have_frozen_calls(outages: &[Outage], now: f64) -> bool {
+    let era = ERA.as_secs_f64();
+    let oldest_era_end = now - (NAMES / 2 - 1) as f64 * era;
+    outages.iter().any(|outage| {
+        outage.effect == Effect::Frozen
+            && outage.period.from < oldest_era_end
+            && outage.period.extend(era).contains(now)
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::judge::Period;
+
+    #[test]
+    fn an_era_stays_open_until_a_node_that_froze_during_it_has_resumed() {
+        let outage = |effect| Outage {
+            node: 0,
+            effect,
+            period: Period::new(100.0, 175.0),
+        };
+
+        // At 140 s, the oldest open era ended before the freeze. At 190 s, the node has had an era
+        // to apply its calls.
+        let times = [140.0, 160.0, 180.0, 190.0];
+        let frozen = times.map(|now| may_have_frozen_calls(&[outage(Effect::Frozen)], now));
+        assert_eq!(frozen, [false, true, true, false]);
+
+        assert!(!may_have_frozen_calls(&[outage(Effect::Down)], 160.0));
+    }
 }

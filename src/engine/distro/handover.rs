@@ -198,13 +198,7 @@ impl Distro {
     ) -> bool {
         let is_lost = |number: RecordNo| match self.orphans.get(number) {
             Some(lease) => lease.cause != LeaseCause::Closed(CloseReason::StreamEnded),
-            None => {
-                let owner = Some(self.records.get(number).owner());
-                members.all.iter().any(|member| {
-                    member.peer.incarnation == owner
-                        && !(member.progress.is_linked() && member.contact() == Contact::Current)
-                })
-            }
+            None => members.is_unreachable(self.records.get(number).owner()),
         };
 
         let others = registry.overlapping(service, &own.client.id, own.instances());

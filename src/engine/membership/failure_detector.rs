@@ -106,8 +106,8 @@ pub struct Member {
     witnessed_at: Option<Tick>,
     /// The nodes that the member reports as silent.
     pub(super) reports_silent: BTreeSet<NodeId>,
-    /// How many other members it has, according to its last heartbeat. Zero before the first one.
-    peer_count: u32,
+    /// How many other members it has, according to its last heartbeat. `None` before the first one.
+    peer_count: Option<u32>,
     /// The report in the member's last heartbeat.
     health: Option<HealthReport>,
     /// Whether the member reports that it does not receive this node's messages.
@@ -364,7 +364,7 @@ impl Members {
     /// settings, which lacks the non-voters and all others that have joined later.
     pub(crate) fn is_list_incomplete(&self) -> bool {
         self.all.iter().any(|member| {
-            member.contact().is_receiving() && member.peer_count as usize > self.all.len()
+            member.contact().is_receiving() && member.peer_count > Some(self.all.len() as u32)
         })
     }
 
@@ -389,14 +389,14 @@ impl Members {
             .filter(|member| member.peer.incarnation != Some(owner));
         others.any(|member| {
             let lost_at = member.silent_since.or(member.last_lost_at);
-            let is_lost_lately = lost_at
+            let was_lost_recently = lost_at
                 .is_some_and(|at| now.since(at) < self.settings.suspect.saturating_add(lease));
             let lacks_changes = match member.contact() {
                 Contact::Unknown | Contact::Silent(_) => false,
                 Contact::Resyncing => true,
                 Contact::Current => member.replicas_verified.is_none(),
             };
-            is_lost_lately || (lacks_changes && member.peer.phase == Phase::Serving)
+            was_lost_recently || (lacks_changes && member.peer.phase == Phase::Serving)
         })
     }
 
@@ -492,10 +492,20 @@ impl Members {
     /// Whether messages of an incarnation arrive here, and whether its replicas may be outdated.
     /// None if it is not the current incarnation of another member.
     pub(crate) fn contact(&self, incarnation: Incarnation) -> Option<Contact> {
+        self.with_incarnation(incarnation).map(Member::contact)
+    }
+
+    /// Whether `incarnation` is a member, and its link is broken or its contact is not current.
+    pub(crate) fn is_unreachable(&self, incarnation: Incarnation) -> bool {
+        self.with_incarnation(incarnation).is_some_and(|member| {
+            !member.progress.is_linked() || member.contact() != Contact::Current
+        })
+    }
+
+    fn with_incarnation(&self, incarnation: Incarnation) -> Option<&Member> {
         self.all
             .iter()
             .find(|member| member.peer.incarnation == Some(incarnation))
-            .map(Member::contact)
     }
 
     /// The incarnations that can be expected to send their publications to a starting node
@@ -685,7 +695,7 @@ impl Members {
         // The member may lack the recent changes of the nodes that it has just lost.
         let mut reports_silent = BTreeSet::new();
         reports_silent.extend(heartbeat.missed.iter().copied());
-        let is_first_report = member.peer_count == 0;
+        let is_first_report = member.peer_count.is_none();
         for node in reports_silent.difference(&member.reports_silent) {
             // Go back further if an earlier outage had already left its replicas incomplete. A
             // first report does not tell when the silence began.
@@ -702,7 +712,7 @@ impl Members {
         member.suspects_this_node = heartbeat.receiver_state != MemberState::Up;
         member.peer.skewed = now.wall.abs_diff(heartbeat.wall) > self.settings.skew;
         member.known = heartbeat.known.clone();
-        member.peer_count = heartbeat.peer_count;
+        member.peer_count = Some(heartbeat.peer_count);
         member.health = heartbeat.health.as_deref().cloned();
         member.peer.lacks_data = matches!(&member.health, Some(report) if !report.is_recovered);
     }

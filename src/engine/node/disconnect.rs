@@ -2,7 +2,7 @@
 //! will come back (`docs/design/liveness.md`).
 
 use roster_model::{
-    Cause, ClientId, CloseReason, HybridTime, Instance, Millis, Now, Publication, Published, Sdk,
+    Cause, ClientId, CloseReason, HybridTime, Instance, Millis, Now, Publication, Published,
     ServiceKey, Tick,
 };
 use roster_wire::peer::{Message, Phase};
@@ -16,7 +16,7 @@ use crate::{
 
 /// For how long after it has registered again an SDK may still change its connection. That is two
 /// of its health checks.
-const SWITCH_MILLIS: Millis = 10_000;
+const SECOND_RECONNECT_MILLIS: Millis = 10_000;
 
 impl Node {
     /// Handles the end of a connection. Usually the client is removed or held at once. If a
@@ -99,7 +99,7 @@ impl Node {
         }
         let may_reconnect = reason.expects_reconnect()
             || self.members.phase == Phase::Leaving
-            || self.may_be_switching(now, client, reason);
+            || self.may_be_second_reconnect(now, client, reason);
         if !may_reconnect {
             return None;
         }
@@ -128,6 +128,7 @@ impl Node {
     pub(super) fn note_reconnect(&mut self, now: Tick, service: ServiceNo, client: ClientNo) {
         if let Some(publisher) = self.registry.publisher(service, client)
             && !publisher.client.id.is_address()
+            && publisher.client.attributes().profile().reconnects_twice
             && self
                 .distro
                 .has_lost_predecessor(service, &publisher, &self.registry, &self.members)
@@ -136,16 +137,12 @@ impl Node {
         }
     }
 
-    /// Whether the SDK may have closed this connection only because it has opened another one.
-    ///
-    /// After a lost connection, the SDKs for Java and Python sometimes connect twice. They cancel
-    /// the streams of the first new connection, even if they have just registered on it.
-    fn may_be_switching(&self, now: Tick, client: ClientNo, reason: CloseReason) -> bool {
+    /// Whether the SDK may have closed this connection only because it has opened another one
+    /// ([`roster_model::SdkProfile::reconnects_twice`]).
+    fn may_be_second_reconnect(&self, now: Tick, client: ClientNo, reason: CloseReason) -> bool {
         let registered = self.reconnected.get(&client);
-        let sdk = self.registry.client(client).attributes().sdk();
         reason == CloseReason::StreamEnded
-            && matches!(sdk, Sdk::Java | Sdk::Python)
-            && registered.is_some_and(|at| now.since(*at) < SWITCH_MILLIS)
+            && registered.is_some_and(|at| now.since(*at) < SECOND_RECONNECT_MILLIS)
     }
 
     /// Starts the leases of a held client, once the registry has removed its subscriptions. A

@@ -64,6 +64,8 @@ pub(super) struct Evacuator {
     connections: BTreeSet<ClientId>,
     /// What the serving policy says of clients. `Accept` while the node stops.
     clients: Clients,
+    /// Whether the node has accepted clients at any time since its start.
+    has_served: bool,
     state: State,
 }
 
@@ -315,10 +317,12 @@ impl Evacuation {
 impl Evacuator {
     /// Schedules, restarts or ends the evacuation after a change of the serving policy.
     pub(super) fn follow_policy(&mut self, now: Tick, policy: &ServingPolicy, phase: Phase) {
-        // A node that stops closes its connections by itself.
+        // A node that stops closes its connections by itself, and one that is still catching up
+        // after its start has no clients.
+        self.has_served |= policy.check_new_client().is_ok();
         let clients = match phase {
-            Phase::Serving => policy.clients,
-            Phase::Loading | Phase::Leaving => Clients::Accept,
+            Phase::Serving if self.has_served => policy.clients,
+            Phase::Serving | Phase::Loading | Phase::Leaving => Clients::Accept,
         };
         if clients == std::mem::replace(&mut self.clients, clients) {
             return;
@@ -414,12 +418,7 @@ impl Node {
             State::Connected => State::Connected,
             State::Waiting(start) if now < start => State::Waiting(start),
             State::Waiting(_) => {
-                // A restarted node may need this long to catch up. It has accepted no client then.
-                let has_nobody_to_move = self.evacuator.clients == Clients::Redirect
-                    && self.evacuator.connections.is_empty();
-                if !has_nobody_to_move {
-                    out.push(Output::Evacuating);
-                }
+                out.push(Output::Evacuating);
                 State::Evacuating(Box::new(Evacuation::new(now)))
             }
             State::Evacuating(mut evacuation) => {

@@ -54,7 +54,8 @@ impl Node {
             return;
         }
         self.policy = Arc::new(policy);
-        self.registry.set_cut_off(self.policy.doubts_empty_lists);
+        self.registry
+            .set_cut_off(now, self.policy.doubts_empty_lists);
         self.reader.set_policy(self.policy.clone());
         self.push
             .set_policy(now, self.policy.clone(), &self.registry);

@@ -160,8 +160,13 @@ impl Node {
         heartbeats: Heartbeats,
         source: Option<IpAddr>,
     ) -> Result<Reply, NodeError> {
-        let requested = self.requested_here(now, source);
-        self.resolve_ending_overrides(now, service, client, content.instances(), requested);
+        if self.registry.may_have_ending_overrides(service) {
+            // A rejected registration must neither keep nor end an override.
+            self.registry
+                .check_registration(client, service, &content)?;
+            let requested = self.requested_here(now, source);
+            self.resolve_ending_overrides(now, service, client, content.instances(), requested);
+        }
 
         let beating = heartbeats == Heartbeats::Expected;
         let registered_at = self.generate_ids(now, service, content.instances_mut());
@@ -223,11 +228,9 @@ impl Node {
         instances: &[Instance],
         requested: Requested,
     ) {
-        if self.registry.has_ending_overrides() {
-            self.change(now, Cause::Client, |registry| {
-                registry.resolve_ending_overrides(service, client, instances, requested);
-            });
-        }
+        self.change(now, Cause::Client, |registry| {
+            registry.resolve_ending_overrides(service, client, instances, requested);
+        });
     }
 
     /// The rank of a new registration, which decides what lists show if two clients publish the

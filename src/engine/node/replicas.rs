@@ -38,7 +38,9 @@ impl Node {
             at: state.version.time,
             is_local: false,
         };
-        if let Some(publication) = &state.publication {
+        if let Some(publication) = &state.publication
+            && self.registry.may_have_ending_overrides(service)
+        {
             let instances = publication.content.instances();
             self.resolve_ending_overrides(now, service, client, instances, requested);
         }

@@ -178,7 +178,8 @@ impl Registry {
         let new_instances = instances_of(new_publisher);
         let maintenance = self.views.maintenance_table();
         let read_until = self.service(number).read_until();
-        let may_be_alive = self.is_cut_off && new.is_none() && self.cause().is_timeout();
+        let may_be_alive =
+            self.now < self.incomplete_until && new.is_none() && self.cause().is_timeout();
         let old = self.commit(number, |commit| {
             let old = commit.replace_publisher(now, (number, client), new);
             let old_instances = instances_of(old.as_deref());

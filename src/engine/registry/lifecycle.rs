@@ -2,9 +2,13 @@
 
 use std::{hash::BuildHasher as _, sync::Arc};
 
-use roster_model::{ServiceKey, limits};
+use roster_model::{Millis, ServiceKey, Tick, limits};
 
 use crate::registry::{Change, Registry, ServiceNo};
+
+/// For how long after the start of a cut a service can be incomplete. A node that is alone for
+/// longer is probably the last one that runs, and its readers must learn of new instances.
+const INCOMPLETE_MILLIS: Millis = 15 * 60_000;
 
 impl Registry {
     /// The number of a service. An unknown one is created, empty and unlisted.
@@ -43,13 +47,14 @@ impl Registry {
         }
     }
 
-    /// Records whether this node is cut off from its cluster. Afterwards no service is incomplete.
-    pub(crate) fn set_cut_off(&mut self, is_cut_off: bool) {
-        self.is_cut_off = is_cut_off;
-        if !is_cut_off {
-            for number in std::mem::take(&mut self.incomplete_services) {
-                self.service(number).lock().is_incomplete = false;
-            }
+    /// Records whether this node is cut off from its cluster.
+    pub(crate) fn set_cut_off(&mut self, now: Tick, is_cut_off: bool) {
+        if is_cut_off != std::mem::replace(&mut self.is_cut_off, is_cut_off) {
+            self.incomplete_until = if is_cut_off {
+                now + INCOMPLETE_MILLIS
+            } else {
+                now
+            };
         }
     }
 
@@ -85,6 +90,16 @@ impl Registry {
                 Arc::make_mut(record).idle_since = self.now;
             }
             self.forget_if_unused(number);
+        }
+
+        for _ in 0..limits::EXPIRED_PER_POLL {
+            if self.now >= self.incomplete_until
+                && let Some(number) = self.incomplete_services.pop_first()
+            {
+                self.service(number).lock().is_incomplete = false;
+            } else {
+                break;
+            }
         }
 
         self.end_due_overrides();

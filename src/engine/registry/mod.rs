@@ -183,6 +183,8 @@ pub struct Registry {
     is_cut_off: bool,
     /// The services with [`ServiceView::is_incomplete`].
     incomplete_services: BTreeSet<ServiceNo>,
+    /// When those services count as complete again.
+    incomplete_until: Tick,
     /// Services with something set on them.
     services_with_settings: BTreeSet<ServiceNo>,
     /// Overrides of deregistered instances that end unless their clients register again.
@@ -230,6 +232,7 @@ impl Registry {
             empty_services: DelayedTasks::default(),
             is_cut_off: false,
             incomplete_services: BTreeSet::new(),
+            incomplete_until: Tick::default(),
             services_with_settings: BTreeSet::new(),
             ending_overrides: BTreeMap::new(),
             grace_periods: DelayedTasks::default(),
@@ -441,6 +444,7 @@ impl Registry {
             self.empty_services.next_due(),
             self.failover.due.next_due(),
             self.grace_periods.next_due(),
+            (!self.incomplete_services.is_empty()).then_some(self.incomplete_until),
         ]
         .into_iter()
         .flatten()

@@ -137,9 +137,12 @@ impl Registry {
         }
     }
 
-    /// Whether any override is in its grace period.
-    pub(crate) fn has_ending_overrides(&self) -> bool {
+    /// Whether an override of `service` may be in its grace period.
+    pub(crate) fn may_have_ending_overrides(&self, service: &ServiceKey) -> bool {
         !self.ending_overrides.is_empty()
+            && self
+                .find(service)
+                .is_some_and(|number| self.services_with_settings.contains(&number))
     }
 
     /// Ends the grace periods of the overrides of `instances`, which `client` is about to register.

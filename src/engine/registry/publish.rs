@@ -9,25 +9,28 @@ use crate::registry::{
     service::{bytes_of, instances_of},
 };
 
+/// What the registry already has of a registration that has passed its checks.
+pub(crate) struct Admitted {
+    service_no: Option<ServiceNo>,
+    client_no: Option<ClientNo>,
+    previous: Option<SharedPublisher>,
+}
+
 impl Registry {
-    /// Stores a client's publication for a service, replacing its previous one. Creates the service
-    /// if necessary, and also the client if it is identified by its address. Returns the numbers of
-    /// both. Repeating the same content causes no push, unless the instance was drained.
-    ///
-    /// Fails if the service is persistent, a quota or memory limit is reached, or the client's
-    /// connection has ended. Imports are exempt from these checks.
-    pub(crate) fn register(
-        &mut self,
+    /// Fails if a client may not publish `content`: the service is persistent, a quota or memory
+    /// limit is reached, or the client's connection has ended. Imports are exempt from the first
+    /// two checks.
+    pub(crate) fn check_registration(
+        &self,
         client: &ClientId,
         service: &ServiceKey,
-        mut publication: Publication,
-    ) -> Result<(ServiceNo, ClientNo), RegistryError> {
-        // An import is checked neither against the kind of the service nor against the quota.
+        content: &Published,
+    ) -> Result<Admitted, RegistryError> {
         let is_import = client.origin().is_some();
         let service_no = if is_import {
             self.find(service)
         } else {
-            self.find_ephemeral(service, &publication)?
+            self.find_ephemeral(service, content)?
         };
         let client_no = self.connected(client).ok();
         let previous = match (service_no, client_no) {
@@ -35,23 +38,44 @@ impl Registry {
             _ => None,
         };
 
-        // Check the limits before anything changes. The replaced publication frees its part of
-        // them.
+        // The replaced publication frees its part of the limits.
         if !is_import {
             let replaced = instances_of(previous.as_deref()).len();
-            self.check_quota(service, publication.content.instances(), replaced)?;
+            self.check_quota(service, content.instances(), replaced)?;
         }
-        if let Some(client) = client_no {
-            let freed = bytes_of(previous.as_deref());
-            self.check_client_memory(client, publication.content.bytes(), freed)?;
+        match client_no {
+            Some(client) => {
+                self.check_client_memory(client, content.bytes(), bytes_of(previous.as_deref()))?;
+            }
+            // A client over HTTP has no connection, so it begins with its first registration.
+            None if client.is_address() => {}
+            None => return Err(RegistryError::ClientGone(client.clone())),
         }
 
-        // A client over HTTP has no connection, so it begins with its first registration.
-        let client_no = match client_no {
-            Some(client_no) => client_no,
-            None if client.is_address() => self.connect(client, Attributes::default()),
-            None => return Err(RegistryError::ClientGone(client.clone())),
-        };
+        Ok(Admitted {
+            service_no,
+            client_no,
+            previous,
+        })
+    }
+
+    /// Stores a client's publication for a service, replacing its previous one. Creates the service
+    /// if necessary, and also the client if it is identified by its address. Returns the numbers of
+    /// both. Repeating the same content causes no push, unless the instance was drained.
+    ///
+    /// Fails like [`Self::check_registration`], and then changes nothing.
+    pub(crate) fn register(
+        &mut self,
+        client: &ClientId,
+        service: &ServiceKey,
+        mut publication: Publication,
+    ) -> Result<(ServiceNo, ClientNo), RegistryError> {
+        let Admitted {
+            service_no,
+            client_no,
+            previous,
+        } = self.check_registration(client, service, &publication.content)?;
+        let client_no = client_no.unwrap_or_else(|| self.connect(client, Attributes::default()));
         let service_no = service_no.unwrap_or_else(|| self.create(service));
 
         // After a reconnect clients repeat all their registrations. A repeated one keeps its times,
@@ -89,18 +113,18 @@ impl Registry {
     }
 
     /// The number of the service for an ephemeral registration, or `None` if it does not exist yet.
-    /// Fails if the service is listed as persistent. `publication` only selects the error message.
+    /// Fails if the service is listed as persistent. `content` only selects the error message.
     fn find_ephemeral(
         &self,
         key: &ServiceKey,
-        publication: &Publication,
+        content: &Published,
     ) -> Result<Option<ServiceNo>, RegistryError> {
         let Some(number) = self.find(key) else {
             return Ok(None);
         };
         let service = self.service(number).lock();
         if service.listed && !service.ephemeral {
-            return Err(match publication.content {
+            return Err(match content {
                 Published::One(_) => RegistryError::IsPersistent(key.clone()),
                 Published::Batch(_) => RegistryError::TakesNoBatch(key.clone()),
             });

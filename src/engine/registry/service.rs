@@ -247,7 +247,7 @@ pub struct ServiceView {
     /// timed out. Its client may be alive at a node that this one does not reach.
     pub(crate) has_timed_out: bool,
     /// Whether this node is cut off, and has removed an instance after a timeout since the cut
-    /// began.
+    /// began. That ends 15 minutes into the cut.
     pub is_incomplete: bool,
     /// Whether the next direct registration decides `ephemeral`, because the last instances were
     /// all imported.

@@ -100,13 +100,28 @@ fn a_cut_extends_a_lease_by_three_minutes_whatever_its_cause() {
     assert_eq!(nodes.count(0, "s"), 0);
 }
 
+fn is_incomplete(nodes: &Nodes, service: &str) -> bool {
+    let reader = nodes.nodes[0].as_ref().expect("runs").reader();
+    let service = reader.views().find(&key(service)).expect("is listed");
+    service.view().is_incomplete
+}
+
+#[test]
+fn no_service_is_incomplete_15_minutes_into_a_cut() {
+    let mut nodes = Nodes::start(3);
+    nodes.publish(0, "stays", "s", 9);
+    nodes.publish(1, "lost", "s", 1);
+    nodes.pass(1_000);
+
+    cut_off(&mut nodes);
+    nodes.pass(14 * 60_000);
+    assert!(is_incomplete(&nodes, "s"));
+    nodes.pass(2 * 60_000);
+    assert!(!is_incomplete(&nodes, "s"));
+}
+
 #[test]
 fn a_service_is_incomplete_only_if_an_instance_has_timed_out_in_the_current_cut() {
-    let is_incomplete = |nodes: &Nodes, service| {
-        let reader = nodes.nodes[0].as_ref().expect("runs").reader();
-        let service = reader.views().find(&key(service)).expect("is listed");
-        service.view().is_incomplete
-    };
     let mut nodes = Nodes::start(3);
     for (port, service) in [(1, "moved"), (2, "lost"), (3, "deregistered")] {
         nodes.publish(0, "stays", service, 9);

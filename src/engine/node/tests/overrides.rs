@@ -98,6 +98,20 @@ fn an_override_survives_if_the_same_connection_registers_again_within_five_secon
 }
 
 #[test]
+fn a_rejected_registration_does_not_end_the_grace_period_of_an_override() {
+    let (mut nodes, _) = disabled();
+    deregister(&mut nodes, 0, "old");
+
+    let now = nodes.now();
+    let register = Input::write("closed".into(), key("s"), WriteOperation::Register(one(1)));
+    let node = nodes.nodes[0].as_mut().expect("runs");
+    node.handle(now, register).expect_err("is not connected");
+
+    nodes.publish(0, "old", "s", 1);
+    assert_eq!(shown(&mut nodes), [0; 3]);
+}
+
+#[test]
 fn an_override_ends_after_five_seconds_if_nobody_registers_again() {
     let (mut nodes, _) = disabled();
     let have_ended = |nodes: &Nodes| {
