@@ -53,6 +53,11 @@ impl Node {
         if policy == *self.policy {
             return;
         }
+        // An HTTP client may have turned to another node during an earlier fault. From now on this
+        // node cannot learn that, so the client gets a whole lease.
+        if policy.doubts_empty_lists && !self.policy.doubts_empty_lists {
+            self.beats.restart_timeouts(now);
+        }
         self.policy = Arc::new(policy);
         self.registry
             .set_cut_off(now, self.policy.doubts_empty_lists);

@@ -100,6 +100,22 @@ fn a_cut_extends_a_lease_by_three_minutes_whatever_its_cause() {
     assert_eq!(nodes.count(0, "s"), 0);
 }
 
+#[test]
+fn a_cut_gives_http_clients_a_whole_lease_after_an_earlier_fault() {
+    let mut nodes = Nodes::start(3);
+    nodes.register_beating(1..20);
+    nodes.pass(1_000);
+    nodes.cut(1, 0);
+    nodes.cut(1, 2);
+    nodes.pass(30_000);
+
+    cut_off(&mut nodes);
+    nodes.pass(60_000);
+    assert_eq!(nodes.count(0, "s"), 19);
+    nodes.pass(ALONE_MILLIS + 60_000);
+    assert_eq!(nodes.count(0, "s"), 0);
+}
+
 fn is_incomplete(nodes: &Nodes, service: &str) -> bool {
     let reader = nodes.nodes[0].as_ref().expect("runs").reader();
     let service = reader.views().find(&key(service)).expect("is listed");
