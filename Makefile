@@ -19,26 +19,26 @@ fix: ## format the code and apply the fixes of clippy and ruff
 	cargo fmt
 	cargo clippy --all-targets --fix --allow-dirty --allow-staged
 	cargo clippy --test slow --fix --allow-dirty --allow-staged
-	tests/run ruff check --fix-only tests
-	tests/run ruff format tests
+	tests/system/run ruff check --fix-only tests/system
+	tests/system/run ruff format tests/system
 
 book: ## build the documentation into target/book, and check its links and its search
 	.ci/book
 
 manifests: ## generate deploy/kubernetes.yaml from the Helm chart
-	tests/run pytest tests/deploy -k manifests_are_current --write-manifests
+	tests/system/run pytest tests/system/deploy -k manifests_are_current --write-manifests
 
 origins-measure: ## measure a migration and a link; BASELINE names the binary of an older release
 	cargo build --release --features load
-	tests/run pytest tests/origins/measure.py --log-cli-level=INFO $(if $(BASELINE),--baseline=$(BASELINE))
+	tests/system/run pytest tests/system/origins/measure.py --log-cli-level=INFO $(if $(BASELINE),--baseline=$(BASELINE))
 
 liveness-measure: ## measure how soon frozen providers stop getting calls, with and without suspicion
 	cargo build --release --features load
-	tests/run pytest tests/liveness/test_table.py
+	tests/system/run pytest tests/system/liveness/test_table.py
 
 frameworks-measure: ## compare the failed calls of frameworks when a provider freezes; BASELINE names an older binary
 	cargo build --release
-	tests/run pytest tests/frameworks/measure.py --log-cli-level=INFO $(if $(BASELINE),--baseline=$(BASELINE))
+	tests/system/run pytest tests/system/frameworks/measure.py --log-cli-level=INFO $(if $(BASELINE),--baseline=$(BASELINE))
 
 bench: ## compare this server with minimal servers
 	cargo bench --features load --bench floor

@@ -51,7 +51,7 @@ jobs:
     - uses: actions/cache/restore@v4
       id: libraries
       with:
-        key: libraries-${{ inputs.os }}-${{ hashFiles('tests/clients/*/pom.xml', 'tests/clients/*/go.sum') }}
+        key: libraries-${{ inputs.os }}-${{ hashFiles('tests/system/clients/*/pom.xml', 'tests/system/clients/*/go.sum') }}
         path: |
           ~/.m2/repository
           ~/go/pkg/mod

@@ -1,7 +1,7 @@
 //! What differs between the SDKs, in one table.
 //!
-//! The leases are the times that `tests/faults` measures with the official SDKs, with a margin.
-//! `docs/reference/clients.md` has the measurements.
+//! The leases are the times that `tests/system/faults` measures with the official SDKs, with a
+//! margin. `docs/reference/clients.md` has the measurements.
 
 use crate::{Millis, limits};
 

@@ -1,7 +1,7 @@
 //! Checks the files in `deploy/` and `docs/guides/` against the program: metrics, labels, settings,
 //! ports and probes.
 //!
-//! This needs only the program. `tests/deploy` checks the same files with other tools, and
+//! This needs only the program. `tests/system/deploy` checks the same files with other tools, and
 //! runs the documented commands.
 
 use std::{

@@ -1,4 +1,5 @@
-//! What a node tells systemd, and what it does at SIGHUP. `tests/deploy` runs the real units.
+//! What a node tells systemd, and what it does at SIGHUP. `tests/system/deploy` runs the real
+//! units.
 
 use std::{
     fs::{self, File},

@@ -322,7 +322,7 @@ async fn idle_connections_are_closed() {
 
 /// Java 1.4.8 sends its first heartbeat over the connection of its registration, if that is still
 /// open. With dropped packets it then waits 50 s before it tries another node (seen with
-/// `tests/faults`).
+/// `tests/system/faults`).
 #[tokio::test]
 async fn the_java_sdk_cannot_reuse_a_direct_connection() {
     let node = Node::start().await;

@@ -1,5 +1,5 @@
 //! The metrics that name namespaces and services: who gets the names, and when a series ends.
-//! `tests/alerts` has the alerts that use them.
+//! `tests/system/alerts` has the alerts that use them.
 
 use roster_ops::trend::SAMPLE_INTERVAL;
 use serde_json::{Value, json};

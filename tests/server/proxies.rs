@@ -1,5 +1,5 @@
-//! Requests as the proxies and the scripts around a Nacos send them. `tests/console/proxy.js` has
-//! a real nginx and a real browser.
+//! Requests as the proxies and the scripts around a Nacos send them.
+//! `tests/system/console/proxy.js` has a real nginx and a real browser.
 
 use serde_json::Value;
 

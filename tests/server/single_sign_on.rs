@@ -1,5 +1,5 @@
-//! Tokens of an OpenID Connect provider, and `roster login`. `tests/console/` signs in with a
-//! browser.
+//! Tokens of an OpenID Connect provider, and `roster login`. `tests/system/console/` signs in with
+//! a browser.
 
 use std::{os::unix::fs::PermissionsExt, path::Path, process::Stdio};
 

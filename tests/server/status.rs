@@ -1,5 +1,5 @@
 //! The console and the reports say that all is well, or that there is nothing, only if that is
-//! true. `tests/console/status.js` has the browser's part.
+//! true. `tests/system/console/status.js` has the browser's part.
 
 use serde_json::json;
 

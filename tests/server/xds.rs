@@ -1,4 +1,4 @@
-//! xDS, as gRPC clients and Envoy use it. `tests/discovery` has the real ones.
+//! xDS, as gRPC clients and Envoy use it. `tests/system/discovery` has the real ones.
 
 use roster_wire::proto::xds::{
     DeltaDiscoveryRequest, DeltaDiscoveryResponse, DiscoveryRequest, DiscoveryResponse,

@@ -78,8 +78,8 @@ pub(crate) struct OverloadWorkload {
     /// The Roster binary of the nodes [default: this one]
     #[arg(long)]
     binary: Option<PathBuf>,
-    /// The command of a client in tests/clients. It is started as a provider and as a subscriber.
-    /// May be given several times
+    /// The command of a client in tests/system/clients. It is started as a provider and as a
+    /// subscriber. May be given several times
     #[arg(long)]
     witness: Vec<String>,
 }

@@ -15,7 +15,7 @@ pub(super) const VERSION: u64 = 1;
 const AGENT: &str = "Nacos-Java-Client:v1.4.8";
 /// The interval of the Java client 1.x.
 const PERIOD: Duration = Duration::from_secs(5);
-/// How long Java 1.4.8 waits for a frozen node, as `tests/faults` measures it.
+/// How long Java 1.4.8 waits for a frozen node, as `tests/system/faults` measures it.
 const JAVA_TIMEOUT: Duration = Duration::from_secs(50);
 /// Pause before the next node is tried.
 const RETRY_PAUSE: Duration = Duration::from_millis(200);

@@ -22,7 +22,7 @@ use crate::{
 const FIRST_PAUSE: Duration = Duration::from_millis(100);
 const LONGEST_PAUSE: Duration = Duration::from_secs(3);
 
-/// How long the Java SDK 2.5.1 stays at a silent node, as `tests/faults` measures it.
+/// How long the Java SDK 2.5.1 stays at a silent node, as `tests/system/faults` measures it.
 pub(crate) const JAVA_TIMEOUT: Duration = Duration::from_secs(16);
 /// The interval at which the Java SDK repeats lost registrations.
 const JAVA_REDO: Duration = Duration::from_secs(3);

@@ -1,5 +1,5 @@
-//! A provider of single sign-on that publishes keys and signs any claims. `tests/console/` signs in
-//! at a real one.
+//! A provider of single sign-on that publishes keys and signs any claims. `tests/system/console/`
+//! signs in at a real one.
 
 use std::{
     sync::Arc,

@@ -1,6 +1,7 @@
 //! Each form of the console is a request to the native API. This walks all its operations, and
 //! gives each field a wrong name in turn. A new operation joins by itself, and a text field that
-//! is in neither list below fails the test. `tests/console/wrong-names.js` has the browser's part.
+//! is in neither list below fails the test. `tests/system/console/wrong-names.js` has the browser's
+//! part.
 
 use std::collections::BTreeMap;
 

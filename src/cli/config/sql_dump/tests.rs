@@ -113,7 +113,7 @@ fn a_broken_dump_names_its_line() {
     }
 }
 
-/// `tests/dumps` has recorded the fixtures with a real `pg_dump`.
+/// `tests/system/dumps` has recorded the fixtures with a real `pg_dump`.
 const COPY: &str = include_str!("fixtures/copy.sql");
 const INSERTS: &str = include_str!("fixtures/inserts.sql");
 
