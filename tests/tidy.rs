@@ -392,6 +392,7 @@ fn unmarked_linux_tests(file: &str) -> Vec<&str> {
 #[test]
 fn tests_that_need_linux_say_so() {
     let roots = [
+        "benches/load",
         "src",
         "tests/cluster",
         "tests/decoder",
