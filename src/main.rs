@@ -1,28 +1,30 @@
 //! The program `roster`.
 
-#[cfg(feature = "heap-metric")]
-mod heap_metric;
-mod manual;
-#[cfg(not(feature = "load"))]
-mod not_built;
 #[cfg(test)]
 mod tests;
 
 use std::{ffi::c_long, path::PathBuf, process::ExitCode, time::Duration};
 
 use clap::{ArgMatches, CommandFactory, FromArgMatches, Parser, Subcommand};
-#[cfg(not(feature = "load"))]
-use not_built::{self as bench, IgnoredArgs as BenchArgs};
 use roster::server::command::{self as server, ServerArgs};
+#[cfg(feature = "heap-metric")]
+use roster::server::heap_metric;
 #[cfg(feature = "load")]
 use roster_bench::{self as bench, BenchArgs};
-use roster_cli::OperatorCommand;
+#[cfg(not(feature = "load"))]
+use roster_cli::bench_stub::{self as bench, IgnoredArgs as BenchArgs};
+use roster_cli::{OperatorCommand, manual};
 use roster_process::terminal::print;
 
 /// Chosen by measurement (`docs/design/load.md`).
 #[cfg(not(feature = "heap-metric"))]
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
+
+/// The same allocator, with a counter of its live bytes and without a limit.
+#[cfg(feature = "heap-metric")]
+#[global_allocator]
+static ALLOCATOR: cap::Cap<mimalloc::MiMalloc> = cap::Cap::new(mimalloc::MiMalloc, usize::MAX);
 
 /// The allocator returns a freed block of at least this size to the system at once.
 ///
@@ -75,7 +77,7 @@ enum Subcommands {
     /// Print a script that completes commands in a shell.
     Completions {
         /// The shell.
-        shell: clap_complete::Shell,
+        shell: manual::Shell,
     },
     /// Print the release of this program. `roster cluster status` shows those of the nodes.
     Version,
@@ -130,7 +132,7 @@ fn run(cli: Cli, matches: &ArgMatches) -> anyhow::Result<ExitCode> {
     match cli.command {
         Subcommands::Server(args) => {
             #[cfg(feature = "heap-metric")]
-            runtime.spawn(heap_metric::publish_regularly());
+            runtime.spawn(heap_metric::publish_regularly(|| ALLOCATOR.allocated()));
             let result = runtime.block_on(server::run(*args));
             runtime.shutdown_timeout(BLOCKING_TASKS_TIMEOUT);
             result
@@ -139,11 +141,11 @@ fn run(cli: Cli, matches: &ArgMatches) -> anyhow::Result<ExitCode> {
         Subcommands::Bench(args) => runtime.block_on(bench::run(*args)),
         #[cfg(unix)]
         Subcommands::Chaos(args) => runtime.block_on(roster_chaos::run(*args)),
-        Subcommands::Completions { shell } => manual::completions(shell),
+        Subcommands::Completions { shell } => manual::completions(Cli::command(), shell),
         Subcommands::Version => {
             print(format_args!("roster {}", release())).map(|()| ExitCode::SUCCESS)
         }
-        Subcommands::Manual { directory } => manual::pages(&directory),
+        Subcommands::Manual { directory } => manual::pages(Cli::command(), &directory),
     }
 }
 

@@ -16,11 +16,14 @@
 //!   JSON.
 //! - `plan.rs` has `--dry-run`, and the warnings before a change that would hurt clients.
 //! - `cert.rs` and `xds.rs` need no node.
+//! - `manual.rs` generates man pages and shell completions. `bench_stub.rs` replaces `roster bench`
+//!   in builds without the load generator.
 //!
 //! Start at [`OperatorCommand`]. Its doc comments, and those of the arguments, are the help texts.
 
 mod audit;
 mod backup;
+pub mod bench_stub;
 mod cert;
 mod client;
 mod cluster;
@@ -41,6 +44,7 @@ mod identities;
 mod insight;
 mod instance;
 mod login;
+pub mod manual;
 mod migrate;
 mod namespace;
 mod new_file;

@@ -20,6 +20,8 @@ mod coalesce;
 pub mod command;
 mod connection_job;
 mod executor;
+#[cfg(feature = "heap-metric")]
+pub mod heap_metric;
 mod listen;
 mod nacos_image;
 mod own_entry;

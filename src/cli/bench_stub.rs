@@ -8,11 +8,12 @@ use clap::Args;
 /// Accepts any arguments.
 #[derive(Args)]
 #[command(disable_help_flag = true)]
-pub(super) struct IgnoredArgs {
+pub struct IgnoredArgs {
     #[arg(hide = true, trailing_var_arg = true, allow_hyphen_values = true)]
     _arguments: Vec<OsString>,
 }
 
-pub(super) async fn run(_: IgnoredArgs) -> anyhow::Result<ExitCode> {
+/// Always fails, with the command that builds the load generator.
+pub async fn run(_: IgnoredArgs) -> anyhow::Result<ExitCode> {
     bail!("this build has no load generator; use `cargo run --release --features load -- bench`")
 }
