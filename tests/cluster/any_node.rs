@@ -3,11 +3,10 @@
 use serde_json::{Value, json};
 
 use crate::support::{
-    Cluster, Node, Ports, all_show, client, connect_to_all, metric, register, shown,
+    Cluster, DEADLINE, NO_EXPIRY, Node, Ports, all_show, client, connect_to_all, metric, register,
+    shown,
 };
 
-/// How long a change may take to reach the other nodes. It usually takes milliseconds.
-const SOON: std::time::Duration = std::time::Duration::from_secs(5);
 /// The address of all instances that are registered over HTTP.
 const IP: &str = "10.0.0.1";
 
@@ -83,13 +82,13 @@ async fn changes_by_sdks_on_one_node_are_shown_by_all() {
     for (index, clients) in clients.iter().enumerate() {
         register(&clients[0], "orders", 1 + index as u16).await;
     }
-    all_show(&cluster.all(), "orders", &Ports::from([1, 2, 3]), SOON).await;
+    all_show(&cluster.all(), "orders", &Ports::from([1, 2, 3]), DEADLINE).await;
     let one = crate::support::instance(2);
     clients[1][0]
         .deregister_instance("orders".to_owned(), None, one)
         .await
         .expect("deregisters");
-    all_show(&cluster.all(), "orders", &Ports::from([1, 3]), SOON).await;
+    all_show(&cluster.all(), "orders", &Ports::from([1, 3]), DEADLINE).await;
     for node in &cluster.nodes {
         let only = client(&node.address).await;
         let found = only
@@ -113,7 +112,7 @@ async fn a_forwarded_write_is_shown_at_once_by_the_node_that_was_asked() {
             entry
                 .ok(
                     "POST",
-                    &format!("{path}?serviceName={service}&ip={IP}&port={port}"),
+                    &format!("{path}?serviceName={service}&ip={IP}&port={port}&{NO_EXPIRY}"),
                     "",
                 )
                 .await;
@@ -134,7 +133,7 @@ async fn a_forwarded_write_is_shown_at_once_by_the_node_that_was_asked() {
             &cluster.all(),
             service,
             &ports.iter().copied().collect(),
-            SOON,
+            DEADLINE,
         )
         .await;
         for port in &ports {
@@ -153,7 +152,7 @@ async fn a_forwarded_write_is_shown_at_once_by_the_node_that_was_asked() {
                 entry.address
             );
         }
-        all_show(&cluster.all(), service, &Ports::new(), SOON).await;
+        all_show(&cluster.all(), service, &Ports::new(), DEADLINE).await;
     }
 }
 
@@ -202,7 +201,7 @@ async fn heartbeats_are_forwarded_to_the_responsible_node() {
             .await;
         assert!(light.contains("10200"), "{light}");
         assert_eq!(forwarded(entry).await, before + 3.0, "{service}");
-        all_show(&cluster.all(), service, &Ports::from([port]), SOON).await;
+        all_show(&cluster.all(), service, &Ports::from([port]), DEADLINE).await;
     }
     let entry = not_responsible(&cluster, 72).await;
     let before = forwarded(entry).await;
@@ -212,5 +211,5 @@ async fn heartbeats_are_forwarded_to_the_responsible_node() {
         .ok("POST", &format!("{target}&heartBeat=true"), "")
         .await;
     assert_eq!(forwarded(entry).await, before + 2.0);
-    all_show(&cluster.all(), "three", &Ports::from([72]), SOON).await;
+    all_show(&cluster.all(), "three", &Ports::from([72]), DEADLINE).await;
 }

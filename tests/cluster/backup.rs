@@ -15,9 +15,9 @@ use roster_process::{ChildProcess, free_ports};
 use rustix::process::{Pid, Signal, kill_process};
 
 use crate::support::{
-    Cluster, DEADLINE, LONG_WRITE_TIMEOUT, Launch, Node, Ports, RunningNode, WriteOutcome,
-    all_show, config, eventually, group, leader, metric, path, publish_with_retries, put, put_done,
-    roster, run_cluster, same_state, until, voters,
+    Cluster, DEADLINE, Launch, Node, Ports, RunningNode, SHORT_ELECTION_TIMEOUT,
+    SHORT_WRITE_TIMEOUT, WriteOutcome, all_show, config, eventually, group, leader, metric, path,
+    publish_with_retries, put, put_done, roster, run_cluster, same_state, until, voters,
 };
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -78,7 +78,9 @@ async fn a_restored_backup_is_a_new_cluster() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn scheduled_backups_keep_the_newest_and_only_a_good_one_counts() {
     let dir = tempfile::tempdir().expect("a directory");
-    let mut cluster = Cluster::start_with(&["--write-timeout", "5s"]).await;
+    // The last backup waits for the write timeout, and the others must succeed within it.
+    let timers = [&["--write-timeout", "5s"], SHORT_ELECTION_TIMEOUT].concat();
+    let mut cluster = Cluster::start_with(&timers).await;
     publish_with_retries(&cluster.nodes[0], "db", "secret").await;
     assert_eq!(last_backup_at(&cluster.nodes[0]).await, None);
     eventually("the cluster has its version", async || {
@@ -221,7 +223,8 @@ async fn start_failing_backup(dir: &Path, server: &str, reason: &str) -> ChildPr
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_scheduled_backup_waits_for_a_leader_and_for_its_node() {
-    let mut cluster = Cluster::start().await;
+    let timers = [SHORT_WRITE_TIMEOUT, SHORT_ELECTION_TIMEOUT].concat();
+    let mut cluster = Cluster::start_with(&timers).await;
     publish_with_retries(&cluster.nodes[0], "db", "secret").await;
     cluster.nodes[1..].iter_mut().for_each(Node::kill);
 
@@ -238,7 +241,7 @@ async fn a_scheduled_backup_waits_for_a_leader_and_for_its_node() {
     cluster.nodes[1..].iter_mut().for_each(Node::start_again);
 
     for (mut backup, dir) in backups {
-        let status = until("it ends", 3 * DEADLINE, async || {
+        let status = until("it ends", DEADLINE, async || {
             backup.0.try_wait().expect("a process")
         })
         .await;
@@ -392,7 +395,7 @@ async fn a_backup_file_appears_only_when_it_is_complete() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_single_remaining_node_recovers_and_the_others_join_it() {
-    let mut cluster = Cluster::start_with(LONG_WRITE_TIMEOUT).await;
+    let mut cluster = Cluster::start().await;
     leader(&cluster.nodes).await;
     put_done(&cluster.nodes[0], "ledger", 1, 1).await;
     all_show(&cluster.all(), "ledger", &Ports::from([1]), DEADLINE).await;

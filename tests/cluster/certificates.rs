@@ -10,7 +10,7 @@ use tokio::{io::AsyncWriteExt, net::TcpStream};
 use tokio_rustls::{TlsConnector, rustls::pki_types::ServerName};
 
 use crate::support::{
-    Cluster, DEADLINE, Node, Ports, WriteOutcome, all_show,
+    Cluster, DEADLINE, NO_EXPIRY, Node, Ports, WriteOutcome, all_show,
     certificates::{create, files_of},
     eventually, metric, put, read, same_state, until,
 };
@@ -59,8 +59,9 @@ async fn check_ephemeral_writes_are_replicated(cluster: &Cluster) {
     // Each of these may be forwarded to another node.
     let ports = Ports::from_iter(1..=20);
     for port in &ports {
-        let target =
-            format!("/nacos/v2/ns/instance?serviceName=orders&ip=10.0.0.{port}&port={port}");
+        let target = format!(
+            "/nacos/v2/ns/instance?serviceName=orders&ip=10.0.0.{port}&port={port}&{NO_EXPIRY}"
+        );
         cluster.nodes[0].ok("POST", &target, "").await;
     }
 

@@ -5,16 +5,15 @@ use std::{
     path::Path,
     process::Stdio,
     sync::mpsc::{Receiver, sync_channel},
-    time::Duration,
 };
 
 use roster_process::{ChildProcess, free_ports};
 use rustix::process::{Pid, Signal, kill_process};
 
-use crate::support::{WriteOutcome, eventually, put, roster, run_command, send_lines};
-
-/// How long `roster dev` may take to print a line.
-const LINE_TIMEOUT: Duration = Duration::from_secs(90);
+use crate::{
+    TIMERS,
+    support::{DEADLINE, WriteOutcome, eventually, put, roster, run_command, send_lines},
+};
 
 /// A cluster of three processes. It is killed when dropped.
 struct Dev {
@@ -46,8 +45,10 @@ impl Dev {
         command
             .args(["dev", "--nodes", "3", "--port", &port.to_string(), "--data"])
             .arg(data);
-        // The nodes inherit this. On a busy machine, a write can take longer than the default.
-        command.env("ROSTER_WRITE_TIMEOUT", "10s");
+        // The nodes inherit these. Several tests kill nodes, and the others must notice that.
+        command
+            .envs(TIMERS.variables())
+            .env("ROSTER_PEER_SUSPECT_TIMEOUT", "2s");
         let mut child = command
             .stdout(Stdio::piped())
             .stderr(Stdio::piped())
@@ -68,7 +69,7 @@ impl Dev {
     fn line(&self, containing: &str) -> String {
         let mut seen = String::new();
         loop {
-            let Ok(line) = self.lines.recv_timeout(LINE_TIMEOUT) else {
+            let Ok(line) = self.lines.recv_timeout(DEADLINE) else {
                 panic!("no line with `{containing}` in:\n{seen}")
             };
             if line.contains(containing) {

@@ -2,17 +2,18 @@
 
 use serde_json::{Value, json};
 
-use crate::support::{Cluster, DEADLINE, Node, doctor, eventually, same_state, until};
+use crate::support::{
+    Cluster, DEADLINE, Node, SHORT_SUSPECT_TIMEOUT, doctor, eventually, same_state, until,
+};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn doctor_names_what_is_wrong_and_what_to_do() {
-    let mut cluster = Cluster::start().await;
+    let mut cluster = Cluster::start_with(SHORT_SUSPECT_TIMEOUT).await;
     same_state(&cluster.all(), DEADLINE).await;
-    // On a starved machine, nodes really miss the timeout for their answers.
     let report = until("all nodes answer in time", DEADLINE, async || {
         let (code, findings) = doctor(&cluster.nodes[0]).await;
         let mut all = findings.as_array().expect("a list").iter();
-        let is_late = all.any(|finding| finding["kind"] == "no-response");
+        let is_late = all.any(is_about_slowness);
         (!is_late).then_some((code, findings))
     })
     .await;
@@ -35,6 +36,11 @@ fn text<'a>(finding: &'a Value, field: &str) -> &'a str {
     finding[field].as_str().expect("a text")
 }
 
+/// On a slow machine, nodes really miss the timeout for their answers, or are starved.
+fn is_about_slowness(finding: &Value) -> bool {
+    finding["kind"] == "no-response" || finding["kind"] == "starved"
+}
+
 /// Returns all findings.
 async fn wait_until_all_find_the_unhealthy_service(cluster: &Cluster) -> Vec<Value> {
     let problem = "clients call no instance of orders in group shop of namespace public, because \
@@ -47,7 +53,8 @@ async fn wait_until_all_find_the_unhealthy_service(cluster: &Cluster) -> Vec<Val
     until("all nodes have the instance", DEADLINE, async || {
         let (code, findings) = doctor(&cluster.nodes[0]).await;
         let findings = findings.as_array().expect("a list").clone();
-        (code == Some(1) && findings.iter().any(is_found_by_all)).then_some(findings)
+        let is_found = code == Some(1) && findings.iter().any(is_found_by_all);
+        (is_found && !findings.iter().any(is_about_slowness)).then_some(findings)
     })
     .await
 }

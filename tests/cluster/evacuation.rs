@@ -5,7 +5,7 @@ use roster_net::http::plaintext_client_builder;
 use serde_json::json;
 
 use crate::support::{
-    Cluster, DEADLINE, Node, Ports, Watch,
+    Cluster, DEADLINE, Node, Ports, SHORT_SUSPECT_TIMEOUT, Watch,
     evacuation::{is_connected, is_degraded, wait_for_end},
     eventually, same_state,
 };
@@ -29,7 +29,7 @@ async fn beat(node: &Node, agent: &str) -> u16 {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn each_client_that_moves_reliably_is_sent_away_and_served_if_it_returns() {
-    let (cluster, links) = Cluster::start_linked().await;
+    let (cluster, links) = Cluster::start_linked_with(SHORT_SUSPECT_TIMEOUT).await;
     same_state(&cluster.all(), DEADLINE).await;
     let node = &cluster.nodes[0];
     let java = node.connect(JAVA).await;

@@ -14,7 +14,10 @@ use serde_json::{Value, json};
 use strum::VariantArray;
 use tempfile::TempDir;
 
-use crate::support::{Cluster, DEADLINE, RunningNode, eventually, roster, run_command, send_lines};
+use crate::support::{
+    Cluster, DEADLINE, RunningNode, SHORT_SUSPECT_TIMEOUT, eventually, roster, run_command,
+    send_lines,
+};
 
 /// An address at which nothing listens.
 const DEAD: &str = "127.0.0.1:1";
@@ -38,7 +41,7 @@ fn assert_fails(result: Result<String, String>, words: &str) {
 fn start(settings: &[&str]) -> (TempDir, RunningNode) {
     let data = tempfile::tempdir().expect("a directory");
     let node = RunningNode::start(data.path(), settings);
-    run(&node.address, "health --ready --wait --timeout 30s").expect("gets ready");
+    run(&node.address, "health --ready --wait --timeout 2m").expect("gets ready");
     (data, node)
 }
 
@@ -461,7 +464,7 @@ fn watch(servers: &str, options: &str) -> (ChildProcess, Receiver<String>) {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_watch_shows_each_change_once_although_its_node_dies() {
-    let mut cluster = Cluster::start().await;
+    let mut cluster = Cluster::start_with(SHORT_SUSPECT_TIMEOUT).await;
     let servers = cluster.addresses();
     let last = cluster.nodes[2].address.clone();
     let change = async |words: &str| eventually(words, async || run(&last, words).is_ok()).await;

@@ -37,3 +37,8 @@ mod suspicion;
 mod systemd;
 mod watch;
 mod wrong_names;
+
+use roster_test_support::Timers;
+
+/// The tests of this program must pass on a slow machine.
+const TIMERS: Timers = Timers::Generous;

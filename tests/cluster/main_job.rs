@@ -6,7 +6,7 @@ use std::{fs, sync::Arc};
 use nacos_sdk::api::naming::{NamingService, ServiceInstance};
 
 use crate::support::{
-    Cluster, DEADLINE, LONG_WRITE_TIMEOUT, Listener, Node, Ports, RawClient, all_show, client,
+    Cluster, DEADLINE, Listener, Node, Ports, RawClient, SHORT_ELECTION_TIMEOUT, all_show, client,
     eventually, instance, leader, register, same_state, subscribe, until,
 };
 
@@ -17,7 +17,7 @@ const LEDGER: &str = "ledger";
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn instances_are_pushed_and_survive_a_killed_leader_and_a_restart_of_all_nodes() {
-    let mut cluster = Cluster::start_with(LONG_WRITE_TIMEOUT).await;
+    let mut cluster = Cluster::start_with(SHORT_ELECTION_TIMEOUT).await;
     let first_leader = leader(&cluster.nodes).await;
     let [provider_node, consumer_node] = [1, 2].map(|step| (first_leader + step) % 3);
 

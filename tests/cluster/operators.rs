@@ -3,7 +3,9 @@
 use rustix::process::Signal;
 use serde_json::{Value, json};
 
-use crate::support::{Cluster, DEADLINE, Node, call, eventually, leader, until};
+use crate::support::{
+    Cluster, DEADLINE, Node, SHORT_WRITE_TIMEOUT, call, eventually, leader, until,
+};
 
 async fn ask(node: &Node, method: &str, target: &str) -> Value {
     let body = node.ok(method, target, "").await;
@@ -80,7 +82,7 @@ async fn check_connections(node: &Node) {
 }
 
 async fn check_paused_node_is_left_out(asked: &Node, paused: &Node) {
-    // Each request waits for the paused node. After the first one it may already count as down.
+    // Each request waits for the paused node, so they are sent together.
     paused.signal(Signal::STOP);
     let (v1, native) = tokio::join!(
         ask(asked, "GET", V1_SUBSCRIBERS),
@@ -233,7 +235,7 @@ async fn a_mistake_in_a_change_of_members_is_no_outage_at_any_node() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_refused_change_of_leader_says_why() {
-    let mut cluster = Cluster::start().await;
+    let mut cluster = Cluster::start_with(SHORT_WRITE_TIMEOUT).await;
     let led = leader(&cluster.nodes).await;
     let (next, last) = ((led + 1) % 3, (led + 2) % 3);
     let dead = cluster.nodes[next].address.clone();

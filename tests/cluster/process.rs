@@ -358,7 +358,7 @@ fn commands_succeed_without_a_reader_of_their_output() {
     let data = data();
     let node = start(data.path());
     // With this instance, the removal of the other one gets no warning.
-    node.cli_text(&["health", "--ready", "--wait", "--timeout", "30s"]);
+    node.cli_text(&["health", "--ready", "--wait", "--timeout", "2m"]);
     node.cli_text(&["instance", "register", "orders", "10.0.0.2:8080"]);
     let instance = ["orders", "10.0.0.1:8080"];
     for args in [
@@ -409,7 +409,7 @@ fn a_node_keeps_running_without_a_reader_of_its_log() {
         log: sync_channel(0).1,
         address: format!("127.0.0.1:{port}"),
     };
-    node.cli_text(&["health", "--ready", "--wait", "--timeout", "30s"]);
+    node.cli_text(&["health", "--ready", "--wait", "--timeout", "2m"]);
     node.child.signal(Signal::TERM).expect("a process");
     assert_eq!(node.child.0.wait().expect("ends").code(), Some(0));
 
@@ -450,7 +450,7 @@ async fn cluster_status_shows_the_node() {
 fn commands_print_the_errors_of_the_node() {
     let data = data();
     let node = start(data.path());
-    node.cli_text(&["health", "--ready", "--wait", "--timeout", "30s"]);
+    node.cli_text(&["health", "--ready", "--wait", "--timeout", "2m"]);
     let long_address = format!("{}:1", "a".repeat(200));
     for (args, words) in [
         (

@@ -58,9 +58,10 @@ impl Service {
         let stat = journal.metadata().expect("exists");
 
         let mut launcher = NodeLauncher::new(roster(), port, &data);
+        // The generous timers of other nodes would override the file, which these tests are about.
         launcher
             .command
-            .args(["--write-timeout", "10s", "--config"])
+            .args(["--write-timeout", "25s", "--config"])
             .arg(file)
             .env("NOTIFY_SOCKET", notify)
             .env("JOURNAL_STREAM", format!("{}:{}", stat.dev(), stat.ino()))

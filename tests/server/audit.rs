@@ -3,9 +3,9 @@
 use serde_json::{Value, json};
 
 use crate::support::{
-    HttpRequest, Node,
+    DEADLINE, HttpRequest, Node,
     auth::{ask, done, post_json, read, start_as_recorded, user},
-    eventually, parsed,
+    parsed, until,
 };
 
 const DOCTOR: &str = "/roster/v1/doctor";
@@ -137,8 +137,14 @@ async fn doctor_quotes_the_error_of_an_origin_only_to_admins() {
         let stale = findings.find(|finding| finding["kind"] == "origin-stale")?;
         Some(stale["message"].as_str()?.to_owned())
     };
-    let for_admin = eventually(async || problem(&admin).await).await;
-    let for_reader = eventually(async || problem(&on_call).await).await;
+    let for_admin = until("the admin sees the finding", DEADLINE, async || {
+        problem(&admin).await
+    })
+    .await;
+    let for_reader = until("the reader sees the finding", DEADLINE, async || {
+        problem(&on_call).await
+    })
+    .await;
 
     assert!(for_admin.contains("127.0.0.1:1"), "{for_admin}");
     assert!(for_reader.contains("north"), "{for_reader}");

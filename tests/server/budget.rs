@@ -5,7 +5,9 @@ use hyper_util::rt::{TokioExecutor, TokioIo};
 use serde_json::{Value, json};
 use tokio::time::timeout;
 
-use crate::support::{DEADLINE, HttpRequest, Node, RawClient, Session, auth, eventually, payload};
+use crate::support::{
+    DEADLINE, HttpRequest, Node, RawClient, Session, auth, eventually, payload, until,
+};
 
 const MIB: usize = 1024 * 1024;
 
@@ -27,7 +29,7 @@ fn registration(service: &str, bytes: usize) -> String {
 
 /// Repeats a call until the result is this one, because the node may notice earlier requests late.
 async fn answered_with(client: &RawClient, kind: &str, body: &str, result: i64) -> Value {
-    eventually(async || {
+    until("the call has the expected result", DEADLINE, async || {
         let answer = client.call(kind, body).await.expect("an answer");
         assert_ne!(
             answer.kind, "ErrorResponse",
@@ -271,7 +273,7 @@ async fn a_short_body_counts_with_the_memory_of_its_parsed_json() {
     assert_eq!(error_code().await, 503);
 
     drop((stuck, holder));
-    eventually(async || (status(&objects).await == 400).then_some(())).await;
+    eventually("the body is parsed", async || status(&objects).await == 400).await;
     assert_ne!(error_code().await, 503);
     node.stop().await;
 }

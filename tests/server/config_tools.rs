@@ -240,7 +240,7 @@ async fn a_listener_is_outdated_until_it_reads_and_is_gone_with_its_connection()
     call(&session, "ConfigQueryRequest", json!({"dataId": "a"})).await;
     assert_eq!(current().await, [true]);
     drop(session);
-    eventually(async || current().await.is_empty().then_some(())).await;
+    eventually("the listener is gone", async || current().await.is_empty()).await;
     node.stop().await;
 }
 
@@ -286,7 +286,10 @@ async fn a_bad_zip_imports_nothing() {
 async fn a_zip_with_plain_text_for_an_encrypted_config_imports_nothing() {
     let node = Node::start().await;
     let version = async || node.get("/roster/v1/cluster").await["raft"]["clusterVersion"].clone();
-    eventually(async || (version().await == ClusterVersion::NEWEST.0).then_some(())).await;
+    eventually("the cluster has its version", async || {
+        version().await == ClusterVersion::NEWEST.0
+    })
+    .await;
     node.ok(
         "POST",
         "/nacos/v1/cs/configs?group=g&dataId=cipher-db&content=sealed&encryptedDataKey=a2V5",

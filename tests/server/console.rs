@@ -3,9 +3,9 @@
 use serde_json::{Value, json};
 
 use crate::support::{
-    HttpAnswer, HttpRequest, Node, Session,
+    DEADLINE, HttpAnswer, HttpRequest, Node, Session,
     auth::{done, start_as_recorded, user},
-    encoded, eventually,
+    encoded, until,
 };
 
 const PAGES: [&str; 24] = [
@@ -229,7 +229,7 @@ const SUBSCRIBE: &str = r#"{"serviceName":"orders","subscribe":true}"#;
 /// The subscribers of a service, as soon as so many of them lack the newest list.
 async fn late_subscribers(node: &Node, wanted: usize) -> Value {
     let path = "/roster/v1/services/subscribers?service=orders";
-    eventually(async || {
+    until("the subscribers lag", DEADLINE, async || {
         Some(node.get(path).await).filter(|answer| answer["laggingCount"] == wanted)
     })
     .await

@@ -17,7 +17,7 @@ use tokio::{
 use crate::support::{
     DEADLINE, Node,
     dns::{connect, question, udp},
-    eventually,
+    until,
 };
 
 /// A node with a DNS server, and its address.
@@ -242,8 +242,10 @@ async fn a_source_above_its_limit_gets_no_answers() {
             .find_map(|line| line.strip_prefix(limited)?.trim().parse::<u32>().ok())
     };
     // The burst may fall into two seconds.
-    eventually(async || count(&node.ok("GET", "/metrics").await).filter(|count| *count >= 98))
-        .await;
+    until("the questions count as limited", DEADLINE, async || {
+        count(&node.ok("GET", "/metrics").await).filter(|count| *count >= 98)
+    })
+    .await;
     node.stop().await;
 }
 

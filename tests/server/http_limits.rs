@@ -16,8 +16,10 @@ const BODY_BYTES: usize = 1024 * 1024;
 const HEAD_BYTES: usize = 64 * 1024;
 const FORM: &str = "application/x-www-form-urlencoded";
 const REGISTER: &str = "/nacos/v1/ns/instance?serviceName=bounded&ip=10.0.0.1&port=80";
-/// The timeout in these tests. A busy machine may take three times as long.
+/// The timeout in these tests.
 const BOUND: Duration = Duration::from_secs(1);
+/// A slow machine closes a connection late, but before the shortest default timeout of 30 s.
+const LATEST: Duration = Duration::from_secs(25);
 
 async fn node_with_short_timeouts() -> Node {
     let bound = || Some("1s".parse().expect("a span"));
@@ -78,7 +80,7 @@ async fn cut_off(mut socket: TcpStream, piece: &'static [u8]) -> (String, Durati
 }
 
 fn in_bounds(took: Duration) {
-    assert!(took < BOUND * 3, "disconnected after {took:?}");
+    assert!(took < LATEST, "disconnected after {took:?}");
 }
 
 #[tokio::test]

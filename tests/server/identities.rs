@@ -10,7 +10,7 @@ use crate::{
     support::{
         DEADLINE, Issuer, Node, Session, Watch,
         auth::{ADMIN, ask, auth_on, closed, done, log_in, signed},
-        eventually, instance, named, parsed,
+        eventually, instance, named, parsed, until,
     },
     xds,
 };
@@ -234,11 +234,15 @@ async fn streams_end_with_their_token_and_resume_with_a_renewed_one() {
     lasting.follow().await;
     let resume = format!("/roster/v1/watch?lastRevision={}", lasting.revision);
 
-    let (watch, mut discovery) = eventually(async || {
-        let token = short_token(&issuer);
-        let watch = Watch::at(port, &resume, &token).await.ok()?;
-        Some((watch, xds::Stream::open(&node, Some(&token)).await.ok()?))
-    })
+    let (watch, mut discovery) = until(
+        "both streams open before the token expires",
+        DEADLINE,
+        async || {
+            let token = short_token(&issuer);
+            let watch = Watch::at(port, &resume, &token).await.ok()?;
+            Some((watch, xds::Stream::open(&node, Some(&token)).await.ok()?))
+        },
+    )
     .await;
     wait_for_end(watch).await;
     assert_eq!(discovery.end().await, Code::Unauthenticated);
@@ -283,16 +287,23 @@ async fn a_client_with_an_expired_token_keeps_its_instance_and_is_named_but_not_
     let movable = provider(&node, 1, &issuer.token("other", "shop-team")).await;
     let stuck = Session::of_sdk(&node, "Nacos-Java-Client:v2.5.1").await;
     let renewing = Session::of_sdk(&node, JAVA).await;
-    let expired = eventually(async || {
-        let token = short_token(&issuer);
-        let mut request = registration(3, &token);
-        let headers = &mut request.metadata.as_mut()?.headers;
-        headers.insert("Authorization".into(), format!("Bearer {token}"));
-        let answer = renewing.client.unary(request).await.ok()?;
-        (answer.body["resultCode"] == 200 && register(&stuck, 2, &token).await).then_some(token)
+    let expired = until(
+        "both clients register before the token expires",
+        DEADLINE,
+        async || {
+            let token = short_token(&issuer);
+            let mut request = registration(3, &token);
+            let headers = &mut request.metadata.as_mut()?.headers;
+            headers.insert("Authorization".into(), format!("Bearer {token}"));
+            let answer = renewing.client.unary(request).await.ok()?;
+            (answer.body["resultCode"] == 200 && register(&stuck, 2, &token).await).then_some(token)
+        },
+    )
+    .await;
+    eventually("the token has expired", async || {
+        status(&node, SERVICES, &expired).await == 401
     })
     .await;
-    eventually(async || (status(&node, SERVICES, &expired).await == 401).then_some(())).await;
 
     let findings = async || {
         let (_, report) = ask(&node, "GET", "/roster/v1/doctor", &admin, None).await;

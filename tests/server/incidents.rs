@@ -3,9 +3,9 @@
 use serde_json::{Value, json};
 
 use crate::support::{
-    Node, Session,
+    DEADLINE, Node, Session,
     auth::{ask, call_signed, done, log_in, post_json, read, signed, start_as_recorded},
-    eventually, instance, named, parsed,
+    eventually, instance, named, parsed, until,
 };
 
 #[tokio::test]
@@ -158,7 +158,10 @@ async fn a_team_sees_only_the_losses_and_callers_of_its_namespace() {
         "/roster/v1/services/search?namespace=*&failing=true",
     ] {
         let sees_secret = async |token: &str| read(&node, path, token).await.contains("secret");
-        eventually(async || sees_secret(&admin).await.then_some(())).await;
+        eventually("the admin sees the secret", async || {
+            sees_secret(&admin).await
+        })
+        .await;
         assert!(!sees_secret(&bea).await, "{path}");
     }
 
@@ -193,7 +196,7 @@ async fn a_weight_can_be_undone_after_its_instance_restarted() {
         session
     };
     let page_with = async |text: &str| {
-        eventually(async || {
+        until("the page has the text", DEADLINE, async || {
             Some(node.ok("GET", "/console/service?service=orders").await)
                 .filter(|page| page.contains(text))
         })
@@ -268,7 +271,10 @@ async fn a_config_is_named_only_to_those_who_may_read_it() {
     for path in ["losses", "explain", "explain?service=orders"] {
         let target = format!("/roster/v1/{path}");
         let get = async |token: &str| ask(&node, "GET", &target, token, None).await.1;
-        eventually(async || get(&admin).await.contains("secret.yaml").then_some(())).await;
+        eventually("the admin sees the config", async || {
+            get(&admin).await.contains("secret.yaml")
+        })
+        .await;
         let seen = get(&bea).await;
         assert!(
             seen.contains("orders") && !seen.contains("secret"),

@@ -55,3 +55,8 @@ mod udp;
 mod unserved;
 mod watch;
 mod xds;
+
+use roster_test_support::Timers;
+
+/// The tests of this program must pass on a slow machine.
+const TIMERS: Timers = Timers::Generous;

@@ -3,9 +3,9 @@
 use serde_json::{Value, json};
 
 use crate::support::{
-    Node, Session,
+    DEADLINE, Node, Session,
     auth::{ADMIN, ask, auth_on, log_in, user},
-    eventually, parsed,
+    eventually, parsed, until,
 };
 
 const HOST: &str = "10.0.0.1";
@@ -150,7 +150,7 @@ async fn an_address_without_instances_is_drained_only_if_it_has_just_had_one() {
     let admin = format!("instances?service=admin&ip={HOST}&port=81");
     caller.ok("DELETE", &admin, None).await;
     let gone = json!({"ip": HOST, "port": 81});
-    let result = eventually(async || {
+    let result = until("the drain succeeds", DEADLINE, async || {
         let (status, result) = caller.send("POST", DRAIN_ALL, Some(&gone)).await;
         (status == 200).then_some(result)
     })
@@ -167,7 +167,10 @@ async fn a_service_that_registers_during_the_grace_period_is_drained_too() {
 
     let body = json!({"ip": HOST, "port": 80, "graceMillis": 2_000});
     let register_late = async {
-        eventually(async || (caller.count("public", "orders").await == 0).then_some(())).await;
+        eventually("the instance is hidden", async || {
+            caller.count("public", "orders").await == 0
+        })
+        .await;
         caller.register("public", "cart", 80).await;
     };
     let (result, ()) = tokio::join!(caller.post(DRAIN_ALL, &body), register_late);
@@ -458,7 +461,10 @@ async fn a_service_that_is_refilled_during_the_wait_for_another_one_is_waited_fo
     go.client.subscribe("cart", "").await;
 
     let replace = async {
-        eventually(async || (caller.count("public", "orders").await == 0).then_some(())).await;
+        eventually("the instance is hidden", async || {
+            caller.count("public", "orders").await == 0
+        })
+        .await;
         // This reader gets an empty list. If it ignores that, it keeps the instance until it polls.
         node.ok("GET", "/nacos/v1/ns/instance/list?serviceName=orders")
             .await;

@@ -5,9 +5,9 @@ use roster_ops::trend::SAMPLE_INTERVAL;
 use serde_json::{Value, json};
 
 use crate::support::{
-    HttpRequest, Node, Session,
+    DEADLINE, HttpRequest, Node, Session,
     auth::{ADMIN, auth_on, done, log_in, read, user},
-    eventually, instance, named, skip_time,
+    instance, named, skip_time, until,
 };
 
 const LOSSES: &str = "roster_services_with_losses";
@@ -23,7 +23,7 @@ fn series<'a>(page: &'a str, metric: &str) -> Vec<&'a str> {
 
 /// Waits for the sample in which a scraper with this token gets exactly these losses.
 async fn expect_losses(node: &Node, token: &str, expected: &[&str]) {
-    eventually(async || {
+    until("the metrics have the losses", DEADLINE, async || {
         let page = read(node, "/metrics", token).await;
         if series(&page, LOSSES) == expected {
             return Some(());

@@ -7,11 +7,11 @@ use serde_json::{Value, json};
 use crate::{
     sessions::token_of_nacos,
     support::{
-        HttpRequest, Node, Session,
+        DEADLINE, HttpRequest, Node, Session,
         auth::{
             ADMIN, ask, call_signed, closed, done, log_in, post_json, read, start_as_recorded, user,
         },
-        encoded, eventually, instance, named, openapi, parsed,
+        encoded, eventually, instance, named, openapi, parsed, until,
     },
 };
 
@@ -289,7 +289,10 @@ async fn a_rotation_keeps_all_logins_and_shows_who_still_uses_the_old_password()
     assert_eq!(finish["access"]["grpcClients"]["count"], 1);
     done(&node, "DELETE", &format!("{ROTATIONS}?user=app"), &admin).await;
     closed(&old_client).await;
-    eventually(async || (instances(&node, &admin).await == 1).then_some(())).await;
+    eventually("one instance is left", async || {
+        instances(&node, &admin).await == 1
+    })
+    .await;
     assert_eq!(login_status(&node, "app", "pw").await, 401);
     assert_eq!(get(&node, ROTATIONS, &admin).await["rotations"], json!([]));
     node.stop().await;
@@ -446,7 +449,7 @@ async fn instances_that_end_with_their_password_are_a_loss_and_a_problem() {
     }
 
     // Nobody subscribes to the service.
-    let incident = eventually(async || {
+    let incident = until("the incident has both instances", DEADLINE, async || {
         let incident = get(&node, "/roster/v1/losses", &admin).await["incidents"][0].clone();
         (incident["services"][0]["lostCount"] == 2).then_some(incident)
     })
@@ -464,7 +467,10 @@ async fn instances_that_end_with_their_password_are_a_loss_and_a_problem() {
         provider(&node, &new, 1).await,
         provider(&node, &new, 2).await,
     ];
-    eventually(async || problems().await.is_empty().then_some(())).await;
+    eventually("the finding has ended", async || {
+        problems().await.is_empty()
+    })
+    .await;
     node.stop().await;
 }
 

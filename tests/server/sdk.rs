@@ -11,11 +11,7 @@ use nacos_sdk::api::{
 };
 use tokio::sync::watch;
 
-use crate::support::{Node, Session};
-
-/// How long anything may take that depends on the SDK. It needs up to 15 s to register again after
-/// a lost connection.
-const DEADLINE: Duration = Duration::from_secs(60);
+use crate::support::{DEADLINE, Node, Session};
 
 async fn client(node: &Node) -> NamingService {
     let main = node.server().addresses()[0];

@@ -12,7 +12,7 @@ use crate::{sdk::Listener, support::Node};
 
 /// How long a listener may take. Usually it gets a change at once. If it misses one, the SDK only
 /// looks again after 60 s.
-const DEADLINE: Duration = Duration::from_secs(20);
+const NOTIFICATION_TIMEOUT: Duration = Duration::from_secs(45);
 
 async fn client(node: &Node) -> ConfigService {
     let props = ClientProps::new()
@@ -67,7 +67,7 @@ async fn a_listener_gets_each_change_of_a_config() {
     node.until(|node| node.stats().size.listeners > 0).await;
     for text in ["a: 2", "größe: \"5 µm\"\r\n名前: 🙂\n"] {
         write(&writer, text).await;
-        listener.until(text.to_owned(), DEADLINE).await;
+        listener.until(text.to_owned(), NOTIFICATION_TIMEOUT).await;
         assert_eq!(read(&writer).await.expect("reads").0, text);
     }
     node.stop().await;

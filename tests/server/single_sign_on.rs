@@ -10,7 +10,7 @@ use tokio::{io::AsyncWriteExt, process::Command};
 use crate::support::{
     DEADLINE, HttpRequest, Issuer, Node, Session, Watch,
     auth::{ADMIN, ask, auth_on, done, log_in, signed, user},
-    data_directory, encoded, eventually, instance, named, parsed, roster,
+    data_directory, encoded, instance, named, parsed, roster, until,
 };
 
 pub const SERVICES: &str = "/roster/v1/services";
@@ -40,7 +40,7 @@ pub async fn status(node: &Node, path: &str, token: &str) -> u16 {
 
 /// Sends a token until the node has the keys to judge it. Returns the status and the body.
 pub async fn verdict(node: &Node, token: &str) -> (u16, String) {
-    eventually(async || {
+    until("the node has the keys", DEADLINE, async || {
         Some(ask(node, "GET", SERVICES, token, None).await).filter(|(status, _)| *status != 503)
     })
     .await

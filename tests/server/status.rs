@@ -4,9 +4,9 @@
 use serde_json::json;
 
 use crate::support::{
-    HttpAnswer, HttpRequest, Node, Session,
+    DEADLINE, HttpAnswer, HttpRequest, Node, Session,
     auth::{ADMIN, call_signed, done, read, start_as_recorded, user},
-    eventually, instance, named, parsed, roster,
+    eventually, instance, named, parsed, roster, until,
 };
 
 /// The start of the green line that the overview shows instead of incidents.
@@ -75,7 +75,10 @@ async fn an_open_page_learns_that_its_login_has_ended() {
 
     done(&node, "DELETE", "/nacos/v3/auth/user?username=ann", &admin).await;
 
-    eventually(async || (visit(&node, SESSION, &ann).await.status == 403).then_some(())).await;
+    eventually("the session is refused", async || {
+        visit(&node, SESSION, &ann).await.status == 403
+    })
+    .await;
     assert_eq!(visit(&node, SESSION, &admin).await.status, 204);
     node.stop().await;
 }
@@ -116,7 +119,7 @@ async fn a_service_that_fails_without_a_loss_ends_the_green_line() {
     let never_healthy = ORDERS.replace("orders", "mail") + "&healthy=false";
     done(&node, "POST", &never_healthy, &admin).await;
 
-    let shown = eventually(async || {
+    let shown = until("the page shows the outage", DEADLINE, async || {
         let shown = page(&node, "/console/", &admin).await;
         shown.contains("nobody can call").then_some(shown)
     })
@@ -143,7 +146,7 @@ async fn services_that_lose_their_permission_are_one_incident_with_that_cause() 
     let permission = "/nacos/v3/auth/permission?role=of-app&resource=public:*:*&action=rw";
     done(&node, "DELETE", permission, &admin).await;
 
-    let losses = eventually(async || {
+    let losses = until("all losses are reported", DEADLINE, async || {
         let losses = read(&node, "/roster/v1/losses", &admin).await;
         let has_all = losses.contains("15 applications lost 15 instances");
         has_all.then(|| parsed(&losses))

@@ -11,7 +11,7 @@ use tokio::{
 };
 use tokio_rustls::{TlsConnector, client::TlsStream, rustls::pki_types::ServerName};
 
-use crate::support::{Certificates, DEADLINE, Node, RawClient};
+use crate::support::{Certificates, DEADLINE, Node, RawClient, SETUP, Session};
 
 async fn connect(
     connector: &TlsConnector,
@@ -205,11 +205,14 @@ async fn a_renewed_certificate_is_used_and_no_connection_closes() {
         .await
         .expect("connected");
     let old = RawClient::over(old).await.expect("HTTP/2");
-    let stream = old.stream().await;
-    stream.send(
-        "ConnectionSetupRequest",
-        r#"{"clientVersion":"Raw-Client:v1","labels":{},"abilityTable":{}}"#,
-    );
+    let session = Session {
+        stream: old.stream().await,
+        client: old,
+    };
+    let Session {
+        client: old,
+        stream,
+    } = session.set_up(SETUP).await;
     register(&old, "10.0.0.1").await;
     connect(&client, node.grpc_port(), "n2")
         .await

@@ -9,7 +9,7 @@ use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Code, Streaming, metadata::MetadataValue};
 
 use crate::support::{
-    DEADLINE, ENDPOINTS, Node, eventually,
+    DEADLINE, ENDPOINTS, Node, until,
     xds::{CLUSTER, LISTENER, connect, ports},
 };
 
@@ -285,7 +285,7 @@ async fn the_streams_of_a_caller_share_its_memory_budget() {
 
     for large in [long_message, asking(ENDPOINTS, 2_000), long_response] {
         // The streams of the round before may not have ended yet.
-        let first = eventually(async || {
+        let first = until("the node accepts the stream", DEADLINE, async || {
             let (stream, code) = try_stream(&node, &large).await;
             (code == Code::Ok).then_some(stream)
         })

@@ -56,3 +56,8 @@ mod stalled_output;
 #[path = "../cluster/support/mod.rs"]
 mod support;
 mod wrong_names;
+
+use roster_test_support::Timers;
+
+/// Many of these tests check the times that Roster promises with its default settings.
+const TIMERS: Timers = Timers::Production;

@@ -7,7 +7,11 @@ pub mod decoder;
 mod handlers;
 mod roster_command;
 mod service_watch;
+mod timers;
+mod wait;
 
 pub use handlers::{Handlers, InstantConsensus};
 pub use roster_command::roster_command;
 pub use service_watch::Watch;
+pub use timers::Timers;
+pub use wait::{DEADLINE, POLL_PAUSE, eventually, until};

@@ -1,16 +1,12 @@
 //! A client that watches services over HTTP, and applies all events.
 
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    time::Duration,
-};
+use std::collections::{BTreeMap, BTreeSet};
 
 use roster_net::http::plaintext_client_builder;
 use serde_json::Value;
 use tokio::time::timeout;
 
-/// How long the next event may take. The node sends something every 10 s.
-const EVENT_TIMEOUT: Duration = Duration::from_secs(30);
+use crate::DEADLINE;
 
 /// A watch over HTTP, and what its client knows: the ports of all instances by service.
 pub struct Watch {
@@ -75,7 +71,7 @@ impl Watch {
                     serde_json::from_str(&data.expect("data")).expect("JSON"),
                 ));
             }
-            let chunk = timeout(EVENT_TIMEOUT, self.response.chunk())
+            let chunk = timeout(DEADLINE, self.response.chunk())
                 .await
                 .expect("in time")
                 .ok()??;

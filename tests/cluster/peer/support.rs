@@ -4,7 +4,6 @@ use std::{
     collections::BTreeMap,
     net::{IpAddr, Ipv4Addr, SocketAddr},
     sync::Arc,
-    time::Duration,
 };
 
 use roster_cluster::peer::{self, Core, PeerSettings, PeerTls, Peers};
@@ -17,6 +16,7 @@ use roster_model::{
     ServiceKey, SteadyTime, Suffrage, Version,
 };
 use roster_runtime::{DataDir, Runtime};
+pub use roster_test_support::DEADLINE;
 use roster_wire::peer::Message;
 use tempfile::TempDir;
 use tokio::{
@@ -25,9 +25,6 @@ use tokio::{
     task::{JoinHandle, JoinSet},
 };
 
-/// How long anything may take. Most things take milliseconds, but there are pauses between attempts
-/// to connect.
-pub const DEADLINE: Duration = Duration::from_secs(20);
 /// An address at which nobody listens, so that only the test connects.
 pub const NOBODY: SocketAddr = SocketAddr::new(IpAddr::V4(Ipv4Addr::LOCALHOST), 1);
 pub const SECRET: &str = "hush";

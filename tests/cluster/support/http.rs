@@ -7,18 +7,16 @@ use roster_net::http::plaintext_client_builder;
 use serde_json::Value;
 
 use super::Ports;
+use crate::TIMERS;
 
-/// A paused node never answers.
-const CALL_TIMEOUT: Duration = Duration::from_secs(5);
-
-/// Sends a request and returns the status and body. Fails if there is no response within 5 s.
+/// Sends a request and returns the status and body. Fails if there is no response in time.
 pub async fn call(
     address: &str,
     method: &str,
     target: &str,
     body: &str,
 ) -> reqwest::Result<(u16, String)> {
-    call_within(CALL_TIMEOUT, address, method, target, body).await
+    call_within(TIMERS.request_timeout(), address, method, target, body).await
 }
 
 /// The same with another timeout.

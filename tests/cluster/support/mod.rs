@@ -23,13 +23,16 @@ pub use commands::{doctor, first_finding, path, run_at, run_cluster, run_command
 pub use configs::{config, has_config, publish, publish_with_retries, random_text};
 pub use freezable::{FreezableClient, SUSPICION_SETTINGS, wait_for_healthy};
 pub use http::{call, call_within, metric, shown};
-pub use nodes::{Cluster, LONG_WRITE_TIMEOUT, Launch, Node};
+pub use nodes::{
+    Cluster, LONG_WRITE_TIMEOUT, Launch, Node, SHORT_ELECTION_TIMEOUT, SHORT_SUSPECT_TIMEOUT,
+    SHORT_WRITE_TIMEOUT,
+};
 pub use persistent::{
     WriteOutcome, delete, group, leader, put, put_done, read, same_state, voters, wait_for_voters,
 };
 pub use poller::Poller;
 pub use raw::RawClient;
-pub use roster_test_support::Watch;
+pub use roster_test_support::{DEADLINE, POLL_PAUSE, Watch, eventually, until};
 pub use running_node::{RunningNode, send_lines};
 pub use sdk::{
     Listener, client, connect_to_all, instance, register, register_all, subscribe, subscribe_to_all,
@@ -42,34 +45,16 @@ use tokio::{
 
 /// Tests that measure time take the write lock. Other slow tests take the read lock.
 pub static MACHINE: RwLock<()> = RwLock::const_new(());
-/// How long anything may take that has no other limit. Processes on a busy machine are slow.
-pub const DEADLINE: Duration = Duration::from_secs(30);
 /// How long the other nodes may take to confirm that a node is down.
 pub const CONFIRMATION: Duration = Duration::from_secs(5);
 /// The factor by which promised times may be exceeded, because all processes share one machine.
 pub const TIMEOUT_FACTOR: u32 = 3;
-/// The pause between two checks of a condition.
-pub const POLL_PAUSE: Duration = Duration::from_millis(20);
+/// The parameter with which an instance over HTTP needs no heartbeats, so that it outlives a slow
+/// test. As in Nacos, the name `enableClientBeat` says the opposite.
+pub const NO_EXPIRY: &str = "metadata=%7B%22enableClientBeat%22%3A%22true%22%7D";
 
 /// The ports of instances. In these tests they identify an instance.
 pub type Ports = BTreeSet<u16>;
-
-/// Waits until `look` returns something. `what` names the condition if that fails.
-pub async fn until<T>(what: &str, within: Duration, mut look: impl AsyncFnMut() -> Option<T>) -> T {
-    let end = Instant::now() + within;
-    loop {
-        if let Some(found) = look().await {
-            return found;
-        }
-        assert!(Instant::now() < end, "not within {within:?}: {what}");
-        sleep(POLL_PAUSE).await;
-    }
-}
-
-/// Waits until a condition holds, for at most [`DEADLINE`].
-pub async fn eventually(what: &str, mut holds: impl AsyncFnMut() -> bool) {
-    until(what, DEADLINE, async || holds().await.then_some(())).await;
-}
 
 /// Asserts that a condition holds at each check for the time [`CONFIRMATION`].
 pub async fn throughout(what: &str, mut holds: impl AsyncFnMut() -> bool) {

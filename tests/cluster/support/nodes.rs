@@ -13,6 +13,7 @@ use roster_chaos::shim::{Shim, ShimFault};
 use roster_harness::proxy::ProxyLinks;
 use roster_model::PEER_OFFSET;
 use roster_process::{ChildProcess, NodeLauncher, free_ports};
+use roster_test_support::Timers;
 use rustix::process::Signal;
 use serde_json::Value;
 use tempfile::TempDir;
@@ -21,12 +22,21 @@ use tokio::time::{Instant, sleep};
 use super::{
     DEADLINE, POLL_PAUSE, Ports, RawClient, call, eventually, leader, metric, roster, shown, until,
 };
+use crate::TIMERS;
 
 /// The number of log lines that are printed when a test fails.
 const SHOWN_LINES: usize = 40;
 
-/// Settings with which a slow machine does not make writes fail.
+/// For a test with [`Timers::Production`] whose writes must not fail on a busy machine.
 pub const LONG_WRITE_TIMEOUT: &[&str] = &["--write-timeout", "10s"];
+/// For a test with [`Timers::Generous`] that waits until a request fails without a quorum.
+pub const SHORT_WRITE_TIMEOUT: &[&str] = &["--write-timeout", "2500ms"];
+/// For a test with [`Timers::Generous`] that waits until a node counts as down.
+pub const SHORT_SUSPECT_TIMEOUT: &[&str] = &["--peer-suspect-timeout", "2s"];
+/// For a test with [`Timers::Generous`] that waits for an election after a loss of the quorum.
+pub const SHORT_ELECTION_TIMEOUT: &[&str] = &["--raft-election-timeout", "650ms"];
+/// Keeps a follower from starting an election when a slow machine delays the leader's heartbeats.
+const LONG_ELECTION_TIMEOUT: &[&str] = &["--raft-election-timeout", "10s"];
 
 /// How a node is started.
 #[derive(Clone, Debug, Default)]
@@ -95,8 +105,11 @@ impl Node {
     /// Starts a cluster of one node with more arguments, and waits until it leads.
     pub async fn start_single(data: PathBuf, more: &[&str]) -> Self {
         let mut launch = Launch::single(data);
-        let arguments = LONG_WRITE_TIMEOUT.iter().chain(more);
-        launch.more = arguments.map(|argument| (*argument).to_owned()).collect();
+        let mut arguments = more.to_vec();
+        if TIMERS == Timers::Production {
+            arguments.extend(LONG_WRITE_TIMEOUT);
+        }
+        launch.more = arguments.into_iter().map(str::to_owned).collect();
 
         let node = Self::start(launch);
         node.wait_until_ready().await;
@@ -244,6 +257,7 @@ fn spawn(launch: &Launch, shim: Option<&Shim>) -> ChildProcess {
         .expect("a file");
     launcher
         .command
+        .envs(TIMERS.variables())
         .args(["--peers", &launch.peers])
         .args(&launch.more);
     if let Some(shim) = shim {
@@ -263,6 +277,19 @@ impl Drop for Node {
                 .for_each(|line| eprintln!("   {line}"));
         }
     }
+}
+
+/// Adds a generous election timeout to the arguments of a node, unless they have their own.
+///
+/// The founder keeps the default. Its first election only tells the others their member ids, so
+/// each new cluster waits for the founder's timeout once. As the leader it needs that timer no more.
+fn with_election_timeout(arguments: &[&str], is_founder: bool) -> Vec<String> {
+    let mut arguments = arguments.to_vec();
+    let has_own = arguments.contains(&LONG_ELECTION_TIMEOUT[0]);
+    if TIMERS == Timers::Generous && !is_founder && !has_own {
+        arguments.extend(LONG_ELECTION_TIMEOUT);
+    }
+    arguments.into_iter().map(str::to_owned).collect()
 }
 
 /// Three nodes and their data directories.
@@ -296,7 +323,9 @@ impl Cluster {
     /// The same with a library to preload.
     pub fn launch_with(more: &[&[&str]; 3], preloaded: Option<&Path>) -> Self {
         let data = tempfile::tempdir().expect("a directory");
-        let ports = free_ports(3).expect("free ports");
+        let mut ports = free_ports(3).expect("free ports");
+        // The node with the lowest address founds the Raft group.
+        ports.sort_unstable();
         let addresses: Vec<String> = ports
             .iter()
             .map(|port| format!("127.0.0.1:{port}"))
@@ -305,10 +334,7 @@ impl Cluster {
             port: ports[number],
             peers: addresses.join(","),
             data: data.path().join(format!("node{number}")),
-            more: more[number]
-                .iter()
-                .map(|argument| (*argument).to_owned())
-                .collect(),
+            more: with_election_timeout(more[number], number == 0),
             preloaded: preloaded.map(Path::to_owned),
         };
         let nodes = (0..3).map(|number| Node::start(launch(number))).collect();

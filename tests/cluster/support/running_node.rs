@@ -10,6 +10,7 @@ use std::{
 use roster_process::{ChildProcess, NodeLauncher};
 
 use super::{DEADLINE, call_within, roster};
+use crate::TIMERS;
 
 /// Sends the lines of a process's output to a channel.
 pub fn send_lines(from: impl Read + Send + 'static, into: SyncSender<String>) {
@@ -32,7 +33,11 @@ impl RunningNode {
     /// Starts a node on a free port and waits until it is ready. `settings` are more flags.
     pub fn start(data: &Path, settings: &[&str]) -> Self {
         let mut launcher = NodeLauncher::new(roster(), 0, data);
-        launcher.command.args(settings).stderr(Stdio::piped());
+        launcher
+            .command
+            .envs(TIMERS.variables())
+            .args(settings)
+            .stderr(Stdio::piped());
         let mut child = launcher.start().expect("starts");
         let (send, log) = sync_channel(1_000);
         send_lines(child.0.stderr.take().expect("piped"), send);

@@ -1,11 +1,18 @@
 //! The ways in which a connection ends, and what becomes of the client's instances.
 
+use std::sync::{
+    Arc,
+    atomic::{AtomicBool, Ordering::Relaxed},
+};
+
 use serde_json::json;
 use tokio::time::{Duration, Instant, sleep};
 use tonic::Code;
 
 use super::{count, wait_for_push};
-use crate::support::{DEADLINE, Node, SETUP, Session, instance, named, skip_time};
+use crate::support::{
+    DEADLINE, Message, Node, SETUP, Session, acknowledge, instance, named, skip_time,
+};
 
 async fn publisher(node: &Node, observer: &Session, service: &str) -> Session {
     let publisher = Session::connect(node).await;
@@ -40,17 +47,21 @@ async fn only_clients_that_do_not_answer_probes_are_disconnected() {
         settings.reconnect_lease = Some("java=100ms,other=100ms".parse().expect("leases"));
         settings.unstable_connection_scan = Some("20ms".parse().expect("a span"));
         settings.keepalive_interval = Some("50ms".parse().expect("a span"));
-        settings.unstable_connection_detection_timeout = Some("400ms".parse().expect("a span"));
+        settings.unstable_connection_detection_timeout = Some("1s".parse().expect("a span"));
     })
     .await;
     let observer = Session::connect(&node).await;
-    let Session { client, stream } = Session::open_acking(&node, |_| None)
-        .await
-        .set_up(SETUP)
-        .await;
+    let is_mute = Arc::new(AtomicBool::new(false));
+    let ack = {
+        let is_mute = is_mute.clone();
+        move |message: &Message| acknowledge(message).filter(|_| !is_mute.load(Relaxed))
+    };
+    let Session { client, stream } = Session::open_acking(&node, ack).await.set_up(SETUP).await;
     client.register("mute", instance(1)).await;
     observer.client.subscribe("mute", "").await;
     wait_for_push(&observer, "mute", 1).await;
+
+    is_mute.store(true, Relaxed);
     wait_for_push(&observer, "mute", 0).await;
     assert_eq!(stream.wait_end().await, Some(Code::Unavailable));
     let probes = observer.stream.wait(|all| {
@@ -185,7 +196,10 @@ async fn a_moved_client_keeps_its_instance_until_it_deregisters_over_its_next_co
 
 #[tokio::test]
 async fn doctor_names_a_client_that_never_acknowledges_a_push() {
-    let node = Node::start().await;
+    let node = Node::start_with(|settings| {
+        settings.unstable_push_ack_timeout = Some("5s".parse().expect("a span"));
+    })
+    .await;
     node.server().ready().await;
     let (polite, quiet) = (Session::connect(&node).await, Session::quiet(&node).await);
     let _provider = publisher(&node, &polite, "orders").await;
@@ -210,7 +224,7 @@ async fn wait_for_text(node: &Node, path: &str, text: &str) -> String {
         if body.contains(text) {
             return body;
         }
-        assert!(began.elapsed() < 3 * DEADLINE, "{body}");
+        assert!(began.elapsed() < DEADLINE, "{body}");
         sleep(Duration::from_millis(20)).await;
     }
 }

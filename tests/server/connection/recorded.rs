@@ -4,11 +4,11 @@ use serde_json::Value;
 use tokio::net::TcpStream;
 
 use super::wait_for_push;
-use crate::support::{Node, RawClient, SETUP, Session, eventually, instance};
+use crate::support::{DEADLINE, Node, RawClient, SETUP, Session, instance, until};
 
 /// The last event of this kind, and when all subscribers had acknowledged it.
 async fn last(node: &Node, service: &str, event: &str) -> (Value, u64) {
-    eventually(async || {
+    until("the event is acknowledged", DEADLINE, async || {
         let timeline = node
             .get(&format!("/roster/v1/explain?service={service}"))
             .await;

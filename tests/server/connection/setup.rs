@@ -1,14 +1,16 @@
 //! The start of a connection, and the limit for the number of connections.
 
+use std::time::Duration;
+
 use serde_json::json;
 use tonic::Code;
 
-use crate::support::{Node, RawClient, SETUP, Session, instance};
+use crate::support::{Node, RawClient, SETUP, Session, instance, skip_time};
 
 #[tokio::test]
 async fn a_request_that_arrives_before_the_setup_waits_for_it() {
     let node = Node::start_with(|settings| {
-        settings.unstable_setup_hold = Some("8s".parse().expect("a span"));
+        settings.unstable_setup_hold = Some("1m".parse().expect("a span"));
     })
     .await;
     let client = RawClient::open(node.grpc_port()).await;
@@ -41,10 +43,12 @@ async fn a_request_without_a_setup_is_refused_after_a_while() {
 #[tokio::test]
 async fn a_connection_without_a_setup_is_closed() {
     let node = Node::start_with(|settings| {
-        settings.unstable_setup_deadline = Some("50ms".parse().expect("a span"));
+        settings.unstable_setup_deadline = Some("20s".parse().expect("a span"));
     })
     .await;
     let Session { client, stream } = Session::open(&node).await;
+
+    skip_time(Duration::from_secs(20)).await;
     assert!(stream.wait_end().await.is_some(), "closed");
     client
         .call("ServerCheckRequest", "{}")

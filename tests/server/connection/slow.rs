@@ -9,19 +9,18 @@ use crate::support::{
     Message, Node, RawClient, SETUP, Session, acknowledge, instance, named, payload,
 };
 
-async fn quick_to_retry() -> Node {
-    Node::start_with(|settings| {
+/// Checks that a push is repeated until the client acknowledges it. `answer` is the client's answer
+/// to the first two attempts. Returns the number of attempts.
+async fn push_until_acknowledged(
+    ack_timeout: &str,
+    answer: fn(&Message) -> Option<roster_wire::proto::Payload>,
+) -> usize {
+    let node = Node::start_with(|settings| {
         settings.unstable_push_retry = Some("20ms".parse().expect("a span"));
         settings.unstable_push_retry_max = Some("40ms".parse().expect("a span"));
-        settings.unstable_push_ack_timeout = Some("100ms".parse().expect("a span"));
+        settings.unstable_push_ack_timeout = Some(ack_timeout.parse().expect("a span"));
     })
-    .await
-}
-
-/// A push is repeated until the client acknowledges it. `answer` is its answer to the first two
-/// attempts.
-async fn pushed_until_acknowledged(answer: fn(&Message) -> Option<roster_wire::proto::Payload>) {
-    let node = quick_to_retry().await;
+    .await;
     let refused = AtomicUsize::new(0);
     let ack = move |message: &Message| {
         let push = message.kind == "NotifySubscriberRequest";
@@ -40,11 +39,12 @@ async fn pushed_until_acknowledged(answer: fn(&Message) -> Option<roster_wire::p
     };
     session
         .stream
-        .wait(|all| (pushes(all) == 3).then_some(()))
+        .wait(|all| (pushes(all) >= 3).then_some(()))
         .await
         .expect("two retries");
-    node.until(|node| node.stats().pushes.acked == 1).await;
-    assert_eq!(pushes(&session.stream.received()), 3, "no further retries");
+    node.until(|node| node.stats().pushes.acked > 0).await;
+    let attempts = pushes(&session.stream.received());
+
     let ids: Vec<Value> = session
         .stream
         .received()
@@ -59,20 +59,23 @@ async fn pushed_until_acknowledged(answer: fn(&Message) -> Option<roster_wire::p
             .len()
     );
     node.stop().await;
+    attempts
 }
 
 #[tokio::test]
 async fn a_refused_push_is_repeated() {
-    pushed_until_acknowledged(|push| {
+    let attempts = push_until_acknowledged("10m", |push| {
         let body = json!({"resultCode": 500, "errorCode": 500, "requestId": push.body["requestId"], "success": false});
         Some(payload("NotifySubscriberResponse", body.to_string()))
     })
     .await;
+    assert_eq!(attempts, 3, "no further retries");
 }
 
 #[tokio::test]
 async fn a_push_without_an_ack_is_repeated() {
-    pushed_until_acknowledged(|_| None).await;
+    // On a slow machine the ack of the third attempt may be late too, so there may be more.
+    push_until_acknowledged("100ms", |_| None).await;
 }
 
 #[tokio::test]

@@ -3,7 +3,7 @@
 use roster_settings::RawSettings;
 use serde_json::{Value, json};
 
-use super::{DEADLINE, HttpRequest, Node, Session, encoded, eventually, parsed, payload};
+use super::{DEADLINE, HttpRequest, Node, Session, encoded, parsed, payload, until};
 
 pub const ADMIN: &str = "an admin";
 
@@ -110,7 +110,7 @@ pub async fn log_in(node: &Node, user: &str, password: &str) -> String {
         "/nacos/v1/auth/users/login?{}",
         encoded(&[("username", user), ("password", password)])
     );
-    let (_, login) = eventually(async || {
+    let (_, login) = until("the login succeeds", DEADLINE, async || {
         Some(node.http("POST", &path).await).filter(|(status, _)| *status == 200)
     })
     .await;

@@ -25,36 +25,18 @@ pub use http::{HttpAnswer, HttpConnection, HttpRequest, read_head};
 pub use issuer::Issuer;
 pub use node::Node;
 pub use raw::{Outcome, RawClient, payload};
-pub use roster_test_support::Watch;
+pub use roster_test_support::{DEADLINE, Watch, eventually, until};
 use roster_wire::proto::Payload;
 use serde_json::{Value, json};
 pub use stream::{BiStream, Message, acknowledge};
 use tempfile::TempDir;
 pub use udp::{Datagram, JAVA, Subscriber, member_order};
 
-/// How long anything may take. Only failing tests wait that long.
-pub const DEADLINE: Duration = Duration::from_secs(10);
-
 /// The set-up of an unknown SDK.
 pub const SETUP: &str = r#"{"clientVersion":"Raw-Client:v1","labels":{"source":"sdk","module":"naming"},"abilityTable":{}}"#;
 
 /// The type of the endpoints of a service in xDS.
 pub const ENDPOINTS: &str = "type.googleapis.com/envoy.config.endpoint.v3.ClusterLoadAssignment";
-
-/// Repeats `find` until it finds something.
-pub async fn eventually<T>(mut find: impl AsyncFnMut() -> Option<T>) -> T {
-    let finding = async {
-        loop {
-            match find().await {
-                Some(found) => return found,
-                None => tokio::time::sleep(Duration::from_millis(2)).await,
-            }
-        }
-    };
-    tokio::time::timeout(DEADLINE, finding)
-        .await
-        .expect("comes true in time")
-}
 
 /// Moves the clock of a test and its node forward, so that their timers fire without a wait.
 ///

@@ -1,5 +1,6 @@
 //! A node in the process of the test, with free ports and its own data directory.
 
+use clap::{Args, Command, FromArgMatches};
 use roster::server::Server;
 use roster_api::dns::DnsSettings;
 use roster_engine::node::Stats;
@@ -9,6 +10,7 @@ use serde_json::Value;
 use tempfile::TempDir;
 
 use super::{HttpConnection, data_directory, eventually, parsed};
+use crate::TIMERS;
 
 pub struct Node {
     server: Server,
@@ -67,11 +69,13 @@ impl Node {
             "tests need an environment without settings of the server"
         );
 
+        let timers = RawSettings::augment_args(Command::new("roster").no_binary_name(true))
+            .get_matches_from(TIMERS.flags());
         let data = data_directory();
         let mut raw = RawSettings {
             port: Some(0),
             data: Some(data.path().join("node")),
-            ..RawSettings::default()
+            ..RawSettings::from_arg_matches(&timers).expect("legal timers")
         };
         // Tests and recordings have instances at addresses that may exist in the network of this
         // machine.
@@ -134,7 +138,7 @@ impl Node {
 
     /// Waits until `holds` returns true.
     pub async fn until(&self, holds: impl Fn(&Self) -> bool) {
-        eventually(async || holds(self).then_some(())).await;
+        eventually("the node is in the expected state", async || holds(self)).await;
     }
 
     pub fn server(&self) -> &Server {

@@ -30,7 +30,7 @@ use crate::server::support::{
     auth::signed,
     data_directory, encoded, eventually, instance,
     openapi::{self, Described},
-    parsed, roster,
+    parsed, roster, until,
 };
 
 /// Each token of an [`Issuer`] begins with this header.
@@ -91,7 +91,7 @@ impl Scene {
         };
         for path in ["/v3/console/health/readiness", "/roster/v1/services"] {
             let request = scene.as_admin("GET", path);
-            eventually(async || {
+            until("the node answers", DEADLINE, async || {
                 request
                     .send(port)
                     .await
@@ -496,11 +496,9 @@ async fn no_xds_stream_or_grpc_watch_leaves_its_token_anywhere() {
     let drain = scene
         .as_admin("POST", "/roster/v1/instances/drain")
         .json(&body);
-    eventually(async || {
+    eventually("the drain waits for the xDS client", async || {
         let answer = scene.send(&drain).await;
-        String::from_utf8_lossy(&answer.body)
-            .contains("xDS")
-            .then_some(())
+        String::from_utf8_lossy(&answer.body).contains("xDS")
     })
     .await;
     scene.finish("drainInstance").await;
