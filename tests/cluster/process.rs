@@ -662,8 +662,14 @@ fn what_happened_is_known_after_a_kill() {
     // Whoever asks has the newest events written first.
     let told = node.cli_text(&["explain", "orders", "10.0.0.5:8080"]);
     assert!(told.contains(why), "{told}");
-    // It is killed.
+
+    // The node is killed. It writes its journal every few seconds, so the last write may have come
+    // between the two changes. The next start would then restore the instance.
     drop(node);
+    if let Err(error) = std::fs::remove_file(data.path().join("publications")) {
+        assert_eq!(error.kind(), io::ErrorKind::NotFound, "{error}");
+    }
+
     let again = start(data.path());
     let told = again.cli_text(&["explain", "10.0.0.5"]);
     let answer = told.lines().next().expect("an answer");
