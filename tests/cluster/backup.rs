@@ -77,7 +77,8 @@ async fn a_restored_backup_is_a_new_cluster() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn scheduled_backups_keep_the_newest_and_only_a_good_one_counts() {
-    let dir = tempfile::tempdir().expect("a directory");
+    let backups = tempfile::tempdir().expect("a directory");
+    let dir = backups.path();
     // The last backup waits for the write timeout, and the others must succeed within it.
     let timers = [&["--write-timeout", "5s"], SHORT_ELECTION_TIMEOUT].concat();
     let mut cluster = Cluster::start_with(&timers).await;
@@ -89,43 +90,8 @@ async fn scheduled_backups_keep_the_newest_and_only_a_good_one_counts() {
     })
     .await;
 
-    check_only_old_backups_of_this_cluster_are_removed(&cluster.nodes[0], dir.path());
-    let last_success = check_time_is_known_after_a_restart(&mut cluster).await;
-
-    cluster.nodes[1..].iter_mut().for_each(Node::kill);
-    check_unconfirmed_backup_removes_nothing(&cluster.nodes[0], dir.path());
-    assert_eq!(
-        last_backup_at(&cluster.nodes[0]).await,
-        Some(last_success),
-        "an unconfirmed backup is no success"
-    );
-}
-
-/// The time of the last good backup in seconds since 1970, if there was one.
-async fn last_backup_at(node: &Node) -> Option<f64> {
-    let metrics = node.metrics().await;
-    let seconds = metrics
-        .lines()
-        .find_map(|line| line.strip_prefix("roster_backup_last_success_timestamp_seconds "))?;
-    seconds.parse().ok()
-}
-
-/// Makes one attempt at a scheduled backup.
-fn back_up_into(dir: &Path, node: &Node, keep: usize) -> Result<String, String> {
-    let keep = format!("--keep={keep}");
-    let server = format!("--server={}", node.address);
-    run_cluster(&["backup", path(dir), &keep, "--timeout=0s", &server])
-}
-
-fn file_names(dir: &Path) -> BTreeSet<String> {
-    fs::read_dir(dir)
-        .expect("a directory")
-        .map(|entry| entry.expect("an entry").file_name())
-        .map(|name| name.into_string().expect("UTF-8"))
-        .collect()
-}
-
-fn check_only_old_backups_of_this_cluster_are_removed(node: &Node, dir: &Path) {
+    // Only old backups of this cluster are removed. Their names end with the id of the cluster.
+    let node = &cluster.nodes[0];
     // The name of a backup ends with the id of its cluster.
     back_up_into(dir, node, 2).expect("succeeds");
     let first = file_names(dir).pop_first().expect("a backup");
@@ -157,10 +123,8 @@ fn check_only_old_backups_of_this_cluster_are_removed(node: &Node, dir: &Path) {
     let new = names.difference(&to_keep).next().expect("one is new");
     let backdated = format!("roster-2004-01-01T000000Z-{ending}");
     fs::rename(dir.join(new), dir.join(backdated)).expect("renames");
-}
 
-/// Returns the time of the last good backup.
-async fn check_time_is_known_after_a_restart(cluster: &mut Cluster) -> f64 {
+    // A restarted node knows the time of the last good backup.
     cluster.nodes[1].kill();
     cluster.nodes[1].start_again();
     cluster.wait_until_whole().await;
@@ -177,13 +141,12 @@ async fn check_time_is_known_after_a_restart(cluster: &mut Cluster) -> f64 {
         (last_success - started).abs() < 3_600.0,
         "{last_success} is a point in time, like {started}"
     );
-    last_success
-}
 
-fn check_unconfirmed_backup_removes_nothing(node: &Node, dir: &Path) {
+    // A backup that no leader confirms removes nothing.
+    cluster.nodes[1..].iter_mut().for_each(Node::kill);
     let before = file_names(dir);
 
-    let refused = back_up_into(dir, node, 1).expect_err("no leader confirms it");
+    let refused = back_up_into(dir, &cluster.nodes[0], 1).expect_err("no leader confirms it");
     assert!(refused.contains("may be outdated"), "{refused}");
     assert!(
         refused.contains(".backup.unconfirmed"),
@@ -192,6 +155,36 @@ fn check_unconfirmed_backup_removes_nothing(node: &Node, dir: &Path) {
 
     let after = file_names(dir);
     assert!(after.is_superset(&before), "{before:?} became {after:?}");
+
+    assert_eq!(
+        last_backup_at(&cluster.nodes[0]).await,
+        Some(last_success),
+        "an unconfirmed backup is no success"
+    );
+}
+
+/// The time of the last good backup in seconds since 1970, if there was one.
+async fn last_backup_at(node: &Node) -> Option<f64> {
+    let metrics = node.metrics().await;
+    let seconds = metrics
+        .lines()
+        .find_map(|line| line.strip_prefix("roster_backup_last_success_timestamp_seconds "))?;
+    seconds.parse().ok()
+}
+
+/// Makes one attempt at a scheduled backup.
+fn back_up_into(dir: &Path, node: &Node, keep: usize) -> Result<String, String> {
+    let keep = format!("--keep={keep}");
+    let server = format!("--server={}", node.address);
+    run_cluster(&["backup", path(dir), &keep, "--timeout=0s", &server])
+}
+
+fn file_names(dir: &Path) -> BTreeSet<String> {
+    fs::read_dir(dir)
+        .expect("a directory")
+        .map(|entry| entry.expect("an entry").file_name())
+        .map(|name| name.into_string().expect("UTF-8"))
+        .collect()
 }
 
 /// Starts a scheduled backup into `dir`, and returns when it has failed for `reason` and waits.
@@ -438,12 +431,51 @@ async fn a_namespace_is_restored_into_the_running_cluster_after_a_preview() {
     let node = Node::start_in(dir.path().join("data"), None);
     let file = dir.path().join("backup");
     fill_shop(&node).await;
-    check_backup_has_shop(&node, &file);
+
+    let said = run_cluster(&["backup", path(&file), "--server", &node.address]).expect("copies");
+    assert!(!said.contains("warning"), "{said}");
+
+    let contents = run_cluster(&["check-backup", path(&file)]).expect("is intact");
+    let summary = "namespace shop: 3 configs, 1 persistent instances";
+    assert!(contents.contains(summary), "{contents}");
+
     change_shop(&node).await;
 
-    check_preview_changes_nothing(&node, &file).await;
-    check_restore_changes_only_what_the_backup_has(&node, &file).await;
-    check_damaged_backup_is_refused(&node, &file);
+    // The preview changes nothing.
+    let preview = restore_shop(&node, &file, &["--dry-run"]).expect("compares");
+    for line in [
+        "replace  config shop:g:changed",
+        "create   config shop:g:deleted",
+        "create   instance shop:DEFAULT_GROUP:db 127.0.0.9:1",
+        "Plan: 2 to create, 2 to replace, 0 to remove",
+    ] {
+        assert!(preview.contains(line), "{preview}");
+    }
+
+    assert_eq!(config(&node, "deleted&tenant=shop").await.0, 404);
+
+    // The restore changes only what the backup has.
+    restore_shop(&node, &file, &[]).expect("restores");
+
+    for (name, content) in [
+        ("changed&tenant=shop", "old"),
+        ("deleted&tenant=shop", "old"),
+        ("added&tenant=shop", "new"),
+        ("other", "new"),
+    ] {
+        assert_eq!(config(&node, name).await.1, content, "{name}");
+    }
+    let hosts = node.instances("db&namespace=shop").await.expect("answers");
+    assert_eq!(hosts[0]["weight"], 7.0);
+
+    let preview = restore_shop(&node, &file, &["--dry-run"]).expect("compares");
+    let empty_plan = "Plan: 0 to create, 0 to replace, 0 to remove";
+    assert!(preview.contains(empty_plan), "{preview}");
+
+    // A damaged backup is refused.
+    flip_bit(&file, fastrand::u64(..)).expect("a file");
+    run_cluster(&["check-backup", path(&file)]).expect_err("is damaged");
+    restore_shop(&node, &file, &[]).expect_err("is damaged");
 }
 
 /// Fills the namespace `shop`, and adds one config outside of it.
@@ -472,53 +504,4 @@ fn restore_shop(node: &Node, file: &Path, options: &[&str]) -> Result<String, St
     let server = format!("--server={}", node.address);
     let restore = ["restore-namespace", path(file), "shop", &server];
     run_cluster(&[&restore[..], options].concat())
-}
-
-fn check_backup_has_shop(node: &Node, file: &Path) {
-    let said = run_cluster(&["backup", path(file), "--server", &node.address]).expect("copies");
-    assert!(!said.contains("warning"), "{said}");
-
-    let contents = run_cluster(&["check-backup", path(file)]).expect("is intact");
-    let summary = "namespace shop: 3 configs, 1 persistent instances";
-    assert!(contents.contains(summary), "{contents}");
-}
-
-async fn check_preview_changes_nothing(node: &Node, file: &Path) {
-    let preview = restore_shop(node, file, &["--dry-run"]).expect("compares");
-    for line in [
-        "replace  config shop:g:changed",
-        "create   config shop:g:deleted",
-        "create   instance shop:DEFAULT_GROUP:db 127.0.0.9:1",
-        "Plan: 2 to create, 2 to replace, 0 to remove",
-    ] {
-        assert!(preview.contains(line), "{preview}");
-    }
-
-    assert_eq!(config(node, "deleted&tenant=shop").await.0, 404);
-}
-
-async fn check_restore_changes_only_what_the_backup_has(node: &Node, file: &Path) {
-    restore_shop(node, file, &[]).expect("restores");
-
-    for (name, content) in [
-        ("changed&tenant=shop", "old"),
-        ("deleted&tenant=shop", "old"),
-        ("added&tenant=shop", "new"),
-        ("other", "new"),
-    ] {
-        assert_eq!(config(node, name).await.1, content, "{name}");
-    }
-    let hosts = node.instances("db&namespace=shop").await.expect("answers");
-    assert_eq!(hosts[0]["weight"], 7.0);
-
-    let preview = restore_shop(node, file, &["--dry-run"]).expect("compares");
-    let empty_plan = "Plan: 0 to create, 0 to replace, 0 to remove";
-    assert!(preview.contains(empty_plan), "{preview}");
-}
-
-fn check_damaged_backup_is_refused(node: &Node, file: &Path) {
-    flip_bit(file, fastrand::u64(..)).expect("a file");
-
-    run_cluster(&["check-backup", path(file)]).expect_err("is damaged");
-    restore_shop(node, file, &[]).expect_err("is damaged");
 }

@@ -30,17 +30,7 @@ async fn nodes_with_certificates_form_a_cluster_and_nobody_else_gets_in() {
     ]);
     cluster.wait_until_whole().await;
     same_state(&cluster.all(), DEADLINE).await;
-    let first = &cluster.nodes[0];
 
-    check_persistent_write_is_replicated(&cluster).await;
-    check_ephemeral_writes_are_replicated(&cluster).await;
-    check_expiry_is_a_metric(first).await;
-    check_renewal_closes_no_connection(&cluster, &all, Path::new(&one)).await;
-    check_client_certificate_is_refused(first, &all).await;
-    check_node_without_tls_is_refused(first, data.path()).await;
-}
-
-async fn check_persistent_write_is_replicated(cluster: &Cluster) {
     let [first, last] = [&cluster.nodes[0], &cluster.nodes[2]];
     eventually("a persistent write succeeds", async || {
         put(&first.address, "ledger", 1, 7).await == WriteOutcome::Done
@@ -53,9 +43,7 @@ async fn check_persistent_write_is_replicated(cluster: &Cluster) {
     })
     .await;
     assert_eq!(version, Some(7));
-}
 
-async fn check_ephemeral_writes_are_replicated(cluster: &Cluster) {
     // Each of these may be forwarded to another node.
     let ports = Ports::from_iter(1..=20);
     for port in &ports {
@@ -67,20 +55,16 @@ async fn check_ephemeral_writes_are_replicated(cluster: &Cluster) {
 
     all_show(&cluster.all(), "orders", &ports, DEADLINE).await;
     same_state(&cluster.all(), DEADLINE).await;
-}
 
-async fn check_expiry_is_a_metric(node: &Node) {
-    let metrics = node.metrics().await;
+    let metrics = first.metrics().await;
     let expiry = metric(
         &metrics,
         "roster_certificate_expiration_timestamp_seconds",
         "nodes",
     );
     assert!(expiry > 1e9, "{expiry}");
-}
 
-/// Renews the certificate of the first node, which reads it from `node_dir`.
-async fn check_renewal_closes_no_connection(cluster: &Cluster, all: &Path, node_dir: &Path) {
+    // The renewal of the first node's certificate closes no connection.
     let times_logged = |text: &str| cluster.nodes[0].log().matches(text).count();
     let connections = times_logged("connected to a member");
 
@@ -88,9 +72,9 @@ async fn check_renewal_closes_no_connection(cluster: &Cluster, all: &Path, node_
     for file in renewed {
         fs::remove_file(all.join(file)).expect("removed");
     }
-    create(all, &["n1"]);
+    create(&all, &["n1"]);
     for file in renewed {
-        fs::copy(all.join(file), node_dir.join(file)).expect("copied");
+        fs::copy(all.join(file), Path::new(&one).join(file)).expect("copied");
     }
 
     eventually("the renewed certificate is used", async || {
@@ -99,10 +83,8 @@ async fn check_renewal_closes_no_connection(cluster: &Cluster, all: &Path, node_
     .await;
     assert!(cluster.is_whole().await);
     assert_eq!(times_logged("connected to a member"), connections);
-}
 
-/// Calls the cluster port with the certificate of a client.
-async fn check_client_certificate_is_refused(node: &Node, all: &Path) {
+    // The cluster port refuses the certificate of a client.
     let [certificate, key, ca] = ["orders.pem", "orders.key", "ca.pem"].map(|file| all.join(file));
     let own = TlsFiles {
         certificate,
@@ -114,7 +96,7 @@ async fn check_client_certificate_is_refused(node: &Node, all: &Path) {
     .0;
     let config = tls::client(tls::roots(&ca).expect("a CA"), Some(&own)).expect("settings");
 
-    let port = SocketAddr::from(([127, 0, 0, 1], node.launch.port + PEER_OFFSET));
+    let port = SocketAddr::from(([127, 0, 0, 1], first.launch.port + PEER_OFFSET));
     let socket = TcpStream::connect(port).await.expect("connects");
     let name = ServerName::try_from(NODE_NAME).expect("a name");
     let mut socket = TlsConnector::from(Arc::new(config))
@@ -134,17 +116,16 @@ async fn check_client_certificate_is_refused(node: &Node, all: &Path) {
     socket.flush().await.expect("sent");
 
     eventually("the log has the reason", async || {
-        node.log().contains("is not for a node")
+        first.log().contains("is not for a node")
     })
     .await;
-}
 
-async fn check_node_without_tls_is_refused(member: &Node, dir: &Path) {
-    let stranger = Node::start_in(dir.join("stranger"), Some(&member.address));
+    // A node without TLS cannot join.
+    let stranger = Node::start_in(data.path().join("stranger"), Some(&first.address));
 
     let reason = "one of the two nodes uses TLS and the other does not";
     eventually(reason, async || {
-        member.log().contains(reason) && stranger.log().contains(reason)
+        first.log().contains(reason) && stranger.log().contains(reason)
     })
     .await;
 }

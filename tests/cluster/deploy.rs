@@ -223,7 +223,25 @@ fn a_node_has_the_labels_and_values_that_alerts_use() {
             values.entry((name, label)).or_default().insert(value);
         }
     }
-    check_values_are_in_kebab_case(&values);
+
+    // The values of labels are in kebab-case, unless they are names or numbers.
+    let no_enums = [
+        "le",
+        "operation",
+        "type",
+        "version",
+        "namespace",
+        "group",
+        "service",
+    ];
+    let is_allowed = |c: char| c.is_ascii_lowercase() || c.is_ascii_digit() || c == '-';
+    for ((name, label), shown) in &values {
+        let is_kebab_case = shown.iter().all(|value| value.chars().all(is_allowed));
+        assert!(
+            is_kebab_case || no_enums.contains(label),
+            "{label} of {name} is not in kebab-case: {shown:?}"
+        );
+    }
 
     // These series exist from the start with all their values. Others appear with the first event.
     let complete = [
@@ -246,27 +264,6 @@ fn a_node_has_the_labels_and_values_that_alerts_use() {
                 "{name} has no {label} {wanted}: {there:?}"
             );
         }
-    }
-}
-
-/// Checks the values of each label of each metric, unless they are names or numbers.
-fn check_values_are_in_kebab_case(values: &BTreeMap<(&str, &str), BTreeSet<&str>>) {
-    let no_enums = [
-        "le",
-        "operation",
-        "type",
-        "version",
-        "namespace",
-        "group",
-        "service",
-    ];
-    let is_allowed = |c: char| c.is_ascii_lowercase() || c.is_ascii_digit() || c == '-';
-    for ((name, label), values) in values {
-        let is_kebab_case = values.iter().all(|value| value.chars().all(is_allowed));
-        assert!(
-            is_kebab_case || no_enums.contains(label),
-            "{label} of {name} is not in kebab-case: {values:?}"
-        );
     }
 }
 

@@ -28,8 +28,26 @@ async fn doctor_names_what_is_wrong_and_what_to_do() {
 
     let findings = wait_until_all_find_the_unhealthy_service(&cluster).await;
     assert_eq!(findings.len(), 2, "{findings:?}");
-    check_wrong_group_is_named(&findings[1], &cluster.nodes[1]);
-    check_dead_node_is_named(&mut cluster).await;
+
+    let finding = &findings[1];
+    let problem =
+        "subscribe to orders in group DEFAULT_GROUP of namespace public, but nobody registers it";
+    assert!(text(finding, "message").ends_with(problem), "{finding}");
+
+    let meant = "orders in group shop of namespace public";
+    assert!(text(finding, "advice").contains(meant), "{finding}");
+    assert_eq!(finding["nodes"], json!([cluster.nodes[1].address]));
+
+    // A dead node is named too.
+    cluster.nodes[2].kill();
+
+    let problem = format!("{} is down", cluster.nodes[2].address);
+    eventually(&problem, async || {
+        let (_, findings) = doctor(&cluster.nodes[0]).await;
+        let mut findings = findings.as_array().expect("a list").iter();
+        findings.any(|finding| text(finding, "message").starts_with(problem.as_str()))
+    })
+    .await;
 }
 
 fn text<'a>(finding: &'a Value, field: &str) -> &'a str {
@@ -57,28 +75,6 @@ async fn wait_until_all_find_the_unhealthy_service(cluster: &Cluster) -> Vec<Val
         (is_found && !findings.iter().any(is_about_slowness)).then_some(findings)
     })
     .await
-}
-
-fn check_wrong_group_is_named(finding: &Value, consumer_node: &Node) {
-    let problem =
-        "subscribe to orders in group DEFAULT_GROUP of namespace public, but nobody registers it";
-    assert!(text(finding, "message").ends_with(problem), "{finding}");
-
-    let meant = "orders in group shop of namespace public";
-    assert!(text(finding, "advice").contains(meant), "{finding}");
-    assert_eq!(finding["nodes"], json!([consumer_node.address]));
-}
-
-async fn check_dead_node_is_named(cluster: &mut Cluster) {
-    cluster.nodes[2].kill();
-
-    let problem = format!("{} is down", cluster.nodes[2].address);
-    eventually(&problem, async || {
-        let (_, findings) = doctor(&cluster.nodes[0]).await;
-        let mut findings = findings.as_array().expect("a list").iter();
-        findings.any(|finding| text(finding, "message").starts_with(problem.as_str()))
-    })
-    .await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

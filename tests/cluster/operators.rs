@@ -40,48 +40,35 @@ async fn every_node_lists_the_subscribers_and_connections_of_all_nodes() {
     }
 
     for node in &cluster.nodes {
-        check_v1_subscribers(node).await;
-        check_v3_subscribers(node).await;
-        check_native_subscribers(node).await;
-        check_connections(node).await;
+        let answer = ask(node, "GET", V1_SUBSCRIBERS).await;
+        assert_eq!(answer["count"], 6, "{answer}");
+        assert_eq!(apps(&answer["subscribers"], "agent"), AGENTS);
+
+        for path in ["/nacos/v3/admin/ns", "/v3/console/ns"] {
+            let list = format!("{path}/service/subscribers?serviceName=orders");
+            let all = ask(node, "GET", &list).await;
+            assert_eq!(all["data"]["totalCount"], 6, "{all}");
+            assert_eq!(apps(&all["data"]["pageItems"], "agent").len(), 6, "{all}");
+
+            let own = ask(node, "GET", &format!("{list}&aggregation=false")).await;
+            assert_eq!(own["data"]["totalCount"], 2, "{own}");
+        }
+
+        let answer = ask(node, "GET", NATIVE_SUBSCRIBERS).await;
+        assert_eq!(answer["count"], 6, "{answer}");
+        assert_eq!(answer["unresponsiveNodes"], json!([]));
+        assert_eq!(apps(&answer["subscribers"], "agent"), AGENTS);
+
+        let answer = ask(node, "GET", "/nacos/v2/core/loader/cluster").await;
+        assert_eq!(answer["completed"], true, "{answer}");
+        assert_eq!(answer["total"], 6, "{answer}");
+        assert_eq!(answer["min"], 2, "{answer}");
+        assert_eq!(answer["max"], 2, "{answer}");
     }
-    check_paused_node_is_left_out(&cluster.nodes[0], &cluster.nodes[2]).await;
-}
 
-async fn check_v1_subscribers(node: &Node) {
-    let answer = ask(node, "GET", V1_SUBSCRIBERS).await;
-    assert_eq!(answer["count"], 6, "{answer}");
-    assert_eq!(apps(&answer["subscribers"], "agent"), AGENTS);
-}
-
-async fn check_v3_subscribers(node: &Node) {
-    for path in ["/nacos/v3/admin/ns", "/v3/console/ns"] {
-        let list = format!("{path}/service/subscribers?serviceName=orders");
-        let all = ask(node, "GET", &list).await;
-        assert_eq!(all["data"]["totalCount"], 6, "{all}");
-        assert_eq!(apps(&all["data"]["pageItems"], "agent").len(), 6, "{all}");
-
-        let own = ask(node, "GET", &format!("{list}&aggregation=false")).await;
-        assert_eq!(own["data"]["totalCount"], 2, "{own}");
-    }
-}
-
-async fn check_native_subscribers(node: &Node) {
-    let answer = ask(node, "GET", NATIVE_SUBSCRIBERS).await;
-    assert_eq!(answer["count"], 6, "{answer}");
-    assert_eq!(answer["unresponsiveNodes"], json!([]));
-    assert_eq!(apps(&answer["subscribers"], "agent"), AGENTS);
-}
-
-async fn check_connections(node: &Node) {
-    let answer = ask(node, "GET", "/nacos/v2/core/loader/cluster").await;
-    assert_eq!(answer["completed"], true, "{answer}");
-    assert_eq!(answer["total"], 6, "{answer}");
-    assert_eq!(answer["min"], 2, "{answer}");
-    assert_eq!(answer["max"], 2, "{answer}");
-}
-
-async fn check_paused_node_is_left_out(asked: &Node, paused: &Node) {
+    // A paused node is left out. Each request waits for it, so they are sent together.
+    let asked = &cluster.nodes[0];
+    let paused = &cluster.nodes[2];
     // Each request waits for the paused node, so they are sent together.
     paused.signal(Signal::STOP);
     let (v1, native) = tokio::join!(

@@ -613,17 +613,8 @@ fn commands_use_tls_and_the_log_says_why_a_client_is_refused() {
     ];
     let node = RunningNode::start(&data.path().join("node"), &settings);
 
-    check_ca_is_taken_from_a_flag_or_a_variable(&node, &file("ca.pem"));
-    check_wrong_ca_is_explained(&node, &file("n2.example.pem"));
-    check_plaintext_is_explained(&node);
-
-    // The node reloads its files, and warns that clients will refuse the certificate of another.
-    std::fs::copy(file("n2.example.key"), &key).expect("copied");
-    std::fs::copy(file("n2.example.pem"), &certificate).expect("copied");
-    node.wait_for_log("has no subject alternative name n1.example");
-}
-
-fn check_ca_is_taken_from_a_flag_or_a_variable(node: &RunningNode, ca: &str) {
+    // The CA comes from a flag or from a variable.
+    let ca = &file("ca.pem");
     let url = format!("https://{}", node.address);
     run_command(roster().args(["health", "--server", &url, "--ca", ca])).expect("connects");
 
@@ -636,19 +627,21 @@ fn check_ca_is_taken_from_a_flag_or_a_variable(node: &RunningNode, ca: &str) {
     let plain = format!("http://{}", node.address);
     let error = error_of(roster().args(["health", "--server", &plain, "--ca", ca]));
     assert!(error.contains("need TLS"), "{error}");
-}
 
-fn check_wrong_ca_is_explained(node: &RunningNode, wrong_ca: &str) {
-    let url = format!("https://{}", node.address);
-    let error = error_of(roster().args(["health", "--server", &url, "--ca", wrong_ca]));
+    // Both sides explain a wrong CA, and a client without TLS.
+    let wrong_ca = file("n2.example.pem");
+    let error = error_of(roster().args(["health", "--server", &url, "--ca", &wrong_ca]));
     assert!(error.contains("certificate"), "{error}");
     node.wait_for_log("does not accept the certificate of this node");
-}
 
-fn check_plaintext_is_explained(node: &RunningNode) {
     let error = error_of(roster().args(["health", "--server", &node.address]));
     assert!(error.contains("only accepts TLS"), "{error}");
     node.wait_for_log("Write https:// in front");
+
+    // The node reloads its files, and warns that clients will refuse the certificate of another.
+    std::fs::copy(file("n2.example.key"), &key).expect("copied");
+    std::fs::copy(file("n2.example.pem"), &certificate).expect("copied");
+    node.wait_for_log("has no subject alternative name n1.example");
 }
 
 #[test]

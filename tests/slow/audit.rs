@@ -121,17 +121,13 @@ async fn accepted_changes_outlive_a_node_that_is_replaced_with_an_empty_director
     assert_eq!(permission["request"]["resource"], "prod:*:*");
     assert_eq!(find(&after, "removeNode", &replaced).len(), 1, "{after}");
 
-    check_loss_is_reported(&cluster.nodes[lost], &after).await;
-    same_state(&cluster.all(), DEADLINE).await;
-}
-
-/// `report` is the whole trail after `node` was replaced.
-async fn check_loss_is_reported(node: &Node, report: &Value) {
-    assert!(!report.to_string().contains("removeService"), "{report}");
-    assert_eq!(report["complete"], false, "{report}");
-    let gap = &report["gaps"][0];
-    assert_eq!(gap["reason"], "node-removed", "{report}");
-    assert_eq!(gap["node"], node.address, "{report}");
+    // The trail reports what was lost with the node.
+    let node = &cluster.nodes[lost];
+    assert!(!after.to_string().contains("removeService"), "{after}");
+    assert_eq!(after["complete"], false, "{after}");
+    let gap = &after["gaps"][0];
+    assert_eq!(gap["reason"], "node-removed", "{after}");
+    assert_eq!(gap["node"], node.address, "{after}");
 
     let warning = format!("The node {} was removed or replaced", node.address);
     let printed = run_at(node, "audit --namespace prod --since 2020-01-01");
@@ -144,6 +140,8 @@ async fn check_loss_is_reported(node: &Node, report: &Value) {
     // Nothing is missing from a period that starts after the loss.
     let end = gap["endsAt"].as_u64().expect("a time");
     trail(node, &format!("startAt={}", end + 1), is_complete).await;
+
+    same_state(&cluster.all(), DEADLINE).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

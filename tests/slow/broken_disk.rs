@@ -60,53 +60,6 @@ impl Callers {
     }
 }
 
-/// Waits until a node reports its broken disk, and checks that it forwards persistent writes.
-async fn check_forwards_persistent_writes(node: &Node) {
-    let why = until("the node reports its broken disk", DEADLINE, async || {
-        let raft = group(node).await?;
-        (raft["state"] == "broken").then(|| raft["message"].as_str().expect("a reason").to_owned())
-    })
-    .await;
-    assert!(why.contains("raft"), "{why}");
-    println!("{}: {why}", node.address);
-    assert_eq!(
-        metric(&node.metrics().await, "roster_raft_state", "broken"),
-        1.0
-    );
-
-    let content = random_text(8);
-    assert_eq!(publish(node, "forwarded", &content).await.0, 200);
-    assert_eq!(config(node, "forwarded").await, (200, content));
-}
-
-/// Checks that a node with a broken disk still takes ephemeral instances, pushes them, and shows
-/// its persistent ones.
-async fn check_serves_everything_else(node: &Node, others: &[&Node], port: u16) {
-    let watcher = node.connect("Nacos-Rust-Client:0.8.3").await;
-    watcher.subscribe("own").await;
-    let register = format!("/nacos/v2/ns/instance?serviceName=own&ip=10.0.0.1&port={port}");
-    node.ok("POST", &register, "").await;
-    eventually("the subscriber gets the list", async || {
-        watcher.lists().iter().any(|list| list.contains(&port))
-    })
-    .await;
-    for other in others {
-        let is_shown = async || {
-            other
-                .ports("own")
-                .await
-                .is_some_and(|ports| ports.contains(&port))
-        };
-        eventually("the other nodes show the instance", is_shown).await;
-    }
-    let shown = node.ports(SERVICE).await.expect("answers");
-    assert_eq!(
-        shown,
-        (1..=CALLERS).collect::<Ports>(),
-        "the persistent instances are still shown"
-    );
-}
-
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "half a minute; run by make verify-all"]
 async fn a_broken_disk_only_takes_the_vote_of_its_own_node() {
@@ -129,8 +82,52 @@ async fn a_broken_disk_only_takes_the_vote_of_its_own_node() {
         let before = group(broken).await.expect("answers");
         let callers = Callers::start(others, from + 1);
         broken.start_fault(*how);
-        check_forwards_persistent_writes(broken).await;
-        check_serves_everything_else(broken, &others, round as u16 + 1).await;
+
+        // The node reports its broken disk, and forwards persistent writes.
+        let why = until("the node reports its broken disk", DEADLINE, async || {
+            let raft = group(broken).await?;
+            (raft["state"] == "broken")
+                .then(|| raft["message"].as_str().expect("a reason").to_owned())
+        })
+        .await;
+        assert!(why.contains("raft"), "{why}");
+        println!("{}: {why}", broken.address);
+        assert_eq!(
+            metric(&broken.metrics().await, "roster_raft_state", "broken"),
+            1.0
+        );
+
+        let content = random_text(8);
+        assert_eq!(publish(broken, "forwarded", &content).await.0, 200);
+        assert_eq!(config(broken, "forwarded").await, (200, content));
+
+        // It still takes ephemeral instances, pushes them, and shows its persistent ones.
+        let port = round as u16 + 1;
+        let watcher = broken.connect("Nacos-Rust-Client:0.8.3").await;
+        watcher.subscribe("own").await;
+        let register = format!("/nacos/v2/ns/instance?serviceName=own&ip=10.0.0.1&port={port}");
+        broken.ok("POST", &register, "").await;
+        eventually("the subscriber gets the list", async || {
+            watcher.lists().iter().any(|list| list.contains(&port))
+        })
+        .await;
+        for other in &others {
+            let is_shown = async || {
+                other
+                    .ports("own")
+                    .await
+                    .is_some_and(|ports| ports.contains(&port))
+            };
+            eventually("the other nodes show the instance", is_shown).await;
+        }
+        let shown = broken.ports(SERVICE).await.expect("answers");
+        assert_eq!(
+            shown,
+            (1..=CALLERS).collect::<Ports>(),
+            "the persistent instances are still shown"
+        );
+        drop(watcher);
+
         let acknowledged = callers.end().await;
         for (port, version) in &acknowledged {
             for other in others {

@@ -177,7 +177,14 @@ async fn a_running_cluster_is_encrypted_and_rotated_node_by_node_until_no_file_h
     let first_data = cluster.nodes[0].launch.data.clone();
     let root = first_data.parent().expect("a directory");
     let secrets = store_secrets(&cluster.nodes[0]).await;
-    check_secrets_are_readable(&cluster.nodes[0], root, &secrets);
+
+    // The search finds what is not encrypted.
+    for secret in [&secrets.former, &secrets.current, &secrets.password] {
+        assert!(!containing(root, secret).is_empty());
+    }
+
+    let printed = status(&cluster.nodes[0]).expect_err("is off");
+    assert!(printed.contains("not encrypted"), "{printed}");
 
     // Switch encryption on.
     let keys = root.join("keys");
@@ -201,15 +208,58 @@ async fn a_running_cluster_is_encrypted_and_rotated_node_by_node_until_no_file_h
     let new_backup = root.join("new.backup");
     back_up(&cluster.nodes[1], &new_backup);
 
-    check_no_file_has_a_secret(&cluster, root, &secrets).await;
+    // Now no file has a secret or the old key.
+    same_state(&cluster.all(), DEADLINE).await;
+    write_snapshot(&cluster.nodes[2]).await;
+
+    assert_in_no_file(root, &secrets.former);
+    assert_in_no_file(root, &secrets.current);
+    assert_in_no_file(root, &secrets.password);
+    assert_in_no_file(root, &secrets.later);
+
     for node in &cluster.nodes {
         has_config(node, "db", &secrets.current).await;
         assert_in_no_file(&node.launch.data, &old_key);
     }
 
-    check_scheduled_backup_needs_a_key(&cluster.nodes[0], root);
-    check_old_backup_needs_the_old_key(&old_backup, &keys, &old_key);
-    check_restore_needs_the_key(&new_backup, &keys, &new_key, &secrets).await;
+    // A scheduled backup does not count without the key.
+    let dir = root.join("scheduled");
+    let schedule = [
+        "backup",
+        path(&dir),
+        "--keep=1",
+        "--server",
+        &cluster.nodes[0].address,
+    ];
+
+    let refused = run_cluster(&schedule).expect_err("cannot be checked without the key");
+    assert!(refused.contains("does not count"), "{refused}");
+
+    // The old backup needs the old key.
+    let check = [
+        "check-backup",
+        path(&old_backup),
+        "--encryption-key-file",
+        path(&keys),
+    ];
+    let contents = run_cluster(&check).expect("the ring has its key");
+    let encrypted = format!("encrypted with the key {old_key}");
+    assert!(contents.contains(&encrypted), "{contents}");
+
+    drop_old_keys(&keys);
+    let refused = run_cluster(&check).expect_err("its key is gone");
+    assert!(refused.contains(&old_key), "{refused}");
+
+    // A restore needs the key, and encrypts the restored data.
+    let launch = Launch::single(new_backup.with_file_name("restored"));
+    let refused = restore(&new_backup, &launch, None).expect_err("needs the key");
+    assert!(refused.contains(&new_key), "{refused}");
+
+    restore(&new_backup, &launch, Some(&keys)).expect("restores");
+    assert_in_no_file(&launch.data, &secrets.current);
+
+    let restored = Node::start(with_keys(launch, &keys));
+    has_config(&restored, "db", &secrets.current).await;
 }
 
 /// Writes secrets by each path that leads to a file.
@@ -246,16 +296,6 @@ async fn store_secrets(node: &Node) -> Secrets {
     }
 }
 
-/// Proves that the search finds what is not encrypted.
-fn check_secrets_are_readable(node: &Node, root: &Path, secrets: &Secrets) {
-    for secret in [&secrets.former, &secrets.current, &secrets.password] {
-        assert!(!containing(root, secret).is_empty());
-    }
-
-    let printed = status(node).expect_err("is off");
-    assert!(printed.contains("not encrypted"), "{printed}");
-}
-
 /// Restarts one node after the other with a new primary key, and writes to each. Returns the
 /// numbers of the nodes after whose restart `roster doctor` warned of unencrypted data.
 async fn roll_out(cluster: &mut Cluster, key: &str, secrets: &Secrets) -> Vec<usize> {
@@ -285,53 +325,6 @@ async fn roll_out(cluster: &mut Cluster, key: &str, secrets: &Secrets) -> Vec<us
     let done = format!("no old data remains: all nodes use only the key {key}");
     assert!(printed.contains(&done), "{printed}");
     warnings
-}
-
-async fn check_no_file_has_a_secret(cluster: &Cluster, root: &Path, secrets: &Secrets) {
-    same_state(&cluster.all(), DEADLINE).await;
-    write_snapshot(&cluster.nodes[2]).await;
-
-    assert_in_no_file(root, &secrets.former);
-    assert_in_no_file(root, &secrets.current);
-    assert_in_no_file(root, &secrets.password);
-    assert_in_no_file(root, &secrets.later);
-}
-
-fn check_scheduled_backup_needs_a_key(node: &Node, root: &Path) {
-    let dir = root.join("scheduled");
-    let schedule = ["backup", path(&dir), "--keep=1", "--server", &node.address];
-
-    let refused = run_cluster(&schedule).expect_err("cannot be checked without the key");
-    assert!(refused.contains("does not count"), "{refused}");
-}
-
-/// Removes the old key from the key file on the way.
-fn check_old_backup_needs_the_old_key(file: &Path, keys: &Path, old_key: &str) {
-    let check = [
-        "check-backup",
-        path(file),
-        "--encryption-key-file",
-        path(keys),
-    ];
-    let contents = run_cluster(&check).expect("the ring has its key");
-    let encrypted = format!("encrypted with the key {old_key}");
-    assert!(contents.contains(&encrypted), "{contents}");
-
-    drop_old_keys(keys);
-    let refused = run_cluster(&check).expect_err("its key is gone");
-    assert!(refused.contains(old_key), "{refused}");
-}
-
-async fn check_restore_needs_the_key(file: &Path, keys: &Path, key: &str, secrets: &Secrets) {
-    let launch = Launch::single(file.with_file_name("restored"));
-    let refused = restore(file, &launch, None).expect_err("needs the key");
-    assert!(refused.contains(key), "{refused}");
-
-    restore(file, &launch, Some(keys)).expect("restores");
-    assert_in_no_file(&launch.data, &secrets.current);
-
-    let restored = Node::start(with_keys(launch, keys));
-    has_config(&restored, "db", &secrets.current).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -81,8 +81,42 @@ async fn each_node_names_the_cause_of_an_incident() {
     relay.abort();
     check_killed_provider_is_blamed(&cluster.all()).await;
 
-    check_missing_heartbeats_are_blamed(&cluster.all()).await;
-    check_cut_off_node_is_blamed(&cluster, &links).await;
+    all_blame(
+        &cluster.all(),
+        "silent",
+        "no-heartbeat",
+        "sent no heartbeat for 5 s",
+    )
+    .await;
+
+    // The node of a provider is cut off.
+    let nodes = cluster.all();
+    let orphan = nodes[2].connect(GO).await;
+    orphan.register("orphaned", 80).await;
+    all_show(&nodes, "orphaned", &Ports::from([80]), DEADLINE).await;
+    for node in &nodes {
+        assert_healthy(&explain(node, "orphaned").await);
+    }
+
+    let links_of_last_node = [(0, 2), (2, 0), (1, 2), (2, 1)];
+    let cut = LinkCondition {
+        cut: true,
+        ..LinkCondition::default()
+    };
+    links.set(&links_of_last_node, cut);
+    all_blame(&nodes[..2], "orphaned", "node-down", "was down or cut off").await;
+    let story = explain(nodes[0], "orphaned").await;
+    let down_nodes = story["downNodes"].as_array().map(Vec::len);
+    assert_eq!(down_nodes, Some(1), "{story}");
+
+    // The node itself still has the instance, and says who does not answer.
+    let story = explain(nodes[2], "orphaned").await;
+    let unresponsive_nodes = story["unresponsiveNodes"].as_array().map(Vec::len);
+    assert_eq!(unresponsive_nodes, Some(2), "{story}");
+    assert_healthy(&story);
+
+    links.set(&links_of_last_node, LinkCondition::default());
+    all_show(&nodes, "orphaned", &Ports::from([80]), DEADLINE).await;
 
     // The others know why, also when the node of the client is gone.
     cluster.nodes[0].kill();
@@ -113,40 +147,6 @@ fn assert_healthy(story: &Value) {
 
 async fn check_killed_provider_is_blamed(nodes: &[&Node]) {
     all_blame(nodes, "killed", "transport-broke", "killed or crashed").await;
-}
-
-async fn check_missing_heartbeats_are_blamed(nodes: &[&Node]) {
-    all_blame(nodes, "silent", "no-heartbeat", "sent no heartbeat for 5 s").await;
-}
-
-async fn check_cut_off_node_is_blamed(cluster: &Cluster, links: &ProxyLinks) {
-    let nodes = cluster.all();
-    let orphan = nodes[2].connect(GO).await;
-    orphan.register("orphaned", 80).await;
-    all_show(&nodes, "orphaned", &Ports::from([80]), DEADLINE).await;
-    for node in &nodes {
-        assert_healthy(&explain(node, "orphaned").await);
-    }
-
-    let links_of_last_node = [(0, 2), (2, 0), (1, 2), (2, 1)];
-    let cut = LinkCondition {
-        cut: true,
-        ..LinkCondition::default()
-    };
-    links.set(&links_of_last_node, cut);
-    all_blame(&nodes[..2], "orphaned", "node-down", "was down or cut off").await;
-    let story = explain(nodes[0], "orphaned").await;
-    let down_nodes = story["downNodes"].as_array().map(Vec::len);
-    assert_eq!(down_nodes, Some(1), "{story}");
-
-    // The node itself still has the instance, and says who does not answer.
-    let story = explain(nodes[2], "orphaned").await;
-    let unresponsive_nodes = story["unresponsiveNodes"].as_array().map(Vec::len);
-    assert_eq!(unresponsive_nodes, Some(2), "{story}");
-    assert_healthy(&story);
-
-    links.set(&links_of_last_node, LinkCondition::default());
-    all_show(&nodes, "orphaned", &Ports::from([80]), DEADLINE).await;
 }
 
 /// The events that say that a node has joined or was removed, once all nodes answer, and `node` and

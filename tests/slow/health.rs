@@ -173,35 +173,26 @@ async fn bad_disks_are_shown_and_halt_a_rollout_but_never_take_all_nodes_out_of_
     ] {
         bad.start_fault(fault);
         publish_with_retries(first, "app", state).await;
-        check_bad_disk_is_shown(first, bad, state, finding).await;
+
+        wait_for_state(first, bad, state).await;
+        first_finding(first, finding).await;
+        let metrics = bad.metrics().await;
+        assert_eq!(metric(&metrics, "roster_node_health", state), 1.0);
+
+        let (Ok(printed) | Err(printed)) = status(first);
+        let has_no_vote = printed.lines().any(|line| {
+            let cells: Vec<_> = line.split_whitespace().collect();
+            matches!(cells[..], [_, address, .., "no", _, _, _] if address == bad.address)
+        });
+        assert!(has_no_vote, "{printed}");
 
         run_cluster(&["rebalance", "--server", &first.address]).expect_err("moves no client there");
         ok_to_stop(first, &second.address, "0s").expect_err("would end the quorum");
         assert!(bad.is_ready().await);
     }
 
-    check_restart_with_a_full_disk_is_not_ready(first, bad).await;
-    check_all_serve_when_all_disks_are_full(&cluster).await;
-    check_repair_can_be_rolled_out(&mut cluster).await;
-}
-
-async fn check_bad_disk_is_shown(observer: &Node, bad: &Node, state: &str, finding: &str) {
-    wait_for_state(observer, bad, state).await;
-    first_finding(observer, finding).await;
-    let metrics = bad.metrics().await;
-    assert_eq!(metric(&metrics, "roster_node_health", state), 1.0);
-
-    let (Ok(printed) | Err(printed)) = status(observer);
-    let has_no_vote = printed.lines().any(|line| {
-        let cells: Vec<_> = line.split_whitespace().collect();
-        matches!(cells[..], [_, address, .., "no", _, _, _] if address == bad.address)
-    });
-    assert!(has_no_vote, "{printed}");
-}
-
-/// A rollout waits for each node to be ready, so it halts at this one.
-async fn check_restart_with_a_full_disk_is_not_ready(observer: &Node, bad: &mut Node) {
-    ok_to_stop(observer, &bad.address, "30s").expect("has no vote to lose");
+    // After a restart with a full disk the node is not ready, so a rollout halts there.
+    ok_to_stop(first, &bad.address, "30s").expect("has no vote to lose");
     bad.kill();
     bad.start_again();
 
@@ -212,13 +203,11 @@ async fn check_restart_with_a_full_disk_is_not_ready(observer: &Node, bad: &mut 
     })
     .await;
     eventually("it is not listed", async || {
-        listed_servers(observer).await == 2
+        listed_servers(first).await == 2
     })
     .await;
-}
 
-/// With three full disks there is no quorum left to protect.
-async fn check_all_serve_when_all_disks_are_full(cluster: &Cluster) {
+    // With three full disks there is no quorum left to protect, so all nodes serve.
     for node in &cluster.nodes[..2] {
         node.start_fault(ShimFault::Full);
     }
@@ -229,10 +218,8 @@ async fn check_all_serve_when_all_disks_are_full(cluster: &Cluster) {
         node.wait_until_ready().await;
         eventually("all are listed", async || listed_servers(node).await == 3).await;
     }
-}
 
-/// Repairs the disks in the way of the guide.
-async fn check_repair_can_be_rolled_out(cluster: &mut Cluster) {
+    // Repair the disks as the guide says.
     for node in &cluster.nodes {
         wait_for_state(node, node, "store-failed").await;
     }

@@ -53,15 +53,50 @@ async fn each_node_shows_an_outage_with_its_callers_even_after_a_restart() {
         caller_of_orders(&cluster.nodes[1], "billing", 81).await,
     ];
     all_show(&cluster.all(), "orders", &Ports::from([80]), DEADLINE).await;
-    check_dependencies_are_shown(&cluster.nodes[2]).await;
+
+    let edges =
+        "CONNECTIONS web -> orders 2 billing -> orders 1 orders -> stock 1 These are subscriptions";
+    says(&cluster.nodes[2], "service dependencies orders", &[edges]).await;
+
     check_no_loss_is_shown(&cluster.nodes[2]).await;
 
     relay.abort();
     for node in &cluster.nodes {
-        check_outage_is_shown(node).await;
+        let outage = [
+            "orders lost its only instance",
+            "2 applications call it",
+            "by web, billing",
+        ];
+        says(node, "service losses", &outage).await;
+        says(node, "service search --failing", &["orders all lost"]).await;
     }
-    check_outage_is_a_finding_and_a_metric(&cluster.nodes[1]).await;
-    check_trends_have_the_outage(&cluster.nodes[2]).await;
+
+    // The outage is also a finding and a metric.
+    let node = &cluster.nodes[1];
+    let (_, findings) = roster(node, "doctor").await;
+    assert!(findings.contains("lost all its instances"), "{findings}");
+    assert!(!findings.contains("subscribe to orders"), "{findings}");
+
+    let labels = r#"lost="all",subscribed="true""#;
+    eventually("the metric has the outage", async || {
+        metric(&node.metrics().await, "roster_services_with_losses", labels) == 1.0
+    })
+    .await;
+
+    // The trends show it too.
+    let node = &cluster.nodes[2];
+    let healthy = trend(
+        node,
+        "/roster/v1/services/trend?service=orders",
+        "healthyCount",
+    )
+    .await;
+    assert!(healthy.contains(&Some(1)), "{healthy:?}");
+    assert!(healthy.ends_with(&[Some(0), Some(0)]), "{healthy:?}");
+
+    // Only the callers are still connected.
+    let connections = trend(node, "/roster/v1/cluster/trend", "connections").await;
+    assert!(connections.contains(&Some(3)), "{connections:?}");
 
     cluster.nodes[2].kill();
     cluster.nodes[2].start_again();
@@ -81,36 +116,8 @@ async fn caller_of_orders(node: &Node, service: &str, port: u16) -> RawClient {
     caller
 }
 
-async fn check_dependencies_are_shown(node: &Node) {
-    let edges =
-        "CONNECTIONS web -> orders 2 billing -> orders 1 orders -> stock 1 These are subscriptions";
-    says(node, "service dependencies orders", &[edges]).await;
-}
-
 async fn check_no_loss_is_shown(node: &Node) {
     says(node, "service losses", &["No service has lost"]).await;
-}
-
-async fn check_outage_is_shown(node: &Node) {
-    let outage = [
-        "orders lost its only instance",
-        "2 applications call it",
-        "by web, billing",
-    ];
-    says(node, "service losses", &outage).await;
-    says(node, "service search --failing", &["orders all lost"]).await;
-}
-
-async fn check_outage_is_a_finding_and_a_metric(node: &Node) {
-    let (_, findings) = roster(node, "doctor").await;
-    assert!(findings.contains("lost all its instances"), "{findings}");
-    assert!(!findings.contains("subscribe to orders"), "{findings}");
-
-    let labels = r#"lost="all",subscribed="true""#;
-    eventually("the metric has the outage", async || {
-        metric(&node.metrics().await, "roster_services_with_losses", labels) == 1.0
-    })
-    .await;
 }
 
 /// One field of all points of a trend, the oldest first.
@@ -118,21 +125,6 @@ async fn trend(node: &Node, target: &str, field: &str) -> Vec<Option<u64>> {
     let trend = node.get(target).await.expect("a trend");
     let points = trend["points"].as_array().expect("points");
     points.iter().map(|point| point[field].as_u64()).collect()
-}
-
-async fn check_trends_have_the_outage(node: &Node) {
-    let healthy = trend(
-        node,
-        "/roster/v1/services/trend?service=orders",
-        "healthyCount",
-    )
-    .await;
-    assert!(healthy.contains(&Some(1)), "{healthy:?}");
-    assert!(healthy.ends_with(&[Some(0), Some(0)]), "{healthy:?}");
-
-    // Only the callers are still connected.
-    let connections = trend(node, "/roster/v1/cluster/trend", "connections").await;
-    assert!(connections.contains(&Some(3)), "{connections:?}");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -143,16 +135,7 @@ async fn changes_name_their_author_and_both_values_on_all_nodes() {
     };
     says(one, "health --json", &[r#"{"alive":true}"#]).await;
 
-    check_overrides_are_explained(one, other).await;
-    check_reset_restores_the_registered_values(one, other).await;
-    check_wrong_weights_are_refused(one).await;
-    check_audit_has_changes_and_refusals(one, other).await;
-    check_instance_is_found_in_its_cluster(one).await;
-    check_implicit_namespace_is_searched(one, other).await;
-    check_namespace_changes_are_shown(one, other).await;
-}
-
-async fn check_overrides_are_explained(one: &Node, other: &Node) {
+    // Overrides are explained with their old and new values.
     says(one, "instance register orders 127.0.0.5:80 --weight 2", &[]).await;
     let weight = "instance set-weight orders 127.0.0.5:80 100";
     says(one, weight, &["weight was 2.0, and is 100.0"]).await;
@@ -165,18 +148,16 @@ async fn check_overrides_are_explained(one: &Node, other: &Node) {
     ];
     says(other, "explain orders", &changes).await;
     says(one, "instance list orders", &["STATE", "true disabled"]).await;
-}
 
-async fn check_reset_restores_the_registered_values(one: &Node, other: &Node) {
+    // A reset restores the registered values.
     let restored = "and is 2.0; enabled was false, and is true";
     says(other, "instance reset orders 127.0.0.5:80", &[restored]).await;
 
     // No override hides the weight of a new registration.
     says(one, "instance register orders 127.0.0.5:80 --weight 3", &[]).await;
     says(one, "instance list orders", &["DEFAULT 3.0"]).await;
-}
 
-async fn check_wrong_weights_are_refused(node: &Node) {
+    // Wrong changes are refused.
     for (words, error) in [
         ("instance set-weight orders 127.0.0.6:80 1", "no instance"),
         (
@@ -184,12 +165,11 @@ async fn check_wrong_weights_are_refused(node: &Node) {
             "between 0 and",
         ),
     ] {
-        let (succeeded, said) = roster(node, words).await;
+        let (succeeded, said) = roster(one, words).await;
         assert!(!succeeded && said.contains(error), "{said}");
     }
-}
 
-async fn check_audit_has_changes_and_refusals(one: &Node, other: &Node) {
+    // The audit trail has the changes and the refusals.
     says(one, "instance drain orders 127.0.0.5:80 --undo", &[]).await;
 
     let entries = [
@@ -198,16 +178,13 @@ async fn check_audit_has_changes_and_refusals(one: &Node, other: &Node) {
         "drainInstance public:DEFAULT_GROUP:naming/orders 127.0.0.5:80 200 no visible change",
     ];
     says(other, "audit", &entries).await;
-}
 
-async fn check_instance_is_found_in_its_cluster(node: &Node) {
+    // An instance is found without the name of its cluster.
     let register = "instance register far 127.0.0.5:80 --cluster west";
-    says(node, register, &[]).await;
-    says(node, "instance set-weight far 127.0.0.5:80 5", &["is 5.0"]).await;
-}
+    says(one, register, &[]).await;
+    says(one, "instance set-weight far 127.0.0.5:80 5", &["is 5.0"]).await;
 
-/// The namespace `implicit` exists only because a client writes to it.
-async fn check_implicit_namespace_is_searched(one: &Node, other: &Node) {
+    // The namespace `implicit` exists only because a client writes to it, and is searched too.
     let by_a_client = "/nacos/v1/cs/configs?tenant=implicit&group=g&dataId=a&content=b";
     one.ok("POST", by_a_client, "").await;
     let register = "instance register ledger 127.0.0.1:1 --persistent --namespace implicit";
@@ -215,9 +192,8 @@ async fn check_implicit_namespace_is_searched(one: &Node, other: &Node) {
 
     let row = "implicit DEFAULT_GROUP ledger 127.0.0.1:1";
     says(other, "instance unhealthy", &[row]).await;
-}
 
-async fn check_namespace_changes_are_shown(one: &Node, other: &Node) {
+    // Changes of namespaces are shown at the other node.
     // A change that has timed out may have been made, and its repetition is then refused.
     eventually("the namespace is added", async || {
         let (succeeded, said) = roster(one, "namespace add prod --description live").await;

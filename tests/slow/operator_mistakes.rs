@@ -19,16 +19,6 @@ fn empty(node: &mut Node) {
     fs::remove_dir_all(&node.launch.data).expect("is there");
 }
 
-async fn check_is_stray(node: &Node) {
-    first_finding(node, "separate-cluster").await;
-    eventually("it refuses writes with the reason", async || {
-        let (status, why) = publish(node, "app", "stray").await;
-        status == 503 && why.contains("another cluster")
-    })
-    .await;
-    assert!(!node.is_ready().await);
-}
-
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_removal_that_leaves_no_living_quorum_is_refused_and_a_lost_quorum_is_named() {
     let mut cluster = Cluster::start().await;
@@ -141,7 +131,16 @@ async fn a_node_that_began_alone_or_at_another_address_is_told_so() {
         &mut second,
         &["--join", &first.address, "--advertise", &address],
     );
-    check_is_stray(&second).await;
+
+    // The node that began alone is a separate cluster, and says so.
+    first_finding(&second, "separate-cluster").await;
+    eventually("it refuses writes with the reason", async || {
+        let (status, why) = publish(&second, "app", "stray").await;
+        status == 503 && why.contains("another cluster")
+    })
+    .await;
+    assert!(!second.is_ready().await);
+
     assert!(first.is_ready().await);
 
     let (stored, current) = (

@@ -266,32 +266,7 @@ async fn a_dry_run_changes_nothing_and_its_plan_can_be_applied() {
         dir: dir.path(),
     };
 
-    check_plans_of_config_edits(&node, &operator).await;
-    check_plans_of_files_and_namespaces(&operator).await;
-    check_plans_of_ephemeral_instances(&operator).await;
-    check_plans_of_persistent_instances(&operator).await;
-    check_plans_of_users_and_roles(&operator).await;
-
-    // A dry run is refused with the words of the real run.
-    let mistake = operator.run("instance disable catr 127.0.0.9:2 --dry-run");
-    assert_eq!(mistake, operator.run("instance disable catr 127.0.0.9:2"));
-    assert!(mistake.is_err());
-}
-
-/// Plans and then runs one command after the other. Each comes with a text that its plan shows.
-async fn check_plans(operator: &Operator<'_>, commands: &[(&str, &str)]) {
-    for &(words, shown) in commands {
-        let dry_run = format!("{words} --dry-run");
-        let plan = operator.run(&dry_run);
-        assert_has(plan.as_ref().expect(words), &[shown]);
-        assert_eq!(operator.run(&dry_run), plan, "{dry_run} changes nothing");
-
-        operator.succeeds_without_question(words).await;
-        assert_ne!(operator.run(&dry_run), plan, "{words} makes the change");
-    }
-}
-
-async fn check_plans_of_config_edits(node: &Node, operator: &Operator<'_>) {
+    // Edits of a config.
     operator.write("new", "new");
     let configs = node
         .get("/roster/v1/configs?group=g")
@@ -317,10 +292,9 @@ async fn check_plans_of_config_edits(node: &Node, operator: &Operator<'_>) {
             "1 to replace, 1 to remove",
         ),
     ];
-    check_plans(operator, &commands).await;
-}
+    check_plans(&operator, &commands).await;
 
-async fn check_plans_of_files_and_namespaces(operator: &Operator<'_>) {
+    // Files and namespaces.
     fs::create_dir_all(operator.dir.join("repo/g")).expect("created");
     operator.write("repo/g/a", "applied");
     let dump = "insert into config_info(data_id, content, tenant_id) values ('b', 'x', 'shop');";
@@ -333,10 +307,9 @@ async fn check_plans_of_files_and_namespaces(operator: &Operator<'_>) {
         ("namespace add staging", "create   namespace staging"),
         ("namespace remove staging", "remove   namespace staging"),
     ];
-    check_plans(operator, &commands).await;
-}
+    check_plans(&operator, &commands).await;
 
-async fn check_plans_of_ephemeral_instances(operator: &Operator<'_>) {
+    // Ephemeral instances, their hosts and their services.
     let commands = [
         ("instance register cart 127.0.0.9:1", "cart: 0 -> 1"),
         ("instance register cart 127.0.0.9:2", "cart: 1 -> 2"),
@@ -354,10 +327,9 @@ async fn check_plans_of_ephemeral_instances(operator: &Operator<'_>) {
         ("service protect cart --threshold 0.5", "(none) -> 0.5"),
         ("site set-policy cart local", "(none) -> local"),
     ];
-    check_plans(operator, &commands).await;
-}
+    check_plans(&operator, &commands).await;
 
-async fn check_plans_of_persistent_instances(operator: &Operator<'_>) {
+    // Persistent instances.
     let commands = [
         (
             "instance register db 127.0.0.9:3 --persistent --weight 0",
@@ -369,10 +341,9 @@ async fn check_plans_of_persistent_instances(operator: &Operator<'_>) {
             "1 to remove",
         ),
     ];
-    check_plans(operator, &commands).await;
-}
+    check_plans(&operator, &commands).await;
 
-async fn check_plans_of_users_and_roles(operator: &Operator<'_>) {
+    // Users and roles.
     let commands = [
         ("user add ann", "create   user ann"),
         ("role assign shop ann", "create   role-assignment shop ann"),
@@ -390,7 +361,25 @@ async fn check_plans_of_users_and_roles(operator: &Operator<'_>) {
         ),
         ("user remove ann", "remove   user ann"),
     ];
-    check_plans(operator, &commands).await;
+    check_plans(&operator, &commands).await;
+
+    // A dry run is refused with the words of the real run.
+    let mistake = operator.run("instance disable catr 127.0.0.9:2 --dry-run");
+    assert_eq!(mistake, operator.run("instance disable catr 127.0.0.9:2"));
+    assert!(mistake.is_err());
+}
+
+/// Plans and then runs one command after the other. Each comes with a text that its plan shows.
+async fn check_plans(operator: &Operator<'_>, commands: &[(&str, &str)]) {
+    for &(words, shown) in commands {
+        let dry_run = format!("{words} --dry-run");
+        let plan = operator.run(&dry_run);
+        assert_has(plan.as_ref().expect(words), &[shown]);
+        assert_eq!(operator.run(&dry_run), plan, "{dry_run} changes nothing");
+
+        operator.succeeds_without_question(words).await;
+        assert_ne!(operator.run(&dry_run), plan, "{words} makes the change");
+    }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

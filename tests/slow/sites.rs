@@ -383,40 +383,19 @@ async fn all_protocols_get_the_reserve_in_one_step_and_return() {
     callers.get(&[1]).await;
 
     link(&east, &west.address, "--failback-delay 1h").await;
-    check_unused_reserve_is_imported_but_not_counted(&east, &remote).await;
 
-    drop(local);
-    check_callers_fail_over(&mut callers).await;
-    check_link_in_use_cannot_be_removed(&east).await;
-    check_link_in_use_cannot_import_less(&east, &west).await;
-    check_failover_is_reported(&east).await;
-
-    let _local = provider(&east, [2]).await;
-    check_callers_return_after_the_hold_time(&mut callers, &west).await;
-    check_callers_follow_the_policy(&mut callers).await;
-    check_unlink_removes_the_reserve(&mut callers).await;
-
-    // No step has shown an empty or a partial list on the way.
-    let steps: [&[u16]; 7] = [&[1], &[11, 12], &[2], &[2, 11, 12], &[2], &[11, 12], &[2]];
-    assert_eq!(callers.sdk_lists(), steps);
-
-    check_link_without_services_warns(&east, &west).await;
-    check_wrong_site_commands_are_refused(&east).await;
-}
-
-/// Leaves the other site with the instances 11 and 12.
-async fn check_unused_reserve_is_imported_but_not_counted(east: &Node, remote: &RawClient) {
+    // The unused standby site is imported, but not counted. It ends with the instances 11 and 12.
     for last in (12..=16_u16).rev() {
-        publish(remote, "orders", 11..=last).await;
-        status(east, "imported", last - 10).await;
+        publish(&remote, "orders", 11..=last).await;
+        status(&east, "imported", last - 10).await;
     }
-    eventually("all is written", async || writes(east).await == 10.0).await;
+    eventually("all is written", async || writes(&east).await == 10.0).await;
 
     let services = east.get("/roster/v1/services").await.expect("services");
     assert_eq!(services["services"][0]["instanceCount"], 1);
-}
 
-async fn check_callers_fail_over(callers: &mut Callers<'_>) {
+    // The callers fail over when the local provider ends.
+    drop(local);
     let metadata = callers.get(&[11, 12]).await;
     assert_eq!(metadata, json!({"zone": "a", "roster.site": "west"}));
 
@@ -426,38 +405,34 @@ async fn check_callers_fail_over(callers: &mut Callers<'_>) {
         before_failover <= 1,
         "an unused standby site causes no push: {pushes:?}"
     );
-}
 
-async fn check_link_in_use_cannot_be_removed(east: &Node) {
-    let refusal = run(east, "site unlink west", &[])
+    // A link in use can neither be removed nor import less.
+    let refusal = run(&east, "site unlink west", &[])
         .await
         .expect_err("callers depend on it");
     assert!(refusal.contains(AGENT), "{refusal}");
     assert!(refusal.contains("(xDS) reads"), "{refusal}");
-}
 
-async fn check_link_in_use_cannot_import_less(east: &Node, west: &Node) {
     let relink = format!("site link west {}", west.address);
     let other_services = format!("{relink} --services other:*:*");
-    run(east, &other_services, &[])
+    run(&east, &other_services, &[])
         .await
         .expect_err("callers depend on it");
 
     let other_login = [("ROSTER_SOURCE_LOGIN", "other:password")];
     for result in [
-        run(east, &format!("{relink} --max-instances 1"), &[]).await,
-        run(east, &relink, &other_login).await,
-        run(east, "site link west 127.0.0.1:1", &[]).await,
+        run(&east, &format!("{relink} --max-instances 1"), &[]).await,
+        run(&east, &relink, &other_login).await,
+        run(&east, "site link west 127.0.0.1:1", &[]).await,
     ] {
         let refusal = result.expect_err("it may import less");
         assert!(refusal.contains("is not safe now"), "{refusal}");
     }
-}
 
-async fn check_failover_is_reported(east: &Node) {
+    // The commands and the metrics report the failover.
     for command in ["site status", "doctor", "service losses"] {
         eventually(command, async || {
-            let (Ok(said) | Err(said)) = run(east, command, &[]).await;
+            let (Ok(said) | Err(said)) = run(&east, command, &[]).await;
             said.contains("failover")
         })
         .await;
@@ -467,59 +442,55 @@ async fn check_failover_is_reported(east: &Node) {
         metric(&east.metrics().await, "roster_failover_services", "west") == 1.0
     })
     .await;
-}
 
-async fn check_callers_return_after_the_hold_time(callers: &mut Callers<'_>, west: &Node) {
-    let east = callers.node;
+    // The callers return to a new local provider only after the failback delay.
+    let _local = provider(&east, [2]).await;
     assert_eq!(east.ports("orders").await, Some([11, 12].into()));
-    let story = run(east, "explain orders", &[]).await.expect("explains");
+    let story = run(&east, "explain orders", &[]).await.expect("explains");
     assert!(story.contains("Its origin is west"), "{story}");
     assert!(story.contains("the site west instead"), "{story}");
 
-    link(east, &west.address, "--failback-delay 1s").await;
+    link(&east, &west.address, "--failback-delay 1s").await;
     assert_eq!(callers.get(&[2]).await, json!({"zone": "a"}));
-}
 
-async fn check_callers_follow_the_policy(callers: &mut Callers<'_>) {
-    site(callers.node, "set-policy orders merge").await;
+    // The callers follow the policy of the service.
+    site(&east, "set-policy orders merge").await;
     callers.get(&[2, 11, 12]).await;
 
-    site(callers.node, "set-policy orders local").await;
+    site(&east, "set-policy orders local").await;
     callers.get(&[2]).await;
 
-    site(callers.node, "set-policy orders failover:2").await;
+    site(&east, "set-policy orders failover:2").await;
     callers.get(&[11, 12]).await;
-}
 
-async fn check_unlink_removes_the_reserve(callers: &mut Callers<'_>) {
-    let east = callers.node;
-    site(east, "unlink west").await;
+    // Without the link, the instances of the other site are removed.
+    site(&east, "unlink west").await;
 
     callers.get(&[2]).await;
     eventually("its instances are removed", async || {
         metric(&east.metrics().await, "roster_instances", "") == 1.0
     })
     .await;
-    assert!(site(east, "status").await.contains("no site is linked"));
-}
+    assert!(site(&east, "status").await.contains("no site is linked"));
 
-async fn check_link_without_services_warns(east: &Node, west: &Node) {
-    link(east, &west.address, "--services other:*:*").await;
+    // No step has shown an empty or a partial list on the way.
+    let steps: [&[u16]; 7] = [&[1], &[11, 12], &[2], &[2, 11, 12], &[2], &[11, 12], &[2]];
+    assert_eq!(callers.sdk_lists(), steps);
+
+    link(&east, &west.address, "--services other:*:*").await;
     eventually("a link without services warns", async || {
-        site(east, "status").await.contains("shows no instance")
+        site(&east, "status").await.contains("shows no instance")
     })
     .await;
-    site(east, "unlink west").await;
-}
+    site(&east, "unlink west").await;
 
-async fn check_wrong_site_commands_are_refused(east: &Node) {
     let link_to_itself = format!("site link west {}", east.address);
     for wrong in [
         "site unlink west",
         "site set-policy orders failover:0",
         &link_to_itself,
     ] {
-        run(east, wrong, &[]).await.expect_err(wrong);
+        run(&east, wrong, &[]).await.expect_err(wrong);
     }
 }
 
@@ -565,7 +536,16 @@ async fn a_link_uses_tls_and_gets_what_its_login_may_read() {
         .expect("links");
     assert_eq!(status(&east, "state", "following").await["imported"], 1);
     lists(&east, "orders", [port]).await;
-    check_password_is_shown_nowhere(&east, &west).await;
+
+    // The password is shown nowhere.
+    let audit = run(&east, "audit --json", &[]).await.expect("entries");
+    let page = east.ok("GET", "/console/origins", "").await;
+    assert!(page.contains(&west.address));
+    let status = site(&east, "status --json").await;
+
+    for text in [audit, page, status, east.log(), west.log()] {
+        assert!(!text.contains("of-the-reader"), "{text}");
+    }
 }
 
 async fn admin_token(node: &Node) -> String {
@@ -601,17 +581,6 @@ async fn link_over_tls(
     let address = &west.address;
     let words = format!("site link west https://{address} --services public:*:ord* {options}");
     run(east, &words, &[("ROSTER_SOURCE_LOGIN", login)]).await
-}
-
-async fn check_password_is_shown_nowhere(east: &Node, west: &Node) {
-    let audit = run(east, "audit --json", &[]).await.expect("entries");
-    let page = east.ok("GET", "/console/origins", "").await;
-    assert!(page.contains(&west.address));
-    let status = site(east, "status --json").await;
-
-    for text in [audit, page, status, east.log(), west.log()] {
-        assert!(!text.contains("of-the-reader"), "{text}");
-    }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

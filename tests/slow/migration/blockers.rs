@@ -297,12 +297,59 @@ const CHINESE_SERVICE: &str = "shop.dev/SHOP/订单服务";
 #[tokio::test]
 async fn old_versions_move_with_their_names_but_without_their_factory_password() {
     with_versions([NACOS_2_0, "2.2.3"], &[], async |sides| {
-        sides.nacos.change(fill_with_old_names);
+        let Sides {
+            nacos, node, cli, ..
+        } = &*sides;
+        let version = nacos.state().version;
+        nacos.change(fill_with_old_names);
 
-        check_factory_password_is_not_copied(sides).await;
-        check_old_names_are_kept(&sides.cli).await;
-        check_finish_names_what_it_cannot_check(sides).await;
-        check_copied_permission_works(sides).await;
+        // The user with the factory password is not copied.
+        let differences = match version {
+            NACOS_2_0 => "differences: 3",
+            _ => "differences: 2",
+        };
+        let report = ["imported: 1", differences, "factory password"];
+        cli.ok("migrate start URL --read-only", &report).await;
+
+        let list = "/nacos/v3/auth/user/list?pageNo=1&pageSize=9";
+        let users = node.ok("GET", list, "").await;
+        assert!(users.contains("ann") && !users.contains("nacos"), "{users}");
+
+        // Names that only old versions allow are kept.
+        let get = "config get 订单.yaml --namespace shop.dev --group SHOP";
+        cli.ok(get, &["a: 1"]).await;
+
+        let list = "instance list 订单服务 --namespace shop.dev --group SHOP";
+        cli.ok(list, &["roster.origin=nacos"]).await;
+
+        // The last step names what it cannot check.
+        cli.refused("migrate finish", "1 instances of Nacos").await;
+        nacos.state().deregister(CHINESE_SERVICE, 1);
+        cli.refused("migrate finish", "config_info_tag").await;
+
+        let mut finish = "migrate finish --waive unchecked-gray-releases".to_owned();
+        if version == NACOS_2_0 {
+            cli.refused(&finish, "does not list its clients over HTTP")
+                .await;
+            finish.push_str(" --waive unchecked-clients");
+        }
+        cli.until(&finish, "finished").await;
+
+        // The copied permission works once the operator turns authentication on.
+        let settings = ["--auth", "on", "--admin-password", OWN_PASSWORD];
+        sides.node.kill();
+        sides.node.launch.more.extend(settings.map(str::to_owned));
+        sides.node.start_again();
+        sides.node.wait_until_ready().await;
+        let admin = Operator::new(&sides.node, sides.nacos.port);
+        admin.status_says("no migration runs").await;
+
+        let ann = token(sides, "ann", "hers").await;
+        for (name, status) in [("订单.yaml", 200), ("账单.yaml", 403)] {
+            let read =
+                format!("/nacos/v1/cs/configs?tenant=shop.dev&group=SHOP&dataId={name}&{ann}");
+            assert_eq!(sides.node.call("GET", &read, "").await.0, status, "{name}");
+        }
     })
     .await;
 }
@@ -319,61 +366,4 @@ fn fill_with_old_names(state: &mut State) {
     ];
     state.publish("shop.dev/SHOP/订单.yaml", "a: 1", &Value::Null);
     state.register(CHINESE_SERVICE, json!({"port": 1}));
-}
-
-async fn check_factory_password_is_not_copied(sides: &Sides) {
-    let Sides {
-        nacos, node, cli, ..
-    } = sides;
-    let version = nacos.state().version;
-    let differences = match version {
-        NACOS_2_0 => "differences: 3",
-        _ => "differences: 2",
-    };
-    let report = ["imported: 1", differences, "factory password"];
-    cli.ok("migrate start URL --read-only", &report).await;
-
-    let list = "/nacos/v3/auth/user/list?pageNo=1&pageSize=9";
-    let users = node.ok("GET", list, "").await;
-    assert!(users.contains("ann") && !users.contains("nacos"), "{users}");
-}
-
-async fn check_old_names_are_kept(cli: &Operator) {
-    let get = "config get 订单.yaml --namespace shop.dev --group SHOP";
-    cli.ok(get, &["a: 1"]).await;
-
-    let list = "instance list 订单服务 --namespace shop.dev --group SHOP";
-    cli.ok(list, &["roster.origin=nacos"]).await;
-}
-
-async fn check_finish_names_what_it_cannot_check(Sides { nacos, cli, .. }: &Sides) {
-    cli.refused("migrate finish", "1 instances of Nacos").await;
-    nacos.state().deregister(CHINESE_SERVICE, 1);
-    cli.refused("migrate finish", "config_info_tag").await;
-
-    let version = nacos.state().version;
-    let mut finish = "migrate finish --waive unchecked-gray-releases".to_owned();
-    if version == NACOS_2_0 {
-        cli.refused(&finish, "does not list its clients over HTTP")
-            .await;
-        finish.push_str(" --waive unchecked-clients");
-    }
-    cli.until(&finish, "finished").await;
-}
-
-/// The operator turns authentication on afterwards, and chooses the password of the first admin.
-async fn check_copied_permission_works(sides: &mut Sides) {
-    let settings = ["--auth", "on", "--admin-password", OWN_PASSWORD];
-    sides.node.kill();
-    sides.node.launch.more.extend(settings.map(str::to_owned));
-    sides.node.start_again();
-    sides.node.wait_until_ready().await;
-    let admin = Operator::new(&sides.node, sides.nacos.port);
-    admin.status_says("no migration runs").await;
-
-    let ann = token(sides, "ann", "hers").await;
-    for (name, status) in [("订单.yaml", 200), ("账单.yaml", 403)] {
-        let read = format!("/nacos/v1/cs/configs?tenant=shop.dev&group=SHOP&dataId={name}&{ann}");
-        assert_eq!(sides.node.call("GET", &read, "").await.0, status, "{name}");
-    }
 }

@@ -64,89 +64,74 @@ async fn the_commands_of_the_runbook_work() {
 #[tokio::test]
 async fn a_start_says_what_is_wrong() {
     with_both_versions(&[], async |sides| {
-        check_wrong_logins_are_refused(&sides.cli).await;
-        check_wrong_addresses_are_refused(sides).await;
-        check_old_versions_are_refused(sides).await;
-        check_errors_of_nacos_are_shown(sides).await;
-        sides.cli.ok("migrate status", &["no migration runs"]).await;
+        let Sides {
+            nacos, node, cli, ..
+        } = &*sides;
 
-        check_unreadable_service_blocks_each_step(sides).await;
+        for (source_login, error) in [
+            (format!("nacos:not-{PASSWORD}"), "refuses the login"),
+            (format!("reader:{PASSWORD}"), "no permission for"),
+            (String::new(), "set ROSTER_SOURCE_LOGIN"),
+            (PASSWORD.to_owned(), "user:password"),
+        ] {
+            let operator = Operator {
+                source_login,
+                ..cli.clone()
+            };
+            operator.refused("migrate start URL", error).await;
+        }
+
+        let with_password = format!("http://nacos:{PASSWORD}@127.0.0.1:1");
+        for (address, error) in [
+            (with_password.as_str(), "ROSTER_SOURCE_LOGIN"),
+            ("127.0.0.1:1", "cannot reach"),
+            ("URL/other", "no Nacos"),
+            (node.address.as_str(), "is this cluster"),
+        ] {
+            cli.refused(&format!("migrate start {address}"), error)
+                .await;
+        }
+
+        let version = nacos.state().version;
+        for (old_version, error) in [
+            ("1.4.8", "is Nacos 1.4.8, which can only be exported"),
+            ("2.0.4", "use --read-only"),
+        ] {
+            nacos.state().version = old_version;
+            cli.refused("migrate start URL", error).await;
+        }
+        nacos.state().version = version;
+
+        // Errors of Nacos are shown.
+        // A proxy may repeat the token, which no command may print.
+        let bad_gateway = (502, "Authorization: Bearer token-of-nacos");
+        nacos.state().fail("namespace", 1, bad_gateway);
+        cli.refused("migrate start URL", "502").await;
+
+        nacos.state().fail("/auth/user", usize::MAX, (403, ""));
+        cli.refused("migrate start URL", "--skip-users").await;
+
+        cli.ok("migrate status", &["no migration runs"]).await;
+
+        // A service that is listed but cannot be read would be lost, so it blocks each step.
+        nacos.change(|state| {
+            state.service("ledger").is_persistent = true;
+            state.register("ledger", json!({"port": 1}));
+            state.fail("ledger", usize::MAX, (403, ""));
+        });
+        cli.refused("migrate start URL --skip-users", "ledger: no permission")
+            .await;
+        for step in ["migrate finish", "migrate abort"] {
+            cli.refused(step, "cannot be compared").await;
+        }
+
+        // One reachable address among several is enough.
+        nacos.state().fail("ledger", 0, (403, ""));
+        let start = "migrate start 127.0.0.1:1 URL --skip-users";
+        cli.ok(start, &["differences: 0"]).await;
+        assert_eq!(node.ports("ledger").await, Some([1].into()));
     })
     .await;
-}
-
-async fn check_wrong_logins_are_refused(cli: &Operator) {
-    for (source_login, error) in [
-        (format!("nacos:not-{PASSWORD}"), "refuses the login"),
-        (format!("reader:{PASSWORD}"), "no permission for"),
-        (String::new(), "set ROSTER_SOURCE_LOGIN"),
-        (PASSWORD.to_owned(), "user:password"),
-    ] {
-        let operator = Operator {
-            source_login,
-            ..cli.clone()
-        };
-        operator.refused("migrate start URL", error).await;
-    }
-}
-
-async fn check_wrong_addresses_are_refused(Sides { node, cli, .. }: &Sides) {
-    let with_password = format!("http://nacos:{PASSWORD}@127.0.0.1:1");
-    for (address, error) in [
-        (with_password.as_str(), "ROSTER_SOURCE_LOGIN"),
-        ("127.0.0.1:1", "cannot reach"),
-        ("URL/other", "no Nacos"),
-        (node.address.as_str(), "is this cluster"),
-    ] {
-        cli.refused(&format!("migrate start {address}"), error)
-            .await;
-    }
-}
-
-async fn check_old_versions_are_refused(Sides { nacos, cli, .. }: &Sides) {
-    let version = nacos.state().version;
-    for (old_version, error) in [
-        ("1.4.8", "is Nacos 1.4.8, which can only be exported"),
-        ("2.0.4", "use --read-only"),
-    ] {
-        nacos.state().version = old_version;
-        cli.refused("migrate start URL", error).await;
-    }
-    nacos.state().version = version;
-}
-
-/// Leaves the users of Nacos unreadable.
-async fn check_errors_of_nacos_are_shown(Sides { nacos, cli, .. }: &Sides) {
-    // A proxy may repeat the token, which no command may print.
-    let bad_gateway = (502, "Authorization: Bearer token-of-nacos");
-    nacos.state().fail("namespace", 1, bad_gateway);
-    cli.refused("migrate start URL", "502").await;
-
-    nacos.state().fail("/auth/user", usize::MAX, (403, ""));
-    cli.refused("migrate start URL", "--skip-users").await;
-}
-
-/// A service that is listed, but cannot be read, would be lost.
-async fn check_unreadable_service_blocks_each_step(sides: &Sides) {
-    let Sides {
-        nacos, node, cli, ..
-    } = sides;
-    nacos.change(|state| {
-        state.service("ledger").is_persistent = true;
-        state.register("ledger", json!({"port": 1}));
-        state.fail("ledger", usize::MAX, (403, ""));
-    });
-    cli.refused("migrate start URL --skip-users", "ledger: no permission")
-        .await;
-    for step in ["migrate finish", "migrate abort"] {
-        cli.refused(step, "cannot be compared").await;
-    }
-
-    // One reachable address among several is enough.
-    nacos.state().fail("ledger", 0, (403, ""));
-    let start = "migrate start 127.0.0.1:1 URL --skip-users";
-    cli.ok(start, &["differences: 0"]).await;
-    assert_eq!(node.ports("ledger").await, Some([1].into()));
 }
 
 #[tokio::test]

@@ -35,70 +35,87 @@ fn fill(state: &mut State) {
 async fn persistent_data_is_copied_and_followed() {
     with_both_versions(&[], async |sides| {
         sides.nacos.change(fill);
-        check_preview_counts_but_copies_nothing(sides).await;
+
+        // The preview counts, but copies nothing.
+        let Sides { node, cli, .. } = &*sides;
+        let counts = [
+            "namespaces: 3",
+            "services: 2",
+            "persistent instances: 2",
+            "configs: 2",
+            "differs: 0",
+        ];
+        cli.ok("migrate check URL", &counts).await;
+        assert_eq!(node.call("GET", &format!("{CONFIG}app"), "").await.0, 404);
 
         // With --overwrite, a value that Roster stores in another form would be written for ever.
         sides.nacos.state().fail("nid=1", 1, (500, "try again"));
         let start = "migrate start URL --overwrite";
         sides.cli.ok(start, &["differences: 0"]).await;
-        check_services_are_copied(sides).await;
-        check_configs_are_copied(sides).await;
+
+        // The services are copied.
+        let namespaces = "/nacos/v1/console/namespaces";
+        sides.shows(namespaces, &["Name of prod"]).await;
+
+        let service = format!("/nacos/v3/admin/ns/service?{DB}");
+        let settings = [
+            ":0.3",
+            r#""team":"data""#,
+            "/ping",
+            r#"Port":81"#,
+            r#"Check":false"#,
+            r#""ephemeral":false"#,
+        ];
+        sides.shows(&service, &settings).await;
+
+        let instances = format!("/nacos/v1/ns/instance/list?{DB}");
+        let fields = [r#""weight":4"#, "east", r#""ephemeral":false"#];
+        sides.shows(&instances, &fields).await;
+
+        let empty = "/nacos/v2/ns/service?serviceName=empty";
+        sides.shows(empty, &["nobody", r#""ephemeral":true"#]).await;
+
+        // The configs are copied, with their history and their betas.
+        let fields = [r"limit: 3\r\n", "yaml", "限额", "shop", "small", "ann"];
+        sides.shows(&format!("{CONFIG}app&show=all"), &fields).await;
+        assert_eq!(former_texts(&sides.node).await, ["limit: 2", "limit: 1"]);
+
+        let beta = format!("{CONFIG}app&beta=true");
+        sides.shows(&beta, &["limit: 9", "127.9.9.9"]).await;
+
+        let get = "config get other --namespace uncreated --group SHOP";
+        sides.cli.ok(get, &["elsewhere"]).await;
+
         sides.rests().await;
 
         // All changes are made at once, so that one resync finds those that Nacos does not push.
         sides.nacos.change(change_services_and_configs);
-        check_services_are_followed(sides).await;
-        check_configs_are_followed(sides).await;
+
+        // The changes of services are followed.
+        sides
+            .roster_lists("db&namespace=prod&group=SHOP", &[2])
+            .await;
+
+        let service = format!("/nacos/v2/ns/service?{DB}");
+        sides.shows(&service, &[r#""protectThreshold":0.0"#]).await;
+
+        // The changes of configs are followed.
+        let details = format!("{CONFIG}app&show=all");
+        sides.shows(&details, &["unannounced"]).await;
+
+        let beta = format!("{CONFIG}app&beta=true");
+        sides.shows(&beta, &[r#""data":null"#]).await;
+
+        let removed = "/nacos/v1/cs/configs?tenant=uncreated&group=SHOP&dataId=other";
+        sides.shows(removed, &["not exist"]).await;
+
+        // A beta that cannot move does not hold up its config.
+        sides.cli.until("config get new", "fresh").await;
+        sides.cli.status_says("the addresses of the beta").await;
+
         assert_eq!(sides.nacos.state().writes, 0);
     })
     .await;
-}
-
-async fn check_preview_counts_but_copies_nothing(Sides { node, cli, .. }: &Sides) {
-    let counts = [
-        "namespaces: 3",
-        "services: 2",
-        "persistent instances: 2",
-        "configs: 2",
-        "differs: 0",
-    ];
-    cli.ok("migrate check URL", &counts).await;
-    assert_eq!(node.call("GET", &format!("{CONFIG}app"), "").await.0, 404);
-}
-
-async fn check_services_are_copied(sides: &Sides) {
-    let namespaces = "/nacos/v1/console/namespaces";
-    sides.shows(namespaces, &["Name of prod"]).await;
-
-    let service = format!("/nacos/v3/admin/ns/service?{DB}");
-    let settings = [
-        ":0.3",
-        r#""team":"data""#,
-        "/ping",
-        r#"Port":81"#,
-        r#"Check":false"#,
-        r#""ephemeral":false"#,
-    ];
-    sides.shows(&service, &settings).await;
-
-    let instances = format!("/nacos/v1/ns/instance/list?{DB}");
-    let fields = [r#""weight":4"#, "east", r#""ephemeral":false"#];
-    sides.shows(&instances, &fields).await;
-
-    let empty = "/nacos/v2/ns/service?serviceName=empty";
-    sides.shows(empty, &["nobody", r#""ephemeral":true"#]).await;
-}
-
-async fn check_configs_are_copied(sides: &Sides) {
-    let fields = [r"limit: 3\r\n", "yaml", "限额", "shop", "small", "ann"];
-    sides.shows(&format!("{CONFIG}app&show=all"), &fields).await;
-    assert_eq!(former_texts(&sides.node).await, ["limit: 2", "limit: 1"]);
-
-    let beta = format!("{CONFIG}app&beta=true");
-    sides.shows(&beta, &["limit: 9", "127.9.9.9"]).await;
-
-    let get = "config get other --namespace uncreated --group SHOP";
-    sides.cli.ok(get, &["elsewhere"]).await;
 }
 
 fn change_services_and_configs(state: &mut State) {
@@ -110,30 +127,6 @@ fn change_services_and_configs(state: &mut State) {
     state.remove("uncreated/SHOP/other");
     state.publish("new", "fresh", PLAIN);
     state.publish("new", "odd", &json!({"betaIps": "127.0.0.*"}));
-}
-
-async fn check_services_are_followed(sides: &Sides) {
-    sides
-        .roster_lists("db&namespace=prod&group=SHOP", &[2])
-        .await;
-
-    let service = format!("/nacos/v2/ns/service?{DB}");
-    sides.shows(&service, &[r#""protectThreshold":0.0"#]).await;
-}
-
-async fn check_configs_are_followed(sides: &Sides) {
-    let details = format!("{CONFIG}app&show=all");
-    sides.shows(&details, &["unannounced"]).await;
-
-    let beta = format!("{CONFIG}app&beta=true");
-    sides.shows(&beta, &[r#""data":null"#]).await;
-
-    let removed = "/nacos/v1/cs/configs?tenant=uncreated&group=SHOP&dataId=other";
-    sides.shows(removed, &["not exist"]).await;
-
-    // A beta that cannot move does not hold up its config.
-    sides.cli.until("config get new", "fresh").await;
-    sides.cli.status_says("the addresses of the beta").await;
 }
 
 async fn former_texts(node: &Node) -> Vec<Value> {
@@ -376,13 +369,69 @@ async fn users_keep_their_passwords_and_rights() {
         sides.nacos.change(fill_accounts);
         add_another_bob_to_roster(sides).await;
 
-        check_existing_users_are_not_replaced(&sides.cli).await;
+        // Existing users are not replaced.
+        let cli = &sides.cli;
+        let counts = ["users: 4", "roles: 4", "permissions: 1"];
+        cli.ok("migrate check URL", &counts).await;
+
+        let report = [
+            "user nacos stays as it is",
+            "user bob is different",
+            "differences: 2",
+        ];
+        cli.ok("migrate start URL", &report).await;
+
         let ann = token(sides, "ann", "theirs").await;
-        check_rights_are_copied(sides, &ann).await;
-        check_incomplete_list_removes_nobody(sides, &ann).await;
-        check_rights_are_followed(sides, &ann).await;
-        check_overwrite_spares_the_admin(sides).await;
-        check_reports_have_no_secret(sides).await;
+
+        // A copied user has the same rights as in Nacos.
+        assert_eq!(config_status(sides, "GET", &ann).await, 200);
+        assert_eq!(config_status(sides, "DELETE", &ann).await, 403);
+        let abort = format!("/roster/v1/migration/abort?{ann}");
+        assert_eq!(sides.node.call("POST", &abort, "{}").await.0, 403);
+
+        // Roster's own bob does not get the role of his namesake.
+        let bob = token(sides, "bob", "another-bob").await;
+        assert_eq!(config_status(sides, "GET", &bob).await, 403);
+
+        // An incomplete list of users removes nobody.
+        let incomplete = (200, r#"{"totalCount":4,"pageItems":[]}"#);
+        sides
+            .nacos
+            .state()
+            .fail("/auth/user", usize::MAX, incomplete);
+
+        sides.cli.status_says("shorter than its count").await;
+        assert_eq!(config_status(sides, "GET", &ann).await, 200);
+
+        // The list works again. The role passes to a new user, and the admin `root` is deleted.
+        let users = ["nacos", "bob", "eve"].map(|name| user(name, "newer"));
+        sides.nacos.change(|state| {
+            state.fail("/auth/user", 0, (500, ""));
+            state.accounts[0] = users.into();
+            state.accounts[1] = vec![role("dev", "eve")];
+        });
+        sides.cli.status_says("user root stays as it is").await;
+
+        assert_eq!(config_status(sides, "GET", &ann).await, 403);
+        let eve = token(sides, "eve", "newer").await;
+        assert_eq!(config_status(sides, "GET", &eve).await, 200);
+
+        // --overwrite spares Roster's admin.
+        let start = "migrate start URL --overwrite";
+        sides.cli.ok(start, &["user nacos stays as it is"]).await;
+
+        // Both logins must succeed.
+        token(sides, "bob", "newer").await;
+        token(sides, "nacos", OWN_PASSWORD).await;
+
+        // No report has a secret.
+        let root = token(sides, "root", "theirs").await;
+        for path in ["access/audit", "origins", "doctor"] {
+            let target = format!("/roster/v1/{path}?{root}");
+            let body = sides.node.ok("GET", &target, "").await;
+            assert!(body.contains("nacos"), "{body}");
+            has_no_secret(&body);
+        }
     })
     .await;
 }
@@ -419,74 +468,6 @@ async fn add_another_bob_to_roster(sides: &Sides) {
 async fn config_status(sides: &Sides, method: &str, token: &str) -> u16 {
     let target = format!("{CONFIG}app&{token}");
     sides.node.call(method, &target, "").await.0
-}
-
-async fn check_existing_users_are_not_replaced(cli: &Operator) {
-    let counts = ["users: 4", "roles: 4", "permissions: 1"];
-    cli.ok("migrate check URL", &counts).await;
-
-    let report = [
-        "user nacos stays as it is",
-        "user bob is different",
-        "differences: 2",
-    ];
-    cli.ok("migrate start URL", &report).await;
-}
-
-async fn check_rights_are_copied(sides: &Sides, ann: &str) {
-    assert_eq!(config_status(sides, "GET", ann).await, 200);
-    assert_eq!(config_status(sides, "DELETE", ann).await, 403);
-    let abort = format!("/roster/v1/migration/abort?{ann}");
-    assert_eq!(sides.node.call("POST", &abort, "{}").await.0, 403);
-
-    // Roster's own bob does not get the role of his namesake.
-    let bob = token(sides, "bob", "another-bob").await;
-    assert_eq!(config_status(sides, "GET", &bob).await, 403);
-}
-
-async fn check_incomplete_list_removes_nobody(sides: &Sides, ann: &str) {
-    let incomplete = (200, r#"{"totalCount":4,"pageItems":[]}"#);
-    sides
-        .nacos
-        .state()
-        .fail("/auth/user", usize::MAX, incomplete);
-
-    sides.cli.status_says("shorter than its count").await;
-    assert_eq!(config_status(sides, "GET", ann).await, 200);
-}
-
-async fn check_rights_are_followed(sides: &Sides, ann: &str) {
-    // The list works again. The role passes to a new user, and the admin `root` is deleted.
-    let users = ["nacos", "bob", "eve"].map(|name| user(name, "newer"));
-    sides.nacos.change(|state| {
-        state.fail("/auth/user", 0, (500, ""));
-        state.accounts[0] = users.into();
-        state.accounts[1] = vec![role("dev", "eve")];
-    });
-    sides.cli.status_says("user root stays as it is").await;
-
-    assert_eq!(config_status(sides, "GET", ann).await, 403);
-    let eve = token(sides, "eve", "newer").await;
-    assert_eq!(config_status(sides, "GET", &eve).await, 200);
-}
-
-async fn check_overwrite_spares_the_admin(sides: &Sides) {
-    let start = "migrate start URL --overwrite";
-    sides.cli.ok(start, &["user nacos stays as it is"]).await;
-
-    // Both logins must succeed.
-    token(sides, "bob", "newer").await;
-    token(sides, "nacos", OWN_PASSWORD).await;
-}
-
-async fn check_reports_have_no_secret(sides: &Sides) {
-    let root = token(sides, "root", "theirs").await;
-    for path in ["access/audit", "origins", "doctor"] {
-        let target = format!("/roster/v1/{path}?{root}");
-        let body = sides.node.ok("GET", &target, "").await;
-        assert!(body.contains("nacos"), "{body}");
-        has_no_secret(&body);
-    }
 }
 
 #[tokio::test]

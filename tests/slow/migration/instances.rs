@@ -73,82 +73,72 @@ async fn instances_are_mirrored_with_what_pushes_hide() {
             json!({"port": 4, "weight": 0.0, "metadata": {"zone": "b"}}),
             json!({"port": 5, "healthy": false, "enabled": false, "clusterName": "west"}),
         ];
-        check_instances_are_imported(sides, &orders[..3]).await;
+
+        sides.nacos.change(|state| {
+            state.service("orders").settings = json!({"protectThreshold": 0.9});
+            for instance in &orders[..3] {
+                state.register("orders", instance.clone());
+            }
+
+            // Two clients with one address.
+            state.register("uncreated/SHOP/orders", json!({"port": 9}));
+            let owners = &mut state.service("uncreated/SHOP/orders").owners;
+            owners.insert("twin".into(), vec![json!({"port": 9, "weight": 3.0})]);
+        });
+
+        let report = [
+            "imported: 4 instances of 2 services",
+            "differences: 1",
+            "127.0.0.1:3 is disabled in Nacos",
+        ];
+        sides.cli.ok("migrate start URL", &report).await;
+        let twins = "orders&namespace=uncreated&group=SHOP";
+        sides.roster_lists(twins, &[9]).await;
 
         let client = sides.node.connect(AGENT).await;
         register(&client, "orders", &orders[3..]).await;
-        check_both_sides_have(sides, &orders).await;
 
-        check_changes_in_nacos_are_followed(sides, &mut orders).await;
+        eventually("Nacos has all", async || {
+            has_just(&sides.nacos.state().listed("orders"), &orders)
+        })
+        .await;
+        roster_has(sides, "orders", &orders).await;
+
+        // Changes in Nacos are followed.
+        orders[0]["metadata"]["zone"] = json!("c");
+        orders[2]["enabled"] = json!(true);
+        sides.nacos.change(|state| {
+            state.register("orders", orders[0].clone());
+            state.register("later/SHOP/new", json!({"port": 8}));
+
+            // The second override is about an instance of Roster, which must not take it over.
+            let overrides = &mut state.service("orders").overrides;
+            overrides.insert(3, json!({"enabled": true}));
+            overrides.insert(4, json!({"weight": 7.0}));
+        });
+
+        roster_has(sides, "orders", &orders).await;
+        let new_service = "new&namespace=later&group=SHOP";
+        sides.roster_lists(new_service, &[8]).await;
+
         sides.rests().await;
-        check_commands_know_the_origin(sides).await;
+
+        // The commands know the origin. Only a push has a delay.
+        let cli = &sides.cli;
+        cli.status_says("delay of the last change").await;
+
+        let explain = "explain orders 127.0.0.1:1";
+        cli.ok(explain, &["Its origin is nacos"]).await;
+
+        let drain = "instance drain orders 127.0.0.1:4";
+        cli.ok(drain, &["cannot see the subscribers of nacos"])
+            .await;
 
         drop(client);
         sides.nacos_lists("orders", &[1, 2, 3]).await;
         a_client_moves_and_returns(sides).await;
     })
     .await;
-}
-
-async fn check_instances_are_imported(sides: &Sides, orders: &[Value]) {
-    sides.nacos.change(|state| {
-        state.service("orders").settings = json!({"protectThreshold": 0.9});
-        for instance in orders {
-            state.register("orders", instance.clone());
-        }
-
-        // Two clients with one address.
-        state.register("uncreated/SHOP/orders", json!({"port": 9}));
-        let owners = &mut state.service("uncreated/SHOP/orders").owners;
-        owners.insert("twin".into(), vec![json!({"port": 9, "weight": 3.0})]);
-    });
-
-    let report = [
-        "imported: 4 instances of 2 services",
-        "differences: 1",
-        "127.0.0.1:3 is disabled in Nacos",
-    ];
-    sides.cli.ok("migrate start URL", &report).await;
-    let twins = "orders&namespace=uncreated&group=SHOP";
-    sides.roster_lists(twins, &[9]).await;
-}
-
-async fn check_both_sides_have(sides: &Sides, orders: &[Value]) {
-    eventually("Nacos has all", async || {
-        has_just(&sides.nacos.state().listed("orders"), orders)
-    })
-    .await;
-    roster_has(sides, "orders", orders).await;
-}
-
-async fn check_changes_in_nacos_are_followed(sides: &Sides, orders: &mut [Value]) {
-    orders[0]["metadata"]["zone"] = json!("c");
-    orders[2]["enabled"] = json!(true);
-    sides.nacos.change(|state| {
-        state.register("orders", orders[0].clone());
-        state.register("later/SHOP/new", json!({"port": 8}));
-
-        // The second override is about an instance of Roster, which must not take it over.
-        let overrides = &mut state.service("orders").overrides;
-        overrides.insert(3, json!({"enabled": true}));
-        overrides.insert(4, json!({"weight": 7.0}));
-    });
-
-    roster_has(sides, "orders", orders).await;
-    let new_service = "new&namespace=later&group=SHOP";
-    sides.roster_lists(new_service, &[8]).await;
-}
-
-async fn check_commands_know_the_origin(Sides { cli, .. }: &Sides) {
-    // Only a push has a delay.
-    cli.status_says("delay of the last change").await;
-
-    let explain = "explain orders 127.0.0.1:1";
-    cli.ok(explain, &["Its origin is nacos"]).await;
-
-    let drain = "instance drain orders 127.0.0.1:4";
-    cli.ok(drain, &["cannot see the subscribers of nacos"])
-        .await;
 }
 
 async fn a_client_moves_and_returns(sides: &Sides) {

@@ -317,59 +317,6 @@ fn large_messages() -> [String; 3] {
     ]
 }
 
-async fn check_http_route(scene: &Scene, target: &Target) {
-    let bodies = large_bodies(target);
-    for (caller, token) in &scene.callers {
-        scene.check_unfinished(target, token, "{".into()).await;
-
-        if let Some(limit) = target.body_bytes {
-            let status = scene.send(target, token, limit + 1, b"").await;
-            assert!(
-                matches!(status, 401 | 403 | 413),
-                "{status}: {caller}, {target:?}"
-            );
-        }
-        for body in &bodies {
-            scene.send(target, token, body.len(), body.as_bytes()).await;
-        }
-        scene.check_memory(&format!("{caller}, {target:?}"));
-    }
-}
-
-async fn check_request_type(scene: &Scene, kind: RequestType, bodies: &[String]) {
-    let target = Target {
-        method: "POST",
-        path: "/Request/request".to_owned(),
-        content_type: "application/grpc",
-        body_bytes: None,
-    };
-    for (caller, token) in &scene.callers {
-        // All of the message but its last byte.
-        let mut request = signed(kind.name(), &"{}", token);
-        let length = request.encoded_len() as u32 + 1;
-        let beginning = [&[0], &length.to_be_bytes()[..], &request.encode_to_vec()].concat();
-        scene
-            .check_unfinished(&target, token, beginning.into())
-            .await;
-
-        let session = scene.connect().await;
-        for body in bodies {
-            let answer = session.client.unary(signed(kind.name(), body, token)).await;
-            answer.expect("a Nacos response");
-        }
-
-        let headers = (0..20_000).map(|number| (number.to_string(), String::new()));
-        request
-            .metadata
-            .get_or_insert_default()
-            .headers
-            .extend(headers);
-        let refusal = session.client.unary(request).await.expect_err("refused");
-        assert_eq!(refusal.code(), Code::ResourceExhausted);
-        scene.check_memory(&format!("{caller}, {kind:?}"));
-    }
-}
-
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "slow in a debug build, and needs /proc; run by make verify-all"]
 async fn no_body_for_any_route_or_request_type_takes_the_memory_of_a_node() {
@@ -377,11 +324,58 @@ async fn no_body_for_any_route_or_request_type_takes_the_memory_of_a_node() {
     let scene = Scene::new().await;
 
     for target in http_targets() {
-        check_http_route(&scene, &target).await;
+        let bodies = large_bodies(&target);
+        for (caller, token) in &scene.callers {
+            scene.check_unfinished(&target, token, "{".into()).await;
+
+            if let Some(limit) = target.body_bytes {
+                let status = scene.send(&target, token, limit + 1, b"").await;
+                assert!(
+                    matches!(status, 401 | 403 | 413),
+                    "{status}: {caller}, {target:?}"
+                );
+            }
+            for body in &bodies {
+                scene
+                    .send(&target, token, body.len(), body.as_bytes())
+                    .await;
+            }
+            scene.check_memory(&format!("{caller}, {target:?}"));
+        }
     }
     let messages = large_messages();
     for kind in RequestType::SERVED {
-        check_request_type(&scene, kind, &messages).await;
+        let target = Target {
+            method: "POST",
+            path: "/Request/request".to_owned(),
+            content_type: "application/grpc",
+            body_bytes: None,
+        };
+        for (caller, token) in &scene.callers {
+            // All of the message but its last byte.
+            let mut request = signed(kind.name(), &"{}", token);
+            let length = request.encoded_len() as u32 + 1;
+            let beginning = [&[0], &length.to_be_bytes()[..], &request.encode_to_vec()].concat();
+            scene
+                .check_unfinished(&target, token, beginning.into())
+                .await;
+
+            let session = scene.connect().await;
+            for body in &messages {
+                let answer = session.client.unary(signed(kind.name(), body, token)).await;
+                answer.expect("a Nacos response");
+            }
+
+            let headers = (0..20_000).map(|number| (number.to_string(), String::new()));
+            request
+                .metadata
+                .get_or_insert_default()
+                .headers
+                .extend(headers);
+            let refusal = session.client.unary(request).await.expect_err("refused");
+            assert_eq!(refusal.code(), Code::ResourceExhausted);
+            scene.check_memory(&format!("{caller}, {kind:?}"));
+        }
     }
 
     let config = json!({"dataId": "a", "content": "x".repeat(limits::CONFIG_BYTES)});

@@ -236,7 +236,19 @@ async fn other_mistakes_are_refused_with_advice() {
     ] {
         check_mistakes_change_nothing(&shop, mistakes).await;
     }
-    check_instance_of_a_client_is_protected(&shop, 81).await;
+
+    // The instance of a connected client is protected.
+    let deregister = "instance deregister cart 10.0.0.1:81";
+    let duplicate = "instance register cart 10.0.0.1:81";
+    let mistakes = [
+        (deregister, "connected client"),
+        (duplicate, "connected client"),
+        (duplicate, "add --allow-similar"),
+    ];
+    check_mistakes_change_nothing(&shop, &mistakes).await;
+
+    shop.run(&format!("{duplicate} --allow-similar"))
+        .expect("follows the advice");
 
     let said = shop.run("config import draft").expect_err("is no zip");
     assert_eq!(said.matches("invalid Zip archive").count(), 1, "{said}");
@@ -248,21 +260,6 @@ async fn check_mistakes_change_nothing(shop: &Shop, mistakes: &[(&str, &str)]) {
         assert_refused(shop.run(words), advice);
     }
     assert_eq!(shop.state().await, before);
-}
-
-/// A connected client has registered `port` for the service `cart`.
-async fn check_instance_of_a_client_is_protected(shop: &Shop, port: u16) {
-    let deregister = format!("instance deregister cart 10.0.0.1:{port}");
-    let duplicate = format!("instance register cart 10.0.0.1:{port}");
-    let mistakes = [
-        (deregister.as_str(), "connected client"),
-        (duplicate.as_str(), "connected client"),
-        (duplicate.as_str(), "add --allow-similar"),
-    ];
-    check_mistakes_change_nothing(shop, &mistakes).await;
-
-    shop.run(&format!("{duplicate} --allow-similar"))
-        .expect("follows the advice");
 }
 
 #[test]
