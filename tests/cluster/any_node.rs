@@ -3,8 +3,8 @@
 use serde_json::{Value, json};
 
 use crate::support::{
-    Cluster, DEADLINE, NO_EXPIRY, Node, Ports, all_show, client, connect_to_all, metric, register,
-    shown,
+    Cluster, DEADLINE, NO_EXPIRY, Node, NodeProcess, Ports, all_show, client, connect_to_all,
+    metric, register, shown,
 };
 
 /// The address of all instances that are registered over HTTP.
@@ -21,7 +21,7 @@ const API_VERSIONS: [(&str, &str); 4] = [
 
 async fn listed(node: &Node, target: &str, service: &str) -> Ports {
     let target = format!("{target}?serviceName={service}");
-    let (status, body) = node.call("GET", &target, "").await;
+    let (status, body) = node.http("GET", &target).await;
     // This list returns 404 if the service has no instances.
     assert!(
         status == 200 || (status == 404 && body.contains("is not found")),
@@ -36,7 +36,6 @@ async fn responsible(node: &Node, port: u16) -> String {
         .ok(
             "GET",
             &format!("/nacos/v1/ns/operator/distro/client?ip={IP}&port={port}"),
-            "",
         )
         .await;
     let answer: Value = serde_json::from_str(&body).expect("JSON");
@@ -47,7 +46,7 @@ async fn responsible(node: &Node, port: u16) -> String {
 }
 
 /// A node that is not responsible for the client at this port.
-async fn not_responsible(cluster: &Cluster, port: u16) -> &Node {
+async fn not_responsible(cluster: &Cluster, port: u16) -> &NodeProcess {
     let responsible = responsible(&cluster.nodes[0], port).await;
     cluster
         .nodes
@@ -113,7 +112,6 @@ async fn a_forwarded_write_is_shown_at_once_by_the_node_that_was_asked() {
                 .ok(
                     "POST",
                     &format!("{path}?serviceName={service}&ip={IP}&port={port}&{NO_EXPIRY}"),
-                    "",
                 )
                 .await;
             let read = listed(entry, &list, service).await;
@@ -142,7 +140,6 @@ async fn a_forwarded_write_is_shown_at_once_by_the_node_that_was_asked() {
                 .ok(
                     "DELETE",
                     &format!("{path}?serviceName={service}&ip={IP}&port={port}"),
-                    "",
                 )
                 .await;
             let read = listed(entry, &list, service).await;
@@ -169,7 +166,6 @@ async fn heartbeats_are_forwarded_to_the_responsible_node() {
             .ok(
                 "PUT",
                 &format!("{path}?serviceName=DEFAULT_GROUP@@{service}&ip={IP}&port={port}"),
-                "",
             )
             .await;
         assert!(light.contains("20404"), "the instance is unknown: {light}");
@@ -184,7 +180,6 @@ async fn heartbeats_are_forwarded_to_the_responsible_node() {
             .ok(
                 "PUT",
                 &format!("{path}?serviceName=DEFAULT_GROUP@@{service}&beat={beat}"),
-                "",
             )
             .await;
         assert_eq!(
@@ -196,7 +191,6 @@ async fn heartbeats_are_forwarded_to_the_responsible_node() {
             .ok(
                 "PUT",
                 &format!("{path}?serviceName=DEFAULT_GROUP@@{service}&ip={IP}&port={port}"),
-                "",
             )
             .await;
         assert!(light.contains("10200"), "{light}");
@@ -206,10 +200,8 @@ async fn heartbeats_are_forwarded_to_the_responsible_node() {
     let entry = not_responsible(&cluster, 72).await;
     let before = forwarded(entry).await;
     let target = format!("/nacos/v3/client/ns/instance?serviceName=three&ip={IP}&port=72");
-    entry.ok("POST", &target, "").await;
-    entry
-        .ok("POST", &format!("{target}&heartBeat=true"), "")
-        .await;
+    entry.ok("POST", &target).await;
+    entry.ok("POST", &format!("{target}&heartBeat=true")).await;
     assert_eq!(forwarded(entry).await, before + 2.0);
     all_show(&cluster.all(), "three", &Ports::from([72]), DEADLINE).await;
 }

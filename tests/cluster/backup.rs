@@ -15,7 +15,7 @@ use roster_process::{ChildProcess, free_ports};
 use rustix::process::{Pid, Signal, kill_process};
 
 use crate::support::{
-    Cluster, DEADLINE, Launch, Node, Ports, RunningNode, SHORT_ELECTION_TIMEOUT,
+    Cluster, DEADLINE, Launch, Node, NodeProcess, Ports, RunningNode, SHORT_ELECTION_TIMEOUT,
     SHORT_WRITE_TIMEOUT, WriteOutcome, all_show, config, eventually, group, leader, metric, path,
     publish_with_retries, put, put_done, roster, run_cluster, same_state, until, voters,
 };
@@ -23,7 +23,7 @@ use crate::support::{
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_restored_backup_is_a_new_cluster() {
     let dir = tempfile::tempdir().expect("a directory");
-    let node = Node::start_in(dir.path().join("old"), None);
+    let node = NodeProcess::start_in(dir.path().join("old"), None);
     node.wait_until_ready().await;
     leader(std::slice::from_ref(&node)).await;
     for port in 1..=3 {
@@ -56,7 +56,7 @@ async fn a_restored_backup_is_a_new_cluster() {
     run_cluster(&restore).expect("restores");
     let refused = run_cluster(&restore).expect_err("the directory is not empty");
     assert!(refused.contains("empty directory"), "{refused}");
-    let restored = Node::start(Launch {
+    let restored = NodeProcess::start(Launch {
         port,
         data,
         ..Launch::default()
@@ -143,7 +143,7 @@ async fn scheduled_backups_keep_the_newest_and_only_a_good_one_counts() {
     );
 
     // A backup that no leader confirms removes nothing.
-    cluster.nodes[1..].iter_mut().for_each(Node::kill);
+    cluster.nodes[1..].iter_mut().for_each(NodeProcess::kill);
     let before = file_names(dir);
 
     let refused = back_up_into(dir, &cluster.nodes[0], 1).expect_err("no leader confirms it");
@@ -219,7 +219,7 @@ async fn a_scheduled_backup_waits_for_a_leader_and_for_its_node() {
     let timers = [SHORT_WRITE_TIMEOUT, SHORT_ELECTION_TIMEOUT].concat();
     let mut cluster = Cluster::start_with(&timers).await;
     publish_with_retries(&cluster.nodes[0], "db", "secret").await;
-    cluster.nodes[1..].iter_mut().for_each(Node::kill);
+    cluster.nodes[1..].iter_mut().for_each(NodeProcess::kill);
 
     let root = tempfile::tempdir().expect("a directory");
     let mut backups = Vec::new();
@@ -231,7 +231,9 @@ async fn a_scheduled_backup_waits_for_a_leader_and_for_its_node() {
         let dir = root.path().join(reason);
         backups.push((start_failing_backup(&dir, &node.address, reason).await, dir));
     }
-    cluster.nodes[1..].iter_mut().for_each(Node::start_again);
+    cluster.nodes[1..]
+        .iter_mut()
+        .for_each(NodeProcess::start_again);
 
     for (mut backup, dir) in backups {
         let status = until("it ends", DEADLINE, async || {
@@ -428,7 +430,7 @@ const SHOP_INSTANCE: &str =
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_namespace_is_restored_into_the_running_cluster_after_a_preview() {
     let dir = tempfile::tempdir().expect("a directory");
-    let node = Node::start_in(dir.path().join("data"), None);
+    let node = NodeProcess::start_in(dir.path().join("data"), None);
     let file = dir.path().join("backup");
     fill_shop(&node).await;
 
@@ -486,8 +488,8 @@ async fn fill_shop(node: &Node) {
     publish_with_retries(node, "other", "old").await;
 
     let weighted = format!("{SHOP_INSTANCE}&weight=7");
-    node.ok("POST", SHOP_INSTANCE, "").await;
-    node.ok("PUT", &weighted, "").await;
+    node.ok("POST", SHOP_INSTANCE).await;
+    node.ok("PUT", &weighted).await;
 }
 
 async fn change_shop(node: &Node) {
@@ -496,8 +498,8 @@ async fn change_shop(node: &Node) {
     }
 
     let deleted = "/nacos/v1/cs/configs?group=g&dataId=deleted&tenant=shop";
-    node.ok("DELETE", deleted, "").await;
-    node.ok("DELETE", SHOP_INSTANCE, "").await;
+    node.ok("DELETE", deleted).await;
+    node.ok("DELETE", SHOP_INSTANCE).await;
 }
 
 fn restore_shop(node: &Node, file: &Path, options: &[&str]) -> Result<String, String> {

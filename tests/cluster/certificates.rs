@@ -10,7 +10,7 @@ use tokio::{io::AsyncWriteExt, net::TcpStream};
 use tokio_rustls::{TlsConnector, rustls::pki_types::ServerName};
 
 use crate::support::{
-    Cluster, DEADLINE, NO_EXPIRY, Node, Ports, WriteOutcome, all_show,
+    Cluster, DEADLINE, NO_EXPIRY, NodeProcess, Ports, WriteOutcome, all_show,
     certificates::{create, files_of},
     eventually, metric, put, read, same_state, until,
 };
@@ -50,7 +50,7 @@ async fn nodes_with_certificates_form_a_cluster_and_nobody_else_gets_in() {
         let target = format!(
             "/nacos/v2/ns/instance?serviceName=orders&ip=10.0.0.{port}&port={port}&{NO_EXPIRY}"
         );
-        cluster.nodes[0].ok("POST", &target, "").await;
+        cluster.nodes[0].ok("POST", &target).await;
     }
 
     all_show(&cluster.all(), "orders", &ports, DEADLINE).await;
@@ -121,7 +121,7 @@ async fn nodes_with_certificates_form_a_cluster_and_nobody_else_gets_in() {
     .await;
 
     // A node without TLS cannot join.
-    let stranger = Node::start_in(data.path().join("stranger"), Some(&first.address));
+    let stranger = NodeProcess::start_in(data.path().join("stranger"), Some(&first.address));
 
     let reason = "one of the two nodes uses TLS and the other does not";
     eventually(reason, async || {

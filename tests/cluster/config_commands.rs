@@ -113,11 +113,10 @@ async fn keeps_attributes_with_their_versions(node: &Node, dir: &Path) {
     node.ok(
         "POST",
         "/nacos/v1/cs/configs?group=DEFAULT_GROUP&dataId=c.json&content=1",
-        "",
     )
     .await;
     let first = node
-        .get("/roster/v1/configs/content?dataId=c.json")
+        .try_get("/roster/v1/configs/content?dataId=c.json")
         .await
         .expect("it is there");
     run("set c.json one", false, &["invalid json"]).await;
@@ -264,7 +263,6 @@ async fn applies_a_directory(node: &Node, dir: &Path) {
     node.ok(
         "POST",
         "/nacos/v1/cs/configs?group=SHOP&dataId=b.json&content=2",
-        "",
     )
     .await;
     fs::remove_file(dir.join("repo/SHOP/a.txt")).expect("removed");
@@ -291,7 +289,6 @@ async fn applies_a_directory(node: &Node, dir: &Path) {
     node.ok(
         "POST",
         "/nacos/v1/cs/configs?group=SHOP&dataId=cipher-db&content=sealed&encryptedDataKey=a2V5",
-        "",
     )
     .await;
     write("b.json", "3");

@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 use tempfile::TempDir;
 
 use crate::support::{
-    Launch, Node, RawClient, config, doctor, eventually, leader, path, publish_with_retries,
+    FakeSdk, Launch, NodeProcess, config, doctor, eventually, leader, path, publish_with_retries,
     roster, run_cluster,
 };
 
@@ -15,7 +15,7 @@ const CONTENT: &str = "/roster/v1/configs/content";
 
 /// A node, and a directory `repo` with the files of its group `g`.
 struct Shop {
-    node: Node,
+    node: NodeProcess,
     dir: TempDir,
 }
 
@@ -23,7 +23,7 @@ impl Shop {
     async fn open() -> Self {
         let dir = tempfile::tempdir().expect("a directory");
         fs::create_dir_all(dir.path().join("repo/g")).expect("created");
-        let node = Node::start_single(dir.path().join("data"), &[]).await;
+        let node = NodeProcess::start_single(dir.path().join("data"), &[]).await;
         Self { node, dir }
     }
 
@@ -72,10 +72,10 @@ impl Shop {
     /// The current version of a config. Further parameters may follow its name.
     async fn version(&self, name: &str) -> Value {
         let target = format!("{CONTENT}?group=g&dataId={name}");
-        self.node.get(&target).await.expect("it exists")
+        self.node.try_get(&target).await.expect("it exists")
     }
 
-    async fn listen(&self, name: &str) -> RawClient {
+    async fn listen(&self, name: &str) -> FakeSdk {
         let client = self.node.connect("Nacos-Java-Client:v2.5.1").await;
         let configs = json!({"configListenContexts": [{"group": "g", "dataId": name, "md5": ""}]});
         client
@@ -103,7 +103,7 @@ impl Shop {
         run_cluster(&["restore", path(&saved), "--data", path(&data), &advertise])
             .expect("restores");
 
-        self.node = Node::start(Launch {
+        self.node = NodeProcess::start(Launch {
             port,
             data,
             more: self.node.launch.more.clone(),
@@ -129,7 +129,7 @@ impl Shop {
 }
 
 /// Lets a listener read a config until it has got this content.
-async fn receive(client: &RawClient, name: &str, content: &str) {
+async fn receive(client: &FakeSdk, name: &str, content: &str) {
     eventually("the listener gets the content", async || {
         let query = json!({"group": "g", "dataId": name});
         let answer = client.call("ConfigQueryRequest", query).await;
@@ -219,7 +219,7 @@ async fn a_config_that_was_created_or_removed_by_hand_is_a_conflict() {
     shop.run("config apply repo --prune", 0, &["removed g/orders.yaml"])
         .await;
 
-    let applied = shop.node.get("/roster/v1/configs/applied").await;
+    let applied = shop.node.try_get("/roster/v1/configs/applied").await;
     assert_eq!(applied, Some(json!({"configs": []})));
 }
 
@@ -235,8 +235,10 @@ async fn the_node_refuses_a_conflict_that_the_command_has_not_seen() {
     });
     let prune = format!("{CONTENT}?group=g&dataId=orders.yaml&declarative=true");
     for (status, body) in [
-        shop.node.call("POST", CONTENT, &request.to_string()).await,
-        shop.node.call("DELETE", &prune, "").await,
+        shop.node
+            .http_with("POST", CONTENT, &request.to_string())
+            .await,
+        shop.node.http("DELETE", &prune).await,
     ] {
         let refusal: Value = serde_json::from_str(&body).expect("JSON");
         assert_eq!(status, 409, "{body}");
@@ -245,7 +247,10 @@ async fn the_node_refuses_a_conflict_that_the_command_has_not_seen() {
     }
 
     request["grayTag"] = "blue".into();
-    let (status, body) = shop.node.call("POST", CONTENT, &request.to_string()).await;
+    let (status, body) = shop
+        .node
+        .http_with("POST", CONTENT, &request.to_string())
+        .await;
     assert_eq!(status, 400, "{body}");
     assert_eq!(shop.content("orders.yaml").await, "hotfix");
 }

@@ -3,7 +3,7 @@
 use serde_json::{Value, json};
 
 use crate::support::{
-    Cluster, DEADLINE, Node, SHORT_SUSPECT_TIMEOUT, doctor, eventually, same_state, until,
+    Cluster, DEADLINE, SHORT_SUSPECT_TIMEOUT, doctor, eventually, same_state, until,
 };
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -24,7 +24,7 @@ async fn doctor_names_what_is_wrong_and_what_to_do() {
     consumer.subscribe("orders").await;
     let register =
         "/nacos/v1/ns/instance?serviceName=orders&groupName=shop&ip=10.0.0.1&port=80&healthy=false";
-    cluster.nodes[2].ok("POST", register, "").await;
+    cluster.nodes[2].ok("POST", register).await;
 
     let findings = wait_until_all_find_the_unhealthy_service(&cluster).await;
     assert_eq!(findings.len(), 2, "{findings:?}");
@@ -86,12 +86,12 @@ async fn one_node_answers_for_all_nodes() {
     for node in &cluster.nodes {
         let change =
             "/nacos/v1/ns/instance?serviceName=orders&ip=10.0.0.1&port=80&ephemeral=false&weight=2";
-        node.ok("POST", change, "").await;
+        node.ok("POST", change).await;
         let change = format!("/nacos/v1/ns/service?serviceName=of-{}", node.launch.port);
-        node.ok("POST", &change, "").await;
+        node.ok("POST", &change).await;
     }
     let asked = &cluster.nodes[0];
-    let ask = async |path: &str| asked.get(path).await.expect("answered");
+    let ask = async |path: &str| asked.try_get(path).await.expect("answered");
     let audit = ask("/roster/v1/access/audit?operation=createService").await;
     let mut nodes: Vec<&str> = audit["changes"]
         .as_array()

@@ -1,7 +1,7 @@
 //! Encryption at rest. `tests/slow/encryption.rs` has rotations, backups and kills.
 
 use crate::support::{
-    DEADLINE, Node, has_config, path, publish_with_retries, roster, run_command, until,
+    DEADLINE, NodeProcess, has_config, path, publish_with_retries, roster, run_command, until,
 };
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -12,7 +12,7 @@ async fn encrypted_data_can_be_read_only_with_its_key() {
     let key_id = added.split(' ').next().expect("an id");
 
     let with_key = ["--encryption-key-file", path(&keys)];
-    let mut node = Node::start_single(dir.path().join("data"), &with_key).await;
+    let mut node = NodeProcess::start_single(dir.path().join("data"), &with_key).await;
     publish_with_retries(&node, "db", "secret").await;
     node.stop().await;
 

@@ -30,7 +30,7 @@ async fn nodes_with_another_cluster_name_or_secret_are_refused_with_the_reason()
         .await;
 
         let body = json!({"service": "orders", "ip": "10.0.0.1", "port": 1}).to_string();
-        let (status, _) = node.call("POST", "/roster/v1/instances", &body).await;
+        let (status, _) = node.http_with("POST", "/roster/v1/instances", &body).await;
         assert_eq!(status, 503);
         assert!(!node.is_ready().await);
 

@@ -4,7 +4,7 @@ use roster_net::nacos::NacosClientError;
 use rustix::process::Signal;
 
 use crate::support::{
-    Cluster, DEADLINE, Ports, RawClient, all_show, connect_to_all, register, until,
+    Cluster, DEADLINE, FakeSdk, Ports, all_show, connect_to_all, register, until,
 };
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -37,10 +37,10 @@ async fn a_loading_node_refuses_clients_and_queries() {
         "/nacos/v2/ns/instance/list?serviceName=orders",
         "/nacos/v3/client/ns/instance/list?serviceName=orders",
     ] {
-        let (status, body) = loading.call("GET", target, "").await;
+        let (status, body) = loading.http("GET", target).await;
         assert_eq!(status, 503, "{target}: {body}");
     }
-    let connected = RawClient::connect(loading.launch.port, "Nacos-Rust-Client:0.8.3").await;
+    let connected = FakeSdk::connect(loading.launch.port, "Nacos-Rust-Client:0.8.3").await;
     assert!(matches!(connected, Err(NacosClientError::Transport(_))));
     cluster.nodes[..2]
         .iter()

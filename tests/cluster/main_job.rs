@@ -6,8 +6,8 @@ use std::{fs, sync::Arc};
 use nacos_sdk::api::naming::{NamingService, ServiceInstance};
 
 use crate::support::{
-    Cluster, DEADLINE, Listener, Node, Ports, RawClient, SHORT_ELECTION_TIMEOUT, all_show, client,
-    eventually, instance, leader, register, same_state, subscribe, until,
+    Cluster, DEADLINE, FakeSdk, Listener, Node, NodeProcess, Ports, SHORT_ELECTION_TIMEOUT,
+    all_show, client, eventually, instance, leader, register, same_state, subscribe, until,
 };
 
 /// A service with ephemeral instances.
@@ -36,7 +36,7 @@ async fn instances_are_pushed_and_survive_a_killed_leader_and_a_restart_of_all_n
     wait_for_journal(&cluster.nodes[provider_node], &second_provider).await;
     cluster.nodes[provider_node].kill();
     cluster.nodes[consumer_node].kill();
-    cluster.nodes.iter_mut().for_each(Node::start_again);
+    cluster.nodes.iter_mut().for_each(NodeProcess::start_again);
 
     // The first list is complete, although the providers need seconds to register again.
     assert_eq!(
@@ -90,7 +90,7 @@ async fn register_both_kinds(node: &Node, port: u16) -> NamingService {
 }
 
 /// Waits until a node has saved its ephemeral instances, which it does every few seconds.
-async fn wait_for_journal(node: &Node, client: &NamingService) {
+async fn wait_for_journal(node: &NodeProcess, client: &NamingService) {
     // When the newest instance is on disk, all earlier ones are too.
     register(client, "newest", 1).await;
 
@@ -103,9 +103,9 @@ async fn wait_for_journal(node: &Node, client: &NamingService) {
 }
 
 /// The list that the first subscriber of a starting node gets.
-async fn first_list(node: &Node, service: &str) -> Ports {
+async fn first_list(node: &NodeProcess, service: &str) -> Ports {
     let subscriber = until("the node accepts clients", DEADLINE, async || {
-        RawClient::connect(node.launch.port, "Nacos-Rust-Client:0.8.3")
+        FakeSdk::connect(node.launch.port, "Nacos-Rust-Client:0.8.3")
             .await
             .ok()
     })

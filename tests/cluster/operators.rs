@@ -4,11 +4,11 @@ use rustix::process::Signal;
 use serde_json::{Value, json};
 
 use crate::support::{
-    Cluster, DEADLINE, Node, SHORT_WRITE_TIMEOUT, call, eventually, leader, until,
+    Cluster, DEADLINE, Node, NodeProcess, SHORT_WRITE_TIMEOUT, call, eventually, leader, until,
 };
 
 async fn ask(node: &Node, method: &str, target: &str) -> Value {
-    let body = node.ok(method, target, "").await;
+    let body = node.ok(method, target).await;
     serde_json::from_str(&body).unwrap_or(Value::String(body))
 }
 
@@ -173,7 +173,7 @@ async fn each_node_counts_all_clients_by_kind_and_marks_its_own() {
     let cluster = Cluster::start().await;
     let client = cluster.nodes[0].connect("Nacos-Java-Client:v2.5.1").await;
     client.register("orders", 1).await;
-    let counts = async |node: &Node| {
+    let counts = async |node: &NodeProcess| {
         let all = ask(
             node,
             "GET",
@@ -202,7 +202,7 @@ async fn a_mistake_in_a_change_of_members_is_no_outage_at_any_node() {
     let stranger = json!({"address": "127.0.0.1:9"}).to_string();
     let non_voter = json!({"address": cluster.nodes[(led + 1) % 3].address}).to_string();
     cluster.nodes[led]
-        .ok("POST", "/roster/v1/cluster/demote", &non_voter)
+        .ok_with("POST", "/roster/v1/cluster/demote", &non_voter)
         .await;
 
     for node in &cluster.nodes {
@@ -214,7 +214,7 @@ async fn a_mistake_in_a_change_of_members_is_no_outage_at_any_node() {
             ("POST", "leader", &non_voter, 409),
         ] {
             let target = format!("/roster/v1/cluster/{path}");
-            let (status, answer) = node.call(method, &target, body).await;
+            let (status, answer) = node.http_with(method, &target, body).await;
             assert_eq!(status, expected, "{method} {path}: {answer}");
         }
     }
@@ -242,7 +242,7 @@ async fn a_refused_change_of_leader_says_why() {
     cluster.nodes[last].kill();
     let leader = &cluster.nodes[led];
     let remove = format!("/roster/v1/cluster/members?address={dead}");
-    let (status, answer) = leader.call("DELETE", &remove, "").await;
+    let (status, answer) = leader.http("DELETE", &remove).await;
     assert!(
         status == 503 && answer.contains("no living quorum"),
         "{status}: {answer}"
@@ -250,7 +250,7 @@ async fn a_refused_change_of_leader_says_why() {
 
     // For all that this node knows, the others have gone on without it and added the member.
     let stranger = "/roster/v1/cluster/members?address=127.0.0.1:9";
-    let (status, answer) = leader.call("DELETE", stranger, "").await;
+    let (status, answer) = leader.http("DELETE", stranger).await;
     assert!(
         status == 503 && answer.contains("no quorum confirms"),
         "{status}: {answer}"

@@ -1,14 +1,16 @@
 //! Instances come from another registry, which a second Roster plays. `tests/slow/migration` and
 //! `tests/slow/sites.rs` have the details and the faults.
 
-use crate::support::{DEADLINE, Node, Ports, all_show, has_config, publish_with_retries, run_at};
+use crate::support::{
+    DEADLINE, NodeProcess, Ports, all_show, has_config, publish_with_retries, run_at,
+};
 
 const JAVA: &str = "Nacos-Java-Client:v2.5.1";
 
-async fn start_pair(data: &tempfile::TempDir) -> (Node, Node) {
+async fn start_pair(data: &tempfile::TempDir) -> (NodeProcess, NodeProcess) {
     tokio::join!(
-        Node::start_single(data.path().join("local"), &[]),
-        Node::start_single(data.path().join("remote"), &[]),
+        NodeProcess::start_single(data.path().join("local"), &[]),
+        NodeProcess::start_single(data.path().join("remote"), &[]),
     )
 }
 

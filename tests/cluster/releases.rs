@@ -19,7 +19,7 @@ use roster_model::{ClusterVersion, DataTooOld};
 use serde_json::json;
 use zip::{ZipArchive, ZipWriter, write::SimpleFileOptions};
 
-use crate::support::{Node, eventually, group, leader, put_done, read, roster, run_command};
+use crate::support::{NodeProcess, eventually, group, leader, put_done, read, roster, run_command};
 
 /// What a node logs after an upgrade.
 const RAISED: &str = "the cluster version was raised";
@@ -66,8 +66,8 @@ const DATA: [[&str; 3]; 7] = [
     ],
 ];
 
-async fn start(data: &Path) -> Node {
-    let node = Node::start_in(data.to_owned(), None);
+async fn start(data: &Path) -> NodeProcess {
+    let node = NodeProcess::start_in(data.to_owned(), None);
     node.wait_until_ready().await;
     leader(std::slice::from_ref(&node)).await;
     node
@@ -110,14 +110,14 @@ async fn write_release(to: &Path, data: &Path) {
     node.ok(
         "POST",
         "/nacos/v1/ns/instance?serviceName=web&ip=127.0.0.9&port=80",
-        "",
     )
     .await;
     for (number, [request, ..]) in DATA.into_iter().enumerate() {
         let (method, target) = request.split_once(' ').expect("two words");
-        node.ok(method, target, "").await;
+        node.ok(method, target).await;
         if number == DATA.len() / 2 {
-            node.ok("POST", "/roster/v1/cluster/snapshot", "{}").await;
+            node.ok_with("POST", "/roster/v1/cluster/snapshot", "{}")
+                .await;
             eventually("a snapshot", async || {
                 group(&node)
                     .await
@@ -156,7 +156,7 @@ async fn assert_has_all(data: &Path) {
     let node = start(data).await;
     assert_eq!(read(&node.address, "ledger", 1).await, Ok(Some(7)));
     for [_, target, text] in DATA {
-        let shown = node.ok("GET", target, "").await;
+        let shown = node.ok("GET", target).await;
         assert!(shown.contains(text), "{target}: {shown}");
     }
     put_done(&node, "ledger", 2, 1).await;

@@ -4,8 +4,8 @@
 use serde_json::json;
 
 use crate::support::{
-    Cluster, DEADLINE, FreezableClient, Node, Ports, RawClient, SUSPICION_SETTINGS, eventually,
-    metric, shown, until, wait_for_healthy,
+    Cluster, DEADLINE, FakeSdk, FreezableClient, Node, NodeProcess, Ports, SUSPICION_SETTINGS,
+    eventually, metric, shown, until, wait_for_healthy,
 };
 
 const JAVA: &str = "Nacos-Java-Client:v2.5.1";
@@ -28,7 +28,7 @@ async fn suspicions(node: &Node) -> f64 {
 async fn wait_for_explanation(node: &Node, service: &str, words: &str) {
     let target = format!("/roster/v1/explain?service={service}");
     until(words, DEADLINE, async || {
-        let answer = node.get(&target).await?["answer"].to_string();
+        let answer = node.try_get(&target).await?["answer"].to_string();
         answer.contains(words).then_some(())
     })
     .await;
@@ -39,7 +39,7 @@ async fn wait_for_lists(node: &Node, targets: &[&str], ports: impl Into<Ports>) 
     let ports = ports.into();
     for target in targets {
         until(&format!("{target} has {ports:?}"), DEADLINE, async || {
-            (shown(&node.get(target).await?) == ports).then_some(())
+            (shown(&node.try_get(target).await?) == ports).then_some(())
         })
         .await;
     }
@@ -57,7 +57,7 @@ async fn wait_for_suspected(node: &Node, ports: impl Into<Ports>) {
     .await;
 }
 
-async fn wait_for_push(subscriber: &RawClient, ports: Ports) {
+async fn wait_for_push(subscriber: &FakeSdk, ports: Ports) {
     eventually(&format!("{ports:?} are pushed"), async || {
         subscriber.lists().last() == Some(&ports)
     })
@@ -65,7 +65,7 @@ async fn wait_for_push(subscriber: &RawClient, ports: Ports) {
 }
 
 /// Waits until each way in which a new Nacos client can read `orders` gives these instances.
-async fn wait_for_client_lists(node: &Node, ports: Ports) {
+async fn wait_for_client_lists(node: &NodeProcess, ports: Ports) {
     let client = node.connect(JAVA).await;
     let query = json!({"namespace": "", "groupName": "DEFAULT_GROUP", "serviceName": "orders",
         "cluster": "", "healthyOnly": false});

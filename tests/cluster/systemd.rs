@@ -28,7 +28,7 @@ use tokio::{
 };
 
 use crate::support::{
-    DEADLINE, RawClient, call, certificates, eventually, roster, run_command, until,
+    DEADLINE, FakeSdk, call, certificates, eventually, roster, run_command, until,
 };
 
 /// A node with the environment that systemd gives to a service.
@@ -247,7 +247,7 @@ async fn only_a_wrong_setting_has_the_exit_code_that_prevents_a_restart() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_reload_applies_all_changes_or_none() {
     let service = Service::ready("").await;
-    let connect = async || RawClient::connect(service.port, "Nacos-Java-Client:v2.5.1").await;
+    let connect = async || FakeSdk::connect(service.port, "Nacos-Java-Client:v2.5.1").await;
     eventually("it has elected itself", async || service.registers(1).await).await;
     let _first = connect().await.expect("no limit");
     let limits = "instance_quota = '*=3'\nconfig_quota = '*=0'\nmax_connections = 1\n";

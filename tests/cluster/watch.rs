@@ -10,7 +10,7 @@ async fn a_watcher_of_a_killed_node_gets_only_changes_from_the_next_one() {
     let register = async |node: usize, service: &str, port: u16| {
         let body = json!({"service": service, "ip": "10.0.0.1", "port": port}).to_string();
         cluster.nodes[node]
-            .ok("POST", "/roster/v1/instances", &body)
+            .ok_with("POST", "/roster/v1/instances", &body)
             .await;
     };
     for service in ["orders", "bills", "mails"] {
@@ -29,7 +29,7 @@ async fn a_watcher_of_a_killed_node_gets_only_changes_from_the_next_one() {
     let query = format!("lastRevision={}", first.revision);
     let mut second = Watch::open(cluster.nodes[1].launch.port, &query, "").await;
     let target = "/roster/v1/instances?service=bills&ip=10.0.0.1&port=80";
-    cluster.nodes[2].ok("DELETE", target, "").await;
+    cluster.nodes[2].ok("DELETE", target).await;
     while !second.known.contains_key("bills") {
         second.follow().await;
     }

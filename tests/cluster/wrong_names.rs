@@ -1,12 +1,12 @@
 //! A misspelled name is refused with a suggestion. `tests/slow/wrong_names` tries all commands and
 //! forms.
 
-use crate::support::{Node, roster, run_at, run_command};
+use crate::support::{NodeProcess, roster, run_at, run_command};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_misspelled_service_is_refused_with_a_suggestion() {
     let data = tempfile::tempdir().expect("a directory");
-    let node = Node::start_single(data.path().join("node"), &[]).await;
+    let node = NodeProcess::start_single(data.path().join("node"), &[]).await;
     run_at(&node, "instance register orders 127.0.0.5:8080");
 
     let mut command = roster();

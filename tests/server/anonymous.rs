@@ -16,7 +16,7 @@ use serde_json::{Value, json};
 
 use crate::{
     support::{
-        HttpRequest, JAVA, Node, Session, Subscriber, Watch,
+        EmbeddedNode, HttpRequest, JAVA, Node, Session, Subscriber, Watch,
         auth::{ADMIN, ask, auth_on, call_signed, closed, done, log_in, post_json, read, user},
         data_directory, dns, instance, named, openapi, parsed,
     },
@@ -72,8 +72,8 @@ fn opening(namespace: &'static str) -> impl FnOnce(&mut RawSettings) {
 }
 
 /// Starts a node on which `namespace` is open. Returns a token of the admin.
-async fn start(namespace: &'static str) -> (Node, String) {
-    let node = Node::start_with(opening(namespace)).await;
+async fn start(namespace: &'static str) -> (EmbeddedNode, String) {
+    let node = EmbeddedNode::start_with(opening(namespace)).await;
     let admin = log_in(&node, "nacos", ADMIN).await;
     (node, admin)
 }
@@ -337,7 +337,7 @@ async fn a_page_of_another_site_cannot_use_the_open_namespaces() {
 #[tokio::test]
 async fn a_changed_grant_reaches_all_that_is_open_already() {
     let (node, admin) = start("dev").await;
-    let subscribers = |node: &Node| node.stats().size.subscribers;
+    let subscribers = |node: &EmbeddedNode| node.stats().size.subscribers;
     done(&node, "POST", REGISTER, &admin).await;
 
     // Before the grant, the namespace `public` shows nothing.
@@ -384,7 +384,7 @@ async fn a_changed_grant_reaches_all_that_is_open_already() {
 async fn without_the_setting_grants_open_nothing() {
     let data = data_directory();
     let path = data.path().join("node");
-    let node = Node::start_with(|raw| {
+    let node = EmbeddedNode::start_with(|raw| {
         opening("dev")(raw);
         raw.data = Some(path.clone());
     })
@@ -394,7 +394,7 @@ async fn without_the_setting_grants_open_nothing() {
     assert_eq!(status(&node, "GET", LIST).await, 200);
     node.stop().await;
 
-    let node = Node::start_with(|raw| {
+    let node = EmbeddedNode::start_with(|raw| {
         auth_on(raw);
         raw.data = Some(path);
     })
@@ -408,7 +408,7 @@ async fn without_the_setting_grants_open_nothing() {
 
 #[tokio::test]
 async fn observing_lists_only_what_the_setting_does_not_open() {
-    let node = Node::start_with(|raw| {
+    let node = EmbeddedNode::start_with(|raw| {
         opening("public")(raw);
         raw.auth = "observe".parse().ok();
     })
@@ -429,7 +429,7 @@ async fn observing_lists_only_what_the_setting_does_not_open() {
 
 #[tokio::test]
 async fn dns_serves_its_own_namespaces_whatever_is_open() {
-    let node = Node::start_with_dns_and(opening("dev")).await;
+    let node = EmbeddedNode::start_with_dns_and(opening("dev")).await;
     let admin = log_in(&node, "nacos", ADMIN).await;
     node.server().ready().await;
     let server = node.server().dns_address().expect("DNS is on");

@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 
 use crate::{
     support::{
-        HttpRequest, Node, Session,
+        EmbeddedNode, HttpRequest, Node, Session,
         auth::{
             ADMIN, EXPIRED_TOKEN, RECORDED_KEY, ask, auth_on, call_signed, closed, done, log_in,
             post_json, read, signed, start_as_recorded, user,
@@ -20,8 +20,8 @@ use crate::{
 };
 
 /// Starts a node with permissions. Returns a token of the admin.
-async fn start() -> (Node, String) {
-    let node = Node::start_with(auth_on).await;
+async fn start() -> (EmbeddedNode, String) {
+    let node = EmbeddedNode::start_with(auth_on).await;
     let admin = log_in(&node, "nacos", ADMIN).await;
     (node, admin)
 }
@@ -347,7 +347,7 @@ async fn a_token_from_before_permissions_were_needed_stays_valid() {
     let data = data_directory();
     let start = |auth: &'static str| {
         let path = data.path().join("node");
-        Node::start_with(move |raw| (raw.auth, raw.data) = (auth.parse().ok(), Some(path)))
+        EmbeddedNode::start_with(move |raw| (raw.auth, raw.data) = (auth.parse().ok(), Some(path)))
     };
     let node = start("off").await;
     done(&node, "POST", "/nacos/v3/auth/user/admin?password=pw", "").await;
@@ -463,7 +463,7 @@ async fn a_deregistration_is_audited_only_for_a_persistent_instance() {
 
 #[tokio::test]
 async fn observing_refuses_nothing_and_lists_who_would_be_refused() {
-    let node = Node::start_with(|raw| raw.auth = "observe".parse().ok()).await;
+    let node = EmbeddedNode::start_with(|raw| raw.auth = "observe".parse().ok()).await;
     for _ in 0..2 {
         done(
             &node,
@@ -500,7 +500,8 @@ async fn the_first_admin_has_a_random_password_in_a_private_file() {
     let directory = data.path().join("node");
     let path = directory.clone();
     let node =
-        Node::start_with(move |raw| (raw.auth, raw.data) = ("on".parse().ok(), Some(path))).await;
+        EmbeddedNode::start_with(move |raw| (raw.auth, raw.data) = ("on".parse().ok(), Some(path)))
+            .await;
     let file = directory.join(PASSWORD_FILE);
     let ready = async { while node.http("GET", "/v3/console/health/readiness").await.0 != 200 {} };
     tokio::time::timeout(crate::support::DEADLINE, ready)

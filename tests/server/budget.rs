@@ -6,13 +6,13 @@ use serde_json::{Value, json};
 use tokio::time::timeout;
 
 use crate::support::{
-    DEADLINE, HttpRequest, Node, RawClient, Session, auth, eventually, payload, until,
+    DEADLINE, EmbeddedNode, HttpRequest, RawClient, Session, auth, eventually, payload, until,
 };
 
 const MIB: usize = 1024 * 1024;
 
-async fn start(connection: usize, node: usize) -> Node {
-    Node::start_with(|settings| {
+async fn start(connection: usize, node: usize) -> EmbeddedNode {
+    EmbeddedNode::start_with(|settings| {
         settings.unstable_request_connection_bytes =
             Some(connection.to_string().parse().expect("a size"));
         settings.max_inflight_bytes = Some(node.to_string().parse().expect("a size"));
@@ -69,7 +69,7 @@ async fn block(
 
 #[tokio::test]
 async fn a_caller_without_a_login_that_reads_no_responses_is_disconnected() {
-    let node = Node::start_with(|raw| raw.auth = "on".parse().ok()).await;
+    let node = EmbeddedNode::start_with(|raw| raw.auth = "on".parse().ok()).await;
     let socket = tokio::net::TcpStream::connect(("127.0.0.1", node.http_port()))
         .await
         .expect("accepted");
@@ -139,7 +139,7 @@ async fn bytes_that_are_only_announced_cost_nothing() {
 
 #[tokio::test]
 async fn callers_without_a_login_take_no_memory_from_users() {
-    let node = Node::start_with(|raw| {
+    let node = EmbeddedNode::start_with(|raw| {
         (raw.auth, raw.admin_password, raw.max_inflight_bytes) = (
             "on".parse().ok(),
             "an admin".parse().ok(),
@@ -280,7 +280,7 @@ async fn a_short_body_counts_with_the_memory_of_its_parsed_json() {
 
 #[tokio::test]
 async fn a_body_that_is_not_small_needs_a_permission() {
-    let node = Node::start_with(auth::auth_on).await;
+    let node = EmbeddedNode::start_with(auth::auth_on).await;
     let admin = auth::log_in(&node, "nacos", auth::ADMIN).await;
     let reader = auth::user(&node, &admin, "reader", "public:*:*", "r").await;
     let writer = auth::user(&node, &admin, "writer", "public:*:*", "rw").await;

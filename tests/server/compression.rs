@@ -12,7 +12,7 @@ use serde_json::{Value, json};
 use tokio::net::TcpStream;
 use tokio_util::io::InspectReader;
 
-use crate::support::{Message, Node, RawClient, SETUP, Session, named};
+use crate::support::{EmbeddedNode, Message, Node, RawClient, SETUP, Session, named};
 
 /// Registers 500 instances, of which the one at port 250 has this `version`. Their list is several
 /// segments long.
@@ -101,7 +101,7 @@ impl CountedSession {
 
 #[tokio::test]
 async fn each_call_decides_for_itself() {
-    let node = Node::start().await;
+    let node = EmbeddedNode::start().await;
     let publisher = Session::connect(&node).await;
     publish(&publisher, 1).await;
     let mut reader = CountedSession::connect(&node, false).await;
@@ -134,7 +134,7 @@ async fn each_call_decides_for_itself() {
 
 #[tokio::test]
 async fn pushes_follow_the_header_of_their_stream_and_not_that_of_the_subscription() {
-    let node = Node::start().await;
+    let node = EmbeddedNode::start().await;
     let publisher = Session::connect(&node).await;
     publish(&publisher, 1).await;
     let mut subscribers = Vec::new();

@@ -10,7 +10,7 @@ use tokio::{sync::oneshot, time::timeout};
 use tower::ServiceExt;
 
 use crate::support::{
-    DEADLINE, HttpAnswer, HttpRequest, Node, Session,
+    DEADLINE, EmbeddedNode, HttpAnswer, HttpRequest, Node, Session,
     auth::{ask, call_signed, done, post_json, read, start_as_recorded, user},
     encoded, eventually, parsed, payload,
     zip::{unzipped, upload, zipped},
@@ -55,7 +55,7 @@ async fn query(session: &Session, tag: &str) -> Value {
 
 #[tokio::test]
 async fn a_publication_over_grpc_keeps_the_details_of_a_config() {
-    let node = Node::start().await;
+    let node = EmbeddedNode::start().await;
     let session = Session::connect(&node).await;
 
     let details = json!({
@@ -77,7 +77,7 @@ async fn a_publication_over_grpc_keeps_the_details_of_a_config() {
 /// such a content with status 400.
 #[tokio::test]
 async fn a_blank_content_is_refused_everywhere_but_can_be_imported() {
-    let node = Node::start().await;
+    let node = EmbeddedNode::start().await;
     let session = Session::connect(&node).await;
     publish(&session, " rules\n", json!({})).await;
 
@@ -135,7 +135,7 @@ async fn no_publication_waits_behind_a_diff() {
 
 #[tokio::test]
 async fn a_connection_gets_the_gray_release_of_its_address_or_tag() {
-    let node = Node::start().await;
+    let node = EmbeddedNode::start().await;
     let plain = Session::connect(&node).await;
     let setup = r#"{"abilityTable":{},"labels":{"app_Vipserver-Tag":"blue"}}"#;
     let blue = Session::connect_as(&node, setup).await;
@@ -174,7 +174,7 @@ async fn a_connection_gets_the_gray_release_of_its_address_or_tag() {
 
 #[tokio::test]
 async fn tags_and_the_addresses_of_a_gray_release_are_lists() {
-    let node = Node::start().await;
+    let node = EmbeddedNode::start().await;
     let path = "/roster/v1/configs/content";
     let status_of = async |mut body: Value| {
         body["dataId"] = "a".into();
@@ -216,7 +216,7 @@ async fn tags_and_the_addresses_of_a_gray_release_are_lists() {
 
 #[tokio::test]
 async fn a_listener_is_outdated_until_it_reads_and_is_gone_with_its_connection() {
-    let node = Node::start().await;
+    let node = EmbeddedNode::start().await;
     let session = Session::connect(&node).await;
     let current = async || {
         let all = node.get("/roster/v1/configs/listeners?dataId=a").await;
@@ -246,7 +246,7 @@ async fn a_listener_is_outdated_until_it_reads_and_is_gone_with_its_connection()
 
 #[tokio::test]
 async fn a_bad_zip_imports_nothing() {
-    let node = Node::start_with(|raw| {
+    let node = EmbeddedNode::start_with(|raw| {
         raw.max_config_bytes = Some("1kB".parse().expect("a size"));
         raw.storage_quota = "*=8000".parse().ok();
     })
@@ -284,7 +284,7 @@ async fn a_bad_zip_imports_nothing() {
 
 #[tokio::test]
 async fn a_zip_with_plain_text_for_an_encrypted_config_imports_nothing() {
-    let node = Node::start().await;
+    let node = EmbeddedNode::start().await;
     let version = async || node.get("/roster/v1/cluster").await["raft"]["clusterVersion"].clone();
     eventually("the cluster has its version", async || {
         version().await == ClusterVersion::NEWEST.0
@@ -329,7 +329,7 @@ async fn a_zip_with_plain_text_for_an_encrypted_config_imports_nothing() {
 
 /// A node with the configs `mine/a` and `theirs/a`. The user `ann` may use only the group `mine`.
 struct TwoGroups {
-    node: Node,
+    node: EmbeddedNode,
     /// The tokens of the two users.
     admin: String,
     ann: String,
@@ -481,7 +481,7 @@ async fn a_password_in_the_parameters_works_for_namespaces_and_switches() {
 
 #[tokio::test]
 async fn the_longest_content_passes_as_a_form() {
-    let node = Node::start().await;
+    let node = EmbeddedNode::start().await;
     let content = "名\n".repeat((1 << 20) / 4);
     let publish = async |content| {
         HttpRequest::new("POST", "/nacos/v1/cs/configs?dataId=a")
@@ -555,7 +555,7 @@ async fn a_refused_export_or_search_does_not_look_empty() {
 
 #[tokio::test]
 async fn a_clone_needs_a_target_and_a_selection() {
-    let node = Node::start().await;
+    let node = EmbeddedNode::start().await;
     let selection = json!([{"cfgId": published_id(&node, "dev").await}]);
     let routes = [
         (format!("{V1}?clone=true&policy=OVERWRITE"), "tenant"),
@@ -595,7 +595,7 @@ async fn a_clone_needs_a_target_and_a_selection() {
 
 #[tokio::test]
 async fn a_removal_by_ids_stays_in_its_namespace() {
-    let node = Node::start().await;
+    let node = EmbeddedNode::start().await;
     for route in [
         format!("{V1}?delType=ids&tenant=dev"),
         format!("{ADMIN}/batch?namespaceId=dev"),
@@ -615,7 +615,7 @@ async fn a_removal_by_ids_stays_in_its_namespace() {
 
 #[tokio::test]
 async fn a_refused_import_is_json_with_the_code_of_nacos() {
-    let node = Node::start().await;
+    let node = EmbeddedNode::start().await;
     for route in [
         format!("{V1}?import=true"),
         format!("{ADMIN}/import"),
@@ -649,7 +649,7 @@ async fn a_refused_import_is_json_with_the_code_of_nacos() {
 
 #[tokio::test]
 async fn a_route_that_is_not_served_names_its_alternative() {
-    let node = Node::start().await;
+    let node = EmbeddedNode::start().await;
     let page = include_str!("../../docs/reference/differences.md");
     for (method, path, status, alternative) in [
         ("GET", "v1/cs/capacity", 404, "config_quota"),
@@ -696,7 +696,7 @@ async fn a_zip_is_not_opened_for_a_user_who_may_not_write_in_its_namespace() {
 
 #[tokio::test]
 async fn a_draft_that_no_config_can_hold_is_not_compared() {
-    let node = Node::start().await;
+    let node = EmbeddedNode::start().await;
     let compare = async |bytes: usize| {
         let draft = json!({"dataId": "a", "content": "x".repeat(bytes)});
         ask(

@@ -2,7 +2,7 @@
 
 use serde_json::{Value, json};
 
-use crate::support::{HttpRequest, Node, Session, payload};
+use crate::support::{EmbeddedNode, HttpRequest, Session, payload};
 
 /// Sends a request of the config module. Returns the type of the response and its body.
 async fn ask(session: &Session, kind: &str, mut members: Value) -> (String, Value) {
@@ -61,7 +61,7 @@ async fn told(session: &Session, count: usize) -> Value {
 
 #[tokio::test]
 async fn a_listener_is_told_of_each_change_and_reads_it() {
-    let node = Node::start().await;
+    let node = EmbeddedNode::start().await;
     let (one, two) = (Session::connect(&node).await, Session::connect(&node).await);
     assert_eq!(
         query(&one, "a.yaml", "").await,
@@ -96,7 +96,7 @@ async fn a_listener_is_told_of_each_change_and_reads_it() {
 
 #[tokio::test]
 async fn a_refused_publication_changes_nothing() {
-    let node = Node::start_with(|raw| {
+    let node = EmbeddedNode::start_with(|raw| {
         raw.max_config_bytes = Some("1kB".parse().expect("a size"));
         raw.storage_quota = "*=8000".parse().ok();
     })
@@ -129,7 +129,7 @@ async fn a_refused_publication_changes_nothing() {
 
 #[tokio::test]
 async fn http_clients_read_write_and_wait_for_changes() {
-    let node = Node::start().await;
+    let node = EmbeddedNode::start().await;
     let session = Session::connect(&node).await;
     let (name, v1) = ("dataId=a&group=g", "/nacos/v1/cs/configs");
     assert_eq!(node.http("GET", &format!("{v1}?{name}")).await.0, 404);
@@ -185,7 +185,7 @@ async fn http_clients_read_write_and_wait_for_changes() {
 /// Nacos 2.5.1 and 3.0.3 take `casMd5` and `betaIps` from headers.
 #[tokio::test]
 async fn what_changes_the_meaning_of_a_write_is_honored_or_refused() {
-    let node = Node::start().await;
+    let node = EmbeddedNode::start().await;
     let session = Session::connect(&node).await;
     for path in ["v1/cs/configs", "v2/cs/config", "v3/admin/cs/config"] {
         let send = async |method: &str, more: &str, header: Option<(&str, &str)>| {

@@ -3,7 +3,7 @@
 use serde_json::{Value, json};
 
 use crate::support::{
-    DEADLINE, HttpAnswer, HttpRequest, Node, Session,
+    DEADLINE, EmbeddedNode, HttpAnswer, HttpRequest, Node, Session,
     auth::{done, start_as_recorded, user},
     encoded, until,
 };
@@ -76,7 +76,7 @@ fn assets(page: &str) -> std::collections::BTreeSet<&str> {
 
 #[tokio::test]
 async fn all_pages_work_in_both_languages_without_inline_code() {
-    let node = Node::start().await;
+    let node = EmbeddedNode::start().await;
     register(&node, "orders", "metadata=zone%3Da").await;
     publish(&node, "port:+80").await;
     let revision =
@@ -115,7 +115,7 @@ async fn all_pages_work_in_both_languages_without_inline_code() {
 
 #[tokio::test]
 async fn people_find_the_console_and_its_first_page_is_small() {
-    let node = Node::start().await;
+    let node = EmbeddedNode::start().await;
     for entrance in [
         "/",
         "/index.html",
@@ -173,7 +173,7 @@ async fn people_find_the_console_and_its_first_page_is_small() {
 
 #[tokio::test]
 async fn a_page_shows_what_the_api_knows_and_no_markup_of_clients() {
-    let node = Node::start().await;
+    let node = EmbeddedNode::start().await;
     register(
         &node,
         "orders",
@@ -237,7 +237,7 @@ async fn late_subscribers(node: &Node, wanted: usize) -> Value {
 
 #[tokio::test]
 async fn the_history_shows_a_missing_instance_and_who_used_it() {
-    let node = Node::start().await;
+    let node = EmbeddedNode::start().await;
     let instance = "/nacos/v1/ns/instance?serviceName=orders&ip=10.0.0.1&port=80";
     node.ok("POST", instance).await;
     let session = Session::connect(&node).await;
@@ -287,7 +287,7 @@ async fn the_history_shows_a_missing_instance_and_who_used_it() {
 
 #[tokio::test]
 async fn doctor_finds_an_instance_that_flaps() {
-    let node = Node::start().await;
+    let node = EmbeddedNode::start().await;
     let findings = async |language| {
         let answer = ask(
             &node,
@@ -344,7 +344,7 @@ async fn doctor_finds_an_instance_that_flaps() {
 
 #[tokio::test]
 async fn lists_are_split_into_pages_and_searched() {
-    let node = Node::start().await;
+    let node = EmbeddedNode::start().await;
     for number in 0..51 {
         register(&node, &format!("s{number:02}"), "").await;
     }
@@ -525,7 +525,7 @@ async fn the_api_accepts_the_cookie_only_from_pages_of_the_console() {
 #[tokio::test]
 async fn each_url_of_each_page_stays_below_the_context_path() {
     const PREFIX: &str = "/registry/nacos";
-    let node = Node::start_with(|raw| raw.context_path = PREFIX.parse().ok()).await;
+    let node = EmbeddedNode::start_with(|raw| raw.context_path = PREFIX.parse().ok()).await;
     for change in [
         "ns/instance?serviceName=orders&ip=10.0.0.1&port=80&metadata=path%3D/kept",
         "cs/configs?dataId=a.yaml&group=DEFAULT_GROUP&content=a+href%3D%22/kept%22",

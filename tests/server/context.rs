@@ -1,9 +1,12 @@
 //! The context path moves the API, but not the other pages.
 
-use crate::support::Node;
+use crate::support::EmbeddedNode;
 
-async fn at(context: &str) -> Node {
-    Node::start_with(|settings| settings.context_path = Some(context.parse().expect("legal"))).await
+async fn at(context: &str) -> EmbeddedNode {
+    EmbeddedNode::start_with(|settings| {
+        settings.context_path = Some(context.parse().expect("legal"));
+    })
+    .await
 }
 
 #[tokio::test]

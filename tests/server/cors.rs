@@ -2,13 +2,16 @@
 
 use tokio::{io::AsyncWriteExt, net::TcpStream};
 
-use crate::support::{HttpAnswer, HttpRequest, Node, read_head};
+use crate::support::{EmbeddedNode, HttpAnswer, HttpRequest, Node, read_head};
 
 const OPS: &str = "https://ops.example.com";
 const LIST: &str = "/nacos/v1/ns/instance/list?serviceName=s";
 
-async fn allowing(origins: &str) -> Node {
-    Node::start_with(|settings| settings.cors_origins = Some(origins.parse().expect("legal"))).await
+async fn allowing(origins: &str) -> EmbeddedNode {
+    EmbeddedNode::start_with(|settings| {
+        settings.cors_origins = Some(origins.parse().expect("legal"));
+    })
+    .await
 }
 
 async fn ask(node: &Node, method: &str, target: &str, headers: &[(&str, &str)]) -> HttpAnswer {
@@ -104,7 +107,7 @@ async fn pages_of_allowed_origins_may_call_the_node_and_read_errors() {
 
 #[tokio::test]
 async fn a_page_can_read_a_timeout_error() {
-    let node = Node::start_with(|settings| {
+    let node = EmbeddedNode::start_with(|settings| {
         settings.cors_origins = Some(OPS.parse().expect("legal"));
         settings.write_timeout = Some("10ms".parse().expect("legal"));
         settings.http_timeout = Some("20ms".parse().expect("legal"));
@@ -142,7 +145,7 @@ async fn no_origin_is_allowed_by_default_and_all_can_be() {
     assert_eq!(allowed.header("access-control-allow-credentials"), None);
     node.stop().await;
 
-    let node = Node::start().await;
+    let node = EmbeddedNode::start().await;
     for answer in [
         preflight(&node, OPS).await,
         ask(&node, "GET", LIST, &[("Origin", OPS)]).await,

@@ -15,21 +15,21 @@ use tokio::{
 };
 
 use crate::support::{
-    DEADLINE, Node,
+    DEADLINE, EmbeddedNode,
     dns::{connect, question, udp},
     until,
 };
 
 /// A node with a DNS server, and its address.
-async fn start() -> (Node, SocketAddr) {
-    let node = Node::start_with_dns(|_| {}).await;
+async fn start() -> (EmbeddedNode, SocketAddr) {
+    let node = EmbeddedNode::start_with_dns(|_| {}).await;
     let address = node.server().dns_address().expect("DNS is on");
     node.server().ready().await;
     (node, address)
 }
 
 /// Registers this many instances as the whole content of a service.
-fn publish(node: &Node, service: &str, count: u32) {
+fn publish(node: &EmbeddedNode, service: &str, count: u32) {
     let runtime = node.server().connections().runtime();
     let ip = |n| format!("10.0.{}.{}", n / 250, n % 250).into();
     let all = (0..count)
@@ -227,7 +227,7 @@ async fn no_question_is_lost_while_the_node_stops() {
 
 #[tokio::test]
 async fn a_source_above_its_limit_gets_no_answers() {
-    let node = Node::start_with_dns(|dns| dns.queries_per_ip = Some(1)).await;
+    let node = EmbeddedNode::start_with_dns(|dns| dns.queries_per_ip = Some(1)).await;
     let address = node.server().dns_address().expect("DNS is on");
     let socket = connect(address).await;
     for id in 0..100 {

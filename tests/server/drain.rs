@@ -4,7 +4,7 @@ use serde_json::{Value, json};
 use tokio::time::{Instant, timeout};
 
 use crate::{
-    support::{DEADLINE, HttpRequest, Node, Session, Subscriber, parsed},
+    support::{DEADLINE, EmbeddedNode, HttpRequest, Node, Session, Subscriber, parsed},
     xds::Stream,
 };
 
@@ -21,8 +21,8 @@ async fn register(session: &Session) {
 }
 
 /// A node with one instance, and its publisher.
-async fn start() -> (Node, Session) {
-    let node = Node::start().await;
+async fn start() -> (EmbeddedNode, Session) {
+    let node = EmbeddedNode::start().await;
     let publisher = Session::connect(&node).await;
     register(&publisher).await;
     (node, publisher)

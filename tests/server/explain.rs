@@ -3,7 +3,7 @@
 use serde_json::Value;
 
 use crate::support::{
-    Node,
+    EmbeddedNode,
     auth::{self, ask},
     parsed,
 };
@@ -66,7 +66,7 @@ async fn users_learn_only_of_services_that_they_may_read() {
 
 #[tokio::test]
 async fn wrong_questions_are_refused_and_an_unknown_instance_is_none() {
-    let node = Node::start().await;
+    let node = EmbeddedNode::start().await;
     for query in [
         "port=x",
         "limit=x",
@@ -91,7 +91,7 @@ async fn wrong_questions_are_refused_and_an_unknown_instance_is_none() {
     );
     node.stop().await;
 
-    let off = Node::start_with(|settings| {
+    let off = EmbeddedNode::start_with(|settings| {
         settings.max_recorder_bytes = Some("0".parse().expect("a size"));
     })
     .await;

@@ -2,11 +2,11 @@
 
 use serde_json::json;
 
-use crate::support::{Node, Session, instance, parsed};
+use crate::support::{EmbeddedNode, Session, instance, parsed};
 
 #[tokio::test]
 async fn both_ports_answer_probes_and_logins() {
-    let node = Node::start().await;
+    let node = EmbeddedNode::start().await;
     for port in node.server().addresses().map(|address| address.port()) {
         for path in [
             "/nacos/v1/console/health/liveness",
@@ -63,7 +63,7 @@ async fn both_ports_answer_probes_and_logins() {
 
 #[tokio::test]
 async fn both_metrics_pages_count_instances_and_clients() {
-    let node = Node::start().await;
+    let node = EmbeddedNode::start().await;
     let session = Session::connect(&node).await;
     session.client.register("counted", instance(1)).await;
     let numbers = node
@@ -95,7 +95,7 @@ async fn both_metrics_pages_count_instances_and_clients() {
 
 #[tokio::test]
 async fn requests_are_counted_by_operation_api_and_status() {
-    let node = Node::start().await;
+    let node = EmbeddedNode::start().await;
     let register = "serviceName=counted&ip=10.0.0.1&port=80";
     for (method, path) in [
         ("POST", &*format!("/nacos/v1/ns/instance?{register}")),

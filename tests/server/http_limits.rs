@@ -10,7 +10,7 @@ use tokio::{
     time::{Instant, interval, timeout},
 };
 
-use crate::support::{DEADLINE, HttpRequest, Node, read_head};
+use crate::support::{DEADLINE, EmbeddedNode, HttpRequest, Node, read_head};
 
 const BODY_BYTES: usize = 1024 * 1024;
 const HEAD_BYTES: usize = 64 * 1024;
@@ -21,9 +21,9 @@ const BOUND: Duration = Duration::from_secs(1);
 /// A slow machine closes a connection late, but before the shortest default timeout of 30 s.
 const LATEST: Duration = Duration::from_secs(25);
 
-async fn node_with_short_timeouts() -> Node {
+async fn node_with_short_timeouts() -> EmbeddedNode {
     let bound = || Some("1s".parse().expect("a span"));
-    Node::start_with(|settings| {
+    EmbeddedNode::start_with(|settings| {
         settings.write_timeout = Some("500ms".parse().expect("a span"));
         settings.http_timeout = bound();
         settings.http_idle_timeout = bound();
@@ -85,7 +85,7 @@ fn in_bounds(took: Duration) {
 
 #[tokio::test]
 async fn bodies_of_more_than_a_mebibyte_are_refused() {
-    let node = Node::start().await;
+    let node = EmbeddedNode::start().await;
     let form = |bytes: usize| [b"pad=", &b"x".repeat(bytes - 4)[..]].concat();
     assert_eq!(post(&node, FORM, form(BODY_BYTES + 1)).await, 413);
     assert_eq!(post(&node, "text/plain", form(BODY_BYTES + 1)).await, 413);
@@ -103,7 +103,7 @@ async fn bodies_of_more_than_a_mebibyte_are_refused() {
 
 #[tokio::test]
 async fn a_route_that_declares_no_size_takes_64_kib() {
-    let node = Node::start().await;
+    let node = EmbeddedNode::start().await;
     let status = async |bytes: usize| {
         let target = "/nacos/v1/ns/instance/list?serviceName=bounded";
         let request = HttpRequest::new("GET", target).form(&"x".repeat(bytes));
@@ -118,7 +118,7 @@ async fn a_route_that_declares_no_size_takes_64_kib() {
 
 #[tokio::test]
 async fn chunked_bodies_have_the_same_limit() {
-    let node = Node::start().await;
+    let node = EmbeddedNode::start().await;
     let mut socket = open(&node, "").await;
     let head = format!(
         "POST {REGISTER} HTTP/1.1\r\nHost: a\r\nContent-Type: {FORM}\r\nTransfer-Encoding: \
@@ -155,7 +155,7 @@ async fn chunked_bodies_have_the_same_limit() {
 /// Most clients send the whole body before they read the response.
 #[tokio::test]
 async fn a_client_that_sends_far_too_much_can_read_the_error() {
-    let node = Node::start().await;
+    let node = EmbeddedNode::start().await;
     let length = 4 * BODY_BYTES;
     let head = format!("POST {REGISTER} HTTP/1.1\r\nHost: a\r\nContent-Type: {FORM}\r\n");
     let body = "x".repeat(length);
@@ -192,7 +192,7 @@ async fn a_client_that_sends_far_too_much_can_read_the_error() {
 
 #[tokio::test]
 async fn a_client_that_expects_100_continue_is_refused_before_it_sends_the_body() {
-    let node = Node::start().await;
+    let node = EmbeddedNode::start().await;
     let length = 4 * BODY_BYTES;
     let head = format!(
         "POST {REGISTER} HTTP/1.1\r\nHost: a\r\nContent-Type: {FORM}\r\nContent-Length: \
@@ -210,7 +210,7 @@ async fn a_client_that_expects_100_continue_is_refused_before_it_sends_the_body(
 
 #[tokio::test]
 async fn too_long_headers_are_refused() {
-    let node = Node::start().await;
+    let node = EmbeddedNode::start().await;
     let pad = |bytes: usize| vec![("X-Pad".to_owned(), "x".repeat(bytes))];
     let many = (0..200)
         .map(|number| (format!("X-{number}"), "x".to_owned()))
@@ -233,7 +233,7 @@ async fn too_long_headers_are_refused() {
 
 #[tokio::test]
 async fn requests_with_more_than_1000_parameters_are_refused() {
-    let node = Node::start().await;
+    let node = EmbeddedNode::start().await;
     let form = |count: usize| "a=1&".repeat(count).into_bytes();
     // Three parameters are in the query.
     assert_eq!(post(&node, FORM, form(998)).await, 400);
@@ -244,7 +244,7 @@ async fn requests_with_more_than_1000_parameters_are_refused() {
 
 #[tokio::test]
 async fn the_number_of_clusters_is_limited_in_all_versions() {
-    let node = Node::start().await;
+    let node = EmbeddedNode::start().await;
     let clusters = |bytes: usize| "c,".repeat(bytes / 2);
     for (path, name) in [
         ("v1/ns", "clusters"),
@@ -265,7 +265,7 @@ async fn the_number_of_clusters_is_limited_in_all_versions() {
 
 #[tokio::test]
 async fn a_client_that_sends_headers_too_slowly_is_disconnected() {
-    let node = Node::start_with(|settings| {
+    let node = EmbeddedNode::start_with(|settings| {
         settings.unstable_setup_deadline = Some("200ms".parse().expect("a span"));
     })
     .await;
@@ -327,7 +327,7 @@ async fn idle_connections_are_closed() {
 /// `tests/system/faults`).
 #[tokio::test]
 async fn the_java_sdk_cannot_reuse_a_direct_connection() {
-    let node = Node::start().await;
+    let node = EmbeddedNode::start().await;
     let connection_header = async |headers: &str| {
         let request = format!("POST {REGISTER} HTTP/1.1\r\nHost: a\r\n{headers}\r\n\r\n");
         let answer = read_head(&mut open(&node, &request).await).await;
@@ -358,7 +358,7 @@ async fn a_client_that_does_not_read_is_disconnected() {
 /// Changes of members may take a minute. A join that continues must not be reported as failed.
 #[tokio::test]
 async fn a_change_of_members_may_take_longer_than_other_requests() {
-    let node = Node::start_with(|settings| {
+    let node = EmbeddedNode::start_with(|settings| {
         settings.write_timeout = Some("100ms".parse().expect("a span"));
         settings.http_timeout = Some("200ms".parse().expect("a span"));
     })

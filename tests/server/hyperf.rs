@@ -3,13 +3,13 @@
 
 use serde_json::{Value, json};
 
-use crate::support::{Node, Session, encoded, parsed};
+use crate::support::{EmbeddedNode, Node, Session, encoded, parsed};
 
 /// Its class `ConfigQueryResponse` assigns each of these members to a typed property, and throws if
 /// one is missing.
 #[tokio::test]
 async fn a_config_has_all_members_that_hyperf_reads() {
-    let node = Node::start().await;
+    let node = EmbeddedNode::start().await;
     node.ok("POST", "/nacos/v1/cs/configs?dataId=a&group=g&content=x")
         .await;
 
@@ -42,7 +42,7 @@ async fn beat(node: &Node, described: &str) -> Value {
 /// only the address, and after that light ones.
 #[tokio::test]
 async fn heartbeats_over_http_keep_what_was_registered_over_grpc() {
-    let node = Node::start().await;
+    let node = EmbeddedNode::start().await;
     let session = Session::connect(&node).await;
     let metadata = json!({"protocol": "jsonrpc-http"});
     let instance = json!({"ip": "10.0.0.1", "port": 9501, "weight": 10, "metadata": metadata});

@@ -8,7 +8,7 @@ use tonic::Code;
 use crate::{
     single_sign_on::{SERVICES, start, status, verdict},
     support::{
-        DEADLINE, Issuer, Node, Session, Watch,
+        DEADLINE, EmbeddedNode, Issuer, Node, Session, Watch,
         auth::{ADMIN, ask, auth_on, closed, done, log_in, signed},
         eventually, instance, named, parsed, until,
     },
@@ -155,7 +155,7 @@ async fn an_unknown_identity_is_revoked_only_by_force() {
 #[tokio::test]
 async fn a_renewed_token_without_the_group_removes_the_instances() {
     let issuer = Issuer::start().await;
-    let node = Node::start_with(|raw| {
+    let node = EmbeddedNode::start_with(|raw| {
         auth_on(raw);
         issuer.configure(raw, "platform=ROLE_ADMIN,guests=guest");
     })
@@ -344,7 +344,7 @@ async fn a_client_with_an_expired_token_keeps_its_instance_and_is_named_but_not_
 #[tokio::test]
 async fn a_ready_node_has_its_signing_key_and_the_first_login_disconnects_nobody() {
     let issuer = Issuer::start().await;
-    let node = Node::start_with(|raw| {
+    let node = EmbeddedNode::start_with(|raw| {
         auth_on(raw);
         issuer.configure(raw, "platform=ROLE_ADMIN");
     })

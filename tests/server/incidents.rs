@@ -3,14 +3,14 @@
 use serde_json::{Value, json};
 
 use crate::support::{
-    DEADLINE, Node, Session,
+    DEADLINE, EmbeddedNode, Session,
     auth::{ask, call_signed, done, log_in, post_json, read, signed, start_as_recorded},
     eventually, instance, named, parsed, until,
 };
 
 #[tokio::test]
 async fn a_vanished_service_is_found_with_its_missing_instances() {
-    let node = Node::start().await;
+    let node = EmbeddedNode::start().await;
     for ip in ["10.0.0.10", "10.0.0.5"] {
         node.ok(
             "POST",
@@ -80,7 +80,7 @@ async fn a_vanished_service_is_found_with_its_missing_instances() {
 const GRANT: &str = "/roster/v1/access/grant";
 
 /// Starts a node with permissions, whose namespace `b` has a config. Returns a token of the admin.
-async fn start_with_namespace_b() -> (Node, String) {
+async fn start_with_namespace_b() -> (EmbeddedNode, String) {
     let (node, admin) = start_as_recorded("an admin").await;
     let config = "/nacos/v1/cs/configs?tenant=b&group=g&dataId=first&content=a";
     done(&node, "POST", config, &admin).await;
@@ -181,7 +181,7 @@ async fn a_team_sees_only_the_losses_and_callers_of_its_namespace() {
 
 #[tokio::test]
 async fn a_weight_can_be_undone_after_its_instance_restarted() {
-    let node = Node::start().await;
+    let node = EmbeddedNode::start().await;
     let start = async || {
         let session = Session::connect(&node).await;
         let register = named(

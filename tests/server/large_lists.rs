@@ -4,7 +4,7 @@ use roster_engine::node::{Input, WriteOperation};
 use roster_model::{ClientId, Published, ServiceKey};
 use serde_json::{Value, json};
 
-use crate::support::{Message, Node, Session, named};
+use crate::support::{EmbeddedNode, Message, Session, named};
 
 const JAVA: &str = "Nacos-Java-Client:v2.5.1";
 const PYTHON: &str = "Nacos-Python-Client:v3.2.0";
@@ -68,7 +68,7 @@ async fn wait_for_push(session: &Session, count: usize) {
 
 #[tokio::test]
 async fn no_client_gets_a_list_above_its_limit() {
-    let node = Node::start().await;
+    let node = EmbeddedNode::start().await;
     let publisher = Session::of_sdk(&node, JAVA).await;
     publish(&publisher, 80).await;
     let (java, mut python) = (
@@ -132,7 +132,7 @@ async fn no_client_gets_a_list_above_its_limit() {
 
 #[tokio::test]
 async fn pages_of_names_respect_the_limit_of_the_client() {
-    let node = Node::start().await;
+    let node = EmbeddedNode::start().await;
     let python = Session::of_sdk(&node, PYTHON).await;
     let runtime = node.server().connections().runtime();
     // The longest possible names, with three bytes for each character.

@@ -2,7 +2,7 @@
 
 use serde_json::{Value, json};
 
-use crate::support::{Node, Session, encoded, named};
+use crate::support::{EmbeddedNode, Node, Session, encoded, named};
 
 /// Larger than the metadata of an instance can ever be.
 const HUGE: usize = 600_000;
@@ -42,7 +42,7 @@ const BEATS: [&str; 8] = [
 
 #[tokio::test]
 async fn for_a_known_instance_only_the_address_in_a_heartbeat_counts() {
-    let node = Node::start().await;
+    let node = EmbeddedNode::start().await;
     let service = ("serviceName", "DEFAULT_GROUP@@s");
     for path in ["/v1/ns/instance/beat", "/v2/ns/instance/beat"] {
         for beat in BEATS {
@@ -73,7 +73,7 @@ async fn for_a_known_instance_only_the_address_in_a_heartbeat_counts() {
 
 #[tokio::test]
 async fn null_means_the_same_as_a_missing_value() {
-    let node = Node::start().await;
+    let node = EmbeddedNode::start().await;
     let beat = r#"{"ip":"10.0.0.1","port":80,"ephemeral":null,"weight":null,"cluster":null,"metadata":null,"x":[]}"#;
     for known in [false, true] {
         let (status, answer) = ask(
@@ -118,7 +118,7 @@ async fn null_means_the_same_as_a_missing_value() {
 
 #[tokio::test]
 async fn unused_parameters_are_not_checked() {
-    let node = Node::start().await;
+    let node = EmbeddedNode::start().await;
     let address = "serviceName=s&ip=10.0.0.1&port=80";
     let invalid = [
         ("metadata", "{\"a\""),
@@ -161,7 +161,7 @@ async fn unused_parameters_are_not_checked() {
 
 #[tokio::test]
 async fn a_grpc_client_can_deregister_an_instance_that_became_invalid() {
-    let node = Node::start().await;
+    let node = EmbeddedNode::start().await;
     let session = Session::connect(&node).await;
     let request = |kind: &str, instance: Value| {
         session.client.call(
@@ -207,7 +207,7 @@ async fn a_grpc_client_can_deregister_an_instance_that_became_invalid() {
 
 #[tokio::test]
 async fn a_batch_without_instances_means_all_instances() {
-    let node = Node::start().await;
+    let node = EmbeddedNode::start().await;
     for port in ["80", "81"] {
         let instance = [("serviceName", "s"), ("ip", "10.0.0.1"), ("port", port)];
         assert_eq!(

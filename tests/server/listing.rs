@@ -4,7 +4,7 @@ use roster_engine::node::{Input, WriteOperation};
 use roster_model::{Attributes, Instance, Published, ServiceKey};
 use serde_json::{Value, json};
 
-use crate::support::{Node, Session, instance};
+use crate::support::{EmbeddedNode, Node, Session, instance};
 
 /// The member `data` of a response.
 async fn data(node: &Node, path: &str) -> Value {
@@ -31,7 +31,7 @@ async fn identify(session: &Session) -> (String, String, u16) {
 
 #[tokio::test]
 async fn a_connected_client_is_shown_with_its_address_and_its_sdk() {
-    let node = Node::start().await;
+    let node = EmbeddedNode::start().await;
     let session = Session::connect_as(&node, SETUP).await;
     session.client.register("made", instance(1)).await;
     let (id, ip, port) = identify(&session).await;
@@ -58,7 +58,7 @@ async fn a_connected_client_is_shown_with_its_address_and_its_sdk() {
 
 #[tokio::test]
 async fn publications_and_subscriptions_are_listed_by_client_and_by_service() {
-    let node = Node::start().await;
+    let node = EmbeddedNode::start().await;
     let session = Session::connect_as(&node, SETUP).await;
     session.client.register("made", instance(1)).await;
     session.client.subscribe("wanted", "c1,c2").await;
@@ -98,7 +98,7 @@ async fn publications_and_subscriptions_are_listed_by_client_and_by_service() {
 
 #[tokio::test]
 async fn v1_lists_subscribers_in_pages_and_by_part_of_the_service_name() {
-    let node = Node::start().await;
+    let node = EmbeddedNode::start().await;
     let mut sessions = Vec::new();
     // Equal clients of one host count separately, as in Nacos 2.5.1.
     for app in ["shop", "shop", "stock", "till"] {
@@ -160,7 +160,7 @@ async fn v1_lists_subscribers_in_pages_and_by_part_of_the_service_name() {
 
 #[tokio::test]
 async fn operators_see_the_instances_of_all_clusters_by_default() {
-    let node = Node::start().await;
+    let node = EmbeddedNode::start().await;
     let lists = [
         ("/nacos/v3/admin/ns", ""),
         ("/nacos/v3/console/ns", "/pageItems"),
@@ -198,7 +198,7 @@ async fn operators_see_the_instances_of_all_clusters_by_default() {
 
 #[tokio::test]
 async fn the_console_can_deregister_persistent_instances() {
-    let node = Node::start().await;
+    let node = EmbeddedNode::start().await;
     let count = async || {
         node.get("/nacos/v1/ns/instance/list?serviceName=s").await["hosts"]
             .as_array()
@@ -222,7 +222,7 @@ async fn the_console_can_deregister_persistent_instances() {
 }
 
 /// Gives each of these services one instance, without the cost of a request for each.
-fn register_all(node: &Node, names: &[String]) {
+fn register_all(node: &EmbeddedNode, names: &[String]) {
     let runtime = node.server().connections().runtime();
     let connect = Input::Connect("publisher".into(), Attributes::default());
     runtime.handle(connect).expect("never refused");
@@ -243,7 +243,7 @@ fn register_all(node: &Node, names: &[String]) {
 #[tokio::test]
 async fn a_page_can_contain_all_entries() {
     const SERVICES: usize = 2_100;
-    let node = Node::start().await;
+    let node = EmbeddedNode::start().await;
     let mut names: Vec<String> = (0..SERVICES).map(|n| format!("s{n}")).collect();
     register_all(&node, &names);
     names.sort();
@@ -294,7 +294,8 @@ async fn a_page_can_contain_all_entries() {
 
 #[tokio::test]
 async fn only_console_paths_work_without_the_context_path_and_discovery_can_be_disabled() {
-    let node = Node::start_with(|settings| settings.prometheus_discovery = Some(false)).await;
+    let node =
+        EmbeddedNode::start_with(|settings| settings.prometheus_discovery = Some(false)).await;
     for (path, status) in [
         ("/v3/console/ns/service/list", 200),
         ("/nacos/v3/console/ns/service/list", 200),
@@ -311,7 +312,7 @@ async fn only_console_paths_work_without_the_context_path_and_discovery_can_be_d
 
 #[tokio::test]
 async fn a_single_node_is_responsible_for_all_clients() {
-    let node = Node::start().await;
+    let node = EmbeddedNode::start().await;
     let own = json!({"responsibleServer": format!("127.0.0.1:{}", node.http_port())});
     let of = "client/distro?ip=10.0.0.1&port=80";
     assert_eq!(data(&node, &format!("/nacos/v2/ns/{of}")).await, own);

@@ -3,7 +3,7 @@
 use serde_json::{Value, json};
 
 use crate::support::{
-    DEADLINE, Node, Session,
+    DEADLINE, EmbeddedNode, Session,
     auth::{ADMIN, ask, auth_on, log_in, user},
     eventually, parsed, until,
 };
@@ -14,12 +14,12 @@ const DRAIN_ALL: &str = "instances/drain-all";
 
 /// Sends requests to the native API, with a token or without.
 struct Caller<'a> {
-    node: &'a Node,
+    node: &'a EmbeddedNode,
     token: String,
 }
 
 impl<'a> Caller<'a> {
-    fn new(node: &'a Node, token: &str) -> Self {
+    fn new(node: &'a EmbeddedNode, token: &str) -> Self {
         let token = token.to_owned();
         Self { node, token }
     }
@@ -95,7 +95,7 @@ fn drain_of_host() -> Value {
 
 #[tokio::test]
 async fn a_drain_of_one_service_names_the_others_and_a_drain_of_all_takes_them() {
-    let node = Node::start().await;
+    let node = EmbeddedNode::start().await;
     let caller = Caller::new(&node, "");
     fill(&caller).await;
 
@@ -132,7 +132,7 @@ async fn a_drain_of_one_service_names_the_others_and_a_drain_of_all_takes_them()
 
 #[tokio::test]
 async fn an_address_without_instances_is_drained_only_if_it_has_just_had_one() {
-    let node = Node::start().await;
+    let node = EmbeddedNode::start().await;
     let caller = Caller::new(&node, "");
     fill(&caller).await;
 
@@ -161,7 +161,7 @@ async fn an_address_without_instances_is_drained_only_if_it_has_just_had_one() {
 
 #[tokio::test]
 async fn a_service_that_registers_during_the_grace_period_is_drained_too() {
-    let node = Node::start().await;
+    let node = EmbeddedNode::start().await;
     let caller = Caller::new(&node, "");
     caller.register("public", "orders", 80).await;
 
@@ -185,7 +185,7 @@ async fn a_service_that_registers_during_the_grace_period_is_drained_too() {
 
 #[tokio::test]
 async fn instances_of_dubbo_get_a_longer_grace_period_unless_one_is_chosen() {
-    let node = Node::start().await;
+    let node = EmbeddedNode::start().await;
     let caller = Caller::new(&node, "");
     caller.register("public", "orders", 81).await;
     let dubbo =
@@ -220,7 +220,7 @@ async fn instances_of_dubbo_get_a_longer_grace_period_unless_one_is_chosen() {
 
 #[tokio::test]
 async fn a_host_in_maintenance_has_no_instance_in_the_lists_of_its_namespace() {
-    let node = Node::start().await;
+    let node = EmbeddedNode::start().await;
     let caller = Caller::new(&node, "");
     fill(&caller).await;
 
@@ -274,7 +274,7 @@ async fn a_host_in_maintenance_has_no_instance_in_the_lists_of_its_namespace() {
 
 #[tokio::test]
 async fn one_list_has_all_that_is_disabled_drained_or_in_maintenance() {
-    let node = Node::start().await;
+    let node = EmbeddedNode::start().await;
     let caller = Caller::new(&node, "");
     fill(&caller).await;
     assert_eq!(
@@ -316,7 +316,7 @@ async fn one_list_has_all_that_is_disabled_drained_or_in_maintenance() {
 
 #[tokio::test]
 async fn the_plan_of_a_maintenance_names_each_service_that_is_left_without_an_instance() {
-    let node = Node::start().await;
+    let node = EmbeddedNode::start().await;
     let caller = Caller::new(&node, "");
     fill(&caller).await;
     let spare = json!({"service": "cart", "ip": "10.0.0.2", "port": 80});
@@ -345,7 +345,7 @@ async fn the_plan_of_a_maintenance_names_each_service_that_is_left_without_an_in
 
 #[tokio::test]
 async fn a_maintenance_can_be_extended_and_ended_after_its_namespace_has_gone() {
-    let node = Node::start().await;
+    let node = EmbeddedNode::start().await;
     let caller = Caller::new(&node, "");
     let namespace = json!({"id": "dev", "name": "dev"});
     caller.post("namespaces", &namespace).await;
@@ -365,7 +365,7 @@ async fn a_maintenance_can_be_extended_and_ended_after_its_namespace_has_gone() 
 
 #[tokio::test]
 async fn a_wrong_request_begins_no_maintenance() {
-    let node = Node::start().await;
+    let node = EmbeddedNode::start().await;
     let caller = Caller::new(&node, "");
     fill(&caller).await;
 
@@ -390,7 +390,7 @@ async fn a_wrong_request_begins_no_maintenance() {
 
 #[tokio::test]
 async fn a_host_needs_its_whole_namespace_and_an_address_each_of_its_services() {
-    let node = Node::start_with(auth_on).await;
+    let node = EmbeddedNode::start_with(auth_on).await;
     let admin = Caller::new(&node, &log_in(&node, "nacos", ADMIN).await);
     fill(&admin).await;
     let token = user(&node, &admin.token, "ann", "public:*:naming/*r*", "rw").await;
@@ -430,7 +430,7 @@ async fn a_host_needs_its_whole_namespace_and_an_address_each_of_its_services() 
 
 #[tokio::test]
 async fn a_host_with_the_last_instance_waits_for_a_replacement_if_an_sdk_ignores_empty_lists() {
-    let node = Node::start().await;
+    let node = EmbeddedNode::start().await;
     let caller = Caller::new(&node, "");
     caller.register("public", "orders", 80).await;
     let go = Session::of_sdk(&node, "Nacos-Go-Client:v2.3.5").await;
@@ -453,7 +453,7 @@ async fn a_host_with_the_last_instance_waits_for_a_replacement_if_an_sdk_ignores
 
 #[tokio::test]
 async fn a_service_that_is_refilled_during_the_wait_for_another_one_is_waited_for_anew() {
-    let node = Node::start().await;
+    let node = EmbeddedNode::start().await;
     let caller = Caller::new(&node, "");
     caller.register("public", "cart", 80).await;
     caller.register("public", "orders", 80).await;

@@ -3,7 +3,7 @@
 
 use serde_json::{Value, json};
 
-use crate::support::{HttpRequest, Node, Session, encoded};
+use crate::support::{EmbeddedNode, HttpRequest, Node, Session, encoded};
 
 const DEFAULT_LIMIT: usize = 64 * 1024;
 
@@ -54,7 +54,7 @@ async fn shown(node: &Node, service: &str) -> Value {
 
 #[tokio::test]
 async fn all_registrations_accept_long_metadata() {
-    let node = Node::start().await;
+    let node = EmbeddedNode::start().await;
     let session = Session::connect(&node).await;
     let (most, more) = (metadata(DEFAULT_LIMIT), metadata(DEFAULT_LIMIT + 1));
 
@@ -111,7 +111,7 @@ async fn all_registrations_accept_long_metadata() {
 
 #[tokio::test]
 async fn the_limit_for_metadata_can_be_set() {
-    let node = Node::start_with(|settings| {
+    let node = EmbeddedNode::start_with(|settings| {
         settings.max_metadata_bytes = Some("100".parse().expect("a size"));
     })
     .await;
@@ -123,7 +123,7 @@ async fn the_limit_for_metadata_can_be_set() {
 /// Two requests within the limit must not create an instance that is too large for clients.
 #[tokio::test]
 async fn metadata_from_several_requests_has_one_limit() {
-    let node = Node::start().await;
+    let node = EmbeddedNode::start().await;
     let long = "x".repeat(40 * 1024);
     assert_eq!(post(&node, "one", &json!({})).await, 200);
     assert_eq!(label(&node, "one", &json!({ "a": long })).await, 200);
@@ -144,7 +144,7 @@ async fn metadata_from_several_requests_has_one_limit() {
 /// other writes.
 #[tokio::test]
 async fn the_metadata_in_one_request_is_limited() {
-    let node = Node::start().await;
+    let node = EmbeddedNode::start().await;
     for port in 1..=30 {
         node.instance("POST", "many", port, "").await;
     }

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde_json::json;
 
-use crate::support::{Node, Session, instance, named};
+use crate::support::{EmbeddedNode, Session, instance, named};
 
 /// One line of the text format.
 #[derive(Debug)]
@@ -80,7 +80,7 @@ fn panel(all: &[Sample], name: &str, labels: &[(&str, &str)]) -> Option<f64> {
 }
 
 /// Uses a node like clients and operators do, over both protocols.
-async fn use_all(node: &Node) -> Session {
+async fn use_all(node: &EmbeddedNode) -> Session {
     let session = Session::connect(node).await;
     session.client.subscribe("made", "").await;
     session.client.register("made", instance(1)).await;
@@ -105,7 +105,7 @@ async fn use_all(node: &Node) -> Session {
     ] {
         assert_eq!(node.http(method, path).await.0, status, "{method} {path}");
     }
-    let pushed = |node: &Node| {
+    let pushed = |node: &EmbeddedNode| {
         let stats = node.stats();
         stats.pushes.acked > 0
             && stats.pending_pushes == 0
@@ -131,7 +131,7 @@ const ACTUATOR: &str = "/nacos/actuator/prometheus";
 
 #[tokio::test]
 async fn dashboards_for_nacos_show_the_values_of_a_node() {
-    let node = Node::start().await;
+    let node = EmbeddedNode::start().await;
     let _session = use_all(&node).await;
     let page = node.ok("GET", ACTUATOR).await;
     let all = samples(&page);
@@ -161,7 +161,7 @@ async fn dashboards_for_nacos_show_the_values_of_a_node() {
 
 #[tokio::test]
 async fn dashboards_for_nacos_show_requests_by_route_and_result() {
-    let node = Node::start().await;
+    let node = EmbeddedNode::start().await;
     let _session = use_all(&node).await;
     let page = node.ok("GET", ACTUATOR).await;
     let all = samples(&page);
@@ -199,7 +199,7 @@ async fn dashboards_for_nacos_show_requests_by_route_and_result() {
 
 #[tokio::test]
 async fn both_pages_have_rosters_own_metrics_but_only_one_those_of_nacos() {
-    let node = Node::start().await;
+    let node = EmbeddedNode::start().await;
     let _session = use_all(&node).await;
 
     let for_nacos = samples(&node.ok("GET", ACTUATOR).await);
@@ -218,7 +218,7 @@ async fn both_pages_have_rosters_own_metrics_but_only_one_those_of_nacos() {
 
 #[tokio::test]
 async fn the_durations_of_requests_are_histograms_by_type_or_operation() {
-    let node = Node::start().await;
+    let node = EmbeddedNode::start().await;
     let _session = use_all(&node).await;
     node.ok("GET", "/roster/v1/cluster").await;
     let page = node.ok("GET", "/metrics").await;
@@ -252,7 +252,7 @@ async fn the_durations_of_requests_are_histograms_by_type_or_operation() {
 
 #[tokio::test]
 async fn a_node_reports_its_release_its_lock_time_and_its_sent_pushes() {
-    let node = Node::start().await;
+    let node = EmbeddedNode::start().await;
     let _session = use_all(&node).await;
     let page = node.ok("GET", "/metrics").await;
     let all = samples(&page);
@@ -275,7 +275,7 @@ async fn a_node_reports_its_release_its_lock_time_and_its_sent_pushes() {
 #[tokio::test]
 #[cfg_attr(not(target_os = "linux"), ignore = "needs /proc")]
 async fn the_standard_process_metrics_have_their_units() {
-    let node = Node::start().await;
+    let node = EmbeddedNode::start().await;
     let page = node.http("GET", "/metrics").await.1;
     assert!(page.contains("# TYPE process_cpu_seconds_total counter\n"));
     let all = samples(&page);

@@ -5,7 +5,7 @@ use roster_ops::trend::SAMPLE_INTERVAL;
 use serde_json::{Value, json};
 
 use crate::support::{
-    DEADLINE, HttpRequest, Node, Session,
+    DEADLINE, EmbeddedNode, HttpRequest, Node, Session,
     auth::{ADMIN, auth_on, done, log_in, read, user},
     instance, named, skip_time, until,
 };
@@ -44,7 +44,7 @@ async fn change_instance(node: &Node, methods: &[&str], query: &str, token: &str
 
 #[tokio::test]
 async fn a_scraper_gets_the_names_that_it_may_read_and_the_same_sums() {
-    let node = Node::start_with(auth_on).await;
+    let node = EmbeddedNode::start_with(auth_on).await;
     let admin = log_in(&node, "nacos", ADMIN).await;
     let team = user(&node, &admin, "team", "b:*:naming/*", "r").await;
     for namespace in ["b", "secret"] {
@@ -87,7 +87,7 @@ async fn a_scraper_gets_the_names_that_it_may_read_and_the_same_sums() {
 
 #[tokio::test]
 async fn a_setting_gives_the_names_to_everybody() {
-    let node = Node::start_with(|settings| {
+    let node = EmbeddedNode::start_with(|settings| {
         auth_on(settings);
         settings.public_metric_names = Some(true);
     })
@@ -105,7 +105,7 @@ async fn a_setting_gives_the_names_to_everybody() {
 
 #[tokio::test]
 async fn a_page_of_another_site_gets_no_names_from_an_open_node() {
-    let node = Node::start().await;
+    let node = EmbeddedNode::start().await;
     change_instance(&node, &["POST"], "serviceName=orders", "").await;
 
     for (host, has_names) in [("127.0.0.1", true), ("evil.example.com", false)] {
@@ -140,7 +140,7 @@ fn outage(service: &str, subscribed: bool, reason: &str) -> String {
 
 #[tokio::test]
 async fn the_callers_from_before_an_outage_count_and_its_series_ends_with_it() {
-    let node = Node::start().await;
+    let node = EmbeddedNode::start().await;
     let orders = provider(&node, "orders", instance(80)).await;
     // On a host of its own, so that the two losses are separate incidents.
     let job_instance = json!({"ip": "10.7.7.8", "port": 80});
@@ -175,7 +175,7 @@ async fn the_callers_from_before_an_outage_count_and_its_series_ends_with_it() {
 
 #[tokio::test]
 async fn disabled_instances_are_an_outage_only_for_a_service_with_callers() {
-    let node = Node::start().await;
+    let node = EmbeddedNode::start().await;
     let caller = Session::connect(&node).await;
     caller.client.subscribe("orders", "").await;
 
@@ -202,7 +202,7 @@ async fn disabled_instances_are_an_outage_only_for_a_service_with_callers() {
 
 #[tokio::test]
 async fn the_maintenance_of_the_last_host_of_a_service_is_an_outage() {
-    let node = Node::start().await;
+    let node = EmbeddedNode::start().await;
     let caller = Session::connect(&node).await;
     caller.client.subscribe("orders", "").await;
     let _provider = provider(&node, "orders", instance(80)).await;

@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 use serde_json::{Map, Value, json};
 
 use crate::support::{
-    HttpRequest, Node, Session, Watch, auth,
+    EmbeddedNode, HttpRequest, Node, Session, Watch, auth,
     openapi::{Described, all, by_tag},
     parsed,
     zip::{unzipped, upload},
@@ -38,7 +38,7 @@ const VOLATILE: [&str; 16] = [
 
 #[tokio::test]
 async fn the_responses_to_all_examples_are_as_described() {
-    let node = Node::start().await;
+    let node = EmbeddedNode::start().await;
     let description = node.get("/roster/v1/openapi.json").await;
     node.stop().await;
 
@@ -47,7 +47,7 @@ async fn the_responses_to_all_examples_are_as_described() {
         .into_iter()
         .filter(|(tag, _)| tag != "roster")
     {
-        let node = Node::start().await;
+        let node = EmbeddedNode::start().await;
         prepare(&node).await;
         for one in described {
             let answer = ask(&node, &one).await;
@@ -83,7 +83,7 @@ async fn the_responses_to_all_examples_are_as_described() {
 
 #[tokio::test]
 async fn rosters_own_api_accepts_its_examples_and_no_other_names() {
-    let node = Node::start().await;
+    let node = EmbeddedNode::start().await;
     prepare(&node).await;
     for Described {
         key,
@@ -210,7 +210,7 @@ fn fit_to_config(operation: &mut Described, revision: &Value) {
 
 #[tokio::test]
 async fn the_responses_of_rosters_own_api_match_their_schemas() {
-    let node = Node::start().await;
+    let node = EmbeddedNode::start().await;
     prepare(&node).await;
     let subscriber = Session::connect(&node).await;
     subscriber.client.subscribe("orders", "").await;
@@ -250,7 +250,7 @@ async fn the_responses_of_rosters_own_api_match_their_schemas() {
 
 #[tokio::test]
 async fn lists_and_watches_show_an_instance_in_the_same_form() {
-    let node = Node::start().await;
+    let node = EmbeddedNode::start().await;
     let mut instance = json!({"ip": "10.0.0.1", "port": 80, "cluster": "blue", "weight": 2.5,
         "healthy": false, "enabled": true, "ephemeral": true, "metadata": {"zone": "a"}});
     let expected = instance.clone();
@@ -281,7 +281,7 @@ async fn lists_and_watches_show_an_instance_in_the_same_form() {
 
 #[tokio::test]
 async fn a_wrong_path_or_method_gets_the_error_of_its_api() {
-    let node = Node::start().await;
+    let node = EmbeddedNode::start().await;
     for (method, path, status, reason) in [
         ("GET", "/roster/v1/instance", 404, "path-not-found"),
         ("GET", "/roster/v1/instances/", 404, "path-not-found"),
@@ -313,7 +313,7 @@ async fn a_wrong_path_or_method_gets_the_error_of_its_api() {
 
 #[tokio::test]
 async fn a_response_may_have_values_of_a_later_release() {
-    let node = Node::start().await;
+    let node = EmbeddedNode::start().await;
     let description = node.get("/roster/v1/openapi.json").await;
     let mut validator = SchemaValidator::new(&description);
 
@@ -328,7 +328,7 @@ async fn a_response_may_have_values_of_a_later_release() {
 
 #[tokio::test]
 async fn errors_have_a_code_and_details_and_the_language_of_the_request() {
-    let node = Node::start().await;
+    let node = EmbeddedNode::start().await;
     node.ok(
         "POST",
         "/nacos/v1/cs/configs?dataId=a&group=DEFAULT_GROUP&content=1",

@@ -2,11 +2,11 @@
 
 use serde_json::{Value, json};
 
-use crate::support::{HttpConnection, HttpRequest, Node, Session, parsed};
+use crate::support::{EmbeddedNode, HttpConnection, HttpRequest, Session, parsed};
 
 #[tokio::test]
 async fn a_stopping_node_is_alive_but_not_ready() {
-    let node = Node::start().await;
+    let node = EmbeddedNode::start().await;
     let kept = HttpConnection::new(node.http_port());
     let probes = [
         "/nacos/v1/console/health/",
@@ -29,7 +29,7 @@ async fn a_stopping_node_is_alive_but_not_ready() {
 
 #[tokio::test]
 async fn clients_get_the_switches_that_operators_set() {
-    let node = Node::start().await;
+    let node = EmbeddedNode::start().await;
     let switches = "/nacos/v3/admin/ns/ops/switches";
     node.ok(
         "PUT",
@@ -87,7 +87,7 @@ async fn clients_get_the_switches_that_operators_set() {
 
 #[tokio::test]
 async fn a_namespace_without_an_id_gets_a_new_one() {
-    let node = Node::start().await;
+    let node = EmbeddedNode::start().await;
     for create in [
         "/nacos/v1/console/namespaces?customNamespaceId=&namespaceName=a",
         "/nacos/v2/console/namespace?namespaceId=&namespaceName=a",
@@ -114,7 +114,7 @@ async fn a_namespace_without_an_id_gets_a_new_one() {
 
 #[tokio::test]
 async fn invalid_names_of_namespaces_are_refused() {
-    let node = Node::start().await;
+    let node = EmbeddedNode::start().await;
     let long = |characters: usize| "n".repeat(characters);
     for (query, words) in [
         (
@@ -146,7 +146,7 @@ async fn invalid_names_of_namespaces_are_refused() {
 
 #[tokio::test]
 async fn a_single_node_is_listed_as_the_whole_cluster() {
-    let node = Node::start().await;
+    let node = EmbeddedNode::start().await;
     let here = format!("127.0.0.1:{}", node.http_port());
     for path in ["/serverlist", "/nacos/serverlist?namespace=a"] {
         assert_eq!(node.http("GET", path).await, (200, format!("{here}\n")));
@@ -173,7 +173,7 @@ async fn a_single_node_is_listed_as_the_whole_cluster() {
 
 #[tokio::test]
 async fn clients_above_a_limit_are_sent_to_another_node() {
-    let node = Node::start().await;
+    let node = EmbeddedNode::start().await;
     let java = async || Session::of_sdk(&node, "Nacos-Java-Client:v2.5.1").await;
     let sessions = [java().await, java().await];
     let reload = "/nacos/v3/admin/core/loader/reloadCurrent?count=1&redirectAddress=10.0.0.9:8848";
@@ -194,7 +194,7 @@ async fn clients_above_a_limit_are_sent_to_another_node() {
 
 #[tokio::test]
 async fn only_clients_that_move_cleanly_are_rebalanced() {
-    let node = Node::start().await;
+    let node = EmbeddedNode::start().await;
     let mut sessions = Vec::new();
     for sdk in ["Java", "Go", "CSharp", "Python", "Unknown"] {
         sessions.push(Session::of_sdk(&node, &format!("Nacos-{sdk}-Client:v3.2.0")).await);
@@ -227,7 +227,7 @@ fn reset_to(session: &Session) -> Option<Value> {
 
 #[tokio::test]
 async fn operations_with_a_json_body_also_accept_a_form() {
-    let node = Node::start().await;
+    let node = EmbeddedNode::start().await;
 
     for (content_type, body, status) in [
         (
@@ -254,7 +254,7 @@ async fn operations_with_a_json_body_also_accept_a_form() {
 
 #[tokio::test]
 async fn v1_answers_a_wrong_method_like_an_unknown_path() {
-    let node = Node::start().await;
+    let node = EmbeddedNode::start().await;
     let list = "ns/instance/list?serviceName=s";
     for (method, v1, v2) in [
         ("HEAD", 501, 200),
@@ -282,7 +282,7 @@ async fn v1_answers_a_wrong_method_like_an_unknown_path() {
 
 #[tokio::test]
 async fn commands_for_the_raft_group_have_an_effect_or_are_refused() {
-    let node = Node::start().await;
+    let node = EmbeddedNode::start().await;
     let this = format!("127.0.0.1:{}", node.http_port());
     let group = "naming_persistent_service_v2";
     for path in [

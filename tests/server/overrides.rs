@@ -1,6 +1,6 @@
 //! What operators set on an instance: which values, and for how long.
 
-use crate::support::Node;
+use crate::support::{EmbeddedNode, Node};
 
 async fn write(node: &Node, method: &str, more: &str) {
     node.instance(method, "orders", 80, &format!("&{more}"))
@@ -17,7 +17,7 @@ async fn weight(node: &Node) -> Option<f64> {
 #[tokio::test]
 async fn an_override_survives_a_quick_new_registration_unless_the_instance_is_persistent() {
     for (kind, expected) in [("ephemeral=true", None), ("ephemeral=false", Some(1.0))] {
-        let node = Node::start().await;
+        let node = EmbeddedNode::start().await;
         write(&node, "POST", kind).await;
         for _ in 0..3 {
             write(&node, "PUT", "enabled=false").await;
@@ -32,7 +32,7 @@ async fn an_override_survives_a_quick_new_registration_unless_the_instance_is_pe
 
 #[tokio::test]
 async fn an_override_has_only_what_was_set_and_is_explained_as_inherited() {
-    let node = Node::start().await;
+    let node = EmbeddedNode::start().await;
     for method in ["PATCH", "PUT"] {
         write(&node, "POST", "weight=3").await;
         write(&node, method, "enabled=true").await;

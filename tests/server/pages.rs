@@ -3,7 +3,7 @@
 
 use serde_json::{Value, json};
 
-use crate::support::{HttpRequest, JAVA, Node, Session};
+use crate::support::{EmbeddedNode, HttpRequest, JAVA, Node, Session};
 
 /// All pages are full, so only a page after the last one shows the end.
 const ENTRIES: usize = 6;
@@ -98,8 +98,8 @@ impl List {
 }
 
 /// A node with this number of services, instances of one service, and subscribers of it.
-async fn filled() -> Node {
-    let node = Node::start().await;
+async fn filled() -> EmbeddedNode {
+    let node = EmbeddedNode::start().await;
     for number in 0..ENTRIES {
         let services = (number > 0)
             .then(|| format!("s{number}"))

@@ -2,7 +2,7 @@
 
 use serde_json::{Value, json};
 
-use crate::support::{Node, auth::post_json, parsed};
+use crate::support::{EmbeddedNode, auth::post_json, parsed};
 
 /// How many entries each list has.
 const ENTRIES: usize = 6;
@@ -27,8 +27,8 @@ const LISTS: [(&str, &str); 8] = [
 
 /// Starts a node with the services `orders-1` and so on, as many instances of the first one, and
 /// as many configs in two namespaces.
-async fn start() -> Node {
-    let node = Node::start().await;
+async fn start() -> EmbeddedNode {
+    let node = EmbeddedNode::start().await;
     for number in 1..=ENTRIES {
         let name = format!("orders-{number}");
         let group = if number == 2 { "billing" } else { "" };

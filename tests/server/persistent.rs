@@ -4,7 +4,9 @@
 use serde_json::{Value, json};
 
 use self::Health::{Healthy, Unhealthy};
-use crate::support::{HttpRequest, Node, Outcome, RawClient, Session, instance, named, payload};
+use crate::support::{
+    EmbeddedNode, HttpRequest, Node, Outcome, RawClient, Session, instance, named, payload,
+};
 
 fn request(operation: &str, service: &str, port: u16) -> String {
     named(
@@ -74,7 +76,7 @@ async fn change(node: &Node, method: &str, resource: &str, query: &str) {
 
 #[tokio::test]
 async fn subscribers_get_changes_over_all_protocols() {
-    let node = Node::start().await;
+    let node = EmbeddedNode::start().await;
     let (publisher, watcher) = (Session::connect(&node).await, Session::connect(&node).await);
     watcher.client.subscribe("store", "").await;
 
@@ -107,7 +109,7 @@ async fn subscribers_get_changes_over_all_protocols() {
 
 #[tokio::test]
 async fn a_service_has_either_ephemeral_or_persistent_instances() {
-    let node = Node::start().await;
+    let node = EmbeddedNode::start().await;
     let session = Session::connect(&node).await;
     register(&session.client, "kept", 1).await;
     let refused = "errCode: 400, errMsg: Current service DEFAULT_GROUP@@kept is persistent \
@@ -148,7 +150,7 @@ async fn a_service_has_either_ephemeral_or_persistent_instances() {
 
 #[tokio::test]
 async fn operators_see_the_owner_and_the_kind_of_an_instance() {
-    let node = Node::start().await;
+    let node = EmbeddedNode::start().await;
     let session = Session::connect(&node).await;
     register(&session.client, "store", 1).await;
 
@@ -195,7 +197,7 @@ async fn operators_see_the_owner_and_the_kind_of_an_instance() {
 
 #[tokio::test]
 async fn a_generated_instance_id_does_not_change() {
-    let node = Node::start().await;
+    let node = EmbeddedNode::start().await;
     let session = Session::connect(&node).await;
     let mut body: Value =
         serde_json::from_str(&request("registerInstance", "store", 1)).expect("JSON");
@@ -222,7 +224,7 @@ async fn a_generated_instance_id_does_not_change() {
 
 #[tokio::test]
 async fn rosters_own_api_registers_both_kinds() {
-    let node = Node::start().await;
+    let node = EmbeddedNode::start().await;
     let post = async |ephemeral: Value| {
         let body = json!({"service": "store", "ip": "10.7.7.7", "port": 1, "ephemeral": ephemeral});
         // Without a `Content-Type`.
@@ -260,7 +262,7 @@ async fn rosters_own_api_registers_both_kinds() {
 
 #[tokio::test]
 async fn reads_can_be_strong() {
-    let node = Node::start().await;
+    let node = EmbeddedNode::start().await;
     let session = Session::connect(&node).await;
     register(&session.client, "store", 1).await;
     for path in [

@@ -3,7 +3,7 @@
 use serde_json::{Value, json};
 
 use crate::support::{
-    HttpRequest, Node,
+    EmbeddedNode, HttpRequest, Node,
     auth::{ask, done, read, start_as_recorded, user},
 };
 
@@ -43,7 +43,7 @@ async fn publish(node: &Node, token: &str, name: &str, content: &str) {
 
 #[tokio::test]
 async fn a_planned_clone_is_refused_after_a_change_of_its_source_or_its_target() {
-    let node = Node::start().await;
+    let node = EmbeddedNode::start().await;
     let content = async || node.get(&format!("{CONTENT}?dataId=prod")).await["content"].take();
     let clone = json!({"dataId": "dev", "toDataId": "prod", "overwrite": true});
     publish(&node, "", "dev", "1").await;
@@ -70,7 +70,7 @@ async fn a_planned_clone_is_refused_after_a_change_of_its_source_or_its_target()
 
 #[tokio::test]
 async fn only_one_of_several_concurrent_planned_changes_is_made() {
-    let node = Node::start().await;
+    let node = EmbeddedNode::start().await;
     publish(&node, "", "a", "old").await;
     let mut requests = Vec::new();
     for number in 0..8 {
@@ -92,7 +92,7 @@ async fn only_one_of_several_concurrent_planned_changes_is_made() {
 
 #[tokio::test]
 async fn a_plan_warns_if_the_protection_threshold_leaves_only_unhealthy_instances() {
-    let node = Node::start().await;
+    let node = EmbeddedNode::start().await;
     let instance = json!({"service": "cart", "ip": "127.0.0.9", "port": 1});
     post(&node, "", "/roster/v1/instances", &instance).await;
     node.instance("POST", "cart", 2, "&healthy=false").await;
@@ -109,7 +109,7 @@ async fn a_plan_warns_if_the_protection_threshold_leaves_only_unhealthy_instance
 
 #[tokio::test]
 async fn the_steps_of_a_plan_add_up() {
-    let node = Node::start().await;
+    let node = EmbeddedNode::start().await;
     for (port, cluster) in [(1, "east"), (2, "west")] {
         let instance =
             json!({"service": "cart", "ip": "127.0.0.9", "port": port, "cluster": cluster});
@@ -149,7 +149,7 @@ async fn the_steps_of_a_plan_add_up() {
 /// Starts a node with permissions, whose configs `db` and `guess` have the content `secret`. So
 /// does a gray release of `db`. Returns the tokens of the admin, and of a user who may write all
 /// configs but read only `guess`.
-async fn start_with_secrets() -> (Node, String, String) {
+async fn start_with_secrets() -> (EmbeddedNode, String, String) {
     let (node, admin) = start_as_recorded("a long password").await;
     let writer = user(&node, &admin, "writer", "public:*:*", "w").await;
     let may_read =

@@ -13,7 +13,7 @@ use tokio::{
     net::{TcpListener, TcpSocket},
 };
 
-use crate::support::{DEADLINE, HttpRequest, Node};
+use crate::support::{DEADLINE, EmbeddedNode, HttpRequest, Node};
 
 /// A socket with a port of its own. Until it listens, Linux refuses connections, and macOS ignores
 /// them.
@@ -96,7 +96,7 @@ async fn until_instance(node: &Node, service: &str, port: u16, holds: fn(&Value)
 #[tokio::test]
 #[cfg_attr(not(target_os = "linux"), ignore = "needs reserved ports")]
 async fn a_dead_port_is_unhealthy_until_somebody_listens() {
-    let node = Node::start().await;
+    let node = EmbeddedNode::start().await;
     prepare(&node, "tcp", json!({"type": "tcp"})).await;
     let ((dead, port), (alive, other)) = (closed(), closed());
     let _alive = alive.listen(16).expect("listens");
@@ -162,7 +162,7 @@ async fn web_server(status: Arc<AtomicU16>) -> u16 {
 async fn an_http_check_needs_the_expected_status() {
     let status = Arc::new(AtomicU16::new(204));
     let port = web_server(status.clone()).await;
-    let node = Node::start().await;
+    let node = EmbeddedNode::start().await;
     prepare(
         &node,
         "web",
@@ -265,7 +265,7 @@ async fn a_mysql_check_reads_the_greeting() {
             }
         }
     });
-    let node = Node::start().await;
+    let node = EmbeddedNode::start().await;
     prepare(&node, "db", json!({"type": "mysql"})).await;
     register(&node, "db", port).await;
     let shown = until_unhealthy(&node, "db", port).await;
@@ -281,7 +281,7 @@ async fn a_mysql_check_reads_the_greeting() {
 
 #[tokio::test]
 async fn illegal_checks_are_refused() {
-    let node = Node::start().await;
+    let node = EmbeddedNode::start().await;
     node.ok("POST", "/nacos/v2/ns/service?serviceName=s&ephemeral=false")
         .await;
     for (checker, why) in [
@@ -336,7 +336,7 @@ async fn illegal_checks_are_refused() {
 
 #[tokio::test]
 async fn a_check_is_shown_as_it_was_set_but_without_its_password() {
-    let node = Node::start().await;
+    let node = EmbeddedNode::start().await;
     node.ok("POST", "/nacos/v2/ns/service?serviceName=s&ephemeral=false")
         .await;
     let set_and_read = async |checker: &Value| {
@@ -364,7 +364,7 @@ async fn a_check_is_shown_as_it_was_set_but_without_its_password() {
 
 #[tokio::test]
 async fn only_an_explicit_null_removes_a_protection_threshold() {
-    let node = Node::start().await;
+    let node = EmbeddedNode::start().await;
     node.ok("POST", "/nacos/v2/ns/service?serviceName=s&ephemeral=false")
         .await;
     let threshold = async || {
@@ -440,7 +440,7 @@ async fn assert_shown_as(node: &Node, probing: Probing) {
 #[tokio::test]
 async fn an_instance_at_an_excluded_address_is_shown_as_not_checked() {
     // The nodes of these tests probe no host names.
-    let node = Node::start().await;
+    let node = EmbeddedNode::start().await;
     let target = "/nacos/v2/ns/instance?serviceName=ledger&ip=localhost&port=1&ephemeral=false";
     node.ok("POST", target).await;
     assert_shown_as(&node, Probing::NotChecked).await;
@@ -449,7 +449,7 @@ async fn an_instance_at_an_excluded_address_is_shown_as_not_checked() {
 
 #[tokio::test]
 async fn an_instance_is_shown_as_not_checked_once_its_check_is_off() {
-    let node = Node::start().await;
+    let node = EmbeddedNode::start().await;
     let (socket, port) = closed();
     let _listener = socket.listen(128).expect("listens");
     register(&node, "ledger", port).await;

@@ -4,7 +4,7 @@
 use serde_json::Value;
 
 use crate::support::{
-    HttpAnswer, HttpRequest, Node, Session,
+    EmbeddedNode, HttpAnswer, HttpRequest, Node, Session,
     auth::{ADMIN, auth_on, log_in},
     encoded, parsed,
 };
@@ -23,7 +23,7 @@ async fn post(node: &Node, target: &str, headers: &[Header<'_>], form: &str) -> 
 
 #[tokio::test]
 async fn the_index_page_is_the_login_form_with_status_200() {
-    let node = Node::start_with(auth_on).await;
+    let node = EmbeddedNode::start_with(auth_on).await;
     for (index, prefix) in [
         ("/", ""),
         ("/nacos/", "/nacos"),
@@ -40,7 +40,7 @@ async fn the_index_page_is_the_login_form_with_status_200() {
 
 #[tokio::test]
 async fn a_session_needs_no_host_and_stays_below_the_context_path() {
-    let node = Node::start_with(auth_on).await;
+    let node = EmbeddedNode::start_with(auth_on).await;
     log_in(&node, "nacos", ADMIN).await;
     let form = encoded(&[("username", "nacos"), ("password", ADMIN)]);
     let (login, logout) = ("/nacos/console/login", "/nacos/console/logout");
@@ -81,7 +81,7 @@ async fn a_session_needs_no_host_and_stays_below_the_context_path() {
 
 #[tokio::test]
 async fn the_cookie_of_another_application_hides_none_of_the_console() {
-    let node = Node::start_with(auth_on).await;
+    let node = EmbeddedNode::start_with(auth_on).await;
     let token = log_in(&node, "nacos", ADMIN).await;
     let cookies = format!("user=张三; roster-session={token}; roster-language=zh");
     let headers = [("Cookie", cookies.as_str()), CONSOLE];
@@ -97,7 +97,7 @@ async fn the_cookie_of_another_application_hides_none_of_the_console() {
 #[tokio::test]
 async fn the_header_of_the_console_helps_no_other_site() {
     let listed = "http://ops.example.com";
-    let node = Node::start_with(|raw| raw.cors_origins = listed.parse().ok()).await;
+    let node = EmbeddedNode::start_with(|raw| raw.cors_origins = listed.parse().ok()).await;
     for (headers, status) in [
         (&[PAGE, CONSOLE][..], 200),
         (&[("Origin", listed), CONSOLE], 200),
@@ -126,7 +126,7 @@ async fn the_header_of_the_console_helps_no_other_site() {
 
 #[tokio::test]
 async fn each_other_login_is_preferred_to_a_basic_header() {
-    let node = Node::start_with(auth_on).await;
+    let node = EmbeddedNode::start_with(auth_on).await;
     let token = log_in(&node, "nacos", ADMIN).await;
     let of_proxy = ("Authorization", "Basic Z2F0ZTprZWVwZXI=");
     let of_admin = ("Authorization", "Basic bmFjb3M6YW4gYWRtaW4=");
@@ -173,7 +173,7 @@ async fn each_other_login_is_preferred_to_a_basic_header() {
 
 #[tokio::test]
 async fn a_stranger_learns_that_the_admin_exists_and_sets_no_password() {
-    let node = Node::start_with(auth_on).await;
+    let node = EmbeddedNode::start_with(auth_on).await;
     log_in(&node, "nacos", ADMIN).await;
     for target in ["/nacos/v1/auth/users/admin", "/nacos/v3/auth/user/admin"] {
         let answer = post(&node, target, &[], "password=taken-over").await;
@@ -190,7 +190,8 @@ async fn a_stranger_learns_that_the_admin_exists_and_sets_no_password() {
 #[tokio::test]
 async fn the_server_state_and_the_connections_have_true_values() {
     let node =
-        Node::start_with(|raw| raw.max_config_bytes = Some("5kB".parse().expect("a size"))).await;
+        EmbeddedNode::start_with(|raw| raw.max_config_bytes = Some("5kB".parse().expect("a size")))
+            .await;
     let state = node.get("/nacos/v1/console/server/state").await;
     assert_eq!(state.get("function_mode"), Some(&Value::Null));
     assert_eq!(state["maxContent"], "5000");

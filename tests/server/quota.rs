@@ -2,10 +2,10 @@
 
 use serde_json::json;
 
-use crate::support::{Node, Session, encoded, instance, named};
+use crate::support::{EmbeddedNode, Session, encoded, instance, named};
 
-async fn start() -> Node {
-    Node::start_with(|settings| {
+async fn start() -> EmbeddedNode {
+    EmbeddedNode::start_with(|settings| {
         settings.instance_quota = "*=2, large=3".parse().ok();
         settings.config_quota = "small=1".parse().ok();
     })
@@ -96,7 +96,7 @@ async fn a_full_namespace_takes_changes_but_no_new_configs() {
 
 #[tokio::test]
 async fn doctor_warns_before_a_namespace_has_no_bytes_left() {
-    let node = Node::start_with(|settings| {
+    let node = EmbeddedNode::start_with(|settings| {
         settings.storage_quota = "shop=30000".parse().ok();
     })
     .await;
@@ -130,7 +130,7 @@ async fn doctor_warns_before_a_namespace_has_no_bytes_left() {
 
 #[tokio::test]
 async fn a_large_health_check_is_refused() {
-    let node = Node::start().await;
+    let node = EmbeddedNode::start().await;
     let register = "/nacos/v1/ns/instance?serviceName=web&ip=127.0.0.1&port=1&ephemeral=false";
     node.ok("POST", register).await;
 

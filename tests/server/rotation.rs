@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 use crate::{
     sessions::token_of_nacos,
     support::{
-        DEADLINE, HttpRequest, Node, Session,
+        DEADLINE, EmbeddedNode, HttpRequest, Node, Session,
         auth::{
             ADMIN, ask, call_signed, closed, done, log_in, post_json, read, start_as_recorded, user,
         },
@@ -24,7 +24,7 @@ const HOUR: u64 = 3_600_000;
 
 /// Starts a node whose user `app` may use the namespace `public`, with the password `pw`. Returns
 /// the tokens of the admin and of that user.
-async fn start() -> (Node, String, String) {
+async fn start() -> (EmbeddedNode, String, String) {
     let (node, admin) = start_as_recorded(ADMIN).await;
     let app = user(&node, &admin, "app", "public:*:*", "rw").await;
     (node, admin, app)

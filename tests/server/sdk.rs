@@ -11,9 +11,9 @@ use nacos_sdk::api::{
 };
 use tokio::sync::watch;
 
-use crate::support::{DEADLINE, Node, Session};
+use crate::support::{DEADLINE, EmbeddedNode, Session};
 
-async fn client(node: &Node) -> NamingService {
+async fn client(node: &EmbeddedNode) -> NamingService {
     let main = node.server().addresses()[0];
     let props = ClientProps::new()
         .server_addr(main.to_string())
@@ -110,7 +110,7 @@ async fn all(client: &NamingService, service: &str, clusters: &[&str]) -> List {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_listener_gets_each_change_of_another_client() {
-    let node = Node::start().await;
+    let node = EmbeddedNode::start().await;
     let (publisher, watcher) = (client(&node).await, client(&node).await);
     let orders = "orders".to_owned();
     let listener = subscribe(&watcher, "orders").await;
@@ -156,7 +156,7 @@ async fn a_listener_gets_each_change_of_another_client() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_client_gets_nothing_after_it_unsubscribed() {
-    let node = Node::start().await;
+    let node = EmbeddedNode::start().await;
     let (publisher, watcher) = (client(&node).await, client(&node).await);
     let (gone, stays) = (
         subscribe(&watcher, "orders").await,
@@ -187,7 +187,7 @@ async fn a_client_gets_nothing_after_it_unsubscribed() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_client_that_reconnects_keeps_its_instances_and_subscriptions() {
-    let node = Node::start().await;
+    let node = EmbeddedNode::start().await;
     let (publisher, watcher) = (client(&node).await, client(&node).await);
     let listener = subscribe(&watcher, "orders").await;
     publisher
@@ -240,7 +240,7 @@ async fn a_client_that_reconnects_keeps_its_instances_and_subscriptions() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_persistent_instance_stays_after_its_client_is_gone() {
-    let node = Node::start().await;
+    let node = EmbeddedNode::start().await;
     let (publisher, watcher) = (client(&node).await, client(&node).await);
     let listener = subscribe(&watcher, "store").await;
     let kept = ServiceInstance {
@@ -272,7 +272,7 @@ async fn a_persistent_instance_stays_after_its_client_is_gone() {
 /// no error.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_long_list_arrives_whole_while_other_clients_get_it_compressed() {
-    let node = Node::start().await;
+    let node = EmbeddedNode::start().await;
     let mut other = Session::connect(&node).await;
     other.client.accepts_gzip = true;
     let sdk = client(&node).await;

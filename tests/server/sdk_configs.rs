@@ -8,13 +8,13 @@ use nacos_sdk::api::{
     props::ClientProps,
 };
 
-use crate::{sdk::Listener, support::Node};
+use crate::{sdk::Listener, support::EmbeddedNode};
 
 /// How long a listener may take. Usually it gets a change at once. If it misses one, the SDK only
 /// looks again after 60 s.
 const NOTIFICATION_TIMEOUT: Duration = Duration::from_secs(45);
 
-async fn client(node: &Node) -> ConfigService {
+async fn client(node: &EmbeddedNode) -> ConfigService {
     let props = ClientProps::new()
         .server_addr(node.server().addresses()[0].to_string())
         .app_name("roster-tests");
@@ -53,7 +53,7 @@ impl ConfigChangeListener for Listener<String> {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_listener_gets_each_change_of_a_config() {
-    let node = Node::start().await;
+    let node = EmbeddedNode::start().await;
     let (writer, reader) = (client(&node).await, client(&node).await);
     write(&writer, "a: 1").await;
 
@@ -75,7 +75,7 @@ async fn a_listener_gets_each_change_of_a_config() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_config_is_replaced_only_with_its_md5_and_can_be_removed() {
-    let node = Node::start().await;
+    let node = EmbeddedNode::start().await;
     let client = client(&node).await;
     let swap = |text: &str, md5: &str| {
         let ((id, group), text, md5) = (rates(), text.to_owned(), md5.to_owned());

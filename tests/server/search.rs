@@ -2,7 +2,7 @@
 
 use serde_json::{Value, json};
 
-use crate::support::{Node, auth};
+use crate::support::{EmbeddedNode, Node, auth};
 
 async fn search(node: &Node, query: &str) -> Value {
     node.get(&format!("/roster/v1/services/search?{query}"))
@@ -20,7 +20,7 @@ fn names(page: &Value) -> Vec<&str> {
 
 #[tokio::test]
 async fn services_are_found_by_name_address_and_metadata() {
-    let node = Node::start().await;
+    let node = EmbeddedNode::start().await;
     for (service, more) in [
         ("orders", "ip=10.0.0.1&port=80&metadata=zone%3Db"),
         ("old-orders", "ip=10.0.0.2&port=80&namespaceId=prod"),

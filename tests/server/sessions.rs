@@ -7,7 +7,7 @@ use tokio::net::UdpSocket;
 
 use crate::{
     support::{
-        HttpRequest, JAVA, Node, Session, Subscriber, Watch,
+        EmbeddedNode, HttpRequest, JAVA, Node, Session, Subscriber, Watch,
         auth::{ask, closed, done, log_in, signed, start_as_recorded, user},
     },
     xds,
@@ -42,13 +42,13 @@ pub fn token_of_nacos(user: &str) -> String {
 }
 
 /// Opens all kinds of streams as `ann`. `end` gets the tokens of the admin and of `ann`.
-async fn everything_ends(end: impl AsyncFn(&Node, &str, &str)) {
+async fn everything_ends(end: impl AsyncFn(&EmbeddedNode, &str, &str)) {
     everything_ends_and_this_password_works("pw", end).await;
 }
 
 async fn everything_ends_and_this_password_works(
     password: &str,
-    end: impl AsyncFn(&Node, &str, &str),
+    end: impl AsyncFn(&EmbeddedNode, &str, &str),
 ) {
     for is_of_nacos in [false, true] {
         let (node, admin) = start_as_recorded("an admin").await;
@@ -90,7 +90,7 @@ async fn everything_ends_and_this_password_works(
             send("GET", &polling, ("User-Agent", "Nacos-Java-Client:v1.4.8")).await,
             200
         );
-        let subscribers = |node: &Node| node.stats().size.subscribers;
+        let subscribers = |node: &EmbeddedNode| node.stats().size.subscribers;
         assert_eq!(subscribers(&node), 2);
         let mut watch = Watch::open(node.http_port(), "", &token).await;
         watch.follow().await;

@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 use tokio::{io::AsyncWriteExt, process::Command};
 
 use crate::support::{
-    DEADLINE, HttpRequest, Issuer, Node, Session, Watch,
+    DEADLINE, EmbeddedNode, HttpRequest, Issuer, Node, Session, Watch,
     auth::{ADMIN, ask, auth_on, done, log_in, signed, user},
     data_directory, encoded, instance, named, parsed, roster, until,
 };
@@ -17,8 +17,8 @@ pub const SERVICES: &str = "/roster/v1/services";
 
 /// Starts a node at which the group `shop-team` may use the namespace `public`. Returns a token of
 /// the local admin.
-pub async fn start(issuer: &Issuer) -> (Node, String) {
-    let node = Node::start_with(|raw| {
+pub async fn start(issuer: &Issuer) -> (EmbeddedNode, String) {
+    let node = EmbeddedNode::start_with(|raw| {
         auth_on(raw);
         issuer.configure(raw, "platform=ROLE_ADMIN,shop-team=shop");
     })
@@ -264,7 +264,7 @@ async fn a_logout_or_a_revoked_key_ends_the_watch_of_a_providers_token() {
 #[tokio::test]
 async fn a_session_counts_only_while_its_provider_is_configured() {
     let issuer = Issuer::start().await;
-    let other = Node::start_with(auth_on).await;
+    let other = EmbeddedNode::start_with(auth_on).await;
     let other_admin = log_in(&other, "nacos", ADMIN).await;
     let (node, admin) = start(&issuer).await;
     let key = json!({"key": base64::prelude::BASE64_STANDARD.encode([7; 32])});
@@ -328,7 +328,7 @@ async fn a_node_that_restarts_while_the_provider_is_down_uses_the_stored_keys() 
     let issuer = Issuer::start().await;
     let data = data_directory();
     let start = || {
-        Node::start_with(|raw| {
+        EmbeddedNode::start_with(|raw| {
             auth_on(raw);
             issuer.configure(raw, "platform=ROLE_ADMIN");
             raw.data = Some(data.path().to_owned());
@@ -357,7 +357,7 @@ async fn a_node_that_restarts_while_the_provider_is_down_uses_the_stored_keys() 
 #[tokio::test]
 async fn the_roles_claim_may_have_dots_in_its_names() {
     let issuer = Issuer::start().await;
-    let node = Node::start_with(|raw| {
+    let node = EmbeddedNode::start_with(|raw| {
         auth_on(raw);
         issuer.configure(raw, "shop=ROLE_ADMIN");
         raw.oidc_roles_claim = Some("kubernetes.io.namespace".into());
@@ -423,7 +423,7 @@ async fn a_display_name_is_shown_next_to_the_identity_and_never_replaces_it() {
 async fn doctor_warns_of_the_audience_that_keycloak_gives_to_all_applications() {
     let issuer = Issuer::start().await;
     for (audiences, warns) in [("roster,account", true), ("roster,accounting", false)] {
-        let node = Node::start_with(|raw| {
+        let node = EmbeddedNode::start_with(|raw| {
             auth_on(raw);
             issuer.configure(raw, "platform=ROLE_ADMIN");
             raw.oidc_audiences = audiences.parse().ok();
@@ -467,7 +467,7 @@ async fn run(home: &Path, server: &str, words: &str, input: &str) -> (bool, Stri
 
 #[tokio::test]
 async fn roster_login_keeps_a_token_in_a_private_file_for_one_address_until_the_logout() {
-    let node = Node::start_with(auth_on).await;
+    let node = EmbeddedNode::start_with(auth_on).await;
     log_in(&node, "nacos", ADMIN).await;
     let home = tempfile::tempdir().expect("a directory");
     let [server, alias] =

@@ -4,7 +4,7 @@
 use serde_json::json;
 
 use crate::support::{
-    DEADLINE, HttpAnswer, HttpRequest, Node, Session,
+    DEADLINE, EmbeddedNode, HttpAnswer, HttpRequest, Node, Session,
     auth::{ADMIN, call_signed, done, read, start_as_recorded, user},
     eventually, instance, named, parsed, roster, until,
 };
@@ -28,7 +28,7 @@ async fn page(node: &Node, target: &str, token: &str) -> String {
 
 /// Starts a node with permissions, whose namespace `prod` has a config and the service `orders`.
 /// Returns a token of the admin.
-async fn start_with_prod() -> (Node, String) {
+async fn start_with_prod() -> (EmbeddedNode, String) {
     let (node, admin) = start_as_recorded(ADMIN).await;
     let config = "/nacos/v1/cs/configs?tenant=prod&group=g&dataId=first&content=a";
     done(&node, "POST", config, &admin).await;

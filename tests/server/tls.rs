@@ -11,7 +11,7 @@ use tokio::{
 };
 use tokio_rustls::{TlsConnector, client::TlsStream, rustls::pki_types::ServerName};
 
-use crate::support::{Certificates, DEADLINE, Node, RawClient, SETUP, Session};
+use crate::support::{Certificates, DEADLINE, EmbeddedNode, RawClient, SETUP, Session};
 
 async fn connect(
     connector: &TlsConnector,
@@ -45,8 +45,8 @@ async fn node(
     certificates: &Certificates,
     mode: &str,
     change: impl FnOnce(&mut RawSettings),
-) -> Node {
-    Node::start_with(|settings| {
+) -> EmbeddedNode {
+    EmbeddedNode::start_with(|settings| {
         certificates.give("n1", mode, settings);
         change(settings);
     })

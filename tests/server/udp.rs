@@ -6,7 +6,7 @@ use std::io::{Write, stderr};
 
 use serde_json::json;
 
-use crate::support::{Datagram, JAVA, Node, Session, Subscriber};
+use crate::support::{Datagram, EmbeddedNode, JAVA, Node, Session, Subscriber};
 
 const LIST: &str = "/nacos/v1/ns/instance/list?serviceName=s&clientIP=127.0.0.1&udpPort=UDP_PORT";
 
@@ -21,7 +21,7 @@ async fn subscribed(node: &Node) -> (Subscriber, Datagram) {
 
 #[tokio::test]
 async fn a_poll_subscribes_to_pushes_that_all_come_from_one_socket() {
-    let node = Node::start().await;
+    let node = EmbeddedNode::start().await;
     let (subscriber, first) = subscribed(&node).await;
     assert!(first.ports().is_empty());
     assert!(!first.compressed);
@@ -37,7 +37,7 @@ async fn a_poll_subscribes_to_pushes_that_all_come_from_one_socket() {
 
 #[tokio::test]
 async fn a_long_datagram_is_compressed() {
-    let node = Node::start().await;
+    let node = EmbeddedNode::start().await;
     for port in 1..=6 {
         node.instance("POST", "s", port, "").await;
     }
@@ -51,7 +51,7 @@ async fn a_long_datagram_is_compressed() {
 
 #[tokio::test]
 async fn only_suitable_clients_with_a_valid_address_are_subscribed() {
-    let node = Node::start().await;
+    let node = EmbeddedNode::start().await;
     let subscriber = Subscriber::new().await;
     for agent in [
         "curl/8.0",
@@ -95,7 +95,7 @@ async fn only_suitable_clients_with_a_valid_address_are_subscribed() {
 
 #[tokio::test]
 async fn polls_of_all_api_versions_subscribe() {
-    let node = Node::start().await;
+    let node = EmbeddedNode::start().await;
     let spellings = [
         (
             LIST.to_owned(),
@@ -131,7 +131,7 @@ async fn polls_of_all_api_versions_subscribe() {
 
 #[tokio::test]
 async fn datagrams_that_are_no_acks_are_ignored() {
-    let node = Node::start().await;
+    let node = EmbeddedNode::start().await;
     let subscriber = Subscriber::new().await;
     subscriber.poll(&node, LIST, JAVA).await;
     let push = subscriber.receive().await;
@@ -158,7 +158,7 @@ async fn datagrams_that_are_no_acks_are_ignored() {
 
 #[tokio::test]
 async fn a_list_that_is_too_large_for_a_datagram_does_not_delay_others() {
-    let node = Node::start().await;
+    let node = EmbeddedNode::start().await;
     let session = Session::connect(&node).await;
     let noise = |seed: u64| -> String {
         let mut rng = fastrand::Rng::with_seed(seed);
@@ -200,7 +200,7 @@ async fn a_node_on_all_ipv6_addresses_serves_both_families() {
         writeln!(stderr(), "\nskipped: this machine has no IPv6").ok();
         return;
     }
-    let node = Node::start_with(|settings| {
+    let node = EmbeddedNode::start_with(|settings| {
         settings.host = "::".parse().ok();
         crate::support::auth::auth_on(settings);
     })
@@ -224,7 +224,7 @@ async fn one_socket_reaches_ipv4_and_ipv6_clients() {
         writeln!(stderr(), "\nskipped: this machine has no IPv6").ok();
         return;
     }
-    let node = Node::start_with(|settings| {
+    let node = EmbeddedNode::start_with(|settings| {
         settings.host = Some([0, 0, 0, 0].into());
         settings.auth = "off".parse().ok();
     })

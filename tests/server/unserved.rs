@@ -1,6 +1,6 @@
 //! Clients of the features that Roster does not have: locks, and the AI registries of Nacos 3.
 
-use crate::support::{HttpRequest, Node, SETUP, Session, parsed};
+use crate::support::{EmbeddedNode, HttpRequest, Node, SETUP, Session, parsed};
 
 /// The problems that `roster doctor` reports about such clients.
 async fn problems(node: &Node) -> Vec<String> {
@@ -23,7 +23,7 @@ fn names(problems: &[String], client: &str, feature: &str) -> bool {
 /// nacos-mcp-router 0.2.2 begins with the first path. To it, a 404 means an unknown MCP server.
 #[tokio::test]
 async fn the_http_apis_for_ai_say_that_they_are_not_served() {
-    let node = Node::start().await;
+    let node = EmbeddedNode::start().await;
     assert_eq!(node.http("GET", "/nacos/v3/admin/aim").await.0, 404);
     assert!(problems(&node).await.is_empty());
 
@@ -52,7 +52,7 @@ async fn the_http_apis_for_ai_say_that_they_are_not_served() {
 /// throws without a request. The application may end with that.
 #[tokio::test]
 async fn doctor_names_a_client_that_only_connects_for_such_a_feature() {
-    let node = Node::start().await;
+    let node = EmbeddedNode::start().await;
     let _naming = Session::connect(&node).await;
     assert!(problems(&node).await.is_empty());
 
@@ -72,7 +72,7 @@ async fn doctor_names_a_client_that_only_connects_for_such_a_feature() {
 
 #[tokio::test]
 async fn doctor_names_a_client_that_sends_such_a_request() {
-    let node = Node::start().await;
+    let node = EmbeddedNode::start().await;
     let session = Session::connect(&node).await;
 
     for (kind, feature) in [

@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 use tokio::time::timeout;
 use tonic::{Streaming, metadata::MetadataValue};
 
-use crate::support::{DEADLINE, Node, Session, Watch, auth, skip_time};
+use crate::support::{DEADLINE, EmbeddedNode, Node, Session, Watch, auth, skip_time};
 
 /// How often a node sends something to a watcher whose services do not change.
 const KEEP_ALIVE: Duration = Duration::from_secs(10);
@@ -22,7 +22,7 @@ async fn begin(node: &Node, query: &str) -> Watch {
 
 #[tokio::test]
 async fn watchers_get_the_changes_of_the_services_that_they_asked_for() {
-    let node = Node::start().await;
+    let node = EmbeddedNode::start().await;
     node.instance("POST", "orders", 80, "").await;
 
     let (orders, bills) = (("orders", 81), ("bills", 90));
@@ -54,7 +54,7 @@ async fn watchers_get_the_changes_of_the_services_that_they_asked_for() {
 
 #[tokio::test]
 async fn the_revision_of_a_watcher_decides_what_it_gets_first() {
-    let node = Node::start().await;
+    let node = EmbeddedNode::start().await;
     node.instance("POST", "orders", 81, "").await;
     node.instance("POST", "bills", 90, "").await;
     let revision = begin(&node, "").await.revision;
@@ -89,7 +89,7 @@ async fn the_revision_of_a_watcher_decides_what_it_gets_first() {
 
 #[tokio::test]
 async fn a_node_that_stops_ends_its_watches_so_that_clients_move() {
-    let node = Node::start().await;
+    let node = EmbeddedNode::start().await;
     let mut watch = begin(&node, "").await;
 
     // An idle watch notices the stop at its next keep-alive, unless the process ends before.
@@ -102,7 +102,7 @@ async fn a_node_that_stops_ends_its_watches_so_that_clients_move() {
 
 #[tokio::test]
 async fn one_change_of_a_service_with_10_000_instances_is_short() {
-    let node = Node::start().await;
+    let node = EmbeddedNode::start().await;
     let instance = |port: u16| json!({"ip": "10.0.0.1", "port": port, "metadata": {"zone": "a", "version": "1.2.3"}});
     let all: Vec<Value> = (1..=10_000).map(instance).collect();
     let session = Session::connect(&node).await;
@@ -128,7 +128,7 @@ async fn one_change_of_a_service_with_10_000_instances_is_short() {
 
 /// Starts a node with permissions and three services, of which `ann` may read `orders`. Returns the
 /// tokens of the admin and of `ann`.
-async fn start_with_ann() -> (Node, String, String) {
+async fn start_with_ann() -> (EmbeddedNode, String, String) {
     let (node, admin) = auth::start_as_recorded("secret").await;
     for service in ["orders", "bills", "users"] {
         node.instance("POST", service, 80, &format!("&accessToken={admin}"))
@@ -236,7 +236,7 @@ async fn next(events: &mut Streaming<WatchEvent>) -> GrpcEvent {
 
 #[tokio::test]
 async fn grpc_has_the_same_events_and_revisions() {
-    let node = Node::start().await;
+    let node = EmbeddedNode::start().await;
     node.instance("POST", "orders", 80, "").await;
     let mut events = over_grpc(&node, "", "").await.expect("open");
 

@@ -9,7 +9,7 @@ use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Code, Streaming, metadata::MetadataValue};
 
 use crate::support::{
-    DEADLINE, ENDPOINTS, Node, until,
+    DEADLINE, ENDPOINTS, EmbeddedNode, Node, until,
     xds::{CLUSTER, LISTENER, connect, ports},
 };
 
@@ -109,7 +109,7 @@ async fn register(node: &Node, port: u16, more: &str) {
 
 #[tokio::test]
 async fn a_grpc_client_is_led_from_the_name_to_the_instances() {
-    let node = Node::start().await;
+    let node = EmbeddedNode::start().await;
     let mut stream = Stream::open(&node, None).await.expect("open");
     stream.ask(LISTENER, &["orders"], "");
     let listener = stream.next().await;
@@ -145,7 +145,7 @@ async fn a_grpc_client_is_led_from_the_name_to_the_instances() {
 
 #[tokio::test]
 async fn a_refusal_can_ask_for_another_name() {
-    let node = Node::start().await;
+    let node = EmbeddedNode::start().await;
     register(&node, 80, "").await;
     let mut stream = Stream::open(&node, None).await.expect("open");
     stream.ask(ENDPOINTS, &["bills"], "");
@@ -167,7 +167,7 @@ async fn a_refusal_can_ask_for_another_name() {
 
 #[tokio::test]
 async fn the_java_client_loses_the_cluster_for_a_moment_when_a_service_is_empty() {
-    let node = Node::start().await;
+    let node = EmbeddedNode::start().await;
     register(&node, 80, "").await;
     let mut stream = Stream::open(&node, None).await.expect("open");
     stream.ask_as("gRPC Java", CLUSTER, &[ORDERS], "");
@@ -210,7 +210,7 @@ async fn changes(
 
 #[tokio::test]
 async fn envoy_gets_all_services_and_then_only_changes() {
-    let node = Node::start().await;
+    let node = EmbeddedNode::start().await;
     register(&node, 80, "").await;
     let (requests, receiver) = channel(16);
     let opened = connect(&node)
@@ -267,7 +267,7 @@ async fn try_stream(node: &Node, request: &DiscoveryRequest) -> (Stream, Code) {
 
 #[tokio::test]
 async fn the_streams_of_a_caller_share_its_memory_budget() {
-    let node = Node::start_with(|settings| {
+    let node = EmbeddedNode::start_with(|settings| {
         settings.max_inflight_bytes = Some("1MiB".parse().expect("a size"));
     })
     .await;

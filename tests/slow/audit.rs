@@ -6,8 +6,8 @@ use std::fs;
 use serde_json::{Value, json};
 
 use crate::support::{
-    Cluster, DEADLINE, LONG_WRITE_TIMEOUT, Node, eventually, leader, publish_with_retries, run_at,
-    run_cluster, same_state, until, wait_for_voters,
+    Cluster, DEADLINE, LONG_WRITE_TIMEOUT, Node, NodeProcess, eventually, leader,
+    publish_with_retries, run_at, run_cluster, same_state, until, wait_for_voters,
 };
 
 /// What [`make_changes`] leaves in the trail for good: each operation with its target.
@@ -23,7 +23,7 @@ const ACCEPTED: [(&str, &str); 5] = [
 async fn trail(node: &Node, query: &str, holds: impl Fn(&Value) -> bool) -> Value {
     let target = format!("/roster/v1/access/audit?{query}");
     until(&target, DEADLINE, async || {
-        node.get(&target).await.filter(&holds)
+        node.try_get(&target).await.filter(&holds)
     })
     .await
 }
@@ -41,15 +41,14 @@ fn find<'a>(report: &'a Value, operation: &str, target: &str) -> Vec<&'a Value> 
 }
 
 /// Makes the changes in [`ACCEPTED`], and one request that is refused.
-async fn make_changes(node: &Node) {
+async fn make_changes(node: &NodeProcess) {
     publish_with_retries(node, "over-http", "hidden-content").await;
     for change in [
         "user?username=alice&password=hidden-password",
         "role?role=sellers&username=alice",
         "permission?role=sellers&resource=prod:*:*&action=r",
     ] {
-        node.ok("POST", &format!("/nacos/v3/auth/{change}"), "")
-            .await;
+        node.ok("POST", &format!("/nacos/v3/auth/{change}")).await;
     }
 
     let config = json!({"tenant": "prod", "group": "g", "dataId": "over-grpc", "content": "a"});
@@ -58,9 +57,9 @@ async fn make_changes(node: &Node) {
     assert_eq!(answer.expect("answered")["resultCode"], 200);
 
     let instance = "/nacos/v1/ns/instance?serviceName=in-use&ip=127.0.0.1&port=80&ephemeral=false";
-    node.ok("POST", instance, "").await;
+    node.ok("POST", instance).await;
     let removal = "/nacos/v1/ns/service?serviceName=in-use";
-    assert_eq!(node.call("DELETE", removal, "").await.0, 400);
+    assert_eq!(node.http("DELETE", removal).await.0, 400);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -74,7 +73,7 @@ async fn accepted_changes_outlive_a_node_that_is_replaced_with_an_empty_director
     let member = json!({"address": cluster.nodes[other].address}).to_string();
     for change in ["demote", "promote"] {
         let target = format!("/roster/v1/cluster/{change}");
-        cluster.nodes[lost].ok("POST", &target, &member).await;
+        cluster.nodes[lost].ok_with("POST", &target, &member).await;
     }
     let member = format!("node {}", cluster.nodes[other].address);
     let mut accepted: Vec<(&str, &str)> = ACCEPTED.to_vec();
@@ -134,7 +133,7 @@ async fn accepted_changes_outlive_a_node_that_is_replaced_with_an_empty_director
     assert!(printed.contains(&warning), "{printed}");
     assert!(printed.contains("over-grpc"), "{printed}");
     assert!(!printed.contains("over-http"), "{printed}");
-    let page = node.ok("GET", "/console/audit", "").await;
+    let page = node.ok("GET", "/console/audit").await;
     assert!(page.contains(&warning), "{page}");
 
     // Nothing is missing from a period that starts after the loss.
@@ -147,7 +146,7 @@ async fn accepted_changes_outlive_a_node_that_is_replaced_with_an_empty_director
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_restart_loses_nothing_and_a_restored_backup_has_the_accepted_changes() {
     let dir = tempfile::tempdir().expect("a directory");
-    let mut node = Node::start_single(dir.path().join("data"), &[]).await;
+    let mut node = NodeProcess::start_single(dir.path().join("data"), &[]).await;
     make_changes(&node).await;
     let backup = dir.path().join("backup");
     let backup = backup.to_str().expect("a text");
@@ -178,7 +177,7 @@ async fn a_restart_loses_nothing_and_a_restored_backup_has_the_accepted_changes(
 async fn the_log_gets_each_entry_if_its_filter_names_the_audit_trail() {
     let dir = tempfile::tempdir().expect("a directory");
     let settings = ["--log", "warn,audit=info", "--log-format", "json"];
-    let node = Node::start_single(dir.path().join("data"), &settings).await;
+    let node = NodeProcess::start_single(dir.path().join("data"), &settings).await;
     make_changes(&node).await;
     let report = trail(&node, "", is_complete).await;
 

@@ -11,9 +11,9 @@ use roster_chaos::shim::{self, ShimFault};
 use tokio::task::JoinSet;
 
 use crate::support::{
-    Cluster, DEADLINE, LONG_WRITE_TIMEOUT, Node, Ports, WriteOutcome, all_show, config, eventually,
-    group, has_config, leader, metric, publish, publish_with_retries, put, put_done, random_text,
-    read, same_state, until,
+    Cluster, DEADLINE, LONG_WRITE_TIMEOUT, NodeProcess, Ports, WriteOutcome, all_show, config,
+    eventually, group, has_config, leader, metric, publish, publish_with_retries, put, put_done,
+    random_text, read, same_state, until,
 };
 
 const SERVICE: &str = "ledger";
@@ -36,7 +36,7 @@ struct Callers {
 }
 
 impl Callers {
-    fn start(nodes: [&Node; 2], from: u64) -> Self {
+    fn start(nodes: [&NodeProcess; 2], from: u64) -> Self {
         let (stop, mut running) = (Arc::<AtomicBool>::default(), JoinSet::new());
         for port in 1..=CALLERS {
             let (node, stop) = (nodes[usize::from(port) % 2].address.clone(), stop.clone());
@@ -106,7 +106,7 @@ async fn a_broken_disk_only_takes_the_vote_of_its_own_node() {
         let watcher = broken.connect("Nacos-Rust-Client:0.8.3").await;
         watcher.subscribe("own").await;
         let register = format!("/nacos/v2/ns/instance?serviceName=own&ip=10.0.0.1&port={port}");
-        broken.ok("POST", &register, "").await;
+        broken.ok("POST", &register).await;
         eventually("the subscriber gets the list", async || {
             watcher.lists().iter().any(|list| list.contains(&port))
         })

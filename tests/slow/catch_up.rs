@@ -38,10 +38,10 @@ async fn a_lagging_node_catches_up_before_it_refuses_or_lists() {
     for (round, (method, target, expected)) in requests.into_iter().enumerate() {
         let name = format!("orders-{round}");
         let create = format!("/nacos/v1/ns/service?serviceName={name}");
-        cluster.nodes[first].ok("POST", &create, "").await;
+        cluster.nodes[first].ok("POST", &create).await;
 
         let target = target.replace("NAME", &name);
-        let body = cluster.nodes[second].ok(method, &target, "").await;
+        let body = cluster.nodes[second].ok(method, &target).await;
         assert!(
             body.contains(&expected.replace("NAME", &name)),
             "{target}: {body}"
@@ -57,7 +57,7 @@ async fn without_a_quorum_one_request_waits_and_none_of_an_sdk() {
     let cluster = Cluster::start_with(&settings).await;
     let (node, others) = cluster.nodes.split_first().expect("three nodes");
     let service = "/nacos/v1/ns/service?serviceName=orders";
-    node.ok("POST", service, "").await;
+    node.ok("POST", service).await;
 
     // A very slow machine may pause this test until the node knows that it has no leader.
     eventually("a request has waited in vain", async || {
@@ -67,11 +67,11 @@ async fn without_a_quorum_one_request_waits_and_none_of_an_sdk() {
             other.signal(Signal::STOP);
         }
 
-        node.ok("GET", "/nacos/v1/ns/instance/list?serviceName=orders", "")
+        node.ok("GET", "/nacos/v1/ns/instance/list?serviceName=orders")
             .await;
         assert_eq!(node.log().matches(GAVE_UP).count(), before);
         for target in [service, "/roster/v1/services", "/console/namespaces"] {
-            node.ok("GET", target, "").await;
+            node.ok("GET", target).await;
         }
 
         for other in others {

@@ -12,19 +12,19 @@ use crate::support::*;
 const CONFIGS: usize = 100;
 
 /// Copies the data directory of a node that does not run.
-fn save(node: &Node) -> PathBuf {
+fn save(node: &NodeProcess) -> PathBuf {
     let copy = node.launch.data.with_extension("copy");
     copy_directory(&node.launch.data, &copy).expect("copies");
     copy
 }
 
-fn roll_back(node: &Node, copy: &Path) {
+fn roll_back(node: &NodeProcess, copy: &Path) {
     fs::remove_dir_all(&node.launch.data).expect("is there");
     copy_directory(copy, &node.launch.data).expect("copies");
 }
 
 /// Damages each place in sled's file that has this text.
-fn damage_value(node: &Node, text: &str) {
+fn damage_value(node: &NodeProcess, text: &str) {
     let file = node.launch.data.join("raft/store/db/db");
     let bytes = fs::read(&file).expect("reads");
     let places = bytes
@@ -40,8 +40,8 @@ fn damage_value(node: &Node, text: &str) {
     );
 }
 
-async fn node_with_configs(dir: &Path) -> Node {
-    let node = Node::start_in(dir.join("data"), None);
+async fn node_with_configs(dir: &Path) -> NodeProcess {
+    let node = NodeProcess::start_in(dir.join("data"), None);
     for number in 0..CONFIGS {
         publish_with_retries(
             &node,
@@ -50,14 +50,15 @@ async fn node_with_configs(dir: &Path) -> Node {
         )
         .await;
         if number == 10 {
-            node.ok("POST", "/roster/v1/cluster/snapshot", "{}").await;
+            node.ok_with("POST", "/roster/v1/cluster/snapshot", "{}")
+                .await;
         }
     }
     node
 }
 
 /// Starts a node. Returns its number of configs, or why it refuses.
-async fn start_and_count(node: &mut Node) -> Result<usize, String> {
+async fn start_and_count(node: &mut NodeProcess) -> Result<usize, String> {
     let logged = node.log().len();
     node.start_again();
     // The store gives a damaged database a minute to open.
@@ -138,7 +139,7 @@ async fn after_a_crash_damage_is_noticed_and_recover_saves_the_rest() {
         "{why}"
     );
     let (status, why) = node
-        .call(
+        .http_with(
             "POST",
             "/nacos/v1/auth/login",
             "username=nacos&password=secret",

@@ -13,7 +13,9 @@ use serde_json::{Value, json};
 use tokio::{net::UdpSocket, time::timeout};
 use tonic::transport::Endpoint;
 
-use crate::support::{Cluster, DEADLINE, MACHINE, Node, POLL_PAUSE, eventually, leader, until};
+use crate::support::{
+    Cluster, DEADLINE, MACHINE, Node, NodeProcess, POLL_PAUSE, eventually, leader, until,
+};
 
 /// All that must stay out of the log contains this word, except for the token.
 const MARKER: &str = "confidential";
@@ -101,14 +103,14 @@ async fn start_cluster(dns_port: u16) -> Cluster {
 async fn log_in(node: &Node) -> String {
     let target = format!("/nacos/v1/auth/login?username=nacos&password={PASSWORD}");
     let token = until("a login", DEADLINE, async || {
-        let (_, body) = node.call("POST", &target, "").await;
+        let (_, body) = node.http("POST", &target).await;
         let body: Value = serde_json::from_str(&body).ok()?;
         body["accessToken"].as_str().map(str::to_owned)
     })
     .await;
 
     let wrong = format!("username=nacos&password={PASSWORD}-mistyped");
-    node.call("POST", "/nacos/v1/auth/login", &wrong).await;
+    node.http_with("POST", "/nacos/v1/auth/login", &wrong).await;
     token
 }
 
@@ -120,7 +122,7 @@ struct GrpcClient {
 }
 
 impl GrpcClient {
-    async fn connect(node: &Node, token: &str) -> Self {
+    async fn connect(node: &NodeProcess, token: &str) -> Self {
         let url = format!("http://127.0.0.1:{}", node.launch.port + GRPC_OFFSET);
         let endpoint = Endpoint::from_shared(url).expect("an address");
         let nacos = NacosChannel {
@@ -159,21 +161,21 @@ impl GrpcClient {
 async fn use_configs(node: &Node, client: &GrpcClient) {
     let token = &client.token;
     let target = format!("/nacos/v1/cs/configs?dataId=app&group=shop&accessToken={token}");
-    node.ok("POST", &format!("{target}&content={CONTENT}"), "")
+    node.ok("POST", &format!("{target}&content={CONTENT}"))
         .await;
-    assert_eq!(node.ok("GET", &target, "").await, CONTENT);
+    assert_eq!(node.ok("GET", &target).await, CONTENT);
 
     let config = json!({"dataId": "db", "group": "shop", "content": CONTENT});
     assert!(client.call("ConfigPublishRequest", &config).await);
     assert!(client.call("ConfigQueryRequest", &config).await);
 
-    node.call("GET", &target.replace('?', "&"), "").await;
+    node.http("GET", &target.replace('?', "&")).await;
     assert!(!client.call("ConfigPublishRequest", &json!(CONTENT)).await);
     assert!(!client.call(FORGERY, &config).await);
 }
 
 /// Subscribes over gRPC and UDP, and registers an instance. Over UDP only the retry gets an ack.
-async fn cause_pushes(node: &Node, client: &GrpcClient) {
+async fn cause_pushes(node: &NodeProcess, client: &GrpcClient) {
     let mut request = json!({"serviceName": "orders", "groupName": "DEFAULT_GROUP"});
     request["subscribe"] = json!(true);
     assert!(client.call("SubscribeServiceRequest", &request).await);
@@ -256,7 +258,7 @@ async fn proposals_and_sync_messages_are_logged_without_their_content() {
         "/nacos/v1/cs/configs?dataId=a&group=G&content=hidden-text",
         "/nacos/v1/ns/instance?serviceName=web&ip=127.0.0.9&port=80&metadata=a%3Dhidden-text",
     ] {
-        cluster.nodes[0].ok("POST", target, "").await;
+        cluster.nodes[0].ok("POST", target).await;
     }
 
     for event in [

@@ -148,7 +148,7 @@ async fn wait_until_known(cluster: &Cluster, port: u16) {
     for node in &cluster.nodes {
         let target = format!("/roster/v1/instances?service={SERVICE}");
         let has_it = async || {
-            node.get(&target)
+            node.try_get(&target)
                 .await
                 .is_some_and(|list| shown(&list).contains(&port))
         };
@@ -280,7 +280,7 @@ async fn a_drain_names_nodes_that_do_not_answer() {
     // Its clients may not have noticed yet that it is down.
     let is_down = async || {
         asked
-            .call("GET", "/roster/v1/cluster", "")
+            .http("GET", "/roster/v1/cluster")
             .await
             .1
             .contains(r#""state":"down""#)

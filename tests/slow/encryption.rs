@@ -15,8 +15,9 @@ use rustix::process::Signal;
 use serde_json::json;
 
 use crate::support::{
-    Cluster, DEADLINE, LONG_WRITE_TIMEOUT, Launch, Node, eventually, group, has_config, path,
-    publish_with_retries, random_text, roster, run_cluster, run_command, same_state, until,
+    Cluster, DEADLINE, LONG_WRITE_TIMEOUT, Launch, Node, NodeProcess, eventually, group,
+    has_config, path, publish_with_retries, random_text, roster, run_cluster, run_command,
+    same_state, until,
 };
 
 /// The content and the time of change of all files below a directory.
@@ -134,7 +135,7 @@ fn restore(file: &Path, launch: &Launch, keys: Option<&Path>) -> Result<String, 
 
 async fn write_snapshot(node: &Node) {
     let applied = group(node).await.expect("answers")["appliedIndex"].as_u64();
-    node.ok("POST", "/roster/v1/cluster/snapshot", "").await;
+    node.ok("POST", "/roster/v1/cluster/snapshot").await;
     eventually("it has a snapshot", async || {
         group(node)
             .await
@@ -146,7 +147,7 @@ async fn write_snapshot(node: &Node) {
 /// Starts a node that must refuse to start, and must leave its data as it is. Returns its error.
 async fn refusal(launch: Launch) -> String {
     let before = files(&launch.data);
-    let mut node = Node::start(launch);
+    let mut node = NodeProcess::start(launch);
     assert!(
         !until("it ends", DEADLINE, async || node.has_ended())
             .await
@@ -258,12 +259,12 @@ async fn a_running_cluster_is_encrypted_and_rotated_node_by_node_until_no_file_h
     restore(&new_backup, &launch, Some(&keys)).expect("restores");
     assert_in_no_file(&launch.data, &secrets.current);
 
-    let restored = Node::start(with_keys(launch, &keys));
+    let restored = NodeProcess::start(with_keys(launch, &keys));
     has_config(&restored, "db", &secrets.current).await;
 }
 
 /// Writes secrets by each path that leads to a file.
-async fn store_secrets(node: &Node) -> Secrets {
+async fn store_secrets(node: &NodeProcess) -> Secrets {
     let [former, current, password, later] = [(); 4].map(|()| random_text(24));
 
     // A snapshot, the history and the log each get a secret.
@@ -274,7 +275,7 @@ async fn store_secrets(node: &Node) -> Secrets {
     // The audit trail gets these writes by other paths.
     let native =
         json!({"group": "g", "dataId": "db", "content": former, "expectedMd5": md5_of(&current)});
-    node.ok("POST", "/roster/v1/configs/content", &native.to_string())
+    node.ok_with("POST", "/roster/v1/configs/content", &native.to_string())
         .await;
     let gray =
         json!({"group": "g", "dataId": "db", "content": former, "additionMap": {"tag": "blue"}});
@@ -286,7 +287,8 @@ async fn store_secrets(node: &Node) -> Secrets {
     publish_with_retries(node, "db", &current).await;
 
     let link = json!({"site": "west", "urls": ["http://127.0.0.1:1"], "user": "reader", "password": password, "force": true});
-    node.ok("POST", "/roster/v1/sites", &link.to_string()).await;
+    node.ok_with("POST", "/roster/v1/sites", &link.to_string())
+        .await;
 
     Secrets {
         former,
@@ -309,7 +311,7 @@ async fn roll_out(cluster: &mut Cluster, key: &str, secrets: &Secrets) -> Vec<us
         cluster.wait_until_whole().await;
 
         let node = &cluster.nodes[number];
-        let findings = node.ok("GET", "/roster/v1/doctor", "").await;
+        let findings = node.ok("GET", "/roster/v1/doctor").await;
         if findings.contains("unencrypted") {
             warnings.push(number);
         }
@@ -339,7 +341,7 @@ async fn a_rotation_without_room_keeps_the_old_key_and_the_vote() {
         preloaded: Some(shim::install(dir.path()).expect("a library")),
         ..Launch::single(dir.path().join("data"))
     };
-    let mut node = Node::start(with_keys(launch, &keys));
+    let mut node = NodeProcess::start(with_keys(launch, &keys));
     publish_with_retries(&node, "before", "secret").await;
     add_key(&keys);
 
@@ -367,7 +369,7 @@ async fn a_rotation_without_room_keeps_the_old_key_and_the_vote() {
     status(&node).expect("nothing old remains");
     assert!(
         !node
-            .ok("GET", "/roster/v1/doctor", "")
+            .ok("GET", "/roster/v1/doctor")
             .await
             .contains("old-key")
     );
@@ -436,7 +438,7 @@ async fn a_start_with_a_wrong_key_changes_nothing() {
     add_key(&other);
     let plain = Launch::single(dir.path().join("data"));
     let run = async |launch: Launch| {
-        let mut node = Node::start(launch);
+        let mut node = NodeProcess::start(launch);
         publish_with_retries(&node, "db", "secret").await;
         node.stop().await;
     };
@@ -462,7 +464,7 @@ async fn kills_during_rotations_lose_nothing() {
     let dir = tempfile::tempdir().expect("a directory");
     let keys = dir.path().join("keys");
     add_key(&keys);
-    let mut node = Node::start(with_keys(Launch::single(dir.path().join("data")), &keys));
+    let mut node = NodeProcess::start(with_keys(Launch::single(dir.path().join("data")), &keys));
 
     // Half of the configs are in a snapshot, and the others only in the log.
     let contents = [(); 6].map(|()| random_text(100_000));
@@ -499,7 +501,7 @@ async fn kills_during_rotations_lose_nothing() {
 
 /// Starts a node with a new key, and kills it as soon as `file` exists. A fast machine may pass
 /// that step between two checks. The node is then killed at the end of the rotation.
-async fn rotate_and_kill_at(node: &mut Node, keys: &Path, file: &str) {
+async fn rotate_and_kill_at(node: &mut NodeProcess, keys: &Path, file: &str) {
     let file = node.launch.data.join("raft").join(file);
     let done = format!("the old one is deleted key={}", add_key(keys));
     node.start_again();
@@ -522,7 +524,7 @@ async fn a_node_with_another_key_joins_by_a_snapshot() {
     let [keys, other_keys] = ["keys", "other"].map(|name| dir.path().join(name));
     add_key(&keys);
     add_key(&other_keys);
-    let mut node = Node::start(with_keys(Launch::single(dir.path().join("data")), &keys));
+    let mut node = NodeProcess::start(with_keys(Launch::single(dir.path().join("data")), &keys));
     let secret = random_text(300_000);
     publish_with_retries(&node, "db", &secret).await;
 
@@ -540,7 +542,7 @@ async fn a_node_with_another_key_joins_by_a_snapshot() {
     restore(&file, &node.launch, Some(keys.as_path())).expect("restores");
     node.start_again();
 
-    let joined = Node::start(with_keys(joining, &other_keys));
+    let joined = NodeProcess::start(with_keys(joining, &other_keys));
     has_config(&joined, "db", &secret).await;
     assert_in_no_file(dir.path(), &secret);
     status(&joined).expect_err("the nodes have different keys");
@@ -552,11 +554,11 @@ async fn a_node_without_a_key_joins_only_if_its_operator_says_so() {
     let keys = dir.path().join("keys");
     add_key(&keys);
     let launch = Launch::single(dir.path().join("data"));
-    let encrypted = Node::start(with_keys(launch, &keys));
+    let encrypted = NodeProcess::start(with_keys(launch, &keys));
     let secret = random_text(200);
     publish_with_retries(&encrypted, "db", &secret).await;
 
-    let mut plain = Node::start_in(dir.path().join("plain"), Some(&encrypted.address));
+    let mut plain = NodeProcess::start_in(dir.path().join("plain"), Some(&encrypted.address));
     eventually("it says why it waits", async || {
         plain.log().contains("has no key")
     })
@@ -611,7 +613,7 @@ async fn resetting_an_admin_needs_the_key() {
     // The node does not know this newer key yet.
     add_key(&keys);
     reset(Some(&keys)).expect("resets");
-    let accounts = node.ok("GET", "/roster/v1/access/accounts", "").await;
+    let accounts = node.ok("GET", "/roster/v1/access/accounts").await;
     assert!(
         accounts.contains("rescuer") && !accounts.contains("intruder"),
         "{accounts}"

@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 use tokio::time::{Instant, sleep};
 
 use crate::support::{
-    Cluster, DEADLINE, Node, POLL_PAUSE, Ports, Watch, all_show, call,
+    Cluster, DEADLINE, NodeProcess, POLL_PAUSE, Ports, Watch, all_show, call,
     evacuation::{is_connected, is_degraded, wait_for_end},
     eventually, group, same_state,
 };
@@ -41,14 +41,14 @@ async fn a_client_whose_token_ends_is_not_moved() {
 
     let login = "/nacos/v1/auth/users/login?username=nacos&password=long-enough";
     eventually("the admin logs in", async || {
-        node.call("POST", login, "").await.0 == 200
+        node.http("POST", login).await.0 == 200
     })
     .await;
-    let login: Value = serde_json::from_str(&node.ok("POST", login, "").await).expect("JSON");
+    let login: Value = serde_json::from_str(&node.ok("POST", login).await).expect("JSON");
     let admin = login["accessToken"].as_str().expect("a token");
     let target = format!("/roster/v1/access/token-key?accessToken={admin}");
     let key = json!({"key": BASE64_STANDARD.encode(TOKEN_KEY)});
-    node.ok("POST", &target, &key.to_string()).await;
+    node.ok_with("POST", &target, &key.to_string()).await;
 
     let mut clients = Vec::new();
     for (token, stays) in [
@@ -62,7 +62,7 @@ async fn a_client_whose_token_ends_is_not_moved() {
     }
     let watch = Watch::open(node.launch.port, "", admin).await;
 
-    others.iter_mut().for_each(Node::kill);
+    others.iter_mut().for_each(NodeProcess::kill);
     wait_for_end(watch).await;
     for (client, stays) in &clients {
         assert_eq!(is_connected(client).await, *stays);
@@ -78,7 +78,7 @@ async fn a_full_node_moves_no_client_that_might_lose_its_place() {
     provider.register("orders", 1).await;
     let watch = Watch::open(node.launch.port, "", "").await;
 
-    others.iter_mut().for_each(Node::kill);
+    others.iter_mut().for_each(NodeProcess::kill);
     wait_for_end(watch).await;
     assert!(is_connected(&provider).await);
 }

@@ -1,7 +1,7 @@
 //! Incidents: a provider is killed, an instance sends no heartbeats, and a node is cut off. Each
 //! node that is alive names the cause.
 
-use roster_harness::proxy::{LinkCondition, ProxyLinks};
+use roster_harness::proxy::LinkCondition;
 use roster_model::GRPC_OFFSET;
 use serde_json::{Value, json};
 use tokio::{
@@ -12,7 +12,9 @@ use tokio::{
 
 use crate::{
     non_voters::{start_non_voter, wait_for_role},
-    support::{Cluster, DEADLINE, Node, Ports, RawClient, TIMEOUT_FACTOR, all_show, until},
+    support::{
+        Cluster, DEADLINE, FakeSdk, Node, NodeProcess, Ports, TIMEOUT_FACTOR, all_show, until,
+    },
 };
 
 const JAVA: &str = "Nacos-Java-Client:v2.5.1";
@@ -21,7 +23,7 @@ const GO: &str = "Nacos-Go-Client:v2.3.5";
 
 /// Registers an instance through a relay. When its task is aborted, the socket closes without a
 /// word, as if the client was killed.
-pub async fn provider(node: &Node, service: &str) -> (RawClient, JoinHandle<()>) {
+pub async fn provider(node: &NodeProcess, service: &str) -> (FakeSdk, JoinHandle<()>) {
     let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
     let port = listener.local_addr().expect("an address").port();
     let mut to_node = TcpStream::connect(("127.0.0.1", node.launch.port + GRPC_OFFSET))
@@ -31,7 +33,7 @@ pub async fn provider(node: &Node, service: &str) -> (RawClient, JoinHandle<()>)
         let (mut to_client, _) = listener.accept().await.expect("a client");
         let _ = copy_bidirectional(&mut to_client, &mut to_node).await;
     });
-    let client = RawClient::connect(port - GRPC_OFFSET, JAVA)
+    let client = FakeSdk::connect(port - GRPC_OFFSET, JAVA)
         .await
         .expect("connects");
     client.register(service, 80).await;
@@ -42,14 +44,14 @@ pub async fn provider(node: &Node, service: &str) -> (RawClient, JoinHandle<()>)
 async fn explain(node: &Node, service: &str) -> Value {
     let target = format!("/roster/v1/explain?service={service}");
     until("the node explains", DEADLINE, async || {
-        node.get(&target).await
+        node.try_get(&target).await
     })
     .await
 }
 
 /// Waits until these nodes all say that the instance of a service is missing because of this, also
 /// in a sentence.
-async fn all_blame(nodes: &[&Node], service: &str, cause: &str, words: &str) {
+async fn all_blame(nodes: &[&NodeProcess], service: &str, cause: &str, words: &str) {
     all_show(nodes, service, &Ports::new(), DEADLINE * TIMEOUT_FACTOR).await;
     for node in nodes {
         let mut last = Value::Null;
@@ -136,7 +138,7 @@ async fn register_without_heartbeats(node: &Node, service: &str) {
         .finish();
 
     let target = format!("/nacos/v1/ns/instance?{query}");
-    assert_eq!(node.ok("POST", &target, "").await, "ok");
+    assert_eq!(node.ok("POST", &target).await, "ok");
 }
 
 #[track_caller]
@@ -145,7 +147,7 @@ fn assert_healthy(story: &Value) {
     assert!(answer.contains("is registered and healthy"), "{story}");
 }
 
-async fn check_killed_provider_is_blamed(nodes: &[&Node]) {
+async fn check_killed_provider_is_blamed(nodes: &[&NodeProcess]) {
     all_blame(nodes, "killed", "transport-broke", "killed or crashed").await;
 }
 
@@ -154,7 +156,7 @@ async fn check_killed_provider_is_blamed(nodes: &[&Node]) {
 async fn membership_events(node: &Node, newest: &Node) -> Vec<Value> {
     let joined = format!("The node {} joined the cluster.", newest.address);
     until(&joined, DEADLINE, async || {
-        let story = node.get("/roster/v1/explain").await?;
+        let story = node.try_get("/roster/v1/explain").await?;
         let mut events = story["events"].as_array()?.clone();
         events.retain(|event| {
             let text = event["message"].as_str().unwrap_or_default();

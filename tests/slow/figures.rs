@@ -22,7 +22,7 @@ async fn all_nodes_count_the_same_or_name_the_node_that_is_missing() {
         says(node, "service list", &["orders 3 9"]).await;
         assert_eq!(metric(&node.metrics().await, "roster_instances", ""), 3.0);
     }
-    let trend = cluster.nodes[0].get("/roster/v1/cluster/trend").await;
+    let trend = cluster.nodes[0].try_get("/roster/v1/cluster/trend").await;
     let trend = trend.expect("a trend");
     let points = trend["points"].as_array().expect("points");
     assert_eq!(points[points.len() - 1]["instanceCount"], 3);
@@ -49,7 +49,7 @@ async fn all_nodes_count_the_same_or_name_the_node_that_is_missing() {
     )
     .await;
     for page in ["", "service?service=orders", "services?query=127"] {
-        let html = node.ok("GET", &format!("/console/{page}"), "").await;
+        let html = node.ok("GET", &format!("/console/{page}")).await;
         assert!(html.contains("so their part is missing"), "{page}");
     }
 }
@@ -63,7 +63,10 @@ async fn a_list_says_when_a_limit_has_cut_it() {
     let node = &cluster.nodes[0];
     says(node, "audit --limit 2", &["Only the newest 2 changes"]).await;
 
-    let trail = node.get("/roster/v1/access/audit").await.expect("a trail");
+    let trail = node
+        .try_get("/roster/v1/access/audit")
+        .await
+        .expect("a trail");
     let count = trail["changes"].as_array().expect("changes").len();
     let (_, said) = roster(node, &format!("audit --limit {count}")).await;
     assert!(said.contains("a1") && !said.contains("Only"), "{said}");

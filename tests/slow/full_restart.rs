@@ -5,7 +5,7 @@ use std::{fs, time::Duration};
 use tokio::time::{Instant, sleep};
 
 use crate::support::{
-    Cluster, DEADLINE, MACHINE, Poller, Ports, RawClient, all_show, connect_to_all, eventually,
+    Cluster, DEADLINE, FakeSdk, MACHINE, Poller, Ports, all_show, connect_to_all, eventually,
     register, register_all, same_hosts, subscribe_to_all, until,
 };
 
@@ -47,7 +47,7 @@ async fn no_list_is_empty_after_all_nodes_were_killed_and_restarted() {
     let mut raw = Vec::new();
     for node in &cluster.nodes {
         let connected = async || {
-            RawClient::connect(node.launch.port, "Nacos-Rust-Client:0.8.3")
+            FakeSdk::connect(node.launch.port, "Nacos-Rust-Client:0.8.3")
                 .await
                 .ok()
         };
@@ -64,7 +64,7 @@ async fn no_list_is_empty_after_all_nodes_were_killed_and_restarted() {
     let gaps = poller.gaps();
     gaps.iter().for_each(|gap| eprintln!("{gap}"));
     assert!(gaps.is_empty(), "see above");
-    let pushed = raw.iter().map(RawClient::lists);
+    let pushed = raw.iter().map(FakeSdk::lists);
     let told = watchers.iter().map(|watcher| {
         watcher
             .lists()

@@ -4,7 +4,7 @@ use roster_chaos::shim::{self, ShimFault};
 use serde_json::Value;
 
 use crate::support::{
-    Cluster, Node, eventually, first_finding, has_config, leader, metric, publish,
+    Cluster, Node, NodeProcess, eventually, first_finding, has_config, leader, metric, publish,
     publish_with_retries, roster, run_cluster, run_command,
 };
 
@@ -18,7 +18,7 @@ async fn wait_for_verdict(node: &Node, verdict: &str) {
 }
 
 /// Waits until `observer` gives `node` this state.
-pub async fn wait_for_state(observer: &Node, node: &Node, state: &str) {
+pub async fn wait_for_state(observer: &NodeProcess, node: &NodeProcess, state: &str) {
     // Behind the proxy of a linked cluster, a node advertises another address than its own.
     let mut arguments = node.launch.more.iter();
     let advertised = arguments
@@ -58,7 +58,7 @@ fn ok_to_stop(asked: &Node, address: &str, timeout: &str) -> Result<String, Stri
 }
 
 async fn listed_servers(node: &Node) -> usize {
-    node.ok("GET", "/serverlist", "").await.lines().count()
+    node.ok("GET", "/serverlist").await.lines().count()
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -88,14 +88,14 @@ async fn a_leader_without_followers_says_first_and_everywhere_that_it_is_read_on
         "{printed}"
     );
     assert!(printed.contains("former leader"), "{printed}");
-    let page = survivor.ok("GET", "/console/cluster", "").await;
+    let page = survivor.ok("GET", "/console/cluster").await;
     assert!(page.contains("Former leader"));
     let printed = run_command(roster().args(["doctor", "--server", &survivor.address]))
         .expect_err("is read-only");
     assert!(printed.starts_with("read-only: no quorum\n"), "{printed}");
 
     for path in ["/console/", "/console/cluster", "/console/configs"] {
-        let page = survivor.ok("GET", path, "").await;
+        let page = survivor.ok("GET", path).await;
         let (top, rest) = page.split_once("<h1>").expect("a heading");
         assert!(top.contains("Read-only: no quorum"), "{path}");
         assert!(
@@ -108,7 +108,7 @@ async fn a_leader_without_followers_says_first_and_everywhere_that_it_is_read_on
     assert_eq!(metric(&metrics, "roster_node_health", "cut-off"), 1.0);
     assert_eq!(metric(&metrics, "roster_raft_problem", "no-quorum"), 1.0);
     let nacos = survivor
-        .get("/nacos/v2/core/cluster/node/self")
+        .try_get("/nacos/v2/core/cluster/node/self")
         .await
         .expect("answers");
     let groups = &nacos["data"]["extendInfo"]["raftMetaData"]["metaDataMap"];
@@ -120,7 +120,7 @@ async fn a_leader_without_followers_says_first_and_everywhere_that_it_is_read_on
     // The survivor stays in service.
     assert_eq!(nacos["data"]["state"], "UP");
     assert!(survivor.is_ready().await);
-    survivor.ok("GET", "/v3/console/health/liveness", "").await;
+    survivor.ok("GET", "/v3/console/health/liveness").await;
     assert_eq!(listed_servers(survivor).await, 3);
 
     second.start_again();

@@ -17,12 +17,12 @@ async fn cluster_with_config() -> Cluster {
     cluster
 }
 
-fn empty(node: &mut Node) {
+fn empty(node: &mut NodeProcess) {
     node.kill();
     fs::remove_dir_all(&node.launch.data).expect("is there");
 }
 
-fn recover(node: &mut Node) {
+fn recover(node: &mut NodeProcess) {
     node.kill();
     run_cluster(&[
         "recover",
@@ -62,16 +62,16 @@ async fn assert_refuses(node: &Node, kind: &str) {
     .await;
 }
 
-async fn assert_undisturbed(node: &Node) {
+async fn assert_undisturbed(node: &NodeProcess) {
     node.wait_until_ready().await;
     assert!(!node.log().contains("does not serve"));
 }
 
 /// Starts empty nodes, and the last one only when the others have heard of a node with data. So a
 /// slow machine cannot make them found a group before there is any contact.
-async fn start_in_contact(nodes: &mut [Node]) {
+async fn start_in_contact(nodes: &mut [NodeProcess]) {
     let (last, others) = nodes.split_last_mut().expect("nodes");
-    others.iter_mut().for_each(Node::start_again);
+    others.iter_mut().for_each(NodeProcess::start_again);
     waits_because(&others[0], "has data of this cluster").await;
     last.start_again();
 }
@@ -82,7 +82,7 @@ async fn old_machines_that_start_empty_do_not_stop_the_cluster_that_has_moved() 
     let dir = tempfile::tempdir().expect("a directory");
     let mut moved = Vec::new();
     for name in ["a", "b", "c"] {
-        let node = Node::start_in(dir.path().join(name), Some(&old.addresses()));
+        let node = NodeProcess::start_in(dir.path().join(name), Some(&old.addresses()));
         eventually("it votes", async || {
             voters(&node).await == Some(4 + moved.len())
         })
@@ -106,10 +106,13 @@ async fn old_machines_that_start_empty_do_not_stop_the_cluster_that_has_moved() 
     publish_with_retries(&moved[0], "app", "second").await;
 
     // Without any contact they do found a cluster. It yields as soon as the real one is back.
-    moved.iter_mut().chain(&mut old.nodes).for_each(Node::kill);
-    old.nodes.iter_mut().for_each(Node::start_again);
+    moved
+        .iter_mut()
+        .chain(&mut old.nodes)
+        .for_each(NodeProcess::kill);
+    old.nodes.iter_mut().for_each(NodeProcess::start_again);
     leader(&old.nodes).await;
-    moved.iter_mut().for_each(Node::start_again);
+    moved.iter_mut().for_each(NodeProcess::start_again);
     for node in &old.nodes {
         assert_refuses(node, "separate-cluster").await;
     }
@@ -144,7 +147,7 @@ async fn empty_voters_join_a_recovered_non_voter() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_old_node_yields_to_the_recovered_group_while_it_has_no_quorum() {
     let mut cluster = cluster_with_config().await;
-    cluster.nodes.iter_mut().for_each(Node::kill);
+    cluster.nodes.iter_mut().for_each(NodeProcess::kill);
     let [recovered, second, third] = &mut cluster.nodes[..] else {
         unreachable!()
     };
@@ -178,7 +181,7 @@ async fn neither_a_copied_directory_nor_its_recovery_disturbs_the_cluster() {
     let provider = cluster.nodes[2].connect("provider").await;
     provider.register("orders", 1).await;
 
-    let mut copy = Node::start_in(data, Some(&cluster.addresses()));
+    let mut copy = NodeProcess::start_in(data, Some(&cluster.addresses()));
     assert_refuses(&copy, "wrong-address").await;
     provider.register("later", 2).await;
     all_show(&cluster.all(), "later", &Ports::from([2]), DEADLINE).await;
@@ -199,7 +202,7 @@ async fn neither_a_copied_directory_nor_its_recovery_disturbs_the_cluster() {
 async fn a_cluster_that_has_had_only_ephemeral_instances_does_not_yield() {
     let dir = tempfile::tempdir().expect("a directory");
     let [mut used, mut stray] =
-        ["used", "stray"].map(|name| Node::start_in(dir.path().join(name), None));
+        ["used", "stray"].map(|name| NodeProcess::start_in(dir.path().join(name), None));
     used.wait_until_ready().await;
     let provider = used.connect("provider").await;
     provider.register("orders", 1).await;
@@ -230,7 +233,7 @@ async fn a_non_voter_joins_again_after_its_eviction_and_at_a_new_address() {
     let is_member = async |address: &str| {
         let members = &group(voter).await.expect("answers")["members"];
         members.to_string().contains(address)
-            || voter.ok("GET", "/serverlist", "").await.contains(address)
+            || voter.ok("GET", "/serverlist").await.contains(address)
     };
     let dir = tempfile::tempdir().expect("a directory");
     let mut node = start_non_voter(&cluster, dir.path());
@@ -254,7 +257,7 @@ async fn a_non_voter_joins_again_after_its_eviction_and_at_a_new_address() {
     launch.port = free_ports(1).expect("a free port")[0];
     let advertised = launch.more.iter_mut().find(|flag| **flag == node.address);
     *advertised.expect("an address") = format!("127.0.0.1:{}", launch.port);
-    let mut moved = Node::start(launch);
+    let mut moved = NodeProcess::start(launch);
     // The node starts twice.
     until("it has the current config", 2 * DEADLINE, async || {
         let (_, content) = config(&moved, "app").await;
@@ -278,7 +281,7 @@ async fn a_non_voter_joins_again_after_its_eviction_and_at_a_new_address() {
     advertised
         .expect("an address")
         .clone_from(&cluster.nodes[2].address);
-    let misplaced = Node::start(launch);
+    let misplaced = NodeProcess::start(launch);
     eventually("its last address is evicted", async || {
         group(&cluster.nodes[0])
             .await

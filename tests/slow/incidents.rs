@@ -6,8 +6,8 @@ use tokio::process::Command;
 use crate::{
     explain::provider,
     support::{
-        Cluster, DEADLINE, Node, Ports, RawClient, all_show, eventually, has_config, metric,
-        publish_with_retries, until,
+        Cluster, DEADLINE, FakeSdk, Node, NodeProcess, Ports, all_show, eventually, has_config,
+        metric, publish_with_retries, until,
     },
 };
 
@@ -108,7 +108,7 @@ async fn each_node_shows_an_outage_with_its_callers_even_after_a_restart() {
 }
 
 /// Also subscribes to its own service, which must not count as a dependency.
-async fn caller_of_orders(node: &Node, service: &str, port: u16) -> RawClient {
+async fn caller_of_orders(node: &NodeProcess, service: &str, port: u16) -> FakeSdk {
     let caller = node.connect("Nacos-Java-Client:v2.5.1").await;
     caller.register(service, port).await;
     caller.subscribe("orders").await;
@@ -122,7 +122,7 @@ async fn check_no_loss_is_shown(node: &Node) {
 
 /// One field of all points of a trend, the oldest first.
 async fn trend(node: &Node, target: &str, field: &str) -> Vec<Option<u64>> {
-    let trend = node.get(target).await.expect("a trend");
+    let trend = node.try_get(target).await.expect("a trend");
     let points = trend["points"].as_array().expect("points");
     points.iter().map(|point| point[field].as_u64()).collect()
 }
@@ -186,7 +186,7 @@ async fn changes_name_their_author_and_both_values_on_all_nodes() {
 
     // The namespace `implicit` exists only because a client writes to it, and is searched too.
     let by_a_client = "/nacos/v1/cs/configs?tenant=implicit&group=g&dataId=a&content=b";
-    one.ok("POST", by_a_client, "").await;
+    one.ok("POST", by_a_client).await;
     let register = "instance register ledger 127.0.0.1:1 --persistent --namespace implicit";
     says(one, register, &[]).await;
 
@@ -213,7 +213,7 @@ async fn changes_name_their_author_and_both_values_on_all_nodes() {
 }
 
 /// Registers as Dubbo does: the application, and each interface with a subscription to itself.
-async fn dubbo_process(node: &Node, app: &str, ip: &str) -> RawClient {
+async fn dubbo_process(node: &NodeProcess, app: &str, ip: &str) -> FakeSdk {
     let client = node.connect("Nacos-Java-Client:v2.5.2").await;
     let mut services = vec![(app.to_owned(), json!({}))];
     for number in 0..5 {
@@ -232,7 +232,7 @@ async fn dubbo_process(node: &Node, app: &str, ip: &str) -> RawClient {
     client
 }
 
-async fn listener(node: &Node, data_id: &str) -> RawClient {
+async fn listener(node: &NodeProcess, data_id: &str) -> FakeSdk {
     let client = node.connect("Nacos-Java-Client:v2.5.2").await;
     let config = json!({"group": "g", "dataId": data_id, "md5": ""});
     let request = json!({"listen": true, "configListenContexts": [config]});

@@ -6,7 +6,7 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 use crate::support::{
-    CONFIRMATION, Cluster, Node, Poller, Ports, TIMEOUT_FACTOR, all_show, connect_to_all,
+    CONFIRMATION, Cluster, NodeProcess, Poller, Ports, TIMEOUT_FACTOR, all_show, connect_to_all,
     register_all, subscribe_to_all, until,
 };
 
@@ -21,13 +21,13 @@ const RECONNECT: Duration = Duration::from_secs(20);
 /// Waits until no node shows this instance. Returns how long that took on the first node and on the
 /// last one.
 async fn wait_until_removed(
-    nodes: &[Node],
+    nodes: &[NodeProcess],
     port: u16,
     killed: Instant,
     within: Duration,
 ) -> (Duration, Duration) {
     let mut took = Vec::new();
-    let mut left: Vec<&Node> = nodes.iter().collect();
+    let mut left: Vec<&NodeProcess> = nodes.iter().collect();
     until(&format!("instance {port} is removed"), within, async || {
         let mut still = Vec::new();
         for node in left.drain(..) {
@@ -107,6 +107,6 @@ async fn clients_that_reconnect_stay_listed_and_others_are_removed_after_their_l
     for watcher in &watchers {
         watcher.never_lost(&living);
     }
-    let left: Vec<&Node> = left.iter().collect();
+    let left: Vec<&NodeProcess> = left.iter().collect();
     all_show(&left, "orders", &living, RECONNECT).await;
 }

@@ -131,7 +131,7 @@ async fn many_versions_of_a_large_config_need_bounded_disk_and_memory() {
     // It keeps the disk busy.
     let _alone = MACHINE.write().await;
     let dir = tempfile::tempdir().expect("a directory");
-    let mut node = Node::start_in(dir.path().join("data"), None);
+    let mut node = NodeProcess::start_in(dir.path().join("data"), None);
     let (text, mut disk) = (random_text(500_000), 0);
     for version in 0..1_600 {
         publish_with_retries(&node, "app", &format!("{version}{text}")).await;

@@ -6,7 +6,7 @@ use std::sync::{
 };
 
 use crate::support::{
-    Cluster, DEADLINE, Node, Ports, all_show, call_within, eventually, leader, put_done,
+    Cluster, DEADLINE, NodeProcess, Ports, all_show, call_within, eventually, leader, put_done,
     same_state, until, wait_for_voters,
 };
 
@@ -46,7 +46,7 @@ async fn no_write_fails_while_a_node_joins_and_the_leader_leaves() {
     let stop = Arc::new(AtomicBool::new(false));
     let writing = tokio::spawn(write(cluster.nodes[writer].address.clone(), stop.clone()));
     let data = tempfile::tempdir().expect("a directory");
-    let fourth = Node::start_in(data.path().join("fourth"), Some(&cluster.addresses()));
+    let fourth = NodeProcess::start_in(data.path().join("fourth"), Some(&cluster.addresses()));
     fourth.wait_until_ready().await;
     let mut all = cluster.all();
     all.push(&fourth);
@@ -59,8 +59,8 @@ async fn no_write_fails_while_a_node_joins_and_the_leader_leaves() {
     .await;
     let gone = &cluster.nodes[led];
     let target = format!("/roster/v1/cluster/members?address={}", gone.address);
-    gone.ok("DELETE", &target, "").await;
-    let stay: Vec<&Node> = all
+    gone.ok("DELETE", &target).await;
+    let stay: Vec<&NodeProcess> = all
         .into_iter()
         .filter(|node| node.address != gone.address)
         .collect();

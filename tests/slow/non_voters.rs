@@ -6,11 +6,12 @@ use roster_process::free_ports;
 use tempfile::TempDir;
 
 use crate::support::{
-    Cluster, DEADLINE, LONG_WRITE_TIMEOUT, Launch, Node, Ports, WriteOutcome, all_show, eventually,
-    group, leader, put, put_done, read, roster, run_command, same_state, voters,
+    Cluster, DEADLINE, LONG_WRITE_TIMEOUT, Launch, Node, NodeProcess, Ports, WriteOutcome,
+    all_show, eventually, group, leader, put, put_done, read, roster, run_command, same_state,
+    voters,
 };
 
-pub fn start_non_voter(cluster: &Cluster, data: &Path) -> Node {
+pub fn start_non_voter(cluster: &Cluster, data: &Path) -> NodeProcess {
     let port = free_ports(1).expect("a free port")[0];
     let (members, address) = (cluster.addresses(), format!("127.0.0.1:{port}"));
     let more = ["--join", &members, "--non-voter", "--advertise", &address];
@@ -19,7 +20,7 @@ pub fn start_non_voter(cluster: &Cluster, data: &Path) -> Node {
         .chain(LONG_WRITE_TIMEOUT)
         .map(|argument| (*argument).to_owned())
         .collect();
-    Node::start(Launch {
+    NodeProcess::start(Launch {
         port,
         data: data.join(port.to_string()),
         more,
@@ -29,7 +30,7 @@ pub fn start_non_voter(cluster: &Cluster, data: &Path) -> Node {
 
 /// Three voters, and `count` non-voters that all nodes see as up. The directory has the data of the
 /// non-voters.
-async fn start(count: usize) -> (Cluster, Vec<Node>, TempDir) {
+async fn start(count: usize) -> (Cluster, Vec<NodeProcess>, TempDir) {
     let cluster = Cluster::start_with(LONG_WRITE_TIMEOUT).await;
     let data = tempfile::tempdir().expect("a directory");
     let mut non_voters = Vec::new();
@@ -90,12 +91,11 @@ async fn a_non_voter_serves_like_a_voter_and_stays_a_non_voter() {
     node.ok(
         "POST",
         "/nacos/v1/ns/instance?serviceName=web&ip=127.0.0.9&port=80",
-        "",
     )
     .await;
     all_show(&[voter, &node], "web", &Ports::from([80]), DEADLINE).await;
     eventually("the address server names it", async || {
-        let list = voter.ok("GET", "/serverlist", "").await;
+        let list = voter.ok("GET", "/serverlist").await;
         list.lines().any(|line| line == node.address)
     })
     .await;

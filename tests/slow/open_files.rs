@@ -8,11 +8,12 @@ use serde_json::json;
 use tokio::net::TcpListener;
 
 use crate::support::{
-    LONG_WRITE_TIMEOUT, Node, call, eventually, has_config, metric, publish_with_retries, roster,
+    LONG_WRITE_TIMEOUT, NodeProcess, call, eventually, has_config, metric, publish_with_retries,
+    roster,
 };
 
 /// Sets the soft limit of a running node. Files that are open stay so.
-fn limit_files(node: &Node, files: Option<u64>) {
+fn limit_files(node: &NodeProcess, files: Option<u64>) {
     let limit = Rlimit {
         current: files,
         ..getrlimit(Resource::Nofile)
@@ -24,7 +25,7 @@ fn limit_files(node: &Node, files: Option<u64>) {
 async fn the_store_waits_until_it_can_open_files_again() {
     let dir = tempfile::tempdir().expect("a directory");
     let settings = ["--unstable-snapshot-entries", "5"];
-    let node = Node::start_single(dir.path().join("data"), &settings).await;
+    let node = NodeProcess::start_single(dir.path().join("data"), &settings).await;
     publish_with_retries(&node, "first", "1").await;
     let client = node.connect("Nacos-Java-Client:v2.5.1").await;
 

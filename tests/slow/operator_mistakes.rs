@@ -8,13 +8,13 @@ use crate::support::{
 };
 
 /// Stops a node and starts it with these flags.
-fn restart_with(node: &mut Node, flags: &[&str]) {
+fn restart_with(node: &mut NodeProcess, flags: &[&str]) {
     node.kill();
     node.launch.more = flags.iter().map(ToString::to_string).collect();
     node.start_again();
 }
 
-fn empty(node: &mut Node) {
+fn empty(node: &mut NodeProcess) {
     node.kill();
     fs::remove_dir_all(&node.launch.data).expect("is there");
 }
@@ -71,7 +71,7 @@ async fn restored_nodes_beside_each_other_raise_an_alert_and_stop_no_healthy_clu
     same_state(&cluster.all(), DEADLINE).await;
     let file = cluster.nodes[0].launch.data.with_extension("backup");
     run_cluster(&["backup", path(&file), "--server", &cluster.nodes[0].address]).expect("copies");
-    let restore = |node: &mut Node| {
+    let restore = |node: &mut NodeProcess| {
         empty(node);
         run_cluster(&[
             "restore",
@@ -92,7 +92,7 @@ async fn restored_nodes_beside_each_other_raise_an_alert_and_stop_no_healthy_clu
     }
 
     first_finding(&cluster.nodes[0], "foreign-nodes").await;
-    cluster.nodes[..2].iter_mut().for_each(Node::kill);
+    cluster.nodes[..2].iter_mut().for_each(NodeProcess::kill);
     for healthy in &mut cluster.nodes[..2] {
         restart_with(healthy, &["--startup-sync-timeout", "10m"]);
     }
@@ -123,7 +123,7 @@ async fn restored_nodes_beside_each_other_raise_an_alert_and_stop_no_healthy_clu
 async fn a_node_that_began_alone_or_at_another_address_is_told_so() {
     let dir = tempfile::tempdir().expect("a directory");
     let [mut first, mut second] =
-        ["first", "second"].map(|name| Node::start_in(dir.path().join(name), None));
+        ["first", "second"].map(|name| NodeProcess::start_in(dir.path().join(name), None));
     publish_with_retries(&first, "app", "own").await;
     leader(std::slice::from_ref(&second)).await;
     let address = second.address.clone();
@@ -175,7 +175,7 @@ async fn a_node_that_began_alone_or_at_another_address_is_told_so() {
     // Now all addresses change.
     first.kill();
     second.kill();
-    let moved = Node::start_in(second.launch.data.clone(), None);
+    let moved = NodeProcess::start_in(second.launch.data.clone(), None);
     let finding = first_finding(&moved, "wrong-address").await;
     assert!(
         finding.contains(&second.address) && finding.contains(&moved.address),

@@ -15,7 +15,7 @@ use rustix::process::{Pid, Signal, kill_process};
 use crate::{
     health::wait_for_state,
     support::{
-        Cluster, MACHINE, Node, eventually, group, has_config, leader, publish,
+        Cluster, MACHINE, NodeProcess, eventually, group, has_config, leader, publish,
         publish_with_retries, random_text, run_cluster,
     },
 };
@@ -26,7 +26,7 @@ const LINKS: [(usize, usize); 6] = [(0, 1), (1, 0), (0, 2), (2, 0), (1, 2), (2, 
 /// Blocks these links of a new cluster, in which node 0 stands for the leader. Checks that each node
 /// with a two-way link takes writes and gets those of the others, and that all do after the repair.
 /// `meanwhile` gets the nodes before that repair.
-async fn check_matrix(blocked: &[(usize, usize)], meanwhile: impl AsyncFnOnce([&Node; 3])) {
+async fn check_matrix(blocked: &[(usize, usize)], meanwhile: impl AsyncFnOnce([&NodeProcess; 3])) {
     let (cluster, links) = Cluster::start_linked().await;
     let first = leader(&cluster.nodes).await;
     let index = |node: usize| (first + node) % 3;
@@ -54,7 +54,7 @@ async fn check_matrix(blocked: &[(usize, usize)], meanwhile: impl AsyncFnOnce([&
 }
 
 /// Writes through each of the nodes, and waits until all of them have that.
-async fn check_writes(nodes: &[&Node], step: &str) {
+async fn check_writes(nodes: &[&NodeProcess], step: &str) {
     for (number, writer) in nodes.iter().enumerate() {
         let content = format!("{step}-{number}");
         publish_with_retries(writer, "app", &content).await;

@@ -103,7 +103,7 @@ async fn without_a_majority_only_persistent_writes_and_strong_reads_fail() {
         "the persistent instances are still shown"
     );
     let register = "/nacos/v2/ns/instance?serviceName=own&ip=10.0.0.1&port=7";
-    let (status, body) = alone.call("POST", register, "").await;
+    let (status, body) = alone.http("POST", register).await;
     assert_eq!(
         (status, alone.ports("own").await),
         (200, Some(Ports::from([7]))),
@@ -166,7 +166,6 @@ async fn a_node_that_is_catching_up_never_says_that_something_does_not_exist() {
         .ok(
             "POST",
             "/nacos/v2/console/namespace?namespaceId=missed&namespaceName=m",
-            "",
         )
         .await;
     cluster.nodes[2].start_again();

@@ -18,8 +18,8 @@ use tokio::{io::AsyncReadExt, time::timeout};
 use crate::{
     rotation,
     support::{
-        Cluster, DEADLINE, LONG_WRITE_TIMEOUT, Launch, Node, Ports, RawClient, all_show, config,
-        publish_with_retries, roster, run_command,
+        Cluster, DEADLINE, FakeSdk, LONG_WRITE_TIMEOUT, Launch, NodeProcess, Ports, all_show,
+        config, publish_with_retries, roster, run_command,
     },
 };
 
@@ -133,7 +133,7 @@ fn assert_has(printed: &str, texts: &[&str]) {
     }
 }
 
-async fn listen(node: &Node, name: &str) -> RawClient {
+async fn listen(node: &NodeProcess, name: &str) -> FakeSdk {
     let client = node.connect("Nacos-Java-Client:v2.5.1").await;
     let configs = json!({"configListenContexts": [{"group": "g", "dataId": name, "md5": ""}]});
     client
@@ -143,8 +143,8 @@ async fn listen(node: &Node, name: &str) -> RawClient {
     client
 }
 
-async fn single_node(data: &Path, settings: &[&str]) -> Node {
-    let node = Node::start(Launch {
+async fn single_node(data: &Path, settings: &[&str]) -> NodeProcess {
+    let node = NodeProcess::start(Launch {
         port: free_ports(1).expect("a free port")[0],
         data: data.to_owned(),
         more: settings.iter().map(ToString::to_string).collect(),
@@ -269,7 +269,7 @@ async fn a_dry_run_changes_nothing_and_its_plan_can_be_applied() {
     // Edits of a config.
     operator.write("new", "new");
     let configs = node
-        .get("/roster/v1/configs?group=g")
+        .try_get("/roster/v1/configs?group=g")
         .await
         .expect("a list");
     let revision = &configs["configs"][0]["revision"];
@@ -390,7 +390,7 @@ async fn a_command_asks_before_a_new_password_disconnects_clients() {
     launch
         .more
         .extend(LONG_WRITE_TIMEOUT.iter().map(ToString::to_string));
-    let node = Node::start(launch);
+    let node = NodeProcess::start(launch);
     let password = rotation::create_application_user(&node).await;
     let _provider = rotation::provider(&node, &password, 1).await;
     let operator = Operator {
@@ -425,7 +425,7 @@ async fn a_merge_is_shown_for_confirmation() {
         dir: dir.path(),
     };
     publish_with_retries(&node, "a", "one%0Atwo").await;
-    let base = node.get("/roster/v1/configs?group=g").await.unwrap();
+    let base = node.try_get("/roster/v1/configs?group=g").await.unwrap();
     publish_with_retries(&node, "a", "theirs%0Atwo").await;
     let set = format!(
         "config set a draft --group g --base-revision {}",

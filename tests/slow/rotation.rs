@@ -3,8 +3,8 @@
 use serde_json::{Value, json};
 
 use crate::support::{
-    Cluster, DEADLINE, LONG_WRITE_TIMEOUT, Node, Ports, RawClient, call, eventually, metric,
-    roster, run_command, shown, until,
+    Cluster, DEADLINE, FakeSdk, LONG_WRITE_TIMEOUT, Node, NodeProcess, Ports, call, eventually,
+    metric, roster, run_command, shown, until,
 };
 
 pub const SETTINGS: [&str; 4] = ["--auth", "on", "--admin-password", "long-enough"];
@@ -42,10 +42,10 @@ async fn try_login(node: &Node, user: &str, password: &str) -> Option<String> {
 }
 
 /// Connects as a user, as soon as the node knows its password and lets it read services.
-async fn connect(node: &Node, user: &str, password: &str) -> RawClient {
+async fn connect(node: &NodeProcess, user: &str, password: &str) -> FakeSdk {
     until("the user logs in", DEADLINE, async || {
         let token = try_login(node, user, password).await?;
-        let client = RawClient::connect(node.launch.port, JAVA).await.ok()?;
+        let client = FakeSdk::connect(node.launch.port, JAVA).await.ok()?;
         let client = client.with_token(token);
         ports(&client).await?;
         Some(client)
@@ -53,19 +53,19 @@ async fn connect(node: &Node, user: &str, password: &str) -> RawClient {
     .await
 }
 
-async fn connect_as_admin(node: &Node) -> RawClient {
+async fn connect_as_admin(node: &NodeProcess) -> FakeSdk {
     connect(node, "nacos", "long-enough").await
 }
 
 /// The instances of `orders`. `None` if the node refuses the query.
-async fn ports(client: &RawClient) -> Option<Ports> {
+async fn ports(client: &FakeSdk) -> Option<Ports> {
     let query = json!({"namespace": "", "groupName": "DEFAULT_GROUP", "serviceName": "orders"});
     let answer = client.call("ServiceQueryRequest", query).await.ok()?;
     (answer["resultCode"] == 200).then(|| shown(&answer))
 }
 
 /// Creates the user `app`, whose role `shop` may use the namespace `public`. Returns its password.
-pub async fn create_application_user(node: &Node) -> String {
+pub async fn create_application_user(node: &NodeProcess) -> String {
     connect_as_admin(node).await;
     let password = new_password(node, "user add app");
     for words in ["role assign shop app", "role grant shop public:*:* rw"] {
@@ -75,7 +75,7 @@ pub async fn create_application_user(node: &Node) -> String {
 }
 
 /// Logs in as `app`, and registers an instance of `orders`.
-pub async fn provider(node: &Node, password: &str, port: u16) -> RawClient {
+pub async fn provider(node: &NodeProcess, password: &str, port: u16) -> FakeSdk {
     let client = connect(node, "app", password).await;
     client.register("orders", port).await;
     client
@@ -84,7 +84,7 @@ pub async fn provider(node: &Node, password: &str, port: u16) -> RawClient {
 /// A cluster with a provider at each node. These have the ports 1 to 3.
 struct Shop {
     cluster: Cluster,
-    providers: Vec<RawClient>,
+    providers: Vec<FakeSdk>,
     /// The first password of `app`.
     password: String,
 }
@@ -222,7 +222,7 @@ async fn a_password_that_ends_at_once_is_a_loss_on_all_nodes() {
                 .await
                 .expect("a token");
             let target = format!("/roster/v1/doctor?local=true&accessToken={token}");
-            let report = node.ok("GET", &target, "").await;
+            let report = node.ok("GET", &target).await;
             report.contains("access-lost") && report.contains("missing instances: 3")
         })
         .await;
@@ -239,7 +239,7 @@ async fn an_old_password_ends_at_its_time_without_a_quorum() {
     let mut shop = Shop::open().await;
     let (node, others) = shop.cluster.nodes.split_first_mut().expect("three nodes");
     let new = new_password(node, "user set-password app --keep-old 3s");
-    others.iter_mut().for_each(Node::kill);
+    others.iter_mut().for_each(NodeProcess::kill);
 
     eventually("only the new password works", async || {
         try_login(node, "app", &shop.password).await.is_none()

@@ -11,8 +11,8 @@ use tokio::net::TcpStream;
 use crate::{
     health::wait_for_state,
     support::{
-        Cluster, DEADLINE, LONG_WRITE_TIMEOUT, Launch, Node, Ports, all_show, config, doctor,
-        evacuation::is_connected, eventually, group, has_config, leader, publish,
+        Cluster, DEADLINE, LONG_WRITE_TIMEOUT, Launch, Node, NodeProcess, Ports, all_show, config,
+        doctor, evacuation::is_connected, eventually, group, has_config, leader, publish,
         publish_with_retries, random_text, throughout,
     },
 };
@@ -66,7 +66,7 @@ async fn a_node_that_is_far_behind_takes_no_service_away_from_the_only_other_one
     ahead.start_again();
     has_config(ahead, "app", "new").await;
     ahead.wait_until_ready().await;
-    ahead.ok("POST", OVER_HTTP, "").await;
+    ahead.ok("POST", OVER_HTTP).await;
     links.set(&links_to(2), limited_to(20_000));
     behind.start_again();
     eventually("the node that is ahead leads", async || {
@@ -129,7 +129,7 @@ async fn a_voter_that_restarts_behind_a_firewall_is_not_ready_until_the_leader_r
     restarted.start_again();
     has_config(restarted, "app", "text").await;
     eventually("it serves", async || {
-        restarted.call("POST", OVER_HTTP, "").await.0 == 200
+        restarted.http("POST", OVER_HTTP).await.0 == 200
     })
     .await;
 
@@ -164,19 +164,19 @@ async fn an_override_survives_a_config_refresh_over_grpc_and_http() {
     let node = &cluster.nodes[0];
     let provider = node.connect(JAVA).await;
     provider.register("orders", 80).await;
-    node.ok("POST", OVER_HTTP, "").await;
+    node.ok("POST", OVER_HTTP).await;
     all_show(&cluster.all(), "orders", &[80, 81].into(), DEADLINE).await;
     for port in [80, 81] {
         let target = format!("/nacos/v1/ns/instance?serviceName=orders&ip=10.0.0.1&port={port}");
-        node.ok("PUT", &target, "weight=7").await;
+        node.ok_with("PUT", &target, "weight=7").await;
     }
 
     provider.deregister("orders", 80).await;
     provider.register("orders", 80).await;
-    node.ok("DELETE", OVER_HTTP, "").await;
-    cluster.nodes[1].ok("POST", OVER_HTTP, "").await;
+    node.ok("DELETE", OVER_HTTP).await;
+    cluster.nodes[1].ok("POST", OVER_HTTP).await;
 
-    let has_weight = async |node: &Node, weight: f64| {
+    let has_weight = async |node: &NodeProcess, weight: f64| {
         let instances = node.instances("orders").await.unwrap_or_default();
         [0, 1]
             .iter()
@@ -191,7 +191,7 @@ async fn an_override_survives_a_config_refresh_over_grpc_and_http() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_node_without_data_closes_its_dns_and_grpc_ports_until_it_has_joined() {
     let data = tempfile::tempdir().expect("a directory");
-    let mut member = Node::start_single(data.path().join("member"), &[]).await;
+    let mut member = NodeProcess::start_single(data.path().join("member"), &[]).await;
     member.stop().await;
 
     let dns_port = free_ports(1).expect("a free port")[0];
@@ -199,7 +199,7 @@ async fn a_node_without_data_closes_its_dns_and_grpc_ports_until_it_has_joined()
     launch
         .more
         .extend(["--dns-port".to_owned(), dns_port.to_string()]);
-    let empty = Node::start(launch);
+    let empty = NodeProcess::start(launch);
     eventually("the main port answers", async || {
         empty.cluster().await.is_some()
     })
@@ -236,7 +236,7 @@ async fn a_node_that_is_cut_off_gives_prometheus_an_error_instead_of_fewer_targe
     let ways = [(0, 1), (0, 2), (1, 0), (2, 0)];
     links.set(&ways, cut);
     wait_for_state(node, node, "cut-off").await;
-    node.ok("GET", "/nacos/prometheus", "").await;
+    node.ok("GET", "/nacos/prometheus").await;
 
     // This provider may be sending its heartbeats to the other side.
     let timeouts = json!({
@@ -245,21 +245,18 @@ async fn a_node_that_is_cut_off_gives_prometheus_an_error_instead_of_fewer_targe
         "preserved.ip.delete.timeout": "1000",
     });
     let instance = format!("serviceName=orders&ip=10.0.0.1&port=81&metadata={timeouts}");
-    node.ok("POST", "/nacos/v1/ns/instance", &instance).await;
+    node.ok_with("POST", "/nacos/v1/ns/instance", &instance)
+        .await;
     eventually("Prometheus gets an error", async || {
-        is_connected(&provider).await && node.call("GET", "/nacos/prometheus", "").await.0 == 503
+        is_connected(&provider).await && node.http("GET", "/nacos/prometheus").await.0 == 503
     })
     .await;
-    node.ok(
-        "GET",
-        "/nacos/prometheus/namespaceId/public/service/stock",
-        "",
-    )
-    .await;
+    node.ok("GET", "/nacos/prometheus/namespaceId/public/service/stock")
+        .await;
 
     links.set(&ways, LinkCondition::default());
     eventually("Prometheus gets its targets", async || {
-        node.get("/nacos/prometheus").await.is_some()
+        node.try_get("/nacos/prometheus").await.is_some()
     })
     .await;
 }

@@ -32,15 +32,15 @@ use tokio_util::io::InspectReader;
 use tonic::Streaming;
 
 use crate::support::{
-    Cluster, DEADLINE, FreezableClient, LONG_WRITE_TIMEOUT, Launch, Listener, MACHINE, Node, Ports,
-    RawClient, SUSPICION_SETTINGS, all_show, client, eventually, metric, roster, same_state,
-    subscribe, until, wait_for_healthy,
+    Cluster, DEADLINE, FakeSdk, FreezableClient, LONG_WRITE_TIMEOUT, Launch, Listener, MACHINE,
+    Node, NodeProcess, Ports, SUSPICION_SETTINGS, all_show, client, eventually, metric, roster,
+    same_state, subscribe, until, wait_for_healthy,
 };
 
 const AGENT: &str = "Nacos-Java-Client:v3.1.1";
 
 /// A site of one node.
-async fn start(data: &TempDir, settings: &str) -> Node {
+async fn start(data: &TempDir, settings: &str) -> NodeProcess {
     let port = free_ports(1).expect("a free port")[0];
     let more = LONG_WRITE_TIMEOUT
         .iter()
@@ -48,7 +48,7 @@ async fn start(data: &TempDir, settings: &str) -> Node {
         .chain(settings.split_whitespace())
         .map(str::to_owned)
         .collect();
-    let node = Node::start(Launch {
+    let node = NodeProcess::start(Launch {
         port,
         data: data.path().join(port.to_string()),
         more,
@@ -82,7 +82,7 @@ async fn site(node: &Node, words: &str) -> String {
 async fn status(node: &Node, field: &str, value: impl Into<Value>) -> Value {
     let value = value.into();
     let look = async || {
-        Some(node.get("/roster/v1/origins").await?["origins"][0].clone())
+        Some(node.try_get("/roster/v1/origins").await?["origins"][0].clone())
             .filter(|status| status[field] == value)
     };
     until(&format!("{field} is {value}"), DEADLINE, look).await
@@ -94,7 +94,7 @@ async fn link(node: &Node, address: &str, options: &str) -> Value {
 }
 
 /// Replaces all that a client registers for a service. The port is also the end of the IP.
-async fn publish(client: &RawClient, service: &str, ports: impl IntoIterator<Item = u16>) {
+async fn publish(client: &FakeSdk, service: &str, ports: impl IntoIterator<Item = u16>) {
     let instance = |port: u16| {
         json!({"ip": format!("10.0.{}.{}", port / 256, port % 256), "port": port, "weight": 1.0, "healthy": true, "enabled": true,
             "ephemeral": true, "clusterName": "blue", "metadata": {"zone": "a"}})
@@ -109,13 +109,13 @@ async fn publish(client: &RawClient, service: &str, ports: impl IntoIterator<Ite
 }
 
 /// A client whose instances of `orders` end with it.
-async fn provider(node: &Node, ports: impl IntoIterator<Item = u16>) -> RawClient {
+async fn provider(node: &NodeProcess, ports: impl IntoIterator<Item = u16>) -> FakeSdk {
     let client = node.connect(AGENT).await;
     publish(&client, "orders", ports).await;
     client
 }
 
-async fn lists(node: &Node, service: &str, ports: impl IntoIterator<Item = u16>) {
+async fn lists(node: &NodeProcess, service: &str, ports: impl IntoIterator<Item = u16>) {
     all_show(&[node], service, &ports.into_iter().collect(), DEADLINE).await;
 }
 
@@ -312,11 +312,11 @@ async fn a_suspicion_reaches_dns_and_xds_but_changes_no_choice_of_a_site() {
 
 /// Callers of `orders` at one node, over each protocol.
 struct Callers<'a> {
-    node: &'a Node,
+    node: &'a NodeProcess,
     dns_port: u16,
     xds: Endpoints,
     /// A gRPC subscriber that records each push, even one that changes nothing.
-    raw: RawClient,
+    raw: FakeSdk,
     sdk_listener: Arc<Listener>,
     _sdk: NamingService,
     /// The timestamp of the last list over HTTP.
@@ -324,7 +324,7 @@ struct Callers<'a> {
 }
 
 impl<'a> Callers<'a> {
-    async fn connect(node: &'a Node, dns_port: u16) -> Self {
+    async fn connect(node: &'a NodeProcess, dns_port: u16) -> Self {
         let sdk = client(&node.address).await;
         let raw = node.connect(AGENT).await;
         let xds = Endpoints::of(node).await;
@@ -354,7 +354,7 @@ impl<'a> Callers<'a> {
         assert_eq!(resolve(self.dns_port).await, ports);
 
         let target = "/nacos/v1/ns/instance/list?serviceName=orders";
-        let list = self.node.get(target).await.expect("a list");
+        let list = self.node.try_get(target).await.expect("a list");
         let ref_time = list["lastRefTime"].as_u64().expect("a time");
         assert!(ref_time > self.last_ref_time, "{list}");
         self.last_ref_time = ref_time;
@@ -391,7 +391,7 @@ async fn all_protocols_get_the_reserve_in_one_step_and_return() {
     }
     eventually("all is written", async || writes(&east).await == 10.0).await;
 
-    let services = east.get("/roster/v1/services").await.expect("services");
+    let services = east.try_get("/roster/v1/services").await.expect("services");
     assert_eq!(services["services"][0]["instanceCount"], 1);
 
     // The callers fail over when the local provider ends.
@@ -517,7 +517,7 @@ async fn a_link_uses_tls_and_gets_what_its_login_may_read() {
     let register = format!("/nacos/v1/ns/instance?accessToken={token}");
     for service in ["orders", "bills", "orders&groupName=secret"] {
         let instance = format!("serviceName={service}&ip=127.0.0.1&port={port}&ephemeral=false");
-        west.ok("POST", &register, &instance).await;
+        west.ok_with("POST", &register, &instance).await;
     }
 
     let ca = format!("--source-ca {certs}/ca.pem");
@@ -539,7 +539,7 @@ async fn a_link_uses_tls_and_gets_what_its_login_may_read() {
 
     // The password is shown nowhere.
     let audit = run(&east, "audit --json", &[]).await.expect("entries");
-    let page = east.ok("GET", "/console/origins", "").await;
+    let page = east.ok("GET", "/console/origins").await;
     assert!(page.contains(&west.address));
     let status = site(&east, "status --json").await;
 
@@ -551,7 +551,9 @@ async fn a_link_uses_tls_and_gets_what_its_login_may_read() {
 async fn admin_token(node: &Node) -> String {
     until("the admin logs in", DEADLINE, async || {
         let form = "username=nacos&password=of-the-admin";
-        let (_, body) = node.call("POST", "/nacos/v3/auth/user/login", form).await;
+        let (_, body) = node
+            .http_with("POST", "/nacos/v3/auth/user/login", form)
+            .await;
         let answer: Value = serde_json::from_str(&body).ok()?;
         answer["accessToken"].as_str().map(str::to_owned)
     })
@@ -560,7 +562,7 @@ async fn admin_token(node: &Node) -> String {
 
 async fn add_reader_of_the_default_group(node: &Node, admin_token: &str) {
     let users = format!("/nacos/v3/auth/user?accessToken={admin_token}");
-    node.ok("POST", &users, "username=reader&password=of-the-reader")
+    node.ok_with("POST", &users, "username=reader&password=of-the-reader")
         .await;
 
     let as_admin = [("ROSTER_LOGIN", "nacos:of-the-admin")];
@@ -645,7 +647,7 @@ async fn a_cut_link_changes_no_list_and_resumes_with_the_changes() {
     .await;
     let (said, findings) = (
         site(&east, "status").await,
-        east.ok("GET", "/roster/v1/doctor", "").await,
+        east.ok("GET", "/roster/v1/doctor").await,
     );
     assert!(
         said.contains("west: stale")

@@ -8,7 +8,8 @@ use serde_json::Value;
 use tokio::time::{Instant, sleep};
 
 use crate::support::{
-    Cluster, DEADLINE, MACHINE, Node, TIMEOUT_FACTOR, call, eventually, metric, roster, until,
+    Cluster, DEADLINE, MACHINE, Node, NodeProcess, TIMEOUT_FACTOR, call, eventually, metric,
+    roster, until,
 };
 
 const CONNECTIONS: usize = 100;
@@ -26,7 +27,7 @@ const READY: Duration = Duration::from_secs(2);
 const CONVERGENCE: u64 = 15_000;
 
 /// Starts clients that register all instances through these nodes, and keep them.
-fn hold(nodes: &[Node]) -> ChildProcess {
+fn hold(nodes: &[NodeProcess]) -> ChildProcess {
     let addresses: Vec<&str> = nodes.iter().map(|node| node.address.as_str()).collect();
     let [connections, each, services] =
         [CONNECTIONS, INSTANCES_EACH, SERVICES].map(|count| count.to_string());
@@ -65,14 +66,14 @@ async fn agrees(node: &Node) -> bool {
 }
 
 async fn measure_idle(cluster: &Cluster) {
-    let sent = async |node: &Node| {
+    let sent = async |node: &NodeProcess| {
         metric(
             &node.metrics().await,
             "roster_peer_bytes_total",
             "direction=\"sent\"",
         )
     };
-    let stats = |node: &Node| ProcessStats::take(node.pid()).expect("a process");
+    let stats = |node: &NodeProcess| ProcessStats::take(node.pid()).expect("a process");
     let mut before = Vec::new();
     for node in &cluster.nodes {
         before.push((sent(node).await, stats(node), Instant::now()));
@@ -93,7 +94,7 @@ async fn measure_idle(cluster: &Cluster) {
 
 /// Restarts a node, and checks that it refuses queries until it is ready. Returns how long that
 /// took.
-async fn measure_start(node: &mut Node) -> Duration {
+async fn measure_start(node: &mut NodeProcess) -> Duration {
     node.stop().await;
     let began = Instant::now();
     node.start_again();

@@ -61,7 +61,7 @@ pub async fn first_finding(node: &Node, kind: &str) -> String {
         &format!("doctor names {kind} first"),
         DEADLINE,
         async || {
-            let answer = node.get("/roster/v1/doctor").await?;
+            let answer = node.try_get("/roster/v1/doctor").await?;
             let first = &answer["findings"][0];
             (first["kind"] == kind).then(|| first.to_string())
         },

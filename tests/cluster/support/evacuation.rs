@@ -4,7 +4,7 @@ use roster_net::http::plaintext_client_builder;
 use serde_json::json;
 use tokio::time::timeout;
 
-use super::{DEADLINE, Node, RawClient, Watch};
+use super::{DEADLINE, FakeSdk, Node, Watch};
 
 /// Whether a node, which must be ready, tells load balancers to prefer other nodes.
 pub async fn is_degraded(node: &Node) -> bool {
@@ -16,7 +16,7 @@ pub async fn is_degraded(node: &Node) -> bool {
 }
 
 /// Whether the node still answers the health checks of a client.
-pub async fn is_connected(client: &RawClient) -> bool {
+pub async fn is_connected(client: &FakeSdk) -> bool {
     let answer = client.call("HealthCheckRequest", json!({})).await;
     answer.is_ok_and(|answer| answer["resultCode"] == 200)
 }

@@ -9,7 +9,7 @@ use tokio::{
     sync::Notify,
 };
 
-use super::{DEADLINE, Node, Ports, RawClient, until};
+use super::{DEADLINE, FakeSdk, Node, NodeProcess, Ports, until};
 
 /// A short timeout for suspicions, and one for removals that no test reaches.
 pub const SUSPICION_SETTINGS: [&str; 4] = [
@@ -21,13 +21,13 @@ pub const SUSPICION_SETTINGS: [&str; 4] = [
 
 /// A client behind a relay that can hold back all bytes, as if the client were frozen.
 pub struct FreezableClient {
-    pub client: RawClient,
+    pub client: FakeSdk,
     freeze: Arc<Notify>,
     thaw: Arc<Notify>,
 }
 
 impl FreezableClient {
-    pub async fn connect(node: &Node, agent: &str) -> Self {
+    pub async fn connect(node: &NodeProcess, agent: &str) -> Self {
         let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
         let port = listener.local_addr().expect("an address").port();
         let target = ("127.0.0.1", node.launch.port + GRPC_OFFSET);
@@ -45,7 +45,7 @@ impl FreezableClient {
             }
         });
 
-        let client = RawClient::connect(port - GRPC_OFFSET, agent)
+        let client = FakeSdk::connect(port - GRPC_OFFSET, agent)
             .await
             .expect("connects");
         Self {
@@ -69,7 +69,7 @@ pub async fn wait_for_healthy(node: &Node, ports: impl Into<Ports>) {
     let ports = ports.into();
     let target = "/nacos/v1/ns/instance/list?serviceName=orders&healthyOnly=true";
     until(&format!("{ports:?} are healthy"), DEADLINE, async || {
-        let list = node.get(target).await?;
+        let list = node.try_get(target).await?;
         let hosts = list["hosts"].as_array()?.iter();
         let healthy: Ports = hosts
             .filter_map(|host| host["port"].as_u64()?.try_into().ok())

@@ -9,30 +9,29 @@ mod commands;
 mod configs;
 pub mod evacuation;
 mod freezable;
-mod http;
 mod nodes;
 mod persistent;
 mod poller;
-mod raw;
 mod running_node;
 mod sdk;
 
-use std::{collections::BTreeSet, time::Duration};
+use std::time::Duration;
 
 pub use commands::{doctor, first_finding, path, run_at, run_cluster, run_command};
 pub use configs::{config, has_config, publish, publish_with_retries, random_text};
 pub use freezable::{FreezableClient, SUSPICION_SETTINGS, wait_for_healthy};
-pub use http::{call, call_within, metric, shown};
 pub use nodes::{
-    Cluster, LONG_WRITE_TIMEOUT, Launch, Node, SHORT_ELECTION_TIMEOUT, SHORT_SUSPECT_TIMEOUT,
-    SHORT_WRITE_TIMEOUT,
+    Cluster, LONG_WRITE_TIMEOUT, Launch, NodeProcess, SHORT_ELECTION_TIMEOUT,
+    SHORT_SUSPECT_TIMEOUT, SHORT_WRITE_TIMEOUT,
 };
 pub use persistent::{
     WriteOutcome, delete, group, leader, put, put_done, read, same_state, voters, wait_for_voters,
 };
 pub use poller::Poller;
-pub use raw::RawClient;
-pub use roster_test_support::{DEADLINE, POLL_PAUSE, Watch, eventually, until};
+pub use roster_test_support::{
+    DEADLINE, Node, POLL_PAUSE, Ports, Watch, call_within, eventually, grpc::FakeSdk, metric,
+    shown, until,
+};
 pub use running_node::{RunningNode, send_lines};
 pub use sdk::{
     Listener, client, connect_to_all, instance, register, register_all, subscribe, subscribe_to_all,
@@ -42,6 +41,8 @@ use tokio::{
     sync::RwLock,
     time::{Instant, sleep},
 };
+
+use crate::TIMERS;
 
 /// Tests that measure time take the write lock. Other slow tests take the read lock.
 pub static MACHINE: RwLock<()> = RwLock::const_new(());
@@ -53,8 +54,15 @@ pub const TIMEOUT_FACTOR: u32 = 3;
 /// test. As in Nacos, the name `enableClientBeat` says the opposite.
 pub const NO_EXPIRY: &str = "metadata=%7B%22enableClientBeat%22%3A%22true%22%7D";
 
-/// The ports of instances. In these tests they identify an instance.
-pub type Ports = BTreeSet<u16>;
+/// Sends a request, and returns the status and the body. Fails if no node answers in time.
+pub async fn call(
+    address: &str,
+    method: &str,
+    target: &str,
+    body: &str,
+) -> reqwest::Result<(u16, String)> {
+    call_within(TIMERS.request_timeout(), address, method, target, body).await
+}
 
 /// Asserts that a condition holds at each check for the time [`CONFIRMATION`].
 pub async fn throughout(what: &str, mut holds: impl AsyncFnMut() -> bool) {
@@ -66,7 +74,7 @@ pub async fn throughout(what: &str, mut holds: impl AsyncFnMut() -> bool) {
 }
 
 /// Waits until all these nodes show exactly these instances of a service.
-pub async fn all_show(nodes: &[&Node], service: &str, ports: &Ports, within: Duration) {
+pub async fn all_show(nodes: &[&NodeProcess], service: &str, ports: &Ports, within: Duration) {
     for node in nodes {
         let mut last = None;
         let end = Instant::now() + within;
@@ -87,7 +95,7 @@ pub async fn all_show(nodes: &[&Node], service: &str, ports: &Ports, within: Dur
 }
 
 /// Waits until all these nodes show the same data for a service.
-pub async fn same_hosts(nodes: &[&Node], service: &str, within: Duration) {
+pub async fn same_hosts(nodes: &[&NodeProcess], service: &str, within: Duration) {
     let end = Instant::now() + within;
     loop {
         let mut all: Vec<Option<Value>> = Vec::new();

@@ -4,6 +4,7 @@
 use std::{
     fs::{self},
     net::{Ipv4Addr, SocketAddr},
+    ops::Deref,
     path::{Path, PathBuf},
     process::ExitStatus,
     sync::Arc,
@@ -11,7 +12,7 @@ use std::{
 
 use roster_chaos::shim::{Shim, ShimFault};
 use roster_harness::proxy::ProxyLinks;
-use roster_model::PEER_OFFSET;
+use roster_model::{GRPC_OFFSET, PEER_OFFSET};
 use roster_process::{ChildProcess, NodeLauncher, free_ports};
 use roster_test_support::Timers;
 use rustix::process::Signal;
@@ -19,9 +20,7 @@ use serde_json::Value;
 use tempfile::TempDir;
 use tokio::time::{Instant, sleep};
 
-use super::{
-    DEADLINE, POLL_PAUSE, Ports, RawClient, call, eventually, leader, metric, roster, shown, until,
-};
+use super::{DEADLINE, FakeSdk, Node, POLL_PAUSE, eventually, leader, roster, until};
 use crate::TIMERS;
 
 /// The number of log lines that are printed when a test fails.
@@ -70,14 +69,23 @@ impl Launch {
     }
 }
 
-pub struct Node {
-    pub address: String,
+/// A node in a child process.
+pub struct NodeProcess {
+    node: Node,
     pub launch: Launch,
     shim: Option<Shim>,
     child: ChildProcess,
 }
 
-impl Node {
+impl Deref for NodeProcess {
+    type Target = Node;
+
+    fn deref(&self) -> &Node {
+        &self.node
+    }
+}
+
+impl NodeProcess {
     pub fn start(launch: Launch) -> Self {
         let (page, root) = (launch.data.with_extension("page"), launch.data.join("raft"));
         let shim = launch
@@ -86,7 +94,11 @@ impl Node {
             .map(|library| Shim::new(library, page, root).expect("a page"));
         let child = spawn(&launch, shim.as_ref());
         Self {
-            address: format!("127.0.0.1:{}", launch.port),
+            node: Node::at(
+                launch.port,
+                launch.port + GRPC_OFFSET,
+                TIMERS.request_timeout(),
+            ),
             launch,
             shim,
             child,
@@ -146,72 +158,11 @@ impl Node {
         self.child.0.try_wait().expect("a process")
     }
 
-    /// Sends a request that must be answered. Returns the status and the body.
-    pub async fn call(&self, method: &str, target: &str, body: &str) -> (u16, String) {
-        call(&self.address, method, target, body)
-            .await
-            .expect("answered")
-    }
-
-    /// Sends a request that must succeed. Returns the body.
-    pub async fn ok(&self, method: &str, target: &str, body: &str) -> String {
-        let (status, body) = self.call(method, target, body).await;
-        assert_eq!(status, 200, "{method} {target} at {}: {body}", self.address);
-        body
-    }
-
     /// Connects a gRPC client with the name and version of an SDK.
-    pub async fn connect(&self, agent: &str) -> RawClient {
-        RawClient::connect(self.launch.port, agent)
+    pub async fn connect(&self, agent: &str) -> FakeSdk {
+        FakeSdk::connect(self.launch.port, agent)
             .await
             .expect("connects")
-    }
-
-    pub async fn get(&self, target: &str) -> Option<Value> {
-        let (status, body) = call(&self.address, "GET", target, "").await.ok()?;
-        (status == 200).then(|| serde_json::from_str(&body).unwrap_or(Value::Null))
-    }
-
-    pub async fn metrics(&self) -> String {
-        self.call("GET", "/metrics", "").await.1
-    }
-
-    /// The number of connected gRPC clients.
-    pub async fn connections(&self) -> usize {
-        metric(&self.metrics().await, "roster_connections", "") as usize
-    }
-
-    /// The cluster status as this node sees it.
-    pub async fn cluster(&self) -> Option<Value> {
-        self.get("/roster/v1/cluster").await
-    }
-
-    pub async fn is_ready(&self) -> bool {
-        self.get("/nacos/v3/admin/core/state/readiness")
-            .await
-            .is_some()
-    }
-
-    pub async fn wait_until_ready(&self) {
-        eventually(&format!("{} is ready", self.address), async || {
-            self.is_ready().await
-        })
-        .await;
-    }
-
-    /// The ports of the instances of a service. `None` if the node does not answer.
-    pub async fn ports(&self, service: &str) -> Option<Ports> {
-        Some(shown(&self.instances(service).await?))
-    }
-
-    /// All instances of a service, sorted by address.
-    pub async fn instances(&self, service: &str) -> Option<Value> {
-        let mut view = self
-            .get(&format!("/roster/v1/instances?service={service}"))
-            .await?;
-        let instances = view["instances"].as_array_mut()?;
-        instances.sort_by_key(|instance| (instance["ip"].to_string(), instance["port"].as_u64()));
-        Some(Value::Array(std::mem::take(instances)))
     }
 
     /// Starts a fault of the disk or the clock.
@@ -266,7 +217,7 @@ fn spawn(launch: &Launch, shim: Option<&Shim>) -> ChildProcess {
     launcher.start().expect("starts")
 }
 
-impl Drop for Node {
+impl Drop for NodeProcess {
     fn drop(&mut self) {
         if std::thread::panicking() {
             let log = self.log();
@@ -294,7 +245,7 @@ fn with_election_timeout(arguments: &[&str], is_founder: bool) -> Vec<String> {
 
 /// Three nodes and their data directories.
 pub struct Cluster {
-    pub nodes: Vec<Node>,
+    pub nodes: Vec<NodeProcess>,
     _data: TempDir,
 }
 
@@ -337,7 +288,9 @@ impl Cluster {
             more: with_election_timeout(more[number], number == 0),
             preloaded: preloaded.map(Path::to_owned),
         };
-        let nodes = (0..3).map(|number| Node::start(launch(number))).collect();
+        let nodes = (0..3)
+            .map(|number| NodeProcess::start(launch(number)))
+            .collect();
         Self { nodes, _data: data }
     }
 
@@ -367,7 +320,7 @@ impl Cluster {
                 .await
                 .expect("listens between the nodes");
             let arguments = [&["--advertise", known[number].as_str()], more].concat();
-            let node = Node::start(Launch {
+            let node = NodeProcess::start(Launch {
                 port,
                 peers: known.join(","),
                 data: data.path().join(format!("node{number}")),
@@ -429,7 +382,7 @@ impl Cluster {
         eventually("the cluster is whole", async || self.is_whole().await).await;
     }
 
-    pub fn all(&self) -> Vec<&Node> {
+    pub fn all(&self) -> Vec<&NodeProcess> {
         self.nodes.iter().collect()
     }
 

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use serde_json::{Value, json};
 
-use super::{DEADLINE, Node, call, eventually, until};
+use super::{DEADLINE, Node, NodeProcess, call, eventually, until};
 
 /// The address of all persistent instances in these tests.
 const IP: &str = "10.0.0.9";
@@ -102,7 +102,7 @@ pub async fn voters(node: &Node) -> Option<usize> {
 }
 
 /// Waits for a leader, and returns its index in `nodes`.
-pub async fn leader(nodes: &[Node]) -> usize {
+pub async fn leader(nodes: &[NodeProcess]) -> usize {
     until("there is a leader", DEADLINE, async || {
         for (index, node) in nodes.iter().enumerate() {
             if group(node)
@@ -119,7 +119,7 @@ pub async fn leader(nodes: &[Node]) -> usize {
 
 /// Waits until all these nodes have applied the same log entries, and checks that they have the
 /// same state.
-pub async fn same_state(nodes: &[&Node], within: Duration) {
+pub async fn same_state(nodes: &[&NodeProcess], within: Duration) {
     until(
         "all nodes have applied the same entries",
         within,
@@ -146,7 +146,7 @@ pub async fn same_state(nodes: &[&Node], within: Duration) {
 }
 
 /// Waits until all these nodes see `count` voters.
-pub async fn wait_for_voters(nodes: &[&Node], count: usize) {
+pub async fn wait_for_voters(nodes: &[&NodeProcess], count: usize) {
     for node in nodes {
         let what = format!("{} sees {count} voters", node.address);
         eventually(&what, async || voters(node).await == Some(count)).await;

@@ -5,7 +5,7 @@ use serde_json::json;
 use tonic::Code;
 
 use super::count;
-use crate::support::{Node, Session, instance, named, payload};
+use crate::support::{EmbeddedNode, Session, instance, named, payload};
 
 const LIMIT: usize = 10 * 1024 * 1024;
 
@@ -26,7 +26,7 @@ fn sized(size: usize) -> roster_wire::proto::Payload {
 
 #[tokio::test]
 async fn messages_of_up_to_10_mib_are_accepted() {
-    let node = Node::start().await;
+    let node = EmbeddedNode::start().await;
     let session = Session::connect(&node).await;
     let refused = session
         .client
@@ -43,7 +43,7 @@ async fn messages_of_up_to_10_mib_are_accepted() {
 
 #[tokio::test]
 async fn invalid_requests_change_nothing() {
-    let node = Node::start().await;
+    let node = EmbeddedNode::start().await;
     let session = Session::connect(&node).await;
     let deep = format!("{}1{}", "[".repeat(100_000), "]".repeat(100_000));
     let bodies = [

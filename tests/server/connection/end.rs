@@ -11,7 +11,7 @@ use tonic::Code;
 
 use super::{count, wait_for_push};
 use crate::support::{
-    DEADLINE, Message, Node, SETUP, Session, acknowledge, instance, named, skip_time,
+    DEADLINE, EmbeddedNode, Message, Node, SETUP, Session, acknowledge, instance, named, skip_time,
 };
 
 async fn publisher(node: &Node, observer: &Session, service: &str) -> Session {
@@ -24,7 +24,7 @@ async fn publisher(node: &Node, observer: &Session, service: &str) -> Session {
 
 #[tokio::test]
 async fn the_instances_of_a_killed_client_are_removed() {
-    let node = Node::start().await;
+    let node = EmbeddedNode::start().await;
     let observer = Session::connect(&node).await;
     drop(publisher(&node, &observer, "dies").await);
     wait_for_push(&observer, "dies", 0).await;
@@ -33,7 +33,7 @@ async fn the_instances_of_a_killed_client_are_removed() {
 
 #[tokio::test]
 async fn the_end_of_the_stream_removes_a_client_whose_transport_is_open() {
-    let node = Node::start().await;
+    let node = EmbeddedNode::start().await;
     let observer = Session::connect(&node).await;
     let mut leaving = publisher(&node, &observer, "leaves").await;
     leaving.stream.half_close();
@@ -43,7 +43,7 @@ async fn the_end_of_the_stream_removes_a_client_whose_transport_is_open() {
 
 #[tokio::test]
 async fn only_clients_that_do_not_answer_probes_are_disconnected() {
-    let node = Node::start_with(|settings| {
+    let node = EmbeddedNode::start_with(|settings| {
         settings.reconnect_lease = Some("java=100ms,other=100ms".parse().expect("leases"));
         settings.unstable_connection_scan = Some("20ms".parse().expect("a span"));
         settings.keepalive_interval = Some("50ms".parse().expect("a span"));
@@ -82,7 +82,7 @@ async fn only_clients_that_do_not_answer_probes_are_disconnected() {
 
 #[tokio::test]
 async fn an_operator_can_send_a_client_to_another_node() {
-    let node = Node::start().await;
+    let node = EmbeddedNode::start().await;
     let session = Session::connect(&node).await;
     let id = session.client.id().await;
 
@@ -123,7 +123,7 @@ async fn an_operator_can_send_a_client_to_another_node() {
 /// Java 2.5.1 lost its registration for good after an answer that came 21 ms before it closed.
 #[tokio::test]
 async fn a_client_that_is_asked_to_move_gets_no_registration_confirmed_for_a_second() {
-    let node = Node::start().await;
+    let node = EmbeddedNode::start().await;
     let session = Session::connect(&node).await;
     let id = session.client.id().await;
 
@@ -141,7 +141,7 @@ async fn a_client_that_is_asked_to_move_gets_no_registration_confirmed_for_a_sec
 
 #[tokio::test]
 async fn a_stopping_node_ends_streams_with_an_error_so_that_sdks_reconnect() {
-    let node = Node::start().await;
+    let node = EmbeddedNode::start().await;
     let java = Session::connect(&node).await;
     let csharp = Session::of_sdk(&node, "Nacos-CSharp-Client:v1").await;
     let stopped = tokio::time::timeout(DEADLINE, node.stop());
@@ -153,7 +153,7 @@ async fn a_stopping_node_ends_streams_with_an_error_so_that_sdks_reconnect() {
 
 #[tokio::test]
 async fn a_moved_client_keeps_its_instance_until_it_deregisters_over_its_next_connection() {
-    let node = Node::start_with(|settings| {
+    let node = EmbeddedNode::start_with(|settings| {
         settings.node_down_lease = Some("other=4m".parse().expect("a lease"));
         settings.reconnect_lease = settings.node_down_lease.clone();
     })
@@ -196,7 +196,7 @@ async fn a_moved_client_keeps_its_instance_until_it_deregisters_over_its_next_co
 
 #[tokio::test]
 async fn doctor_names_a_client_that_never_acknowledges_a_push() {
-    let node = Node::start_with(|settings| {
+    let node = EmbeddedNode::start_with(|settings| {
         settings.unstable_push_ack_timeout = Some("5s".parse().expect("a span"));
     })
     .await;

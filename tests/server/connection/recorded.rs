@@ -4,7 +4,7 @@ use serde_json::Value;
 use tokio::net::TcpStream;
 
 use super::wait_for_push;
-use crate::support::{DEADLINE, Node, RawClient, SETUP, Session, instance, until};
+use crate::support::{DEADLINE, EmbeddedNode, Node, RawClient, SETUP, Session, instance, until};
 
 /// The last event of this kind, and when all subscribers had acknowledged it.
 async fn last(node: &Node, service: &str, event: &str) -> (Value, u64) {
@@ -24,7 +24,7 @@ async fn last(node: &Node, service: &str, event: &str) -> (Value, u64) {
 
 #[tokio::test]
 async fn a_client_that_leaves_is_told_from_one_that_breaks_off() {
-    let node = Node::start().await;
+    let node = EmbeddedNode::start().await;
     let observer = Session::connect(&node).await;
     for (service, leaves, cause) in [
         ("leaves", true, "stream-ended"),

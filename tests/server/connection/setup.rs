@@ -5,11 +5,11 @@ use std::time::Duration;
 use serde_json::json;
 use tonic::Code;
 
-use crate::support::{Node, RawClient, SETUP, Session, instance, skip_time};
+use crate::support::{EmbeddedNode, RawClient, SETUP, Session, instance, skip_time};
 
 #[tokio::test]
 async fn a_request_that_arrives_before_the_setup_waits_for_it() {
-    let node = Node::start_with(|settings| {
+    let node = EmbeddedNode::start_with(|settings| {
         settings.unstable_setup_hold = Some("1m".parse().expect("a span"));
     })
     .await;
@@ -26,7 +26,7 @@ async fn a_request_that_arrives_before_the_setup_waits_for_it() {
 
 #[tokio::test]
 async fn a_request_without_a_setup_is_refused_after_a_while() {
-    let node = Node::start_with(|settings| {
+    let node = EmbeddedNode::start_with(|settings| {
         settings.unstable_setup_hold = Some("30ms".parse().expect("a span"));
     })
     .await;
@@ -42,7 +42,7 @@ async fn a_request_without_a_setup_is_refused_after_a_while() {
 
 #[tokio::test]
 async fn a_connection_without_a_setup_is_closed() {
-    let node = Node::start_with(|settings| {
+    let node = EmbeddedNode::start_with(|settings| {
         settings.unstable_setup_deadline = Some("20s".parse().expect("a span"));
     })
     .await;
@@ -60,7 +60,7 @@ async fn a_connection_without_a_setup_is_closed() {
 #[tokio::test]
 async fn a_full_node_refuses_new_connections_until_one_ends() {
     for per_ip in [false, true] {
-        let node = Node::start_with(|settings| {
+        let node = EmbeddedNode::start_with(|settings| {
             let limit = if per_ip {
                 &mut settings.max_connections_per_ip
             } else {

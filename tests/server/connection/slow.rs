@@ -6,7 +6,7 @@ use serde_json::{Value, json};
 
 use super::wait_for_push;
 use crate::support::{
-    Message, Node, RawClient, SETUP, Session, acknowledge, instance, named, payload,
+    EmbeddedNode, Message, RawClient, SETUP, Session, acknowledge, instance, named, payload,
 };
 
 /// Checks that a push is repeated until the client acknowledges it. `answer` is the client's answer
@@ -15,7 +15,7 @@ async fn push_until_acknowledged(
     ack_timeout: &str,
     answer: fn(&Message) -> Option<roster_wire::proto::Payload>,
 ) -> usize {
-    let node = Node::start_with(|settings| {
+    let node = EmbeddedNode::start_with(|settings| {
         settings.unstable_push_retry = Some("20ms".parse().expect("a span"));
         settings.unstable_push_retry_max = Some("40ms".parse().expect("a span"));
         settings.unstable_push_ack_timeout = Some(ack_timeout.parse().expect("a span"));
@@ -80,7 +80,7 @@ async fn a_push_without_an_ack_is_repeated() {
 
 #[tokio::test]
 async fn a_client_that_does_not_read_is_disconnected_without_an_effect_on_others() {
-    let node = Node::start_with(|settings| {
+    let node = EmbeddedNode::start_with(|settings| {
         settings.unstable_push_connection_bytes = Some("64KiB".parse().expect("a size"));
         // If there is no ack, the next change is pushed after this time.
         settings.unstable_push_ack_timeout = Some("50ms".parse().expect("a span"));

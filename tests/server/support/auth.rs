@@ -3,7 +3,7 @@
 use roster_settings::RawSettings;
 use serde_json::{Value, json};
 
-use super::{DEADLINE, HttpRequest, Node, Session, encoded, parsed, payload, until};
+use super::{DEADLINE, EmbeddedNode, HttpRequest, Node, Session, encoded, parsed, payload, until};
 
 pub const ADMIN: &str = "an admin";
 
@@ -21,10 +21,12 @@ pub fn auth_on(raw: &mut RawSettings) {
 
 /// Starts a node with permissions, and with the admin and the key of the recorded Nacos servers.
 /// Returns a token of the admin.
-pub async fn start_as_recorded(password: &str) -> (Node, String) {
+pub async fn start_as_recorded(password: &str) -> (EmbeddedNode, String) {
     let chosen = password.parse().ok();
-    let node =
-        Node::start_with(|raw| (raw.auth, raw.admin_password) = ("on".parse().ok(), chosen)).await;
+    let node = EmbeddedNode::start_with(|raw| {
+        (raw.auth, raw.admin_password) = ("on".parse().ok(), chosen);
+    })
+    .await;
     let token = log_in(&node, "nacos", password).await;
     let key = json!({ "key": RECORDED_KEY });
     let (status, body) = ask(

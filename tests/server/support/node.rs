@@ -1,24 +1,34 @@
 //! A node in the process of the test, with free ports and its own data directory.
 
+use std::ops::Deref;
+
 use clap::{Args, Command, FromArgMatches};
 use roster::server::Server;
 use roster_api::dns::DnsSettings;
 use roster_engine::node::Stats;
 use roster_model::ClientId;
 use roster_settings::{RawSettings, ServerSettings};
-use serde_json::Value;
 use tempfile::TempDir;
 
-use super::{HttpConnection, data_directory, eventually, parsed};
+use super::{DEADLINE, Node, data_directory, eventually};
 use crate::TIMERS;
 
-pub struct Node {
+pub struct EmbeddedNode {
+    node: Node,
     server: Server,
     /// The data directory. It is deleted with the node.
     _data: TempDir,
 }
 
-impl Node {
+impl Deref for EmbeddedNode {
+    type Target = Node;
+
+    fn deref(&self) -> &Node {
+        &self.node
+    }
+}
+
+impl EmbeddedNode {
     /// Starts a node with the default settings for tests.
     pub async fn start() -> Self {
         Self::start_with(|_| {}).await
@@ -89,47 +99,12 @@ impl Node {
         let mut settings = raw.load(None).expect("legal settings");
         amend(&mut settings);
         let server = Server::start(&settings).await.expect("the node starts");
+        let [http_port, grpc_port] = server.addresses().map(|address| address.port());
         Self {
+            node: Node::at(http_port, grpc_port, DEADLINE),
             server,
             _data: data,
         }
-    }
-
-    pub fn grpc_port(&self) -> u16 {
-        self.server.addresses()[1].port()
-    }
-
-    pub fn http_port(&self) -> u16 {
-        self.server.addresses()[0].port()
-    }
-
-    /// Sends a request to the main port. Returns the status and the body.
-    pub async fn http(&self, method: &str, path: &str) -> (u16, String) {
-        self.http_at(self.http_port(), method, path).await
-    }
-
-    /// The same with another port.
-    pub async fn http_at(&self, port: u16, method: &str, path: &str) -> (u16, String) {
-        HttpConnection::new(port).ask(method, path).await
-    }
-
-    /// Sends a request that must get status 200. Returns the body.
-    pub async fn ok(&self, method: &str, path: &str) -> String {
-        let (status, body) = self.http(method, path).await;
-        assert_eq!(status, 200, "{method} {path}: {body}");
-        body
-    }
-
-    /// The JSON of a successful GET request.
-    pub async fn get(&self, path: &str) -> Value {
-        parsed(&self.ok("GET", path).await)
-    }
-
-    /// Registers, changes or deregisters an instance with the v1 API.
-    pub async fn instance(&self, method: &str, service: &str, port: u16, more: &str) {
-        let path =
-            format!("/nacos/v1/ns/instance?serviceName={service}&ip=10.0.0.1&port={port}{more}");
-        assert_eq!(self.ok(method, &path).await, "ok", "{method} {path}");
     }
 
     pub fn stats(&self) -> Stats {

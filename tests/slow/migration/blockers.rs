@@ -172,7 +172,6 @@ async fn abort_leaves_no_subscriber_without_providers() {
             node.ok(
                 "POST",
                 "/nacos/v1/ns/instance?serviceName=db&ip=127.0.0.1&port=1&ephemeral=false",
-                "",
             )
             .await;
             cli.refused("migrate abort", "roster-data").await;
@@ -312,7 +311,7 @@ async fn old_versions_move_with_their_names_but_without_their_factory_password()
         cli.ok("migrate start URL --read-only", &report).await;
 
         let list = "/nacos/v3/auth/user/list?pageNo=1&pageSize=9";
-        let users = node.ok("GET", list, "").await;
+        let users = node.ok("GET", list).await;
         assert!(users.contains("ann") && !users.contains("nacos"), "{users}");
 
         // Names that only old versions allow are kept.
@@ -348,7 +347,7 @@ async fn old_versions_move_with_their_names_but_without_their_factory_password()
         for (name, status) in [("订单.yaml", 200), ("账单.yaml", 403)] {
             let read =
                 format!("/nacos/v1/cs/configs?tenant=shop.dev&group=SHOP&dataId={name}&{ann}");
-            assert_eq!(sides.node.call("GET", &read, "").await.0, status, "{name}");
+            assert_eq!(sides.node.http("GET", &read).await.0, status, "{name}");
         }
     })
     .await;

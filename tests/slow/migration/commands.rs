@@ -159,7 +159,7 @@ async fn an_interrupted_start_continues() {
                 .publish("c1", "trial", &json!({"betaIps": "127.0.0.1"}));
             let read = "/nacos/v1/cs/configs?group=DEFAULT_GROUP&dataId=c1";
             eventually("the beta arrives", async || {
-                node.call("GET", read, "").await.1 == "trial"
+                node.http("GET", read).await.1 == "trial"
             })
             .await;
             node.kill();
@@ -168,11 +168,11 @@ async fn an_interrupted_start_continues() {
             node.wait_until_ready().await;
             cli.ok("migrate start URL", &["differences: 0"]).await;
             let all = node
-                .get("/nacos/v3/admin/cs/config/list?dataId=&groupName=")
+                .try_get("/nacos/v3/admin/cs/config/list?dataId=&groupName=")
                 .await
                 .expect("a page");
             let history = node
-                .get("/nacos/v3/admin/cs/history/list?dataId=c0&groupName=DEFAULT_GROUP")
+                .try_get("/nacos/v3/admin/cs/history/list?dataId=c0&groupName=DEFAULT_GROUP")
                 .await
                 .expect("a page");
             assert_eq!(

@@ -3,7 +3,7 @@
 use serde_json::{Value, json};
 
 use super::{OWN_PASSWORD, Operator, Sides, has_no_secret, nacos::State, with_both_versions};
-use crate::support::{DEADLINE, Node, all_show, eventually};
+use crate::support::{DEADLINE, Node, NodeProcess, all_show, eventually};
 
 const PLAIN: &Value = &Value::Null;
 const CONFIG: &str = "/nacos/v1/cs/configs?group=DEFAULT_GROUP&dataId=";
@@ -46,7 +46,7 @@ async fn persistent_data_is_copied_and_followed() {
             "differs: 0",
         ];
         cli.ok("migrate check URL", &counts).await;
-        assert_eq!(node.call("GET", &format!("{CONFIG}app"), "").await.0, 404);
+        assert_eq!(node.http("GET", &format!("{CONFIG}app")).await.0, 404);
 
         // With --overwrite, a value that Roster stores in another form would be written for ever.
         sides.nacos.state().fail("nid=1", 1, (500, "try again"));
@@ -132,7 +132,7 @@ fn change_services_and_configs(state: &mut State) {
 async fn former_texts(node: &Node) -> Vec<Value> {
     let history = "/nacos/v1/cs/history?group=DEFAULT_GROUP&dataId=app";
     let (page, mut all) = (
-        node.get(&format!("{history}&search=accurate"))
+        node.try_get(&format!("{history}&search=accurate"))
             .await
             .expect("a page"),
         Vec::new(),
@@ -144,7 +144,7 @@ async fn former_texts(node: &Node) -> Vec<Value> {
         .filter(|entry| entry["opType"].to_string().contains('U'))
     {
         let version = node
-            .get(&format!(
+            .try_get(&format!(
                 "{history}&nid={}",
                 entry["id"].as_str().expect("an id")
             ))
@@ -158,7 +158,7 @@ async fn former_texts(node: &Node) -> Vec<Value> {
 async fn a_second_roster_is_a_source() {
     let data = tempfile::tempdir().expect("a directory");
     let [source, node] =
-        ["source", "node"].map(|name| Node::start_in(data.path().join(name), None));
+        ["source", "node"].map(|name| NodeProcess::start_in(data.path().join(name), None));
     tokio::join!(source.wait_until_ready(), node.wait_until_ready());
     let cli = Operator {
         source_login: String::new(),
@@ -169,7 +169,7 @@ async fn a_second_roster_is_a_source() {
         ..cli.clone()
     };
     let instance = "/nacos/v1/ns/instance?serviceName=db&ip=127.0.0.1&port=1&ephemeral=false";
-    source.ok("POST", instance, "").await;
+    source.ok("POST", instance).await;
     for (name, content) in [
         ("app", "first"),
         ("app", "second"),
@@ -179,9 +179,9 @@ async fn a_second_roster_is_a_source() {
     }
     cli.ok("migrate start URL", &["differences: 0"]).await;
     assert_eq!(former_texts(&node).await, ["first"]);
-    assert_eq!(node.ok("GET", &format!("{CONFIG}app"), "").await, "trial");
+    assert_eq!(node.ok("GET", &format!("{CONFIG}app")).await, "trial");
     assert_eq!(node.ports("db").await, Some([1].into()));
-    source.ok("DELETE", instance, "").await;
+    source.ok("DELETE", instance).await;
     all_show(&[&node], "db", &[].into(), DEADLINE).await;
     cli.ok("migrate switch-config", &[]).await;
     cli.set_config("new", "third").await;
@@ -298,7 +298,6 @@ async fn configs_change_their_direction() {
         node.ok(
             "POST",
             &format!("{CONFIG}app&content=second&type=yaml&desc=why&config_tags=red"),
-            "",
         )
         .await;
         arrives("app", json!("second")).await;
@@ -346,7 +345,7 @@ pub(super) fn user(name: &str, password: &str) -> Value {
 pub(super) async fn token(sides: &Sides, user: &str, password: &str) -> String {
     let answer = sides
         .node
-        .ok(
+        .ok_with(
             "POST",
             "/nacos/v1/auth/login",
             &format!("username={user}&password={password}"),
@@ -387,7 +386,7 @@ async fn users_keep_their_passwords_and_rights() {
         assert_eq!(config_status(sides, "GET", &ann).await, 200);
         assert_eq!(config_status(sides, "DELETE", &ann).await, 403);
         let abort = format!("/roster/v1/migration/abort?{ann}");
-        assert_eq!(sides.node.call("POST", &abort, "{}").await.0, 403);
+        assert_eq!(sides.node.http_with("POST", &abort, "{}").await.0, 403);
 
         // Roster's own bob does not get the role of his namesake.
         let bob = token(sides, "bob", "another-bob").await;
@@ -428,7 +427,7 @@ async fn users_keep_their_passwords_and_rights() {
         let root = token(sides, "root", "theirs").await;
         for path in ["access/audit", "origins", "doctor"] {
             let target = format!("/roster/v1/{path}?{root}");
-            let body = sides.node.ok("GET", &target, "").await;
+            let body = sides.node.ok("GET", &target).await;
             assert!(body.contains("nacos"), "{body}");
             has_no_secret(&body);
         }
@@ -461,13 +460,13 @@ async fn add_another_bob_to_roster(sides: &Sides) {
 
     let users = format!("/nacos/v1/auth/users?{admin}");
     let bob = "username=bob&password=another-bob";
-    sides.node.ok("POST", &users, bob).await;
+    sides.node.ok_with("POST", &users, bob).await;
 }
 
 /// The status of a request for the config `app`.
 async fn config_status(sides: &Sides, method: &str, token: &str) -> u16 {
     let target = format!("{CONFIG}app&{token}");
-    sides.node.call(method, &target, "").await.0
+    sides.node.http(method, &target).await.0
 }
 
 #[tokio::test]
@@ -478,7 +477,8 @@ async fn a_start_right_after_an_abort_makes_a_new_first_copy() {
         } = &*sides;
         let (user, password) = cli.source_login.split_once(':').expect("a login");
         let start = json!({"urls": [cli.source], "user": user, "password": password}).to_string();
-        node.ok("POST", "/roster/v1/migration/start", &start).await;
+        node.ok_with("POST", "/roster/v1/migration/start", &start)
+            .await;
         for round in 0..4 {
             // Roster must have forgotten its copy of the round before. Otherwise this one counts as
             // removed in Roster.
@@ -489,11 +489,12 @@ async fn a_start_right_after_an_abort_makes_a_new_first_copy() {
 
             // Requests over HTTP are fast enough to fit between two checks of the supervisor of the
             // bridges.
-            node.ok("POST", "/roster/v1/migration/abort", r#"{"force": true}"#)
+            node.ok_with("POST", "/roster/v1/migration/abort", r#"{"force": true}"#)
                 .await;
             nacos.state().remove("app");
-            node.ok("DELETE", &format!("{CONFIG}app"), "").await;
-            node.ok("POST", "/roster/v1/migration/start", &start).await;
+            node.ok("DELETE", &format!("{CONFIG}app")).await;
+            node.ok_with("POST", "/roster/v1/migration/start", &start)
+                .await;
         }
     })
     .await;

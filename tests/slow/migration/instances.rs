@@ -3,12 +3,12 @@
 use serde_json::{Value, json};
 
 use super::{Sides, nacos::merged, with_both_versions};
-use crate::support::{RawClient, eventually, metric};
+use crate::support::{FakeSdk, eventually, metric};
 
 const AGENT: &str = "Nacos-Java-Client:v2.5.1";
 
 /// Replaces the instances that a client of Roster has in a service.
-async fn register(client: &RawClient, service: &str, instances: &[Value]) {
+async fn register(client: &FakeSdk, service: &str, instances: &[Value]) {
     let all: Value = instances
         .iter()
         .map(|one| merged(json!({"ip": "127.0.0.1"}), one))
@@ -34,7 +34,7 @@ async fn roster_has(sides: &Sides, service: &str, expected: &[Value]) {
     let target =
         format!("/nacos/v2/ns/catalog/instances?serviceName={service}&pageNo=1&pageSize=99");
     eventually(&format!("Roster has {}", json!(expected)), async || {
-        let answer = sides.node.get(&target).await.unwrap_or_default();
+        let answer = sides.node.try_get(&target).await.unwrap_or_default();
         answer["data"]["instances"]
             .as_array()
             .is_some_and(|listed| has_just(listed, expected))

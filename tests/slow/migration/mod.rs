@@ -15,7 +15,7 @@ use tokio::{process::Command, time::timeout};
 
 use self::nacos::{PASSWORD, ScriptedNacos, TOKEN};
 use crate::support::{
-    DEADLINE, LONG_WRITE_TIMEOUT, Launch, Node, all_show, eventually, metric, roster,
+    DEADLINE, LONG_WRITE_TIMEOUT, Launch, NodeProcess, all_show, eventually, metric, roster,
 };
 
 /// The password of Roster's admin.
@@ -32,7 +32,7 @@ struct Operator {
 }
 
 impl Operator {
-    fn new(node: &Node, source: u16) -> Self {
+    fn new(node: &NodeProcess, source: u16) -> Self {
         Self {
             server: node.address.clone(),
             source: format!("http://127.0.0.1:{source}"),
@@ -126,7 +126,7 @@ fn has_no_secret(text: &str) {
 
 /// A single node and a scripted Nacos.
 struct Sides {
-    node: Node,
+    node: NodeProcess,
     nacos: ScriptedNacos,
     cli: Operator,
     _data: TempDir,
@@ -147,7 +147,7 @@ async fn with_versions(
             tempfile::tempdir().expect("a directory"),
             ScriptedNacos::start(version).await,
         );
-        let node = Node::start(Launch {
+        let node = NodeProcess::start(Launch {
             port: roster_process::free_ports(1).expect("a free port")[0],
             data: data.path().join("node"),
             more: LONG_WRITE_TIMEOUT
@@ -191,7 +191,7 @@ impl Sides {
     /// Waits until Roster's answer contains all these texts.
     async fn shows(&self, target: &str, texts: &[&str]) {
         eventually(&format!("{target} has {texts:?}"), async || {
-            let body = self.node.call("GET", target, "").await.1;
+            let body = self.node.http("GET", target).await.1;
             texts.iter().all(|text| body.contains(text))
         })
         .await;

@@ -12,7 +12,7 @@ use super::{
     rehearsal::{balance, link},
     with_both_versions,
 };
-use crate::support::{Cluster, DEADLINE, LONG_WRITE_TIMEOUT, RawClient, eventually, until};
+use crate::support::{Cluster, DEADLINE, FakeSdk, LONG_WRITE_TIMEOUT, eventually, until};
 
 const AGENT: &str = "Nacos-Java-Client:v2.5.1";
 
@@ -36,7 +36,7 @@ fn export_members(nacos: &ScriptedNacos) -> BTreeSet<u16> {
 
 /// Starts a migration that exports one instance of `orders`. Returns the provider, and the member
 /// that has got the export.
-async fn start_export(sides: &Sides, cli: &Operator) -> (RawClient, u16) {
+async fn start_export(sides: &Sides, cli: &Operator) -> (FakeSdk, u16) {
     let provider = sides.node.connect(AGENT).await;
     provider.register("orders", 1).await;
     cli.ok("migrate start URL", &["exported: 1"]).await;

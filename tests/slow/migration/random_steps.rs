@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 use tokio::time::{Instant, sleep};
 
 use super::{Sides, with_both_versions};
-use crate::support::{DEADLINE, POLL_PAUSE, RawClient, eventually};
+use crate::support::{DEADLINE, FakeSdk, POLL_PAUSE, eventually};
 
 const CONFIG: &str = "/nacos/v1/cs/configs?group=DEFAULT_GROUP&dataId=";
 /// The most random actions of one migration.
@@ -29,8 +29,8 @@ struct Walk<'a> {
     /// The last beta of the config `shared`. Only Nacos writes it.
     beta: Option<String>,
     has_old_provider: bool,
-    new_provider: Option<RawClient>,
-    subscriber: Option<RawClient>,
+    new_provider: Option<FakeSdk>,
+    subscriber: Option<FakeSdk>,
 }
 
 impl<'a> Walk<'a> {
@@ -62,7 +62,7 @@ impl<'a> Walk<'a> {
         let (status, content) = self
             .sides
             .node
-            .call("GET", &format!("{CONFIG}{name}"), "")
+            .http("GET", &format!("{CONFIG}{name}"))
             .await;
         (status != 404).then_some(content)
     }
@@ -189,7 +189,7 @@ impl<'a> Walk<'a> {
                 assert!(!self.has_old_provider, "{context}");
                 (
                     Side::Roster,
-                    node.call("GET", &format!("{CONFIG}shared&beta=true"), "")
+                    node.http("GET", &format!("{CONFIG}shared&beta=true"))
                         .await
                         .1,
                 )
@@ -257,7 +257,7 @@ impl<'a> Walk<'a> {
         nacos.state().betas.clear();
         for name in self.written.keys() {
             nacos.state().remove(name);
-            node.call("DELETE", &format!("{CONFIG}{name}"), "").await;
+            node.http("DELETE", &format!("{CONFIG}{name}")).await;
         }
     }
 }

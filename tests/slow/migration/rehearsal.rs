@@ -17,8 +17,8 @@ use tokio::{
 
 use super::{Operator, nacos::ScriptedNacos};
 use crate::support::{
-    Cluster, DEADLINE, LONG_WRITE_TIMEOUT, Listener, MACHINE, Node, Ports, client, eventually,
-    subscribe, until,
+    Cluster, DEADLINE, LONG_WRITE_TIMEOUT, Listener, MACHINE, NodeProcess, Ports, client,
+    eventually, subscribe, until,
 };
 
 const SERVICE: &str = "orders";
@@ -26,7 +26,7 @@ const PROVIDERS: usize = 3;
 
 enum Source {
     Scripted(ScriptedNacos),
-    Roster(Box<Node>, TempDir),
+    Roster(Box<NodeProcess>, TempDir),
 }
 
 impl Source {
@@ -361,7 +361,7 @@ async fn applications_move_and_return_without_a_failed_call() {
     };
     let second_roster = async {
         let data = tempfile::tempdir().expect("a directory");
-        let node = Node::start_in(data.path().join("source"), None);
+        let node = NodeProcess::start_in(data.path().join("source"), None);
         node.wait_until_ready().await;
         rehearse(Source::Roster(Box::new(node), data)).await;
     };

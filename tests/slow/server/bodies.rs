@@ -39,7 +39,9 @@ use zip::{ZipWriter, write::SimpleFileOptions};
 
 use crate::{
     server::support::{RawClient, SETUP, Session, auth::signed, parsed},
-    support::{self, DEADLINE, Launch, MACHINE, Node, path, roster, run_command, until},
+    support::{
+        self, DEADLINE, Launch, MACHINE, Node, NodeProcess, path, roster, run_command, until,
+    },
 };
 
 const JSON: &str = "application/json";
@@ -54,7 +56,7 @@ const UNFINISHED: usize = 32;
 
 /// A node with logins.
 struct Scene {
-    node: Node,
+    node: NodeProcess,
     admin: String,
     /// The name and the token of a stranger, a user without permissions, and a tenant.
     callers: Vec<(&'static str, String)>,
@@ -81,7 +83,7 @@ impl Scene {
              --write-timeout 10s"
         );
         launch.more = arguments.split(' ').map(str::to_owned).collect();
-        let node = Node::start(launch);
+        let node = NodeProcess::start(launch);
         node.wait_until_ready().await;
 
         let admin = log_in(&node, "nacos").await;
@@ -92,7 +94,7 @@ impl Scene {
             "permission?role=tenants&resource=public:*:*&action=rw".to_owned(),
         ] {
             let target = format!("/nacos/v3/auth/{change}&accessToken={admin}");
-            node.ok("POST", &target, "").await;
+            node.ok("POST", &target).await;
         }
         let callers = vec![
             ("a stranger", String::new()),
@@ -219,7 +221,7 @@ async fn log_in(node: &Node, user: &str) -> String {
     .await
 }
 
-fn peak_memory(node: &Node) -> u64 {
+fn peak_memory(node: &NodeProcess) -> u64 {
     let stats = ProcessStats::take(node.pid()).expect("the node runs");
     stats.peak_resident_bytes
 }
@@ -426,7 +428,7 @@ async fn the_largest_plan_import_restore_and_batch_work() {
     let restore = ["cluster", "restore-namespace", path(&backup), "public"];
     empty.run(&[&restore[..], &["--yes"]].concat());
     let target = format!("/roster/v1/configs?accessToken={}", empty.admin);
-    let listed = empty.node.ok("GET", &target, "").await;
+    let listed = empty.node.ok("GET", &target).await;
     assert_eq!(
         listed.matches(r#""dataId""#).count(),
         ArchiveLimits::UPLOAD.files + 1

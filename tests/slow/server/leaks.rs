@@ -6,7 +6,7 @@ use roster_wire::RequestType;
 use serde_json::{Value, json};
 
 use crate::server::support::{
-    Issuer, Node, Session, Watch,
+    EmbeddedNode, Issuer, Node, Session, Watch,
     auth::{ADMIN, ask, auth_on, done, log_in, signed, user},
     openapi::{self, Described},
 };
@@ -34,7 +34,7 @@ const SPELLINGS: [&[&str]; 3] = [
 ];
 
 struct Scene {
-    node: Node,
+    node: EmbeddedNode,
     admin: String,
     /// Tokens of callers without a permission for any of the data.
     strangers: [String; 4],
@@ -47,7 +47,7 @@ struct Scene {
 impl Scene {
     async fn new() -> Self {
         let issuer = Issuer::start().await;
-        let node = Node::start_with(|raw| {
+        let node = EmbeddedNode::start_with(|raw| {
             auth_on(raw);
             raw.anonymous_namespaces = "other".parse().ok();
             issuer.configure(raw, "owners=of-owner,strangers=of-stranger");

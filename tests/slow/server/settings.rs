@@ -4,7 +4,7 @@ use clap::{ArgMatches, Args, Command, FromArgMatches};
 use roster_settings::RawSettings;
 use serde_json::json;
 
-use crate::server::support::{Node, Session};
+use crate::server::support::{EmbeddedNode, Session};
 
 const ZERO: &[&str] = &["0s", "0"];
 /// The first one that a setting accepts is tried.
@@ -36,7 +36,7 @@ fn is_accepted(flags: &ArgMatches) -> bool {
 }
 
 /// A client with many services comes and goes, and data goes through Raft.
-async fn use_node(node: &Node) {
+async fn use_node(node: &EmbeddedNode) {
     let session = Session::connect(node).await;
     let subscribe = json!({"serviceName": "s0", "groupName": "DEFAULT_GROUP", "subscribe": true});
     session
@@ -91,7 +91,7 @@ async fn zero_and_the_largest_value_of_each_setting_work_or_are_refused() {
                 continue;
             };
             println!("--{flag} {value}");
-            let node = Node::start_with(|settings| {
+            let node = EmbeddedNode::start_with(|settings| {
                 settings.update_from_arg_matches(&flags).expect("parsed");
             })
             .await;

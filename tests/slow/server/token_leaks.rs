@@ -26,7 +26,8 @@ use tonic::{Streaming, client::Grpc, metadata::AsciiMetadataKey, transport::Chan
 use tonic_prost::ProstCodec;
 
 use crate::server::support::{
-    DEADLINE, ENDPOINTS, HttpAnswer, HttpRequest, Issuer, Node, RawClient, SETUP, Session, Watch,
+    DEADLINE, ENDPOINTS, EmbeddedNode, HttpAnswer, HttpRequest, Issuer, RawClient, SETUP, Session,
+    Watch,
     auth::signed,
     data_directory, encoded, eventually, instance,
     openapi::{self, Described},
@@ -233,7 +234,7 @@ fn assert_clean_files(dir: &Path) {
 
 /// All operations over HTTP, except streams and those that would lower the level of the log.
 async fn operations() -> Vec<Described> {
-    let node = Node::start().await;
+    let node = EmbeddedNode::start().await;
     let mut operations = openapi::all(&node).await;
     node.stop().await;
     operations.retain(|operation| !operation.is_stream && !operation.key.ends_with("/log"));

@@ -10,7 +10,7 @@ use std::{collections::BTreeMap, fs, path::PathBuf};
 use serde::Deserialize;
 use serde_json::Value;
 
-use crate::server::support::{Datagram, HttpRequest, Node, Subscriber, member_order};
+use crate::server::support::{Datagram, EmbeddedNode, HttpRequest, Node, Subscriber, member_order};
 
 /// The rest of the recordings is about missing heartbeats and timeouts.
 const END_MILLIS: u64 = 10_000;
@@ -150,7 +150,7 @@ fn compare(push: &Datagram, recorded: &Recorded, id: &str) {
 }
 
 async fn replay(case: &Case) -> usize {
-    let node = Node::start().await;
+    let node = EmbeddedNode::start().await;
     let subscriber = Subscriber::new().await;
     let mut datagrams = case
         .datagrams

@@ -163,7 +163,7 @@ fn mistakes(path: &str, arguments: &[(&Arg, Meaning)]) -> Vec<(String, Vec<&'sta
 async fn no_command_succeeds_with_a_wrong_name() {
     let shop = Shop::open().await;
     let before = shop.state().await;
-    let configs = shop.node.get("/roster/v1/configs?namespace=prod").await;
+    let configs = shop.node.try_get("/roster/v1/configs?namespace=prod").await;
     let revision = configs.expect("listed")["configs"][0]["revision"].to_string();
 
     let mut root = OperatorCommand::augment_subcommands(Command::new("roster"));

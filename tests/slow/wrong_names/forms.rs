@@ -90,7 +90,7 @@ async fn no_form_succeeds_with_a_wrong_name() {
     let before = shop.state().await;
     let description = shop
         .node
-        .get("/roster/v1/openapi.json")
+        .try_get("/roster/v1/openapi.json")
         .await
         .expect("described");
     let names = BTreeMap::from(NAMES);

@@ -32,14 +32,14 @@ fn assert_refused(result: Result<String, String>, text: &str) {
 
 /// A node that has one thing of each kind, none of it in a default place.
 struct Shop {
-    node: Node,
+    node: NodeProcess,
     dir: TempDir,
 }
 
 impl Shop {
     async fn open() -> Self {
         let dir = tempfile::tempdir().expect("a directory");
-        let node = Node::start_in(dir.path().join("data"), None);
+        let node = NodeProcess::start_in(dir.path().join("data"), None);
         node.wait_until_ready().await;
         publish_with_retries(&node, "first", "write").await;
         fs::create_dir_all(dir.path().join("repo/SHOP")).expect("created");
@@ -81,7 +81,7 @@ impl Shop {
         ] {
             state.push(
                 self.node
-                    .get(&format!("/roster/v1/{path}"))
+                    .try_get(&format!("/roster/v1/{path}"))
                     .await
                     .expect(path),
             );
@@ -280,7 +280,7 @@ fn a_bootstrap_file_needs_no_node_and_says_that_its_names_are_unchecked() {
 async fn what_is_meant_is_not_refused() {
     let shop = Shop::open().await;
     let by_a_client = "/nacos/v1/cs/configs?tenant=used&group=g&dataId=a&content=b";
-    shop.node.ok("POST", by_a_client, "").await;
+    shop.node.ok("POST", by_a_client).await;
     for words in [
         "config import all.zip -n used",
         "config import all.zip --allow-similar",
@@ -332,13 +332,12 @@ async fn what_is_meant_is_not_refused() {
 async fn a_vanished_service_is_explained_even_if_its_namespace_went_with_it() {
     let shop = Shop::open().await;
     let instance = "/nacos/v1/ns/instance?namespaceId=brief&serviceName=job&ip=127.0.0.7&port=1";
-    shop.node.ok("POST", instance, "").await;
-    shop.node.ok("DELETE", instance, "").await;
+    shop.node.ok("POST", instance).await;
+    shop.node.ok("DELETE", instance).await;
     shop.node
         .ok(
             "DELETE",
             "/nacos/v1/ns/service?namespaceId=brief&serviceName=job",
-            "",
         )
         .await;
 
@@ -383,7 +382,6 @@ async fn a_node_asks_the_others_before_it_says_that_a_name_does_not_exist() {
             .ok(
                 "GET",
                 &format!("/roster/v1/services/check?service=new-{number}"),
-                "",
             )
             .await;
     }
@@ -407,7 +405,7 @@ async fn a_suggestion_reveals_nothing_that_the_user_may_not_read() {
     for (user, resource, action) in [("reader", "prod:*:*", "r"), ("writer", "*:*:*", "w")] {
         let body = json!({"user": user, "password": "a password"});
         shop.node
-            .ok("POST", "/roster/v1/access/users", &body.to_string())
+            .ok_with("POST", "/roster/v1/access/users", &body.to_string())
             .await;
         shop.run(&format!("role assign {user} {user}"))
             .expect("added");
@@ -534,7 +532,7 @@ async fn commands_name_the_lack_of_a_quorum() {
     fs::create_dir(dir.path().join("SHOP")).expect("created");
     fs::write(dir.path().join("SHOP/a"), "a").expect("written");
     run(&cluster.nodes[0], dir.path(), "config apply .").expect("applied");
-    let check_reads = |node: &Node, warns: bool| {
+    let check_reads = |node: &NodeProcess, warns: bool| {
         let export = format!("export {warns}.zip");
         for words in [
             "get first --group g",

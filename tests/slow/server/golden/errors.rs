@@ -10,7 +10,7 @@ use super::{
     fixture::{body_text, lines, text},
     registered, setup, special, timed, verdict,
 };
-use crate::server::support::{BiStream, Node, Outcome, RawClient, Session};
+use crate::server::support::{BiStream, EmbeddedNode, Outcome, RawClient, Session};
 
 pub struct Case {
     /// Group and name. If a name is repeated, the second one has a number.
@@ -68,7 +68,7 @@ pub fn cases(file: &str) -> Vec<Case> {
 
 /// The node and the connections that the cases share.
 pub struct Connections {
-    pub node: Node,
+    pub node: EmbeddedNode,
     /// The connection of most cases.
     pub main: Session,
     /// A second client.
@@ -86,7 +86,7 @@ pub struct Connections {
 impl Connections {
     async fn new(cases: &[Case]) -> Self {
         // Short timeouts make the test fast, and do not change the responses.
-        let node = Node::start_with(|settings| {
+        let node = EmbeddedNode::start_with(|settings| {
             settings.push_window = Some("20ms".parse().expect("a span"));
             settings.unstable_push_window_max = Some("20ms".parse().expect("a span"));
             settings.unstable_setup_hold = Some("50ms".parse().expect("a span"));

@@ -16,7 +16,7 @@ use super::{
     peer::{Peer, send_of},
     setup::alive,
 };
-use crate::server::support::{HttpRequest, Node, Outcome};
+use crate::server::support::{EmbeddedNode, HttpRequest, Outcome};
 
 /// The time after which Nacos has pushed a change, in milliseconds. It waits for 500 ms before it
 /// pushes.
@@ -35,7 +35,7 @@ const APART: [&str; 2] = ["ClientDetectionRequest", "ConfigQueryResponse"];
 
 /// The replay of one recording.
 struct Replay<'a> {
-    node: Node,
+    node: EmbeddedNode,
     fields: &'a Fields,
     /// The message types whose members were compared.
     kinds: BTreeSet<String>,
@@ -55,7 +55,7 @@ struct Replay<'a> {
 
 impl<'a> Replay<'a> {
     async fn new(name: &str, fields: &'a Fields) -> Self {
-        let node = Node::start_with(|settings| {
+        let node = EmbeddedNode::start_with(|settings| {
             let span = |text: &str| Some(text.parse().expect("a span"));
             settings.unstable_push_window_max = span("10ms");
             // The test waits for each setup, but some connections never send one.

@@ -8,7 +8,9 @@ use super::{
     compare::{Differences, Wording, hosts, our_head, recorded_head},
     errors::{Case, Connections, found, register},
 };
-use crate::server::support::{Message, Node, Outcome, RawClient, SETUP, Session, named, payload};
+use crate::server::support::{
+    EmbeddedNode, Message, Outcome, RawClient, SETUP, Session, named, payload,
+};
 
 /// Sends a request on a new connection, without a setup.
 pub async fn before(connections: &Connections, case: &Case) -> Differences {
@@ -364,7 +366,7 @@ async fn end_stream(
 
 async fn race(case: &Case) -> Differences {
     // Longer than any test, so that only the setup can release the waiting request.
-    let node = Node::start_with(|settings| {
+    let node = EmbeddedNode::start_with(|settings| {
         settings.unstable_setup_hold = Some("10s".parse().expect("a span"));
     })
     .await;

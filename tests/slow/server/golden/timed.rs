@@ -14,7 +14,7 @@ use super::{
     errors::{Case, Connections, register},
     setup::{alive, our_end, recorded_end},
 };
-use crate::server::support::{BiStream, Message, Node, Session, payload};
+use crate::server::support::{BiStream, EmbeddedNode, Message, Node, Session, payload};
 
 const LONG: &str = "60s";
 
@@ -49,9 +49,9 @@ pub async fn drive(connections: &mut Connections, case: &Case) -> Differences {
 }
 
 /// A node with short timeouts, except those that the case does not need.
-async fn quick(ack_timeout: &str, detection_timeout: &str) -> Node {
+async fn quick(ack_timeout: &str, detection_timeout: &str) -> EmbeddedNode {
     let span = |text: &str| Some(text.parse().expect("a span"));
-    Node::start_with(|settings: &mut RawSettings| {
+    EmbeddedNode::start_with(|settings: &mut RawSettings| {
         settings.unstable_push_ack_timeout = span(ack_timeout);
         settings.unstable_push_retry = span("10ms");
         settings.unstable_push_retry_max = span("40ms");
@@ -118,7 +118,7 @@ async fn acked(case: &Case) -> Differences {
         Some(ack(push, "HealthCheckResponse", json!({})))
     })
     .await;
-    let counts = |node: &Node| node.stats().pushes;
+    let counts = |node: &EmbeddedNode| node.stats().pushes;
     node.until(|node| counts(node).acked + counts(node).refused + counts(node).timed_out > 0)
         .await;
     let mut differences = Differences::default();

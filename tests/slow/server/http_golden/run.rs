@@ -10,7 +10,7 @@ use super::{
     lists,
     send::{Target, send, wire},
 };
-use crate::server::support::{Node, auth};
+use crate::server::support::{EmbeddedNode, auth};
 
 /// The number of cases that run at the same time.
 const AT_ONCE: usize = 16;
@@ -66,7 +66,7 @@ pub async fn run(cases: &[Arc<Case>]) -> Vec<Ran> {
     let (guarded, open): (Vec<_>, Vec<_>) =
         numbered.partition(|(_, case)| case.needs_permissions());
     // The servers had this limit when the cases were recorded.
-    let node = Node::start_with(|settings| {
+    let node = EmbeddedNode::start_with(|settings| {
         settings.max_metadata_bytes = Some("1KiB".parse().expect("a size"));
     })
     .await;
@@ -80,7 +80,7 @@ pub async fn run(cases: &[Arc<Case>]) -> Vec<Ran> {
 }
 
 /// Cases that change the whole server run alone, after the others.
-async fn run_on(node: Node, cases: Vec<(usize, Arc<Case>)>, at_once: usize) -> Vec<Ran> {
+async fn run_on(node: EmbeddedNode, cases: Vec<(usize, Arc<Case>)>, at_once: usize) -> Vec<Ran> {
     let target = Target::Port(node.http_port());
     let (serial, others): (Vec<_>, Vec<_>) = cases.into_iter().partition(|(_, case)| case.serial);
     let permits = Arc::new(Semaphore::new(at_once));

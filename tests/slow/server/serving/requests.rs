@@ -13,8 +13,8 @@ use super::{
     streams::{Watcher, Xds, ports_of_hosts},
 };
 use crate::server::support::{
-    BiStream, ENDPOINTS, HttpAnswer, HttpRequest, JAVA, Node, RawClient, Session, Subscriber, dns,
-    encoded, instance, named, parsed,
+    BiStream, ENDPOINTS, EmbeddedNode, HttpAnswer, HttpRequest, JAVA, Node, RawClient, Session,
+    Subscriber, dns, encoded, instance, named, parsed,
     xds::{self, CLUSTER},
 };
 
@@ -106,7 +106,7 @@ impl Answer {
 
 /// Sends requests. Those of an SDK over gRPC use a connection from before the state.
 pub struct Caller<'a> {
-    node: &'a Node,
+    node: &'a EmbeddedNode,
     client: RawClient,
     /// None at a node that has never served.
     stream: Option<BiStream>,

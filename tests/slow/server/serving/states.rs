@@ -20,7 +20,7 @@ use roster_settings::RawSettings;
 use roster_wire::peer::{MemberState, Phase};
 use strum::VariantArray;
 
-use crate::server::support::{DEADLINE, Node};
+use crate::server::support::{DEADLINE, EmbeddedNode};
 
 /// The ports of each service before [`Fixture::change`]. The config has them as JSON.
 pub const OLD: &[u64] = &[1];
@@ -89,15 +89,15 @@ impl State {
 
 /// A node, its peer if the state has one, and the state that it is going to enter.
 pub struct Fixture {
-    pub node: Node,
+    pub node: EmbeddedNode,
     pub state: State,
-    peer: Option<Node>,
+    peer: Option<EmbeddedNode>,
 }
 
 impl Fixture {
     /// Starts a node with the [`OLD`] data. It is healthy, unless the state is `Loading`.
     pub async fn start(state: State) -> Self {
-        let node = Node::start_with_dns_and(|settings| {
+        let node = EmbeddedNode::start_with_dns_and(|settings| {
             tolerate_delays(settings);
             if state == State::Loading {
                 join(settings, SILENT_MEMBERS[0]);
@@ -129,13 +129,13 @@ impl Fixture {
     async fn add_peer(&mut self) {
         self.node.server().ready().await;
         let address = self.runtime().cluster().address.clone();
-        let peer = Node::start_with(|settings| {
+        let peer = EmbeddedNode::start_with(|settings| {
             tolerate_delays(settings);
             join(settings, &address);
         });
         self.peer = Some(peer.await);
 
-        let hears_serving_peer = |_: &Node| {
+        let hears_serving_peer = |_: &EmbeddedNode| {
             self.runtime().members().iter().any(|member| {
                 member.peer.state == MemberState::Up
                     && member.peer.phase == Phase::Serving
@@ -172,7 +172,7 @@ impl Fixture {
     /// Waits until a service has no instance, not even an unhealthy one.
     pub async fn wait_until_empty(&self, service: &str) {
         let key = service_key(service);
-        let is_empty = |_: &Node| {
+        let is_empty = |_: &EmbeddedNode| {
             let listed = self.runtime().reader().views().listed(&key);
             listed.is_none_or(|(_, view)| view.instances == 0)
         };

@@ -14,11 +14,15 @@ use tokio::{
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Code, Streaming};
 
-use super::{DEADLINE, raw::payload, transport::Transport};
+use super::{raw::payload, transport::Transport};
+use crate::DEADLINE;
 
+/// A message that the node has sent on the stream.
 #[derive(Clone, Debug)]
 pub struct Message {
+    /// Its type, such as `NotifySubscriberRequest`.
     pub kind: String,
+    /// Its JSON.
     pub body: Value,
 }
 
@@ -80,10 +84,12 @@ impl BiStream {
         }
     }
 
+    /// Sends a message of the type `kind`.
     pub fn send(&self, kind: &str, body: impl Into<String>) {
         self.send_payload(payload(kind, Bytes::from(body.into())));
     }
 
+    /// Sends any message.
     pub fn send_payload(&self, payload: Payload) {
         let send = self.send.as_ref().expect("the client's half is open");
         put(send, payload);

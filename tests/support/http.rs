@@ -1,25 +1,15 @@
 //! HTTP requests. Each has its own connection, so that a killed node does not disturb later
 //! requests.
 
-use std::time::Duration;
+use std::{collections::BTreeSet, time::Duration};
 
 use roster_net::http::plaintext_client_builder;
 use serde_json::Value;
 
-use super::Ports;
-use crate::TIMERS;
+/// The ports of instances. In many tests they identify an instance.
+pub type Ports = BTreeSet<u16>;
 
-/// Sends a request and returns the status and body. Fails if there is no response in time.
-pub async fn call(
-    address: &str,
-    method: &str,
-    target: &str,
-    body: &str,
-) -> reqwest::Result<(u16, String)> {
-    call_within(TIMERS.request_timeout(), address, method, target, body).await
-}
-
-/// The same with another timeout.
+/// Sends a request, and returns the status and the body. `body` is a form, a JSON object, or empty.
 pub async fn call_within(
     within: Duration,
     address: &str,
@@ -33,15 +23,15 @@ pub async fn call_within(
         "application/x-www-form-urlencoded"
     };
     let client = plaintext_client_builder().timeout(within).build()?;
-    let request = client.request(
+    let mut request = client.request(
         method.parse().expect("a method"),
         format!("http://{address}{target}"),
     );
-    let response = request
-        .header("content-type", kind)
-        .body(body.to_owned())
-        .send()
-        .await?;
+    if !body.is_empty() {
+        request = request.header("content-type", kind).body(body.to_owned());
+    }
+
+    let response = request.send().await?;
     Ok((response.status().as_u16(), response.text().await?))
 }
 

@@ -18,10 +18,10 @@ use tonic::{
     transport::{Channel, Endpoint},
 };
 
-use super::{DEADLINE, POLL_PAUSE, Ports, shown};
+use crate::{DEADLINE, POLL_PAUSE, Ports, shown};
 
 /// One connection. It ends when dropped.
-pub struct RawClient {
+pub struct FakeSdk {
     calls: RequestClient<Channel>,
     pushed: Arc<Mutex<Vec<Ports>>>,
     redirected: Arc<AtomicBool>,
@@ -29,7 +29,7 @@ pub struct RawClient {
     _stream: PushStream,
 }
 
-impl RawClient {
+impl FakeSdk {
     /// Connects to the node with this main port. `agent` is the name and version of an SDK.
     pub async fn connect(main_port: u16, agent: &str) -> Result<Self, NacosClientError> {
         let endpoint = Endpoint::from_shared(format!("http://127.0.0.1:{}", main_port + 1_000));
@@ -95,6 +95,7 @@ impl RawClient {
         self
     }
 
+    /// Sends a request of the type `kind`, and returns the body of the response.
     pub async fn call(&self, kind: &str, body: Value) -> Result<Value, Status> {
         let mut request = envelope::payload(kind, body.to_string());
         if let Some(token) = &self.token {
@@ -119,11 +120,13 @@ impl RawClient {
         answer
     }
 
+    /// Registers an ephemeral instance at 10.0.0.1, which must succeed.
     pub async fn register(&self, service: &str, port: u16) {
         self.change_instance("registerInstance", service, port)
             .await;
     }
 
+    /// Deregisters such an instance, which must succeed.
     pub async fn deregister(&self, service: &str, port: u16) {
         self.change_instance("deregisterInstance", service, port)
             .await;
@@ -143,7 +146,7 @@ impl RawClient {
         self.calls
     }
 
-    /// Subscribes and returns the first list. [`RawClient::lists`] has the later ones.
+    /// Subscribes and returns the first list. [`FakeSdk::lists`] has the later ones.
     pub async fn subscribe(&self, service: &str) -> Ports {
         shown(
             &self

@@ -25,13 +25,15 @@ use tonic::{
 use tower::Service;
 
 use super::{
-    BiStream, DEADLINE, named,
+    BiStream,
     transport::{self, Transport},
 };
+use crate::DEADLINE;
 
 /// The result of a unary call.
 pub type Outcome = Result<Answer, Status>;
 
+/// The response to a unary call.
 #[derive(Clone, Debug)]
 pub struct Answer {
     /// The type of the response.
@@ -54,6 +56,7 @@ impl Answer {
     }
 }
 
+/// A message of the type `kind`, from a client that claims the address 10.9.9.9.
 pub fn payload(kind: &str, body: impl Into<Bytes>) -> Payload {
     let metadata = Metadata {
         r#type: kind.to_owned(),
@@ -67,6 +70,14 @@ pub fn payload(kind: &str, body: impl Into<Bytes>) -> Payload {
             value: body.into(),
         }),
     }
+}
+
+/// The body of a gRPC request for a service in the default namespace and group.
+pub fn named(service: &str, mut request: Value) -> String {
+    request["namespace"] = "public".into();
+    request["serviceName"] = service.into();
+    request["groupName"] = "DEFAULT_GROUP".into();
+    request.to_string()
 }
 
 /// One connection to a node. To the node it is one client.
@@ -120,6 +131,7 @@ impl RawClient {
         ClientId::from(check.body["connectionId"].as_str().expect("an id"))
     }
 
+    /// Sends a request of the type `kind`.
     pub async fn call(&self, kind: &str, body: impl Into<String>) -> Outcome {
         self.unary(payload(kind, body.into())).await
     }
@@ -136,6 +148,7 @@ impl RawClient {
             .body
     }
 
+    /// Subscribes to these clusters of a service, which must succeed.
     pub async fn subscribe(&self, service: &str, clusters: &str) {
         let body = named(service, json!({"subscribe": true, "clusters": clusters}));
         let answer = self
@@ -145,6 +158,7 @@ impl RawClient {
         assert_eq!(answer.body["resultCode"], 200, "{}", answer.body);
     }
 
+    /// Sends any message as a unary call.
     pub async fn unary(&self, payload: Payload) -> Outcome {
         let client = RequestClient::with_origin(self.transport.clone(), self.origin.clone());
         let mut client = client.max_decoding_message_size(LONGEST);
