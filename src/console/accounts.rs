@@ -37,7 +37,7 @@ impl UsersPage<'_> {
         match permission.action.parse() {
             Ok(Action::Read) => self.frame.t("may-read"),
             Ok(Action::Write) => self.frame.t("may-write"),
-            _ => self.frame.t("may-both"),
+            _ => self.frame.t("may-read-write"),
         }
     }
 }

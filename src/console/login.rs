@@ -269,7 +269,7 @@ pub(super) async fn log_in(console: Arc<Console>, request: Request) -> Response 
     page.user = &username;
     let language = page.language;
     if !is_from_own_page(&head.uri, &head.headers) {
-        return page.fail(StatusCode::FORBIDDEN, &language.t("other-site"));
+        return page.fail(StatusCode::FORBIDDEN, &language.t("cross-site-login"));
     }
 
     match request_token(&console, &head, &username, &password).await {

@@ -124,7 +124,7 @@ macro_rules! catalog {
 
 /// Formats a message from the catalog of the calling crate as a `String`. The variables of the
 /// message follow its id, under the names that they have in the code:
-/// `phrase!(language, "node-restarted", address)`.
+/// `phrase!(language, "member-restarted", address)`.
 #[macro_export]
 #[expect(clippy::crate_in_macro_def, reason = "each crate has its own catalog")]
 macro_rules! phrase {

@@ -87,7 +87,7 @@ pub fn answer(
     if texts.len() > DESCRIBED {
         let more = texts.len() - DESCRIBED;
         texts.truncate(DESCRIBED);
-        texts.push(phrase!(language, "more-instances-not-described", more));
+        texts.push(phrase!(language, "instances-omitted", more));
     }
     if texts.is_empty() {
         texts.push(unknown(language, asked));
@@ -103,9 +103,9 @@ fn describe_missing(timeline: &Timeline, place: &InstanceKey, end: &InstanceEnd)
 
     let why = match &end.why {
         InstanceEndReason::Ended(cause) => timeline.describe_end(cause),
-        InstanceEndReason::Forgotten(home) => phrase!(language, "node-restarted-client-did", home),
+        InstanceEndReason::Forgotten(home) => phrase!(language, "lost-in-node-restart", home),
         InstanceEndReason::Unknown => {
-            return phrase!(language, "missing-registered-no-node", place, at);
+            return phrase!(language, "missing-cause-unknown", place, at);
         }
     };
     language.join(&[phrase!(language, "missing-since", place, at), why])
@@ -116,15 +116,15 @@ fn describe_present(timeline: &Timeline, place: &InstanceKey, shown: &InstanceSt
     let language = timeline.language;
     let mut sentences = vec![describe_state(timeline, place, shown)];
     match (shown.is_suspected, shown.healthy) {
-        (true, true) => sentences.push(phrase!(language, "healthy-although-suspected")),
-        (true, false) => sentences.push(phrase!(language, "suspected-until-answer")),
+        (true, true) => sentences.push(phrase!(language, "suspicion-capped")),
+        (true, false) => sentences.push(phrase!(language, "suspicion-continues")),
         (false, _) => {}
     }
     if let Some(origin) = &shown.origin {
         sentences.push(phrase!(language, "origin", origin));
     }
     if let Some(at) = shown.stale_since.map(time) {
-        sentences.push(phrase!(language, "list-stale-since", at));
+        sentences.push(phrase!(language, "origin-stale-since", at));
     }
     if let Some(site) = &shown.standby_site {
         sentences.push(super::sentence::describe_failover(language, Some(site)));
@@ -178,7 +178,7 @@ fn describe_state(timeline: &Timeline, place: &InstanceKey, shown: &InstanceStat
 
     // A maintenance may be older than all events, so it explains itself.
     if let Some(maintenance) = &shown.maintenance {
-        let state = phrase!(language, "registered-but-lists-do", name);
+        let state = phrase!(language, "state-disabled", name);
         return language.join(&[
             phrase!(language, "state", state),
             describe_maintenance(language, maintenance),
@@ -194,18 +194,18 @@ fn describe_state(timeline: &Timeline, place: &InstanceKey, shown: &InstanceStat
     });
 
     let state = match condition {
-        InstanceCondition::Disabled => phrase!(language, "registered-but-lists-do", name),
-        InstanceCondition::Unhealthy => phrase!(language, "unhealthy", name),
-        InstanceCondition::Leased => phrase!(language, "held", name),
-        InstanceCondition::WithoutWeight => phrase!(language, "registered-but-gets-no", name),
+        InstanceCondition::Disabled => phrase!(language, "state-disabled", name),
+        InstanceCondition::Unhealthy => phrase!(language, "state-unhealthy", name),
+        InstanceCondition::Leased => phrase!(language, "state-leased", name),
+        InstanceCondition::WithoutWeight => phrase!(language, "state-zero-weight", name),
         InstanceCondition::Healthy if shown.not_checked => {
-            return phrase!(language, "registered-not-checked", name);
+            return phrase!(language, "state-not-checked", name);
         }
         InstanceCondition::Healthy => {
             let since = shown.since.or(explanation.map(TimelineEvent::clock));
             return match since.map(time) {
-                Some(since) => phrase!(language, "registered-and-healthy-since", name, since),
-                None => phrase!(language, "registered-healthy", name),
+                Some(since) => phrase!(language, "state-healthy-since", name, since),
+                None => phrase!(language, "state-healthy", name),
             };
         }
     };

@@ -11,8 +11,8 @@ pub(super) fn person(language: Language, by: Option<&Requester>) -> String {
         Some(Requester {
             user: Some(user), ..
         }) => phrase!(language, "person-by-name", user),
-        Some(Requester { address, .. }) => phrase!(language, "somebody", address),
-        None => phrase!(language, "somebody-in-list"),
+        Some(Requester { address, .. }) => phrase!(language, "person-by-address", address),
+        None => phrase!(language, "person-unknown"),
     }
 }
 
@@ -26,33 +26,33 @@ pub fn describe_operation(language: Language, kind: &EventKind) -> Option<String
             by: None,
             ..
         } => {
-            phrase!(language, "what-somebody-had-set")
+            phrase!(language, "override-ended")
         }
         EventKind::Set { changes, .. } if *changes != InstanceDiff::default() => {
             let changes = describe_effect(language, changes);
-            phrase!(language, "who-changed", who, changes)
+            phrase!(language, "override-changed", who, changes)
         }
         EventKind::Set {
             value: Some(value), ..
         } => {
             let value = describe_override(language, value);
-            phrase!(language, "set", who, value)
+            phrase!(language, "override-set", who, value)
         }
         EventKind::Set { value: None, .. } => {
-            phrase!(language, "removed-what-set", who)
+            phrase!(language, "override-removed", who)
         }
         EventKind::Inherited(value) => {
             let value = describe_override(language, value);
-            phrase!(language, "inherited-what-somebody-had", value)
+            phrase!(language, "override-inherited", value)
         }
-        EventKind::Drained { at: Some(_), .. } => phrase!(language, "drained-lists-do-not", who),
+        EventKind::Drained { at: Some(_), .. } => phrase!(language, "drain-started", who),
         EventKind::Drained { at: None, by: None } => phrase!(language, "drain-ended"),
-        EventKind::Drained { at: None, .. } => phrase!(language, "took-back-drain", who),
+        EventKind::Drained { at: None, .. } => phrase!(language, "drain-cancelled", who),
         EventKind::Maintenance(maintenance) => describe_maintenance(language, maintenance),
         EventKind::MaintenanceEnded(None) => phrase!(language, "maintenance-expired"),
-        EventKind::MaintenanceEnded(_) => phrase!(language, "ended-maintenance", who),
+        EventKind::MaintenanceEnded(_) => phrase!(language, "maintenance-ended", who),
         EventKind::Configured(_) => {
-            phrase!(language, "changed-settings-service", who)
+            phrase!(language, "service-settings-changed", who)
         }
         _ => return None,
     })
@@ -63,7 +63,7 @@ pub(super) fn describe_maintenance(language: Language, maintenance: &Maintenance
     let who = person(language, Some(&maintenance.by));
     let until = time(maintenance.until);
     let reason = &maintenance.reason;
-    phrase!(language, "host-in-maintenance", who, until, reason)
+    phrase!(language, "maintenance-started", who, until, reason)
 }
 
 /// Describes what an override changed, as the predicate of a sentence: "changed the weight from 1
@@ -78,14 +78,14 @@ fn describe_effect(
 ) -> String {
     let weight = weight.map(|(before, now)| phrase!(language, "changed-weight", before, now));
     let enabled = enabled.map(|enabled| enabled_word(language, enabled));
-    let enabled = enabled.map(|enabled| phrase!(language, "enabled-or-disabled-it", enabled));
+    let enabled = enabled.map(|enabled| phrase!(language, "changed-enabled", enabled));
     let keys = metadata.join(", ");
     let metadata = (!keys.is_empty()).then(|| phrase!(language, "changed-metadata", keys));
     [weight, enabled, metadata]
         .into_iter()
         .flatten()
         .collect::<Vec<_>>()
-        .join(&phrase!(language, "and"))
+        .join(&phrase!(language, "change-separator"))
 }
 
 /// The word "enabled" or "disabled" in a language.
@@ -112,5 +112,5 @@ fn describe_override(language: Language, value: &Override) -> String {
     if !keys.is_empty() {
         parts.push(phrase!(language, "metadata", keys));
     }
-    parts.join(&phrase!(language, "and-in-list"))
+    parts.join(&phrase!(language, "override-separator"))
 }

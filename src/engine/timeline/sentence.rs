@@ -36,11 +36,11 @@ pub fn span(language: Language, millis: Millis) -> String {
 fn client(language: Language, client: &ClientId) -> String {
     let (host, port) = client.host_port();
     if let Some(origin) = client.origin() {
-        phrase!(language, "the-origin", origin)
+        phrase!(language, "publisher-origin", origin)
     } else if client.is_address() {
-        phrase!(language, "client-over-http")
+        phrase!(language, "publisher-http-client")
     } else {
-        phrase!(language, "client", host, port)
+        phrase!(language, "publisher-grpc-client", host, port)
     }
 }
 
@@ -56,10 +56,10 @@ impl Timeline {
             let other = client(language, other_client);
             match &moment.kind {
                 EventKind::Registered { .. } | EventKind::Changed { .. } => {
-                    sentences.push(phrase!(language, "hides-registration-same-address", other));
+                    sentences.push(phrase!(language, "duplicate-shadowed", other));
                 }
                 EventKind::Ended { .. } => {
-                    sentences.push(phrase!(language, "address-still-registered", other));
+                    sentences.push(phrase!(language, "duplicate-remains", other));
                 }
                 _ => {}
             }
@@ -86,7 +86,7 @@ impl Timeline {
             }
             EventKind::Changed { changes, .. } => {
                 let changes = describe_diff(language, changes);
-                phrase!(language, "registered-again", changes)
+                phrase!(language, "registration-updated", changes)
             }
             EventKind::Health { healthy, cause, .. } => describe_health(language, *healthy, cause),
             EventKind::Ended { cause, .. } if is_also_registered_by_other_client => {
@@ -94,7 +94,7 @@ impl Timeline {
             }
             EventKind::Ended { cause, .. } => self.describe_end(cause),
             EventKind::Held { lease, cause, .. } => self.describe_hold(*lease, cause),
-            EventKind::StandbyAdded(site) => phrase!(language, "callers-also-get-site", site),
+            EventKind::StandbyAdded(site) => phrase!(language, "standby-site-added", site),
             EventKind::Failover(site) => describe_failover(language, site.as_deref()),
             EventKind::Checked {
                 healthy,
@@ -104,9 +104,9 @@ impl Timeline {
             } => {
                 let by = self.name(*by);
                 if *healthy {
-                    phrase!(language, "healthy-again-health-check", by, reason)
+                    phrase!(language, "health-check-passed", by, reason)
                 } else {
-                    phrase!(language, "became-unhealthy-health-check", by, reason)
+                    phrase!(language, "health-check-failed", by, reason)
                 }
             }
 
@@ -118,8 +118,8 @@ impl Timeline {
             | EventKind::Configured(_) => {
                 describe_operation(language, &moment.kind).unwrap_or_default()
             }
-            EventKind::Listed(true) => phrase!(language, "service-appeared"),
-            EventKind::Listed(false) => phrase!(language, "service-disappeared-had-no"),
+            EventKind::Listed(true) => phrase!(language, "service-created"),
+            EventKind::Listed(false) => phrase!(language, "empty-service-removed"),
             EventKind::Pushed { .. } | EventKind::Acknowledged { .. } => {
                 phrase!(language, "list-pushed")
             }
@@ -127,9 +127,9 @@ impl Timeline {
             EventKind::Member(address, change) => {
                 describe_member_event(language, address, *change, &seen)
             }
-            EventKind::Started => phrase!(language, "started", seen),
-            EventKind::Stopping => phrase!(language, "began-stop", seen),
-            EventKind::Lost(count) => phrase!(language, "could-not-record-events", seen, count),
+            EventKind::Started => phrase!(language, "node-started", seen),
+            EventKind::Stopping => phrase!(language, "node-stopping", seen),
+            EventKind::Lost(count) => phrase!(language, "events-dropped", seen, count),
         }
     }
 
@@ -140,9 +140,9 @@ impl Timeline {
         match cause.original() {
             Cause::LeaseOver(node) => {
                 let node = self.name(*node);
-                phrase!(language, "down-or-cut-off", node)
+                phrase!(language, "duplicate-node-down", node)
             }
-            Cause::ReconnectLeaseOver(_) => phrase!(language, "lease-former-connection-ended"),
+            Cause::ReconnectLeaseOver(_) => phrase!(language, "duplicate-lease-expired"),
             _ => self.describe_end(cause),
         }
     }
@@ -155,11 +155,11 @@ impl Timeline {
             Cause::ReconnectLeaseOver(reason) => describe_close(language, *reason),
             Cause::LeaseOver(node) => {
                 let node = self.name(*node);
-                phrase!(language, "client-connected-which-stopped", node)
+                phrase!(language, "lease-node-unreachable", node)
             }
-            _ => phrase!(language, "heartbeat-late-may-be"),
+            _ => phrase!(language, "lease-heartbeat-late"),
         };
-        language.join(&[why, phrase!(language, "stays-lists-client-can", lease)])
+        language.join(&[why, phrase!(language, "lease-started", lease)])
     }
 
     /// Says in the timeline's language why a registration ended. For a cause that another node
@@ -167,53 +167,53 @@ impl Timeline {
     pub fn describe_end(&self, cause: &Cause) -> String {
         let language = self.language;
         match cause.original() {
-            Cause::Client => phrase!(language, "client-deregistered"),
+            Cause::Client => phrase!(language, "deregistered-by-client"),
             Cause::Request(by) => {
                 let Requester { address, user } = &**by;
-                let user = user.as_ref().map(|user| phrase!(language, "by", user));
+                let user = user.as_ref().map(|user| phrase!(language, "by-user", user));
                 let user = user.unwrap_or_default();
                 phrase!(language, "deregistered-over-http", user, address)
             }
             Cause::Closed(reason) => describe_close(language, *reason),
             Cause::ReconnectLeaseOver(reason) => {
-                let late = phrase!(language, "not-registered-again-during");
+                let late = phrase!(language, "reconnect-lease-expired");
                 language.join(&[describe_close(language, *reason), late])
             }
             Cause::Silence(millis) => {
                 let silence = span(language, *millis);
-                phrase!(language, "expired-sent-no-heartbeat", silence)
+                phrase!(language, "expired-without-heartbeat", silence)
             }
             Cause::LeaseOver(node) => {
                 let node = self.name(*node);
-                phrase!(language, "client-connected-which-down", node)
+                phrase!(language, "node-down-lease-expired", node)
             }
             Cause::AddressReused => phrase!(language, "address-reused"),
-            Cause::Replaced => phrase!(language, "client-had-reconnected-then"),
-            Cause::Unknown => phrase!(language, "node-does-not-know"),
+            Cause::Replaced => phrase!(language, "replaced-after-reconnect"),
+            Cause::Unknown => phrase!(language, "unknown-to-owner"),
             Cause::Committed(by) => {
                 let who = person(language, by.as_deref());
-                phrase!(language, "deregistered", who)
+                phrase!(language, "deregistered-by-person", who)
             }
             // `original` has unwrapped all reports that include a cause, so this one has none.
             Cause::Reported(node, _) => {
                 let node = self.name(*node);
-                phrase!(language, "said-gone-not-why", node)
+                phrase!(language, "removed-without-cause", node)
             }
-            Cause::Instead => phrase!(language, "client-registered-something-else"),
+            Cause::Instead => phrase!(language, "replaced-by-client"),
             Cause::Origin(origin) => {
-                phrase!(language, "no-longer-imported", origin)
+                phrase!(language, "import-ended", origin)
             }
             Cause::Heard
             | Cause::Loaded
             | Cause::Unanswered
             | Cause::Answered
-            | Cause::SuspicionLimit => phrase!(language, "ended"),
+            | Cause::SuspicionLimit => phrase!(language, "instance-ended"),
         }
     }
 
     /// The main address of a node, or a description if the node is no longer a member.
     pub fn name(&self, node: NodeId) -> CompactString {
-        let gone = || phrase!(self.language, "node-no-member-any");
+        let gone = || phrase!(self.language, "former-member");
         self.names
             .get(&node)
             .cloned()
@@ -229,14 +229,14 @@ fn describe_acks(language: Language, moment: &TimelineEvent, ack_state: AckState
         missed,
     } = ack_state
     else {
-        return phrase!(language, "some-subscribers-not-acknowledged");
+        return phrase!(language, "push-unacknowledged");
     };
     let late = span(language, at.millis().saturating_sub(moment.at.millis()));
     let all = subscribers + missed;
     match (subscribers, missed) {
-        (1, 0) => phrase!(language, "only-subscriber-had-new", late),
-        (_, 0) => phrase!(language, "all-subscribers-had-new", all, late),
-        _ => phrase!(language, "subscribers-left-without-ack", missed, all),
+        (1, 0) => phrase!(language, "push-acknowledged-by-one", late),
+        (_, 0) => phrase!(language, "push-acknowledged-by-all", all, late),
+        _ => phrase!(language, "push-missed", missed, all),
     }
 }
 
@@ -252,25 +252,25 @@ fn describe_registered(language: Language, client: &ClientId, agent: &str, home:
     let home = if home.is_empty() {
         String::new()
     } else {
-        phrase!(language, "at", home)
+        phrase!(language, "at-node", home)
     };
 
     if let Some(origin) = client.origin() {
         phrase!(language, "imported", origin)
     } else if client.is_persistent() {
-        phrase!(language, "registered-persistent-instance")
+        phrase!(language, "registered-persistent")
     } else if client.is_address() {
         phrase!(language, "registered-over-http", home)
     } else {
-        phrase!(language, "client-registered", host, port, agent, home)
+        phrase!(language, "registered-over-grpc", host, port, agent, home)
     }
 }
 
 /// Describes a failover to a standby site or, for `None`, the failback to the own site.
 pub(super) fn describe_failover(language: Language, site: Option<&str>) -> String {
     match site {
-        Some(site) => phrase!(language, "callers-get-instances-site", site),
-        None => phrase!(language, "callers-get-local-instances"),
+        Some(site) => phrase!(language, "failover-started", site),
+        None => phrase!(language, "failover-ended"),
     }
 }
 
@@ -282,18 +282,18 @@ fn describe_health(language: Language, healthy: bool, cause: &Cause) -> String {
             (who, false) => phrase!(language, "set-unhealthy", who),
         },
         Cause::Origin(origin) if healthy => {
-            phrase!(language, "lists-healthy", origin)
+            phrase!(language, "healthy-at-origin", origin)
         }
-        Cause::Origin(origin) => phrase!(language, "lists-unhealthy", origin),
-        Cause::Unanswered => phrase!(language, "became-unhealthy-suspected"),
-        Cause::Answered => phrase!(language, "healthy-again-not-suspected"),
-        Cause::SuspicionLimit => phrase!(language, "healthy-although-suspected"),
-        _ if healthy => phrase!(language, "healthy-again-sent-heartbeat"),
+        Cause::Origin(origin) => phrase!(language, "unhealthy-at-origin", origin),
+        Cause::Unanswered => phrase!(language, "suspicion-started"),
+        Cause::Answered => phrase!(language, "suspicion-cleared"),
+        Cause::SuspicionLimit => phrase!(language, "suspicion-capped"),
+        _ if healthy => phrase!(language, "heartbeat-resumed"),
         Cause::Silence(millis) => {
             let silence = span(language, *millis);
-            phrase!(language, "became-unhealthy-sent-no", silence)
+            phrase!(language, "unhealthy-without-heartbeat", silence)
         }
-        _ => phrase!(language, "became-unhealthy-heartbeats-missing"),
+        _ => phrase!(language, "heartbeats-missing"),
     }
 }
 
@@ -301,26 +301,26 @@ fn describe_health(language: Language, healthy: bool, cause: &Cause) -> String {
 fn describe_close(language: Language, reason: CloseReason) -> String {
     match reason {
         CloseReason::TransportBroke | CloseReason::ProxiedTransportBroke => {
-            phrase!(language, "connection-client-broke-process")
+            phrase!(language, "connection-broken")
         }
         CloseReason::TransportEnded | CloseReason::StreamEnded => {
-            phrase!(language, "client-closed-connection")
+            phrase!(language, "connection-closed-by-client")
         }
-        CloseReason::Silent => phrase!(language, "client-did-not-respond"),
-        CloseReason::TooSlow => phrase!(language, "client-too-slow-read"),
+        CloseReason::Silent => phrase!(language, "connection-probe-timed-out"),
+        CloseReason::TooSlow => phrase!(language, "connection-slow-consumer"),
         CloseReason::PermissionsChanged | CloseReason::Reauthorization => {
-            phrase!(language, "permissions-user-changed-connection")
+            phrase!(language, "connection-access-revoked")
         }
-        CloseReason::ProxyOutage => phrase!(language, "connection-client-broke-together"),
+        CloseReason::ProxyOutage => phrase!(language, "connection-proxy-failed"),
         CloseReason::Moved => {
-            phrase!(language, "client-asked-move-another")
+            phrase!(language, "connection-moved")
         }
         CloseReason::Stalled => {
-            phrase!(language, "connection-client-stalled-then")
+            phrase!(language, "connection-stalled")
         }
-        CloseReason::ShuttingDown => phrase!(language, "node-stopped"),
+        CloseReason::ShuttingDown => phrase!(language, "connection-node-stopped"),
         CloseReason::NeverSetUp | CloseReason::Refused => {
-            phrase!(language, "connection-client-refused")
+            phrase!(language, "connection-rejected")
         }
     }
 }
@@ -334,10 +334,10 @@ fn describe_diff(
         metadata,
     }: &InstanceDiff,
 ) -> String {
-    let weight = weight.map(|(before, now)| phrase!(language, "weight-instead", now, before));
+    let weight = weight.map(|(before, now)| phrase!(language, "difference-weight", now, before));
     let enabled = enabled.map(|enabled| enabled_word(language, enabled));
     let keys = metadata.join(", ");
-    let metadata = (!keys.is_empty()).then(|| phrase!(language, "other-metadata", keys));
+    let metadata = (!keys.is_empty()).then(|| phrase!(language, "difference-metadata", keys));
     [weight, enabled, metadata]
         .into_iter()
         .flatten()
@@ -354,7 +354,7 @@ fn describe_late_nodes(language: Language, moment: &TimelineEvent) -> Vec<String
             let delay = recorded_at.millis().saturating_sub(moment.at.millis());
             if delay >= LATE {
                 let late = span(language, delay);
-                sentences.push(phrase!(language, "noticed-later", node, late));
+                sentences.push(phrase!(language, "detection-delay", node, late));
             }
         }
     }
@@ -381,20 +381,20 @@ fn describe_member_event(
 ) -> String {
     match change {
         MemberEvent::Suspect => {
-            phrase!(language, "did-not-hear-node", seen, address)
+            phrase!(language, "member-suspect", seen, address)
         }
         MemberEvent::Down => {
-            phrase!(language, "node-down", address, seen)
+            phrase!(language, "member-down", address, seen)
         }
         MemberEvent::Up => {
-            phrase!(language, "heard-node-again", seen, address)
+            phrase!(language, "member-reachable", seen, address)
         }
-        MemberEvent::Restarted => phrase!(language, "node-restarted", address),
+        MemberEvent::Restarted => phrase!(language, "member-restarted", address),
         MemberEvent::Joined => {
-            phrase!(language, "node-joined-cluster", address)
+            phrase!(language, "member-joined", address)
         }
         MemberEvent::Removed => {
-            phrase!(language, "node-removed-cluster", address)
+            phrase!(language, "member-removed", address)
         }
     }
 }

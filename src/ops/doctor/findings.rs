@@ -121,7 +121,7 @@ fn limit_each_kind(language: Language, findings: Vec<Finding>) -> Vec<Finding> {
             kept.push(finding);
         } else if count == MAX_PER_KIND {
             let problem = phrase!(language, "more-findings", kind, count);
-            let advice = phrase!(language, "repair-and-repeat");
+            let advice = phrase!(language, "fix-listed-findings");
             kept.push(Finding::new(finding.serious, kind, problem, advice));
         }
     }
@@ -132,7 +132,7 @@ fn limit_each_kind(language: Language, findings: Vec<Finding>) -> Vec<Finding> {
 /// advice is always the same, and covers the usual causes: a foreign CA, a refused certificate,
 /// another secret or cluster name.
 fn report_failed_handshake(language: Language, address: &str, why: &str) -> Finding {
-    let advice = phrase!(language, "all-nodes-need-same");
+    let advice = phrase!(language, "check-peer-compatibility");
     Finding::serious(
         FindingKind::HandshakeRefused,
         format!("{address} {why}"),
@@ -162,8 +162,8 @@ fn report_group_problem(language: Language, problem: &GroupProblem, group: &Stat
 
 /// Reports renewed certificate files that the node has refused. `users` is `clients` or `nodes`.
 fn report_refused_renewal(language: Language, users: &str, why: &str) -> Finding {
-    let problem = phrase!(language, "new-certificate-refused", users, why);
-    let advice = phrase!(language, "correct-files-node-still");
+    let problem = phrase!(language, "certificate-rejected", users, why);
+    let advice = phrase!(language, "fix-certificate-files");
     Finding::warning(FindingKind::Certificate, problem, advice)
 }
 
@@ -180,7 +180,7 @@ fn check_member(
     let silence = match member.heard {
         Some(ago) => {
             let seconds = ago / 1_000;
-            phrase!(language, "not-responded-s", seconds)
+            phrase!(language, "silent-for-seconds", seconds)
         }
         None => phrase!(language, "never-responded"),
     };
@@ -191,29 +191,29 @@ fn check_member(
             // this node, the silent member is probably part of it.
             let advice = match verdict {
                 ClusterVerdict::NoQuorum => phrase!(language, "bring-node-back"),
-                _ if is_cut_off => phrase!(language, "check-network-between-nodes"),
-                _ => phrase!(language, "check-machine-runs-other", address),
+                _ if is_cut_off => phrase!(language, "check-network-and-load"),
+                _ => phrase!(language, "check-or-remove-node", address),
             };
             Finding::serious(
                 FindingKind::NodeDown,
-                phrase!(language, "down", address, silence),
+                phrase!(language, "node-down", address, silence),
                 advice,
             )
         }
         HealthState::Suspect | HealthState::Unreachable => Finding::warning(
             FindingKind::NodeSilent,
             format!("{address} {silence}"),
-            phrase!(language, "check-network-between-nodes"),
+            phrase!(language, "check-network-and-load"),
         ),
         _ if member.peer.skewed => Finding::warning(
             FindingKind::WrongClock,
-            phrase!(language, "clock-differs-much-clock", address),
-            phrase!(language, "set-clocks-all-machines"),
+            phrase!(language, "clock-skew", address),
+            phrase!(language, "synchronize-clocks"),
         ),
         HealthState::Unknown => Finding::warning(
             FindingKind::HealthUnknown,
             phrase!(language, "health-unknown", address),
-            phrase!(language, "upgrade-other-nodes-all"),
+            phrase!(language, "upgrade-other-nodes"),
         ),
         _ => return None,
     };
@@ -226,9 +226,9 @@ fn check_group(language: Language, group: &Status) -> Option<Finding> {
     let advice = match group.part {
         RaftPart::Member => return None,
         RaftPart::Broken if group.problems.iter().any(GroupProblem::stops_serving) => return None,
-        RaftPart::Broken => phrase!(language, "if-disk-full-or"),
-        RaftPart::Removed => phrase!(language, "node-removed-cluster-stop"),
-        RaftPart::Waiting => phrase!(language, "first-start-all-nodes"),
+        RaftPart::Broken => phrase!(language, "repair-disk"),
+        RaftPart::Removed => phrase!(language, "stop-or-add-removed-node"),
+        RaftPart::Waiting => phrase!(language, "check-bootstrap"),
     };
     let why = &group.why;
     let problem = phrase!(language, "node-outside-group", why);
@@ -252,18 +252,18 @@ fn check_own_health(
         )),
         HealthState::Starved => findings.push(Finding::serious(
             FindingKind::Starved,
-            phrase!(language, "starved", address),
+            phrase!(language, "cpu-starved", address),
             phrase!(language, "give-node-cpu"),
         )),
         HealthState::ReadReplica => findings.push(Finding::warning(
             FindingKind::ReadReplica,
             phrase!(language, "read-replica", address),
-            phrase!(language, "check-network-between-nodes"),
+            phrase!(language, "check-network-and-load"),
         )),
         HealthState::CutOff => {
             let problem = phrase!(language, "node-cut-off", address);
             let advice = if verdict.is_read_only() {
-                phrase!(language, "majority-voters-must-run")
+                phrase!(language, "restore-quorum")
             } else {
                 phrase!(language, "check-cluster-port")
             };
@@ -271,20 +271,20 @@ fn check_own_health(
         }
         HealthState::Starting | HealthState::Joining | HealthState::CatchingUp => {
             let problem = phrase!(language, "node-catching-up", address);
-            let advice = phrase!(language, "stop-no-other-node");
+            let advice = phrase!(language, "wait-for-catch-up");
             findings.push(Finding::warning(FindingKind::CatchingUp, problem, advice));
         }
         _ => {}
     }
 
     if verdict.is_read_only() {
-        let problem = phrase!(language, "cluster-no-leader-persistent");
-        let advice = phrase!(language, "majority-voters-must-run");
+        let problem = phrase!(language, "no-leader");
+        let advice = phrase!(language, "restore-quorum");
         findings.push(Finding::serious(FindingKind::NoLeader, problem, advice));
     }
     if node.ready && !node.has_leader {
-        let problem = phrase!(language, "data-may-be-old", address);
-        let advice = phrase!(language, "check-network-between-nodes");
+        let problem = phrase!(language, "stale-persistent-data", address);
+        let advice = phrase!(language, "check-network-and-load");
         findings.push(Finding::serious(FindingKind::StaleData, problem, advice));
     }
     findings
@@ -299,7 +299,7 @@ fn check_bridge(language: Language, report: &BridgeReport) -> Option<Finding> {
     } else {
         "roster site status"
     };
-    let advice = phrase!(language, "see-last-list-stays", command);
+    let advice = phrase!(language, "check-origin-status", command);
 
     // Differences and errors may quote the accounts and the responses of the origin.
     let hidden = phrase!(language, "details-for-admins");
@@ -308,15 +308,15 @@ fn check_bridge(language: Language, report: &BridgeReport) -> Option<Finding> {
         // A fresh origin without a difference is fine.
         let first = report.differences.first()?;
         let count = report.difference_count;
-        let problem = |first: &str| phrase!(language, "things-differ-such", count, origin, first);
+        let problem = |first: &str| phrase!(language, "origin-differs", count, origin, first);
         let finding = Finding::warning(FindingKind::OriginDiffers, problem(first), advice);
         return Some(finding.redacted_to(problem(&hidden)));
     }
 
     let seconds = report.age / 1_000;
     let problem = |why: &str| match report.direction {
-        Direction::Import => phrase!(language, "list-stale-s-old", origin, seconds, why),
-        Direction::Export => phrase!(language, "node-cannot-mirror-instances", origin, why),
+        Direction::Import => phrase!(language, "origin-stale", origin, seconds, why),
+        Direction::Export => phrase!(language, "mirroring-failed", origin, why),
     };
     let kind = match report.direction {
         Direction::Import => FindingKind::OriginStale,
@@ -332,7 +332,7 @@ fn check_bridge(language: Language, report: &BridgeReport) -> Option<Finding> {
 /// Reports that Nacos keeps outdated exports of Roster's instances until `until`, in milliseconds
 /// since 1970.
 fn report_frozen_export(language: Language, until: Millis) -> Finding {
-    let advice = phrase!(language, "stop-no-providers-until");
+    let advice = phrase!(language, "keep-providers-running");
     Finding::warning(
         FindingKind::ExportFrozen,
         frozen_notice(language, until),
@@ -343,14 +343,8 @@ fn report_frozen_export(language: Language, until: Millis) -> Finding {
 /// Reports that the callers of `count` services, such as `first`, have failed over to a standby
 /// site.
 fn report_failover(language: Language, site: &str, count: usize, first: &str) -> Finding {
-    let problem = phrase!(
-        language,
-        "failover-callers-services-get",
-        count,
-        site,
-        first
-    );
-    let advice = phrase!(language, "bring-back-instances-site");
+    let problem = phrase!(language, "failover-active", count, site, first);
+    let advice = phrase!(language, "restore-local-instances");
     Finding::warning(FindingKind::Failover, problem, advice)
 }
 
@@ -422,33 +416,20 @@ fn report_unregistered(language: Language, service: &Service, views: &Views) -> 
         name,
     } = &*service.key;
     let example = example_subscriber(service);
-    let problem = phrase!(
-        language,
-        "clients-such-subscribe-group",
-        example,
-        name,
-        group,
-        namespace
-    );
+    let problem = phrase!(language, "no-provider", example, name, group, namespace);
 
     let namesake = views
         .namesakes(name)
         .find(|other| other.view().instances > 0);
     let advice = match namesake {
-        None => phrase!(language, "start-service-or-correct"),
+        None => phrase!(language, "start-service-or-fix-name"),
         Some(other) => {
             let ServiceKey {
                 namespace,
                 group,
                 name,
             } = &*other.key;
-            phrase!(
-                language,
-                "there-service-group-namespace",
-                name,
-                group,
-                namespace
-            )
+            phrase!(language, "similar-service", name, group, namespace)
         }
     };
     Finding::warning(FindingKind::NotRegistered, problem, advice)
@@ -505,11 +486,11 @@ fn report_failing(language: Language, service: &ServiceKey, count: usize) -> Fin
         name,
     } = service;
     let problem = if count == 0 {
-        phrase!(language, "group-namespace-lost-all", name, group, namespace)
+        phrase!(language, "all-instances-lost", name, group, namespace)
     } else {
         phrase!(
             language,
-            "clients-call-no-instance",
+            "no-available-instance",
             name,
             group,
             namespace,
@@ -518,7 +499,7 @@ fn report_failing(language: Language, service: &ServiceKey, count: usize) -> Fin
     };
 
     let command = explain_command(service, "");
-    let advice = phrase!(language, "tells-why", command);
+    let advice = phrase!(language, "run-explain", command);
     Finding::serious(FindingKind::NoneCallable, problem, advice)
 }
 
@@ -551,14 +532,14 @@ fn check_long_name(language: Language, service: &Service) -> Option<Finding> {
     } = &*service.key;
     let problem = phrase!(
         language,
-        "clients-such-cannot-keep",
+        "name-too-long-for-cache",
         ip,
         agent,
         name,
         group,
         namespace
     );
-    let advice = phrase!(language, "if-such-client-starts");
+    let advice = phrase!(language, "shorten-service-name");
     Some(Finding::warning(FindingKind::LongName, problem, advice))
 }
 
@@ -598,13 +579,8 @@ fn report_overload(
     let callers = descriptions.join("; ");
 
     let millis = report.delay.as_millis();
-    let problem = phrase!(
-        language,
-        "node-overloaded-busy-connections",
-        millis,
-        callers
-    );
-    let advice = phrase!(language, "look-loop-requests-callers");
+    let problem = phrase!(language, "node-overloaded", millis, callers);
+    let advice = phrase!(language, "check-heaviest-callers");
     Finding::warning(FindingKind::Overloaded, problem, advice)
 }
 
@@ -621,9 +597,9 @@ fn describe_caller(
         QuotaKey::Address(source) => source.to_string(),
         // The listener accepts connections under the default source, which names no address.
         QuotaKey::Anonymous(source) if *source == Default::default() => {
-            phrase!(language, "new-connections-in-list")
+            phrase!(language, "new-connections")
         }
-        QuotaKey::Anonymous(source) => phrase!(language, "new-connections", source),
+        QuotaKey::Anonymous(source) => phrase!(language, "new-connections-from-source", source),
     };
 
     let heaviest = connections
@@ -648,10 +624,10 @@ fn describe_caller(
 /// Reports a client that has never acknowledged a push.
 fn report_ignored_pushes(language: Language, connection: &Connection) -> Finding {
     let (host, program) = host_and_program(connection);
-    let problem = phrase!(language, "client-never-acknowledged-push", host, program);
+    let problem = phrase!(language, "client-ignores-pushes", host, program);
     let advice = match Sdk::of(&connection.agent()) {
-        Sdk::Go => phrase!(language, "upgrade-nacos-sdk-go"),
-        _ => phrase!(language, "look-errors-log-sdk"),
+        Sdk::Go => phrase!(language, "upgrade-go-sdk"),
+        _ => phrase!(language, "check-sdk-log"),
     };
     Finding::serious(FindingKind::PushesIgnored, problem, advice)
 }
@@ -680,7 +656,7 @@ fn report_flapping(
     let address = address.host_port();
     let problem = phrase!(
         language,
-        "group-namespace-comes-goes",
+        "instance-flapping",
         address,
         name,
         group,
@@ -688,7 +664,7 @@ fn report_flapping(
     );
 
     let command = explain_command(&service, &address);
-    let advice = phrase!(language, "tells-why", command);
+    let advice = phrase!(language, "run-explain", command);
     Finding::warning(FindingKind::Flapping, problem, advice)
 }
 
@@ -711,14 +687,14 @@ fn check_refusal(language: Language, now: Millis, refusal: &Refusal) -> Option<F
     let operation = refusal.operation.name();
     let problem = phrase!(
         language,
-        "requests-refused-count",
+        "requests-denied",
         from,
         operation,
         target,
         count,
         why
     );
-    let advice = phrase!(language, "give-client-user-permission");
+    let advice = phrase!(language, "fix-client-credentials");
     Some(Finding::warning(FindingKind::Refused, problem, advice))
 }
 
@@ -735,14 +711,14 @@ fn check_expiry(
         return None;
     }
 
-    let advice = phrase!(language, "renew-files-node-loads");
+    let advice = phrase!(language, "renew-certificate");
     if remaining.is_zero() {
         let problem = phrase!(language, "certificate-expired", users);
         return Some(Finding::serious(FindingKind::Certificate, problem, advice));
     }
 
     let days = remaining.as_secs() / 86_400;
-    let problem = phrase!(language, "certificate-expires-days", users, days);
+    let problem = phrase!(language, "certificate-expiring", users, days);
     Some(Finding::warning(FindingKind::Certificate, problem, advice))
 }
 

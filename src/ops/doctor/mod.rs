@@ -168,8 +168,8 @@ fn check_auth_modes(
         .map(|(node, mode)| format!("{mode} at {node}"))
         .collect::<Vec<_>>()
         .join(", ");
-    let problem = phrase!(language, "nodes-differ-setting-auth", modes);
-    let advice = phrase!(language, "give-all-nodes-same");
+    let problem = phrase!(language, "auth-settings-differ", modes);
+    let advice = phrase!(language, "align-auth-settings");
     Some(Finding::serious(FindingKind::AuthDiffers, problem, advice))
 }
 
@@ -186,7 +186,7 @@ async fn check_encryption(language: Language, ops: &Arc<Ops>) -> Vec<Finding> {
         let address = report.address;
         if let Some(error) = encryption.key_file_error {
             let problem = phrase!(language, "key-file-unusable", address, error);
-            let advice = phrase!(language, "put-key-back");
+            let advice = phrase!(language, "restore-key-file");
             findings.push(Finding::serious(FindingKind::KeyFile, problem, advice));
         }
         if encryption.key.is_some() {
@@ -199,7 +199,7 @@ async fn check_encryption(language: Language, ops: &Arc<Ops>) -> Vec<Finding> {
     if any_encrypts && !unencrypted.is_empty() {
         let nodes = unencrypted.join(", ");
         let problem = phrase!(language, "nodes-unencrypted", nodes);
-        let advice = phrase!(language, "give-key-file");
+        let advice = phrase!(language, "distribute-key-file");
         findings.push(Finding::serious(FindingKind::Unencrypted, problem, advice));
     }
     findings
@@ -216,7 +216,7 @@ async fn check_migration_blockers(language: Language, ops: &Ops) -> Vec<Finding>
     for blocker in &migration.blockers {
         let summary = blocker.summary(language);
         let problem = phrase!(language, "migration-blocker", summary);
-        let advice = phrase!(language, "roster-migrate-status-names");
+        let advice = phrase!(language, "check-migration-status");
         findings.push(Finding::warning(
             FindingKind::MigrationBlocker,
             problem,
@@ -230,8 +230,8 @@ async fn check_migration_blockers(language: Language, ops: &Ops) -> Vec<Finding>
 fn report_silent_node(language: Language, node: &str) -> Finding {
     Finding::serious(
         FindingKind::NoResponse,
-        phrase!(language, "does-not-answer-other", node),
-        phrase!(language, "check-log-load"),
+        phrase!(language, "node-unresponsive", node),
+        phrase!(language, "check-log-and-load"),
     )
 }
 
@@ -281,8 +281,8 @@ fn compare_state_hashes(
         .map(|nodes| nodes.join(", "))
         .collect::<Vec<_>>()
         .join(" | ");
-    let problem = phrase!(language, "nodes-different-lists-instances", groups);
-    let advice = phrase!(language, "check-network-between-them");
+    let problem = phrase!(language, "instance-lists-differ", groups);
+    let advice = phrase!(language, "check-replication");
     Some(Finding::serious(FindingKind::Divergence, problem, advice))
 }
 

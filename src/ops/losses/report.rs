@@ -77,9 +77,9 @@ impl IncidentReporter {
         let language = self.names.language;
         let what = self.describe_loss(group, applications);
         let it = if applications.len() == 1 {
-            phrase!(language, "it")
+            phrase!(language, "pronoun-singular")
         } else {
-            phrase!(language, "them")
+            phrase!(language, "pronoun-plural")
         };
         let hurt = describe_callers(language, &group.services, callers, &it);
 
@@ -117,7 +117,7 @@ impl IncidentReporter {
             return Some(why);
         }
         let language = self.names.language;
-        Some(phrase!(language, "each-ended-alike", why))
+        Some(phrase!(language, "loss-common-cause", why))
     }
 
     /// A phrase that says how many instances the applications lost, when and where.
@@ -128,11 +128,11 @@ impl IncidentReporter {
         let ago = span(language, age.max(1_000));
 
         let place = match &group.cause {
-            Some(CommonCause::Host(host)) => phrase!(language, "host", host),
-            Some(CommonCause::Zone(zone)) => phrase!(language, "zone", zone),
+            Some(CommonCause::Host(host)) => phrase!(language, "place-host", host),
+            Some(CommonCause::Zone(zone)) => phrase!(language, "place-zone", zone),
             Some(CommonCause::Node(node)) => {
                 let node = self.names.name(*node);
-                phrase!(language, "node", node)
+                phrase!(language, "place-node", node)
             }
             None | Some(CommonCause::Application(..)) => String::new(),
             Some(CommonCause::Trigger(_) | CommonCause::Symptom(_)) => String::new(),
@@ -146,14 +146,7 @@ impl IncidentReporter {
         }
         let [only] = applications else {
             let count = applications.len();
-            let what = phrase!(
-                language,
-                "applications-lost-instances-ago",
-                count,
-                lost,
-                ago,
-                place
-            );
+            let what = phrase!(language, "loss-of-applications", count, lost, ago, place);
             // The place may be empty.
             return what.trim_end().to_owned();
         };
@@ -164,15 +157,15 @@ impl IncidentReporter {
             None => only.loss.service.name.as_str(),
         };
         if only.loss.lost == 0 {
-            return phrase!(language, "all-disabled-ago", name, ago);
+            return phrase!(language, "loss-all-disabled", name, ago);
         }
         let are_all_in_one_place = !place.is_empty() && lost == only.loss.lost;
         let lost = only.loss.lost;
         let had = lost + only.loss.left;
         let what = if had == 1 {
-            phrase!(language, "lost-only-instance-ago", name, ago)
+            phrase!(language, "loss-of-only-instance", name, ago)
         } else {
-            phrase!(language, "lost-instances-ago", name, lost, had, ago)
+            phrase!(language, "loss-of-instances", name, lost, had, ago)
         };
         if are_all_in_one_place {
             phrase!(language, "loss-at-place", what, place)
@@ -251,12 +244,12 @@ fn describe_callers(
         (0, 0) if former_callers > 1 => {
             return phrase!(language, "former-callers", former_callers, it);
         }
-        (0, 0) if is_complete => return phrase!(language, "nobody-subscribes", it),
+        (0, 0) if is_complete => return phrase!(language, "no-subscribers", it),
         (0, 0) => return phrase!(language, "callers-unknown", it),
-        (0, 1) => phrase!(language, "one-client-subscribes", it),
-        (0, _) => phrase!(language, "clients-subscribe", subscribers, it),
-        (1, _) => phrase!(language, "one-application-calls", it),
-        _ => phrase!(language, "applications-call", count, it),
+        (0, 1) => phrase!(language, "one-subscriber", it),
+        (0, _) => phrase!(language, "subscribers", subscribers, it),
+        (1, _) => phrase!(language, "one-calling-application", it),
+        _ => phrase!(language, "calling-applications", count, it),
     };
 
     let is_exact = if count == 0 {
@@ -292,7 +285,7 @@ fn report_suspect(language: Language, Suspect { change, delay }: Suspect) -> Sus
     let delay = span(language, delay);
     let mut text = phrase!(language, "possible-cause", what, delay);
     if !change.is_in_effect {
-        text = phrase!(language, "changed-again", text);
+        text = phrase!(language, "config-changed-since", text);
     }
 
     SuspectedChange {

@@ -324,7 +324,7 @@ pub enum Waiver {
 /// since 1970.
 pub fn frozen_notice(language: Language, until: Millis) -> String {
     let until = humantime::format_rfc3339_seconds(UNIX_EPOCH + Duration::from_millis(until));
-    phrase!(language, "node-nacos-ended-rosters", until)
+    phrase!(language, "exports-frozen", until)
 }
 
 /// Whether two sets of addresses have a URL with the same host and port, and so lead to the same

@@ -197,7 +197,13 @@ pub(super) fn warnings(language: Language, impact: &AccessImpact) -> Vec<(&'stat
             count => phrase!(language, "plan-instances", count),
         };
         let names = impact.grpc_clients.applications.join(", ");
-        let message = phrase!(language, "plan-ends", connections, instances, names);
+        let message = phrase!(
+            language,
+            "plan-closes-connections",
+            connections,
+            instances,
+            names
+        );
         warnings.push(("ends-connections", message));
     }
 

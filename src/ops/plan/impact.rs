@@ -234,7 +234,12 @@ impl Assessment<'_> {
 
         if let Some(config) = first_removed_in_use {
             let listeners: u64 = removed.iter().sum();
-            let message = phrase!(self.language, "plan-removes", listeners, config);
+            let message = phrase!(
+                self.language,
+                "plan-removes-config-in-use",
+                listeners,
+                config
+            );
             self.warn("removes-used-config", message);
         }
         let listeners: u64 = overwritten.iter().sum();
@@ -298,7 +303,7 @@ impl Assessment<'_> {
         let loses_all = before.count > 0 && after.count == 0;
         if loses_all || (before.has_working && !after.has_working) {
             let service = service.full_name();
-            let message = phrase!(self.language, "plan-none-left", service);
+            let message = phrase!(self.language, "plan-no-instance-left", service);
             self.warn("no-instance-left", message);
         } else if !before.clusters.is_subset(&after.clusters) {
             match &status {
@@ -340,7 +345,12 @@ impl Assessment<'_> {
             let filter = ClusterFilter::parse(clusters);
             if before.has_any(&filter) && !after.has_any(&filter) {
                 let service = service.full_name();
-                let message = phrase!(self.language, "plan-none-left-in", service, clusters);
+                let message = phrase!(
+                    self.language,
+                    "plan-no-instance-left-in-clusters",
+                    service,
+                    clusters
+                );
                 return self.warn("no-instance-left", message);
             }
         }

@@ -93,42 +93,42 @@ impl GroupProblem {
     /// Tells an operator in `language` what is wrong, without the advice.
     pub fn description(&self, language: Language) -> String {
         match self {
-            Self::Diverged => phrase!(language, "persistent-data-node-differs"),
+            Self::Diverged => phrase!(language, "diverged-from-majority"),
             Self::StatesDiffer(nodes) => {
                 let nodes = nodes.join(", ");
-                phrase!(language, "the-persistent-data-of-this-node-differs", nodes)
+                phrase!(language, "diverged-from-peers", nodes)
             }
             Self::SeparateCluster(nodes) => {
                 let nodes = nodes.join(", ");
-                phrase!(language, "node-belongs-another-cluster", nodes)
+                phrase!(language, "yielding-to-foreign-cluster", nodes)
             }
             Self::AddressChanged { stored, current } | Self::WrongAddress { stored, current } => {
-                phrase!(language, "cluster-stored-address-node", stored, current)
+                phrase!(language, "address-changed", stored, current)
             }
             Self::ForeignNodes(nodes) => {
                 let nodes = nodes.join(", ");
-                phrase!(language, "nodes-answer-another-cluster", nodes)
+                phrase!(language, "foreign-nodes", nodes)
             }
             Self::LostDisks(nodes) => {
                 let nodes = nodes.join(", ");
-                phrase!(language, "there-no-quorum-members", nodes)
+                phrase!(language, "no-quorum-data-lost", nodes)
             }
             Self::Evicted(nodes) => {
                 let nodes = nodes.join(", ");
-                phrase!(language, "evicted-nodes-run", nodes)
+                phrase!(language, "running-nodes-evicted", nodes)
             }
             Self::DiskNearlyFull(bytes) => {
                 let free = bytes >> 20;
-                phrase!(language, "disk-data-directory-nearly", free)
+                phrase!(language, "disk-nearly-full", free)
             }
             Self::NoQuorum(nodes) => {
                 let nodes = nodes.join(", ");
-                phrase!(language, "there-no-quorum-members-do", nodes)
+                phrase!(language, "no-quorum-members-absent", nodes)
             }
-            Self::OldKey => phrase!(language, "store-keeps-old-key"),
+            Self::OldKey => phrase!(language, "key-rotation-failed"),
             Self::Quarantine(path) => {
                 let path = path.display();
-                phrase!(language, "rolled-back-or-damaged", path)
+                phrase!(language, "data-quarantined", path)
             }
         }
     }
@@ -136,23 +136,23 @@ impl GroupProblem {
     /// Tells an operator in `language` how to solve the problem. The advice never destroys data.
     pub fn advice(&self, language: Language) -> String {
         match self {
-            Self::Diverged => phrase!(language, "only-node-may-some"),
-            Self::StatesDiffer(_) => phrase!(language, "start-all-members-majority"),
+            Self::Diverged => phrase!(language, "back-up-and-rejoin"),
+            Self::StatesDiffer(_) => phrase!(language, "resolve-divergence"),
             Self::ForeignNodes(_) | Self::SeparateCluster(_) => {
-                phrase!(language, "choose-cluster-whose-data")
+                phrase!(language, "choose-surviving-cluster")
             }
             Self::AddressChanged { stored, current } => {
-                phrase!(language, "if-other-nodes-can", stored, current)
+                phrase!(language, "fix-changed-address", stored, current)
             }
             Self::WrongAddress { stored, current } => {
-                phrase!(language, "directory-moved-or-copied", stored, current)
+                phrase!(language, "fix-moved-or-copied-directory", stored, current)
             }
-            Self::LostDisks(_) => phrase!(language, "start-all-members-their"),
+            Self::LostDisks(_) => phrase!(language, "start-members-with-data"),
             Self::Evicted(_) => phrase!(language, "open-cluster-port"),
-            Self::DiskNearlyFull(_) => phrase!(language, "free-some-space-outside"),
-            Self::NoQuorum(_) => phrase!(language, "start-them-or-repair"),
-            Self::OldKey => phrase!(language, "make-room-for-copy"),
-            Self::Quarantine(_) => phrase!(language, "node-does-not-need"),
+            Self::DiskNearlyFull(_) => phrase!(language, "free-disk-space"),
+            Self::NoQuorum(_) => phrase!(language, "start-absent-members"),
+            Self::OldKey => phrase!(language, "retry-key-rotation"),
+            Self::Quarantine(_) => phrase!(language, "archive-quarantined-data"),
         }
     }
 }
